@@ -76,8 +76,13 @@ impl Ensemble {
 
     /// Starts a new member, or restarts an existing one.
     fn start(&mut self, id: u32) {
+        self.start_from(self.leader(), id);
+    }
+
+    /// Like [`Ensemble::start`], with the members that the node `source` knows.
+    fn start_from(&mut self, source: u32, id: u32) {
         self.seeds += 1;
-        let known = self.members();
+        let known = self.net.nodes[&source].ensemble().committed().clone();
         self.net.join(id, &known, self.seeds);
     }
 
@@ -166,6 +171,44 @@ fn a_dead_node_is_replaced_and_finds_out_when_it_returns() {
         assert_eq!(three.dismissed(), [dead].into());
         three.write();
     }
+}
+
+/// Removes node 1 while it is down, after the nodes 4 to 6 were added.
+fn five_without_the_first() -> Ensemble {
+    let mut five = Ensemble::new(3);
+    five.net.crash(1);
+    five.net.elects(5);
+    five.net.pass(SECOND);
+    five.change((4..=6).map(|id| add(id, MemberKind::Voter)).collect());
+    five.net.pass(LATENCY * 10);
+    (4..=6).for_each(|id| five.start(id));
+    five.finish();
+    five.change(vec![remove(1)]);
+    five.finish();
+    five.net.pass(SECOND);
+    five.net.may_halt.insert(1);
+    five
+}
+
+#[test]
+fn a_removed_node_halts_only_if_the_present_voters_confirm() {
+    let mut five = five_without_the_first();
+    (4..=6).for_each(|id| five.net.crash(id));
+    five.net.start(1, 3, 2, 77);
+    five.net.pass(20 * SECOND);
+    assert_eq!(five.dismissed(), [].into(), "2 and 3 are a majority of the old voters only");
+    five.start_from(2, 4);
+    five.net.pass(20 * SECOND);
+    assert_eq!(five.dismissed(), [1].into());
+}
+
+#[test]
+fn a_removed_node_halts_although_its_old_majority_is_gone() {
+    let mut five = five_without_the_first();
+    five.net.crash(2);
+    five.net.start(1, 3, 2, 77);
+    five.net.pass(20 * SECOND);
+    assert_eq!(five.dismissed(), [1].into());
 }
 
 #[test]

@@ -81,11 +81,12 @@ impl Cx<'_> {
     }
 
     /// Handles a rejection that a member sent over TCP. A single member may be wrong, so this node
-    /// halts only if a majority rejects it for the same reason.
+    /// halts only if a majority of the voters rejects it for the same reason.
     pub(crate) fn denied(&mut self, by: NodeId, why: Rejection) -> Next {
         if let Rejection::Redirect { members } = why {
+            self.s.rejections.explain(by, &members);
             self.redirected(members);
-            return Next::Stay;
+            return self.halt_if_rejected();
         }
         self.note(Note::RejectedBy { peer: Some(by), why: why.clone() });
         // The rejecting member may not yet have received the membership that added this node. In
@@ -97,14 +98,15 @@ impl Cx<'_> {
         {
             return planted!(StaleRejectionHalts, Next::Stay => Next::Halt(HaltReason::NotMember));
         }
-        self.s.denied.insert(by, why);
-        let says = |wanted: fn(&Rejection) -> bool| {
-            let denied = &self.s.denied;
-            self.s.ensemble.is_majority(|id| denied.get(&id).is_some_and(wanted))
-        };
-        if says(|why| matches!(why, Rejection::WrongDisk)) {
-            Next::Halt(HaltReason::WrongDisk { ours: self.s.identity.incarnation })
-        } else if says(|why| matches!(why, Rejection::NotMember { .. })) {
+        self.s.rejections.insert(by, why, &self.s.ensemble);
+        self.halt_if_rejected()
+    }
+
+    fn halt_if_rejected(&self) -> Next {
+        let State { rejections, ensemble, identity, .. } = &*self.s;
+        if rejections.prove_wrong_disk(ensemble) {
+            Next::Halt(HaltReason::WrongDisk { ours: identity.incarnation })
+        } else if rejections.prove_removal(identity.node, ensemble) {
             Next::Halt(HaltReason::NotMember)
         } else {
             Next::Stay

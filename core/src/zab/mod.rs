@@ -29,6 +29,7 @@ mod message;
 mod node;
 mod note;
 pub mod parts;
+mod rejections;
 mod requests;
 mod retention;
 mod roles;

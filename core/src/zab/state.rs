@@ -15,7 +15,8 @@ use crate::zab::incoming::Incoming;
 use crate::zab::ledger::Ledger;
 use crate::zab::membership::lives::Lives;
 use crate::zab::membership::quorum::Ensemble;
-use crate::zab::message::{Candidate, FollowerInfo, Rejection};
+use crate::zab::message::{Candidate, FollowerInfo};
+use crate::zab::rejections::Rejections;
 use crate::zab::requests::Requests;
 use crate::zab::standing::Standing;
 use alloc::collections::BTreeMap;
@@ -74,8 +75,7 @@ pub(crate) struct State {
     pub(crate) fresh: Fresh,
     /// Back-off times after failed attempts to lead or follow, and nodes to avoid as leaders.
     pub(crate) standing: Standing,
-    /// Members that rejected this node over TCP, with their reasons.
-    pub(crate) denied: BTreeMap<NodeId, Rejection>,
+    pub(crate) rejections: Rejections,
     /// The highest epoch that another voter is known to have promised. If this node is elected, it
     /// must claim a higher epoch.
     pub(crate) epoch_floor: Epoch,
@@ -175,7 +175,7 @@ impl State {
             claim: Candidate { epoch: current, txid: last, node: identity.node },
             fresh: Fresh::new(&cfg, rng.split(4)),
             standing: Standing::default(),
-            denied: BTreeMap::new(),
+            rejections: Rejections::default(),
             epoch_floor: Epoch::ZERO,
             readmitted: None,
             installing: None,

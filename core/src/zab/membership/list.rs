@@ -182,7 +182,7 @@ impl Membership {
     }
 
     /// True if the voters for which `has` returns true form a majority.
-    pub(super) fn is_majority(&self, has: impl Fn(NodeId) -> bool) -> bool {
+    pub(crate) fn is_majority(&self, has: impl Fn(NodeId) -> bool) -> bool {
         self.voters().filter(|id| has(*id)).count() > self.voters().count() / 2
     }
 

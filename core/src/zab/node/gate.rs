@@ -86,12 +86,18 @@ pub(super) fn names_newer_members(cx: &Cx<'_>, vote: &Vote) -> bool {
 /// Refuses a connection, because this node does not lead. If the other node has missed a membership
 /// change, sends it the newest membership.
 pub(super) fn redirect(cx: &mut Cx<'_>, conn: ConnId, newcomer: &Newcomer) {
-    let now = cx.s.ensemble.latest().clone();
-    if newcomer.version >= CHANGES_SINCE && newcomer.info.membership < now.version() {
-        let members = now.without_lives();
+    send_newer_members(cx, conn, &newcomer.info);
+    cx.close(conn, CloseReason::NotLeading);
+}
+
+/// Sends the newest membership to a node that has missed a change and can decode the message.
+fn send_newer_members(cx: &mut Cx<'_>, conn: ConnId, info: &FollowerInfo) {
+    let latest = cx.s.ensemble.latest().clone();
+    let version = cx.s.cfg.versions.common(info.versions);
+    if version >= Some(CHANGES_SINCE) && info.membership < latest.version() {
+        let members = latest.without_lives();
         cx.send(conn, Message::Rejected(Rejection::Redirect { members }));
     }
-    cx.close(conn, CloseReason::NotLeading);
 }
 
 /// Accepts a connection if the node at the other end belongs to the ensemble. Otherwise closes the
@@ -110,7 +116,12 @@ pub(super) fn let_in(cx: &mut Cx<'_>, conn: ConnId, info: FollowerInfo) -> Optio
     match recognise(cx, &info) {
         Ok(version) => Some(Newcomer { info, version }),
         Err(why) => {
+            let is_removed = matches!(why, Rejection::NotMember { .. });
             cx.send(conn, Message::Rejected(why));
+            if is_removed && info.cluster.is_some() && info.cluster == cx.s.cluster() {
+                // The node must ask the present voters before it halts.
+                send_newer_members(cx, conn, &info);
+            }
             cx.close(conn, CloseReason::Rejected);
             None
         }

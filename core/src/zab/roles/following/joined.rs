@@ -10,6 +10,7 @@ use crate::zab::history::storage::Promise;
 use crate::zab::incoming::Incoming;
 use crate::zab::message::{EpochAck, Message};
 use crate::zab::note::{LeaveReason, Note};
+use crate::zab::rejections::Rejections;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -228,7 +229,7 @@ impl Joined {
             return Err(PeerFault::EpochTooFar(epoch));
         }
         // This leader accepts this node, so earlier rejections by other members are obsolete.
-        cx.s.denied.clear();
+        cx.s.rejections = Rejections::default();
         if epoch < accepted {
             cx.send(self.conn, Message::EpochNack { accepted });
             return Ok(Next::Look(LeaveReason::HigherEpoch(accepted)));

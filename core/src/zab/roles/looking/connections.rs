@@ -70,19 +70,19 @@ impl Looking {
             return Next::Stay;
         };
         let node = *node;
-        *open = None;
-        cx.close(conn, CloseReason::RoleChange);
-        match msg {
-            Message::Rejected(Rejection::Redirect { members }) => {
-                self.on_redirected(cx, members);
-                Next::Stay
-            }
-            Message::Rejected(why) => cx.denied(node, why),
-            _ => {
-                cx.s.denied.remove(&node);
-                Next::Stay
-            }
+        // The membership follows this rejection. Then the member closes the connection.
+        if !matches!(msg, Message::Rejected(Rejection::NotMember { .. })) {
+            *open = None;
+            cx.close(conn, CloseReason::RoleChange);
         }
+        let Message::Rejected(why) = msg else {
+            cx.s.rejections.remove(node);
+            return Next::Stay;
+        };
+        if let Rejection::Redirect { members } = &why {
+            self.on_redirected(cx, members.clone());
+        }
+        cx.denied(node, why)
     }
 
     pub(crate) fn on_closed(&mut self, conn: ConnId) {

@@ -369,7 +369,7 @@ impl Looking {
             return Some(Obstacle::Forming { missing });
         }
         // A node that has rejected this node is running, so do not report it as missing.
-        missing.retain(|node| !s.denied.contains_key(node));
+        missing.retain(|node| !s.rejections.contains(*node));
         Some(Obstacle::NoLeader { missing })
     }
 
