@@ -29,21 +29,19 @@ impl Short {
     }
 
     fn varint(&mut self, mut value: u64) {
-        let mut bytes = [0; LONGEST];
-        let mut len = 0;
-        for byte in &mut bytes {
-            len += 1;
-            *byte = value as u8 & 0x7f;
+        let Some(place) =
+            self.bytes.get_mut(self.len..).and_then(<[u8]>::first_chunk_mut::<LONGEST>)
+        else {
+            unreachable!("there is room for the largest part of a message");
+        };
+        let mut last = 0;
+        while value >= 0x80 && last < LONGEST - 1 {
+            place[last] = value as u8 | 0x80;
             value >>= 7;
-            if value == 0 {
-                break;
-            }
-            *byte |= 0x80;
+            last += 1;
         }
-        // Copy all bytes, even the unused ones, because a copy of constant size takes only a few
-        // instructions.
-        self.put(bytes);
-        self.len -= LONGEST - len;
+        place[last] = value as u8;
+        self.len += last + 1;
     }
 
     fn put<const N: usize>(&mut self, bytes: [u8; N]) {
