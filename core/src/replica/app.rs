@@ -69,6 +69,10 @@ pub trait App: Clone + fmt::Debug {
     /// may depend on the level.
     fn enter_level(&mut self, _level: Version) {}
 
+    /// Announces the next few commands that the replica will apply, so that the application can
+    /// load their data into the processor's cache together.
+    fn prefetch<'a>(&self, _commands: impl Iterator<Item = &'a Payload>) {}
+
     /// Applies a committed command that [`App::knows`] accepts. `at` is the revision and time of
     /// its entry. Must never panic, and must have the same effect and answer on every replica.
     fn apply(&mut self, at: Moment, command: &Payload) -> Self::Answer;

@@ -14,17 +14,21 @@ pub use inputs::{ClientRequest, Input, Request};
 pub use outputs::{News, Outputs};
 
 use crate::words::{
-    ConnId, Digest, End, Instant, Micros, Now, ReadLevel, RefuseReason, Revision, SessionId, Ticket,
+    ConnId, Digest, End, Instant, Micros, Now, Payload, QueueMap, ReadLevel, RefuseReason,
+    Revision, SessionId, Ticket,
 };
 use crate::zab::{
     Action, Actions, Body, Checkpoint, Config, Event, Knows, Node, Obstacle, Position, Recovered,
     RestoreError, Status, Submission, Upcall,
 };
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::mem;
 use incoming::Incoming;
 use twins::Twins;
+
+/// Number of commands that one call of [`App::prefetch`] announces.
+const PREFETCH: usize = 32;
 
 /// A consensus node together with its application.
 #[derive(Clone, Debug)]
@@ -35,7 +39,7 @@ pub struct Replica<A: App> {
     /// wait in `calls`.
     applied: Position,
     /// Reads that are not answered yet. A read that needs a quorum is stored with its arrival time.
-    queries: BTreeMap<Ticket, (A::Query, Option<Now>)>,
+    queries: QueueMap<Ticket, (A::Query, Option<Now>)>,
     /// The arrival time of the latest linearizable read that was answered. The state contains every
     /// write that was acknowledged before this time.
     fresh: Option<Now>,
@@ -97,7 +101,7 @@ impl<A: App> Replica<A> {
             node,
             app,
             applied,
-            queries: BTreeMap::new(),
+            queries: QueueMap::new(),
             fresh: None,
             led: None,
             calls: VecDeque::new(),
@@ -212,10 +216,7 @@ impl<A: App> Replica<A> {
     /// The runtime should send all pending messages before that tick. Then the leader and its
     /// followers apply the command in parallel, not one after another.
     pub fn takes_long(&self) -> bool {
-        match self.calls.front() {
-            Some(Upcall::Deliver { body: Body::Command(command), .. }) => self.app.is_long(command),
-            _ => false,
-        }
+        self.calls.front().and_then(command_of).is_some_and(|command| self.app.is_long(command))
     }
 
     /// Number of reads that are postponed to a later step, because earlier steps had reached their
@@ -239,7 +240,7 @@ impl<A: App> Replica<A> {
     fn forget(&mut self, mut tickets: Vec<Ticket>) -> Vec<Ticket> {
         tickets.retain(|ticket| !self.twins.forget(*ticket));
         for ticket in &tickets {
-            self.queries.remove(ticket);
+            self.queries.remove(*ticket);
         }
         if self.calls.is_empty() {
             return tickets;
@@ -376,7 +377,7 @@ impl<A: App> Replica<A> {
             self.answer(ticket, out);
         }
         planted!(RaiseBeforeCommit => self.enter_proposed_level());
-        let mut has_read = false;
+        let (mut has_read, mut prefetched) = (false, 0);
         self.take_calls(&mut actions);
         // A step reads at most one part of an outgoing snapshot.
         while !has_read
@@ -387,6 +388,12 @@ impl<A: App> Replica<A> {
         {
             if let Upcall::Deliver { body, .. } = &call {
                 bytes = bytes.saturating_sub(body.size());
+                if prefetched == 0 && !self.calls.is_empty() {
+                    let next = [&call].into_iter().chain(&self.calls).take(PREFETCH);
+                    self.app.prefetch(next.filter_map(command_of));
+                    prefetched = PREFETCH;
+                }
+                prefetched = prefetched.saturating_sub(1);
                 let answer = self.serve(call, &mut actions, out);
                 assert!(answer.is_none(), "an entry was answered");
                 effort = effort.saturating_sub(self.app.effort());
@@ -523,12 +530,12 @@ impl<A: App> Replica<A> {
                     self.answer(ticket, out);
                 } else if self.readable.len() < self.node.limits().pending_requests {
                     self.readable.push_back(ticket);
-                } else if self.queries.remove(&ticket).is_some() {
+                } else if self.queries.remove(ticket).is_some() {
                     out.reply(ticket, End::Refused(RefuseReason::Busy));
                 }
             }
             Upcall::Refuse { ticket, why } => {
-                self.queries.remove(&ticket);
+                self.queries.remove(ticket);
                 self.tell(ticket, End::Refused(why), out);
             }
             Upcall::Unknown(ticket) => self.tell(ticket, End::Unknown, out),
@@ -575,7 +582,7 @@ impl<A: App> Replica<A> {
 
     /// Answers a read, unless it was cancelled.
     fn answer(&mut self, ticket: Ticket, out: &mut Outputs<A>) {
-        if let Some((query, asked)) = self.queries.remove(&ticket) {
+        if let Some((query, asked)) = self.queries.remove(ticket) {
             self.fresh = self.fresh.into_iter().chain(asked).max_by_key(|it| (it.at, it.wall));
             let answer = self.app.query(&query);
             self.room = self.room.saturating_sub(A::weight(&answer));
@@ -592,6 +599,14 @@ impl<A: App> Replica<A> {
                     incoming.app.digest() == incoming.head.digest => true
                 )
         })
+    }
+}
+
+/// The command that a call applies, if any.
+fn command_of(call: &Upcall) -> Option<&Payload> {
+    match call {
+        Upcall::Deliver { body: Body::Command(command), .. } => Some(command),
+        _ => None,
     }
 }
 

@@ -8,6 +8,7 @@ use super::elements::Kind;
 use super::history::{History, LOOKED_AT};
 use super::key::Key;
 use super::node::Node;
+use super::nodes::Nodes;
 use super::session::{Attachment, SessionCommand};
 use super::signs::{Reign, Signs};
 use super::snapshot::Held;
@@ -40,7 +41,7 @@ impl App for Tree {
         let root = Node::new("", b"", Stat::default());
         Self {
             bytes: footprint(&Key::from(""), &root),
-            nodes: BTreeMap::from([(Key::from(""), root)]),
+            nodes: Nodes::from_sorted(alloc::vec![(Key::from(""), root)]),
             digest: Digest::ZERO,
             level: Version::FIRST,
             effort: 0,
@@ -67,6 +68,11 @@ impl App for Tree {
 
     fn knows(command: &[u8]) -> bool {
         command::read(command).is_ok()
+    }
+
+    fn prefetch<'a>(&self, commands: impl Iterator<Item = &'a Payload>) {
+        let paths = commands.filter_map(|command| command::path_of_set(command));
+        self.nodes.prefetch(paths.map(Key::of));
     }
 
     fn apply(&mut self, at: Moment, command: &Payload) -> Answer {

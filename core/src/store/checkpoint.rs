@@ -9,7 +9,8 @@
 
 use super::elements::name;
 use super::key::Key;
-use super::node::{Node, Nodes};
+use super::node::Node;
+use super::nodes::Nodes;
 use super::stat::Stat;
 use crate::words::Revision;
 use crate::zab::Change;
@@ -109,17 +110,16 @@ impl Taking {
     /// as 1. Returns true if these are the last changes.
     pub(super) fn read(&mut self, nodes: &Nodes, max: usize) -> (Vec<Change>, bool) {
         let end = self.span.1;
-        let mut changes = Vec::new();
+        let (mut changes, mut scratch) = (Vec::new(), Vec::new());
         while changes.len() < max.max(1)
             && let Some(key) = self.next()
         {
-            let value = match self.kept.remove(&key) {
-                Some(old) => Some(old.encode()),
-                // If a tree node has changed since the checkpoint began, but no old version was
-                // kept, the node did not exist when the checkpoint began. The checkpoint then
-                // records its deletion.
-                None => nodes.get(&key).filter(|it| it.stat().touched() <= end).map(Node::encode),
-            };
+            let kept = self.kept.remove(&key);
+            // If a tree node has changed since the checkpoint began, but no old version was kept,
+            // the node did not exist when the checkpoint began. The checkpoint then records its
+            // deletion.
+            let unchanged = || nodes.get(&key).filter(|it| it.stat().touched() <= end);
+            let value = kept.as_ref().or_else(unchanged).map(|node| node.encode_with(&mut scratch));
             changes.push(Change { key: name(&key), value });
             self.cursor = Some(key);
         }

@@ -194,6 +194,12 @@ pub(super) fn number_of(bytes: &[u8]) -> Option<Number> {
     Number::read(&mut Reader(number)).ok()
 }
 
+/// The path of a command that sets a value. `None` for other commands.
+pub(super) fn path_of_set(bytes: &[u8]) -> Option<&str> {
+    let operands = without_number(bytes)?.strip_prefix(&[FORMAT, SET])?;
+    read_text(&mut Reader(operands)).ok()
+}
+
 /// True if the command opens, attaches or ends a session.
 pub(super) fn is_of_session(bytes: &[u8]) -> bool {
     matches!(bytes, [FORMAT, SESSION, ..])

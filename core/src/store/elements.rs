@@ -11,7 +11,7 @@ use super::wire::DecodeError;
 use crate::words::{Payload, SessionId};
 use crate::zab::Item;
 use alloc::string::String;
-use alloc::vec::Vec;
+use alloc::sync::Arc;
 use core::ops::RangeInclusive;
 
 /// Kind of an element. The number of a kind is stored on disk, and must never be reused for another
@@ -57,12 +57,13 @@ pub(super) fn is_apart(key: &Key) -> bool {
 }
 
 pub(super) fn name(key: &Key) -> Payload {
-    let mut name = Vec::with_capacity(1 + key.len());
-    if !is_apart(key) {
-        name.push(Kind::Node as u8);
+    match key.as_bytes().strip_prefix(&[APART as u8]) {
+        Some(name) => name.into(),
+        None => {
+            let name = [Kind::Node as u8].into_iter().chain(key.as_bytes().iter().copied());
+            name.collect::<Arc<[u8]>>().into()
+        }
     }
-    name.extend(key.as_bytes().strip_prefix(&[APART as u8]).unwrap_or(key.as_bytes()));
-    name.into()
 }
 
 /// Number of bytes that encode an integer in a key. Each byte holds seven bits of the integer, and

@@ -7,7 +7,8 @@
 use super::derived::Derived;
 use super::judged::UNUSED_CONTAINER_MILLIS;
 use super::key::Key;
-use super::node::{Node, Nodes};
+use super::node::Node;
+use super::nodes::Nodes;
 use super::stat::{Owner, Stat};
 use crate::words::{Instant, Micros, Now, Revision, WallTime};
 use alloc::collections::{BTreeMap, BTreeSet};

@@ -3,6 +3,7 @@
 //! Short keys are stored inline, so that a search in the map can compare them without following
 //! pointers.
 
+use crate::words::{Digest, Digester};
 use alloc::sync::Arc;
 use core::borrow::Borrow;
 use core::cmp::Ordering;
@@ -33,7 +34,7 @@ impl Key {
             false => Self::Long(path.replace('/', SEPARATOR.encode_utf8(&mut [0])).into()),
         };
         if let Self::Short { bytes, .. } = &mut key {
-            bytes.iter_mut().filter(|byte| **byte == b'/').for_each(|byte| *byte = SEPARATOR as u8);
+            *bytes = bytes.map(|byte| if byte == b'/' { SEPARATOR as u8 } else { byte });
         }
         key
     }
@@ -44,6 +45,19 @@ impl Key {
             Self::Short { .. } => 0,
             Self::Long(text) => text.len() + 32,
         }
+    }
+
+    /// A hash for caches. It does not resist deliberate collisions.
+    pub(super) fn hash(&self) -> usize {
+        let digester = Digester::after(Digest::ZERO);
+        let digester = match self {
+            Self::Short { bytes, .. } => {
+                let (first, last) = words(bytes);
+                digester.number((first >> 64) as u64).number(first as u64).number(last)
+            }
+            Self::Long(text) => digester.bytes(text.as_bytes()),
+        };
+        digester.finish().get() as usize
     }
 
     pub(super) fn as_bytes(&self) -> &[u8] {
@@ -88,7 +102,12 @@ impl Borrow<[u8]> for Key {
 
 impl PartialEq for Key {
     fn eq(&self, other: &Self) -> bool {
-        self.as_bytes() == other.as_bytes()
+        match (self, other) {
+            (Self::Short { len, bytes }, Self::Short { len: other_len, bytes: others }) => {
+                (bytes, len) == (others, other_len)
+            }
+            _ => self.as_bytes() == other.as_bytes(),
+        }
     }
 }
 

@@ -58,7 +58,7 @@ impl Tree {
         start: &str,
         recursive: bool,
     ) -> impl Iterator<Item = (&'a Key, &'a Node)> {
-        let from = |start: Bound<&[u8]>| self.nodes.range::<[u8], _>((start, Bound::Unbounded));
+        let from = |start: Bound<&[u8]>| self.nodes.tail(start);
         // Skips sessions and other elements that are not nodes. They sort between the root and its
         // first child.
         let mut nodes = match start {

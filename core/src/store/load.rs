@@ -3,6 +3,7 @@
 use super::elements::{Kind, from_item, is_apart, of_session};
 use super::key::Key;
 use super::node::Node;
+use super::nodes::Nodes;
 use super::path::parent_key;
 use super::session::Session;
 use super::sessions::check_answers;
@@ -11,7 +12,6 @@ use super::tree::{Tree, footprint};
 use crate::replica::LoadError;
 use crate::words::{Revision, SessionId};
 use alloc::collections::BTreeMap;
-use alloc::collections::btree_map::Entry;
 use alloc::vec::Vec;
 
 /// A node whose children are being counted, to check the recorded number of children.
@@ -59,19 +59,16 @@ impl Tree {
 
     /// Checks the loaded elements, and makes them the state of the tree. Before this call, the tree
     /// must have only a root.
-    ///
-    /// The map is built from the whole sorted list, since inserting the elements one by one would
-    /// leave the map's internal B-tree nodes half empty.
     pub(super) fn build(&mut self) -> Result<(), LoadError> {
         let mut loaded = core::mem::take(&mut self.loading);
         loaded.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         self.check_sessions(&loaded)?;
         check_shape(loaded.iter().filter(|(key, _)| !is_apart(key)))?;
-        let before = core::mem::replace(&mut self.nodes, loaded.into_iter().collect());
-        for (key, node) in before {
-            match self.nodes.entry(key) {
-                Entry::Occupied(loaded) => self.bytes -= footprint(loaded.key(), &node),
-                Entry::Vacant(place) => drop(place.insert(node)),
+        let before = core::mem::replace(&mut self.nodes, Nodes::from_sorted(loaded));
+        for (key, node) in before.iter() {
+            match self.nodes.contains_key(key) {
+                true => self.bytes -= footprint(key, node),
+                false => drop(self.nodes.insert(key.clone(), node.clone())),
             }
         }
         Ok(())

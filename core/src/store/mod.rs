@@ -22,6 +22,7 @@ mod key;
 mod list;
 mod load;
 mod node;
+mod nodes;
 mod numbered;
 mod past;
 mod path;

@@ -1,12 +1,10 @@
 //! A node of the tree: its representation in memory, its digest, and its encoding in snapshots and
 //! checkpoints.
 
-use super::key::Key;
 use super::stat::{Access, Owner, Stat};
 use super::wire::{DecodeError, MAX_VALUE_BYTES, Reader, put_number};
 use crate::words::{Digest, Digester, Moment, Payload, Revision, SessionId, WallTime};
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -38,8 +36,6 @@ mod owner {
 /// Maximum size, in bytes, of a value that is stored in the same buffer as its stat. A larger value
 /// has a buffer of its own, so that answers can share the value instead of copying it.
 const SMALL: usize = 1 << 10;
-
-pub(super) type Nodes = BTreeMap<Key, Node>;
 
 /// A node, in a form that saves memory and cache misses.
 ///
@@ -165,6 +161,11 @@ impl Node {
         Self::with(digest(key, value, &stat), value, stat)
     }
 
+    /// A placeholder without a stat or value, which must not be read.
+    pub(super) fn vacant() -> Self {
+        Self::Lean(Box::default())
+    }
+
     fn with(digest: Digest, value: &[u8], stat: Stat) -> Self {
         match Packed::new(&stat).filter(|_| value.len() <= SMALL) {
             Some(stat) => {
@@ -253,13 +254,16 @@ impl Node {
 
     /// Encodes the node: format, flags, stat, value.
     pub(super) fn encode(&self) -> Payload {
-        let stat = self.stat();
-        let value = self.value();
-        let mut out = Vec::with_capacity(value.len() + 48);
-        out.push(FORMAT);
-        put_stat(&mut out, &stat);
-        out.extend_from_slice(value);
-        out.into()
+        self.encode_with(&mut Vec::with_capacity(self.value().len() + 48))
+    }
+
+    /// Like [`Node::encode`], but overwrites `scratch` instead of allocating a temporary buffer.
+    pub(super) fn encode_with(&self, scratch: &mut Vec<u8>) -> Payload {
+        scratch.clear();
+        scratch.push(FORMAT);
+        put_stat(scratch, &self.stat());
+        scratch.extend_from_slice(self.value());
+        scratch.as_slice().into()
     }
 
     pub(super) fn decode(key: &str, bytes: &[u8]) -> Result<Self, DecodeError> {

@@ -5,7 +5,8 @@
 
 use super::elements::to_item;
 use super::key::Key;
-use super::node::{Node, Nodes};
+use super::node::Node;
+use super::nodes::Nodes;
 use super::stat::Stat;
 use crate::words::Revision;
 use crate::zab::Item;

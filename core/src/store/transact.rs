@@ -125,8 +125,7 @@ impl Tree {
                 return Err(CommandError::NoParent);
             }
             Step::Add { parents, .. } | Step::Set { parents, .. } => {
-                let lacks =
-                    || parent_key(&key).is_some_and(|it| !self.nodes.contains_key(it.as_bytes()));
+                let lacks = || parent_key(&key).is_some_and(|it| self.nodes.search(it).is_none());
                 if *parents == Parents::Need && lacks() {
                     return Err(CommandError::NoParent);
                 }

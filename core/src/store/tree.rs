@@ -8,7 +8,8 @@ use super::elements::is_apart;
 use super::history::{History, TOLD};
 use super::judged::{DELETE_NODES, MISSING_PARENTS};
 use super::key::Key;
-use super::node::{Node, Nodes};
+use super::node::Node;
+use super::nodes::Nodes;
 use super::path::{Path, end_of_subtree, is_below, parent_key};
 use super::session::Author;
 use super::snapshot::Held;
@@ -268,7 +269,7 @@ impl Tree {
         let parents = gone.iter().map(|gone| parent_key(gone)).collect::<Vec<_>>();
         for siblings in parents.chunk_by(|a, b| a == b) {
             if let Some(Some(parent)) = siblings.first()
-                && self.nodes.contains_key(parent.as_bytes())
+                && self.nodes.search(parent).is_some()
             {
                 *lost.entry(parent).or_default() += siblings.len() as u64;
             }

@@ -61,7 +61,7 @@ impl Tree {
     fn is_absent_since(&self, key: &str, after: Revision) -> bool {
         let mut above = parent_key(key);
         while let Some(parent) = above {
-            if let Some(node) = self.nodes.get(parent.as_bytes()) {
+            if let Some(node) = self.nodes.search(parent) {
                 let stat = node.stat();
                 return stat.created <= after && stat.children_changed <= after;
             }

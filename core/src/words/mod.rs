@@ -4,6 +4,7 @@
 mod digest;
 mod ids;
 mod payload;
+mod queue_map;
 mod request;
 mod rng;
 mod table;
@@ -16,6 +17,7 @@ pub use ids::{
     SessionId, Ticket, Txid, WriteId,
 };
 pub use payload::Payload;
+pub(crate) use queue_map::QueueMap;
 pub use request::{End, Operation, ReadLevel, RefuseReason};
 pub use rng::Rng;
 pub use table::{ConnTable, place_of};

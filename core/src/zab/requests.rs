@@ -11,7 +11,7 @@
 //! The outcome of a sent write is unknown only if its deadline passes, if this node stops, or if a
 //! snapshot replaces the log entries that would show the outcome.
 
-use crate::words::{Instant, Payload, RefuseReason, Revision, Ticket, Txid};
+use crate::words::{Instant, Payload, QueueMap, RefuseReason, Revision, Ticket, Txid};
 use crate::zab::event::{Actions, Submission, Upcall};
 use crate::zab::history::entry::{Origin, Position};
 use crate::zab::message::Forwarded;
@@ -58,8 +58,8 @@ pub(crate) struct Requests {
     /// The number of the first write that was not sent to a leader yet. All writes with lower
     /// numbers were sent.
     held_from: u64,
-    writes: BTreeMap<u64, Write>,
-    reads: BTreeMap<Ticket, (Read, Times)>,
+    writes: QueueMap<u64, Write>,
+    reads: QueueMap<Ticket, (Read, Times)>,
     /// The reads in the state [`Read::Held`], so that [`Requests::ask`] need not search all reads.
     held: BTreeSet<Ticket>,
     /// The unanswered read-index requests, with the reads that wait for each.
@@ -68,7 +68,7 @@ pub(crate) struct Requests {
     indexed: BTreeSet<(Txid, Ticket)>,
     /// The reads in the state [`Read::Awaits`], in the order in which they can be answered.
     awaiting: BTreeSet<(Revision, Ticket)>,
-    deadlines: BTreeSet<(Instant, Waiting)>,
+    deadlines: QueueMap<(Instant, Waiting), ()>,
 }
 
 /// Time limits of a read.
@@ -95,32 +95,30 @@ impl Requests {
             bytes: 0,
             sent: 0,
             held_from: 1,
-            writes: BTreeMap::new(),
-            reads: BTreeMap::new(),
+            writes: QueueMap::new(),
+            reads: QueueMap::new(),
             held: BTreeSet::new(),
             questions: BTreeMap::new(),
             indexed: BTreeSet::new(),
             awaiting: BTreeSet::new(),
-            deadlines: BTreeSet::new(),
+            deadlines: QueueMap::new(),
         }
     }
 
     #[cfg(feature = "explore")]
     pub(crate) fn rebase(&mut self, rebase: crate::zab::testing::rebase::Rebase) {
-        for write in self.writes.values_mut() {
+        for (_, write) in self.writes.iter_mut() {
             rebase.instant(&mut write.deadline);
             rebase.instant(&mut write.expiry);
         }
-        for (_, times) in self.reads.values_mut() {
+        for (_, (_, times)) in self.reads.iter_mut() {
             rebase.instant(&mut times.deadline);
             rebase.instant(&mut times.expiry);
         }
-        let deadlines = core::mem::take(&mut self.deadlines).into_iter();
-        let moved = deadlines.map(|(mut at, waiting)| {
+        for ((mut at, waiting), ()) in self.deadlines.take() {
             rebase.instant(&mut at);
-            (at, waiting)
-        });
-        self.deadlines = moved.collect();
+            self.deadlines.insert((at, waiting), ());
+        }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -138,7 +136,7 @@ impl Requests {
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.deadlines.first().map(|(at, _)| *at)
+        self.deadlines.first().map(|(at, _)| at)
     }
 
     /// Adds a write, which waits for a leader until the time `patience` or until its own deadline,
@@ -149,7 +147,7 @@ impl Requests {
         self.next_seq += 1;
         self.bytes += body.len();
         let expiry = deadline.min(patience);
-        self.deadlines.insert((expiry, Waiting::Write(seq)));
+        self.deadlines.insert((expiry, Waiting::Write(seq)), ());
         let ticket = Some(ticket);
         self.writes.insert(seq, Write { ticket, body, deadline, expiry, sent: false, grows });
     }
@@ -166,7 +164,7 @@ impl Requests {
 
     /// True if writes wait to be sent to a leader.
     pub(crate) fn holds_writes(&self) -> bool {
-        self.writes.range(self.held_from..).next().is_some()
+        self.writes.tail(self.held_from).next().is_some()
     }
 
     /// Marks waiting writes as sent, and returns them in arrival order. Stops once their total size
@@ -174,7 +172,7 @@ impl Requests {
     pub(crate) fn send_writes(&mut self, mut room: usize) -> Vec<Forwarded> {
         let boot = self.boot;
         let mut list = Vec::new();
-        for (seq, write) in self.writes.range_mut(self.held_from..) {
+        for (seq, write) in self.writes.tail_mut(self.held_from) {
             if room == 0 {
                 break;
             }
@@ -208,13 +206,13 @@ impl Requests {
             self.writes.iter().filter(|(_, w)| !w.sent).map(|(seq, _)| *seq).collect();
         self.held_from = self.next_seq;
         for seq in lost.iter().chain(&held) {
-            let Some(mut write) = self.writes.remove(seq) else {
+            let Some(mut write) = self.writes.remove(*seq) else {
                 continue;
             };
             if write.sent {
                 self.sent -= write.body.len();
             }
-            self.deadlines.remove(&(write.expiry, Waiting::Write(*seq)));
+            self.deadlines.remove((write.expiry, Waiting::Write(*seq)));
             if write.ticket.is_none() {
                 self.bytes -= write.body.len();
                 continue;
@@ -223,7 +221,7 @@ impl Requests {
             write.sent = false;
             let seq = self.next_seq;
             self.next_seq += 1;
-            self.deadlines.insert((write.expiry, Waiting::Write(seq)));
+            self.deadlines.insert((write.expiry, Waiting::Write(seq)), ());
             self.writes.insert(seq, write);
         }
         again
@@ -263,14 +261,14 @@ impl Requests {
     /// leader, it can wait until the client's `deadline`.
     pub(crate) fn hold_read(&mut self, ticket: Ticket, patience: Instant, deadline: Instant) {
         let expiry = patience.min(deadline);
-        self.deadlines.insert((expiry, Waiting::Read(ticket)));
+        self.deadlines.insert((expiry, Waiting::Read(ticket)), ());
         self.reads.insert(ticket, (Read::Held, Times { expiry, deadline }));
         self.held.insert(ticket);
     }
 
     /// Adds a local read that waits until the node has applied the revision `seen`.
     pub(crate) fn hold_await(&mut self, ticket: Ticket, deadline: Instant, seen: Revision) {
-        self.deadlines.insert((deadline, Waiting::Read(ticket)));
+        self.deadlines.insert((deadline, Waiting::Read(ticket)), ());
         self.reads.insert(ticket, (Read::Awaits(seen), Times { expiry: deadline, deadline }));
         self.awaiting.insert((seen, ticket));
     }
@@ -284,7 +282,7 @@ impl Requests {
         }
         let tickets: Vec<Ticket> = core::mem::take(&mut self.held).into_iter().collect();
         for ticket in &tickets {
-            if let Some((read, _)) = self.reads.get_mut(ticket) {
+            if let Some((read, _)) = self.reads.get_mut(*ticket) {
                 *read = Read::Asked(question);
             }
         }
@@ -297,7 +295,7 @@ impl Requests {
     /// entry `index` is applied.
     pub(crate) fn indexed(&mut self, question: u64, index: Txid) {
         for ticket in self.questions.remove(&question).into_iter().flatten() {
-            if let Some((read, _)) = self.reads.get_mut(&ticket) {
+            if let Some((read, _)) = self.reads.get_mut(ticket) {
                 *read = Read::Indexed(index);
                 self.indexed.insert((index, ticket));
             }
@@ -320,7 +318,7 @@ impl Requests {
     /// node cannot serve them.
     pub(crate) fn refuse_held(&mut self, out: &mut Actions) {
         let why = RefuseReason::NoLeader;
-        let held = self.writes.range(self.held_from..);
+        let held = self.writes.tail(self.held_from);
         for seq in held.map(|(seq, _)| *seq).collect::<Vec<_>>() {
             let ticket = self.remove_write(seq).and_then(|write| write.ticket);
             ticket.into_iter().for_each(|ticket| out.call(Upcall::Refuse { ticket, why }));
@@ -335,7 +333,7 @@ impl Requests {
 
     /// Refuses waiting writes that make the state grow, because there is no room for more data.
     pub(crate) fn refuse_growing(&mut self, out: &mut Actions) {
-        let held = self.writes.range(self.held_from..).filter(|(_, write)| write.grows);
+        let held = self.writes.tail(self.held_from).filter(|(_, write)| write.grows);
         for seq in held.map(|(seq, _)| *seq).collect::<Vec<_>>() {
             let ticket = self.remove_write(seq).and_then(|write| write.ticket);
             let why = RefuseReason::NoSpace;
@@ -350,7 +348,7 @@ impl Requests {
         let open = self.indexed.split_off(&(commit, Ticket::new(u64::MAX)));
         let asked = core::mem::take(&mut self.questions).into_values().flatten();
         for ticket in asked.chain(open.into_iter().map(|(_, ticket)| ticket)) {
-            if let Some((read, _)) = self.reads.get_mut(&ticket) {
+            if let Some((read, _)) = self.reads.get_mut(ticket) {
                 *read = Read::Held;
                 self.held.insert(ticket);
             }
@@ -365,13 +363,14 @@ impl Requests {
     /// their deadline, and then have an unknown outcome.
     pub(crate) fn expire(&mut self, now: Instant, led: bool, out: &mut Actions) {
         let why = if led { RefuseReason::Busy } else { RefuseReason::NoLeader };
-        while let Some((_, waiting)) = self.deadlines.pop_first_if(now) {
+        while let Some((at, waiting)) = self.deadlines.first().filter(|(at, _)| *at <= now) {
+            self.deadlines.remove((at, waiting));
             match waiting {
                 Waiting::Write(seq) => {
                     let waits = |write: &&mut Write| (write.sent || led) && write.deadline > now;
-                    if let Some(write) = self.writes.get_mut(&seq).filter(waits) {
+                    if let Some(write) = self.writes.get_mut(seq).filter(waits) {
                         write.expiry = write.deadline;
-                        self.deadlines.insert((write.expiry, Waiting::Write(seq)));
+                        self.deadlines.insert((write.expiry, Waiting::Write(seq)), ());
                         continue;
                     }
                     let Some(write) = self.remove_write(seq) else { continue };
@@ -379,9 +378,9 @@ impl Requests {
                 }
                 Waiting::Read(ticket) => {
                     let waits = |(_, times): &&mut (Read, Times)| led && times.deadline > now;
-                    if let Some((_, times)) = self.reads.get_mut(&ticket).filter(waits) {
+                    if let Some((_, times)) = self.reads.get_mut(ticket).filter(waits) {
                         times.expiry = times.deadline;
-                        self.deadlines.insert((times.expiry, Waiting::Read(ticket)));
+                        self.deadlines.insert((times.expiry, Waiting::Read(ticket)), ());
                         continue;
                     }
                     self.remove_read(ticket);
@@ -394,10 +393,10 @@ impl Requests {
 
     /// Answers all requests, because the node stops.
     pub(crate) fn stop(&mut self, out: &mut Actions) {
-        for (_, write) in core::mem::take(&mut self.writes) {
+        for (_, write) in self.writes.take() {
             self.give_up(write, RefuseReason::Stopping, out);
         }
-        for (ticket, _) in core::mem::take(&mut self.reads) {
+        for (ticket, _) in self.reads.take() {
             out.call(Upcall::Refuse { ticket, why: RefuseReason::Stopping });
         }
         let next_seq = self.next_seq;
@@ -412,7 +411,7 @@ impl Requests {
             self.remove_read(*ticket);
         }
         let mut unsent = Vec::new();
-        for (seq, write) in &mut self.writes {
+        for (seq, write) in self.writes.iter_mut() {
             if write.ticket.is_some_and(|ticket| gone.contains(&ticket)) {
                 write.ticket = None;
                 if !write.sent {
@@ -434,18 +433,18 @@ impl Requests {
     }
 
     fn remove_write(&mut self, seq: u64) -> Option<Write> {
-        let write = self.writes.remove(&seq)?;
+        let write = self.writes.remove(seq)?;
         self.bytes -= write.body.len();
         if write.sent {
             self.sent -= write.body.len();
         }
-        self.deadlines.remove(&(write.expiry, Waiting::Write(seq)));
+        self.deadlines.remove((write.expiry, Waiting::Write(seq)));
         Some(write)
     }
 
     fn remove_read(&mut self, ticket: Ticket) {
-        let Some((read, Times { expiry, .. })) = self.reads.remove(&ticket) else { return };
-        self.deadlines.remove(&(expiry, Waiting::Read(ticket)));
+        let Some((read, Times { expiry, .. })) = self.reads.remove(ticket) else { return };
+        self.deadlines.remove((expiry, Waiting::Read(ticket)));
         match read {
             Read::Held => {
                 self.held.remove(&ticket);
@@ -458,20 +457,5 @@ impl Requests {
                 self.awaiting.remove(&(seen, ticket));
             }
         }
-    }
-}
-
-/// Extends the set of deadlines with a method that removes the first deadline if it has passed.
-trait Expired {
-    fn pop_first_if(&mut self, now: Instant) -> Option<(Instant, Waiting)>;
-}
-
-impl Expired for BTreeSet<(Instant, Waiting)> {
-    fn pop_first_if(&mut self, now: Instant) -> Option<(Instant, Waiting)> {
-        let first = *self.first()?;
-        (first.0 <= now).then(|| {
-            self.remove(&first);
-            first
-        })
     }
 }

@@ -104,15 +104,14 @@ impl Reigning {
         &mut self,
         cx: &mut Cx<'_>,
         conn: ConnId,
-        requests: Vec<Forwarded>,
+        mut requests: Vec<Forwarded>,
     ) -> Handled {
         let limits = &cx.s.cfg.limits;
         // Each write is checked separately, so that an invalid one does not affect the others.
-        let (large, requests): (Vec<Forwarded>, Vec<Forwarded>) =
-            requests.into_iter().partition(|request| request.body.len() > limits.command_bytes);
+        let is_large = |request: &mut Forwarded| request.body.len() > limits.command_bytes;
+        let large: Vec<Forwarded> = requests.extract_if(.., is_large).collect();
         let knows = |request: &Forwarded| planted!(NumberUnsupported, (cx.s.cfg.knows.0)(&request.body) => true);
-        let (mut requests, unsupported): (Vec<Forwarded>, Vec<Forwarded>) =
-            requests.into_iter().partition(knows);
+        let unsupported: Vec<Forwarded> = requests.extract_if(.., |it| !knows(it)).collect();
         if !large.is_empty() || !unsupported.is_empty() {
             // All writes of a message can share one buffer. Copy the accepted writes, so that the
             // buffer with the refused ones can be freed.
