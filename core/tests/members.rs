@@ -2,13 +2,14 @@
 
 mod net;
 
-use net::{LATENCY, Net, Packet, SECOND, n};
+use net::{LATENCY, Net, Packet, SECOND, history, n};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use zabkeeper_core::words::{ChangeId, Epoch, Incarnation, Instant, NodeId, Ticket, Txid, Version};
 use zabkeeper_core::zab::{
-    Addresses, AdminRequest, ChangeError, ChangeRequest, ChangeStage, ChangeStatus, ChangeStep,
-    Event, HaltReason, Member, MemberKind, Membership, Message, Submission, TargetRole,
+    Addresses, AdminRequest, Base, ChangeError, ChangeRequest, ChangeStage, ChangeStatus,
+    ChangeStep, Event, HaltReason, Image, Member, MemberKind, Membership, Message, Position,
+    Submission, TargetRole,
 };
 
 fn addresses(id: u32) -> Addresses {
@@ -207,6 +208,16 @@ fn a_removed_node_halts_although_its_old_majority_is_gone() {
     let mut five = five_without_the_first();
     five.net.crash(2);
     five.net.start(1, 3, 2, 77);
+    five.net.pass(20 * SECOND);
+    assert_eq!(five.dismissed(), [1].into());
+}
+
+#[test]
+fn a_removed_node_halts_although_it_lost_its_disk() {
+    let mut five = five_without_the_first();
+    let (membership, _) = history(3, 1);
+    five.net.disks.insert(1, Image::new(Base { at: Position::ZERO, membership }));
+    five.net.start(1, 3, 1, 77);
     five.net.pass(20 * SECOND);
     assert_eq!(five.dismissed(), [1].into());
 }

@@ -15,8 +15,8 @@ pub use inputs::{ClientRequest, Input, Request};
 pub use outputs::{News, Outputs};
 
 use crate::words::{
-    ConnId, Digest, End, Instant, Micros, Now, QueueMap, ReadLevel, RefuseReason, Revision,
-    SessionId, Ticket,
+    ConnId, Digest, Instant, Micros, Now, QueueMap, ReadLevel, RefuseReason, Revision, SessionId,
+    Ticket,
 };
 use crate::zab::{
     Actions, Config, Event, Knows, Node, Obstacle, Position, Recovered, RestoreError, Status,

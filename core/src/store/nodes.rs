@@ -27,7 +27,7 @@ pub(super) struct Nodes {
     /// The slot of each key.
     index: BTreeMap<Key, u32>,
     slots: Vec<Node>,
-    /// Slots without a key. They contain [`Node::vacant`].
+    /// Slots without a key. They contain [`Node::vacant`], and are kept for later keys.
     free: Vec<u32>,
     /// The cache. The number of sets is zero or a power of two.
     recent: Vec<Set>,
@@ -72,7 +72,7 @@ impl Nodes {
             self.remember(key, slot);
             Some(slot)
         })?;
-        self.slots.get_mut(slot as usize)
+        Some(self.node_mut(slot))
     }
 
     /// Adds or replaces a node, and returns the replaced one.
@@ -83,7 +83,7 @@ impl Nodes {
             is_new = true;
             free.pop().unwrap_or_else(|| push(slots, Node::vacant()))
         });
-        let old = mem::replace(&mut self.slots[slot as usize], node);
+        let old = mem::replace(self.node_mut(slot), node);
         if !is_new {
             return Some(old);
         }
@@ -98,7 +98,7 @@ impl Nodes {
             way.take_if(|(_, cached)| *cached == slot);
         }
         self.free.push(slot);
-        Some(mem::replace(&mut self.slots[slot as usize], Node::vacant()))
+        Some(mem::replace(self.node_mut(slot), Node::vacant()))
     }
 
     /// All nodes, in the order of their keys.
@@ -140,7 +140,11 @@ impl Nodes {
     }
 
     fn node(&self, slot: u32) -> &Node {
-        &self.slots[slot as usize]
+        self.slots.get(slot as usize).expect("every key has a slot")
+    }
+
+    fn node_mut(&mut self, slot: u32) -> &mut Node {
+        self.slots.get_mut(slot as usize).expect("every key has a slot")
     }
 
     fn set_of(&self, key: &Key) -> usize {
@@ -162,9 +166,8 @@ impl Nodes {
         }
         let set = self.set_of(&key);
         if let Some(Set(ways)) = self.recent.get_mut(set) {
-            let replaced = ways.iter().position(Option::is_none).unwrap_or(WAYS - 1);
-            ways[replaced] = Some((key, slot));
-            ways[..=replaced].rotate_right(1);
+            // Shifts the older keys up to the first free way. A full set loses its oldest key.
+            ways.iter_mut().try_fold((key, slot), |newer, way| way.replace(newer));
         }
     }
 }

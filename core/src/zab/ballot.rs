@@ -1,6 +1,6 @@
 //! Creates this node's votes, and handles rejections by other members.
 
-use crate::words::{NodeId, Round};
+use crate::words::{NodeId, Round, Txid};
 use crate::zab::cx::{Cx, Next};
 use crate::zab::error::HaltReason;
 use crate::zab::event::Action;
@@ -86,14 +86,19 @@ impl Cx<'_> {
         if let Rejection::Redirect { members } = why {
             self.s.rejections.explain(by, &members);
             self.redirected(members);
+            // A node with an empty disk cannot tell whether a membership belongs to its ensemble.
+            // It trusts a majority of the configured voters, so that it can ask the present ones.
+            if self.s.recorded_cluster().is_none()
+                && let Some(removal) = self.s.rejections.likely_removal(&self.s.ensemble)
+            {
+                self.s.ensemble.advertise(removal);
+            }
             return self.halt_if_rejected();
         }
         self.note(Note::RejectedBy { peer: Some(by), why: why.clone() });
         // The rejecting member may not yet have received the membership that added this node. In
         // that case, ignore the rejection.
-        let joined = self.s.cfg.joined.map(|joined| joined.version);
-        let added = self.s.ensemble.version_with(self.s.node()).max(joined);
-        if let (Rejection::NotMember { version }, Some(added)) = (&why, added)
+        if let (Rejection::NotMember { version }, Some(added)) = (&why, self.last_included())
             && *version < added
         {
             return planted!(StaleRejectionHalts, Next::Stay => Next::Halt(HaltReason::NotMember));
@@ -102,11 +107,17 @@ impl Cx<'_> {
         self.halt_if_rejected()
     }
 
+    /// The version of the newest membership that is known to contain this node.
+    fn last_included(&self) -> Option<Txid> {
+        let joined = self.s.cfg.joined.map(|joined| joined.version);
+        self.s.ensemble.version_with(self.s.node()).max(joined)
+    }
+
     fn halt_if_rejected(&self) -> Next {
         let State { rejections, ensemble, identity, .. } = &*self.s;
         if rejections.prove_wrong_disk(ensemble) {
             Next::Halt(HaltReason::WrongDisk { ours: identity.incarnation })
-        } else if rejections.prove_removal(identity.node, ensemble) {
+        } else if rejections.prove_removal(self.last_included(), ensemble) {
             Next::Halt(HaltReason::NotMember)
         } else {
             Next::Stay

@@ -196,7 +196,8 @@ pub enum Rejection {
     WrongDisk,
     /// The peer's disk is an old copy, or has lost data that the peer acknowledged.
     OldDisk,
-    /// The peer is not a member.
+    /// The peer is not a member. On a connection, [`Rejection::Redirect`] follows if the peer has
+    /// an older membership.
     NotMember {
         /// The version of the rejecting node's membership, which does not contain the peer.
         version: Txid,
@@ -229,7 +230,7 @@ pub enum Rejection {
 pub enum Message {
     /// A follower identifies itself, in the first message on a connection.
     FollowerInfo(FollowerInfo),
-    /// A leader or follower rejects the other node, in the last message on a connection.
+    /// A leader or follower rejects the other node, and then closes the connection.
     Rejected(Rejection),
     /// The leader proposes its epoch, and announces the parameters of the connection.
     LeaderInfo {

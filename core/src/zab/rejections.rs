@@ -1,6 +1,6 @@
 //! Decides whether the rejections by other members prove that this node must halt.
 
-use crate::words::NodeId;
+use crate::words::{NodeId, Txid};
 use crate::zab::membership::list::Membership;
 use crate::zab::membership::quorum::Ensemble;
 use crate::zab::message::Rejection;
@@ -48,20 +48,74 @@ impl Rejections {
         ensemble.is_majority(|node| self.reasons.get(&node) == Some(&Rejection::WrongDisk))
     }
 
-    /// True if the ensemble no longer needs the node `own`: a majority of the voters of a
-    /// membership without it has recorded that membership, or a later one, as committed.
+    /// The membership without this node, once a majority of the known voters says that this node is
+    /// not a member.
+    pub(crate) fn likely_removal(&self, ensemble: &Ensemble) -> Option<Arc<Membership>> {
+        let rejects = |node| matches!(self.reasons.get(&node), Some(Rejection::NotMember { .. }));
+        self.removal.clone().filter(|_| ensemble.is_majority(rejects))
+    }
+
+    /// True if the ensemble no longer needs this node: a majority of the voters of a membership
+    /// that removes it has recorded that membership, or a later one, as committed. `included` is
+    /// the version of the newest membership that is known to contain this node.
     ///
     /// The voters of an older membership prove nothing, because they may be a minority of the
     /// present voters.
-    pub(crate) fn prove_removal(&self, own: NodeId, ensemble: &Ensemble) -> bool {
+    pub(crate) fn prove_removal(&self, included: Option<Txid>, ensemble: &Ensemble) -> bool {
         self.removal.iter().chain([ensemble.committed()]).any(|members| {
-            let is_without = !members.members().contains_key(&own);
+            let removes = Some(members.version()) > included;
             members.is_majority(|node| match self.reasons.get(&node) {
                 Some(Rejection::NotMember { version }) => {
-                    *version == members.version() || is_without && *version > members.version()
+                    *version == members.version() || removes && *version > members.version()
                 }
                 _ => false,
             })
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::words::{ClusterId, Epoch};
+    use crate::zab::membership::member::Member;
+    use alloc::string::String;
+
+    fn version(counter: u64) -> Txid {
+        Txid::new(Epoch::new(1), counter).unwrap()
+    }
+
+    fn members(counter: u64, voters: u32) -> Arc<Membership> {
+        let member = |id| (NodeId::new(id), Member::initial(String::new(), String::new()));
+        let members = (1..=voters).map(member).collect();
+        Arc::new(Membership::new(version(counter), ClusterId::new(9), members))
+    }
+
+    /// Rejections by the nodes 1 to `nodes`, which have recorded the membership with the version 9.
+    fn rejected_by(nodes: u32, ensemble: &Ensemble) -> Rejections {
+        let mut rejections = Rejections::default();
+        for node in (1..=nodes).map(NodeId::new) {
+            rejections.insert(node, Rejection::NotMember { version: version(9) }, ensemble);
+        }
+        rejections
+    }
+
+    #[test]
+    fn a_membership_from_before_the_admission_is_no_removal() {
+        let ensemble = Ensemble::new(members(3, 3));
+        let rejections = rejected_by(2, &ensemble);
+        assert!(rejections.prove_removal(Some(version(2)), &ensemble));
+        assert!(!rejections.prove_removal(Some(version(4)), &ensemble));
+    }
+
+    #[test]
+    fn only_the_membership_that_a_rejection_names_counts() {
+        let (ensemble, included) = (Ensemble::new(members(3, 5)), Some(version(3)));
+        let mut rejections = rejected_by(2, &ensemble);
+        rejections.explain(NodeId::new(1), &members(8, 3));
+        rejections.explain(NodeId::new(3), &members(9, 3));
+        assert!(!rejections.prove_removal(included, &ensemble));
+        rejections.explain(NodeId::new(1), &members(9, 3));
+        assert!(rejections.prove_removal(included, &ensemble));
     }
 }

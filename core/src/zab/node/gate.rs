@@ -118,7 +118,7 @@ pub(super) fn let_in(cx: &mut Cx<'_>, conn: ConnId, info: FollowerInfo) -> Optio
         Err(why) => {
             let is_removed = matches!(why, Rejection::NotMember { .. });
             cx.send(conn, Message::Rejected(why));
-            if is_removed && info.cluster.is_some() && info.cluster == cx.s.cluster() {
+            if is_removed {
                 // The node must ask the present voters before it halts.
                 send_newer_members(cx, conn, &info);
             }
@@ -144,7 +144,7 @@ fn recognise(cx: &mut Cx<'_>, info: &FollowerInfo) -> Result<Version, Rejection>
         cx.note(Note::DuplicateId(info.node));
         return Err(Rejection::WrongDisk);
     }
-    if cx.s.ensemble.member(info.node).is_none() {
+    if cx.s.ensemble.member(info.node).is_none() && !formed_apart(cx, info.cluster) {
         return Err(Rejection::NotMember { version: cx.s.ensemble.committed().version() });
     }
     if is_other_disk(cx, info.node, info.cluster, info.incarnation) {
