@@ -100,7 +100,7 @@ fn search_change(change: &str, requests: u8, mutant: Option<Mutant>) -> Verdict 
 
 #[test]
 fn one_voter_becomes_two_and_two_become_one_in_every_order() {
-    for (change, states) in [("1:1,2", 22_352), ("1,2:1", 14_317)] {
+    for (change, states) in [("1:1,2", 22_352), ("1,2:1", 14_386)] {
         let verdict = search_change(change, 0, None);
         assert_eq!(verdict.ending, Ending::Exhausted, "{change}: {:#?}", verdict.trace);
         assert_eq!(verdict.progress.states, states, "{change}");

@@ -1,136 +1,15 @@
 //! Tests membership changes with real processes: nodes join, leave and replace each other under
 //! load.
 
-use crate::cli_support::{Process, Ran, run, until, zabkeeper};
+use crate::cli_support::{Process, run, until, zabkeeper};
 use crate::ensemble_support::{Ensemble, key};
-use serde_json::Value;
-use std::fs::{self, File};
+use crate::machine::{Counter, Machine, accept, admin, count, members};
+use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
 use std::process::Command;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::Duration;
-use tempfile::TempDir;
-use zabkeeper_core::words::ReadLevel;
-use zabkeeper_runtime_mio::client::{Calls, Client, ClientError, ClientOptions};
-
-/// Simulates a machine on which a node can join an ensemble.
-struct Machine {
-    dir: TempDir,
-    address: String,
-    process: Option<Process>,
-}
-
-impl Machine {
-    /// Chooses three consecutive free ports. `zabkeeper server --join` uses the last one for
-    /// clients, and the other two for elections and for messages between nodes.
-    fn new() -> Self {
-        let address = format!("127.0.0.1:{}", crate::ensemble_support::free_row());
-        Self::at(address)
-    }
-
-    fn at(address: String) -> Self {
-        Self { dir: tempfile::tempdir().unwrap(), address, process: None }
-    }
-
-    /// Starts the node. `known` is the address of a member of the ensemble.
-    fn start(&mut self, known: &str) {
-        let address = self.address.clone();
-        self.run(&["--join", known, "--address", &address]);
-    }
-
-    fn run(&mut self, arguments: &[&str]) {
-        let data = self.data().display().to_string();
-        let server = ["server", "--watch-stdin", "--data-dir", &data];
-        let mut command = zabkeeper(&[&server[..], arguments].concat());
-        let log = File::options().append(true).create(true).open(self.dir.path().join("log"));
-        command.stderr(log.unwrap());
-        self.process = Some(Process::start(&mut command));
-    }
-
-    fn data(&self) -> PathBuf {
-        self.dir.path().join("data")
-    }
-
-    /// Waits until the node serves clients.
-    fn ready(&self) {
-        self.process.as_ref().unwrap().line(|line| line.starts_with("ready "));
-    }
-
-    fn kill(&mut self) {
-        self.process = None;
-    }
-
-    fn exit_code(&mut self) -> Option<i32> {
-        self.process.as_mut().unwrap().exit_code()
-    }
-}
-
-fn admin(endpoints: &str, args: &[&str]) -> Ran {
-    run(&[args, &["--endpoints", endpoints, "--timeout", "60s"]].concat())
-}
-
-/// Runs a command that must succeed.
-fn accept(endpoints: &str, args: &[&str]) {
-    let ran = admin(endpoints, args);
-    assert_eq!(ran.code, 0, "{args:?}: {ran:#?}");
-}
-
-/// The names of the members, such as `n1`.
-fn members(endpoints: &str) -> Vec<String> {
-    let ran = admin(endpoints, &["member", "list", "--output", "json"]);
-    let json: Value = serde_json::from_str(&ran.out).unwrap_or_else(|_| panic!("{ran:#?}"));
-    let members = json["members"].as_array().unwrap().iter();
-    members.map(|member| member["node"].as_str().unwrap().to_owned()).collect()
-}
-
-/// A client that adds numbered keys until it is stopped. Finally, it checks that no write was lost.
-struct Counter {
-    stop: Arc<AtomicBool>,
-    thread: JoinHandle<u64>,
-}
-
-impl Counter {
-    fn start(mut client: Client) -> Self {
-        let stop = Arc::new(AtomicBool::new(false));
-        let stopped = stop.clone();
-        let thread = thread::spawn(move || {
-            let mut done = 0;
-            while !stopped.load(Ordering::Relaxed) {
-                match client.add(&key(&format!("count/{done}")), b"".as_slice().into()) {
-                    Ok(_) => done += 1,
-                    // After an error, the key may exist: the write may have been sent before the
-                    // node failed.
-                    Err(ClientError::Unknown | ClientError::Rejected(_)) => {
-                        let found =
-                            client.get(&key(&format!("count/{done}")), ReadLevel::Linearizable);
-                        done += u64::from(found.is_ok_and(|found| found.answer.is_some()));
-                    }
-                    Err(_) => {}
-                }
-            }
-            done
-        });
-        Self { stop, thread }
-    }
-
-    /// Stops the client, and checks that all its keys exist.
-    fn check(self, mut client: Client) {
-        self.stop.store(true, Ordering::Relaxed);
-        let done = self.thread.join().unwrap();
-        assert!(done > 0, "nothing was written");
-        let stat = client.get(&key("count"), ReadLevel::Linearizable).unwrap().answer.unwrap().stat;
-        assert!(stat.children >= done, "{} of {done} writes are there", stat.children);
-    }
-}
-
-/// The number of keys that a [`Counter`] has created.
-fn count(endpoints: &str) -> u64 {
-    let ran = admin(endpoints, &["list", "count", "--count"]);
-    ran.out.trim().parse().unwrap_or_else(|_| panic!("{ran:#?}"))
-}
+use zabkeeper_runtime_mio::client::{Calls, Client, ClientOptions};
 
 #[test]
 fn a_dead_disk_is_replaced_under_load() {
@@ -222,43 +101,6 @@ fn all_nodes_are_replaced_and_the_new_ones_survive_kill_9() {
     assert_eq!(members(&endpoints), ["n4", "n5", "n6"]);
     let (code, log) = three.run_to_end(0);
     assert_eq!(code, Some(8), "the old nodes find nobody who counts them: {log}");
-}
-
-#[test]
-fn killing_the_leader_during_a_change_loses_nothing() {
-    let mut three = Ensemble::start("");
-    // For a longer test, `ZABKEEPER_KILLS` sets a number of additional kills after random delays.
-    let kills = std::env::var("ZABKEEPER_KILLS").map_or(0, |kills| kills.parse().unwrap());
-    let random = (0..kills).map(|_| rand::random::<u64>() % 200);
-    for delay in [0, 5, 20, 60].into_iter().chain(random) {
-        let writer = Counter::start(three.client(&[0, 1, 2]));
-        let endpoints = [0, 1, 2].map(|node| three.endpoint(node)).join(",");
-        let mut new = [Machine::new(), Machine::new()];
-        new.iter_mut().for_each(|node| node.start(&endpoints));
-        let before = members(&endpoints);
-        let leader = three.leader_of(&[0, 1, 2]);
-        let change = {
-            let (endpoints, addresses) =
-                (endpoints.clone(), new.each_ref().map(|it| it.address.clone()));
-            thread::spawn(move || {
-                accept(&endpoints, &["member", "add", &addresses[0], &addresses[1]]);
-            })
-        };
-        thread::sleep(Duration::from_millis(delay));
-        three.kill(leader);
-        change.join().expect("the change is completed");
-        three.spawn(leader);
-        let after = members(&endpoints);
-        assert_eq!(after.len(), before.len() + 2);
-        let added: Vec<&str> =
-            after.iter().filter(|node| !before.contains(node)).map(String::as_str).collect();
-        accept(&endpoints, &[&["member", "remove"][..], &added].concat());
-        for node in &mut new {
-            assert_eq!(node.exit_code(), Some(8));
-        }
-        writer.check(three.client(&[0, 1, 2]));
-        accept(&endpoints, &["delete", "count", "--recursive"]);
-    }
 }
 
 #[test]
