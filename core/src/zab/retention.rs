@@ -71,15 +71,19 @@ impl State {
     ///
     /// For absent followers, the disk keeps the newest entries, up to a share of the state's size.
     /// A follower that needs older entries gets a snapshot, which is cheaper. For a follower that
-    /// is being synchronised, the limit is higher, and grows with the follower's progress.
+    /// is connected, the limit is higher, and grows with the follower's progress. But it never
+    /// exceeds the size of a large state, so that a slow follower cannot fill this node's disk.
     fn keep(&self, pin: Option<Pin>) -> Option<Keep> {
         const SHARE: usize = 3;
+        /// The limit for a connected follower if the state is smaller than this.
+        const SMALL_STATE: usize = 96 << 20;
         let limits = &self.cfg.limits;
         let weight = self.weight?;
         let share = (weight / SHARE).max(limits.checkpoint_bytes).min(limits.journal_bytes);
         planted!(KeepNothing: pin = None);
         let worth = pin.map_or(0, |pin| pin.worth.min(weight));
-        let most = limits.journal_bytes.max(self.log_limit() / 2).max(worth);
+        let lag = limits.journal_bytes.min(weight.max(SMALL_STATE));
+        let most = lag.max(self.log_limit() / 2).max(worth);
         Some(Keep { after: pin.map(|pin| pin.at), most: most as u64, bytes: share as u64 })
     }
 

@@ -26,6 +26,21 @@ impl Bench {
 }
 
 #[test]
+fn the_log_for_a_slow_follower_is_limited_by_the_state() {
+    for (state_mib, most_mib) in [(2, 96), (300, 300), (5_000, 1_024)] {
+        let mut bench = Bench::established();
+        bench.node.weigh(state_mib << 20);
+        bench.event(Event::SpaceShort(true));
+        bench.pass(Micros::millis(200));
+        let most = bench.take().into_iter().find_map(|action| match action {
+            Action::KeepLog(keep) => Some(keep.most),
+            _ => None,
+        });
+        assert_eq!(most, Some(most_mib << 20));
+    }
+}
+
+#[test]
 fn a_leader_whose_disk_stalls_steps_down() {
     let mut bench = Bench::established();
     bench.hold_disk = true;
