@@ -28,6 +28,7 @@ impl Short {
         self.bytes.get(..self.len).unwrap_or_default()
     }
 
+    #[expect(clippy::indexing_slicing, reason = "`last` stays below `LONGEST`")]
     fn varint(&mut self, mut value: u64) {
         let Some(place) =
             self.bytes.get_mut(self.len..).and_then(<[u8]>::first_chunk_mut::<LONGEST>)
