@@ -31,7 +31,7 @@ pub(super) struct Budget {
     limit: usize,
     pub(super) all: Charge,
     /// Size of the changes that some watches have not reported yet.
-    changes: usize,
+    pub(super) changes: usize,
 }
 
 impl Budget {
@@ -48,10 +48,6 @@ impl Budget {
         all.unsent = all.unsent - before.unsent + now.unsent;
         all.watches = all.watches - before.watches + now.watches;
         all.replies = all.replies - before.replies + now.replies;
-    }
-
-    pub(super) const fn set_changes(&mut self, bytes: usize) {
-        self.changes = bytes;
     }
 
     /// Number of bytes that are free for large data. A quarter of the budget is kept for small

@@ -26,14 +26,9 @@ impl Service {
         // after the last read or write. After that, only idle timeouts are left to check.
         let runs = soon <= self.active.after(self.limits.request).after(self.limits.stall);
         let waits = !self.reading.is_empty() || !self.blocked.is_empty() || self.wants_memory();
-        match runs || waits {
-            _ if self.conns.is_empty() => None,
-            true => Some(soon),
-            false if self.topics.watches() > 0 => {
-                Some(self.next_idle.min(self.heartbeat).max(soon))
-            }
-            false => Some(self.next_idle),
-        }
+        let heartbeat = (self.topics.watches() > 0).then_some(self.heartbeat);
+        let later = heartbeat.map_or(self.next_idle, |at| self.next_idle.min(at).max(soon));
+        (!self.conns.is_empty()).then_some(if runs || waits { soon } else { later })
     }
 
     /// Closes connections that are idle or too slow. Refuses requests that could not start before
@@ -104,7 +99,7 @@ impl Service {
         let short = now.since(*self.short_since.get_or_insert(now));
         let (span, count) = match short > limits.stall {
             true => (Micros::new(0), 1),
-            false => (limits.short_stall(), HOARDERS),
+            false => (Micros::new(limits.stall.get() / 10), HOARDERS),
         };
         let holders = self.conns.iter().filter(|(_, it)| it.hoards(now, span, limits.large()));
         let mut holders: Vec<_> = holders.map(|(conn, it)| (it.uses(), conn)).collect();
@@ -137,18 +132,5 @@ impl Service {
     pub fn shed(&mut self, transport: &mut impl Transport) -> bool {
         let stalest = self.conns.iter().min_by_key(|(_, it)| it.progress).map(|(conn, _)| conn);
         stalest.inspect(|conn| self.close(*conn, None, transport)).is_some()
-    }
-
-    /// Closes a connection, unless it is already closed.
-    pub(super) fn close(
-        &mut self,
-        conn: ConnId,
-        why: Option<Fault>,
-        transport: &mut impl Transport,
-    ) {
-        if self.conns.get(conn).is_some() {
-            transport.close(conn, why);
-            self.closed(conn);
-        }
     }
 }

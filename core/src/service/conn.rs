@@ -3,7 +3,7 @@
 use super::budget::{Charge, SMALL};
 use super::limits::Limits;
 use super::transport::{Asked, Fault, Sent};
-use crate::store::{Answer, Found, Stepped, Watch, bytes_of};
+use crate::store::{Answer, Watch};
 use crate::words::{End, Instant, Micros, SessionId, Ticket};
 use alloc::collections::{BTreeMap, VecDeque};
 use core::mem;
@@ -100,7 +100,7 @@ pub(super) struct Conn {
 }
 
 /// A request whose reply has not been sent.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Open {
     pub(super) id: u64,
     pub(super) ticket: Ticket,
@@ -144,6 +144,10 @@ impl Conn {
         *if open.end.is_some() { &mut self.replies } else { &mut self.asked } += bytes;
         self.lists |= open.page;
         self.requests.push_back(Open { bytes, ..open });
+        // A refused listing needs no memory for its page.
+        if !self.needs_outgoing() {
+            self.outgoing = 0;
+        }
     }
 
     /// Finds the unanswered request with this ticket. `requests` is sorted by ticket.
@@ -265,7 +269,8 @@ impl Conn {
     pub(super) fn fault(&mut self, now: Instant, limits: &Limits) -> Option<Fault> {
         let silent = now.since(self.progress);
         let is_idle = self.is_idle() && self.watches.is_empty() && !self.queued;
-        if self.control && silent > limits.control_stay() || is_idle && silent > limits.idle {
+        let overstays = self.control && silent.get() > limits.stall.get() / 2;
+        if overstays || is_idle && silent > limits.idle {
             return Some(Fault::Idle);
         }
         // The deadline for an incomplete request is suspended while the node does not read from the
@@ -299,18 +304,5 @@ impl Conn {
 
 /// Approximate memory of a reply that is not encoded yet, in bytes.
 pub(super) fn weight(end: &End<Answer>) -> usize {
-    let End::Done { answer, .. } = end else { return REST };
-    let node = |found: &Found| REST + found.value.as_ref().map_or(0, |value| value.len());
-    let step = |step: &Stepped| match step {
-        Stepped::Got(Some(found)) => node(found),
-        _ => REST,
-    };
-    REST + match answer {
-        Answer::Node(Some(found)) => node(found),
-        Answer::List(Some(page)) => page.nodes.iter().map(node).sum(),
-        Answer::Transacted(done) => done.steps.iter().flatten().map(step).sum(),
-        Answer::Changes(changes) => changes.told.iter().map(|told| bytes_of(&told.effects)).sum(),
-        Answer::Sessions { sessions, .. } => sessions.len() * REST,
-        _ => 0,
-    }
+    REST + if let End::Done { answer, .. } = end { answer.bytes(REST) } else { 0 }
 }

@@ -23,7 +23,8 @@ pub struct Limits {
     /// nor encodes more replies for it.
     pub buffer: usize,
     /// Interval over which the node measures how fast a client reads its replies, to compare it
-    /// with `rate`.
+    /// with `rate`. A status-only connection may be idle for half of this time. While memory is
+    /// short, a connection that uses much of it may stall for a tenth of this time.
     pub stall: Micros,
     /// Lowest rate, in bytes per second, at which a client must read its replies.
     pub rate: usize,
@@ -66,17 +67,6 @@ impl Limits {
     /// Memory reserved for a page of a listing, in bytes.
     pub(super) fn page(&self) -> usize {
         MAX_PAGE_BYTES.min(self.memory / 6)
-    }
-
-    /// Time without progress after which a connection that uses much memory is closed, if other
-    /// connections wait for memory.
-    pub(super) const fn short_stall(&self) -> Micros {
-        Micros::new(self.stall.get() / 10)
-    }
-
-    /// Idle timeout of a status-only connection.
-    pub(super) const fn control_stay(&self) -> Micros {
-        Micros::new(self.stall.get() / 2)
     }
 }
 

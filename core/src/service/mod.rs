@@ -146,7 +146,7 @@ impl Service {
         if let Some(addr) = it.addr.filter(|_| !it.control) {
             planted!(KeepPlace, self.slots.give_back(addr) => ());
         }
-        self.forget_watches(conn, &it);
+        it.watches.iter().for_each(|(id, watch)| self.topics.remove(watch.topic, (conn, *id)));
         let open = it.requests.iter().filter(|open| open.end.is_none());
         self.forgotten.extend(open.map(|open| open.ticket));
         if let Waits::State(ticket) = it.waits {
@@ -155,6 +155,14 @@ impl Service {
         // Drops the connection's requests that the replica has not received yet.
         self.requests.retain(|request| request.ticket.get() as usize & ITSELF != place_of(conn));
         self.reserve();
+    }
+
+    /// Closes a connection, unless it is already closed.
+    fn close(&mut self, conn: ConnId, why: Option<Fault>, transport: &mut impl Transport) {
+        if self.conns.get(conn).is_some() {
+            transport.close(conn, why);
+            self.closed(conn);
+        }
     }
 
     /// Begins the shutdown: new requests are refused.

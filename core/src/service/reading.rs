@@ -9,10 +9,8 @@ use super::conn::{Conn, Open, Waits};
 use super::transport::{Asked, Received, Transport};
 use super::{ITSELF, Load, PLACE_BITS, Service};
 use crate::replica::{ClientRequest, Request};
-use crate::store::{Answer, Command, Op, Query};
-use crate::words::{
-    ConnId, End, Instant, Micros, ReadLevel, RefuseReason, SessionId, Ticket, place_of,
-};
+use crate::store::{Answer, Op, Query};
+use crate::words::{ConnId, End, Instant, Micros, ReadLevel, RefuseReason, Ticket, place_of};
 use crate::zab::Status;
 use alloc::boxed::Box;
 use core::mem;
@@ -39,11 +37,10 @@ impl Service {
     /// end of the connection does not: the client may have stopped long before the connection
     /// failed.
     pub fn ended(&mut self, conn: ConnId) {
-        if let Some(it) = self.conns.get_mut(conn) {
-            it.unread = true;
-            if it.waits == Waits::Nothing {
-                self.queue_for_reading(conn);
-            }
+        let Some(it) = self.conns.get_mut(conn) else { return };
+        it.unread = true;
+        if it.waits == Waits::Nothing {
+            self.queue_for_reading(conn);
         }
     }
 
@@ -93,14 +90,10 @@ impl Service {
             if self.work >= upto {
                 break true;
             }
-            let received = match it.next.take() {
-                Some(asked) => Received::Request(asked),
-                None => {
-                    it.deadline = self.now;
-                    transport.next_request(conn)
-                }
-            };
-            match received {
+            if it.next.is_none() {
+                it.deadline = self.now;
+            }
+            match it.next.take().map_or_else(|| transport.next_request(conn), Received::Request) {
                 Received::Request(asked) => {
                     (it.partial, it.progress) = (None, self.now);
                     planted!(KeepGrant, it.incoming = 0 => ());
@@ -110,10 +103,9 @@ impl Service {
                 }
                 Received::Partial(whole) => {
                     it.partial = (whole > 0).then(|| it.partial.unwrap_or(self.now));
-                    let free = if self.budget.is_short() { SMALL } else { self.limits.large() };
-                    if whole > free.min(self.limits.large()) && whole > it.incoming {
-                        it.waits = Waits::Memory(whole);
-                        self.reserving.push_back(conn);
+                    let large = self.limits.large();
+                    if whole > self.budget.buffer(large).min(large) && whole > it.incoming {
+                        self.suspend(conn, Waits::Memory(whole), None);
                         break false;
                     }
                     if has_read || !it.unread {
@@ -147,7 +139,7 @@ impl Service {
     }
 
     /// Starts a request. Returns false if the request must wait.
-    fn start(&mut self, conn: ConnId, asked: Asked, transport: &mut impl Transport) -> bool {
+    fn start(&mut self, conn: ConnId, mut asked: Asked, transport: &mut impl Transport) -> bool {
         self.work += 1 + planted!(CountEveryRequestOnce, asked.bytes / WORK => 0);
         let Some(it) = self.conns.get_mut(conn) else { return true };
         // If a client slot is free, the status-only connection becomes a normal one. So its client
@@ -160,76 +152,83 @@ impl Service {
         if it.deadline == self.now {
             it.deadline = self.now.after(asked.wait.min(LONGEST_WAIT));
         }
-        let (control, leaderless) = (it.control, it.leaderless && self.load.cut_off);
-        let refused = match &asked.op {
-            Ok(Op::Status) | Err(_) => None,
-            Ok(_) if control => Some(RefuseReason::Full),
-            // An earlier listing on this connection has timed out waiting for a leader, so this
-            // listing is refused immediately.
-            Ok(Op::Read { query, level })
-                if leaderless && is_page(query) && !self.has_reached(query, *level) =>
-            {
-                Some(RefuseReason::NoLeader)
-            }
-            Ok(op) => self.refusal(op),
-        };
-        let waits = match &asked.op {
-            Ok(_) if refused.is_some() => Waits::Nothing,
-            Ok(Op::Write(_)) if self.limits.is_behind(self.load) => Waits::Disk,
-            Ok(Op::Read { query, level }) if is_page(query) => self.page_waits(conn, query, *level),
-            _ => Waits::Nothing,
-        };
-        let Some(it) = self.conns.get_mut(conn) else { return true };
-        let session = asked.op.as_ref().ok().and_then(session_of);
+        let session = asked.op.as_ref().ok().and_then(Op::session);
         if session.is_some() {
             (it.session, it.signed) = (session, self.now);
         }
-        if waits != Waits::Nothing {
-            (it.next, it.waits) = (Some(asked), waits);
-            match waits {
-                Waits::Disk => self.blocked.push(conn),
-                Waits::Memory(_) => self.reserving.push_back(conn),
-                _ => {}
+        let (control, leaderless, deadline) = (it.control, it.leaderless, it.deadline);
+        self.refuse(&mut asked.op, control, leaderless && self.load.cut_off);
+        let waits = match &asked.op {
+            Ok(Op::Write(_)) if self.limits.is_behind(self.load) => Waits::Disk,
+            Ok(Op::Read { query, level }) if query.is_paged() => {
+                self.page_waits(conn, query, *level)
             }
+            _ => Waits::Nothing,
+        };
+        if waits != Waits::Nothing {
+            self.suspend(conn, waits, Some(asked));
             return false;
         }
-        let (id, bytes, deadline) = (asked.id, asked.bytes, it.deadline);
-        let end = match (refused, asked.op) {
-            (Some(why), _) => Some(End::Refused(why)),
-            (None, Err(end)) => Some(*end),
-            (None, Ok(Op::Status)) => Some(status(transport.status())),
-            (None, Ok(op)) => return self.ask(conn, (id, bytes), deadline, op),
-        };
-        let (ticket, watch, page) = (self.last, false, false);
-        self.open(conn, Open { id, ticket, session, watch, page, end, bytes });
-        // A refused listing needs no memory for a page. Releases the memory that was reserved for
-        // it, unless a reply of this connection may still need it.
-        if let Some(it) = self.conns.get_mut(conn).filter(|it| !it.needs_outgoing()) {
-            it.outgoing = 0;
+        let (id, bytes, ticket) = (asked.id, asked.bytes, self.last);
+        let mut open = Open { id, ticket, session, bytes, ..Open::default() };
+        match asked.op {
+            Err(end) => open.end = Some(*end),
+            Ok(Op::Status) => open.end = Some(status(transport.status())),
+            Ok(op) => self.ask(conn, &mut open, deadline, op),
         }
+        if open.end.is_some() {
+            self.queue_for_writing(conn);
+        }
+        let Some(it) = self.conns.get_mut(conn) else { return true };
+        it.open(open);
         true
     }
 
-    /// True if the state of this node is fresh enough for a query.
-    fn has_reached(&self, query: &Query, level: ReadLevel) -> bool {
-        matches!(seen(query, level), ReadLevel::Local(seen) if seen <= self.applied)
+    /// Replaces a request with its refusal, if there is a reason to refuse it. `control` is true on
+    /// a status-only connection. `leaderless` is true if an earlier listing on the connection has
+    /// timed out, and there is still no leader.
+    fn refuse(&self, asked: &mut Result<Op, Box<End<Answer>>>, control: bool, leaderless: bool) {
+        let why = match &*asked {
+            Ok(Op::Status) | Err(_) => return,
+            Ok(_) if control => RefuseReason::Full,
+            Ok(Op::Read { query, level })
+                if leaderless && query.is_paged() && !self.has_reached(query.level(*level)) =>
+            {
+                RefuseReason::NoLeader
+            }
+            Ok(_) if self.stops => RefuseReason::Stopping,
+            Ok(Op::Write(write)) if write.value_bytes() > self.limits.value => {
+                RefuseReason::TooLarge
+            }
+            Ok(_) => return,
+        };
+        *asked = Err(Box::new(End::Refused(why)));
+    }
+
+    /// Stops reading a connection until `waits` is over. `next` is the request that must wait, if
+    /// it has arrived completely.
+    fn suspend(&mut self, conn: ConnId, waits: Waits, next: Option<Asked>) {
+        let Some(it) = self.conns.get_mut(conn) else { return };
+        (it.next, it.waits) = (next, waits);
+        self.blocked.extend((waits == Waits::Disk).then_some(conn));
+        self.reserving.extend(matches!(waits, Waits::Memory(_)).then_some(conn));
+    }
+
+    /// True if the state of this node is fresh enough for a read at this level.
+    fn has_reached(&self, level: ReadLevel) -> bool {
+        matches!(level, ReadLevel::Local(seen) if seen <= self.applied)
     }
 
     /// Returns what a request for a page must wait for. The request reserves memory last, so that
     /// it holds none while it waits for a leader.
     fn page_waits(&mut self, conn: ConnId, query: &Query, level: ReadLevel) -> Waits {
-        let reached = self.has_reached(query, level);
-        let level = seen(query, level);
+        let (level, page) = (query.level(level), self.limits.page());
+        let reached = self.has_reached(level);
         let Some(it) = self.conns.get_mut(conn) else { return Waits::Nothing };
         if !reached {
             let (query, deadline) = (Query::Sessions { after: None, limit: 0 }, it.deadline);
-            return Waits::State(self.submit(
-                place_of(conn),
-                deadline,
-                Request::Read { query, level },
-            ));
+            return Waits::State(self.submit(place_of(conn), deadline, Op::Read { query, level }));
         }
-        let page = self.limits.page();
         if it.lists {
             // A connection can have only one listing in progress.
             return Waits::Replies;
@@ -242,41 +241,25 @@ impl Service {
     }
 
     /// Passes a request to the replica. A watch that cannot be set is refused instead.
-    fn ask(&mut self, conn: ConnId, (id, bytes): (u64, usize), deadline: Instant, op: Op) -> bool {
-        let (mut end, mut watch, mut page) = (None, false, false);
-        let session = session_of(&op);
+    fn ask(&mut self, conn: ConnId, open: &mut Open, deadline: Instant, op: Op) {
         if let Op::Read { query, .. } = &op {
-            page = is_page(query);
-            if let Query::Watch { watch: wanted, .. } = query {
-                (end, watch) = (self.begin_watch(conn, id, wanted), true);
+            open.page = query.is_paged();
+            if let Query::Watch { watch, .. } = query {
+                (open.end, open.watch) = (self.begin_watch((conn, open.id), watch), true);
             }
+        } else {
+            // The size of a write does not count towards the connection's memory usage, since the
+            // total size of pending writes has a limit of its own.
+            open.bytes = 0;
         }
-        // The size of a write does not count towards the connection's memory usage, since the total
-        // size of pending writes has a limit of its own.
-        let bytes = if matches!(op, Op::Write(_)) { 0 } else { bytes };
-        let mut ticket = self.last;
-        if end.is_none() {
-            let request = self.request(op);
-            ticket = self.submit(place_of(conn), deadline, request);
-        }
-        self.open(conn, Open { id, ticket, session, watch, page, end, bytes });
-        true
-    }
-
-    /// Reason to refuse a request, if there is one. Requests from this process itself can be
-    /// refused, too.
-    fn refusal(&self, op: &Op) -> Option<RefuseReason> {
-        match op {
-            _ if self.stops => Some(RefuseReason::Stopping),
-            Op::Write(command) if command.value_bytes() > self.limits.value => {
-                Some(RefuseReason::TooLarge)
-            }
-            _ => None,
+        if open.end.is_none() {
+            open.ticket = self.submit(place_of(conn), deadline, op);
         }
     }
 
-    fn request(&mut self, op: Op) -> Request<Query> {
-        match op {
+    /// Queues a request for the replica, and returns its ticket.
+    fn submit(&mut self, place: usize, deadline: Instant, op: Op) -> Ticket {
+        let request = match op {
             Op::Write(command) => {
                 // Encodes the command into a reused buffer, and then copies it. So the request
                 // needs only one allocation, of exactly the right size.
@@ -284,48 +267,29 @@ impl Service {
                 command.put(&mut self.scratch);
                 Request::Write(self.scratch.as_slice().into())
             }
-            Op::Read { query, level } => Request::Read { level: seen(&query, level), query },
+            Op::Read { query, level } => Request::Read { level: query.level(level), query },
             Op::Status => unreachable!("the service answers it"),
-        }
-    }
-
-    fn submit(&mut self, place: usize, deadline: Instant, request: Request<Query>) -> Ticket {
+        };
         let count = (self.last.get() >> PLACE_BITS) + 1;
         self.last = Ticket::new(count << PLACE_BITS | place as u64);
         self.requests.push(ClientRequest { ticket: self.last, deadline, request });
         self.last
     }
 
-    fn open(&mut self, conn: ConnId, open: Open) {
-        let is_answered = open.end.is_some();
-        if let Some(it) = self.conns.get_mut(conn) {
-            it.open(open);
-        }
-        if is_answered {
-            self.queue_for_writing(conn);
-        }
-    }
-
     /// Accepts a request of this process itself. [`Service::next_own`] returns the reply.
     ///
     /// Such a request is queued for the replica immediately, and does not count against the memory
     /// budget.
-    pub fn call(&mut self, now: Instant, own: Asked, status_now: impl FnOnce() -> Status) {
-        let end = match own.op {
-            Err(end) => *end,
-            Ok(Op::Status) => status(status_now()),
-            Ok(op) => match self.refusal(&op) {
-                Some(why) => End::Refused(why),
-                None => {
-                    let request = self.request(op);
-                    let deadline = now.after(own.wait.min(LONGEST_WAIT));
-                    let ticket = self.submit(ITSELF, deadline, request);
-                    self.calls.insert(ticket, own.id);
-                    return;
-                }
-            },
-        };
-        self.own.push_back((own.id, end));
+    pub fn call(&mut self, now: Instant, mut own: Asked, status_now: impl FnOnce() -> Status) {
+        self.refuse(&mut own.op, false, false);
+        match own.op {
+            Err(end) => self.own.push_back((own.id, *end)),
+            Ok(Op::Status) => self.own.push_back((own.id, status(status_now()))),
+            Ok(op) => {
+                let ticket = self.submit(ITSELF, now.after(own.wait.min(LONGEST_WAIT)), op);
+                self.calls.insert(ticket, own.id);
+            }
+        }
     }
 
     /// Cancels a request of this process itself.
@@ -335,40 +299,15 @@ impl Service {
 
     /// Ends the wait of a connection, and queues the connection for reading.
     pub(super) fn resume(&mut self, conn: ConnId) {
-        if let Some(it) = self.conns.get_mut(conn) {
-            it.waits = Waits::Nothing;
-            self.queue_for_reading(conn);
-        }
+        let Some(it) = self.conns.get_mut(conn) else { return };
+        it.waits = Waits::Nothing;
+        self.queue_for_reading(conn);
     }
 
     fn queue_for_reading(&mut self, conn: ConnId) {
-        if let Some(it) = self.conns.get_mut(conn)
-            && !mem::replace(&mut it.queued, true)
-        {
+        if self.conns.get_mut(conn).is_some_and(|it| !mem::replace(&mut it.queued, true)) {
             self.reading.push_back((conn, self.now));
         }
-    }
-}
-
-/// True if the reply may be a large page, for which memory must be reserved.
-fn is_page(query: &Query) -> bool {
-    matches!(query, Query::List { .. } | Query::Watch { after: Some(_), .. })
-}
-
-/// Returns how fresh the state for a query must be. For a resumed watch, the state must contain all
-/// changes that the client has seen: otherwise the node would report some of them again.
-fn seen(query: &Query, level: ReadLevel) -> ReadLevel {
-    match query {
-        Query::Watch { after: Some(after), .. } => level.since(*after),
-        _ => level,
-    }
-}
-
-fn session_of(op: &Op) -> Option<SessionId> {
-    match op {
-        Op::Write(Command::Numbered(number, _)) => Some(number.by.session),
-        Op::Read { query: Query::Session(by), .. } => Some(by.session),
-        _ => None,
     }
 }
 

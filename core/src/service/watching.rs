@@ -9,7 +9,7 @@
 use super::budget::SMALL;
 use super::conn::Watching;
 use super::transport::{Reply, Transport};
-use super::{Conn, Service, Watcher};
+use super::{Service, Watcher};
 use crate::store::{Answer, Changes, Effect, Then, Watch, bytes_of, common_parent, is_too_much};
 use crate::words::{ConnId, End, Micros, RefuseReason, Revision};
 use alloc::string::ToString;
@@ -25,7 +25,9 @@ impl Service {
     pub fn applied(&mut self, revision: Revision, effects: &[Effect]) {
         self.applied = self.applied.max(revision);
         if self.topics.watches() == 0 {
-        } else if is_too_much(effects) {
+            return;
+        }
+        if is_too_much(effects) {
             let parent = common_parent(effects);
             planted!(HideLargeChange, self.topics.missed(revision, |it| it.overlaps(&parent)) => ());
         } else {
@@ -44,8 +46,7 @@ impl Service {
     /// refused.
     pub(super) fn begin_watch(
         &mut self,
-        conn: ConnId,
-        id: u64,
+        (conn, id): Watcher,
         watch: &Watch,
     ) -> Option<End<Answer>> {
         let it = self.conns.get_mut(conn)?;
@@ -95,13 +96,6 @@ impl Service {
         }
     }
 
-    /// Removes the watches of a closed connection.
-    pub(super) fn forget_watches(&mut self, conn: ConnId, it: &Conn) {
-        for (id, watching) in &it.watches {
-            self.topics.remove(watching.topic, (conn, *id));
-        }
-    }
-
     /// Reports changes to clients, up to the limit for one turn of the event loop.
     pub(super) fn notify(&mut self, transport: &mut impl Transport) {
         // A heartbeat tells the client that the node is alive, has a leader, and has reported every
@@ -116,7 +110,7 @@ impl Service {
                 left = left.saturating_sub(1 + self.report(watcher, transport));
             }
         }
-        self.budget.set_changes(self.topics.bytes());
+        self.budget.changes = self.topics.bytes();
     }
 
     /// Reports the outstanding changes of a watch until the send buffer of its connection is full.

@@ -28,9 +28,8 @@ impl Service {
             return self.state_reached(conn, end);
         }
         let Some(open) = it.request(ticket) else { return };
-        let session = open.session;
+        let (id, session) = (open.id, open.session);
         if open.watch {
-            let id = open.id;
             self.set_watch(conn, id, &end);
         }
         let Some(it) = self.conns.get_mut(conn) else { return };
@@ -85,9 +84,7 @@ impl Service {
     }
 
     pub(super) fn queue_for_writing(&mut self, conn: ConnId) {
-        if let Some(it) = self.conns.get_mut(conn)
-            && !mem::replace(&mut it.due, true)
-        {
+        if self.conns.get_mut(conn).is_some_and(|it| !mem::replace(&mut it.due, true)) {
             self.writing.push_back(conn);
         }
     }
@@ -114,9 +111,8 @@ impl Service {
     /// Then closes the connection if it is finished, or queues it for further work.
     pub(super) fn write_one(&mut self, conn: ConnId, share: usize, transport: &mut impl Transport) {
         self.active = self.now;
-        if let Some(it) = self.conns.get_mut(conn) {
-            it.due = false;
-        }
+        let Some(it) = self.conns.get_mut(conn) else { return };
+        it.due = false;
         self.catch_up(conn, transport);
         for _ in 0..share {
             if !self.may_reply(conn) {

@@ -1,9 +1,10 @@
 //! Requests to the tree, and the answers to them.
 
+use super::history::bytes_of;
 use super::path::Path;
 use super::session::{Attachment, Number, SessionCommand, SessionError, SessionInfo};
 use super::stat::{CommandError, Found, Outcome};
-use super::txn::{Transacted, Txn};
+use super::txn::{Stepped, Transacted, Txn};
 use super::watch::{Changes, Watch};
 use crate::words::{Operation, Payload, ReadLevel, Revision, SessionId};
 use crate::zab::Status;
@@ -95,6 +96,23 @@ pub enum Query {
     },
 }
 
+impl Query {
+    /// True if the answer is a page of keys or changes, which may be large.
+    pub(crate) const fn is_paged(&self) -> bool {
+        matches!(self, Self::List { .. } | Self::Watch { after: Some(_), .. })
+    }
+
+    /// The read level that this query needs if the client asks for `level`. For a resumed watch,
+    /// the state must contain all changes that the client has seen: otherwise the node would report
+    /// some of them again.
+    pub(crate) fn level(&self, level: ReadLevel) -> ReadLevel {
+        match self {
+            Self::Watch { after: Some(after), .. } => level.since(*after),
+            _ => level,
+        }
+    }
+}
+
 /// A client's request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Op {
@@ -105,6 +123,17 @@ pub enum Op {
     Read { query: Query, level: ReadLevel },
     /// Reads the status of the replica that receives the request.
     Status,
+}
+
+impl Op {
+    /// The session to which this request belongs.
+    pub(crate) const fn session(&self) -> Option<SessionId> {
+        match self {
+            Self::Write(Command::Numbered(number, _)) => Some(number.by.session),
+            Self::Read { query: Query::Session(by), .. } => Some(by.session),
+            _ => None,
+        }
+    }
 }
 
 impl Operation for Op {
@@ -190,6 +219,24 @@ impl Answer {
             Self::Written(Err(why)) => Some(*why),
             Self::Transacted(Transacted { steps: Err(failed), .. }) => Some(failed.why),
             _ => None,
+        }
+    }
+
+    /// Approximate memory of the answer's contents in bytes. Each key, step or session counts as
+    /// `element` bytes plus its value.
+    pub(crate) fn bytes(&self, element: usize) -> usize {
+        let node = |found: &Found| element + found.value.as_ref().map_or(0, |value| value.len());
+        let step = |step: &Stepped| match step {
+            Stepped::Got(Some(found)) => node(found),
+            _ => element,
+        };
+        match self {
+            Self::Node(Some(found)) => node(found),
+            Self::List(Some(page)) => page.nodes.iter().map(node).sum(),
+            Self::Transacted(done) => done.steps.iter().flatten().map(step).sum(),
+            Self::Changes(changes) => changes.told.iter().map(|told| bytes_of(&told.effects)).sum(),
+            Self::Sessions { sessions, .. } => sessions.len() * element,
+            _ => 0,
         }
     }
 }
