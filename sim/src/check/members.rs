@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use zabkeeper_core::words::{NodeId, Txid};
 use zabkeeper_core::zab::{
-    ChangeOutcome, Image, Member, MemberKind, Membership, Recorded, TargetRole,
+    ChangeOutcome, Image, Member, MemberKind, Membership, Recorded, SnapshotHead, TargetRole,
 };
 
 /// Checks that a node does not use a higher feature level than the committed one.
@@ -41,6 +41,23 @@ pub(super) fn new_voters_have_log(hosts: &[Host], leader: &Host) -> Check {
             leader.id
         );
     }
+    Ok(())
+}
+
+/// Checks that a snapshot carries the last membership that was committed up to its position.
+pub(super) fn snapshot_is_current(
+    committed: &[Arc<Membership>],
+    leader: NodeId,
+    head: &SnapshotHead,
+) -> Check {
+    let (at, sent) = (head.at.txid, head.membership.version());
+    let mut versions = committed.iter().map(|members| members.version());
+    let missed = versions.rfind(|version| sent < *version && *version <= at);
+    ensure!(
+        missed.is_none(),
+        "ConfigMonotone (27)",
+        "{leader} sends a snapshot up to {at} with the members of {sent}, not those of {missed:?}"
+    );
     Ok(())
 }
 

@@ -195,6 +195,12 @@ impl Checks {
     /// Checks a message that a process sends to a peer.
     pub fn sent(&mut self, host: &Host, to: NodeId, msg: &Message) -> Check {
         self.epochs.sent(host, to, msg)?;
+        self.transfers.sent(host, to, msg)?;
+        if let Message::Snapshot(head) = msg
+            && !host.foreign
+        {
+            members::snapshot_is_current(self.order.memberships(), host.id, head)?;
+        }
         self.durability.sent(host, to, msg, &self.order)
     }
 

@@ -5,9 +5,9 @@ use crate::run::plan::{
     Fault, FloodKind, Forgery, GuestKind, Knows, Lie, Op, OpKind, Plan, Planned, TRANSACTED, Tale,
 };
 use crate::run::scenes::{
-    AGAIN_STREAM, BIRTH_STREAM, MEMBERS_STREAM, REPLACE_STREAM, RIVALS_STREAM, SUSPEND_STREAM,
-    TRANSFER_STREAM, draw_again, draw_birth, draw_changes, draw_replacements, draw_rivals,
-    draw_suspensions, draw_transfers,
+    ABSENCE_STREAM, AGAIN_STREAM, BIRTH_STREAM, MEMBERS_STREAM, REPLACE_STREAM, RIVALS_STREAM,
+    SUSPEND_STREAM, TRANSFER_STREAM, draw_absence, draw_again, draw_birth, draw_changes,
+    draw_replacements, draw_rivals, draw_suspensions, draw_transfers,
 };
 use crate::world::dice::{Dice, Stream, stream};
 use zabkeeper_core::words::Rng;
@@ -194,6 +194,7 @@ fn draw_faults(rng: &Rng, swarm: &Swarm) -> Vec<Planned> {
     draw_transfers(&mut all.split(TRANSFER_STREAM), swarm, &mut faults);
     draw_changes(&mut all.split(MEMBERS_STREAM), swarm, &mut faults);
     draw_replacements(&mut all.split(REPLACE_STREAM), swarm, &mut faults);
+    draw_absence(&mut all.split(ABSENCE_STREAM), swarm, &mut faults);
     draw_suspensions(&mut all.split(SUSPEND_STREAM), swarm, &mut faults);
     faults
 }

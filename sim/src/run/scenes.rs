@@ -16,6 +16,7 @@ pub(super) const TRANSFER_STREAM: u64 = 104;
 pub(super) const MEMBERS_STREAM: u64 = 105;
 pub(super) const REPLACE_STREAM: u64 = 106;
 pub(super) const SUSPEND_STREAM: u64 = 107;
+pub(super) const ABSENCE_STREAM: u64 = 108;
 
 /// For some seeds, replaces all voters except one, and adds one of these difficulties:
 ///
@@ -61,6 +62,24 @@ pub(super) fn draw_replacements(rng: &mut Rng, swarm: &Swarm, faults: &mut Vec<P
             faults.extend([duration / 2, late].map(replace));
         }
     }
+}
+
+/// For some seeds, one voter is down while all others are replaced. When it returns, it knows none
+/// of the other voters. All other faults are removed, so that the change completes.
+pub(super) fn draw_absence(rng: &mut Rng, swarm: &Swarm, faults: &mut Vec<Planned>) {
+    let (nodes, duration) = (swarm.options.nodes, swarm.options.duration);
+    if swarm.options.wide.is_some() || nodes < 3 || !rng.chance(80_000) {
+        return;
+    }
+    let kept = rng.below(u64::from(nodes)) as u32;
+    let replace = Fault::ChangeMembers { change: MemberChange::ReplaceOthers, choice: kept };
+    let crash = Fault::Crash { node: kept + 1, down: duration };
+    // Many runs are short, so the change begins soon after the first election.
+    let at = (duration / 2).min(500_000);
+    *faults = vec![
+        Planned { at, on: None, fault: replace },
+        Planned { at: at + rng.magnitude(100, 10_000), on: None, fault: crash },
+    ];
 }
 
 /// For some seeds, replaces all faults in the plan with suspensions of at least 0.6 seconds.
