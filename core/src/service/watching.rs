@@ -10,7 +10,7 @@ use super::budget::SMALL;
 use super::conn::Watching;
 use super::transport::{Reply, Transport};
 use super::{Service, Watcher};
-use crate::store::{Answer, Changes, Effect, Then, Watch, bytes_of, common_parent, is_too_much};
+use crate::store::{Answer, Changes, Effect, Then, Watch, bytes_of};
 use crate::words::{ConnId, End, Micros, RefuseReason, Revision};
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -24,15 +24,8 @@ impl Service {
     /// Passes the effects of an applied command to the watches.
     pub fn applied(&mut self, revision: Revision, effects: &[Effect]) {
         self.applied = self.applied.max(revision);
-        if self.topics.watches() == 0 {
-            return;
-        }
-        if is_too_much(effects) {
-            let parent = common_parent(effects);
-            planted!(HideLargeChange, self.topics.missed(revision, |it| it.overlaps(&parent)) => ());
-        } else {
-            self.topics.changed(revision, effects);
-        }
+        self.topics.changed(revision, effects);
+        self.topics.shrink_to(self.limits.memory / 4, revision);
     }
 
     /// Ends all watches after a snapshot was installed, because this node cannot tell which changes
@@ -110,6 +103,7 @@ impl Service {
                 left = left.saturating_sub(1 + self.report(watcher, transport));
             }
         }
+        self.topics.end_turn();
         self.budget.changes = self.topics.bytes();
     }
 

@@ -1,15 +1,18 @@
 //! History of recent changes, from which an interrupted watch can report the changes it missed.
 //!
 //! Each replica keeps its own history, which is not part of the replicated state. Installing a
-//! snapshot clears the history. Checkpoints contain it, so that it survives a restart.
+//! snapshot clears the history. Checkpoints contain its end, so that it survives a restart.
+//!
+//! The history has all of the latest changes. [`Quiet`] keeps older changes of quiet subtrees.
 
 use super::effects::{Effect, common_parent};
 use super::past::Part;
 use super::path::Path;
+use super::quiet::Quiet;
 use super::saving::Saving;
 use super::watch::{Changes, Then, Told, Watch};
 use crate::replica::LoadError;
-use crate::words::Revision;
+use crate::words::{Revision, WallTime};
 use crate::zab::Change;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -35,7 +38,7 @@ pub const TOLD_BYTES: usize = 2 << 20;
 pub(super) const TOLD: usize = 10_000;
 
 /// Maximum number of gaps in the history: log entries whose changes were too large to keep. A
-/// further gap clears the history.
+/// further gap lets the history begin after the oldest one.
 const GAPS: usize = 100;
 
 /// Approximate maximum number of changes that the replica examines for one answer to a watch.
@@ -47,6 +50,10 @@ const ANSWER: usize = 64 << 10;
 /// Recent changes, stored in a few large buffers. So adding a change rarely needs an allocation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct History {
+    /// Changes that are older than `parts`.
+    quiet: Quiet,
+    /// Time of the log entry that was applied last.
+    pub(super) now: WallTime,
     /// Complete parts of the history, oldest first.
     parts: VecDeque<Arc<Part>>,
     /// Total size of the complete parts in bytes.
@@ -70,12 +77,13 @@ impl History {
     pub(super) fn begin(&mut self, since: Revision) {
         self.parts.clear();
         self.gaps.clear();
-        (self.bytes, self.open) = (0, Part::after(since));
+        (self.bytes, self.open, self.quiet) = (0, Part::after(since), Quiet::after(since));
     }
 
     /// Revision after which the history begins.
-    pub(super) fn since(&self) -> Revision {
-        self.parts.front().map_or(self.open.since, |oldest| oldest.since)
+    #[cfg(feature = "mutants")]
+    pub(super) const fn since(&self) -> Revision {
+        self.quiet.since()
     }
 
     /// Begins to save the newest parts of the history in a checkpoint, up to about [`SAVED_BYTES`].
@@ -156,20 +164,18 @@ impl History {
     /// Records that the changes of a log entry were too large to keep. All changed keys are at or
     /// below `top`, so watches that cover no key in this subtree can still resume.
     fn leave_out(&mut self, revision: Revision, top: Path) {
-        if self.gaps.len() >= GAPS {
-            return self.begin(revision);
-        }
         if !self.open.is_empty() {
             self.seal();
         }
         self.open.skip_to(revision);
-        let since = self.since();
-        self.gaps.retain(|(gap, _)| *gap > since);
         self.gaps.push((revision, top));
+        if self.gaps.len() > GAPS {
+            self.quiet.forget(self.gaps.remove(0).0);
+        }
     }
 
-    /// Completes the newest part of the history, and begins the next one. Drops the oldest parts as
-    /// long as the remaining parts have at least [`HISTORY_BYTES`].
+    /// Completes the newest part of the history, and begins the next one. Retires the oldest parts
+    /// as long as the remaining parts have at least [`HISTORY_BYTES`].
     fn seal(&mut self) {
         self.bytes += self.open.len();
         let mut last = None;
@@ -177,6 +183,7 @@ impl History {
             self.parts.pop_front_if(|oldest| self.bytes - oldest.len() >= HISTORY_BYTES)
         {
             self.bytes -= oldest.len();
+            self.quiet.add(self.now, &oldest);
             last = Arc::into_inner(oldest);
         }
         let next = self.open.next(last);
@@ -189,13 +196,13 @@ impl History {
     pub(super) fn tell(&self, watch: &Watch, after: Option<Revision>) -> Changes {
         let Some(after) = after else { return Changes { told: Vec::new(), then: Then::Live } };
         let is_missing = |gap: &(Revision, Path)| gap.0 > after && watch.overlaps(&gap.1);
-        if after < self.since() || self.gaps.iter().any(is_missing) {
+        if self.quiet.lacks(watch, after) || self.gaps.iter().any(is_missing) {
             return Changes { told: Vec::new(), then: Then::Lost };
         }
         let top = watch.path.key();
         let first = self.parts.partition_point(|part| part.last <= after);
         let parts = self.parts.range(first..).map(|part| &**part).chain([&self.open]);
-        let parts = parts.filter(|part| part.last > after);
+        let parts = self.quiet.parts_after(after).chain(parts.filter(|part| part.last > after));
         let (mut told, mut looked_at, mut bytes) = (Vec::new(), 0, 0);
         for did in parts.flat_map(|part| part.iter_after(after)) {
             looked_at += did.effects.len();

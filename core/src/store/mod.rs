@@ -28,6 +28,7 @@ mod past;
 mod path;
 #[cfg(feature = "mutants")]
 mod planted;
+mod quiet;
 mod reign;
 mod saving;
 mod session;

@@ -48,6 +48,14 @@ pub(super) struct Seen<'a> {
     value: Option<&'a [u8]>,
 }
 
+/// A change that is not decoded.
+pub(super) struct Encoded<'a> {
+    revision: Revision,
+    pub(super) key: &'a [u8],
+    /// The whole encoding, including the key.
+    pub(super) bytes: &'a [u8],
+}
+
 impl Part {
     /// Creates an empty part, which begins after the revision `since`.
     pub(super) const fn after(since: Revision) -> Self {
@@ -82,16 +90,25 @@ impl Part {
         self.bytes.len()
     }
 
+    /// Approximate memory of a part without spare capacity, in bytes.
+    pub(super) const fn memory(&self) -> usize {
+        2 * size_of::<Self>() + self.bytes.len()
+    }
+
     pub(super) const fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
     /// Adds the changes that the log entry at this revision made.
     pub(super) fn add(&mut self, revision: Revision, effects: &[Effect]) {
+        self.begin_entry(revision, effects.len());
+        effects.iter().for_each(|effect| put_effect(&mut self.bytes, effect));
+    }
+
+    fn begin_entry(&mut self, revision: Revision, changes: usize) {
         self.mark(revision, self.bytes.len());
         put_number(&mut self.bytes, revision.get());
-        put_number(&mut self.bytes, effects.len() as u64);
-        effects.iter().for_each(|effect| put_effect(&mut self.bytes, effect));
+        put_number(&mut self.bytes, changes as u64);
         self.last = revision;
     }
 
@@ -120,6 +137,42 @@ impl Part {
             more.then(|| Did::read(&mut reader).expect("it was written here, or checked"))
         });
         all.skip_while(move |did| did.revision <= after)
+    }
+
+    /// All changes, in order. Much faster than [`Part::iter_after`].
+    pub(super) fn encoded(&self) -> impl Iterator<Item = Encoded<'_>> {
+        let (mut reader, mut revision, mut left) = (Reader(&self.bytes), Revision::ZERO, 0);
+        let mut next = move || -> Result<_, DecodeError> {
+            while left == 0 {
+                if reader.end().is_ok() {
+                    return Ok(None);
+                }
+                (revision, left) = (reader.revision()?, reader.number()?);
+            }
+            left -= 1;
+            let start = reader.0;
+            let key = reader.bytes()?;
+            let _versions_and_access = (reader.number()?, reader.number()?, reader.number()?);
+            if reader.byte()? != 0 {
+                reader.bytes()?;
+            }
+            let (bytes, _) = start.split_at(start.len() - reader.0.len());
+            Ok(Some(Encoded { revision, key, bytes }))
+        };
+        core::iter::from_fn(move || next().expect("it was written here, or checked"))
+    }
+
+    /// Copies the changes for whose revision and key `keep` returns true.
+    pub(super) fn filtered(&self, mut keep: impl FnMut(Revision, &[u8]) -> bool) -> Self {
+        let kept: Vec<_> = self.encoded().filter(|it| keep(it.revision, it.key)).collect();
+        let mut part = Self::after(self.since);
+        for entry in kept.chunk_by(|a, b| a.revision == b.revision) {
+            let Some(first) = entry.first() else { continue };
+            part.begin_entry(first.revision, entry.len());
+            entry.iter().for_each(|change| part.bytes.extend_from_slice(change.bytes));
+        }
+        part.bytes.shrink_to_fit();
+        part
     }
 
     /// Encodes the part as the value of an element in a checkpoint.

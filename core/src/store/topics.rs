@@ -4,8 +4,10 @@
 //! position of each watch in this list. So the cost of adding a change does not depend on the
 //! number of watches.
 
-use super::effects::Effect;
-use super::history::bytes_of;
+use super::effects::{Effect, common_parent};
+use super::history::{bytes_of, is_too_much};
+use super::key::SEPARATOR;
+use super::path::Path;
 use super::watch::{Told, Watch};
 use super::watches::Watches;
 use crate::words::Revision;
@@ -20,6 +22,17 @@ const TOPIC_BYTES: usize = 1 << 20;
 /// Maximum size of a message with several changes, in bytes. A single change may be larger.
 const MESSAGE: usize = 64 << 10;
 
+/// A change is cheap to match with the watches if at most this number of its ancestors can be
+/// watched.
+const FEW: usize = 16;
+/// Maximum number of searches in the index for expensive changes, in one turn of the event loop. A
+/// search counts once more for every [`SEARCH_BYTES`] of the key.
+const SEARCHES: usize = 50_000;
+const SEARCH_BYTES: usize = 256;
+/// Number of subtrees whose watches are ended separately in one turn of the event loop. Each takes
+/// a visit to all topics, so a further subtree ends all watches.
+const ENDED: usize = 4;
+
 /// All watches at a replica, and the changes that some of them have not reported.
 #[derive(Clone, Debug)]
 pub struct Topics<T> {
@@ -32,6 +45,10 @@ pub struct Topics<T> {
     /// Size of the changes in all topics, in bytes.
     bytes: usize,
     watchers: usize,
+    /// Searches for expensive changes in this turn of the event loop.
+    searches: usize,
+    /// Subtrees whose watches have all been ended in this turn of the event loop.
+    ended: Vec<Path>,
 }
 
 /// Watches with the same keys and options, and their unreported changes.
@@ -87,6 +104,7 @@ impl<T: Copy + Ord> Topics<T> {
 
     /// Adds a watch for future changes. Returns the id of its topic.
     pub fn add(&mut self, watch: &Watch, watcher: T) -> u64 {
+        self.ended.retain(|top| !watch.overlaps(top));
         let same = |id: &u64| self.topics.get(id).is_some_and(|topic| topic.watch == *watch);
         let known = self.index.at(watch).find(same);
         let id = known.unwrap_or_else(|| {
@@ -122,7 +140,18 @@ impl<T: Copy + Ord> Topics<T> {
     }
 
     /// Adds the changes of an applied command to the topics whose watches cover them.
+    ///
+    /// If the changes are too large, or if matching them would exceed the work of one turn of the
+    /// event loop, ends the affected watches instead. Their clients then resume from the history.
     pub fn changed(&mut self, revision: Revision, effects: &[Effect]) {
+        if self.watchers == 0 {
+            return;
+        }
+        let searches = self.searches_for(effects);
+        self.searches = self.searches.saturating_add(searches);
+        if is_too_much(effects) || searches > 0 && self.searches > SEARCHES {
+            return planted!(HideLargeChange, self.end_below(common_parent(effects), revision) => ());
+        }
         for (ids, heard) in self.index.heard_by(effects) {
             // Copies the values, since a shared value would keep the whole command in memory.
             let heard = heard.iter().filter_map(|at| effects.get(*at));
@@ -138,6 +167,47 @@ impl<T: Copy + Ord> Topics<T> {
                 self.bytes += topic.bytes;
                 self.pending.extend(topic.visit(revision).map(|revision| (revision, *id)));
             }
+        }
+    }
+
+    /// Upper bound for the searches that these changes need. Cheap changes do not count.
+    fn searches_for(&self, effects: &[Effect]) -> usize {
+        let searches = |key: &str| match self.topics.len().min(key.matches(SEPARATOR).count()) {
+            ..=FEW => 0,
+            ancestors => ancestors * (1 + key.len() / SEARCH_BYTES),
+        };
+        let long = effects.iter().filter(|effect| effect.key.len() > 2 * FEW);
+        long.map(|effect| searches(&effect.key)).sum()
+    }
+
+    /// Ends the watches that can see changes at or below `top`.
+    fn end_below(&mut self, top: Path, revision: Revision) {
+        if !self.ended.iter().any(|ended| top.starts_with(ended)) {
+            let top = if self.ended.len() < ENDED { top } else { Path::root() };
+            self.missed(revision, |watch| watch.overlaps(&top));
+            self.ended.push(top);
+        }
+    }
+
+    /// Renews the limits for one turn of the event loop.
+    pub fn end_turn(&mut self) {
+        self.searches = 0;
+        self.ended.clear();
+    }
+
+    /// If the unreported changes exceed `most` bytes, ends the watches that have the most of them.
+    /// Frees a quarter more than necessary, so that this happens rarely.
+    pub fn shrink_to(&mut self, most: usize, revision: Revision) {
+        if self.bytes <= most {
+            return;
+        }
+        let mut topics: Vec<_> = self.topics.iter_mut().filter(|(_, it)| it.bytes > 0).collect();
+        topics.sort_by_key(|(_, topic)| topic.bytes);
+        while self.bytes > most - most / 4
+            && let Some((id, topic)) = topics.pop()
+        {
+            self.bytes -= topic.clear();
+            self.pending.extend(topic.visit(revision).map(|revision| (revision, *id)));
         }
     }
 
@@ -157,12 +227,7 @@ impl<T: Copy + Ord> Topics<T> {
     pub fn missed(&mut self, revision: Revision, may_see: impl Fn(&Watch) -> bool) {
         for (id, topic) in &mut self.topics {
             if may_see(&topic.watch) {
-                self.bytes -= topic.bytes;
-                // Moves `first` past the positions of all watches of the topic. So [`Topics::take`]
-                // recognizes that these watches have missed changes.
-                topic.first = topic.end() + 1;
-                topic.bytes = 0;
-                topic.changes.clear();
+                self.bytes -= topic.clear();
                 self.pending.extend(topic.visit(revision).map(|revision| (revision, *id)));
             }
         }
@@ -211,6 +276,14 @@ impl<T: Copy + Ord> Topic<T> {
     /// Sequence number that the next new change will receive.
     fn end(&self) -> u64 {
         self.first + self.changes.len() as u64
+    }
+
+    /// Drops all changes, and returns their size in bytes. Moves `first` past the positions of all
+    /// watches, so that [`Topics::take`] recognizes that they have missed changes.
+    fn clear(&mut self) -> usize {
+        self.first = self.end() + 1;
+        self.changes.clear();
+        core::mem::take(&mut self.bytes)
     }
 
     fn push(&mut self, told: Told) {
@@ -278,6 +351,15 @@ impl<T: Copy + Ord> Topic<T> {
 impl<T: Copy + Ord> Default for Topics<T> {
     fn default() -> Self {
         let (index, topics, pending) = (Watches::new(), BTreeMap::new(), BTreeSet::new());
-        Self { index, topics, last: 0, pending, bytes: 0, watchers: 0 }
+        Self {
+            index,
+            topics,
+            last: 0,
+            pending,
+            bytes: 0,
+            watchers: 0,
+            searches: 0,
+            ended: Vec::new(),
+        }
     }
 }

@@ -108,7 +108,7 @@ impl Tree {
     /// command's log entry. This release must [support](App::knows) the command.
     pub fn change(&mut self, at: Moment, command: &[u8]) -> Answer {
         debug_assert!(at.revision > self.newest, "entries are applied in their order");
-        self.newest = at.revision;
+        (self.newest, self.history.now) = (at.revision, at.time);
         (self.effort, self.misfits) = (1, 0);
         self.original = None;
         self.effects.clear();

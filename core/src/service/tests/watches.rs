@@ -125,6 +125,42 @@ fn watches_of_large_values_stay_within_the_budget() {
 }
 
 #[test]
+fn stalled_watches_of_many_keys_stay_within_the_budget() {
+    let mut bench = Bench::new(|limits| limits.memory = 8 << 20);
+    let small = watching(&mut bench, "small", 1);
+    let keys: Vec<_> = (0..100).map(|key| alloc::format!("large/{key}")).collect();
+    keys.iter().for_each(|key| _ = watching(&mut bench, key, 1));
+    bench.service.applied(Revision::new(1), &change("small", 10));
+    for (revision, key) in (2..).zip(&keys) {
+        bench.service.applied(Revision::new(revision), &change(key, 500 << 10));
+        assert!(bench.service.topics.bytes() <= 2 << 20);
+    }
+    bench.service.write(at(0), &mut bench.net);
+    assert_eq!(changes(&bench.client(small).replies[0]), (vec![1], Then::Live));
+}
+
+#[test]
+fn nested_watches_of_a_deep_key_cost_limited_work() {
+    let mut bench = Bench::new(|limits| limits.memory = 1 << 30);
+    let key = |levels| vec!["a"; levels].join("/");
+    let nested: Vec<_> = (1..=200).map(|levels| watching(&mut bench, &key(levels), 1)).collect();
+    let other = watching(&mut bench, "b", 1);
+    let apply = |bench: &mut Bench, revisions: core::ops::Range<u64>, key: &str| {
+        revisions.for_each(|at| bench.service.applied(Revision::new(at), &change(key, 1)));
+        while bench.service.is_busy(IDLE) {
+            bench.service.write(at(0), &mut bench.net);
+        }
+    };
+    let last = |bench: &mut Bench, conn| bench.client(conn).replies.last().map(changes);
+    apply(&mut bench, 1..3, &key(200));
+    assert_eq!(last(&mut bench, nested[0]), Some((vec![1, 2], Then::Live)));
+    apply(&mut bench, 3..1_000, &key(200));
+    assert_eq!(last(&mut bench, nested[0]), Some((vec![], Then::Ask)), "too much for one turn");
+    apply(&mut bench, 1_000..1_001, "b");
+    assert_eq!(last(&mut bench, other), Some((vec![1_000], Then::Live)));
+}
+
+#[test]
 fn a_change_too_large_to_report_ends_only_its_watches() {
     let mut bench = Bench::new(|_| ());
     let conns = ["a", "b", "a/x/y"].map(|text| watching(&mut bench, text, 1));

@@ -137,6 +137,24 @@ fn the_history_is_limited_and_reported_in_parts() {
 }
 
 #[test]
+fn changes_of_quiet_keys_outlast_a_flood_of_other_changes() {
+    let mut tree = Tree::empty();
+    let value = "v".repeat(10_000);
+    for number in 1..=2_500 {
+        match number {
+            5 | 700 | 2_490 => write(&mut tree, number, "app/config", "quiet"),
+            _ => write(&mut tree, number, &format!("app/jobs/{}", number % 100), &value),
+        }
+    }
+    let ask =
+        |key, after| tree.history.tell(&watch(key, Reach::Subtree), Some(Revision::new(after)));
+    let changes = ask("app/config", 1);
+    assert_eq!((told(&changes), changes.then), (vec![5, 700, 2_490], Then::Live));
+    assert_eq!(ask("app/jobs", 1_000).then, Then::Lost);
+    assert_eq!(told(&ask("app/jobs", 2_200)).first(), Some(&2_201));
+}
+
+#[test]
 fn a_change_too_large_to_report_leaves_a_gap() {
     let mut tree = Tree::empty();
     for number in 0..6_u64 {
@@ -188,16 +206,14 @@ fn a_large_deletion_is_reported_as_a_gap_at_its_place() {
 }
 
 #[test]
-fn a_watch_of_quiet_keys_resumes_after_many_other_changes() {
+fn a_watch_of_unchanged_keys_resumes_without_a_history() {
     let mut tree = Tree::empty();
     for (number, key) in (1..).zip(["a/b/c", "a/d", "e", "other"]) {
         write(&mut tree, number, key, "v");
     }
     tree.apply(entry(5), &Command::Delete { path: path("e"), recursive: false }.encode());
-    // Fills the history, so that it drops all earlier changes.
-    for number in 6..=16 {
-        write(&mut tree, number, "other", &"v".repeat(1 << 20));
-    }
+    write(&mut tree, 16, "other", "v");
+    tree.history.begin(Revision::new(16));
     let ask = |(key, reach, after): (&str, Reach, u64)| {
         let query = Query::Watch { watch: watch(key, reach), after: Some(Revision::new(after)) };
         let Answer::Changes(changes) = tree.query(&query) else { unreachable!() };
