@@ -85,8 +85,11 @@ impl<A: App> Replica<A> {
         }
         // An arriving snapshot will replace the state, so the rest of the checkpoint must be read
         // first.
-        let all = self.incoming.is_some();
-        self.save(if all { usize::MAX } else { self.node.limits().checkpoint_part }, &mut actions);
+        if self.incoming.is_some() {
+            self.save(usize::MAX, &mut actions);
+        } else if !self.saving_paused {
+            self.save(self.node.limits().checkpoint_part, &mut actions);
+        }
         out.actions = actions.actions;
     }
 

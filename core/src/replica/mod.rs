@@ -78,6 +78,8 @@ pub struct Replica<A: App> {
     known: Vec<(Ticket, Revision, A::Answer)>,
     /// Position and digest of the state whose checkpoint is being read.
     saving: Option<(Position, Digest)>,
+    /// True while the runtime wants no further parts of the checkpoint.
+    saving_paused: bool,
 }
 
 impl<A: App> Replica<A> {
@@ -114,6 +116,7 @@ impl<A: App> Replica<A> {
             twins: Twins::new(),
             known: Vec::new(),
             saving: None,
+            saving_paused: false,
         };
         let mut out = Outputs::new();
         replica.run(now, true, actions, &mut out);
@@ -166,12 +169,22 @@ impl<A: App> Replica<A> {
         self.shares_limits = true;
     }
 
+    /// Pauses or continues the reading of checkpoints.
+    ///
+    /// The replica can read a checkpoint much faster than a disk can write it. To save memory, a
+    /// runtime can pause the reading while earlier parts wait for the disk. When it ends the pause,
+    /// [`Replica::deadline`] may change.
+    pub fn pause_checkpoints(&mut self, paused: bool) {
+        self.saving_paused = paused;
+    }
+
     /// The time at which the replica needs the next [`Event::Tick`].
     ///
     /// The tick is due immediately if the last step has left work: parts of a checkpoint, reads, or
     /// committed entries.
     pub fn deadline(&self) -> Option<Instant> {
-        match self.saving.is_some() || !self.readable.is_empty() || !self.calls.is_empty() {
+        let saves = self.saving.is_some() && !self.saving_paused;
+        match saves || !self.readable.is_empty() || !self.calls.is_empty() {
             true => Some(Instant::default()),
             false => {
                 let wants = self.reign.as_ref().and_then(|(_, at)| *at);

@@ -138,7 +138,7 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            retain_bytes: 2 << 20,
+            retain_bytes: 1 << 20,
             retain_entries: 100_000,
             journal_bytes: 1 << 30,
             checkpoint_bytes: 16 << 20,

@@ -61,6 +61,11 @@ impl Disk {
         self.storage.queued_bytes()
     }
 
+    /// True if further parts of a checkpoint would only wait in memory.
+    pub(super) fn has_checkpoint_backlog(&self) -> bool {
+        self.storage.has_checkpoint_backlog()
+    }
+
     /// The storage's reports since the last call, as events for the node. A failure of the storage
     /// is returned as an `Err`.
     pub(super) fn completed(

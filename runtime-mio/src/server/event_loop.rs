@@ -198,6 +198,7 @@ impl EventLoop {
     /// Waits until there is something to do.
     fn wait(&mut self, events: &mut Events) -> io::Result<()> {
         let Self { cx, handlers, .. } = self;
+        cx.replica.pause_checkpoints(self.disk.has_checkpoint_backlog());
         let busy = PORTS.iter().any(|row| (row.handler)(handlers).is_busy(cx));
         let timeout = if busy || self.listeners.is_busy() || self.disk.is_busy() {
             Some(Duration::ZERO)

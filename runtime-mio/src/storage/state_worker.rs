@@ -84,7 +84,7 @@ fn run_state_job(states: &mut States, job: StateJob, shared: &Shared) -> Result<
         StateJob::Retire(generation) => states.retire(generation),
         StateJob::CheckpointPart(at, changes, bytes) => {
             states.checkpoint_part(at, &changes)?;
-            shared.stored(bytes);
+            shared.stored_part(bytes);
         }
         StateJob::Checkpoint(checkpoint, bytes) => {
             states.checkpoint(&checkpoint)?;

@@ -126,6 +126,9 @@ pub enum Completion {
 /// Stands for "no snapshot" in `Shared::wanted` and `Shared::writing`.
 const NO_STAGE: u64 = u64::MAX;
 
+/// Number of waiting bytes of a checkpoint that keep the state thread busy.
+const CHECKPOINT_BACKLOG: usize = 256 << 10;
+
 /// Starts the storage threads of a data directory.
 pub struct StorageThread;
 
@@ -158,6 +161,8 @@ impl Drop for Ending {
 pub(super) struct Shared {
     done: Mutex<Vec<Completion>>,
     queued: AtomicUsize,
+    /// The share of `queued` that belongs to parts of a checkpoint.
+    parts: AtomicUsize,
     /// The id of the snapshot that the core is receiving, or [`NO_STAGE`]. Parts of other snapshots
     /// need not be written.
     wanted: AtomicU64,
@@ -188,6 +193,7 @@ impl StorageThread {
         let shared = Arc::new(Shared {
             done: Mutex::new(Vec::new()),
             queued: AtomicUsize::new(0),
+            parts: AtomicUsize::new(0),
             wanted: AtomicU64::new(NO_STAGE),
             writing: AtomicU64::new(NO_STAGE),
             giving: AtomicBool::new(false),
@@ -265,6 +271,12 @@ impl StorageHandle {
         self.shared.queued.load(Ordering::Relaxed)
     }
 
+    /// True if further parts of a checkpoint would only wait in memory. The threads call `notify`
+    /// when this ends.
+    pub fn has_checkpoint_backlog(&self) -> bool {
+        self.shared.parts.load(Ordering::Relaxed) > CHECKPOINT_BACKLOG
+    }
+
     /// Stores all submitted data, closes the directory and ends the threads. If the disk is full,
     /// discards the data that waits for space. Returns the remaining reports, including any
     /// failure.
@@ -323,6 +335,7 @@ impl StorageHandle {
             }
             StorageCommand::StageDrop(stage) => self.states.send(StateJob::Drop(stage)).is_ok(),
             StorageCommand::CheckpointPart { at, changes } => {
+                self.shared.parts.fetch_add(bytes, Ordering::Relaxed);
                 self.states.send(StateJob::CheckpointPart(at, changes, bytes)).is_ok()
             }
             StorageCommand::Checkpoint(checkpoint) => {
@@ -387,6 +400,15 @@ impl Shared {
 
     pub(super) fn stored(&self, bytes: usize) {
         self.queued.fetch_sub(bytes, Ordering::Relaxed);
+    }
+
+    /// Like [`Self::stored`], for a part of a checkpoint.
+    pub(super) fn stored_part(&self, bytes: usize) {
+        self.stored(bytes);
+        let before = self.parts.fetch_sub(bytes, Ordering::Relaxed);
+        if before > CHECKPOINT_BACKLOG && before - bytes <= CHECKPOINT_BACKLOG {
+            (self.notify)();
+        }
     }
 }
 
