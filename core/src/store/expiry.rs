@@ -168,13 +168,25 @@ impl Timers {
         self.timers.len()
     }
 
-    /// Expired keys and their stats, earliest expiry first. Examines at most `max` timers, and
-    /// removes the outdated ones, so that the next call can examine further timers.
-    pub(super) fn expired(&mut self, nodes: &Nodes, now: Instant, max: usize) -> Vec<(Key, Stat)> {
+    /// Expired keys and their stats, earliest expiry first: at most `max` keys, with a total length
+    /// of at most `bytes`. Removes the outdated timers that it examines, so that the next call can
+    /// examine further timers.
+    pub(super) fn expired(
+        &mut self,
+        nodes: &Nodes,
+        now: Instant,
+        max: usize,
+        mut bytes: usize,
+    ) -> Vec<(Key, Stat)> {
         planted!(ExpireEarly: now = Instant::from_micros(u64::MAX));
-        let over = self.ends.iter().take_while(|(ends, _)| *ends <= now).take(max);
+        // Up to `max` timers belong to keys that the last call returned, and that are deleted now.
+        let over = self.ends.iter().take_while(|(ends, _)| *ends <= now).take(2 * max);
         let over: Vec<Key> = over.map(|(_, key)| key.clone()).collect();
         let checked = over.into_iter().map(|key| (self.check(&key, nodes), key));
-        checked.filter_map(|(stat, key)| Some((key, stat?))).collect()
+        let fitting = |(key, stat): (Key, Stat)| {
+            bytes = bytes.checked_sub(key.as_bytes().len())?;
+            Some((key, stat))
+        };
+        checked.filter_map(|(stat, key)| Some((key, stat?))).take(max).map_while(fitting).collect()
     }
 }

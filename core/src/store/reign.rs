@@ -9,13 +9,14 @@
 use super::key::Key;
 use super::path::Path;
 use super::session::{Attachment, SessionCommand};
-use super::signs::{Reign, Signs};
+use super::signs::{Proposed, Reign, Signs};
+use super::stat::Stat;
 use super::tree::Tree;
 use super::txn::{Check, Expected, Step, Txn};
 use super::types::{Command, Query};
 use super::wire::{Reader, put_number};
 use crate::replica::Request;
-use crate::words::{Instant, Micros, Now, Payload, Revision, SessionId};
+use crate::words::{Instant, Micros, Now, Payload, SessionId};
 use crate::zab::Hearing;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -25,11 +26,21 @@ use core::ops::Bound;
 /// Interval at which the leader checks sessions and keys.
 const SWEEP: Micros = Micros::millis(100);
 
-/// Maximum number of sessions that the leader ends in one check.
-const ENDED: usize = 1_000;
+/// Pause before the leader continues with the sessions, if a step has reached one of its limits.
+const SOON: Micros = Micros::millis(10);
 
-/// Maximum number of sessions in one report to the leader. Also the maximum number of newly
-/// attached sessions that the leader begins to track in one check.
+/// Maximum number of sessions that the leader ends in one step. Also the maximum number of newly
+/// attached sessions that it begins to track in one step.
+const ENDED: usize = 1_500;
+
+/// Maximum number of timers of sessions that the leader examines in one step.
+const EXAMINED: usize = 5_000;
+
+/// Maximum number of proposed ends of sessions that are not applied yet. Flow control does not
+/// apply to the leader's own commands, so they could otherwise pile up in front of a slow disk.
+const ENDING: usize = 20_000;
+
+/// Maximum number of sessions in one report to the leader.
 const PART: usize = 10_000;
 
 /// While a replica stores too many keepalives, it checks this many of them for each keepalive that
@@ -37,11 +48,21 @@ const PART: usize = 10_000;
 /// So on average, the replica deletes more keepalives than it adds.
 const CHECKED: usize = 4;
 
-/// Maximum number of timers that the leader examines for expired keys in one check.
+/// Maximum number of expired keys that the leader considers in one check. Keys whose deletion is
+/// proposed but not applied count too, so deletions cannot pile up in front of a slow disk.
 const EXPIRED: usize = 15_000;
+/// Maximum total length of these keys, in bytes. A transaction contains each key twice.
+const EXPIRED_BYTES: usize = 2 << 20;
+
 /// Maximum number of expired keys that the leader deletes in one transaction. Also the maximum
-/// number of single-key transactions that the leader proposes in one check.
+/// number of keys that get a transaction of their own in one check, see [`ALONE`].
 const TOGETHER: usize = 250;
+/// Maximum total length of the keys in one transaction, in bytes.
+const TOGETHER_BYTES: usize = 64 << 10;
+
+/// For each key that has made a transaction fail, the leader divides [`EXPIRED`] keys into this
+/// many transactions. If keys continue to change at the same rate, most of these succeed.
+const SPLIT: usize = 8;
 
 /// If an expired key still exists this many checks after the leader proposed its deletion, the
 /// leader proposes the deletion again, in a transaction for this key alone. The first transaction
@@ -127,7 +148,7 @@ impl Tree {
         }
     }
 
-    /// Returns the commands that the leader must propose, and the time of its next check.
+    /// Returns the commands that the leader must propose, and the time of its next step.
     pub(super) fn sweep(
         &self,
         reign: &mut Reign,
@@ -137,7 +158,7 @@ impl Tree {
     ) -> (Vec<Payload>, Option<Instant>) {
         signs.timers.update(&self.derived, &self.nodes, now);
         let idle = self.derived.sessions() == 0 && self.derived.expiring() == 0;
-        if let Some(next) = reign.next.filter(|next| now.at < *next) {
+        if let Some(next) = reign.wakes().filter(|next| now.at < *next) {
             return (Vec::new(), (!idle).then_some(next));
         }
         // A leader that is new or was paused may have missed keepalives. So it ends no session
@@ -145,7 +166,11 @@ impl Tree {
         if reign.next.is_none_or(|next| now.at.since(next) > hearing.silence) {
             reign.patient = now.at.after(hearing.silence);
         }
-        reign.next = Some(now.at.after(SWEEP));
+        let is_check = reign.next.is_none_or(|next| next <= now.at);
+        if is_check {
+            reign.next = Some(now.at.after(SWEEP));
+        }
+        reign.soon = None;
         if idle {
             signs.fresh.clear();
             return (Vec::new(), None);
@@ -153,7 +178,7 @@ impl Tree {
         for session in mem::take(&mut signs.fresh) {
             reign.hear(session, signs.heard.get(&session).copied().unwrap_or_default());
         }
-        for (since, session) in self.derived.attached_after(reign.seen).take(PART) {
+        for (since, session) in self.derived.attached_after(reign.seen).take(ENDED) {
             reign.seen = since;
             // Attaching a session may have changed its timeout, so the session is checked
             // immediately.
@@ -166,19 +191,30 @@ impl Tree {
             }
         }
         let mut commands = self.silent(reign, now.at, hearing);
-        commands.extend(self.expired(reign, signs, now.at));
-        (commands.iter().map(Command::encode).collect(), reign.next)
+        let is_behind = self.derived.attached_after(reign.seen).next().is_some()
+            || reign.timers.first().is_some_and(|(at, _)| *at <= now.at);
+        reign.soon = is_behind.then(|| now.at.after(SOON));
+        if is_check {
+            commands.extend(self.expired(reign, signs, now.at));
+        }
+        (commands.iter().map(Command::encode).collect(), reign.wakes())
     }
 
     /// Returns commands that end the sessions whose timeout has passed without a keepalive.
     fn silent(&self, reign: &mut Reign, now: Instant, hearing: Hearing) -> Vec<Command> {
         let mut commands = Vec::new();
+        let mut examined = 0;
         while commands.len() < ENDED
+            && examined < EXAMINED
             && let Some((at, id)) = reign.timers.first().copied()
             && at <= now
+            && self.make_room_for_end(reign)
         {
+            examined += 1;
             reign.timers.pop_first();
-            let Some(session) = self.session(id) else {
+            // If the session was attached again, the timer belongs to the earlier client. The
+            // session gets a new timer when the leader processes the new attachment.
+            let Some(session) = self.session(id).filter(|it| it.since <= reign.seen) else {
                 reign.heard.remove(&id);
                 reign.promised.remove(&id);
                 continue;
@@ -199,6 +235,7 @@ impl Tree {
             if end <= now {
                 let attachment = Attachment { session: id, since: session.since };
                 commands.push(Command::Session(SessionCommand::End(attachment)));
+                reign.ending.push_back(attachment);
                 // The leader proposes the end of a session only once. If the session is attached
                 // again before this command is applied, the command has no effect, and the leader
                 // tracks the session like a new one.
@@ -211,42 +248,129 @@ impl Tree {
         commands
     }
 
+    /// Forgets the oldest proposed end of a session if the list is full and this end is no longer
+    /// pending. Returns true if the leader may propose another one.
+    fn make_room_for_end(&self, reign: &mut Reign) -> bool {
+        let is_over =
+            |by: &Attachment| self.session(by.session).is_none_or(|it| it.since != by.since);
+        if reign.ending.len() >= ENDING && reign.ending.front().is_some_and(is_over) {
+            reign.ending.pop_front();
+        }
+        reign.ending.len() < ENDING
+    }
+
     /// Returns transactions that delete expired keys. A transaction has no effect if one of its
     /// keys changes before the transaction is applied.
     ///
     /// A [`Reap`](Command::Reap) is not suitable, since its effect depends on wall clocks.
     fn expired(&self, reign: &mut Reign, signs: &mut Signs, now: Instant) -> Vec<Command> {
+        let expired = signs.timers.expired(&self.nodes, now, EXPIRED, EXPIRED_BYTES);
+        let before = mem::take(&mut reign.expired);
+        let known = |(key, stat): (Key, Stat)| {
+            let proposed = before.get(&(key.clone(), stat.touched())).copied();
+            Expired { key, stat, proposed }
+        };
+        let expired: Vec<Expired> = expired.into_iter().map(known).collect();
+        let failed = Failed::among(&expired);
+        let has_failed = |key: &&Expired| key.proposed.is_some_and(|it| failed.contains(it));
+        // A few keys of failed transactions can wait for transactions of their own. More of them
+        // would use up the limits of the checks, and hold up the keys that expire later.
+        let stuck: Vec<&Expired> = expired.iter().filter(has_failed).collect();
+        let retries = fitting(&stuck, TOGETHER) < stuck.len();
         let (mut together, mut alone) = (Vec::new(), Vec::new());
-        let mut proposed = BTreeMap::new();
-        let expired = signs.timers.expired(&self.nodes, now, EXPIRED);
-        for (key, stat) in &expired {
-            let proposal = (key.clone(), stat.touched());
-            let checks = match reign.expired.get(&proposal) {
-                None => {
-                    together.push((key, stat.modified));
-                    Some(0)
+        for key in &expired {
+            match key.proposed {
+                None => together.push(key),
+                Some(Proposed { checks: Some(ALONE..), .. }) if alone.len() < TOGETHER => {
+                    alone.push(key);
                 }
-                Some(Some(checks)) if *checks >= ALONE && alone.len() < TOGETHER => {
-                    alone.push((key, stat.modified));
-                    None
+                Some(_) if retries && has_failed(&key) => together.push(key),
+                Some(proposed) => {
+                    let checks = proposed.checks.map(|checks| checks.saturating_add(1));
+                    key.note(reign, Proposed { checks, ..proposed });
                 }
-                Some(checks) => checks.map(|checks| checks + 1),
-            };
-            proposed.insert(proposal, checks);
+            }
         }
-        reign.expired = proposed;
-        let alone = alone.chunks(1);
-        together.chunks(TOGETHER).chain(alone).map(delete_all).collect()
+        let mut commands = Vec::new();
+        let mut rest = together.as_slice();
+        while !rest.is_empty() {
+            let keys;
+            (keys, rest) = rest.split_at(fitting(rest, failed.next_size()));
+            commands.push(propose(reign, keys, Expired::checks));
+        }
+        commands.extend(alone.chunks(1).map(|key| propose(reign, key, |_| None)));
+        commands
     }
 }
 
-/// Creates a transaction that deletes these keys. Each key comes with the revision at which its
-/// value was last set. If any of the values was set later, the transaction has no effect.
-fn delete_all(keys: &[(&Key, Revision)]) -> Command {
+/// An expired key, and the last proposal to delete it.
+struct Expired {
+    key: Key,
+    stat: Stat,
+    proposed: Option<Proposed>,
+}
+
+impl Expired {
+    /// Number of checks since the deletion was first proposed.
+    fn checks(&self) -> Option<u32> {
+        self.proposed.map_or(Some(0), |it| it.checks.map(|checks| checks.saturating_add(1)))
+    }
+
+    fn note(&self, reign: &mut Reign, proposed: Proposed) {
+        reign.expired.insert((self.key.clone(), self.stat.touched()), proposed);
+    }
+}
+
+/// Proposed transactions that have failed or will fail, because some of their keys have changed.
+/// Maps the number of each transaction to the number of these keys.
+struct Failed(BTreeMap<u64, usize>);
+
+impl Failed {
+    /// A transaction deletes all its keys or none. So it has failed if only some of its keys are
+    /// still expired.
+    fn among(expired: &[Expired]) -> Self {
+        let mut changed = BTreeMap::new();
+        for proposed in expired.iter().filter_map(|key| key.proposed) {
+            let keys = changed.entry(proposed.txn).or_insert(proposed.keys);
+            *keys = keys.saturating_sub(1);
+        }
+        changed.retain(|_, keys| *keys > 0);
+        Self(changed)
+    }
+
+    fn contains(&self, proposed: Proposed) -> bool {
+        self.0.contains_key(&proposed.txn)
+    }
+
+    /// Maximum number of keys in a new transaction. It is at least two, because the failure of a
+    /// transaction with a single key leaves no trace, so the next ones would be large again.
+    fn next_size(&self) -> usize {
+        let changed: usize = self.0.values().sum();
+        (EXPIRED / (SPLIT * changed).max(1)).clamp(2, TOGETHER)
+    }
+}
+
+/// Number of keys at the front of `keys` that fit into a transaction of at most `most` keys. The
+/// first key always fits.
+fn fitting(keys: &[&Expired], most: usize) -> usize {
+    let mut bytes = 0;
+    let fits = |expired: &&&Expired| {
+        let is_first = bytes == 0;
+        bytes += expired.key.as_bytes().len();
+        is_first || bytes <= TOGETHER_BYTES
+    };
+    keys.iter().take(most).take_while(fits).count()
+}
+
+/// Creates a transaction that deletes these keys, and records the proposal. If the value of any key
+/// is set before the transaction is applied, the transaction has no effect.
+fn propose(reign: &mut Reign, keys: &[&Expired], checks: fn(&Expired) -> Option<u32>) -> Command {
+    reign.deletions += 1;
     let mut txn = Txn::default();
-    for (key, modified) in keys {
-        let path = Path::from_key(key);
-        let expected = Expected::Revision(*modified);
+    for key in keys {
+        key.note(reign, Proposed { txn: reign.deletions, keys: keys.len(), checks: checks(key) });
+        let path = Path::from_key(&key.key);
+        let expected = Expected::Revision(key.stat.modified);
         txn.checks.push(Check { path: path.clone(), expected });
         txn.then.push(Step::Delete { path, recursive: false });
     }

@@ -2,8 +2,9 @@
 
 use super::expiry::Timers;
 use super::key::Key;
+use super::session::Attachment;
 use crate::words::{Instant, Revision, SessionId};
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Timing data of a replica: the last keepalive that it received for each session, and the keys
 /// that can expire.
@@ -26,6 +27,8 @@ pub struct Signs {
 pub struct Reign {
     /// Time at which the leader next checks sessions and keys.
     pub(super) next: Option<Instant>,
+    /// Time at which the leader continues with the sessions that its last step has left.
+    pub(super) soon: Option<Instant>,
     /// Time before which the leader ends no session, since other replicas may still report
     /// keepalives.
     pub(super) patient: Instant,
@@ -39,10 +42,24 @@ pub struct Reign {
     pub(super) promised: BTreeMap<SessionId, Instant>,
     /// Sessions by the time of their next check.
     pub(super) timers: BTreeSet<(Instant, SessionId)>,
+    /// The latest attachments whose end the leader has proposed, oldest first.
+    pub(super) ending: VecDeque<Attachment>,
     /// Expired keys whose deletion the leader has proposed, each with the revision of its last
-    /// change. Maps each key to the number of checks since the proposal, or to `None` once the
-    /// deletion was proposed a second time.
-    pub(super) expired: BTreeMap<(Key, Revision), Option<u32>>,
+    /// change.
+    pub(super) expired: BTreeMap<(Key, Revision), Proposed>,
+    /// Number of transactions that the leader has proposed to delete expired keys.
+    pub(super) deletions: u64,
+}
+
+/// The last proposal to delete an expired key.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Proposed {
+    /// Number that identifies the transaction.
+    pub(super) txn: u64,
+    /// Number of keys in the transaction.
+    pub(super) keys: usize,
+    /// Number of checks since the first proposal. `None` once the key has a transaction of its own.
+    pub(super) checks: Option<u32>,
 }
 
 impl Signs {
@@ -54,6 +71,11 @@ impl Signs {
 }
 
 impl Reign {
+    /// Time of the leader's next step. `None` before the first one.
+    pub(super) fn wakes(&self) -> Option<Instant> {
+        self.next.into_iter().chain(self.soon).min()
+    }
+
     /// Records a keepalive, if the leader tracks the session.
     pub(super) fn hear(&mut self, session: SessionId, at: Instant) {
         if let Some((heard, _)) = self.heard.get_mut(&session) {

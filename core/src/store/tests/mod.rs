@@ -8,6 +8,7 @@ mod judged;
 mod load;
 mod naive;
 mod numbered;
+mod pace;
 mod sessions;
 mod snapshot;
 mod txns;
