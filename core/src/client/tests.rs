@@ -7,6 +7,7 @@ use alloc::format;
 use alloc::string::String;
 use proptest::prelude::*;
 
+mod copies;
 mod ensembles;
 mod sessions;
 
