@@ -11,6 +11,8 @@
 //!   transfer does not count as silence, because a retry would have to start it again. The only
 //!   exception is the transfer of a write that is never retried. It counts as silence, so that
 //!   later requests use another connection instead of waiting for the write.
+//! - If a repeatable write was answered only after a long silence, the ensemble is slow. For a
+//!   while, the client then waits longer before it sends such writes again.
 //! - A connection that was unused for [`Config::idle_timeout`] is replaced before the next write
 //!   that cannot be repeated. If the node hangs, the result of the write would otherwise be
 //!   unknown.
@@ -29,9 +31,11 @@ use crate::words::{
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::mem;
+use patience::Patience;
 
 mod caller;
 mod ensemble;
+mod patience;
 #[cfg(feature = "mutants")]
 mod planted;
 mod position;
@@ -114,6 +118,11 @@ impl<O> Conn<O> {
     }
 }
 
+/// True for a write that the client may send more than once.
+fn is_repeatable(op: &impl Operation) -> bool {
+    op.has_effect() && !op.is_write()
+}
+
 /// The connection on which new requests are sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Link {
@@ -153,6 +162,7 @@ pub struct Client<O> {
     failures: usize,
     /// Number of attempts to connect that have timed out since the last successful attempt.
     late: usize,
+    patience: Patience,
     backoff: Micros,
     /// End of the current pause. Until then, the client sends no requests and opens no connections.
     resume: Instant,
@@ -180,6 +190,7 @@ impl<O: Operation> Client<O> {
             useless: BTreeMap::new(),
             failures: 0,
             late: 0,
+            patience: Patience::new(Micros::new(0)),
             resume: now,
         }
     }
@@ -287,7 +298,7 @@ impl<O: Operation> Client<O> {
         let Some(conn) = self.conns.get_mut(&id) else {
             return;
         };
-        conn.heard = self.now;
+        let heard = mem::replace(&mut conn.heard, self.now);
         let serves = conn.serves;
         conn.ended = conn.ended.saturating_sub(1);
         let Some(sent) = conn.sent.pop_front() else {
@@ -310,6 +321,9 @@ impl<O: Operation> Client<O> {
             self.link = Link::None;
         }
         let Some(pending) = sent.live else { return };
+        if is_repeatable(&pending.op) && matches!(end, End::Done { .. }) {
+            self.patience.answered(&self.config, self.now, self.now.since(sent.at.max(heard)));
+        }
         match end {
             End::Refused(why) => self.refused(id, pending, why, out),
             End::Unknown if !pending.op.is_write() => self.retry(id, pending),
@@ -488,13 +502,17 @@ impl<O: Operation> Client<O> {
     /// client expects no answer, or has already given up.
     fn stale_at(&self, conn: &Conn<O>) -> Option<Instant> {
         let oldest = conn.sent.front().filter(|_| !conn.given_up)?;
-        let taken = oldest.live.as_ref().map_or(0, |pending| pending.taken as usize);
+        let since = oldest.at.max(conn.heard);
+        let Some(pending) = &oldest.live else {
+            return Some(since.after(self.config.attempt_timeout));
+        };
         // The timeout of a write doubles after each attempt, not only after all endpoints were
         // tried, because every copy of a write adds to the load of the ensemble.
-        let is_write = oldest.live.as_ref().is_some_and(|pending| pending.op.has_effect());
-        let rounds = if is_write { taken } else { taken / self.config.endpoints }.min(LONGER);
-        let patience = Micros::new(self.config.attempt_timeout.get() << rounds);
-        Some(oldest.at.max(conn.heard).after(patience))
+        let round = if pending.op.has_effect() { 1 } else { self.config.endpoints };
+        let rounds = (pending.taken as usize / round).min(LONGER);
+        let timeout = Micros::new(self.config.attempt_timeout.get() << rounds);
+        let learned = self.patience.at(since).filter(|_| is_repeatable(&pending.op));
+        Some(since.after(learned.map_or(timeout, |learned| learned.max(timeout))))
     }
 
     fn give_up(&mut self, id: ConnId) {

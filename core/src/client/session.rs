@@ -14,6 +14,7 @@
 //!   the answer arrives.
 //! - A session that has ended is never replaced. All later writes end with a [`SessionError`].
 
+use super::patience::Patience;
 use super::talk::is_watch;
 use super::{Action, Client, Config, Event, Link};
 use crate::store::{
@@ -180,8 +181,10 @@ impl Session {
     /// Creates a client. The client opens a session before its first write, or attaches the session
     /// in [`SessionConfig::resume`].
     pub fn new(config: Config, session: SessionConfig, seed: u64, now: Instant) -> Self {
+        // If its node hangs, the client must reach another one before the session ends.
+        let patience = Patience::new(Micros::new(session.timeout.get() / 2));
         Self {
-            client: Client { is_watch, ..Client::new(config, seed, now) },
+            client: Client { is_watch, patience, ..Client::new(config, seed, now) },
             config: session,
             state: SessionState::Opening,
             now,

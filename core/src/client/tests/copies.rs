@@ -123,6 +123,25 @@ fn the_timeout_of_a_write_doubles_with_each_copy() {
 }
 
 #[test]
+fn a_slow_answer_makes_the_client_wait_longer_for_a_while() {
+    let mut world = World::new();
+    world.write(1, 1);
+    world.serve();
+    world.write(2, 1);
+    world.now += 2_500;
+    world.serve();
+    world.write(3, 1);
+    assert_eq!(world.stay_silent(11_000), [2, 10]);
+
+    let mut world = World::new();
+    world.write(1, 1);
+    world.now += 400;
+    world.serve();
+    world.write(2, 1);
+    assert_eq!(world.stay_silent(2_000), [0, 1], "an answer in time changes nothing");
+}
+
+#[test]
 fn the_timeout_for_opening_a_session_doubles_with_each_copy() {
     let mut world = World::new();
     world.write(1, 1);
