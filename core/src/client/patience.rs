@@ -3,7 +3,7 @@
 //! A write that is sent again waits behind all other writes once more, and may be logged twice. So
 //! a client that gives up too early on a slow node adds to the overload.
 
-use super::Config;
+use super::types::Config;
 use crate::words::{Instant, Micros};
 
 /// Time for which a slow answer extends the timeout.
