@@ -1,4 +1,5 @@
-//! Names of the planted bugs (see `planted.rs`). The simulator must find each of them.
+//! Names of the planted bugs (see `planted.rs`). The simulator must find each of them. Also counts
+//! work that the simulator cannot observe from outside.
 //!
 //! This file is compiled only with the feature `mutants`, which no release enables.
 
@@ -7,6 +8,8 @@ use core::cell::Cell;
 std::thread_local! {
     /// The planted bug that is enabled in this thread, if any.
     static PLANTED: Cell<Option<Mutant>> = const { Cell::new(None) };
+    /// Number of searches in indexes of watches that this thread has made.
+    static WATCH_SEARCHES: Cell<usize> = const { Cell::new(0) };
 }
 
 /// Runs `action` with the planted bug `mutant` enabled in the current thread. `None` enables no
@@ -26,6 +29,19 @@ pub fn with<T>(mutant: Option<Mutant>, action: impl FnOnce() -> T) -> T {
 #[inline]
 pub fn is_planted(mutant: Mutant) -> bool {
     PLANTED.get() == Some(mutant)
+}
+
+/// Runs `action`, and returns how many times it has searched an index of watches. Unlike the time
+/// that the searches take, their number is the same in every run.
+pub fn watch_searches(action: impl FnOnce()) -> usize {
+    let before = WATCH_SEARCHES.get();
+    action();
+    WATCH_SEARCHES.get().wrapping_sub(before)
+}
+
+/// Records one search in an index of watches.
+pub(crate) fn count_watch_search() {
+    WATCH_SEARCHES.set(WATCH_SEARCHES.get().wrapping_add(1));
 }
 
 /// A planted bug. Its number (M1, M2, ...) never changes.
@@ -290,4 +306,9 @@ pub enum Mutant {
     RemovedNodeDeposesLeader,
     /// M90: a client connection beyond the limit is served like any other.
     ServeWithoutPlace,
+    /// M160: a transaction with many small checks and steps counts as a small request.
+    IgnoreElements,
+    /// M161: to find the watches for a change, a node searches at every level of the key, even far
+    /// below the deepest watch.
+    SearchEveryLevel,
 }

@@ -12,6 +12,7 @@ mod answers;
 mod app;
 mod checkpoint;
 mod command;
+mod cost;
 mod derived;
 mod effects;
 mod elements;
@@ -48,6 +49,7 @@ mod watch;
 mod watches;
 mod wire;
 
+pub use cost::request_cost;
 pub use effects::{Effect, common_parent};
 pub use history::{HISTORY_BYTES, TOLD_BYTES, bytes_of, is_too_much};
 pub use judged::{CLEAR_NODES, DELETE_NODES, KEPT_BYTES};

@@ -96,16 +96,24 @@ impl<T: Copy + Ord> Watches<T> {
         let mut bound = Some(key);
         core::iter::from_fn(move || {
             while let Some(upto) = bound {
-                let range = (Bound::Unbounded, Bound::Included(upto.as_bytes()));
-                let (found, at) = self.by_key.range::<[u8], _>(range).next_back()?;
+                let (found, at) = self.last_up_to(upto)?;
                 if **found == *key || is_below(key, found) {
                     bound = parent_key(key.get(..found.len()).unwrap_or_default());
                     return Some((found, at));
                 }
-                bound = Some(common_parent(key, found));
+                bound =
+                    planted!(SearchEveryLevel, Some(common_parent(key, found)) => parent_key(upto));
             }
             None
         })
+    }
+
+    /// The last watched key that sorts at or before `key`.
+    fn last_up_to(&self, key: &str) -> Option<(&Key, &BTreeMap<Reach, BTreeSet<T>>)> {
+        #[cfg(feature = "mutants")]
+        crate::mutants::count_watch_search();
+        let range = (Bound::Unbounded, Bound::Included(key.as_bytes()));
+        self.by_key.range::<[u8], _>(range).next_back()
     }
 }
 

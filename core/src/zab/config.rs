@@ -135,6 +135,12 @@ pub struct Limits {
     pub counter_max: u64,
 }
 
+impl Limits {
+    /// Number of bytes by which `command_bytes` should exceed the maximum size of a value. This is
+    /// enough for the longest path and the other fields of a command.
+    pub const COMMAND_OVERHEAD: usize = 8 << 10;
+}
+
 impl Default for Limits {
     fn default() -> Self {
         Self {
@@ -154,7 +160,7 @@ impl Default for Limits {
             window_chunks: 16,
             pending_requests: 65_536,
             pending_bytes: 64 << 20,
-            command_bytes: (1 << 20) + (8 << 10),
+            command_bytes: (1 << 20) + Self::COMMAND_OVERHEAD,
             counter_max: u64::MAX - (1 << 20),
         }
     }

@@ -11,9 +11,6 @@ use zabkeeper_core::zab::{Limits, Timeouts};
 /// is full.
 const PEER_BUFFER_MIN: usize = 16 << 20;
 
-/// Number of bytes by which a command may exceed the maximum size of a value. This is enough for
-/// the longest path and some other fields.
-pub(super) const COMMAND_OVERHEAD: usize = 8 << 10;
 /// Upper limit for `ValueBytes`. A value must fit into a message between nodes.
 const VALUE_MAX: u64 = zabkeeper_core::store::MAX_VALUE_BYTES as u64;
 
@@ -106,7 +103,7 @@ pub(super) fn limits(
     // Raise the buffer limit if it is too small. Otherwise, a single large value could exceed the
     // limit, and a leader would disconnect its followers.
     net.peer_buffer = net.peer_buffer.max(PEER_BUFFER_MIN);
-    core.command_bytes = net.value_bytes + COMMAND_OVERHEAD;
+    core.command_bytes = net.value_bytes + Limits::COMMAND_OVERHEAD;
     net.clients_of_one = Some(of_one).filter(|of_one| *of_one > 0);
     net.client_stall = Micros::millis(stall_ms as u64);
     net.client_request = Micros::millis(request_ms as u64);

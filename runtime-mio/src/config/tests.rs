@@ -1,6 +1,5 @@
-use super::settings::COMMAND_OVERHEAD;
 use super::*;
-use zabkeeper_core::zab::MemberKind;
+use zabkeeper_core::zab::{Limits, MemberKind};
 
 const HOST: &str =
     r#""Host": {"ElectionAddr": "a:5001", "MessageAddr": "a:5002", "RequestAddr": "a:5003"}"#;
@@ -124,7 +123,7 @@ fn ids_and_tuning_can_be_given() {
     assert_eq!(config.data_dir, PathBuf::from("/var/lib/zk"));
     assert_eq!(config.core.timeouts.ping, Micros::millis(50));
     assert_eq!(config.core.limits.retain_entries, 5);
-    assert_eq!(config.core.limits.command_bytes, 100 + COMMAND_OVERHEAD);
+    assert_eq!(config.core.limits.command_bytes, 100 + Limits::COMMAND_OVERHEAD);
     assert_eq!(config.net.clients, 3);
     assert_eq!(config.net.client_stall, Micros::millis(9));
 }

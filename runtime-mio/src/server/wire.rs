@@ -4,7 +4,7 @@
 use crate::metrics::Counter;
 use std::fmt;
 use zabkeeper_core::service::Asked;
-use zabkeeper_core::store::{Answer, Op};
+use zabkeeper_core::store::{Answer, Op, request_cost};
 use zabkeeper_core::words::{End, Micros, RefuseReason, Version};
 use zabkeeper_core::zab::{Message, VERSIONS};
 use zabkeeper_proto::client::{self, ClientRequest};
@@ -12,7 +12,8 @@ use zabkeeper_proto::pieces::{self, Assembly};
 use zabkeeper_proto::{AdminCall, DecodeError, FrameError, decode_admin, frame, peer};
 
 /// Maximum size in bytes of everything in a request except the command, such as the frame header
-/// and the request's id and timeout.
+/// and the request's id and timeout. It is added to the maximum size of a command, which already
+/// allows for the command's path.
 const REQUEST_OVERHEAD: usize = 8 << 10;
 /// Maximum length in bytes of an oversized request that is answered with an error. If a request
 /// claims to be longer, the connection is closed.
@@ -22,9 +23,6 @@ const ID_WITHIN: usize = 11;
 /// Size in bytes up to which a request is accepted without counting its checks and steps, because
 /// it cannot contain many.
 const SHORT: usize = 1 << 10;
-/// Each check and each step of a transaction counts as at least this number of bytes towards the
-/// maximum size of a request.
-const ELEMENT: usize = 64;
 
 /// The reason why received bytes are not a valid message.
 #[derive(Debug)]
@@ -83,7 +81,7 @@ pub(super) fn request(bytes: &[u8], command_bytes: usize) -> Result<Option<Reque
     };
     // A short request contains few checks and steps, so do not count them.
     let elements = if found.consumed() > SHORT { client::elements(&found) } else { 0 };
-    let bytes = found.consumed().max(ELEMENT * elements);
+    let bytes = request_cost(found.consumed(), elements);
     if bytes > limit {
         let id = client::id_at_start(found.body());
         let asked = unasked(id, End::Refused(RefuseReason::TooLarge));
@@ -206,5 +204,59 @@ impl fmt::Display for Garbage {
             Self::Frame(error) => write!(f, "{error}"),
             Self::Body(error) => write!(f, "{error}"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zabkeeper_core::store::{Check, Command, Expected, Path, Step, Txn};
+
+    const ID: u64 = 7;
+    /// With this limit for commands, a request may cost 64 KiB, which is 1,024 checks and steps.
+    const COMMAND_BYTES: usize = (64 << 10) - REQUEST_OVERHEAD;
+
+    fn tiny_elements(checks: usize, then: usize, otherwise: usize) -> Command {
+        let path = Path::parse("a").unwrap();
+        Command::Transact(Txn {
+            checks: vec![Check { path: path.clone(), expected: Expected::Absent }; checks],
+            then: vec![Step::Get(path.clone()); then],
+            otherwise: vec![Step::Get(path); otherwise],
+        })
+    }
+
+    /// Sends a command through the codec. Returns what the node makes of it, and its encoded size.
+    fn receive(command: Command) -> (Asked, usize) {
+        let sent = ClientRequest { id: ID, timeout_ms: 1_000, op: Op::Write(command) };
+        let mut bytes = Vec::new();
+        client::encode_request(&sent, &mut bytes);
+        let received = request(&bytes, COMMAND_BYTES).unwrap().unwrap();
+        assert_eq!((received.size, received.more), (bytes.len(), 0));
+        (received.asked, bytes.len())
+    }
+
+    #[test]
+    fn each_check_and_step_costs_64_bytes() {
+        let command = tiny_elements(1_000, 20, 4);
+        let (asked, _) = receive(command.clone());
+        assert_eq!(asked.bytes, 1_024 * 64);
+        assert_eq!(asked.op, Ok(Op::Write(command)));
+    }
+
+    #[test]
+    fn a_transaction_with_too_many_elements_is_refused_although_it_is_short_enough() {
+        for (checks, then, otherwise) in [(1_025, 0, 0), (0, 1_025, 0), (0, 0, 1_025)] {
+            let (asked, size) = receive(tiny_elements(checks, then, otherwise));
+            assert!(size < COMMAND_BYTES);
+            assert_eq!(asked, unasked(ID, End::Refused(RefuseReason::TooLarge)));
+        }
+    }
+
+    #[test]
+    fn a_transaction_with_large_elements_costs_its_size() {
+        let expected = Expected::Value(vec![0; 1_000].into());
+        let checks = vec![Check { path: Path::root(), expected }; 10];
+        let (asked, size) = receive(Command::Transact(Txn { checks, ..Txn::default() }));
+        assert_eq!(asked.bytes, size);
     }
 }

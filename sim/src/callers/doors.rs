@@ -37,6 +37,8 @@ pub struct Doors {
     by_net: BTreeMap<ConnId, ConnId>,
     /// Calls that were made without a client connection, and wait for the next turn.
     pub(super) calls: Vec<usize>,
+    /// Number of path segments of the deepest watch that a client has requested from this process.
+    pub(super) deepest_watch: usize,
     /// True while a turn is scheduled.
     pub(super) due: bool,
     /// Earliest time of the next turn: one microsecond after the last turn.
@@ -90,6 +92,7 @@ impl Doors {
             doors: BTreeMap::new(),
             by_net: BTreeMap::new(),
             calls: Vec::new(),
+            deepest_watch: 0,
             due: false,
             next_turn: 0,
             sweeps: false,

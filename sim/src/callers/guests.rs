@@ -1,12 +1,12 @@
-//! Misbehaving clients. They send nothing, leave requests unfinished, do not read their answers, or
-//! arrive in large numbers.
+//! Misbehaving clients. They send nothing, leave requests unfinished, do not read their answers,
+//! arrive in large numbers, or send requests that are small but costly.
 
 use crate::callers::app;
 use crate::check::Check;
 use crate::run::plan::{Fault, GuestKind, Plan, Planned};
 use crate::world::World;
 use std::net::{IpAddr, Ipv4Addr};
-use zabkeeper_core::store::{Command, Op, Path, Query, Reach, Watch};
+use zabkeeper_core::store::{self, Command, Expected, Op, Path, Query, Reach, Step, Txn, Watch};
 use zabkeeper_core::words::{NodeId, ReadLevel, Revision};
 use zabkeeper_proto::client::ClientRequest;
 
@@ -14,6 +14,20 @@ use zabkeeper_proto::client::ClientRequest;
 const BIG: usize = 40_000;
 /// Size in bytes of a watched value that is small enough to be reported without reserving memory.
 const SMALL: usize = 16;
+/// Number of levels of the deep key that clients write.
+const DEEP: usize = 256;
+/// Number of levels that one write may add to a key, because it creates only a limited number of
+/// missing parents.
+const LEVELS_AT_ONCE: usize = 32;
+/// Watches of a client that writes the deep key `deep/m/m/...`. The first two are above the key.
+/// The others are unrelated, and sort before and after it.
+const AROUND_DEEP: [(&str, Reach); 5] = [
+    ("deep", Reach::Children),
+    ("deep/m/m", Reach::Subtree),
+    ("beside", Reach::Subtree),
+    ("deep/m/m/a", Reach::Node),
+    ("deep/z", Reach::Subtree),
+];
 
 /// Misbehaving client.
 #[derive(Clone, Debug)]
@@ -56,18 +70,19 @@ impl Guest {
                 let path = Path::parse(&["a"; 2_000].join("/")).expect("a plain segment");
                 Op::Read { query: Query::Get { path }, level }
             }
+            GuestKind::Transacting => Op::Write(Command::Transact(tiny_elements())),
+            GuestKind::WritingDeep => return numbered(deep_writes(self.requests)),
         };
         let watch = || {
             let watch = Watch { path: watched.clone(), reach: Reach::Node, values: true };
             Op::Read { query: Query::Watch { watch, after: None }, level }
         };
-        let request = |n: u32| {
+        let nth = |n: u32| {
             let watches = matches!(self.kind, GuestKind::Watching | GuestKind::WatchingSmall)
                 && n + 1 < self.requests;
-            let op = if watches { watch() } else { op.clone() };
-            ClientRequest { id: u64::from(n), timeout_ms: 5_000, op }
+            if watches { watch() } else { op.clone() }
         };
-        (0..self.requests).map(request).collect()
+        numbered((0..self.requests).map(nth))
     }
 
     /// True if the last byte of the first request never arrives.
@@ -92,9 +107,44 @@ impl Guest {
             | GuestKind::Confused
             | GuestKind::Watching
             | GuestKind::WatchingSmall
-            | GuestKind::Deep => Some(10_000_000),
+            | GuestKind::Deep
+            | GuestKind::Transacting
+            | GuestKind::WritingDeep => Some(10_000_000),
         }
     }
+}
+
+/// Turns operations into requests with consecutive ids.
+fn numbered(ops: impl Iterator<Item = Op>) -> Vec<ClientRequest> {
+    (0..).zip(ops).map(|(id, op)| ClientRequest { id, timeout_ms: 5_000, op }).collect()
+}
+
+/// A transaction of 256 checks and steps, each as short as possible. Its checks hold, so it
+/// executes only a few of the steps and has a small answer.
+fn tiny_elements() -> Txn {
+    let path = Path::parse("t").expect("a plain segment");
+    Txn {
+        checks: vec![store::Check { path: path.clone(), expected: Expected::Absent }; 120],
+        then: vec![Step::Get(path.clone()); 16],
+        otherwise: vec![Step::Get(path); 120],
+    }
+}
+
+/// Sets watches around the deep key, creates the key in several steps, and then overwrites it
+/// `writes` times.
+fn deep_writes(writes: u32) -> impl Iterator<Item = Op> {
+    let watch = |(path, reach)| {
+        let path = Path::parse(path).expect("plain segments");
+        let query = Query::Watch { watch: Watch { path, reach, values: true }, after: None };
+        Op::Read { query, level: ReadLevel::Local(Revision::ZERO) }
+    };
+    let set = |levels: usize| {
+        let path = Path::parse(&format!("deep{}", "/m".repeat(levels - 1)));
+        let (path, value) = (path.expect("plain segments"), vec![b'g'; SMALL].into());
+        Op::Write(Command::Set { path, value })
+    };
+    let levels = (LEVELS_AT_ONCE..=DEEP).step_by(LEVELS_AT_ONCE).chain((0..writes).map(|_| DEEP));
+    AROUND_DEEP.into_iter().map(watch).chain(levels.map(set))
 }
 
 /// Size in bytes of the largest value that misbehaving clients write in a run.

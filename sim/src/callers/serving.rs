@@ -12,13 +12,18 @@ use zabkeeper_core::App;
 use zabkeeper_core::mutants::{self, Mutant};
 use zabkeeper_core::replica::{ClientRequest, Input, Replica, Request};
 use zabkeeper_core::service::{Arrived, Asked, Fault, Received, Reply, Sent, Service, Transport};
-use zabkeeper_core::store::{Answer, Command, Query, Transacted, Tree, Txn};
+use zabkeeper_core::store::{
+    Answer, Command, Effect, Op, Query, Transacted, Tree, Txn, request_cost,
+};
 use zabkeeper_core::words::{ConnId, End, Instant, Micros, Moment, NodeId, Revision, Rng};
 use zabkeeper_core::zab::{Event, Status};
 use zabkeeper_proto::client::ClientReply;
 
 /// Number of request bytes that count as one unit of work. The work of a turn is limited.
 const WORK: usize = 512;
+/// Work that each check and step of a transaction causes, expressed as a number of bytes. The check
+/// of a turn's work does not use [`request_cost`], because it must notice mistakes there.
+const ELEMENT: usize = 64;
 /// Maximum size in bytes of a watch event that may be sent without reserving memory for it.
 const PIECE: usize = 8 << 10;
 /// Number of watch events by which a turn may exceed its limit, because it does not check the limit
@@ -34,9 +39,11 @@ pub(super) struct Phase<'a> {
     /// run out.
     rng: Option<&'a mut Rng>,
     moved: Vec<Moved>,
-    /// Total size of the requests that the service has taken, and size of the largest one, in
+    /// Total work of the requests that the service has taken, and work of the largest one, in
     /// bytes.
     taken: (usize, usize),
+    /// See [`Doors::deepest_watch`].
+    deepest_watch: &'a mut usize,
     /// Memory budget of all connections, in bytes.
     memory: usize,
     /// Number of watch events sent since the service last checked the time, and the highest value
@@ -85,8 +92,14 @@ impl Transport for Phase<'_> {
             let partial = door.inbox.front().filter(|_| door.partial > 0);
             return Received::Partial(partial.map_or(0, |next| size::asked(&next.op)));
         };
-        let (wait, bytes) = (Micros::millis(u64::from(next.timeout_ms)), size::asked(&next.op));
-        self.taken = (self.taken.0 + bytes, self.taken.1.max(bytes));
+        let (length, elements) = (size::asked(&next.op), size::elements(&next.op));
+        let work = length.max(ELEMENT * elements);
+        self.taken = (self.taken.0 + work, self.taken.1.max(work));
+        if let Op::Read { query: Query::Watch { watch, .. }, .. } = &next.op {
+            *self.deepest_watch = watch.path.segments().count().max(*self.deepest_watch);
+        }
+        let wait = Micros::millis(u64::from(next.timeout_ms));
+        let bytes = request_cost(length, elements);
         let op = match &door.at {
             At::Guest(guest) if guest.is_confused() => {
                 Err(Box::new(End::Invalid("no".to_string())))
@@ -174,10 +187,20 @@ impl World {
         let clock = host.clock(now).at;
         let rng = small.then_some(&mut host.rng);
         let Some(Process { doors, replica, .. }) = &mut host.process else { return Ok(None) };
-        let Doors { service, doors, .. } = doors;
+        let Doors { service, doors, deepest_watch, .. } = doors;
         let (moved, wrong) = (Vec::new(), None);
         let (taken, memory) = ((0, 0), service.limits().memory);
-        let mut phase = Phase { doors, replica, rng, moved, taken, memory, events: (0, 0), wrong };
+        let mut phase = Phase {
+            doors,
+            replica,
+            rng,
+            moved,
+            taken,
+            deepest_watch,
+            memory,
+            events: (0, 0),
+            wrong,
+        };
         let result = act(service, clock, &mut phase);
         let Phase { moved, taken, events: (_, events), wrong, .. } = phase;
         if let Some(what) = wrong {
@@ -204,6 +227,27 @@ impl World {
             }
         }
         Ok(Some(result))
+    }
+
+    /// Passes the changes of an applied command to the watches of a process. Checks that the work
+    /// to find the watches depends on the depth of the watches, not on the depth of the changed
+    /// keys.
+    pub(crate) fn tell_watches(&mut self, node: NodeId, at: Revision, effects: &[Effect]) -> Check {
+        let Some(doors) = self.doors(node) else { return Ok(()) };
+        let searches = mutants::watch_searches(|| doors.service.applied(at, effects));
+        // Each change needs at most one search for its key, one for each level down to the deepest
+        // watch, and one for the root.
+        let (changes, levels) = (effects.len(), doors.deepest_watch);
+        ensure!(
+            searches <= changes * (levels + 2),
+            "the work of a turn is limited",
+            "{node} searched its watches {searches} times for {changes} changes, although no watch \
+             is more than {levels} levels deep"
+        );
+        if searches > 0 && effects.last().is_some_and(|it| it.path().segments().count() > 100) {
+            self.mark("watch: a deep key has changed");
+        }
+        Ok(())
     }
 
     fn send_reply(&mut self, net: ConnId, reply: ClientReply) {

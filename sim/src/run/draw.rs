@@ -5,9 +5,9 @@ use crate::run::plan::{
     Fault, FloodKind, Forgery, GuestKind, Knows, Lie, Op, OpKind, Plan, Planned, TRANSACTED, Tale,
 };
 use crate::run::scenes::{
-    ABSENCE_STREAM, AGAIN_STREAM, BIRTH_STREAM, MEMBERS_STREAM, REPLACE_STREAM, RIVALS_STREAM,
-    SUSPEND_STREAM, TRANSFER_STREAM, draw_absence, draw_again, draw_birth, draw_changes,
-    draw_replacements, draw_rivals, draw_suspensions, draw_transfers,
+    ABSENCE_STREAM, AGAIN_STREAM, BIRTH_STREAM, COSTLY_STREAM, MEMBERS_STREAM, REPLACE_STREAM,
+    RIVALS_STREAM, SUSPEND_STREAM, TRANSFER_STREAM, draw_absence, draw_again, draw_birth,
+    draw_changes, draw_costly, draw_replacements, draw_rivals, draw_suspensions, draw_transfers,
 };
 use crate::world::dice::{Dice, Stream, stream};
 use zabkeeper_core::words::Rng;
@@ -190,6 +190,7 @@ fn draw_faults(rng: &Rng, swarm: &Swarm) -> Vec<Planned> {
         let fault = draw_ambush(&mut rng);
         faults.push(Planned { at, on, fault });
     }
+    draw_costly(&mut all.split(COSTLY_STREAM), swarm, &mut faults);
     draw_again(&mut all.split(AGAIN_STREAM), swarm, &mut faults);
     draw_transfers(&mut all.split(TRANSFER_STREAM), swarm, &mut faults);
     draw_changes(&mut all.split(MEMBERS_STREAM), swarm, &mut faults);
@@ -243,7 +244,7 @@ fn draw_guests(rng: &mut Rng, nodes: u64) -> Fault {
 }
 
 /// Random node; sometimes 0, which means the leader.
-fn node(rng: &mut Rng, nodes: u64) -> u32 {
+pub(super) fn node(rng: &mut Rng, nodes: u64) -> u32 {
     if rng.chance(300_000) { 0 } else { rng.between(1, nodes) as u32 }
 }
 

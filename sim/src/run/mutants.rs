@@ -127,6 +127,8 @@ pub const ALL: &[(Mutant, &str)] = &[
     (Mutant::RaiseBeforeCommit, "M148"),
     (Mutant::FollowerPinsLog, "M149"),
     (Mutant::RemovedNodeDeposesLeader, "M150"),
+    (Mutant::IgnoreElements, "M160"),
+    (Mutant::SearchEveryLevel, "M161"),
 ];
 
 /// Returns the mutant with this name.

@@ -240,6 +240,10 @@ pub enum GuestKind {
     WatchingSmall,
     /// Asks for keys with thousands of path segments.
     Deep,
+    /// Sends transactions with hundreds of tiny checks and steps.
+    Transacting,
+    /// Sets watches above and beside a key that is hundreds of levels deep, and then writes to it.
+    WritingDeep,
 }
 
 /// Value of [`Planned::on`] for faults that strike when a node learns that it was removed.

@@ -1,9 +1,10 @@
 //! Fault scenarios: rival leaders, failures while the ensemble forms, replacement of the ensemble
-//! with a new one, leadership transfers, membership changes, and suspended machines.
+//! with a new one, leadership transfers, membership changes, suspended machines, and costly
+//! requests.
 
-use crate::run::draw::{draw_ambush, times};
+use crate::run::draw::{draw_ambush, node, times};
 use crate::run::options::Swarm;
-use crate::run::plan::{DISMISSED, Fault, MemberChange, Planned};
+use crate::run::plan::{DISMISSED, Fault, GuestKind, MemberChange, Planned};
 use crate::world::dice::Dice;
 use zabkeeper_core::words::Rng;
 
@@ -17,6 +18,7 @@ pub(super) const MEMBERS_STREAM: u64 = 105;
 pub(super) const REPLACE_STREAM: u64 = 106;
 pub(super) const SUSPEND_STREAM: u64 = 107;
 pub(super) const ABSENCE_STREAM: u64 = 108;
+pub(super) const COSTLY_STREAM: u64 = 120;
 
 /// For some seeds, replaces all voters except one, and adds one of these difficulties:
 ///
@@ -184,6 +186,22 @@ pub(super) fn draw_again(rng: &mut Rng, swarm: &Swarm, faults: &mut Vec<Planned>
     let at = rng.between(duration / 4, duration / 4 * 3);
     let fault = Fault::SetUpAgain { down: rng.magnitude(1_000, 1_000_000) };
     faults.push(Planned { at, on: None, fault });
+}
+
+/// For some seeds with misbehaving clients, adds clients whose requests cause much more work than
+/// their size suggests.
+pub(super) fn draw_costly(rng: &mut Rng, swarm: &Swarm, faults: &mut Vec<Planned>) {
+    if swarm.guest_gap == 0 || !rng.chance(300_000) {
+        return;
+    }
+    let (nodes, duration) = (u64::from(swarm.options.nodes), swarm.options.duration);
+    // A few clients are enough to write a deep key. It takes more to fill a turn with transactions.
+    for (kind, most) in [(GuestKind::Transacting, 16), (GuestKind::WritingDeep, 3)] {
+        let (at, node) = (rng.between(duration / 4, duration), node(rng, nodes));
+        let (count, requests) = (rng.between(1, most) as u32, rng.between(1, 8) as u32);
+        let fault = Fault::Guests { node, kind, count, requests, apart: rng.chance(500_000) };
+        faults.push(Planned { at, on: None, fault });
+    }
 }
 
 /// Cuts the power at about the time when the first leader is established, or when its followers

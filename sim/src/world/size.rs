@@ -5,12 +5,15 @@
 use crate::world::disk::DiskOp;
 use crate::world::net::Packet;
 use zabkeeper_core::replica::{App as _, Request};
-use zabkeeper_core::store::{Answer, Found, Op, Query, Stepped, Tree, bytes_of};
+use zabkeeper_core::store::{Answer, Command, Found, Op, Query, Stepped, Tree, bytes_of};
 use zabkeeper_core::words::End;
 use zabkeeper_core::zab::{Change, Entry, Item, Message, Record};
 
 /// Fixed overhead in bytes of each message, record or datagram.
 pub const FIXED: u64 = 64;
+
+/// Size in bytes of the shortest encoded check or step of a transaction.
+const SHORTEST_ELEMENT: usize = 4;
 
 /// Real size of `things` items whose total size in the simulation is `bytes` bytes. Each simulated
 /// byte of contents represents `scale` real bytes. The fixed overhead of an item is not scaled.
@@ -67,7 +70,22 @@ pub fn asked(op: &Op) -> usize {
         Op::Read { query: Query::Get { path }, .. } => path.as_str().len(),
         Op::Read { .. } | Op::Status => 0,
     };
-    FIXED as usize + value
+    (FIXED as usize + value).max(SHORTEST_ELEMENT * elements(op))
+}
+
+/// Number of checks and steps in a client's operation.
+pub fn elements(op: &Op) -> usize {
+    fn count(command: &Command) -> usize {
+        match command {
+            Command::Transact(txn) => txn.checks.len() + txn.steps().count(),
+            Command::Numbered(_, command) => count(command),
+            _ => 0,
+        }
+    }
+    match op {
+        Op::Write(command) => count(command),
+        Op::Read { .. } | Op::Status => 0,
+    }
 }
 
 /// Size of an answer to a client.

@@ -147,9 +147,7 @@ impl World {
                     {
                         effects = effects.into_iter().cycle().take(10_001).collect();
                     }
-                    if let Some(doors) = self.doors(node) {
-                        doors.service.applied(revision, &effects);
-                    }
+                    self.tell_watches(node, revision, &effects)?;
                 }
                 News::Installed(revision) => {
                     if let Some(doors) = self.doors(node) {
