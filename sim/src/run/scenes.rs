@@ -191,13 +191,15 @@ pub(super) fn draw_again(rng: &mut Rng, swarm: &Swarm, faults: &mut Vec<Planned>
 /// For some seeds with misbehaving clients, adds clients whose requests cause much more work than
 /// their size suggests.
 pub(super) fn draw_costly(rng: &mut Rng, swarm: &Swarm, faults: &mut Vec<Planned>) {
-    if swarm.guest_gap == 0 || !rng.chance(300_000) {
+    if swarm.guest_gap == 0 || !rng.chance(400_000) {
         return;
     }
     let (nodes, duration) = (u64::from(swarm.options.nodes), swarm.options.duration);
     // A few clients are enough to write a deep key. It takes more to fill a turn with transactions.
-    for (kind, most) in [(GuestKind::Transacting, 16), (GuestKind::WritingDeep, 3)] {
-        let (at, node) = (rng.between(duration / 4, duration), node(rng, nodes));
+    let groups = [(GuestKind::Transacting, 16), (GuestKind::WritingDeep, 2)];
+    // Each group comes several times, because it often finds its node down or without a leader.
+    for (kind, most) in groups.repeat(4) {
+        let (at, node) = (rng.between(duration / 8, duration), node(rng, nodes));
         let (count, requests) = (rng.between(1, most) as u32, rng.between(1, 8) as u32);
         let fault = Fault::Guests { node, kind, count, requests, apart: rng.chance(500_000) };
         faults.push(Planned { at, on: None, fault });
