@@ -81,8 +81,18 @@ mod glibc {
     /// The size of `layout` must not be zero.
     unsafe fn zeroed_apart(layout: Layout, attempts: usize) -> *mut u8 {
         let start = unsafe { System.alloc_zeroed(layout) };
+        if attempts == 0 || start.is_null() {
+            return start;
+        }
         // SAFETY: `sbrk(0)` only returns the end of the heap.
-        if attempts == 0 || start.is_null() || start >= unsafe { libc::sbrk(0) }.cast() {
+        if start >= unsafe { libc::sbrk(0) }.cast() {
+            // Without this advice, the kernel would soon replace the used page with a huge one.
+            // SAFETY: `sysconf` only reads a setting of the system.
+            let page = unsafe { libc::sysconf(libc::_SC_PAGESIZE) }.max(1) as usize;
+            let header = start.addr() % page;
+            let (first, length) = (start.wrapping_sub(header).cast(), header + layout.size());
+            // SAFETY: the advice does not change the content of any memory.
+            unsafe { libc::madvise(first, length, libc::MADV_NOHUGEPAGE) };
             return start;
         }
         let apart = unsafe { zeroed_apart(layout, attempts - 1) };

@@ -61,6 +61,7 @@ impl Touched {
         let mut run = mem::take(&mut self.tail);
         run.sort_unstable_by(|a, b| b.cmp(a));
         run.dedup();
+        run.shrink_to_fit();
         self.runs.push(run);
     }
 

@@ -144,7 +144,7 @@ impl Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            retain_bytes: 1 << 20,
+            retain_bytes: 512 << 10,
             retain_entries: 100_000,
             journal_bytes: 1 << 30,
             checkpoint_bytes: 16 << 20,

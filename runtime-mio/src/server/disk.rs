@@ -9,6 +9,9 @@ use std::mem;
 use zabkeeper_core::words::{Instant, WriteId};
 use zabkeeper_core::zab::{Event, Record};
 
+/// Maximum number of parts of a checkpoint that are submitted together.
+const PARTS: usize = 3;
+
 /// The event loop's interface to the disk.
 pub(super) struct Disk {
     storage: StorageHandle,
@@ -63,7 +66,9 @@ impl Disk {
 
     /// True if further parts of a checkpoint would only wait in memory.
     pub(super) fn has_checkpoint_backlog(&self) -> bool {
+        let is_part = |it: &&StorageCommand| matches!(it, StorageCommand::CheckpointPart { .. });
         self.storage.has_checkpoint_backlog()
+            || self.to_store.iter().filter(is_part).count() >= PARTS
     }
 
     /// The storage's reports since the last call, as events for the node. A failure of the storage

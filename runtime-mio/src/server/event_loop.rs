@@ -383,6 +383,7 @@ impl EventLoop {
             Action::StageDrop(stage) => disk.store(StorageCommand::StageDrop(stage)),
             Action::CheckpointPart { at, changes } => {
                 disk.store(StorageCommand::CheckpointPart { at, changes });
+                cx.replica.pause_checkpoints(disk.has_checkpoint_backlog());
             }
             Action::Checkpoint(checkpoint) => disk.store(StorageCommand::Checkpoint(checkpoint)),
             Action::Note(note) => cx.note(&note),

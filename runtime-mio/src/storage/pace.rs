@@ -6,9 +6,11 @@ use std::io;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Minimum size of a flush in bytes, which is also the size on a fast disk. The journal uses the
-/// same disk, so flushes of the state must be short.
+/// Minimum size of a flush in bytes. The journal uses the same disk, so flushes of the state must
+/// be short.
 const LEAST: u64 = 256 << 10;
+/// Bytes per flush on a fast disk. Smaller flushes would cost more processor time.
+const USUAL: u64 = 1 << 20;
 /// Bytes per flush on a fast disk while a snapshot is received. These flushes may be larger,
 /// because the node writes no journal that they could delay.
 const BULK: u64 = 4 << 20;
@@ -95,7 +97,7 @@ struct Unit {
 
 impl Default for Unit {
     fn default() -> Self {
-        Self { bytes: LEAST, calm: LEAST, rate: 0.0, pause: 0 }
+        Self { bytes: LEAST, calm: USUAL, rate: 0.0, pause: 0 }
     }
 }
 
@@ -148,7 +150,7 @@ mod tests {
 
     #[test]
     fn the_flush_size_adapts_to_the_disk() {
-        assert_eq!(settled(1, 500_000, 100), LEAST, "a healthy disk");
+        assert_eq!(settled(1, 500_000, 100), USUAL, "a healthy disk");
         assert!(settled(60, 200_000, 8) >= 4 << 20, "60 ms a flush");
         assert!(settled(200, 200_000, 8) >= 8 << 20, "200 ms a flush");
         assert_eq!(settled(1000, 500_000, 8), MOST, "a second a flush");
@@ -158,6 +160,6 @@ mod tests {
         assert_eq!(bulk.bytes, BULK, "a state that comes in whole, on a healthy disk");
         let mut unit = Unit { bytes: MOST, rate: 1e6, ..Unit::default() };
         (0..10).for_each(|_| unit.learn(unit.bytes, Duration::from_millis(2)));
-        assert_eq!(unit.bytes, LEAST, "a disk that has become quick");
+        assert_eq!(unit.bytes, USUAL, "a disk that has become quick");
     }
 }

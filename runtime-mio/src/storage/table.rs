@@ -296,6 +296,7 @@ impl Reader {
             return Err(self.damage("a chunk has an impossible length").into());
         }
         let mut chunk = std::mem::take(&mut self.chunk);
+        chunk.reserve_exact(length.saturating_sub(chunk.len()));
         chunk.resize(length, 0);
         self.fill(&mut chunk)?;
         self.checksum = crc32c::crc32c_append(self.checksum, &chunk);
