@@ -190,7 +190,7 @@ impl<O: Operation> Client<O> {
             useless: BTreeMap::new(),
             failures: 0,
             late: 0,
-            patience: Patience::new(Micros::new(0)),
+            patience: Patience::default(),
             resume: now,
         }
     }
@@ -510,9 +510,9 @@ impl<O: Operation> Client<O> {
         // tried, because every copy of a write adds to the load of the ensemble.
         let round = if pending.op.has_effect() { 1 } else { self.config.endpoints };
         let rounds = (pending.taken as usize / round).min(LONGER);
-        let timeout = Micros::new(self.config.attempt_timeout.get() << rounds);
-        let learned = self.patience.at(since).filter(|_| is_repeatable(&pending.op));
-        Some(since.after(learned.map_or(timeout, |learned| learned.max(timeout))))
+        let usual = since.after(Micros::new(self.config.attempt_timeout.get() << rounds));
+        let extended = self.patience.until(since).filter(|_| is_repeatable(&pending.op));
+        extended.max(Some(usual))
     }
 
     fn give_up(&mut self, id: ConnId) {

@@ -14,7 +14,6 @@
 //!   the answer arrives.
 //! - A session that has ended is never replaced. All later writes end with a [`SessionError`].
 
-use super::patience::Patience;
 use super::talk::is_watch;
 use super::{Action, Client, Config, Event, Link};
 use crate::store::{
@@ -181,10 +180,8 @@ impl Session {
     /// Creates a client. The client opens a session before its first write, or attaches the session
     /// in [`SessionConfig::resume`].
     pub fn new(config: Config, session: SessionConfig, seed: u64, now: Instant) -> Self {
-        // If its node hangs, the client must reach another one before the session ends.
-        let patience = Patience::new(Micros::new(session.timeout.get() / 2));
         Self {
-            client: Client { is_watch, patience, ..Client::new(config, seed, now) },
+            client: Client { is_watch, ..Client::new(config, seed, now) },
             config: session,
             state: SessionState::Opening,
             now,
@@ -399,6 +396,8 @@ impl Session {
                             self.renumber(info.last);
                         }
                         self.confirmed = at.max(self.confirmed);
+                        let two_thirds = Micros::new(self.config.timeout.get() / 3 * 2);
+                        self.client.patience.limit = self.confirmed.after(two_thirds);
                         self.state = SessionState::Open(info, at);
                         self.refused = None;
                     }

@@ -23,7 +23,11 @@ struct World {
 
 impl World {
     fn new() -> Self {
-        let (timeout, secret) = (Micros::millis(3_600_000), Secret::new([7; 16]));
+        Self::with_timeout(3_600_000)
+    }
+
+    fn with_timeout(millis: u64) -> Self {
+        let (timeout, secret) = (Micros::millis(millis), Secret::new([7; 16]));
         let config = SessionConfig { timeout, secret, resume: None };
         let session = Session::new(Config::new(3), config, 7, ms(0));
         Self { session, now: 0, out: Vec::new(), tree: Tree::empty(), logged: 0 }
@@ -139,6 +143,20 @@ fn a_slow_answer_makes_the_client_wait_longer_for_a_while() {
     world.serve();
     world.write(2, 1);
     assert_eq!(world.stay_silent(2_000), [0, 1], "an answer in time changes nothing");
+}
+
+#[test]
+fn a_patient_client_still_leaves_a_hanging_node_in_time() {
+    let mut world = World::with_timeout(9_000);
+    world.write(1, 1);
+    world.serve();
+    world.write(2, 1);
+    world.now += 2_500;
+    world.serve();
+    world.write(3, 1);
+    let mut sent = world.stay_silent(7_000);
+    sent.dedup();
+    assert_eq!(sent.last(), Some(&6), "{sent:?}: after two thirds of the session's timeout");
 }
 
 #[test]
