@@ -10,8 +10,9 @@ use zabkeeper_core::store::{self, Command, Expected, Op, Path, Query, Reach, Ste
 use zabkeeper_core::words::{NodeId, ReadLevel, Revision};
 use zabkeeper_proto::client::ClientRequest;
 
-/// Size in bytes of a value that many clients watch.
-const BIG: usize = 40_000;
+/// Size in bytes of a value that many clients watch. It fits into the quarter of most budgets that
+/// unreported changes may use.
+const BIG: usize = 17_000;
 /// Size in bytes of a watched value that is small enough to be reported without reserving memory.
 const SMALL: usize = 16;
 /// Number of levels of the deep key that clients write.
