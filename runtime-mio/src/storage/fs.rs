@@ -362,13 +362,21 @@ mod tests {
         assert!(write(Errno::IO).is_err() && write(Errno::NOSPC).is_err());
     }
 
+    /// Number of bytes that this thread has read from disks, if the kernel counts them.
+    fn bytes_from_disk() -> Option<u64> {
+        let counters = std::fs::read_to_string("/proc/thread-self/io").ok()?;
+        counters.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok())
+    }
+
     /// True if the first page of a file is in memory.
     fn is_in_memory(path: &Path) -> bool {
         use rustix::io::{ReadWriteFlags, preadv2};
         let mut byte = [0];
         let mut parts = [io::IoSliceMut::new(&mut byte)];
         let file = File::open(path).unwrap();
-        preadv2(&file, &mut parts, 0, ReadWriteFlags::NOWAIT).is_ok()
+        // The call makes the kernel read a missing page, and succeeds if the disk answers at once.
+        let before = bytes_from_disk();
+        preadv2(&file, &mut parts, 0, ReadWriteFlags::NOWAIT).is_ok() && bytes_from_disk() == before
     }
 
     #[test]
@@ -380,9 +388,9 @@ mod tests {
         // After a failed write to the disk, Linux marks the cached pages as clean. Simulate this
         // with a successful flush, which also marks the pages as clean.
         File::open(&path).unwrap().sync_all().unwrap();
-        assert!(is_in_memory(&path));
-        // Try repeatedly, because `is_in_memory` makes the kernel read the page again. On a fast
-        // disk, the page may be back in memory before the function returns.
+        // The first calls may load the code of the test from the disk.
+        assert!((0..100).any(|_| is_in_memory(&path)));
+        // If the kernel does not count reads, a fast disk can hide that the page was missing.
         let is_forgotten = (0..100).any(|_| {
             forget_pages(dir.path(), |_| true).unwrap();
             !is_in_memory(&path)
