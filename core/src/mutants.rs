@@ -311,4 +311,8 @@ pub enum Mutant {
     /// M161: to find the watches for a change, a node searches at every level of the key, even far
     /// below the deepest watch.
     SearchEveryLevel,
+    /// M162: a node starts large transactions regardless of how many are in progress.
+    AdmitAllSteps,
+    /// M163: a reply overtakes a change that a watch of the same connection has not reported.
+    ReplyBeforeChange,
 }

@@ -60,7 +60,12 @@ pub fn decode_request(frame: &Frame<'_>) -> Result<ClientRequest, DecodeError> {
 
 /// Counts the checks and steps in a request's transaction without decoding them.
 pub fn elements(frame: &Frame<'_>) -> usize {
-    crate::hot::elements::count(frame.body())
+    elements_up_to(frame, usize::MAX)
+}
+
+/// Like [`elements`], but stops counting at `most`.
+pub fn elements_up_to(frame: &Frame<'_>, most: usize) -> usize {
+    crate::hot::elements::count(frame.body(), most)
 }
 
 /// Returns the id of a request, even if [`decode_request`] rejects it. Returns `None` if the

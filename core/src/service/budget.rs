@@ -9,7 +9,7 @@
 /// Size in bytes up to which requests and replies need no reservation, even while memory is short.
 pub(super) const SMALL: usize = 4 << 10;
 
-/// Memory that a connection uses, in bytes.
+/// Memory that a connection uses, in bytes, and its transactions in progress.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Charge {
     /// Total memory that is used or reserved. Does not include replies that are not encoded yet.
@@ -23,6 +23,8 @@ pub(super) struct Charge {
     pub(super) watches: usize,
     /// Memory of replies that are not encoded yet. `used` does not include it.
     pub(super) replies: usize,
+    /// Number of checks and steps in unanswered transactions.
+    pub(super) steps: usize,
 }
 
 /// The memory budget and its current use, in bytes.
@@ -48,6 +50,7 @@ impl Budget {
         all.unsent = all.unsent - before.unsent + now.unsent;
         all.watches = all.watches - before.watches + now.watches;
         all.replies = all.replies - before.replies + now.replies;
+        all.steps = all.steps - before.steps + now.steps;
     }
 
     /// Number of bytes that are free for large data. A quarter of the budget is kept for small

@@ -25,7 +25,7 @@ pub(super) enum Waits {
     Nothing,
     /// The connection waits until some of its replies are sent.
     Replies,
-    /// The next write waits until the disk has caught up.
+    /// The next write waits until the disk has caught up, or until other transactions are done.
     Disk,
     /// The connection waits until this number of bytes is reserved for its next request, or for the
     /// reply to that request.
@@ -82,6 +82,8 @@ pub(super) struct Conn {
     asked: usize,
     /// Memory of the replies that are not encoded yet, in bytes.
     pub(super) replies: usize,
+    /// Number of checks and steps in unanswered transactions.
+    pub(super) steps: usize,
     /// Moving average of a reply's size, in bytes.
     typical: usize,
     /// Memory usage of the connection, as counted in the memory budget.
@@ -114,6 +116,8 @@ pub(super) struct Open {
     pub(super) end: Option<End<Answer>>,
     /// Memory of the reply in bytes, or of the request while the reply is unknown.
     pub(super) bytes: usize,
+    /// Number of checks and steps, if the request is a transaction.
+    pub(super) steps: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -143,11 +147,10 @@ impl Conn {
         let bytes = open.end.as_ref().map_or(REST + open.bytes, weight);
         *if open.end.is_some() { &mut self.replies } else { &mut self.asked } += bytes;
         self.lists |= open.page;
+        self.steps += open.steps;
         self.requests.push_back(Open { bytes, ..open });
         // A refused listing needs no memory for its page.
-        if !self.needs_outgoing() {
-            self.outgoing = 0;
-        }
+        self.outgoing = if self.needs_outgoing() { self.outgoing } else { 0 };
     }
 
     /// Finds the unanswered request with this ticket. `requests` is sorted by ticket.
@@ -162,6 +165,7 @@ impl Conn {
         let bytes = weight(&end);
         let asked = mem::replace(&mut open.bytes, bytes);
         open.end = Some(end);
+        self.steps -= open.steps;
         (self.asked, self.replies) = (self.asked - asked, self.replies + bytes);
         self.typical = self.typical - self.typical / 8 + bytes / 8;
         planted!(AnswerAsReady => self.requests.make_contiguous().sort_by_key(|it| it.end.is_none()));
@@ -219,6 +223,7 @@ impl Conn {
             unsent: self.backlog,
             watches: self.watch_bytes,
             replies: self.replies,
+            steps: self.steps,
         }
     }
 

@@ -59,6 +59,11 @@ impl Limits {
         load.disk > self.disk || load.waiting > self.disk / 2
     }
 
+    /// Number of checks and steps in unanswered transactions above which further ones must wait.
+    pub(super) const fn steps(&self) -> usize {
+        2 * self.batch
+    }
+
     /// Size of the largest request, in bytes, that needs no memory reservation.
     pub const fn large(&self) -> usize {
         self.buffer / 16

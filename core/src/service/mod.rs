@@ -6,9 +6,10 @@
 //! 1. A node serves up to [`Limits::clients`] connections, and a limited number for each IP
 //!    address. It also accepts a few status-only connections, on which clients can only ask for the
 //!    node's status.
-//! 2. In each turn of the event loop, every connection gets a limited share of the work.
+//! 2. In each turn of the event loop, every connection gets a limited share of the work. Watches
+//!    with a backlog of changes come last.
 //! 3. The node stops reading a connection that has too many unanswered requests, too many unsent
-//!    replies, or a write that waits for the disk.
+//!    replies, or a write that waits for the disk or for other large transactions.
 //! 4. All connections share one memory budget. Large requests and pages of listings must reserve
 //!    memory in advance.
 //! 5. Replies are sent in the order of the requests, but watches report changes immediately. If
@@ -76,12 +77,15 @@ pub struct Service {
     budget: Budget,
     /// Connections that wait for memory for their next request or reply.
     reserving: VecDeque<ConnId>,
-    /// Connections whose next write waits for the disk.
+    /// Connections whose next write waits for the disk, or for other transactions.
     blocked: Vec<ConnId>,
     /// Connections that may have unread requests, each with the time at which it was queued.
     reading: VecDeque<(ConnId, Instant)>,
     /// Connections with something to send.
     writing: VecDeque<ConnId>,
+    /// Connections whose watches have a backlog of changes. They have a queue of their own, so that
+    /// other clients do not wait behind them.
+    lagging: VecDeque<ConnId>,
     /// Watches and the changes that they must report.
     topics: Topics<Watcher>,
     /// Time of the next heartbeat to all watches.
@@ -189,10 +193,11 @@ impl Service {
     /// True if the next turn of the event loop has work to do even without a new event. `load` is
     /// the current backlog.
     pub fn is_busy(&self, load: Load) -> bool {
-        let wakes = !self.blocked.is_empty() && !self.limits.is_behind(load);
+        let wakes = !self.blocked.is_empty() && self.admits_all(load);
         let asks = self.requests.len() + self.forgotten.len() + self.own.len() > 0;
-        let turns = self.reading.len() + self.writing.len() > 0 || self.topics.is_busy();
-        wakes || asks || turns || self.controls.len() > self.limits.controls
+        let turns = self.reading.len() + self.writing.len() + self.lagging.len() > 0;
+        let reports = self.topics.is_busy();
+        wakes || asks || turns || reports || self.controls.len() > self.limits.controls
     }
 
     /// Takes the requests for the replica, in order.

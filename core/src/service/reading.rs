@@ -19,6 +19,9 @@ use core::mem;
 const WORK: usize = 512;
 /// Maximum number of bytes read from a connection in one turn of the event loop.
 const READ: usize = 256 << 10;
+/// Number of checks and steps that a connection may always have in unanswered transactions. So a
+/// small transaction does not wait behind large ones.
+pub(super) const FEW_STEPS: usize = 64;
 /// Longest timeout that a client may set for a request.
 const LONGEST_WAIT: Micros = Micros::millis(3_600_000);
 
@@ -48,7 +51,7 @@ impl Service {
     /// of the event loop.
     pub fn read(&mut self, now: Instant, load: Load, transport: &mut impl Transport) {
         (self.now, self.load) = (now, load);
-        if !self.limits.is_behind(load) {
+        if self.admits_all(load) {
             for conn in mem::take(&mut self.blocked) {
                 planted!(KeepBlocked, self.resume(conn) => ());
             }
@@ -56,17 +59,22 @@ impl Service {
         self.reserve();
         self.dismiss_surplus(transport);
         let waiting = self.reading.len();
-        let share = self.share(waiting);
         for index in 0..waiting {
             let is_full = self.work + load.put_off >= self.limits.batch;
             if is_full || index > 0 && transport.is_late() {
                 break;
             }
             if let Some((conn, _)) = self.reading.pop_front() {
-                self.read_one(conn, share, transport);
+                self.read_one(conn, self.share(waiting), transport);
             }
         }
         self.reserve();
+    }
+
+    /// True if no write must wait. Every node applies writes in the order of the log, so each
+    /// transaction in progress delays the writes of all other clients.
+    pub(super) const fn admits_all(&self, load: Load) -> bool {
+        !self.limits.is_behind(load) && self.budget.all.steps <= self.limits.steps()
     }
 
     /// Maximum number of requests or replies that the node processes for one connection in a turn
@@ -90,14 +98,19 @@ impl Service {
             if self.work >= upto {
                 break true;
             }
-            if it.next.is_none() {
+            let is_new = it.next.is_none();
+            if is_new {
                 it.deadline = self.now;
             }
             match it.next.take().map_or_else(|| transport.next_request(conn), Received::Request) {
                 Received::Request(asked) => {
                     (it.partial, it.progress) = (None, self.now);
                     planted!(KeepGrant, it.incoming = 0 => ());
-                    if !self.start(conn, asked, transport) {
+                    let work = 1 + planted!(CountEveryRequestOnce, asked.bytes / WORK => 0);
+                    let has_started = self.start(conn, asked, transport);
+                    // A request that continues to wait is neither decoded nor encoded.
+                    self.work += if has_started || is_new { work } else { 1 };
+                    if !has_started {
                         break false;
                     }
                 }
@@ -140,7 +153,6 @@ impl Service {
 
     /// Starts a request. Returns false if the request must wait.
     fn start(&mut self, conn: ConnId, mut asked: Asked, transport: &mut impl Transport) -> bool {
-        self.work += 1 + planted!(CountEveryRequestOnce, asked.bytes / WORK => 0);
         let Some(it) = self.conns.get_mut(conn) else { return true };
         // If a client slot is free, the status-only connection becomes a normal one. So its client
         // need not reconnect to send other requests.
@@ -156,10 +168,13 @@ impl Service {
         if session.is_some() {
             (it.session, it.signed) = (session, self.now);
         }
-        let (control, leaderless, deadline) = (it.control, it.leaderless, it.deadline);
+        let Conn { control, leaderless, deadline, steps: earlier, .. } = *it;
         self.refuse(&mut asked.op, control, leaderless && self.load.cut_off);
+        let steps = if let Ok(Op::Write(write)) = &asked.op { write.elements() } else { 0 };
+        let is_many = planted!(AdmitAllSteps, steps > 0 && earlier + steps > FEW_STEPS => false);
         let waits = match &asked.op {
             Ok(Op::Write(_)) if self.limits.is_behind(self.load) => Waits::Disk,
+            Ok(Op::Write(_)) if is_many && !self.admits_all(self.load) => Waits::Disk,
             Ok(Op::Read { query, level }) if query.is_paged() => {
                 self.page_waits(conn, query, *level)
             }
@@ -170,7 +185,7 @@ impl Service {
             return false;
         }
         let (id, bytes, ticket) = (asked.id, asked.bytes, self.last);
-        let mut open = Open { id, ticket, session, bytes, ..Open::default() };
+        let mut open = Open { id, ticket, session, bytes, steps, ..Open::default() };
         match asked.op {
             Err(end) => open.end = Some(*end),
             Ok(Op::Status) => open.end = Some(status(transport.status())),

@@ -1,6 +1,7 @@
 //! Methods with which tests and the simulator inspect a service, and check its invariants.
 
 use super::conn::{Conn, Waits};
+use super::reading::FEW_STEPS;
 use super::{ITSELF, Service};
 use crate::words::{ConnId, Ticket};
 use alloc::format;
@@ -24,7 +25,7 @@ impl Service {
         self.conns.get(conn).is_some_and(|it| it.queued || it.waits != Waits::Nothing)
     }
 
-    /// True if a client's write request waits because the disk is behind.
+    /// True if a client's write request waits for the disk, or for other transactions.
     pub const fn waits_for_disk(&self) -> bool {
         !self.blocked.is_empty()
     }
@@ -51,6 +52,10 @@ impl Service {
         assert!(placed == taken && taken <= most, "{placed} clients have {taken} of {most} slots");
         let set = all().flat_map(|it| it.watches.values()).filter(|it| it.topic.is_some()).count();
         assert_eq!(self.topics.watches(), set, "watches that report changes");
+        // Only the connection that was admitted last can exceed the limit by more than a few steps.
+        let steps = self.budget.all.steps - all().map(|it| it.charged.steps).max().unwrap_or(0);
+        let most = self.limits.steps() + FEW_STEPS * self.conns.len();
+        assert!(steps <= most, "transactions with {steps} steps are in progress, not {most}");
         for (conn, it) in self.conns.iter() {
             let open = it.requests.len();
             assert!(open <= self.limits.requests, "{open} requests on a connection");

@@ -12,6 +12,7 @@ use core::net::Ipv4Addr;
 
 mod deadlines;
 mod memory;
+mod transactions;
 mod watches;
 
 const IDLE: Load = Load { disk: 0, waiting: 0, put_off: 0, cut_off: false };
@@ -94,6 +95,8 @@ struct Net {
     closed: Vec<(ConnId, Option<Fault>)>,
     /// Largest total size of all buffers so far, in bytes.
     most: usize,
+    /// True if a turn has time for only one connection of each queue.
+    is_slow: bool,
 }
 
 impl Net {
@@ -160,7 +163,7 @@ impl Transport for Net {
     }
 
     fn is_late(&mut self) -> bool {
-        false
+        self.is_slow
     }
 }
 
@@ -243,10 +246,10 @@ impl Bench {
     /// Writes to the clients until nothing more can be sent. Returns the connections and the ids of
     /// the replies and events.
     fn write(&mut self) -> Vec<(ConnId, u64)> {
-        while !self.service.writing.is_empty() || self.service.topics.is_busy() {
-            let before = self.service.writing.len();
+        while self.queued() > 0 || self.service.topics.is_busy() {
+            let before = self.queued();
             self.service.write(at(self.now), &mut self.net);
-            if self.service.writing.len() >= before && !self.service.topics.is_busy() {
+            if self.queued() >= before && !self.service.topics.is_busy() {
                 break;
             }
         }
@@ -258,10 +261,15 @@ impl Bench {
         replies.collect()
     }
 
+    /// Number of connections that are queued for writing.
+    fn queued(&self) -> usize {
+        self.service.writing.len() + self.service.lagging.len()
+    }
+
     fn pass(&mut self, millis: u64) -> Vec<(ConnId, Option<Fault>)> {
         self.now += millis;
         self.service.sweep(at(self.now), &mut self.net);
-        if !self.service.writing.is_empty() {
+        if self.queued() > 0 {
             // The service closes the connection of a slow client only after it has tried to write
             // to the client.
             self.service.write(at(self.now), &mut self.net);

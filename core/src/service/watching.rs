@@ -3,8 +3,8 @@
 //! A watch is a request with many replies. The first reply is sent after the replies to all earlier
 //! requests. The later replies report changes, and are sent as soon as the changes are applied.
 //!
-//! A watch must report a change before any other reply can show it to the same client. So other
-//! replies may have to wait for the reports.
+//! A watch must report a change before any other reply can show it to the same client. So a
+//! connection reports its outstanding changes before it sends a reply.
 
 use super::budget::SMALL;
 use super::conn::Watching;
@@ -37,11 +37,8 @@ impl Service {
 
     /// Registers a watch before its request goes to the replica. Returns a reply if the watch is
     /// refused.
-    pub(super) fn begin_watch(
-        &mut self,
-        (conn, id): Watcher,
-        watch: &Watch,
-    ) -> Option<End<Answer>> {
+    pub(super) fn begin_watch(&mut self, watcher: Watcher, watch: &Watch) -> Option<End<Answer>> {
+        let (conn, id) = watcher;
         let it = self.conns.get_mut(conn)?;
         if it.watches.contains_key(&id) {
             return Some(End::Invalid("a watch of this connection has this id".to_string()));
@@ -98,20 +95,20 @@ impl Service {
             self.topics.heartbeat(self.applied);
         }
         let mut left = planted!(ReportAllAtOnce, self.limits.batch => usize::MAX);
-        while left > 0 && self.topics.is_busy() {
-            for watcher in self.topics.next_watchers(left.min(64)) {
-                left = left.saturating_sub(1 + self.report(watcher, transport));
-            }
+        while left > 0
+            && let Some(watcher) = self.topics.next_watcher()
+        {
+            left = left.saturating_sub(1 + self.report(watcher, transport) / SMALL);
         }
         self.topics.end_turn();
         self.budget.changes = self.topics.bytes();
     }
 
     /// Reports the outstanding changes of a watch until the send buffer of its connection is full.
-    /// Returns the number of reported changes.
+    /// Returns the size of the reported changes in bytes.
     fn report(&mut self, watcher: Watcher, transport: &mut impl Transport) -> usize {
         let (conn, id) = watcher;
-        let mut count = 0;
+        let mut total = 0;
         while let Some(it) = self.conns.get_mut(conn)
             && let Some(watching) = it.watches.get(&id).filter(|watching| watching.started)
             && let Some(topic) = watching.topic
@@ -132,8 +129,8 @@ impl Service {
                 // the client must set it again to get the missed changes.
                 None => (self.applied, Vec::new(), Then::Ask),
             };
-            count += told.len();
             let bytes: usize = told.iter().map(|told| bytes_of(&told.effects)).sum();
+            total += bytes;
             let told = told.into_iter().filter(|told| !told.effects.is_empty()).collect();
             let end = End::Done { revision, answer: Answer::Changes(Changes { told, then }) };
             it.backlog = transport.reply(conn, Reply { id, end: &end, is_event: true });
@@ -145,17 +142,15 @@ impl Service {
                 self.remove_watch(watcher);
             }
         }
-        count
+        total
     }
 
-    /// Continues the watches of a connection once its send buffer has space again.
+    /// Lets all watches of a connection report their changes, until its send buffer is full.
     pub(super) fn catch_up(&mut self, conn: ConnId, transport: &mut impl Transport) {
         let Some(it) = self.conns.get_mut(conn) else { return };
-        if it.behind && it.backlog < self.budget.buffer(self.limits.buffer) {
-            it.behind = false;
-            for id in it.watches.keys().copied().collect::<Vec<_>>() {
-                self.report((conn, id), transport);
-            }
+        it.behind = false;
+        for id in it.watches.keys().copied().collect::<Vec<_>>() {
+            self.report((conn, id), transport);
         }
     }
 }

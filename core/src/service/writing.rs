@@ -1,13 +1,12 @@
 //! Replies to clients: their order, and when they are encoded and sent.
 
 use super::budget::SMALL;
-use super::conn::Waits;
+use super::conn::{Conn, Waits};
 use super::transport::{Reply, Transport};
 use super::{ITSELF, PLACE_BITS, Service};
 use crate::store::{Answer, Op, SessionError, Then};
 use crate::words::{ConnId, End, Instant, ReadLevel, RefuseReason, Ticket};
 use alloc::boxed::Box;
-use core::mem;
 
 impl Service {
     /// Processes the replica's reply to a request.
@@ -84,8 +83,9 @@ impl Service {
     }
 
     pub(super) fn queue_for_writing(&mut self, conn: ConnId) {
-        if self.conns.get_mut(conn).is_some_and(|it| !mem::replace(&mut it.due, true)) {
-            self.writing.push_back(conn);
+        if let Some(it) = self.conns.get_mut(conn).filter(|it| !it.due) {
+            it.due = true;
+            if it.behind { &mut self.lagging } else { &mut self.writing }.push_back(conn);
         }
     }
 
@@ -94,14 +94,16 @@ impl Service {
     pub fn write(&mut self, now: Instant, transport: &mut impl Transport) {
         self.now = now;
         self.notify(transport);
-        let waiting = self.writing.len();
-        let share = self.share(waiting);
-        for index in 0..waiting {
-            if index > 0 && transport.is_late() {
-                break;
-            }
-            if let Some(conn) = self.writing.pop_front() {
-                self.write_one(conn, share, transport);
+        for lags in [false, true] {
+            let waiting = if lags { &self.lagging } else { &self.writing }.len();
+            for index in 0..waiting {
+                let queue = if lags { &mut self.lagging } else { &mut self.writing };
+                let is_late = index > 0 && transport.is_late();
+                let Some(conn) = queue.pop_front_if(|_| !is_late) else { break };
+                if lags {
+                    self.catch_up(conn, transport);
+                }
+                self.write_one(conn, self.share(waiting), transport);
             }
         }
         planted!(KeepListingsWaiting, self.reserve() => ());
@@ -113,7 +115,11 @@ impl Service {
         self.active = self.now;
         let Some(it) = self.conns.get_mut(conn) else { return };
         it.due = false;
-        self.catch_up(conn, transport);
+        // A watch must report a change before any reply can show it to the same client. So the
+        // watches of this connection do not wait for their turn.
+        if !it.behind && it.ready().is_some() && !self.topics.is_reported(self.applied) {
+            planted!(ReplyBeforeChange, self.catch_up(conn, transport) => ());
+        }
         for _ in 0..share {
             if !self.may_reply(conn) {
                 break;
@@ -159,21 +165,9 @@ impl Service {
     /// for the reply, the connection starts to wait for memory.
     fn may_reply(&mut self, conn: ConnId) -> bool {
         let full = self.budget.buffer(self.limits.buffer);
-        let it = self.conns.get_mut(conn).filter(|it| it.backlog < full && !it.starved);
-        let Some(it) = it else { return false };
-        let Some((open, end)) = it.ready() else { return false };
-        // A watch must report a change before any reply can show it to the same client.
-        let shown = match end {
-            End::Done { revision, .. } => self.topics.is_reported(*revision) && !it.behind,
-            _ => true,
-        };
-        if !shown && !it.watches.is_empty() {
-            if !it.behind {
-                self.queue_for_writing(conn);
-            }
-            return false;
-        }
-        let bytes = open.bytes;
+        let is_free = |it: &&mut Conn| it.backlog < full && !it.starved && !it.behind;
+        let Some(it) = self.conns.get_mut(conn).filter(is_free) else { return false };
+        let Some(bytes) = it.ready().map(|(open, _)| open.bytes) else { return false };
         it.starved = bytes > SMALL && it.outgoing == 0 && !self.budget.has(bytes);
         if it.starved {
             self.reserving.push_back(conn);

@@ -204,7 +204,7 @@ impl App for Tree {
                 node.is_none_or(|node| node.value().len() < value.len())
             }
             Ok(Said::One(_, act)) => matches!(act, Act::Add(_)),
-            Ok(Said::Many(txn)) => txn.steps().any(|step| step.value().is_some()),
+            Ok(Said::Many(txn)) => txn.stores_values(),
             // While the state exceeds its memory limit, commands that may make it grow are refused.
             // Clients may need a session to delete keys, so opening a session is refused only if
             // there are many sessions already.

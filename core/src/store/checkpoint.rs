@@ -98,13 +98,9 @@ impl Taking {
             && before.is_some_and(|before| in_span(before.touched()))
     }
 
-    /// Keeps the old version of a changed tree node, if the checkpoint needs it.
-    pub(super) fn keep(&mut self, key: &Key, before: Option<&Stat>, old: Option<Node>) {
-        if let Some(old) = old
-            && self.wants(key, before)
-        {
-            self.kept.insert(key.clone(), old);
-        }
+    /// Keeps the old version of a changed tree node that the checkpoint [wants](Taking::wants).
+    pub(super) fn keep(&mut self, key: &Key, old: Option<Node>) {
+        self.kept.extend(old.map(|old| (key.clone(), old)));
     }
 
     /// Reads up to `max` of the next changes, in the order of their keys. If `max` is 0, it counts

@@ -1,11 +1,14 @@
 //! Canonical encoding of commands, as stored in the log.
 
 use super::judged::{CLEAR_NODES, DELETE_NODES};
+use super::logged::LoggedTxn;
 use super::path::Path;
 use super::session::{Number, SessionCommand};
-use super::txn::{Step, Txn};
+use super::txn::Step;
 use super::types::Command;
-use super::wire::{DecodeError, Reader, put_bytes, put_number, read_path, read_text, read_value};
+use super::wire::{
+    DecodeError, ReadPath, Reader, put_bytes, put_number, read_path, read_text, read_value,
+};
 use crate::words::{Payload, Revision};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -117,7 +120,7 @@ impl Command {
     fn of(said: Said<'_>) -> Result<Self, DecodeError> {
         let (path, act) = match said {
             Said::One(path, act) => (path, act),
-            Said::Many(txn) => return Ok(Self::Transact(txn)),
+            Said::Many(txn) => return Ok(Self::Transact(txn.decode())),
             Said::Session(session) => return Ok(Self::Session(session)),
         };
         let path = Path::parse(path).map_err(DecodeError::Path)?;
@@ -153,7 +156,7 @@ pub(super) enum Act<'a> {
 pub(super) enum Said<'a> {
     /// An operation on one key. The path is valid, and has no leading `/`.
     One(&'a str, Act<'a>),
-    Many(Txn),
+    Many(LoggedTxn<'a>),
     /// A command that opens, attaches or ends a session.
     Session(SessionCommand),
 }
@@ -168,8 +171,6 @@ pub(super) fn read(bytes: &[u8]) -> Result<(Option<Number>, Said<'_>), DecodeErr
 pub(super) fn read_logged(bytes: &[u8]) -> Result<(Option<Number>, Said<'_>), DecodeError> {
     read_with(bytes, read_text)
 }
-
-type ReadPath = for<'a> fn(&mut Reader<'a>) -> Result<&'a str, DecodeError>;
 
 #[inline]
 fn read_with(bytes: &[u8], read_path: ReadPath) -> Result<(Option<Number>, Said<'_>), DecodeError> {
@@ -235,7 +236,7 @@ fn read_plain(mut reader: Reader<'_>, read_path: ReadPath) -> Result<Said<'_>, D
         return Err(DecodeError::Kind(kind));
     }
     if kind == TRANSACT {
-        let txn = Txn::read(&mut reader)?;
+        let txn = LoggedTxn::read(&mut reader, read_path)?;
         return reader.end().map(|()| Said::Many(txn));
     }
     if kind == SESSION {

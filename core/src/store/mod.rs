@@ -22,6 +22,7 @@ mod judged;
 mod key;
 mod list;
 mod load;
+mod logged;
 mod node;
 mod nodes;
 mod numbered;

@@ -72,6 +72,11 @@ impl Path {
         check(text, b'/')
     }
 
+    /// Creates a path from a text that has passed [`Path::check`].
+    pub(super) fn checked(text: &str) -> Self {
+        Self(Arc::from(text))
+    }
+
     /// Text of the path without a leading `/`. Empty for the root.
     pub fn as_str(&self) -> &str {
         &self.0

@@ -39,9 +39,7 @@ pub struct Topics<T> {
     index: Watches<u64>,
     topics: BTreeMap<u64, Topic<T>>,
     last: u64,
-    /// Topics in which watches may have changes to report, by the revision of the first such
-    /// change.
-    pending: BTreeSet<(Revision, u64)>,
+    pending: Pending,
     /// Size of the changes in all topics, in bytes.
     bytes: usize,
     watchers: usize,
@@ -49,6 +47,25 @@ pub struct Topics<T> {
     searches: usize,
     /// Subtrees whose watches have all been ended in this turn of the event loop.
     ended: Vec<Path>,
+}
+
+/// Topics in which watches may have changes to report.
+#[derive(Clone, Debug, Default)]
+struct Pending {
+    /// The topics, by the revision of the first such change.
+    by_revision: BTreeSet<(Revision, u64)>,
+    /// The same topics, in the order of their next turns. May also contain removed topics.
+    queue: VecDeque<u64>,
+}
+
+impl Pending {
+    /// Adds a topic, if `round` is the revision of a round that has just begun.
+    fn add(&mut self, id: u64, round: Option<Revision>) {
+        if let Some(round) = round {
+            self.by_revision.insert((round, id));
+            self.queue.push_back(id);
+        }
+    }
 }
 
 /// Watches with the same keys and options, and their unreported changes.
@@ -93,13 +110,13 @@ impl<T: Copy + Ord> Topics<T> {
 
     /// True if some watches may have changes to report.
     pub fn is_busy(&self) -> bool {
-        !self.pending.is_empty()
+        !self.pending.by_revision.is_empty()
     }
 
     /// True if every watch has had its turn to report the changes up to this revision. Only watches
     /// on slow connections may still have unreported changes.
     pub fn is_reported(&self, revision: Revision) -> bool {
-        self.pending.first().is_none_or(|(first, _)| *first > revision)
+        self.pending.by_revision.first().is_none_or(|(first, _)| *first > revision)
     }
 
     /// Adds a watch for future changes. Returns the id of its topic.
@@ -131,7 +148,7 @@ impl<T: Copy + Ord> Topics<T> {
         self.bytes -= topic.bytes;
         if topic.watchers.is_empty() {
             self.index.remove(&topic.watch, id);
-            self.pending.remove(&(topic.round, id));
+            self.pending.by_revision.remove(&(topic.round, id));
             self.topics.remove(&id);
         } else {
             topic.skip(next, usize::MAX);
@@ -165,7 +182,7 @@ impl<T: Copy + Ord> Topics<T> {
                 self.bytes -= topic.bytes;
                 topic.push(Told { revision, effects });
                 self.bytes += topic.bytes;
-                self.pending.extend(topic.visit(revision).map(|revision| (revision, *id)));
+                self.pending.add(*id, topic.visit(revision));
             }
         }
     }
@@ -193,6 +210,9 @@ impl<T: Copy + Ord> Topics<T> {
     pub fn end_turn(&mut self) {
         self.searches = 0;
         self.ended.clear();
+        if !self.is_busy() {
+            self.pending.queue.clear();
+        }
     }
 
     /// If the unreported changes exceed `most` bytes, ends the watches that have the most of them.
@@ -207,7 +227,7 @@ impl<T: Copy + Ord> Topics<T> {
             && let Some((id, topic)) = topics.pop()
         {
             self.bytes -= topic.clear();
-            self.pending.extend(topic.visit(revision).map(|revision| (revision, *id)));
+            self.pending.add(*id, topic.visit(revision));
         }
     }
 
@@ -218,7 +238,7 @@ impl<T: Copy + Ord> Topics<T> {
             self.bytes -= topic.bytes;
             topic.push(Told { revision, effects: Arc::default() });
             self.bytes += topic.bytes;
-            self.pending.extend(topic.visit(revision).map(|revision| (revision, *id)));
+            self.pending.add(*id, topic.visit(revision));
         }
     }
 
@@ -228,28 +248,31 @@ impl<T: Copy + Ord> Topics<T> {
         for (id, topic) in &mut self.topics {
             if may_see(&topic.watch) {
                 self.bytes -= topic.clear();
-                self.pending.extend(topic.visit(revision).map(|revision| (revision, *id)));
+                self.pending.add(*id, topic.visit(revision));
             }
         }
     }
 
     /// Takes the next watches that may have changes to report: at most `max`.
     pub fn next_watchers(&mut self, max: usize) -> Vec<T> {
-        let mut next = Vec::new();
-        while next.len() < max
-            && let Some((_, id)) = self.pending.first()
-            && let Some(topic) = self.topics.get_mut(id)
-        {
-            let left = topic.visits.len().saturating_sub(max - next.len());
-            next.extend(topic.visits.drain(left..));
-            if topic.visits.is_empty()
-                && let Some((_, id)) = self.pending.pop_first()
-            {
-                let later = topic.later.take().and_then(|revision| topic.visit(revision));
-                self.pending.extend(later.map(|revision| (revision, id)));
+        core::iter::from_fn(|| self.next_watcher()).take(max).collect()
+    }
+
+    /// Takes the next watch that may have changes to report. The topics take turns, so that a topic
+    /// with many watches does not delay the others.
+    pub fn next_watcher(&mut self) -> Option<T> {
+        loop {
+            let id = self.pending.queue.pop_front()?;
+            let Some(topic) = self.topics.get_mut(&id) else { continue };
+            let next = topic.visits.pop();
+            if topic.visits.is_empty() {
+                self.pending.by_revision.remove(&(topic.round, id));
+                self.pending.add(id, topic.later.take().and_then(|revision| topic.visit(revision)));
+            } else {
+                self.pending.queue.push_back(id);
             }
+            return next;
         }
-        next
     }
 
     /// Takes the next changes that a watch must report, and the revision of the last one. `None` if
@@ -350,7 +373,7 @@ impl<T: Copy + Ord> Topic<T> {
 
 impl<T: Copy + Ord> Default for Topics<T> {
     fn default() -> Self {
-        let (index, topics, pending) = (Watches::new(), BTreeMap::new(), BTreeSet::new());
+        let (index, topics, pending) = (Watches::new(), BTreeMap::new(), Pending::default());
         Self {
             index,
             topics,

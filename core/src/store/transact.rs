@@ -2,12 +2,13 @@
 
 use super::judged::{self, DELETE_NODES, RESULT_BYTES, STEP_BYTES, TXN_CHANGES};
 use super::key::Key;
+use super::logged::{LoggedTxn, Verb};
 use super::node::Node;
-use super::path::parent_key;
+use super::path::{Path, parent_key};
 use super::session::Author;
 use super::stat::{CommandError, Owner};
-use super::tree::{Tree, footprint};
-use super::txn::{Check, Expected, Failed, Lasts, Parents, Step, Stepped, Transacted, Txn};
+use super::tree::{Tree, Undo, footprint};
+use super::txn::{Expected, Failed, Lasts, Parents, Stepped, Transacted};
 use crate::words::Moment;
 use alloc::vec::Vec;
 
@@ -47,15 +48,19 @@ impl Lasts {
 
 impl Tree {
     /// Executes a transaction completely or not at all.
-    pub(super) fn transact(&mut self, at: Moment, txn: &Txn, author: Option<Author>) -> Transacted {
-        let held = txn.checks.iter().all(|check| self.holds(check));
-        let steps = if held { &txn.then } else { &txn.otherwise };
+    pub(super) fn transact(
+        &mut self,
+        at: Moment,
+        txn: &LoggedTxn<'_>,
+        author: Option<Author>,
+    ) -> Transacted {
+        let held = txn.checks().all(|(path, expected)| self.holds(&Key::of(path), &expected));
         let mut budget = Budget { deletes: DELETE_NODES as usize, answer: RESULT_BYTES, author };
-        self.undo = Some(Vec::new());
+        self.undo = Some(Undo::default());
         let mut done = Vec::new();
-        for (index, step) in (0..).zip(steps) {
-            let stepped = self.step(at, step, &mut budget);
-            let changes = self.undo.as_ref().map_or(0, Vec::len);
+        for (index, (path, verb)) in (0..).zip(txn.steps(held)) {
+            let stepped = self.step(at, path, &verb, &mut budget);
+            let changes = self.undo.as_ref().map_or(0, |undo| undo.changes);
             match stepped {
                 Ok(stepped) if changes <= TXN_CHANGES => done.push(stepped),
                 stepped => {
@@ -65,27 +70,27 @@ impl Tree {
                 }
             }
         }
+        let index = done.len().saturating_sub(1) as u32;
         let done = Transacted { held, steps: Ok(done) };
         if author.is_some_and(|author| judged::transacted_bytes(&done) > author.room) {
             // The session has no space for the whole result. The failure is attributed to the last
             // step.
-            let index = steps.len().saturating_sub(1) as u32;
             self.roll_back();
             return Transacted { held, steps: Err(Failed { index, why: CommandError::TooLarge }) };
         }
-        for (key, old) in self.undo.take().into_iter().flatten() {
+        for (key, old) in self.undo.take().unwrap_or_default().nodes {
             self.enlist(&key, old.as_ref().map(Node::stat).as_ref());
         }
         done
     }
 
-    pub(super) fn holds(&mut self, check: &Check) -> bool {
+    fn holds(&mut self, key: &Key, expected: &Expected) -> bool {
         self.effort += 1;
-        let node = self.nodes.get(&check.path.key());
+        let node = self.nodes.get(key);
         let Some((stat, node)) = node.map(|node| (node.stat(), node)) else {
-            return check.expected == Expected::Absent;
+            return *expected == Expected::Absent;
         };
-        match &check.expected {
+        match expected {
             Expected::Absent => false,
             Expected::Present => true,
             Expected::Version(version) => stat.version == *version,
@@ -98,60 +103,57 @@ impl Tree {
     fn step(
         &mut self,
         at: Moment,
-        step: &Step,
+        path: &str,
+        verb: &Verb<'_>,
         budget: &mut Budget,
     ) -> Result<Stepped, CommandError> {
-        let path = step.path();
-        let key = path.key();
-        match step {
-            Step::Check(check) => {
+        let key = Key::of(path);
+        match verb {
+            Verb::Check(expected) => {
                 budget.answers(0)?;
-                return match self.holds(check) {
+                return match self.holds(&key, expected) {
                     true => Ok(Stepped::Held),
                     false => Err(CommandError::Unmet),
                 };
             }
-            Step::Get(path) => {
+            Verb::Get => {
                 self.effort += 1;
-                let found = self.get(path);
+                let found = self.get(&Path::checked(path));
                 let value = found.iter().filter_map(|found| found.value.as_ref());
-                budget
-                    .answers(path.as_str().len() + value.map(|value| value.len()).sum::<usize>())?;
+                budget.answers(path.len() + value.map(|value| value.len()).sum::<usize>())?;
                 return Ok(Stepped::Got(found));
             }
-            Step::Next { above, parents: Parents::Need, .. }
-                if !self.nodes.contains_key(&above.key()) =>
-            {
+            Verb::Next { parents: Parents::Need, .. } if !self.nodes.contains_key(&key) => {
                 return Err(CommandError::NoParent);
             }
-            Step::Add { parents, .. } | Step::Set { parents, .. } => {
+            Verb::Add { parents, .. } | Verb::Set { parents, .. } => {
                 let lacks = || parent_key(&key).is_some_and(|it| self.nodes.search(it).is_none());
                 if *parents == Parents::Need && lacks() {
                     return Err(CommandError::NoParent);
                 }
             }
-            Step::Delete { .. } | Step::Next { .. } => {}
+            Verb::Delete { .. } | Verb::Next { .. } => {}
         }
         budget.answers(0)?;
-        self.may_change(path.as_str(), matches!(step, Step::Delete { .. }))?;
-        let stat = match step {
-            Step::Add { value, lasts, .. } => {
+        self.may_change(path, matches!(verb, Verb::Delete { .. }))?;
+        let stat = match verb {
+            Verb::Add { value, lasts, .. } => {
                 self.add(at, &key, value, lasts.owner(budget.author)?)?
             }
-            Step::Next { above, prefix, value, lasts, .. } => {
-                let path = self.next_child(at, above, prefix)?;
+            Verb::Next { prefix, value, lasts, .. } => {
+                let path = self.next_child(at, &Path::checked(path), prefix)?;
                 budget.answers(path.as_str().len())?;
                 let stat = self.add(at, &path.key(), value, lasts.owner(budget.author)?)?;
                 return Ok(Stepped::Named(path, stat));
             }
-            Step::Set { value, .. } => self.put(at, &key, value)?,
-            Step::Delete { recursive, .. } => {
+            Verb::Set { value, .. } => self.put(at, &key, value)?,
+            Verb::Delete { recursive } => {
                 let before = self.nodes.len();
                 let stat = self.delete(at, &key, recursive.then_some(budget.deletes))?;
                 budget.deletes = budget.deletes.saturating_sub(before - self.nodes.len() - 1);
                 stat
             }
-            Step::Check(_) | Step::Get(_) => return Ok(Stepped::Held),
+            Verb::Check(_) | Verb::Get => return Ok(Stepped::Held),
         };
         Ok(Stepped::Written(stat))
     }
@@ -160,8 +162,8 @@ impl Tree {
     /// contain the versions that this function restores.
     fn roll_back(&mut self) {
         self.effects.clear();
-        planted!(UndoPart => drop(self.undo.as_mut().map(|undo| undo.pop())));
-        for (key, old) in self.undo.take().into_iter().flatten().rev() {
+        planted!(UndoPart => drop(self.undo.as_mut().map(|undo| undo.nodes.pop())));
+        for (key, old) in self.undo.take().unwrap_or_default().nodes.into_iter().rev() {
             let now = match old {
                 Some(old) => self.nodes.insert(key.clone(), old),
                 None => self.nodes.remove(&key),

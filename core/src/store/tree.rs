@@ -51,9 +51,8 @@ pub struct Tree {
     /// If the last command was a duplicate, the revision at which the original command was applied.
     pub(super) original: Option<Revision>,
     pub(super) derived: Derived,
-    /// Old versions of the nodes that the current transaction has changed. `None` outside of
-    /// transactions.
-    pub(super) undo: Option<Vec<(Key, Option<Node>)>>,
+    /// `None` outside of transactions.
+    pub(super) undo: Option<Undo>,
     /// Keys changed since the last [`App::begin_changes`], possibly with duplicates.
     pub(super) changed: Touched,
     /// Changes that are being read for a checkpoint.
@@ -70,6 +69,15 @@ pub struct Tree {
     ///
     /// These timeouts are not part of the replicated state, and are lost when the replica restarts.
     pub(super) promised: BTreeMap<SessionId, u64>,
+}
+
+/// Data to roll back the current transaction.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Undo {
+    /// Versions of the changed nodes from before the transaction. `None` if a node was created.
+    pub(super) nodes: Vec<(Key, Option<Node>)>,
+    /// Number of changes, including repeated changes of the same node.
+    pub(super) changes: usize,
 }
 
 impl Tree {
@@ -296,8 +304,9 @@ impl Tree {
         let node = self.nodes.get_mut(key)?;
         node.fetch();
         let before = node.stat();
-        let old = (self.undo.is_some() || is_held(&self.held, self.taking.as_ref(), key, &before))
-            .then(|| node.clone());
+        let old = (undoes(self.undo.as_ref(), self.newest, Some(&before))
+            || is_held(&self.held, self.taking.as_ref(), key, &before))
+        .then(|| node.clone());
         let after = before.set(at);
         self.digest = self.digest.minus(node.digest());
         self.bytes = self.bytes.saturating_sub(node.footprint());
@@ -336,8 +345,9 @@ impl Tree {
     pub(super) fn restat(&mut self, key: &Key, after: Stat) {
         let Some(node) = self.nodes.get_mut(key) else { return };
         let before = node.stat();
-        let old = (self.undo.is_some() || is_held(&self.held, self.taking.as_ref(), key, &before))
-            .then(|| node.clone());
+        let old = (undoes(self.undo.as_ref(), self.newest, Some(&before))
+            || is_held(&self.held, self.taking.as_ref(), key, &before))
+        .then(|| node.clone());
         self.digest = self.digest.minus(node.digest());
         self.bytes = self.bytes.saturating_sub(node.footprint());
         node.restat(key, after);
@@ -412,22 +422,20 @@ impl Tree {
 
     /// Records a change for the next checkpoint. Keeps the node's old version for a rollback, and
     /// for snapshots and checkpoints that are being read.
-    fn changed(&mut self, key: &Key, before: Option<&Stat>, old: Option<Node>) {
+    fn changed(&mut self, key: &Key, before: Option<&Stat>, mut old: Option<Node>) {
         self.effort += 1;
-        if let Some(undo) = &mut self.undo {
-            undo.push((key.clone(), old.clone()));
-        }
         if let (Some(before), Some(old)) = (before, &old) {
             self.held.values_mut().for_each(|held| held.keep(key, before, old));
         }
-        if let Some(taking) = &mut self.taking {
-            taking.keep(key, before, old);
+        let undoes = undoes(self.undo.as_ref(), self.newest, before);
+        if let Some(taking) = self.taking.as_mut().filter(|it| it.wants(key, before)) {
+            taking.keep(key, if undoes { old.clone() } else { old.take() });
         }
         // The changes of a transaction are added to the next checkpoint only after the transaction
         // has succeeded.
-        if self.undo.is_none() {
-            self.enlist(key, before);
-        }
+        let Some(undo) = &mut self.undo else { return self.enlist(key, before) };
+        undo.changes += 1;
+        undo.nodes.extend(undoes.then(|| (key.clone(), old)));
     }
 
     /// Adds a changed key to the next checkpoint, unless the checkpoint already includes the key.
@@ -450,6 +458,12 @@ impl Tree {
 /// clients expect the system nodes of a ZooKeeper server there.
 fn is_reserved(path: &str) -> bool {
     path.strip_prefix("zookeeper").is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// True if a rollback needs the node's current version. It does not if the transaction at the
+/// revision `now` has changed the node before, as it changes a parent for each new child.
+fn undoes(undo: Option<&Undo>, now: Revision, before: Option<&Stat>) -> bool {
+    undo.is_some() && before.is_none_or(|before| before.touched() < now)
 }
 
 /// True if the node's current version must be kept for a snapshot or checkpoint.

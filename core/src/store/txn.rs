@@ -1,10 +1,8 @@
 //! Transactions: conditions on any keys, and steps that depend on them. All steps take effect at
 //! one revision, or none does.
 
-use super::path::{Path, PathError};
-use super::session::read_flag;
+use super::path::Path;
 use super::stat::{CommandError, Found, Stat};
-use super::wire::{DecodeError, Reader, put_bytes, put_number, read_path, read_value};
 use crate::words::{Payload, Revision};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -142,30 +140,6 @@ pub struct Failed {
     pub why: CommandError,
 }
 
-const ABSENT: u8 = 1;
-const PRESENT: u8 = 2;
-const VERSION: u8 = 3;
-const REVISION: u8 = 4;
-const VALUE: u8 = 5;
-const CHILDREN: u8 = 6;
-
-const CHECK: u8 = 1;
-const GET: u8 = 2;
-const ADD: u8 = 3;
-const ADD_BELOW: u8 = 4;
-const SET: u8 = 5;
-const SET_BELOW: u8 = 6;
-const DELETE: u8 = 7;
-const DELETE_ALL: u8 = 8;
-/// Code of an encoded [`Step::Add`] whose key has a limited lifetime. A separate byte specifies
-/// whether the step creates missing parents.
-const CREATE: u8 = 9;
-const NEXT: u8 = 10;
-
-const SESSION: u8 = 1;
-const CONTAINER: u8 = 2;
-const MILLIS: u8 = 3;
-
 impl Txn {
     /// Creates a transaction that executes `then` if the key is as expected, and otherwise reads
     /// the key.
@@ -195,45 +169,6 @@ impl Txn {
     pub fn steps(&self) -> impl Iterator<Item = &Step> {
         self.then.iter().chain(&self.otherwise)
     }
-
-    pub(super) fn put(&self, out: &mut Vec<u8>) {
-        put_number(out, self.checks.len() as u64);
-        self.checks.iter().for_each(|check| check.put(out));
-        for steps in [&self.then, &self.otherwise] {
-            put_number(out, steps.len() as u64);
-            steps.iter().for_each(|step| step.put(out));
-        }
-    }
-
-    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self {
-            checks: list(reader, Check::read)?,
-            then: list(reader, Step::read)?,
-            otherwise: list(reader, Step::read)?,
-        })
-    }
-}
-
-/// Reads a list, which begins with the number of its elements. Reserves no memory for this number
-/// of elements, since malformed input may contain any number.
-fn list<T>(
-    reader: &mut Reader<'_>,
-    read: impl Fn(&mut Reader<'_>) -> Result<T, DecodeError>,
-) -> Result<Vec<T>, DecodeError> {
-    let count = reader.number()?;
-    let mut list = Vec::new();
-    for _ in 0..count {
-        list.push(read(reader)?);
-    }
-    Ok(list)
-}
-
-fn path(reader: &mut Reader<'_>) -> Result<Path, DecodeError> {
-    Path::parse(read_path(reader)?).map_err(DecodeError::Path)
-}
-
-fn put_path(out: &mut Vec<u8>, path: &Path) {
-    put_bytes(out, path.as_str().as_bytes());
 }
 
 impl Check {
@@ -242,76 +177,6 @@ impl Check {
             Expected::Value(value) => value.len(),
             _ => 0,
         }
-    }
-
-    fn put(&self, out: &mut Vec<u8>) {
-        let mut number = |kind: u8, number: Option<u64>| {
-            out.push(kind);
-            put_path(out, &self.path);
-            number.into_iter().for_each(|number| put_number(out, number));
-        };
-        match &self.expected {
-            Expected::Absent => number(ABSENT, None),
-            Expected::Present => number(PRESENT, None),
-            Expected::Version(version) => number(VERSION, Some(*version)),
-            Expected::Revision(revision) => number(REVISION, Some(revision.get())),
-            Expected::Children(count) => number(CHILDREN, Some(*count)),
-            Expected::Value(value) => {
-                number(VALUE, None);
-                put_bytes(out, value);
-            }
-        }
-    }
-
-    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let kind = reader.byte()?;
-        if !(ABSENT..=CHILDREN).contains(&kind) {
-            return Err(DecodeError::Kind(kind));
-        }
-        let path = path(reader)?;
-        let expected = match kind {
-            ABSENT => Expected::Absent,
-            PRESENT => Expected::Present,
-            VERSION => Expected::Version(reader.number()?),
-            REVISION => Expected::Revision(reader.revision()?),
-            VALUE => Expected::Value(read_value(reader)?.into()),
-            _ => Expected::Children(reader.number()?),
-        };
-        Ok(Self { path, expected })
-    }
-}
-
-impl Parents {
-    fn put(self, out: &mut Vec<u8>) {
-        out.push((self == Self::Need).into());
-    }
-
-    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        read_flag(reader).map(|need| if need { Self::Need } else { Self::Make })
-    }
-}
-
-impl Lasts {
-    fn put(self, out: &mut Vec<u8>) {
-        match self {
-            Self::Always => out.push(0),
-            Self::Session => out.push(SESSION),
-            Self::Container => out.push(CONTAINER),
-            Self::Millis(millis) => {
-                out.push(MILLIS);
-                put_number(out, millis);
-            }
-        }
-    }
-
-    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(match reader.byte()? {
-            0 => Self::Always,
-            SESSION => Self::Session,
-            CONTAINER => Self::Container,
-            MILLIS => Self::Millis(reader.number()?),
-            kind => return Err(DecodeError::Kind(kind)),
-        })
     }
 }
 
@@ -345,85 +210,5 @@ impl Step {
             Self::Check(check) => check.value_bytes(),
             step => step.value().map_or(0, |value| value.len()),
         }
-    }
-
-    fn put(&self, out: &mut Vec<u8>) {
-        let kind = match self {
-            Self::Check(check) => {
-                out.push(CHECK);
-                return check.put(out);
-            }
-            Self::Next { above, prefix, value, parents, lasts } => {
-                out.push(NEXT);
-                put_path(out, above);
-                put_bytes(out, prefix.as_bytes());
-                parents.put(out);
-                lasts.put(out);
-                return put_bytes(out, value);
-            }
-            Self::Add { path, value, parents, lasts } if *lasts != Lasts::Always => {
-                out.push(CREATE);
-                put_path(out, path);
-                parents.put(out);
-                lasts.put(out);
-                return put_bytes(out, value);
-            }
-            Self::Get(_) => GET,
-            Self::Add { parents: Parents::Make, .. } => ADD,
-            Self::Add { parents: Parents::Need, .. } => ADD_BELOW,
-            Self::Set { parents: Parents::Make, .. } => SET,
-            Self::Set { parents: Parents::Need, .. } => SET_BELOW,
-            Self::Delete { recursive: false, .. } => DELETE,
-            Self::Delete { recursive: true, .. } => DELETE_ALL,
-        };
-        out.push(kind);
-        put_path(out, self.path());
-        if let Some(value) = self.value() {
-            put_bytes(out, value);
-        }
-    }
-
-    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let kind = reader.byte()?;
-        if kind == CHECK {
-            return Check::read(reader).map(Self::Check);
-        }
-        if !(GET..=NEXT).contains(&kind) {
-            return Err(DecodeError::Kind(kind));
-        }
-        let path = path(reader)?;
-        let parents = match kind {
-            ADD_BELOW | SET_BELOW => Parents::Need,
-            _ => Parents::Make,
-        };
-        Ok(match kind {
-            GET => Self::Get(path),
-            ADD | ADD_BELOW => {
-                let value = read_value(reader)?.into();
-                Self::Add { path, value, parents, lasts: Lasts::Always }
-            }
-            CREATE => {
-                let (parents, lasts) = (Parents::read(reader)?, Lasts::read(reader)?);
-                if lasts == Lasts::Always {
-                    return Err(DecodeError::Kind(kind));
-                }
-                Self::Add { path, value: read_value(reader)?.into(), parents, lasts }
-            }
-            NEXT => {
-                let prefix =
-                    core::str::from_utf8(reader.bytes()?).map_err(|_| DecodeError::Utf8)?;
-                if prefix.contains('/') {
-                    return Err(DecodeError::Path(PathError::Slash));
-                }
-                if prefix.contains('\0') {
-                    return Err(DecodeError::Path(PathError::Nul));
-                }
-                let (parents, lasts) = (Parents::read(reader)?, Lasts::read(reader)?);
-                let value = read_value(reader)?.into();
-                Self::Next { above: path, prefix: prefix.into(), value, parents, lasts }
-            }
-            SET | SET_BELOW => Self::Set { path, value: read_value(reader)?.into(), parents },
-            _ => Self::Delete { path, recursive: kind == DELETE_ALL },
-        })
     }
 }

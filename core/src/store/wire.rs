@@ -129,6 +129,9 @@ pub(super) fn read_text<'a>(reader: &mut Reader<'a>) -> Result<&'a str, DecodeEr
     core::str::from_utf8(reader.bytes()?).map_err(|_| DecodeError::Utf8)
 }
 
+/// Either [`read_path`], or [`read_text`] for paths that were validated before.
+pub(super) type ReadPath = for<'a> fn(&mut Reader<'a>) -> Result<&'a str, DecodeError>;
+
 /// Reads a path. Refuses a leading `/`, so that each path has only one encoding.
 pub(super) fn read_path<'a>(reader: &mut Reader<'a>) -> Result<&'a str, DecodeError> {
     let text = read_text(reader)?;

@@ -7,14 +7,14 @@ const WRITE: u64 = 10;
 const TRANSACT: u64 = 5;
 
 /// Number of checks and steps in the transaction of a request. The result is 0 if the request
-/// contains no transaction.
-pub(crate) fn count(request: &[u8]) -> usize {
+/// contains no transaction. Stops counting at `most`.
+pub(crate) fn count(request: &[u8], most: usize) -> usize {
     // Protobuf allows a message field to occur more than once, and merges its occurrences. So count
     // the elements of all occurrences.
     let writes = messages(request).filter(|(field, _)| *field == WRITE);
     let transactions = writes.flat_map(|(_, write)| messages(write));
     let transactions = transactions.filter(|(field, _)| *field == TRANSACT);
-    transactions.map(|(_, transaction)| messages(transaction).count()).sum()
+    transactions.flat_map(|(_, transaction)| messages(transaction)).take(most).count()
 }
 
 /// The length-delimited fields of a message (texts, bytes and embedded messages), with their field
@@ -70,12 +70,13 @@ mod tests {
         #[test]
         fn all_elements_are_counted(request in strategies::request()) {
             let encoded = wire::ClientRequest::from(&request).encode_to_vec();
-            prop_assert_eq!(count(&encoded), elements(&request.op));
+            prop_assert_eq!(count(&encoded, usize::MAX), elements(&request.op));
+            prop_assert_eq!(count(&encoded, 2), elements(&request.op).min(2));
         }
 
         #[test]
         fn any_bytes_can_be_counted(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-            prop_assert!(count(&bytes) <= bytes.len());
+            prop_assert!(count(&bytes, usize::MAX) <= bytes.len());
         }
     }
 }

@@ -5,6 +5,7 @@ use crate::client::{ClientReply, VERSIONS, encode_end};
 use crate::frame::{self, Kind};
 use crate::{watches, wire};
 use prost::encoding::{WireType, encode_key, encode_varint, uint64};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use zabkeeper_core::store::{Answer, Changes, Then, Told};
 use zabkeeper_core::words::{End, Revision};
@@ -12,16 +13,42 @@ use zabkeeper_core::words::{End, Revision};
 /// Field number of `ClientReply.changes`.
 const CHANGES: u32 = 19;
 
+/// Maximum number of encoded messages that are kept. A watch with a backlog sends several messages
+/// in a row, and the next watch sends the same ones.
+const MESSAGES: usize = 24;
+/// Maximum memory of the kept messages in bytes, not counting the newest one.
+const BYTES: usize = 2 << 20;
+
 /// Encodes replies. Keeps the encoded form of the latest changes, because other clients may receive
 /// the same changes.
 #[derive(Debug, Default)]
 pub struct Replies {
-    /// The changes whose encoded form is in `bytes`, and the revision of the reply that contained
-    /// them.
-    last: Option<(Revision, Vec<Told>)>,
-    bytes: Vec<u8>,
+    /// The latest messages, newest first.
+    recent: VecDeque<Encoded>,
     /// Number of times that changes were encoded.
     encoded: u64,
+}
+
+/// Changes, and their encoded form.
+#[derive(Debug, Default)]
+struct Encoded {
+    /// The revision of the reply, and its changes. `None` if no other watch can get this reply.
+    of: Option<(Revision, Vec<Told>)>,
+    bytes: Vec<u8>,
+}
+
+impl Encoded {
+    fn is_of(&self, revision: Revision, changes: &Changes) -> bool {
+        // All watches that report a change share the list of its effects in memory. So comparing
+        // the pointers is enough to recognise the same change.
+        let is_same = |(a, b): (&Told, &Told)| {
+            a.revision == b.revision && Arc::ptr_eq(&a.effects, &b.effects)
+        };
+        self.of.as_ref().is_some_and(|(of, told)| {
+            let lists = *of == revision && told.len() == changes.told.len();
+            lists && changes.then == Then::Live && told.iter().zip(&changes.told).all(is_same)
+        })
+    }
 }
 
 impl Replies {
@@ -36,14 +63,14 @@ impl Replies {
         let End::Done { revision, answer: Answer::Changes(changes) } = end else {
             return encode_end(id, end, out);
         };
-        self.remember(*revision, changes);
+        let bytes = self.bytes_of(*revision, changes);
         let begun = frame::begin(out, Kind::Reply, VERSIONS.newest());
         if id != 0 {
             uint64::encode(1, &id, out);
         }
         encode_key(CHANGES, WireType::LengthDelimited, out);
-        encode_varint(self.bytes.len() as u64, out);
-        out.extend_from_slice(&self.bytes);
+        encode_varint(bytes.len() as u64, out);
+        out.extend_from_slice(bytes);
         frame::finish(out, begun);
     }
 
@@ -52,25 +79,23 @@ impl Replies {
         self.encoded
     }
 
-    /// Encodes `changes` into `bytes`, unless `bytes` already contains them.
-    fn remember(&mut self, revision: Revision, changes: &Changes) {
-        // All watches that report a change share the list of its effects in memory. So comparing
-        // the pointers is enough to recognise the same change.
-        let is_same = |(a, b): (&Told, &Told)| {
-            a.revision == b.revision && Arc::ptr_eq(&a.effects, &b.effects)
-        };
-        let same = self.last.as_ref().is_some_and(|(of, last)| {
-            let told = &changes.told;
-            let lists = *of == revision && last.len() == told.len() && changes.then == Then::Live;
-            lists && last.iter().zip(told).all(is_same)
-        });
-        if !same {
-            let told = (changes.then == Then::Live).then(|| changes.told.clone());
-            self.last = told.map(|told| (revision, told));
-            self.bytes.clear();
-            self.encoded += 1;
-            wire::put(&watches::changes(revision, changes), &mut self.bytes);
+    /// The encoded form of `changes`. Encodes them, unless a recent message contained them.
+    fn bytes_of(&mut self, revision: Revision, changes: &Changes) -> &[u8] {
+        if let Some(at) = self.recent.iter().position(|it| it.is_of(revision, changes)) {
+            return self.recent.get(at).map_or(&[], |it| &it.bytes);
         }
+        let mut bytes = Vec::new();
+        while self.recent.len() >= MESSAGES
+            || self.recent.iter().map(|it| it.bytes.capacity()).sum::<usize>() > BYTES
+        {
+            bytes = self.recent.pop_back().unwrap_or_default().bytes;
+        }
+        bytes.clear();
+        self.encoded += 1;
+        wire::put(&watches::changes(revision, changes), &mut bytes);
+        let of = (changes.then == Then::Live).then(|| (revision, changes.told.clone()));
+        self.recent.push_front(Encoded { of, bytes });
+        self.recent.front().map_or(&[], |it| &it.bytes)
     }
 }
 
@@ -81,6 +106,25 @@ mod tests {
     use crate::strategies;
     use proptest::prelude::*;
     use zabkeeper_core::store::{Effect, Path};
+
+    #[test]
+    fn a_backlog_of_several_messages_is_encoded_once() {
+        let path = Path::parse("a").unwrap();
+        let message = |n, bytes| {
+            let effect = Effect::new(&path, (Some(n), Some(n + 1)), Some(vec![1; bytes].into()));
+            let (revision, then) = (Revision::new(n), Then::Live);
+            let told = vec![Told { revision, effects: [effect].into() }];
+            End::Done { revision, answer: Answer::Changes(Changes { told, then }) }
+        };
+        let backlog: Vec<_> = (1..=16).map(|n| message(n, 64 << 10)).collect();
+        let mut replies = Replies::default();
+        for id in 0..10 {
+            backlog.iter().for_each(|end| replies.encode_end(id, end, &mut Vec::new()));
+        }
+        assert_eq!(replies.encoded(), 16);
+        (20..40).for_each(|n| replies.encode_end(1, &message(n, 1 << 20), &mut Vec::new()));
+        assert!(replies.recent.len() <= 2, "large messages displace the others");
+    }
 
     #[test]
     fn a_change_for_many_watches_is_encoded_once() {

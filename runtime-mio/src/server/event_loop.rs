@@ -47,9 +47,9 @@ const DRAIN: Micros = Micros::millis(1_000);
 /// for this duration. If it closed them earlier, clients could not know whether their last requests
 /// were executed.
 const LINGER: Micros = Micros::millis(50);
-/// Maximum number of attempts to send the last answers to clients. Each attempt takes about
-/// 10 ms at most.
-const LAST_WRITES: usize = 100;
+/// Maximum number of attempts to send the last answers to clients. Each attempt takes a few
+/// milliseconds at most.
+const LAST_WRITES: usize = 200;
 
 /// The event loop, with all data that its thread owns.
 pub(super) struct EventLoop {

@@ -21,8 +21,9 @@ use zabkeeper_core::zab::{ChangeError, Event, Status};
 use zabkeeper_proto::{AdminCall, Replies};
 
 /// Approximate maximum time per turn of the event loop for reading from clients. The same limit
-/// applies separately to writing to clients.
-const SPAN: Duration = Duration::from_millis(10);
+/// applies separately to writing to clients, and to watches with a backlog of changes. A write
+/// needs several turns, so a longer time multiplies the latency under load.
+const SPAN: Duration = Duration::from_millis(5);
 
 #[derive(Default)]
 pub(super) struct Links {
@@ -211,7 +212,8 @@ impl Transport for Phase<'_> {
 
     fn is_late(&mut self) -> bool {
         let now = Clock::coarse();
-        now.saturating_sub(*self.begun.get_or_insert(now)) >= SPAN
+        self.begun.get_or_insert(now);
+        self.begun.take_if(|begun| now.saturating_sub(*begun) >= SPAN).is_some()
     }
 }
 

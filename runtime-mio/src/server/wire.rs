@@ -80,11 +80,13 @@ pub(super) fn request(bytes: &[u8], command_bytes: usize) -> Result<Option<Reque
         Err(error) => return Err(error.into()),
     };
     // A short request contains few checks and steps, so do not count them.
-    let elements = if found.consumed() > SHORT { client::elements(&found) } else { 0 };
+    let too_many = limit / request_cost(0, 1) + 1;
+    let elements =
+        if found.consumed() > SHORT { client::elements_up_to(&found, too_many) } else { 0 };
     let bytes = request_cost(found.consumed(), elements);
     if bytes > limit {
         let id = client::id_at_start(found.body());
-        let asked = unasked(id, End::Refused(RefuseReason::TooLarge));
+        let asked = Asked { bytes: limit, ..unasked(id, End::Refused(RefuseReason::TooLarge)) };
         return Ok(Some(Request { asked, admin: None, size: found.consumed(), more: 0 }));
     }
     let mut admin = None;

@@ -129,6 +129,8 @@ pub const ALL: &[(Mutant, &str)] = &[
     (Mutant::RemovedNodeDeposesLeader, "M150"),
     (Mutant::IgnoreElements, "M160"),
     (Mutant::SearchEveryLevel, "M161"),
+    (Mutant::AdmitAllSteps, "M162"),
+    (Mutant::ReplyBeforeChange, "M163"),
 ];
 
 /// Returns the mutant with this name.

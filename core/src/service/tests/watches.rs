@@ -74,7 +74,8 @@ fn many_watches_of_a_key_report_it_in_parts() {
     bench.service.write(at(0), &mut bench.net);
     let count = |bench: &mut Bench, conn| bench.client(conn).replies.len();
     assert_eq!(count(&mut bench, other), 1, "other clients do not wait for notifications");
-    assert_eq!(count(&mut bench, conns[0]), 0, "clients with watches do");
+    assert_eq!(count(&mut bench, conns[0]), 101, "clients with watches only wait for their own");
+    assert_eq!(count(&mut bench, conns[1]), 0);
     bench.service.check();
     while bench.service.is_busy(IDLE) {
         bench.service.write(at(0), &mut bench.net);
@@ -88,6 +89,37 @@ fn many_watches_of_a_key_report_it_in_parts() {
         assert!(replies.last().is_some_and(|reply| reply.2 || reply.0 == 1_000));
     }
     assert_eq!(bench.service.topics.bytes(), 0);
+}
+
+#[test]
+fn a_key_with_many_watches_does_not_delay_other_keys() {
+    let mut bench = Bench::new(|limits| limits.batch = 200);
+    (0..10).for_each(|_| _ = watching(&mut bench, "a", 100));
+    let other = watching(&mut bench, "b", 1);
+    bench.service.applied(Revision::new(1), &change("a", 10));
+    bench.service.applied(Revision::new(2), &change("b", 10));
+    bench.service.write(at(0), &mut bench.net);
+    assert_eq!(bench.client(other).replies.iter().map(changes).next(), Some((vec![2], Then::Live)));
+    assert!(bench.service.topics.is_busy());
+}
+
+#[test]
+fn replies_do_not_wait_behind_watches_with_a_backlog() {
+    let mut bench = Bench::new(|limits| limits.buffer = 100_000);
+    let lagging: Vec<ConnId> = (0..10).map(|_| watching(&mut bench, "a", 20)).collect();
+    let other = bench.open();
+    bench.service.applied(Revision::new(1), &change("a", 60_000));
+    (0..2).for_each(|_| bench.service.write(at(0), &mut bench.net));
+    assert_eq!(bench.service.lagging.len(), 10);
+    bench.net.is_slow = true;
+    bench.say(other, 1, get());
+    bench.read_all().iter().for_each(|request| bench.answer(request, done(Answer::Node(None))));
+    bench.service.write(at(0), &mut bench.net);
+    assert_eq!(bench.client(other).replies.len(), 1);
+    while bench.service.is_busy(IDLE) {
+        bench.service.write(at(0), &mut bench.net);
+    }
+    assert!(lagging.iter().all(|conn| bench.client(*conn).replies.len() == 20));
 }
 
 #[test]
