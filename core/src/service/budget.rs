@@ -23,7 +23,7 @@ pub(super) struct Charge {
     pub(super) watches: usize,
     /// Memory of replies that are not encoded yet. `used` does not include it.
     pub(super) replies: usize,
-    /// Number of checks and steps in unanswered transactions.
+    /// Number of checks and steps in unanswered transactions, or 0 if they are few.
     pub(super) steps: usize,
 }
 

@@ -19,8 +19,8 @@ const DISMISSED: usize = 8;
 impl Service {
     /// Time at which [`Service::sweep`] must be called next, or `None` if there are no connections.
     /// Returns `soon` if deadlines of requests or replies must still be checked, or if a connection
-    /// waits for its turn to be read, for the disk, or for memory. Otherwise, returns the time of
-    /// the next heartbeat or search for idle connections.
+    /// waits for its turn to be read, for other writes, or for memory. Otherwise, returns the time
+    /// of the next heartbeat or search for idle connections.
     pub fn next_sweep(&self, soon: Instant) -> Option<Instant> {
         // All deadlines of requests and replies pass within `limits.request` plus `limits.stall`
         // after the last read or write. After that, only idle timeouts are left to check.

@@ -14,6 +14,9 @@ const UNKNOWN: usize = 16 << 10;
 /// Number of requests that a connection may have in progress even if their replies are expected to
 /// be large.
 const ALWAYS: usize = 4;
+/// Up to this number of checks and steps in a connection's unanswered transactions count as ordinary
+/// writes: they neither wait for large transactions nor make those wait.
+pub(super) const FEW_STEPS: usize = 64;
 /// Approximate memory of a path with its metadata, or of any small message, in bytes.
 const REST: usize = 256;
 
@@ -214,8 +217,8 @@ impl Conn {
     pub(super) fn charge(&self) -> Charge {
         let next = self.next.as_ref().map_or(0, |asked| asked.bytes);
         let held = self.buffers.max(self.incoming) + self.outgoing;
-        // A request that waits for anything but the disk may depend on other requests. If its
-        // memory counted as reserved, it could block these requests, and cause a deadlock.
+        // In these cases, the request may depend on others that still need memory. If its own memory
+        // counted as reserved, it could block them, and cause a deadlock.
         let is_stuck = matches!(self.waits, Waits::Memory(_) | Waits::State(_) | Waits::Replies);
         Charge {
             used: held + next + self.asked + self.watch_bytes,
@@ -223,7 +226,7 @@ impl Conn {
             unsent: self.backlog,
             watches: self.watch_bytes,
             replies: self.replies,
-            steps: self.steps,
+            steps: if self.steps > FEW_STEPS { self.steps } else { 0 },
         }
     }
 

@@ -33,7 +33,8 @@ pub struct Limits {
     /// Idle timeout of a connection.
     pub idle: Micros,
     /// Approximate amount of work for clients in one turn of the event loop, measured in small
-    /// requests. A lower value reduces the latency of other work, such as replication.
+    /// requests. A lower value reduces the latency of other work, such as replication. Large
+    /// transactions wait while more than twice this number of checks and steps are in progress.
     pub batch: usize,
     /// Backlog of the disk, in bytes, above which new writes must wait. They must also wait while
     /// the pending writes of clients exceed half of this size.
@@ -57,11 +58,6 @@ impl Limits {
     /// True if the backlog is so large that new writes must wait.
     pub(super) const fn is_behind(&self, load: Load) -> bool {
         load.disk > self.disk || load.waiting > self.disk / 2
-    }
-
-    /// Number of checks and steps in unanswered transactions above which further ones must wait.
-    pub(super) const fn steps(&self) -> usize {
-        2 * self.batch
     }
 
     /// Size of the largest request, in bytes, that needs no memory reservation.

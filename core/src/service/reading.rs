@@ -5,7 +5,7 @@
 //! other clients have started.
 
 use super::budget::SMALL;
-use super::conn::{Conn, Open, Waits};
+use super::conn::{Conn, FEW_STEPS, Open, Waits};
 use super::transport::{Asked, Received, Transport};
 use super::{ITSELF, Load, PLACE_BITS, Service};
 use crate::replica::{ClientRequest, Request};
@@ -19,9 +19,6 @@ use core::mem;
 const WORK: usize = 512;
 /// Maximum number of bytes read from a connection in one turn of the event loop.
 const READ: usize = 256 << 10;
-/// Number of checks and steps that a connection may always have in unanswered transactions. So a
-/// small transaction does not wait behind large ones.
-pub(super) const FEW_STEPS: usize = 64;
 /// Longest timeout that a client may set for a request.
 const LONGEST_WAIT: Micros = Micros::millis(3_600_000);
 
@@ -73,8 +70,12 @@ impl Service {
 
     /// True if no write must wait. Every node applies writes in the order of the log, so each
     /// transaction in progress delays the writes of all other clients.
+    ///
+    /// While memory is short, transactions do not wait for each other: a waiting transaction is
+    /// decoded, and needs many times the memory of one that has started.
     pub(super) const fn admits_all(&self, load: Load) -> bool {
-        !self.limits.is_behind(load) && self.budget.all.steps <= self.limits.steps()
+        let has_room = self.budget.all.steps <= 2 * self.limits.batch;
+        !self.limits.is_behind(load) && (has_room || self.budget.is_short())
     }
 
     /// Maximum number of requests or replies that the node processes for one connection in a turn

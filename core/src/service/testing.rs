@@ -1,7 +1,6 @@
 //! Methods with which tests and the simulator inspect a service, and check its invariants.
 
 use super::conn::{Conn, Waits};
-use super::reading::FEW_STEPS;
 use super::{ITSELF, Service};
 use crate::words::{ConnId, Ticket};
 use alloc::format;
@@ -30,6 +29,11 @@ impl Service {
         !self.blocked.is_empty()
     }
 
+    /// Number of checks and steps in the large transactions that are in progress.
+    pub fn steps(&self) -> usize {
+        self.conns.iter().map(|(_, it)| it.charge().steps).sum()
+    }
+
     /// Describes the memory usage of all connections together, and of the largest one.
     pub fn memory(&self) -> String {
         let most = self.conns.iter().max_by_key(|(_, it)| it.uses()).map(|(_, it)| it);
@@ -52,10 +56,6 @@ impl Service {
         assert!(placed == taken && taken <= most, "{placed} clients have {taken} of {most} slots");
         let set = all().flat_map(|it| it.watches.values()).filter(|it| it.topic.is_some()).count();
         assert_eq!(self.topics.watches(), set, "watches that report changes");
-        // Only the connection that was admitted last can exceed the limit by more than a few steps.
-        let steps = self.budget.all.steps - all().map(|it| it.charged.steps).max().unwrap_or(0);
-        let most = self.limits.steps() + FEW_STEPS * self.conns.len();
-        assert!(steps <= most, "transactions with {steps} steps are in progress, not {most}");
         for (conn, it) in self.conns.iter() {
             let open = it.requests.len();
             assert!(open <= self.limits.requests, "{open} requests on a connection");

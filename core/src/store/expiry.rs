@@ -11,6 +11,7 @@ use super::node::Node;
 use super::nodes::Nodes;
 use super::stat::{Owner, Stat};
 use crate::words::{Instant, Micros, Now, Revision, WallTime};
+use alloc::collections::btree_map::Entry;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::Bound;
@@ -130,11 +131,11 @@ impl Timers {
     /// Returns the stat of a key with a timer. If the timer is outdated, removes it and returns
     /// `None`: the key may have been deleted, and perhaps created again, since the timer began.
     fn check(&mut self, key: &Key, nodes: &Nodes) -> Option<Stat> {
-        let from = self.timers.get(key)?.from;
+        let Entry::Occupied(timer) = self.timers.entry(key.clone()) else { return None };
         let stat = nodes.get(key).map(Node::stat);
-        let stat = stat.filter(|stat| span(stat).is_some_and(|it| it.from.0 == from));
+        let stat = stat.filter(|stat| span(stat).is_some_and(|it| it.from.0 == timer.get().from));
         if stat.is_none()
-            && let Some(Timer { ends: Some(ends), .. }) = self.timers.remove(key)
+            && let Some(ends) = timer.remove().ends
         {
             self.ends.remove(&(ends, key.clone()));
         }
@@ -143,7 +144,8 @@ impl Timers {
 
     fn set(&mut self, key: &Key, stat: &Stat, now: Now) {
         let Some(Span { from: (from, time), length }) = span(stat) else { return };
-        let known = self.timers.get(key).copied();
+        let entry = self.timers.entry(key.clone());
+        let known = if let Entry::Occupied(known) = &entry { Some(*known.get()) } else { None };
         let started = self.started;
         planted!(ExpireByWallClock: started = false);
         let (applied, age) = match known.filter(|known| known.from == from) {
@@ -160,7 +162,7 @@ impl Timers {
             self.ends.remove(&(before, key.clone()));
         }
         self.ends.extend(ends.map(|ends| (ends, key.clone())));
-        self.timers.insert(key.clone(), Timer { from, applied, age, ends });
+        entry.insert_entry(Timer { from, applied, age, ends });
     }
 
     #[cfg(test)]

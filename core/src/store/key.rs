@@ -52,12 +52,18 @@ impl Key {
         let digester = Digester::after(Digest::ZERO);
         let digester = match self {
             Self::Short { bytes, .. } => {
-                let (first, last) = words(bytes);
-                digester.number((first >> 64) as u64).number(first as u64).number(last)
+                let [first, second, last] = words(bytes);
+                digester.number(first).number(second).number(last)
             }
             Self::Long(text) => digester.bytes(text.as_bytes()),
         };
         digester.finish().get() as usize
+    }
+
+    /// Not inlined, so that the comparison of short keys stays small enough to be inlined.
+    #[inline(never)]
+    fn cmp_bytes(&self, other: &Self) -> Ordering {
+        self.as_bytes().cmp(other.as_bytes())
     }
 
     pub(super) fn as_bytes(&self) -> &[u8] {
@@ -101,6 +107,7 @@ impl Borrow<[u8]> for Key {
 }
 
 impl PartialEq for Key {
+    #[inline]
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Short { len, bytes }, Self::Short { len: other_len, bytes: others }) => {
@@ -114,27 +121,26 @@ impl PartialEq for Key {
 impl Eq for Key {}
 
 impl Ord for Key {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         match (self, other) {
             // Short keys are padded with zeros, but a key can itself end with NULs. If the padded
             // bytes are equal, the longer key is the greater one.
             (Self::Short { len, bytes }, Self::Short { len: other_len, bytes: others }) => {
-                (words(bytes), len).cmp(&(words(others), other_len))
+                let ([a, b, c], [x, y, z]) = (words(bytes), words(others));
+                (a, b, c, len).cmp(&(x, y, z, other_len))
             }
-            _ => self.as_bytes().cmp(other.as_bytes()),
+            _ => self.cmp_bytes(other),
         }
     }
 }
 
-/// Converts the bytes to two integers that sort in the same order. Comparing integers is faster
-/// than a loop over bytes.
-fn words(bytes: &[u8; ROOM]) -> (u128, u64) {
-    const FIRST: usize = size_of::<u128>();
-    let mut first = [0; FIRST];
-    let mut last = [0; size_of::<u64>()];
-    first.copy_from_slice(&bytes[..FIRST]);
-    last[..ROOM - FIRST].copy_from_slice(&bytes[FIRST..]);
-    (u128::from_be_bytes(first), u64::from_be_bytes(last))
+/// Converts the bytes to three integers that sort in the same order. Comparing integers is faster
+/// than a loop over bytes. The last two integers overlap.
+#[inline]
+fn words(bytes: &[u8; ROOM]) -> [u64; 3] {
+    let word = |at: usize| bytes.get(at..)?.first_chunk().copied().map(u64::from_be_bytes);
+    [word(0).unwrap_or(0), word(8).unwrap_or(0), word(ROOM - 8).unwrap_or(0)]
 }
 
 impl PartialOrd for Key {

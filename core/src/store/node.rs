@@ -158,7 +158,7 @@ fn split(word: u64, bits: u32) -> (u64, u64) {
 
 impl Node {
     pub(super) fn new(key: &str, value: &[u8], stat: Stat) -> Self {
-        Self::with(digest(key, value, &stat), value, stat)
+        Self::with(digest(key.as_bytes(), value, &stat), value, stat)
     }
 
     /// A placeholder without a stat or value, which must not be read.
@@ -225,7 +225,7 @@ impl Node {
         }
     }
 
-    pub(super) fn set(&mut self, key: &str, value: &[u8], stat: Stat) {
+    pub(super) fn set(&mut self, key: &[u8], value: &[u8], stat: Stat) {
         let digest = digest(key, value, &stat);
         if let Self::Lean(bytes) = self
             && let Some((head, old)) = bytes.split_first_chunk_mut()
@@ -240,7 +240,7 @@ impl Node {
     }
 
     /// Replaces the stat. Does not read or copy a large value.
-    pub(super) fn restat(&mut self, key: &str, stat: Stat) {
+    pub(super) fn restat(&mut self, key: &[u8], stat: Stat) {
         let without = self.digest().minus(stat_digest(key, &self.stat()));
         let digest = without.plus(stat_digest(key, &stat));
         match self {
@@ -304,25 +304,25 @@ impl PartialEq for Node {
 impl Eq for Node {}
 
 /// The node's contribution to the tree's digest.
-fn digest(key: &str, value: &[u8], stat: &Stat) -> Digest {
+fn digest(key: &[u8], value: &[u8], stat: &Stat) -> Digest {
     value_digest(key, value).plus(stat_digest(key, stat))
 }
 
 /// Digest of the value, without the stat. Zero for an empty value.
-fn value_digest(key: &str, value: &[u8]) -> Digest {
+fn value_digest(key: &[u8], value: &[u8]) -> Digest {
     if value.is_empty() {
         return Digest::ZERO;
     }
-    Digester::after(Digest::ZERO).number(1).bytes(key.as_bytes()).bytes(value).finish()
+    Digester::after(Digest::ZERO).number(1).bytes(key).bytes(value).finish()
 }
 
 /// Digest of the stat. Zero for a root that was never changed, so that the digest of an empty tree
 /// is zero.
-pub(super) fn stat_digest(key: &str, stat: &Stat) -> Digest {
+pub(super) fn stat_digest(key: &[u8], stat: &Stat) -> Digest {
     if key.is_empty() && *stat == Stat::default() {
         return Digest::ZERO;
     }
-    let head = Digester::after(Digest::ZERO).number(2).bytes(key.as_bytes());
+    let head = Digester::after(Digest::ZERO).number(2).bytes(key);
     stat.numbers().fold(head.number(stat.flags().into()), Digester::number).finish()
 }
 
@@ -476,7 +476,7 @@ mod tests {
         assert_eq!(node.encode().as_slice(), bytes);
         assert_eq!(Node::decode("a\0b", bytes), Ok(node.clone()));
         assert_eq!(
-            alloc::format!("{} {}", node.digest(), stat_digest("a\0b", &stat)),
+            alloc::format!("{} {}", node.digest(), stat_digest(b"a\0b", &stat)),
             "9245d2c83e5e7d3c 6027bffb36e30175"
         );
     }
@@ -508,7 +508,7 @@ mod tests {
             .chain(times)
             .chain([fresh.with_children(last, 3), fresh])
         {
-            node.restat("a", stat);
+            node.restat(b"a", stat);
             assert_eq!(node.stat(), stat);
             assert_eq!(node, Node::new("a", b"x", stat));
         }
@@ -522,9 +522,9 @@ mod tests {
         for (before, after) in values.iter().flat_map(|a| others.iter().map(move |b| (a, b))) {
             let mut node = Node::new("a", before, stat);
             let answer = node.payload();
-            node.set("a", after, stat.set(at(2, 8)));
+            node.set(b"a", after, stat.set(at(2, 8)));
             assert_eq!((answer.as_slice(), node.value()), (&**before, &**after));
-            node.restat("a", stat);
+            node.restat(b"a", stat);
             assert_eq!(node, Node::new("a", after, stat));
         }
     }
@@ -534,7 +534,7 @@ mod tests {
         let stat = Stat::created(at(1, 7));
         let mut node = Node::new("a", b"old", stat);
         let place = node.value().as_ptr();
-        node.set("a", b"new", stat);
+        node.set(b"a", b"new", stat);
         assert_eq!((node.value(), node.value().as_ptr()), (b"new".as_slice(), place));
         let large = Node::new("a", &[1; SMALL + 1], stat);
         assert_eq!(large.payload().as_ptr(), large.payload().as_ptr());

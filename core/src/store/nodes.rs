@@ -31,6 +31,8 @@ pub(super) struct Nodes {
     free: Vec<u32>,
     /// The cache. The number of sets is zero or a power of two.
     recent: Vec<Set>,
+    /// Number of times that a key was added to the cache.
+    remembered: usize,
 }
 
 /// Keys with the same hash, each with its slot. The key that was added last comes first.
@@ -83,11 +85,16 @@ impl Nodes {
             is_new = true;
             free.pop().unwrap_or_else(|| push(slots, Node::vacant()))
         });
+        // Other nodes enter the cache when they change. Many of them have a limited lifetime, and
+        // would only enlarge the cache, which slows down the search for keys that it lacks.
+        let is_lean = matches!(node, Node::Lean(_));
         let old = mem::replace(self.node_mut(slot), node);
         if !is_new {
             return Some(old);
         }
-        self.remember(key, slot);
+        if is_lean {
+            self.remember(key, slot);
+        }
         None
     }
 
@@ -155,15 +162,20 @@ impl Nodes {
         self.recent.get(self.set_of(key))?.find(key)
     }
 
-    /// Adds a key that the cache does not contain. Grows the cache with the map.
+    /// Adds a key that the cache does not contain. Grows the cache with its use.
     fn remember(&mut self, key: Key, slot: u32) {
-        let sets = (self.len() / 2).next_power_of_two().min(SETS);
+        self.remembered = self.remembered.saturating_add(1);
+        let sets = (self.len().min(self.remembered) / 2).next_power_of_two().min(SETS);
         if self.len() > FEW && sets > self.recent.len() {
             let old = mem::replace(&mut self.recent, alloc::vec![Set::default(); sets]);
             for (key, slot) in old.into_iter().flat_map(|set| set.0).flatten() {
-                self.remember(key, slot);
+                self.put_in_set(key, slot);
             }
         }
+        self.put_in_set(key, slot);
+    }
+
+    fn put_in_set(&mut self, key: Key, slot: u32) {
         let set = self.set_of(&key);
         if let Some(Set(ways)) = self.recent.get_mut(set) {
             // Shifts the older keys up to the first free way. A full set loses its oldest key.
@@ -193,7 +205,7 @@ impl PartialEq for Nodes {
 
 #[cfg(test)]
 mod tests {
-    use super::super::stat::Stat;
+    use super::super::stat::{Owner, Stat};
     use super::*;
     use crate::words::Rng;
     use alloc::format;
@@ -236,6 +248,16 @@ mod tests {
             assert!(nodes.recent.len() <= SETS);
             assert_eq!(nodes, Nodes::from_sorted(model.into_iter().collect()));
         }
+    }
+
+    #[test]
+    fn keys_with_a_time_to_live_do_not_enlarge_the_cache() {
+        let mut nodes = Nodes::default();
+        (0..100).for_each(|number| drop(nodes.insert(key(number), node(0))));
+        let expiring = Node::new("", b"", Stat { owner: Owner::TimeToLive(1), ..Stat::default() });
+        (100..10_000).for_each(|number| drop(nodes.insert(key(number), expiring.clone())));
+        assert!(nodes.get_mut(&key(5_000)).is_some() && nodes.cached(&key(5_000)).is_some());
+        assert_eq!(nodes.recent.len(), 64);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! in its checkpoints.
 
 use super::effects::Effect;
-use super::key::Key;
+use super::key::{Key, SEPARATOR};
 use super::path::check_key;
 use super::wire::{DecodeError, Reader, put_bytes, put_number, read_value};
 use crate::words::{Payload, Revision};
@@ -31,6 +31,8 @@ pub(super) struct Part {
     bytes: Vec<u8>,
     /// Revisions and offsets of some log entries, from which a search can start.
     marks: Vec<(Revision, usize)>,
+    /// Bytes with which all changed keys begin. Not necessarily the longest such sequence.
+    prefix: Vec<u8>,
 }
 
 /// Changes that one log entry has made.
@@ -59,7 +61,7 @@ pub(super) struct Encoded<'a> {
 impl Part {
     /// Creates an empty part, which begins after the revision `since`.
     pub(super) const fn after(since: Revision) -> Self {
-        Self { since, last: since, bytes: Vec::new(), marks: Vec::new() }
+        Self { since, last: since, bytes: Vec::new(), marks: Vec::new(), prefix: Vec::new() }
     }
 
     /// Creates the part that follows this one, and releases this part's unused memory.
@@ -75,7 +77,7 @@ impl Part {
             .map_or_else(|| (Vec::with_capacity(PART), Vec::new()), |old| (old.bytes, old.marks));
         bytes.clear();
         marks.clear();
-        Self { since: self.last, last: self.last, bytes, marks }
+        Self { since: self.last, last: self.last, bytes, marks, prefix: Vec::new() }
     }
 
     /// True if the part has space for these changes. An empty part accepts any changes.
@@ -101,8 +103,28 @@ impl Part {
 
     /// Adds the changes that the log entry at this revision made.
     pub(super) fn add(&mut self, revision: Revision, effects: &[Effect]) {
+        self.narrow_prefix(self.is_empty(), effects.iter().map(|effect| &effect.key));
         self.begin_entry(revision, effects.len());
         effects.iter().for_each(|effect| put_effect(&mut self.bytes, effect));
+    }
+
+    /// Shortens the prefix until these keys begin with it. `is_first` is true for the keys of the
+    /// part's first entry.
+    fn narrow_prefix<'a>(&mut self, mut is_first: bool, keys: impl Iterator<Item = &'a Key>) {
+        for key in keys.map(Key::as_bytes) {
+            if core::mem::take(&mut is_first) {
+                self.prefix = key.to_vec();
+            } else if !key.starts_with(&self.prefix) {
+                let common = self.prefix.iter().zip(key).take_while(|(a, b)| a == b).count();
+                self.prefix.truncate(common);
+            }
+        }
+    }
+
+    /// True if all changed keys are known to be below the key `top`, without examining them.
+    pub(super) fn is_below(&self, top: &[u8]) -> bool {
+        let rest = self.prefix.strip_prefix(top);
+        top.is_empty() || rest.is_some_and(|rest| rest.first() == Some(&(SEPARATOR as u8)))
     }
 
     fn begin_entry(&mut self, revision: Revision, changes: usize) {
@@ -199,6 +221,7 @@ impl Part {
             if did.revision <= part.last {
                 return Err(DecodeError::Number);
             }
+            part.narrow_prefix(at == 0, did.effects.iter().map(|seen| &seen.key));
             part.mark(did.revision, at);
             part.last = did.revision;
         }
@@ -280,6 +303,15 @@ mod tests {
         }
         let mut bare = all().flat_map(|did| did.effects);
         assert!(bare.all(|seen| seen.effect(false).value.is_none()));
+    }
+
+    #[test]
+    fn a_part_knows_a_subtree_that_contains_all_its_keys() {
+        let mut part = part(&[20, 21]);
+        assert!(part.is_below(b"") && part.is_below(b"a") && !part.is_below(b"a\x002"));
+        let other = Effect::new(&Path::parse("ab/1").unwrap(), (None, Some(0)), None);
+        part.add(Revision::new(22), &[other]);
+        assert!(part.is_below(b"") && !part.is_below(b"a"));
     }
 
     #[test]

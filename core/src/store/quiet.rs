@@ -136,6 +136,12 @@ fn expiry(time: WallTime) -> WallTime {
 
 /// Copies the changes that belong to no busy subtree, and records in `busy` what was dropped.
 fn without_busy(part: &Part, busy: &mut [Busy], now: WallTime) -> Part {
+    // Under full load, most parts contain only changes of one busy subtree.
+    let has_all = |it: &&mut Busy| it.until > now && part.is_below(it.top.as_bytes());
+    if let Some(subtree) = busy.iter_mut().find(has_all) {
+        subtree.dropped = subtree.dropped.max(part.last);
+        return Part::after(part.since);
+    }
     part.filtered(|revision, key| {
         let found = busy.iter_mut().find(|it| it.until > now && contains(it.top.as_bytes(), key));
         found.map(|it| it.dropped = it.dropped.max(revision)).is_none()

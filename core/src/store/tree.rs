@@ -310,7 +310,7 @@ impl Tree {
         let after = before.set(at);
         self.digest = self.digest.minus(node.digest());
         self.bytes = self.bytes.saturating_sub(node.footprint());
-        node.set(key, value, after);
+        node.set(key.as_bytes(), value, after);
         self.bytes += node.footprint();
         self.digest = self.digest.plus(node.digest());
         self.own(key, Some(&before), Some(&after));
@@ -350,7 +350,7 @@ impl Tree {
         .then(|| node.clone());
         self.digest = self.digest.minus(node.digest());
         self.bytes = self.bytes.saturating_sub(node.footprint());
-        node.restat(key, after);
+        node.restat(key.as_bytes(), after);
         self.bytes += node.footprint();
         self.digest = self.digest.plus(node.digest());
         self.own(key, Some(&before), Some(&after));

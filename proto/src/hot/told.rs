@@ -16,7 +16,8 @@ const CHANGES: u32 = 19;
 /// Maximum number of encoded messages that are kept. A watch with a backlog sends several messages
 /// in a row, and the next watch sends the same ones.
 const MESSAGES: usize = 24;
-/// Maximum memory of the kept messages in bytes, not counting the newest one.
+/// Maximum memory of the kept encodings in bytes, not counting the newest one. Their changes take
+/// about as much again.
 const BYTES: usize = 2 << 20;
 
 /// Encodes replies. Keeps the encoded form of the latest changes, because other clients may receive
@@ -93,6 +94,8 @@ impl Replies {
         bytes.clear();
         self.encoded += 1;
         wire::put(&watches::changes(revision, changes), &mut bytes);
+        // A reused buffer may be much larger than this message.
+        bytes.shrink_to(2 * bytes.len());
         let of = (changes.then == Then::Live).then(|| (revision, changes.told.clone()));
         self.recent.push_front(Encoded { of, bytes });
         self.recent.front().map_or(&[], |it| &it.bytes)
@@ -124,6 +127,10 @@ mod tests {
         assert_eq!(replies.encoded(), 16);
         (20..40).for_each(|n| replies.encode_end(1, &message(n, 1 << 20), &mut Vec::new()));
         assert!(replies.recent.len() <= 2, "large messages displace the others");
+        (0..10).for_each(|_| {
+            backlog.iter().for_each(|end| replies.encode_end(1, end, &mut Vec::new()))
+        });
+        assert_eq!(replies.encoded(), 16 + 20 + 16, "small messages return");
     }
 
     #[test]

@@ -21,8 +21,8 @@ use zabkeeper_core::zab::{ChangeError, Event, Status};
 use zabkeeper_proto::{AdminCall, Replies};
 
 /// Approximate maximum time per turn of the event loop for reading from clients. The same limit
-/// applies separately to writing to clients, and to watches with a backlog of changes. A write
-/// needs several turns, so a longer time multiplies the latency under load.
+/// applies separately to writing to clients. If writing uses it up, watches with a backlog get the
+/// same time again. A write needs several turns, so a longer time multiplies the latency.
 const SPAN: Duration = Duration::from_millis(5);
 
 #[derive(Default)]
@@ -45,8 +45,8 @@ struct Socket {
 pub(super) struct Phase<'a> {
     pub(super) links: &'a mut Links,
     pub(super) cx: &'a mut Cx,
-    /// The time at which this phase first called `is_late`, from [`Clock::coarse`]. The limit
-    /// [`SPAN`] is measured from then.
+    /// The time from which the limit [`SPAN`] is measured, from [`Clock::coarse`]. `is_late` sets it,
+    /// and clears it when the limit is reached.
     begun: Option<Duration>,
 }
 

@@ -11,7 +11,9 @@ use std::collections::BTreeMap;
 use zabkeeper_core::App;
 use zabkeeper_core::mutants::{self, Mutant};
 use zabkeeper_core::replica::{ClientRequest, Input, Replica, Request};
-use zabkeeper_core::service::{Arrived, Asked, Fault, Received, Reply, Sent, Service, Transport};
+use zabkeeper_core::service::{
+    Arrived, Asked, Fault, Load, Received, Reply, Sent, Service, Transport,
+};
 use zabkeeper_core::store::{
     Answer, Command, Effect, Op, Query, Transacted, Tree, Txn, request_cost,
 };
@@ -274,7 +276,8 @@ impl World {
             let Process { doors, replica, .. } = process;
             doors.service.call(clock, asked, || replica.status());
         }
-        self.with_service(node, |service, now, phase| service.read(now, load, phase))?;
+        self.with_service(node, |service, now, phase| read(service, now, load, phase))?
+            .transpose()?;
         self.submit_requests(node)?;
         if self.is_life(node, boot) {
             self.with_service(node, |service, now, phase| service.write(now, phase))?;
@@ -375,6 +378,24 @@ impl World {
         self.door_turn(node);
         Ok(())
     }
+}
+
+/// Lets a service read requests. Checks that it starts no large transaction while many steps are in
+/// progress. The service may do so if memory is short, so the check needs ample memory.
+fn read(service: &mut Service, now: Instant, load: Load, phase: &mut Phase<'_>) -> Check {
+    const AMPLE: usize = 16 << 20;
+    let (steps, used) = (service.steps(), service.used());
+    service.read(now, load, phase);
+    let (limits, now) = (service.limits(), service.steps());
+    let has_memory = used.max(service.used()) + AMPLE <= limits.memory / 2;
+    // A closed connection makes room for others.
+    let has_closed = phase.moved.iter().any(|moved| matches!(moved, Moved::Closed(..)));
+    ensure!(
+        steps <= 2 * limits.batch || now <= steps || !has_memory || has_closed,
+        "the transactions in progress are limited",
+        "{steps} steps were in progress, and now {now} are"
+    );
+    Ok(())
 }
 
 /// Number of bytes that a client reads next from an answer with `left` bytes remaining. The client

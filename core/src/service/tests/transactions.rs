@@ -57,3 +57,26 @@ fn a_closed_connection_holds_up_no_transaction() {
     assert!(bench.service.is_busy(IDLE));
     assert_eq!(bench.read_all().len(), 1);
 }
+
+#[test]
+fn many_small_transactions_do_not_hold_up_a_large_one() {
+    let mut bench = Bench::new(|_| ());
+    for steps in [50; 200].into_iter().chain([1_000]) {
+        let conn = bench.open();
+        transact(&mut bench, conn, steps);
+    }
+    assert_eq!(bench.read_all().len(), 201);
+}
+
+#[test]
+fn waiting_transactions_use_only_half_of_the_memory() {
+    let mut bench = Bench::new(|limits| limits.memory = 8 << 20);
+    for _ in 0..20 {
+        let conn = bench.open();
+        transact(&mut bench, conn, 16_000);
+    }
+    while bench.service.is_busy(IDLE) {
+        bench.read();
+    }
+    assert!(bench.service.waits_for_disk() && bench.service.used() <= 4 << 20);
+}
