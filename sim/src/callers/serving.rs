@@ -48,6 +48,8 @@ pub(super) struct Phase<'a> {
     deepest_watch: &'a mut usize,
     /// Memory budget of all connections, in bytes.
     memory: usize,
+    /// True once the service has asked to free unused buffers, as it does while memory is short.
+    was_short: bool,
     /// Number of watch events sent since the service last checked the time, and the highest value
     /// that this number has reached.
     events: (usize, usize),
@@ -157,7 +159,8 @@ impl Transport for Phase<'_> {
         Some(Sent { bytes: std::mem::take(&mut door.taken), left: door.backlog })
     }
 
-    fn memory(&mut self, conn: ConnId, _: bool) -> usize {
+    fn memory(&mut self, conn: ConnId, trim: bool) -> usize {
+        self.was_short |= trim;
         self.doors.get(&conn).map_or(0, Door::memory)
     }
 
@@ -200,6 +203,7 @@ impl World {
             taken,
             deepest_watch,
             memory,
+            was_short: false,
             events: (0, 0),
             wrong,
         };
@@ -381,19 +385,17 @@ impl World {
 }
 
 /// Lets a service read requests. Checks that it starts no large transaction while many steps are in
-/// progress. The service may do so if memory is short, so the check needs ample memory.
+/// progress, unless memory is short.
 fn read(service: &mut Service, now: Instant, load: Load, phase: &mut Phase<'_>) -> Check {
-    const AMPLE: usize = 16 << 20;
-    let (steps, used) = (service.steps(), service.used());
+    let before = service.steps();
     service.read(now, load, phase);
-    let (limits, now) = (service.limits(), service.steps());
-    let has_memory = used.max(service.used()) + AMPLE <= limits.memory / 2;
+    let after = service.steps();
     // A closed connection makes room for others.
     let has_closed = phase.moved.iter().any(|moved| matches!(moved, Moved::Closed(..)));
     ensure!(
-        steps <= 2 * limits.batch || now <= steps || !has_memory || has_closed,
+        before <= 2 * service.limits().batch || after <= before || phase.was_short || has_closed,
         "the transactions in progress are limited",
-        "{steps} steps were in progress, and now {now} are"
+        "{before} steps were in progress, and now {after} are"
     );
     Ok(())
 }
