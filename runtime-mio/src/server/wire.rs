@@ -79,8 +79,8 @@ pub(super) fn request(bytes: &[u8], command_bytes: usize) -> Result<Option<Reque
         Err(FrameError::TooLong { len, .. }) if len <= LONGEST => return Ok(too_long(bytes, len)),
         Err(error) => return Err(error.into()),
     };
-    // A short request contains few checks and steps, so do not count them.
     let too_many = limit / request_cost(0, 1) + 1;
+    // A short request contains few checks and steps, so do not count them.
     let elements =
         if found.consumed() > SHORT { client::elements_up_to(&found, too_many) } else { 0 };
     let bytes = request_cost(found.consumed(), elements);
@@ -250,7 +250,9 @@ mod tests {
         for (checks, then, otherwise) in [(1_025, 0, 0), (0, 1_025, 0), (0, 0, 1_025)] {
             let (asked, size) = receive(tiny_elements(checks, then, otherwise));
             assert!(size < COMMAND_BYTES);
-            assert_eq!(asked, unasked(ID, End::Refused(RefuseReason::TooLarge)));
+            let refused = Box::new(End::Refused(RefuseReason::TooLarge));
+            assert_eq!((asked.id, asked.op), (ID, Err(refused)));
+            assert_eq!(asked.bytes, 1_024 * 64, "counting the elements is work too");
         }
     }
 
