@@ -14,8 +14,8 @@ const UNKNOWN: usize = 16 << 10;
 /// Number of requests that a connection may have in progress even if their replies are expected to
 /// be large.
 const ALWAYS: usize = 4;
-/// Up to this number of checks and steps in a connection's unanswered transactions count as ordinary
-/// writes: they neither wait for large transactions nor make those wait.
+/// While a connection's unanswered transactions have at most this number of checks and steps, they
+/// count as ordinary writes: they neither wait for large transactions nor delay them.
 pub(super) const FEW_STEPS: usize = 64;
 /// Approximate memory of a path with its metadata, or of any small message, in bytes.
 const REST: usize = 256;
@@ -153,7 +153,9 @@ impl Conn {
         self.steps += open.steps;
         self.requests.push_back(Open { bytes, ..open });
         // A refused listing needs no memory for its page.
-        self.outgoing = if self.needs_outgoing() { self.outgoing } else { 0 };
+        if !self.needs_outgoing() {
+            self.outgoing = 0;
+        }
     }
 
     /// Finds the unanswered request with this ticket. `requests` is sorted by ticket.
@@ -217,8 +219,8 @@ impl Conn {
     pub(super) fn charge(&self) -> Charge {
         let next = self.next.as_ref().map_or(0, |asked| asked.bytes);
         let held = self.buffers.max(self.incoming) + self.outgoing;
-        // In these cases, the request may depend on others that still need memory. If its own memory
-        // counted as reserved, it could block them, and cause a deadlock.
+        // In these cases, the request may depend on others that still need memory. If its own
+        // memory counted as reserved, it could block them, and cause a deadlock.
         let is_stuck = matches!(self.waits, Waits::Memory(_) | Waits::State(_) | Waits::Replies);
         Charge {
             used: held + next + self.asked + self.watch_bytes,

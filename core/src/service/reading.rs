@@ -172,10 +172,10 @@ impl Service {
         let Conn { control, leaderless, deadline, steps: earlier, .. } = *it;
         self.refuse(&mut asked.op, control, leaderless && self.load.cut_off);
         let steps = if let Ok(Op::Write(write)) = &asked.op { write.elements() } else { 0 };
-        let is_many = planted!(AdmitAllSteps, steps > 0 && earlier + steps > FEW_STEPS => false);
+        let is_large = planted!(AdmitAllSteps, steps > 0 && earlier + steps > FEW_STEPS => false);
         let waits = match &asked.op {
             Ok(Op::Write(_)) if self.limits.is_behind(self.load) => Waits::Disk,
-            Ok(Op::Write(_)) if is_many && !self.admits_all(self.load) => Waits::Disk,
+            Ok(Op::Write(_)) if is_large && !self.admits_all(self.load) => Waits::Disk,
             Ok(Op::Read { query, level }) if query.is_paged() => {
                 self.page_waits(conn, query, *level)
             }

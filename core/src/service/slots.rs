@@ -39,8 +39,11 @@ impl Slots {
     /// Frees a slot of this address.
     pub(super) fn give_back(&mut self, addr: IpAddr) {
         self.taken = self.taken.saturating_sub(1);
-        if *self.by_addr.entry(addr).and_modify(|of_one| *of_one -= 1).or_default() == 0 {
-            self.by_addr.remove(&addr);
+        if let Some(of_one) = self.by_addr.get_mut(&addr) {
+            *of_one -= 1;
+            if *of_one == 0 {
+                self.by_addr.remove(&addr);
+            }
         }
     }
 }

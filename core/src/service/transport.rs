@@ -34,8 +34,8 @@ pub trait Transport {
     /// Status of this node.
     fn status(&mut self) -> Status;
 
-    /// True if the current turn of the event loop has used up its time for clients. After such an
-    /// answer, the time begins again, so that the next queue of connections is served too.
+    /// True if the current turn of the event loop has used up its time for clients. Returning true
+    /// restarts the timer, so that the next queue of connections gets time too.
     fn is_late(&mut self) -> bool;
 }
 

@@ -90,7 +90,7 @@ impl Service {
     }
 
     /// Reports changes to watches and sends replies, until the current turn of the event loop has
-    /// used up its time.
+    /// used up its time. Serves the connections whose watches have a backlog last.
     pub fn write(&mut self, now: Instant, transport: &mut impl Transport) {
         self.now = now;
         self.notify(transport);
@@ -165,8 +165,8 @@ impl Service {
     /// for the reply, the connection starts to wait for memory.
     fn may_reply(&mut self, conn: ConnId) -> bool {
         let full = self.budget.buffer(self.limits.buffer);
-        let is_free = |it: &&mut Conn| it.backlog < full && !it.starved && !it.behind;
-        let Some(it) = self.conns.get_mut(conn).filter(is_free) else { return false };
+        let can_send = |it: &&mut Conn| it.backlog < full && !it.starved && !it.behind;
+        let Some(it) = self.conns.get_mut(conn).filter(can_send) else { return false };
         let Some(bytes) = it.ready().map(|(open, _)| open.bytes) else { return false };
         it.starved = bytes > SMALL && it.outgoing == 0 && !self.budget.has(bytes);
         if it.starved {

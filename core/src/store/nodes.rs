@@ -85,8 +85,8 @@ impl Nodes {
             is_new = true;
             free.pop().unwrap_or_else(|| push(slots, Node::vacant()))
         });
-        // Other nodes enter the cache when they change. Many of them have a limited lifetime, and
-        // would only enlarge the cache, which slows down the search for keys that it lacks.
+        // Only lean nodes enter the cache at once, the others when they first change. Keys with a
+        // limited lifetime would otherwise enlarge the cache, which slows down every cache miss.
         let is_lean = matches!(node, Node::Lean(_));
         let old = mem::replace(self.node_mut(slot), node);
         if !is_new {

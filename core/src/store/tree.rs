@@ -304,7 +304,7 @@ impl Tree {
         let node = self.nodes.get_mut(key)?;
         node.fetch();
         let before = node.stat();
-        let old = (undoes(self.undo.as_ref(), self.newest, Some(&before))
+        let old = (must_save(self.undo.as_ref(), self.newest, Some(&before))
             || is_held(&self.held, self.taking.as_ref(), key, &before))
         .then(|| node.clone());
         let after = before.set(at);
@@ -345,7 +345,7 @@ impl Tree {
     pub(super) fn restat(&mut self, key: &Key, after: Stat) {
         let Some(node) = self.nodes.get_mut(key) else { return };
         let before = node.stat();
-        let old = (undoes(self.undo.as_ref(), self.newest, Some(&before))
+        let old = (must_save(self.undo.as_ref(), self.newest, Some(&before))
             || is_held(&self.held, self.taking.as_ref(), key, &before))
         .then(|| node.clone());
         self.digest = self.digest.minus(node.digest());
@@ -427,15 +427,15 @@ impl Tree {
         if let (Some(before), Some(old)) = (before, &old) {
             self.held.values_mut().for_each(|held| held.keep(key, before, old));
         }
-        let undoes = undoes(self.undo.as_ref(), self.newest, before);
+        let must_save = must_save(self.undo.as_ref(), self.newest, before);
         if let Some(taking) = self.taking.as_mut().filter(|it| it.wants(key, before)) {
-            taking.keep(key, if undoes { old.clone() } else { old.take() });
+            taking.keep(key, if must_save { old.clone() } else { old.take() });
         }
         // The changes of a transaction are added to the next checkpoint only after the transaction
         // has succeeded.
         let Some(undo) = &mut self.undo else { return self.enlist(key, before) };
         undo.changes += 1;
-        undo.nodes.extend(undoes.then(|| (key.clone(), old)));
+        undo.nodes.extend(must_save.then(|| (key.clone(), old)));
     }
 
     /// Adds a changed key to the next checkpoint, unless the checkpoint already includes the key.
@@ -460,9 +460,9 @@ fn is_reserved(path: &str) -> bool {
     path.strip_prefix("zookeeper").is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// True if a rollback needs the node's current version. It does not if the transaction at the
-/// revision `now` has changed the node before, as it changes a parent for each new child.
-fn undoes(undo: Option<&Undo>, now: Revision, before: Option<&Stat>) -> bool {
+/// True if a rollback needs the node's current version. Only the first change of a node in the
+/// transaction at the revision `now` saves it, although a parent changes with each new child.
+fn must_save(undo: Option<&Undo>, now: Revision, before: Option<&Stat>) -> bool {
     undo.is_some() && before.is_none_or(|before| before.touched() < now)
 }
 
