@@ -27,7 +27,7 @@ use std::time::Duration;
 compile_error!("Zabkeeper needs mio with epoll or kqueue: build it without mio's poll backend");
 
 /// Buffer space for the first read of a connection, in bytes. It doubles whenever a read fills it.
-const READ_MIN: usize = 4 << 10;
+const READ_MIN: usize = 1 << 10;
 /// Maximum buffer space for one read, in bytes.
 const READ_MAX: usize = 64 << 10;
 /// Capacity in bytes above which an empty buffer is freed.
@@ -274,6 +274,11 @@ impl Conn {
             output.bytes = Vec::new();
         }
         Ok(())
+    }
+
+    /// Makes dropping the connection reset it, which discards the data that is still in transit.
+    pub(crate) fn reset_on_drop(&self) -> io::Result<()> {
+        socket2::SockRef::from(&self.stream).set_linger(Some(Duration::ZERO))
     }
 
     /// Removes the socket from the poll. Dropping the connection closes the socket.

@@ -180,7 +180,15 @@ impl Sockets {
         let why = match &socket.talk {
             None => "no answer to the attempt to connect",
             Some(talk) if !talk.is_open() => "it accepts connections and says nothing",
-            Some(_) => return,
+            Some(talk) => {
+                // After a normal close, the node would still execute the abandoned requests,
+                // because the client might only have stopped sending. If the reset cannot be set
+                // up, that is the only harm.
+                if talk.is_waiting() {
+                    let _ = socket.conn.reset_on_drop();
+                }
+                return;
+            }
         };
         self.trouble(socket.endpoint, Trouble::Connect(why.to_owned()));
         let name = self.endpoints.used(socket.endpoint);

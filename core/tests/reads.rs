@@ -1,12 +1,13 @@
-//! Checks that a node does a limited amount of work in each step, even if there are many requests.
+//! Checks how a replica handles requests: it does a limited amount of work in each step, and cleans
+//! up after cancelled requests.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use zabkeeper_core::replica::{App, ClientRequest, Input, News, Outputs, Replica, Request};
-use zabkeeper_core::store::{Answer, Command, Path, Query, Tree};
+use zabkeeper_core::store::{Answer, Command, Path, Query, Secret, SessionCommand, Tree};
 use zabkeeper_core::words::{
     End, Epoch, Incarnation, Instant, Micros, NodeId, Now, ReadLevel, RefuseReason, Revision,
-    Ticket, Txid, Version,
+    SessionId, Ticket, Txid, Version,
 };
 use zabkeeper_core::zab::{
     Action, Body, Config, Entry, Event, Identity, Limits, Member, Membership, Position, Recovered,
@@ -239,6 +240,79 @@ fn a_cancelled_write_is_not_answered() {
     assert!(rest.iter().all(|(ticket, _)| *ticket != last), "{rest:?}");
     assert_eq!(alone.replica.app().len(), 12, "it was done all the same");
     assert!(answered < 10);
+}
+
+fn open_session() -> Request<Query> {
+    let secret = Secret::new([7; Secret::BYTES]);
+    let open = SessionCommand::Open { secret, timeout: 60_000, keeps: true };
+    Request::Write(Command::Session(open).encode())
+}
+
+fn session_ids(alone: &Alone) -> Vec<SessionId> {
+    match alone.replica.app().query(&Query::Sessions { after: None, limit: 100 }) {
+        Answer::Sessions { sessions, .. } => {
+            sessions.iter().map(|info| info.attachment.session).collect()
+        }
+        other => panic!("{other:?} is no list of sessions"),
+    }
+}
+
+/// Cancels the last request, and returns all replies that follow.
+fn cancel_last(alone: &mut Alone) -> Vec<(Ticket, End<Answer>)> {
+    let last = Ticket::new(alone.tickets);
+    let mut replies = alone.give(Input::Event(Event::Forget(vec![last])));
+    while alone.replica.is_applying() {
+        replies.extend(alone.give(Input::Event(Event::Tick)));
+    }
+    replies
+}
+
+#[test]
+fn a_session_ends_if_its_client_leaves_before_the_commit() {
+    let mut alone = Alone::start();
+    let before = alone.replica.node().applied().revision.get();
+    let input = alone.ask([open_session(), open_session()]);
+    alone.replica.handle(alone.now, input, &mut alone.out);
+    let replies = cancel_last(&mut alone);
+    let [(_, End::Done { answer: Answer::Session(Ok(info)), .. })] = replies.as_slice() else {
+        panic!("only the first client waits, but the replies are {replies:?}");
+    };
+    assert_eq!(session_ids(&alone), [info.attachment.session]);
+    let entries = alone.replica.node().applied().revision.get() - before;
+    assert_eq!(entries, 3, "two sessions were opened, and one was ended");
+}
+
+#[test]
+fn a_session_ends_if_its_client_leaves_before_it_is_applied() {
+    let mut alone = Alone::limited(Limits { apply_part: 1, ..Limits::default() });
+    let input = alone.ask((0..10).map(|_| open_session()));
+    let mut replies = alone.give(input);
+    assert!(replies.len() < 9);
+    replies.extend(cancel_last(&mut alone));
+    assert_eq!((replies.len(), session_ids(&alone).len()), (9, 9));
+}
+
+#[test]
+fn a_session_stays_if_its_client_leaves_after_the_answer() {
+    let mut alone = Alone::start();
+    let input = alone.ask([open_session()]);
+    assert_eq!(alone.give(input).len(), 1);
+    assert_eq!(cancel_last(&mut alone), []);
+    assert_eq!(session_ids(&alone).len(), 1);
+}
+
+#[test]
+fn a_session_that_is_not_proposed_yet_is_never_opened() {
+    let mut alone = Alone::start();
+    let before = alone.replica.node().applied().revision.get();
+    // The leader holds the second request back until the disk has stored the first.
+    for _ in 0..2 {
+        let input = alone.ask([open_session()]);
+        alone.replica.handle(alone.now, input, &mut alone.out);
+    }
+    let forget = Input::Event(Event::Forget(vec![Ticket::new(alone.tickets)]));
+    assert_eq!(alone.give(forget).len(), 1);
+    assert_eq!(alone.replica.node().applied().revision.get() - before, 1);
 }
 
 #[test]

@@ -66,6 +66,24 @@ fn pipelined_writes_stay_in_order_while_leaders_are_killed() {
 }
 
 #[test]
+fn a_client_that_retries_to_open_a_session_leaves_only_one() {
+    // With this timeout, the leader keeps leading while its followers are paused.
+    let ensemble = Ensemble::start(r#""Timeouts": {"SyncMs": 60000, "InitMs": 60000}"#);
+    let leader = ensemble.leader_of(&[0, 1, 2]);
+    let mut observer = ensemble.client(&[leader]);
+    let logged = || ensemble.status(leader).expect("the leader runs").last.counter();
+    let before = logged();
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    followers.iter().for_each(|node| ensemble.pause(*node));
+    let (client, _) = shared(&ensemble, &[leader], 10 * LONG);
+    let write = client.begin(next(0));
+    until("the client has tried again", || logged() >= before + 2);
+    followers.iter().for_each(|node| ensemble.resume(*node));
+    write.wait().expect("the session opens");
+    until("only one session is left", || observer.sessions(None).unwrap().0.len() == 1);
+}
+
+#[test]
 fn keys_of_a_dead_client_disappear_although_its_node_is_isolated() {
     let ensemble = Ensemble::start("");
     let leader = ensemble.leader_of(&[0, 1, 2]);

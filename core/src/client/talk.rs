@@ -82,6 +82,11 @@ impl Talk {
         self.open
     }
 
+    /// True if a request has no answer yet.
+    pub fn is_waiting(&self) -> bool {
+        !self.asked.is_empty()
+    }
+
     /// The node's ensemble, according to its first answer. Pass it to the client with
     /// `connected_to`.
     pub const fn ensemble(&self) -> NodeEnsemble {

@@ -112,6 +112,19 @@ pub trait App: Clone + fmt::Debug {
         None
     }
 
+    /// True if the effect of this command is useless unless its client gets the answer. If the
+    /// client stops waiting, the replica passes the answer to [`App::undo`] instead.
+    fn needs_answer(_command: &[u8]) -> bool {
+        false
+    }
+
+    /// Returns a command that undoes the command with this answer, which no client has received.
+    /// The replica tries to commit it, but gives up if the node stops, is overloaded, or has no
+    /// leader.
+    fn undo(_answer: &Self::Answer) -> Option<Payload> {
+        None
+    }
+
     /// Returns commands that the application itself proposes, and the time by which this method
     /// must be called again.
     ///

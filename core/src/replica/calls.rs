@@ -65,12 +65,12 @@ impl<A: App> Replica<A> {
                     prefetched = PREFETCH;
                 }
                 prefetched = prefetched.saturating_sub(1);
-                let answer = self.serve(call, &mut actions, out);
+                let answer = self.serve(now, call, &mut actions, out);
                 assert!(answer.is_none(), "an entry was answered");
                 effort = effort.saturating_sub(self.app.effort());
             } else {
                 has_read = matches!(call, Upcall::ReadSnapshot { .. });
-                if let Some(event) = self.serve(call, &mut actions, out) {
+                if let Some(event) = self.serve(now, call, &mut actions, out) {
                     self.node.handle(now, event, &mut actions);
                     self.take_calls(&mut actions);
                 }
@@ -123,7 +123,13 @@ impl<A: App> Replica<A> {
 
     /// Makes one call to the application. Returns the answer as an event, if the consensus node
     /// expects one.
-    fn serve(&mut self, call: Upcall, to: &mut Actions, out: &mut Outputs<A>) -> Option<Event> {
+    fn serve(
+        &mut self,
+        now: Now,
+        call: Upcall,
+        to: &mut Actions,
+        out: &mut Outputs<A>,
+    ) -> Option<Event> {
         match call {
             Upcall::Deliver { at, body, ticket } => {
                 self.applied = at;
@@ -142,6 +148,9 @@ impl<A: App> Replica<A> {
                     out.news.push(News::Applied(at.revision, before..out.effects.len()));
                 }
                 match ticket {
+                    Some(ticket) if self.orphans.contains(&ticket) => {
+                        self.undo(now, ticket, (&command, &answer), to);
+                    }
                     Some(ticket) => {
                         let revision = self.app.original().unwrap_or(at.revision);
                         self.tell(ticket, End::Done { revision, answer }, out);
@@ -158,6 +167,8 @@ impl<A: App> Replica<A> {
                     out.reply(ticket, End::Refused(RefuseReason::Busy));
                 }
             }
+            Upcall::Refuse { ticket, .. } | Upcall::Unknown(ticket)
+                if self.orphans.remove(&ticket) => {}
             Upcall::Refuse { ticket, why } => {
                 self.queries.remove(ticket);
                 self.tell(ticket, End::Refused(why), out);

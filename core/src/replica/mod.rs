@@ -2,6 +2,7 @@
 
 mod app;
 mod calls;
+mod cancel;
 mod copy;
 mod incoming;
 mod inputs;
@@ -73,6 +74,8 @@ pub struct Replica<A: App> {
     signs: (A::Signs, Option<ConnId>),
     /// Commands in progress that clients may send more than once.
     twins: Twins<A::Name>,
+    /// Cancelled writes that must be undone once they are applied. See [`App::needs_answer`].
+    orphans: BTreeSet<Ticket>,
     /// Writes that need not be logged because their answers are already known, together with these
     /// answers.
     known: Vec<(Ticket, Revision, A::Answer)>,
@@ -114,6 +117,7 @@ impl<A: App> Replica<A> {
             caught_up: false,
             signs: Default::default(),
             twins: Twins::new(),
+            orphans: BTreeSet::new(),
             known: Vec::new(),
             saving: None,
             saving_paused: false,
@@ -188,7 +192,7 @@ impl<A: App> Replica<A> {
             true => Some(Instant::default()),
             false => {
                 let wants = self.reign.as_ref().and_then(|(_, at)| *at);
-                self.node.deadline().into_iter().chain(wants).min()
+                Instant::earliest([self.node.deadline(), wants])
             }
         }
     }
@@ -236,28 +240,6 @@ impl<A: App> Replica<A> {
                 |call: &Upcall| matches!(call, Upcall::ReadSnapshot { conn, .. } if *conn == id);
             assert!(self.calls.iter().any(reads), "a part of the state was lost, for {id}");
         }
-    }
-
-    /// Cancels requests, including those whose entries are committed but not applied yet. Returns
-    /// the tickets that the caller must also cancel at the consensus node.
-    fn forget(&mut self, mut tickets: Vec<Ticket>) -> Vec<Ticket> {
-        tickets.retain(|ticket| !self.twins.forget(*ticket));
-        for ticket in &tickets {
-            self.queries.remove(*ticket);
-        }
-        if self.calls.is_empty() {
-            return tickets;
-        }
-        let gone: BTreeSet<Ticket> = tickets.iter().copied().collect();
-        self.calls.retain_mut(|call| match call {
-            Upcall::Deliver { ticket, .. } => {
-                ticket.take_if(|ticket| gone.contains(ticket));
-                true
-            }
-            Upcall::Refuse { ticket, .. } | Upcall::Unknown(ticket) => !gone.contains(ticket),
-            _ => true,
-        });
-        tickets
     }
 
     /// True if a write need not be logged, because its answer is already known, or because another

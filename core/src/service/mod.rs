@@ -203,10 +203,8 @@ impl Service {
     /// Takes the requests for the replica, in order.
     pub fn take_requests(&mut self) -> Vec<ClientRequest<Query>> {
         self.work = 0;
-        // The next turn probably brings a similar number of requests, so memory for them is
-        // allocated in advance.
-        let next = Vec::with_capacity(self.requests.len());
-        mem::replace(&mut self.requests, next)
+        // Keep the buffer, so that it need not grow again in the next turn.
+        self.requests.split_off(0)
     }
 
     /// Takes the tickets of cancelled requests.

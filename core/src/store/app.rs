@@ -14,7 +14,7 @@ use super::signs::{Reign, Signs};
 use super::snapshot::Held;
 use super::stat::Stat;
 use super::tree::{Tree, footprint};
-use super::types::{Answer, Query};
+use super::types::{Answer, Command, Query};
 use crate::replica::{App, LoadError, Request};
 use crate::words::{ConnId, Digest, Instant, Moment, Now, Payload, Revision, SessionId, Version};
 use crate::zab::{Change, Hearing, Item};
@@ -131,6 +131,16 @@ impl App for Tree {
 
     fn original(&self) -> Option<Revision> {
         self.original
+    }
+
+    fn needs_answer(command: &[u8]) -> bool {
+        command::is_of_session(command)
+            && matches!(command::read(command), Ok((_, Said::Session(SessionCommand::Open { .. }))))
+    }
+
+    fn undo(answer: &Answer) -> Option<Payload> {
+        let Answer::Session(Ok(info)) = answer else { return None };
+        Some(Command::Session(SessionCommand::End(info.attachment)).encode())
     }
 
     fn notice(&self, signs: &mut Signs, now: Now, request: &Request<Query>) {

@@ -38,6 +38,14 @@ pub struct Now {
 }
 
 impl Instant {
+    /// The earliest of the given times. `None` if all are `None`.
+    #[inline]
+    pub fn earliest<const N: usize>(times: [Option<Self>; N]) -> Option<Self> {
+        // Event loops call this several times per turn. `flatten` and `min` compile to more code.
+        let earliest = times.iter().fold(u64::MAX, |min, at| at.map_or(min, |at| min.min(at.0)));
+        times.iter().any(Option::is_some).then_some(Self(earliest))
+    }
+
     /// The point in time that is `micros` microseconds after the clock's start.
     pub const fn from_micros(micros: u64) -> Self {
         Self(micros)

@@ -11,7 +11,7 @@
 //! The outcome of a sent write is unknown only if its deadline passes, if this node stops, or if a
 //! snapshot replaces the log entries that would show the outcome.
 
-use crate::words::{Instant, Payload, QueueMap, RefuseReason, Revision, Ticket, Txid};
+use crate::words::{Instant, Micros, Payload, QueueMap, RefuseReason, Revision, Ticket, Txid};
 use crate::zab::event::{Actions, Submission, Upcall};
 use crate::zab::history::entry::{Origin, Position};
 use crate::zab::message::Forwarded;
@@ -30,6 +30,8 @@ struct Write {
     expiry: Instant,
     sent: bool,
     grows: bool,
+    /// True if the write was sent, and its client's deadline has passed. See [`Requests::expire`].
+    is_overdue: bool,
 }
 
 /// The state of a read.
@@ -148,13 +150,19 @@ impl Requests {
         self.bytes += body.len();
         let expiry = deadline.min(patience);
         self.deadlines.insert((expiry, Waiting::Write(seq)), ());
-        let ticket = Some(ticket);
-        self.writes.insert(seq, Write { ticket, body, deadline, expiry, sent: false, grows });
+        let (ticket, sent, is_overdue) = (Some(ticket), false, false);
+        self.writes.insert(seq, Write { ticket, body, deadline, expiry, sent, grows, is_overdue });
     }
 
     /// The size in bytes of the writes that were sent but are not answered yet.
     pub(crate) fn sent(&self) -> usize {
         self.sent
+    }
+
+    /// The writes that were sent to a leader, and whose clients wait for an answer.
+    pub(crate) fn sent_writes(&self) -> impl Iterator<Item = (Ticket, &Payload)> {
+        let sent = self.writes.iter().take_while(|(_, write)| write.sent);
+        sent.filter_map(|(_, write)| write.ticket.zip(Some(&write.body)))
     }
 
     /// The total size in bytes of the writes that wait to be sent to a leader.
@@ -361,14 +369,24 @@ impl Requests {
     /// [`RefuseReason::TimedOut`], and unsent writes as [`RefuseReason::Busy`]. Without a leader,
     /// both can be refused earlier, as [`RefuseReason::NoLeader`]. Sent writes always wait until
     /// their deadline, and then have an unknown outcome.
-    pub(crate) fn expire(&mut self, now: Instant, led: bool, out: &mut Actions) {
+    ///
+    /// With a leader, an overdue write that was sent still counts towards the flow-control window
+    /// for up to `linger`, because it may still be on its way. Otherwise, clients with short
+    /// timeouts could fill a slow link, and this node's acknowledgements would wait behind them.
+    pub(crate) fn expire(&mut self, now: Instant, led: bool, linger: Micros, out: &mut Actions) {
         let why = if led { RefuseReason::Busy } else { RefuseReason::NoLeader };
         while let Some((at, waiting)) = self.deadlines.first().filter(|(at, _)| *at <= now) {
             self.deadlines.remove((at, waiting));
             match waiting {
                 Waiting::Write(seq) => {
-                    let waits = |write: &&mut Write| (write.sent || led) && write.deadline > now;
-                    if let Some(write) = self.writes.get_mut(seq).filter(waits) {
+                    let Some(write) = self.writes.get_mut(seq) else { continue };
+                    if write.deadline <= now && write.sent && led && !write.is_overdue {
+                        (write.is_overdue, write.deadline) = (true, now.after(linger));
+                        if let Some(ticket) = write.ticket.take() {
+                            out.call(Upcall::Unknown(ticket));
+                        }
+                    }
+                    if write.deadline > now && (write.sent || led) {
                         write.expiry = write.deadline;
                         self.deadlines.insert((write.expiry, Waiting::Write(seq)), ());
                         continue;

@@ -1,6 +1,7 @@
-//! Messages that a follower accepts or rejects.
+//! Messages that a follower accepts or rejects, and the writes that it forwards.
 
 use super::*;
+use zabkeeper_core::zab::{Origin, Upcall};
 
 #[test]
 fn a_snapshot_behind_the_own_log_is_refused() {
@@ -125,4 +126,53 @@ fn a_node_that_entered_the_epoch_is_never_cut_within_it() {
     let to = history(1).1.last().unwrap().position();
     bench.receive(C1, Message::Truncate { to });
     assert!(bench.actions.contains(&Action::Halt(HaltReason::Diverged { at: to.txid })));
+}
+
+/// A follower with a window of one write. It has forwarded a write whose client has given up, and
+/// holds a second write.
+fn with_overdue_write() -> (Bench, Origin) {
+    let mut config = Config::new(n(1));
+    config.limits.window_bytes = 1;
+    let mut bench = synchronising_as(Bench::with_committed(config, 0, t(1, 1)));
+    let end = bench.node.log().last();
+    bench.receive(C1, Message::NewLeader { epoch: e(2), end });
+    bench.receive(C1, Message::UpToDate { epoch: e(2), commit: end.txid, full: false });
+    let deadline = Instant::from_micros(bench.now + 100_000);
+    bench.event(Event::Submit(vec![Submission { deadline, ..submission(1) }, submission(2)]));
+    let origin = bench.take().into_iter().find_map(|action| match action {
+        Action::Send { msg: Message::Forward { requests }, .. } => Some(requests[0].origin),
+        _ => None,
+    });
+    bench.pass(Micros::millis(200));
+    assert!(bench.upcalls.contains(&Upcall::Unknown(Ticket::new(1))));
+    assert!(!forwards(&bench), "the first write may still be on its way");
+    (bench, origin.expect("the first write fits into the window"))
+}
+
+fn forwards(bench: &Bench) -> bool {
+    bench.sent(|msg| matches!(msg, Message::Forward { .. }))
+}
+
+#[test]
+fn an_overdue_write_fills_the_window_until_it_is_applied() {
+    let (mut bench, origin) = with_overdue_write();
+    let (last, body) = (bench.node.log().last(), Body::Command(submission(1).body));
+    let entries = vec![Entry::new(last, t(2, 1), WallTime::default(), Some(origin), body)];
+    bench.receive(C1, Message::Propose { epoch: e(2), entries });
+    bench.receive(C1, Message::Commit { epoch: e(2), upto: t(2, 1) });
+    assert!(forwards(&bench));
+    let answers = |call: &Upcall| matches!(call, Upcall::Deliver { ticket: Some(_), .. });
+    assert!(!bench.upcalls.iter().any(answers), "the client already has a result");
+}
+
+#[test]
+fn an_overdue_write_does_not_fill_the_window_forever() {
+    let (mut bench, _) = with_overdue_write();
+    let until = bench.now + Config::new(n(1)).timeouts.disk.get();
+    while bench.now < until {
+        assert!(!forwards(&bench));
+        bench.event(Event::Heard(C1));
+        bench.pass(Micros::millis(500));
+    }
+    assert!(forwards(&bench));
 }

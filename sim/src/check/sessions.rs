@@ -40,6 +40,8 @@ struct Open {
     last: u64,
     /// Lowest sequence number of a command whose answer the client may still await.
     awaits: u64,
+    /// Earliest time at which a leader may end the session for lack of keepalives.
+    expires: u64,
 }
 
 /// Applied entry and its results.
@@ -89,11 +91,11 @@ impl Sessions {
         match command {
             SessionCommand::Open { secret, timeout, .. } => {
                 let id = SessionId::new(at.get());
-                self.open.insert(id, Open { secret, since: at, last: 0, awaits: 1 });
                 // A leader whose clock runs fast may end the session early, by up to `1 / DRIFT` of
                 // the timeout. This does not harm clients, because their leases are even shorter.
                 let timeout = timeout * 1000;
-                self.lives.insert(id, asked + timeout - timeout / DRIFT);
+                let expires = asked + timeout - timeout / DRIFT;
+                self.open.insert(id, Open { secret, since: at, last: 0, awaits: 1, expires });
                 expect(answer.map(|info| info.attachment.session), Ok(id), did)
             }
             SessionCommand::Attach { session: id, secret, upto, .. } => {
@@ -116,12 +118,17 @@ impl Sessions {
                 Some(open) if open.since != by.since => {
                     expect(answer.map(|_| ()), Err(SessionError::Moved), did)
                 }
-                Some(_) => {
+                Some(open) => {
                     self.open.remove(&by.session);
                     expect(answer.map(|_| ()), Ok(()), did)?;
                     self.ended.insert(by.session, asked);
                     let until = self.lives.remove(&by.session).unwrap_or_default();
                     outlived(by.session, asked, until)?;
+                    // A node submits the end of a session whose id no client has received. Only the
+                    // leader's own proposals, which have no origin, must wait for the timeout.
+                    if did.entry.origin.is_none() {
+                        outlived(by.session, asked, open.expires)?;
+                    }
                     leaves_nothing(by.session, did)
                 }
             },

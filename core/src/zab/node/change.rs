@@ -15,7 +15,13 @@ use alloc::collections::BTreeMap;
 impl Node {
     /// Changes the role of the node. If the new role ends at once, changes the role again.
     pub(super) fn change(&mut self, next: Next, now: Now, out: &mut Actions) {
-        let mut next = next;
+        if !matches!(next, Next::Stay) {
+            self.change_role(next, now, out);
+        }
+    }
+
+    #[cold]
+    fn change_role(&mut self, mut next: Next, now: Now, out: &mut Actions) {
         while next != Next::Stay {
             let cx = &mut Cx { s: &mut self.state, out, now };
             let old = core::mem::replace(&mut self.role, Role::Halted);

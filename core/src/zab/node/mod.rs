@@ -129,8 +129,8 @@ impl Node {
             return None;
         }
         let strangers = s.strangers.values().min().map(|at| at.after(s.cfg.timeouts.init));
-        let waits = [s.requests.deadline(), s.choked_at(), strangers, s.settle_at];
-        self.role.deadline(s).into_iter().chain(waits.into_iter().flatten()).min()
+        let (role, requests) = (self.role.deadline(s), s.requests.deadline());
+        Instant::earliest([role, requests, s.choked_at(), strangers, s.settle_at])
     }
 }
 

@@ -190,7 +190,7 @@ impl Role {
         if cx.s.choked_at().is_some_and(|at| at <= cx.now.at) {
             return Next::Halt(HaltReason::StateStoreStalled);
         }
-        cx.s.requests.expire(cx.now.at, cx.s.serving, cx.out);
+        cx.s.requests.expire(cx.now.at, cx.s.serving, cx.s.cfg.timeouts.disk, cx.out);
         cx.drop_old_parked();
         cx.settle();
         // During an election, do not let the disk remove old log entries: if this node leads again,

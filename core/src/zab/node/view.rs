@@ -2,7 +2,7 @@
 
 use super::Node;
 use super::role::Role;
-use crate::words::{ConnId, Epoch, Instant, Micros, NodeId, Payload};
+use crate::words::{ConnId, Epoch, Instant, Micros, NodeId, Payload, Ticket};
 use crate::zab::config::Limits;
 use crate::zab::event::Hearing;
 use crate::zab::history::entry::Position;
@@ -200,6 +200,11 @@ impl Node {
     /// The total size of the pending writes of this node's clients, in bytes.
     pub fn waiting_bytes(&self) -> usize {
         self.state.requests.bytes()
+    }
+
+    /// The pending writes of this node's clients that can no longer be stopped.
+    pub(crate) fn sent_writes(&self) -> impl Iterator<Item = (Ticket, &Payload)> {
+        self.state.requests.sent_writes()
     }
 
     /// Records the size of the application's state, in bytes.

@@ -103,7 +103,7 @@ impl Following {
             Link::Dialling { again_at } => *again_at,
             Link::Joined(joined) => joined.bond().map(|bond| bond.alive_at),
         };
-        timer.into_iter().chain(s.disk_hangs_at()).chain([self.silent_at(s)]).min()
+        Instant::earliest([timer, s.disk_hangs_at(), Some(self.silent_at(s))])
     }
 
     /// The time at which this node gives up on the leader, unless it hears from the leader first.

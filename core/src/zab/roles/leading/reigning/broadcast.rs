@@ -9,7 +9,6 @@ use crate::zab::message::Message;
 use crate::zab::note::LeaveReason;
 use crate::zab::roles::leading::rounds::Asker;
 use crate::zab::state::State;
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 impl Reigning {
@@ -160,16 +159,20 @@ impl Reigning {
     /// Sends the commit index to each follower, but never beyond the last entry that was sent to
     /// the follower.
     fn tell_commits(&mut self, cx: &mut Cx<'_>) {
-        let mut groups: BTreeMap<Txid, Vec<ConnId>> = BTreeMap::new();
+        let (epoch, commit) = (self.epoch, cx.s.commit);
+        let mut to = Vec::new();
         for (conn, follower) in self.followers.iter_mut().filter(|(_, it)| it.is_ready()) {
-            let upto = cx.s.commit.min(follower.feed.pin());
+            let upto = commit.min(follower.feed.pin());
             if upto > follower.told {
                 follower.told = upto;
-                groups.entry(upto).or_default().push(*conn);
+                match upto == commit {
+                    true => to.push(*conn),
+                    false => cx.send(*conn, Message::Commit { epoch, upto }),
+                }
             }
         }
-        for (upto, to) in groups {
-            cx.send_all(to, Message::Commit { epoch: self.epoch, upto });
+        if !to.is_empty() {
+            cx.send_all(to, Message::Commit { epoch, upto: commit });
         }
     }
 }
