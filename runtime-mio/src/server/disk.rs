@@ -5,12 +5,11 @@ use super::cx::Cx;
 use crate::metrics::{Counter, Span};
 use crate::storage::{Completion, Failure, StorageCommand, StorageHandle};
 use std::collections::VecDeque;
-use std::mem;
 use zabkeeper_core::words::{Instant, WriteId};
 use zabkeeper_core::zab::{Event, Record};
 
 /// Maximum number of parts of a checkpoint that are submitted together.
-const PARTS: usize = 3;
+const PARTS: usize = 2;
 
 /// The event loop's interface to the disk.
 pub(super) struct Disk {
@@ -41,9 +40,8 @@ impl Disk {
         if !self.is_busy() {
             return;
         }
-        let commands = mem::take(&mut self.to_store);
         let (mut records, mut entries, mut last) = (0, 0, None);
-        for command in &commands {
+        for command in &self.to_store {
             let StorageCommand::Persist { id, record } = command else { continue };
             records += 1;
             last = Some(*id);
@@ -56,7 +54,7 @@ impl Disk {
             cx.report.metrics().add(Counter::DiskEntries, entries);
             self.unflushed.push_back((last, cx.now.at));
         }
-        self.storage.submit(commands);
+        self.to_store.drain(..).for_each(|command| self.storage.submit_one(command));
     }
 
     /// Number of bytes that were submitted to the storage threads, but are not stored yet.

@@ -6,9 +6,9 @@
 //! 1. Wait until a socket is ready, another thread wakes the loop, or the core's deadline has come.
 //! 2. Process a limited amount of data from each peer. Submit the resulting disk writes, unless
 //!    messages to peers must be sent first.
-//! 3. Run the core's timers if they are due.
+//! 3. If clients have sent requests, first run the core's timers that are due.
 //! 4. Read from clients, for a limited time.
-//! 5. Process the storage's reports, and run the timers again.
+//! 5. Process the storage's reports, and run the timers that are due.
 //! 6. Pass all requests of the turn to the core in one batch.
 //! 7. Write to each peer once, submit the remaining disk writes, then write to clients for a
 //!    limited time.
@@ -134,20 +134,21 @@ impl EventLoop {
         self.wait(events)?;
         self.look();
         self.cx.report.begin_turn(self.cx.now);
-        for event in events.iter() {
-            self.dispatch(event);
+        if self.dispatch(events) {
+            self.cx.names.take_answers(self.cx.now.at);
+            self.take_calls();
         }
-        self.cx.names.take_answers(self.cx.now.at);
-        self.take_calls();
         self.read(Rank::Nodes);
         // Submit disk writes now only if no messages to peers are waiting. Such messages are sent
         // first, so that the other nodes can begin their own disk writes.
         if !self.handlers.peers.is_dirty() {
             self.disk.hand_over(&self.cx);
         }
-        self.tick();
-        if self.handlers.clients.is_crowded() {
-            self.write(Rank::Nodes);
+        if self.handlers.clients.unread() > 0 {
+            self.tick();
+            if self.handlers.clients.is_crowded() {
+                self.write(Rank::Nodes);
+            }
         }
         self.end(Phase::Peers);
         self.read(Rank::Clients);
@@ -204,8 +205,7 @@ impl EventLoop {
             Some(Duration::ZERO)
         } else {
             let quiet_at = self.stop_by.map(|by| by.min(self.quiet_at.0));
-            let moments = [self.cx.replica.deadline(), self.sweep_at, quiet_at];
-            let next = moments.into_iter().flatten().min();
+            let next = Instant::earliest([self.cx.replica.deadline(), self.sweep_at, quiet_at]);
             // The end of the last turn has updated the time. Round up to milliseconds, the
             // precision of poll timeouts, so that a wait never ends too early.
             next.map(|at| Duration::from_millis(at.since(self.cx.now.at).get().div_ceil(1000)))
@@ -218,23 +218,29 @@ impl EventLoop {
 
     // Methods that handle the ports.
 
-    /// Passes a socket's event to the handler that owns the socket.
-    fn dispatch(&mut self, event: &mio::event::Event) {
-        // Every turn checks the queues that other threads fill, so the waker's event needs no
-        // handler.
-        let Some((row, conn)) = ports::owner(event.token()) else { return };
-        if conn == ports::ITSELF && row.accepts > 0 {
-            self.listeners.wake(row.port);
-        } else {
-            (row.handler)(&mut self.handlers).reported(&mut self.cx, conn, event);
+    /// Passes the events of sockets to their handlers. Returns true if another thread has woken the
+    /// loop.
+    fn dispatch(&mut self, events: &Events) -> bool {
+        let mut is_woken = false;
+        for event in events {
+            match ports::owner(event.token()) {
+                None => is_woken = true,
+                Some((row, ports::ITSELF)) if row.accepts > 0 => self.listeners.wake(row.port),
+                Some((row, conn)) => {
+                    (row.handler)(&mut self.handlers).reported(&mut self.cx, conn, event);
+                }
+            }
         }
+        is_woken
     }
 
     /// Accepts connections and processes input, either on all ports for nodes or on all ports for
     /// clients.
     fn read(&mut self, rank: Rank) {
         for row in PORTS.iter().filter(|row| row.rank == rank) {
-            self.accept(row);
+            if self.listeners.is_busy() {
+                self.accept(row);
+            }
             (row.handler)(&mut self.handlers).begin(&mut self.cx);
             while (row.handler)(&mut self.handlers).read(&mut self.cx) {
                 self.settle();
@@ -242,6 +248,7 @@ impl EventLoop {
         }
     }
 
+    #[cold]
     fn accept(&mut self, row: &Row) {
         for _ in 0..row.accepts {
             match self.listeners.accept(&mut self.cx, row.port) {
@@ -279,6 +286,9 @@ impl EventLoop {
             }
         }
         let soon = now.after(SWEEP);
+        if self.sweep_at.is_some_and(|at| at <= soon) {
+            return;
+        }
         let paused = self.listeners.is_paused().then_some(soon);
         let next = PORTS.iter().map(|row| (row.handler)(&mut self.handlers).next_sweep(soon));
         self.sweep_at = next.chain([paused, self.sweep_at]).flatten().min();
@@ -324,6 +334,7 @@ impl EventLoop {
     }
 
     /// Passes events to the node and executes its actions, until no events are left.
+    #[inline]
     fn settle(&mut self) {
         while let Some(event) = self.cx.events.pop_front() {
             if self.exit.is_some() {

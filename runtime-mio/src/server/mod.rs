@@ -281,7 +281,10 @@ impl Handle {
     /// True if the event loop has ended. The storage threads may still write to the disk.
     pub(crate) fn is_closing(&self) -> bool {
         let call = Call::Observe(sync_channel(1).0);
-        matches!(self.calls.try_send(call), Err(TrySendError::Disconnected(_)))
+        let sent = self.calls.try_send(call);
+        // The event loop takes calls only when it is woken, so the queue would otherwise fill up.
+        let _ = self.waker.wake();
+        matches!(sent, Err(TrySendError::Disconnected(_)))
     }
 
     /// Asks the node to stop; see [`Server::stop`].
@@ -302,8 +305,8 @@ impl Handle {
 
     fn call(&self, call: Call) -> Result<(), NotRunning> {
         self.calls.send(call).map_err(|_| NotRunning)?;
-        // Ignore a failed wake-up: the call is already in the queue, and the event loop takes it in
-        // its next turn.
+        // Ignore a failed wake-up: the call is already in the queue, and the event loop takes it
+        // after the next wake-up.
         let _ = self.waker.wake();
         Ok(())
     }

@@ -112,7 +112,7 @@ impl Fs for DirFs {
     }
 
     fn create(&self, name: &str, size: u64) -> io::Result<DirFile> {
-        const CHUNK: usize = 256 << 10;
+        const CHUNK: usize = 64 << 10;
         let path = self.dir.join(name);
         let make = || -> io::Result<File> {
             let mut options = private();

@@ -24,8 +24,9 @@ use std::path::{Path, PathBuf};
 const VERSION: u32 = 1;
 const MAGIC: [u8; 8] = *b"zktable\0";
 const HEADER: usize = 16;
-/// Size in bytes at which a chunk of records ends, and the next one begins.
-const CHUNK: usize = 64 << 10;
+/// Size in bytes at which a chunk of records ends, and the next one begins. A merge holds one
+/// chunk of each table in memory.
+const CHUNK: usize = 32 << 10;
 const CHUNK_HEAD: usize = 8;
 const RECORD_HEAD: usize = 8;
 const REMOVED: u32 = u32::MAX;

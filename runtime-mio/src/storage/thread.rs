@@ -127,7 +127,7 @@ pub enum Completion {
 const NO_STAGE: u64 = u64::MAX;
 
 /// Number of waiting bytes of a checkpoint that keep the state thread busy.
-const CHECKPOINT_BACKLOG: usize = 256 << 10;
+const CHECKPOINT_BACKLOG: usize = 128 << 10;
 
 /// Starts the storage threads of a data directory.
 pub struct StorageThread;
@@ -295,7 +295,8 @@ impl StorageHandle {
         std::mem::take(&mut *shared.done())
     }
 
-    fn submit_one(&self, command: StorageCommand) {
+    /// Like [`Self::submit`], for one command.
+    pub(crate) fn submit_one(&self, command: StorageCommand) {
         let bytes = size(&command);
         self.shared.queued.fetch_add(bytes, Ordering::Relaxed);
         match &command {
