@@ -16,21 +16,18 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use zabkeeper_core::words::NodeId;
-use zabkeeper_core::zab::Status;
 
 /// Maximum time in seconds for which a request may wait for a change.
 const LONGEST_WAIT: u64 = 30;
 /// Interval at which a waiting request checks for a change.
 const LOOK: Duration = Duration::from_millis(250);
-/// Maximum lag, in log entries, at which a follower still counts as up to date.
-const BEHIND: u64 = 10_000;
 
 /// The status of all nodes, in the format of `zabkeeper status --output json`.
 pub(super) async fn status(shared: &Arc<Shared>) -> Result<Value, Problem> {
     survey(shared).await.map(|survey| survey.json())
 }
 
-async fn survey(shared: &Arc<Shared>) -> Result<Survey, Problem> {
+pub(super) async fn survey(shared: &Arc<Shared>) -> Result<Survey, Problem> {
     let seen = shared.node.look().await;
     let membership = &present(&seen)?.membership;
     let (cluster, members) = (membership.cluster(), membership.members().values());
@@ -135,47 +132,6 @@ pub(super) async fn newer<F: Future<Output = Result<Value, Problem>>>(
         }
         sleep(LOOK).await;
     }
-}
-
-/// Checks whether the ensemble would keep a majority if the nodes in the query stopped.
-pub(super) async fn safe_to_stop(shared: &Arc<Shared>, query: &Query) -> Result<Value, Problem> {
-    let nodes = query.get("nodes").filter(|nodes| !nodes.is_empty());
-    let nodes = nodes.ok_or_else(|| Problem::invalid("name the nodes, such as ?nodes=n1,n2"))?;
-    let nodes = nodes.split(',').map(node).collect::<Result<Vec<_>, _>>()?;
-    let survey = survey(shared).await?;
-    let reason = match survey.leader() {
-        None => Some(survey.without_leader().to_owned()),
-        Some(leader) => risk(leader, &nodes),
-    };
-    Ok(json!({"safe": reason.is_none(), "reason": reason}))
-}
-
-/// The reason why it is unsafe to stop the nodes `stopped`, or `None` if it is safe.
-fn risk(leader: &Status, stopped: &[NodeId]) -> Option<String> {
-    let membership = &leader.membership;
-    if let Some(stranger) = stopped.iter().find(|node| !membership.members().contains_key(node)) {
-        return Some(format!("{stranger} is not a member"));
-    }
-    if let Some(change) = membership.changes().running() {
-        return Some(format!("change {} is running", change.id.get()));
-    }
-    let is_ready = |node: NodeId| {
-        let mut followers = leader.followers.iter();
-        node == leader.node
-            || followers
-                .any(|follower| follower.node == node && follower.ready && follower.lag <= BEHIND)
-    };
-    if membership.is_quorum(|node| !stopped.contains(&node) && is_ready(node)) {
-        return None;
-    }
-    let absent: Vec<_> = membership.voters().filter(|node| !is_ready(*node)).collect();
-    Some(match absent.is_empty() {
-        true => "the remaining nodes would not be a majority".to_owned(),
-        false => format!(
-            "the remaining nodes would not be a majority, because {} is not up to date",
-            membership.named(&absent)
-        ),
-    })
 }
 
 /// Reads a node id such as `n1` or `1`.

@@ -24,6 +24,7 @@ mod node;
 mod prometheus;
 mod reply;
 mod routes;
+mod safe_to_stop;
 mod save;
 
 use crate::config::AdminConfig;

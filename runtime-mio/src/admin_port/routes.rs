@@ -2,7 +2,7 @@
 
 use super::node::Seen;
 use super::reply::{self, Problem, Reply};
-use super::{Shared, api, changes, health, prometheus, save};
+use super::{Shared, api, changes, health, prometheus, safe_to_stop, save};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, HOST};
@@ -86,7 +86,7 @@ pub(super) async fn answer(
         "/v1/history" => reply::json(api::history(shared).await),
         "/v1/topology" => reply::json(api::topology(shared, &query).await),
         "/v1/tasks" => reply::json(changes::tasks(shared, &query).await),
-        "/v1/safe-to-stop" => reply::json(api::safe_to_stop(shared, &query).await),
+        "/v1/safe-to-stop" => reply::json(safe_to_stop::check(shared, &query).await),
         _ => {
             let text = format!("no such path; there are {PATHS}");
             reply::json(Err(Problem::new(StatusCode::NOT_FOUND, text)))
