@@ -33,7 +33,7 @@ class Description:
         for number, item in enumerate(value if schema["type"] == "array" else []):
             self.fits(schema["items"], item, f"{place}[{number}]")
         if schema["type"] == "object":
-            missing = set(schema["required"]) - set(value)
+            missing = set(schema.get("required", [])) - set(value)
             assert not missing, f"{place} lacks {missing}"
             for name, field in value.items():
                 described = schema["properties"].get(name)
