@@ -194,3 +194,13 @@ fn a_stop_ends_only_the_process_that_was_asked() {
     let (_, both) = crashes(vec![stop, crash]);
     assert_eq!(both, one, "the process that was asked to stop had crashed already");
 }
+
+#[allow(warnings, clippy::all, reason = "this file is never changed, whatever lints want by now")]
+#[rustfmt::skip]
+#[path = "../../cli/tests/compat/0.2.0/simulation.rs"]
+mod v0_2_0;
+
+#[test]
+fn a_test_written_for_0_2_0_works() {
+    v0_2_0::run().expect("every step works");
+}

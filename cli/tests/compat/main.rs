@@ -5,6 +5,7 @@ mod archive;
 #[path = "../cli_support/mod.rs"]
 mod cli_support;
 mod data;
+mod layouts;
 mod nodes;
 mod programs;
 mod record;
@@ -29,4 +30,19 @@ mod v0_1_0 {
     pub(super) mod embedded;
     #[rustfmt::skip]
     pub(super) mod values;
+}
+
+#[allow(
+    warnings,
+    clippy::all,
+    clippy::use_self,
+    clippy::manual_let_else,
+    reason = "these files are never changed, whatever lints want by now"
+)]
+#[path = "0.2.0"]
+mod v0_2_0 {
+    // `sim/tests/cluster.rs` runs `simulation.rs`, so that this crate does not depend on the
+    // simulator.
+    #[rustfmt::skip]
+    pub(super) mod client;
 }

@@ -2,8 +2,9 @@
 
 use crate::cli_support::{LONG, Process, Ran, ran, run_with, signal, until};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{self, Command};
 use std::time::Duration;
@@ -11,6 +12,15 @@ use tempfile::TempDir;
 use zabkeeper_runtime_mio::client::{Client, ClientOptions};
 
 pub(crate) const BUILT: &str = env!("CARGO_BIN_EXE_zabkeeper");
+
+/// The program of a release. `.ci/release` builds these programs.
+pub(crate) fn released(version: &str) -> PathBuf {
+    let dir = std::env::var_os("ZABKEEPER_RELEASES");
+    let dir = dir.expect("ZABKEEPER_RELEASES is not set: run this test with .ci/release");
+    let program = PathBuf::from(dir).join(format!("zabkeeper-{version}"));
+    assert!(program.is_file(), "{} does not exist", program.display());
+    program
+}
 
 /// The first port of each node. It is below the range from which the system assigns ports.
 const PORT: u16 = 4301;
@@ -42,16 +52,25 @@ impl Addresses {
         Self { hosts: vec![(own_host(128), PORT + 10 * test)], _lock: None }
     }
 
-    /// Returns the addresses of three nodes. They are fixed, because the recorded logs contain
-    /// them. Waits until no other test run uses them.
-    pub(crate) fn of_three() -> Self {
-        let host = |number| Ipv4Addr::new(127, 83, 0, number);
+    /// Returns addresses for nodes without recorded data. Each test must pass its own number.
+    pub(crate) fn private(test: u16, count: u16) -> Self {
+        let first_port = |node| PORT + 100 * test + 10 * node;
+        Self {
+            hosts: (0..count).map(|node| (own_host(64), first_port(node))).collect(),
+            _lock: None,
+        }
+    }
+
+    /// Returns the addresses of nodes in 127.83.`network`.0/24. They are fixed, because the
+    /// recorded logs contain them. Waits until no other test uses them.
+    pub(crate) fn fixed(network: u8, count: u8) -> Self {
+        let host = |number| Ipv4Addr::new(127, 83, network, number);
         let mut lock = None;
         until("no other test run uses the addresses in the logs", || {
             lock = TcpListener::bind((host(0), PORT)).ok();
             lock.is_some()
         });
-        Self { hosts: (1..=3).map(|number| (host(number), PORT)).collect(), _lock: lock }
+        Self { hosts: (1..=count).map(|number| (host(number), PORT)).collect(), _lock: lock }
     }
 
     fn at(&self, node: usize, port: u16) -> String {
@@ -64,12 +83,27 @@ impl Addresses {
     }
 }
 
+/// How the configuration of a node names the other nodes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Bootstrap {
+    /// `Peer` lists this many nodes, beginning with the first.
+    Peers(usize),
+    /// `Join` lists all other nodes.
+    Join,
+    /// Like `Join`, with the option `--learner`.
+    Learner,
+}
+
 /// An ensemble of real processes, which are killed when this value is dropped.
 pub(crate) struct Ensemble {
     program: PathBuf,
     addresses: Addresses,
     /// The section `Limits` of the configuration.
     limits: Value,
+    bootstraps: Vec<Bootstrap>,
+    /// The nodes that must serve clients. The others have not joined yet, or were removed.
+    members: BTreeSet<usize>,
+    has_admin_ports: bool,
     dir: TempDir,
     nodes: Vec<Option<Process>>,
 }
@@ -77,12 +111,39 @@ pub(crate) struct Ensemble {
 impl Ensemble {
     /// Prepares an ensemble whose nodes run `program`, but does not start them.
     pub(crate) fn new(program: impl Into<PathBuf>, addresses: Addresses) -> Self {
-        let nodes = addresses.hosts.iter().map(|_| None).collect();
+        let count = addresses.hosts.len();
         let dir = tempfile::tempdir().expect("a temporary directory");
         // Disables the limit for free disk space, because the disk of the test machine may be
         // almost full.
         let limits = json!({"FreeBytes": 0});
-        Self { program: program.into(), addresses, limits, dir, nodes }
+        Self {
+            program: program.into(),
+            addresses,
+            limits,
+            bootstraps: vec![Bootstrap::Peers(count); count],
+            members: (0..count).collect(),
+            has_admin_ports: false,
+            dir,
+            nodes: (0..count).map(|_| None).collect(),
+        }
+    }
+
+    pub(crate) fn set_bootstraps(&mut self, bootstraps: &[Bootstrap]) {
+        assert_eq!(bootstraps.len(), self.count());
+        self.bootstraps = bootstraps.to_vec();
+    }
+
+    pub(crate) fn set_members(&mut self, members: &[usize]) {
+        self.members = members.iter().copied().collect();
+    }
+
+    pub(crate) fn members(&self) -> Vec<usize> {
+        self.members.iter().copied().collect()
+    }
+
+    /// Opens the admin port of nodes that are started later. Release 0.1.0 has no admin port.
+    pub(crate) fn enable_admin_ports(&mut self) {
+        self.has_admin_ports = true;
     }
 
     /// Changes the program for nodes and commands that are started later.
@@ -121,22 +182,78 @@ impl Ensemble {
 
     /// Starts a process with the data of a node, without waiting until it is ready.
     pub(crate) fn launch(&self, node: usize) -> Process {
-        let mut host = self.addresses.peer(node);
-        host["RequestAddr"] = self.endpoint(node).into();
-        let others = (0..self.count()).filter(|other| *other != node);
-        let peers: Vec<Value> = others.map(|other| self.addresses.peer(other)).collect();
-        let data = self.data(node);
-        let config = json!({"Host": host, "Peer": peers, "DataDir": data, "Limits": self.limits});
-        let file = self.file(node, "json");
-        fs::write(&file, config.to_string()).expect("the configuration is written");
         let log = File::options().append(true).create(true).open(self.file(node, "log"));
         let mut command = Command::new(&self.program);
-        command.arg("server").arg("--config").arg(file).args(["--watch-stdin", "--log", "info"]);
+        command.arg("server").arg("--config").arg(self.write_config(node));
+        command.args(["--watch-stdin", "--log", "info"]);
+        if self.bootstraps[node] == Bootstrap::Learner {
+            command.arg("--learner");
+        }
         Process::start(command.stderr(log.expect("the log opens")))
     }
 
+    fn write_config(&self, node: usize) -> PathBuf {
+        let mut host = self.addresses.peer(node);
+        host["RequestAddr"] = self.endpoint(node).into();
+        let mut config = json!({"Host": host, "DataDir": self.data(node), "Limits": self.limits});
+        let others = |count| (0..count).filter(move |other| *other != node);
+        match self.bootstraps[node] {
+            Bootstrap::Peers(count) => {
+                config["Peer"] = others(count).map(|other| self.addresses.peer(other)).collect();
+            }
+            Bootstrap::Join | Bootstrap::Learner => {
+                config["Join"] = others(self.count()).map(|other| self.endpoint(other)).collect();
+            }
+        }
+        if self.has_admin_ports {
+            config["AdminAddr"] = self.addresses.at(node, 3).into();
+        }
+        let file = self.file(node, "json");
+        fs::write(&file, config.to_string()).expect("the configuration is written");
+        file
+    }
+
     pub(crate) fn start_all(&mut self) {
-        (0..self.count()).for_each(|node| self.start(node));
+        self.members().into_iter().for_each(|node| self.start(node));
+    }
+
+    /// Starts a new node, and makes it a member with a command such as `member add`, to which the
+    /// node's address is appended. A learner needs no command.
+    pub(crate) fn join(&mut self, node: usize, program: &Path, command: &[&str]) {
+        let client_program = std::mem::replace(&mut self.program, program.to_owned());
+        let process = self.launch(node);
+        self.program = client_program;
+        let endpoint = self.endpoint(node);
+        if !command.is_empty() {
+            until("the new node listens", || TcpStream::connect(&endpoint).is_ok());
+            self.json(&self.endpoints(), &[command, &[&endpoint]].concat());
+        }
+        process.line(|line| line.starts_with("ready "));
+        self.nodes[node] = Some(process);
+        self.members.insert(node);
+    }
+
+    /// Waits until a node that was removed from the ensemble has exited.
+    pub(crate) fn expect_removal(&mut self, node: usize) {
+        let mut process = self.nodes[node].take().expect("the node runs");
+        assert_eq!(process.exit_code(), Some(8), "{}", self.log(node));
+        self.members.remove(&node);
+    }
+
+    /// Saves a backup from the admin port of a node.
+    pub(crate) fn backup(&self, node: usize, file: &Path) {
+        let mut command = Command::new(&self.program);
+        command.arg("backup").arg(file).arg("--admin").arg(self.addresses.at(node, 3));
+        let ran = ran(&run_with(&mut command, b""));
+        assert_eq!(ran.code, 0, "{ran:#?}");
+    }
+
+    /// Creates the data directory of a node from a backup.
+    pub(crate) fn restore(&self, node: usize, file: &Path) {
+        let mut command = Command::new(&self.program);
+        command.arg("restore").arg(file).arg("--config").arg(self.write_config(node));
+        let ran = ran(&run_with(&mut command, b""));
+        assert_eq!(ran.code, 0, "{ran:#?}");
     }
 
     /// Kills a node with SIGKILL, and waits until it has ended.
@@ -165,7 +282,7 @@ impl Ensemble {
     }
 
     pub(crate) fn endpoints(&self) -> String {
-        let all: Vec<String> = (0..self.count()).map(|node| self.endpoint(node)).collect();
+        let all: Vec<String> = self.members.iter().map(|node| self.endpoint(*node)).collect();
         all.join(",")
     }
 
@@ -201,15 +318,18 @@ impl Ensemble {
             let status: Value = serde_json::from_str(&ran.out).expect("JSON");
             nodes = status["nodes"].as_array().expect("nodes").clone();
             let applied = &nodes[0]["applied"];
-            nodes.iter().all(|it| it["serving"] == true && it["applied"] == *applied)
+            nodes.len() == self.members.len()
+                && nodes.iter().all(|it| it["serving"] == true && it["applied"] == *applied)
         });
         nodes
     }
 
     /// The index of the leader.
     pub(crate) fn leader(&self) -> usize {
-        let leads = |node: &Value| node["role"] == "leading";
-        self.settled().iter().position(leads).expect("a settled ensemble has a leader")
+        let nodes = self.settled();
+        let leader = nodes.iter().find(|node| node["role"] == "leading");
+        let address = &leader.expect("a settled ensemble has a leader")["address"];
+        (0..self.count()).find(|node| *address == self.endpoint(*node)).expect("a known address")
     }
 }
 

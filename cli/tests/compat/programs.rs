@@ -1,7 +1,7 @@
 //! Checks that programs written for the Rust API of earlier releases still compile and run.
 
 use crate::nodes::{Addresses, BUILT, Ensemble};
-use crate::v0_1_0;
+use crate::{v0_1_0, v0_2_0};
 
 #[test]
 fn a_client_written_for_0_1_0_works() {
@@ -17,4 +17,12 @@ fn nodes_embedded_as_in_0_1_0_work() {
     v0_1_0::application::main().expect("an application of its own works");
     let dir = tempfile::tempdir().expect("a temporary directory");
     v0_1_0::embedded::run(dir.path()).expect("every step works");
+}
+
+#[test]
+fn a_client_written_for_0_2_0_works() {
+    let mut ensemble = Ensemble::new(BUILT, Addresses::of_one(4));
+    ensemble.start_all();
+    v0_2_0::client::run(&ensemble.endpoints()).expect("every step works");
+    ensemble.stop_all();
 }

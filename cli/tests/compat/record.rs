@@ -2,7 +2,8 @@
 //! `tests/compat/record` runs this test.
 
 use crate::archive;
-use crate::nodes::{Addresses, Ensemble, newest_segment};
+use crate::layouts::Layout;
+use crate::nodes::{Ensemble, newest_segment};
 use crate::report::report;
 use std::fs;
 use std::path::PathBuf;
@@ -26,7 +27,7 @@ fn record() {
     let to: PathBuf = std::env::var_os("ZABKEEPER_RECORD").expect("a directory").into();
     fs::create_dir_all(&to).expect("the directory can be made");
 
-    let mut one = Ensemble::new(&program, Addresses::of_one(0));
+    let mut one = Layout::One.ensemble(&program);
     one.limit("CheckpointBytes", 4096);
     one.start_all();
     write_tables(&mut one.client());
@@ -43,9 +44,9 @@ fn record() {
     // After a kill, a torn record looks like the result of a power cut.
     one.kill(0);
     tear(&newest_segment(&one.data(0)));
-    save(one, &to, "one");
+    save(one, &to, Layout::One);
 
-    let mut three = Ensemble::new(&program, Addresses::of_three());
+    let mut three = Layout::Three.ensemble(&program);
     for (name, value) in [("CheckpointBytes", 4096), ("RetainBytes", 4096), ("JournalBytes", 0)] {
         three.limit(name, value);
     }
@@ -55,11 +56,72 @@ fn record() {
     cut_a_log(&mut three);
     three.settled();
     three.stop_all();
-    save(three, &to, "three");
+    save(three, &to, Layout::Three);
+
+    record_changed(&program, &to);
+    record_grown(&program, &to);
+    record_restored(&program, &to);
+}
+
+/// Also records the backup.
+fn record_changed(program: &std::path::Path, to: &std::path::Path) {
+    let mut ensemble = Layout::Changed.ensemble(program);
+    ensemble.limit("CheckpointBytes", 4096);
+    ensemble.enable_admin_ports();
+    ensemble.set_members(&[0, 1, 2]);
+    ensemble.start_all();
+    write_every_command(&mut ensemble.client());
+    ensemble.join(3, program, &["member", "replace", "n1"]);
+    ensemble.expect_removal(0);
+    // The first change ends up in checkpoints. The later ones are only in the journal.
+    write_tables(&mut ensemble.client());
+    ensemble.stop_all();
+    ensemble.limit("CheckpointBytes", 16 << 20);
+    ensemble.start_all();
+    ensemble.join(4, program, &[]);
+    for change in ["promote", "demote"] {
+        ensemble.json(&ensemble.endpoints(), &["member", change, "n5"]);
+    }
+    let mut client = ensemble.client();
+    let session = open(&mut client, b"0123456789abcdef", true);
+    write_in_session(&mut client, session);
+    ensemble.settled();
+    ensemble.backup(1, &to.join("backup.zkb"));
+    ensemble.stop_all();
+    save(ensemble, to, Layout::Changed);
+}
+
+fn record_grown(program: &std::path::Path, to: &std::path::Path) {
+    let mut ensemble = Layout::Grown.ensemble(program);
+    grow(&mut ensemble, program);
+    write_every_command(&mut ensemble.client());
+    ensemble.settled();
+    ensemble.stop_all();
+    save(ensemble, to, Layout::Grown);
+}
+
+fn record_restored(program: &std::path::Path, to: &std::path::Path) {
+    let mut ensemble = Layout::Restored.ensemble(program);
+    ensemble.restore(0, &to.join("backup.zkb"));
+    grow(&mut ensemble, program);
+    ensemble.settled();
+    ensemble.stop_all();
+    save(ensemble, to, Layout::Restored);
+}
+
+/// Starts the first node, and adds the two others.
+fn grow(ensemble: &mut Ensemble, program: &std::path::Path) {
+    ensemble.set_members(&[0]);
+    ensemble.start_all();
+    ensemble.settled();
+    for node in [1, 2] {
+        ensemble.join(node, program, &["member", "add"]);
+    }
 }
 
 /// Stores the data directories, and then a report of their contents.
-fn save(mut ensemble: Ensemble, to: &std::path::Path, name: &str) {
+fn save(mut ensemble: Ensemble, to: &std::path::Path, layout: Layout) {
+    let name = layout.name();
     for node in 0..ensemble.count() {
         let packed = archive::pack(&ensemble.data(node));
         fs::write(to.join(format!("{name}-n{}.data", node + 1)), packed).expect("it is written");
@@ -198,12 +260,9 @@ fn tear(segment: &std::path::Path) {
     fs::write(segment, bytes).expect("the segment can be written");
 }
 
-/// Demotes a voter to a learner and promotes it again, if the program supports membership changes.
+/// Demotes a voter to a learner and promotes it again.
 fn change_members(three: &Ensemble) {
     let endpoints = three.endpoints();
-    if three.run(&endpoints, &["member", "list"]).code == 2 {
-        return;
-    }
     let node = format!("n{}", (three.leader() + 1) % 3 + 1);
     three.json(&endpoints, &["member", "demote", &node]);
     three.json(&endpoints, &["member", "promote", &node]);

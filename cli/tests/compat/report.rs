@@ -16,8 +16,9 @@ pub(crate) fn report(ensemble: &Ensemble) -> Vec<String> {
         add("digest", &node["digest"]);
     }
     let list = ["list", "--recursive", "--values", "--local"];
-    let keys = ensemble.json(&ensemble.endpoint(0), &list);
-    for node in 1..ensemble.count() {
+    let members = ensemble.members();
+    let keys = ensemble.json(&ensemble.endpoint(members[0]), &list);
+    for &node in &members[1..] {
         assert_eq!(ensemble.json(&ensemble.endpoint(node), &list), keys, "of node {node}");
     }
     keys.iter().for_each(|key| add("key", key));

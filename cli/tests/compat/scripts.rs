@@ -1,22 +1,23 @@
-//! Checks that scripts for the command line of earlier releases still work.
+//! Checks that scripts for the command line and the admin port of earlier releases still work.
 
 use crate::cli_support::{ran, run_with};
-use crate::data::releases;
-use crate::nodes::{Addresses, BUILT, Ensemble, spare_host};
+use crate::data::fixtures;
+use crate::nodes::{Addresses, BUILT, Ensemble, released, spare_host};
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 
-/// The program under test. To check the scripts themselves, set `ZABKEEPER_RELEASE` to the path of
-/// the program for which they were written.
-fn program() -> String {
-    std::env::var("ZABKEEPER_RELEASE").unwrap_or_else(|_| BUILT.to_owned())
-}
+const RELEASES: [&str; 2] = ["0.1.0", "0.2.0"];
+
+/// Held while a script runs, because all scripts use the same addresses.
+static ADDRESSES: Mutex<()> = Mutex::new(());
 
 /// Runs a script with its own node, in the environment that `lib.sh` requires.
-fn run(script: &Path) {
-    let mut ensemble = Ensemble::new(program(), Addresses::of_one(3));
+fn run(interpreter: &str, script: &Path, program: &Path) {
+    let _addresses = ADDRESSES.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut ensemble = Ensemble::new(program, Addresses::of_one(3));
     ensemble.start_all();
     ensemble.settled();
     let dir = tempfile::tempdir().expect("a temporary directory");
@@ -25,10 +26,10 @@ fn run(script: &Path) {
         fs::create_dir(made).expect("a directory");
     }
     for name in ["zabkeeper", "gometa"] {
-        symlink(program(), bin.join(name)).expect("a link to the program");
+        symlink(program, bin.join(name)).expect("a link to the program");
     }
     let path = std::env::var("PATH").expect("a PATH");
-    let mut command = Command::new("sh");
+    let mut command = Command::new(interpreter);
     command
         .arg(script)
         .current_dir(&work)
@@ -40,16 +41,35 @@ fn run(script: &Path) {
     ensemble.stop_all();
 }
 
+fn run_all(release: &str, program: &Path) {
+    let entries = fs::read_dir(fixtures().join(release)).expect("the directory of a release");
+    let mut files: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).collect();
+    files.sort();
+    let mut count = 0;
+    for file in files.iter().filter(|file| !file.ends_with("lib.sh")) {
+        let interpreter = match file.extension().and_then(|it| it.to_str()) {
+            Some("sh") => "sh",
+            Some("py") => "python3",
+            _ => continue,
+        };
+        run(interpreter, file, program);
+        count += 1;
+    }
+    assert!(count > 0, "{release} has no scripts");
+}
+
 #[test]
 fn scripts_written_for_releases_work() {
-    for release in releases() {
-        let entries = fs::read_dir(release).expect("the directory of a release");
-        let mut scripts: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).collect();
-        scripts.retain(|file| {
-            file.extension().is_some_and(|it| it == "sh") && !file.ends_with("lib.sh")
-        });
-        scripts.sort();
-        assert!(!scripts.is_empty());
-        scripts.iter().for_each(|script| run(script));
+    for release in RELEASES {
+        run_all(release, Path::new(BUILT));
+    }
+}
+
+/// Proves that the scripts describe their release, and not a later build.
+#[test]
+#[ignore = "needs the released programs"]
+fn scripts_work_with_the_program_of_their_release() {
+    for release in RELEASES {
+        run_all(release, &released(release));
     }
 }
