@@ -1,5 +1,15 @@
 //! Runs Zabkeeper nodes, with mio for sockets, and a journal and sled for storage. Use
 //! [`server::Server`] to embed a node in a program.
+//!
+//! # Linking
+//!
+//! This crate defines the C function `sync_file_range`, because sled's flush would otherwise not
+//! survive a power cut. Calls of other code are passed on to the C library, unless they wait for
+//! the write of a file whose name begins with `db`: these become `fdatasync`.
+//!
+//! In a shared library, such as an extension for Python or Java, sled's call may bind to the C
+//! library instead. A node then refuses to start, with [`storage::OpenError::NoFlush`]. Link such a
+//! library with `-C link-arg=-Wl,-Bsymbolic-functions`.
 
 // The print macros panic if the output is closed, so avoid them.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
