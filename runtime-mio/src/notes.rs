@@ -8,8 +8,8 @@ use log::Level;
 use std::collections::BTreeMap;
 use zabkeeper_core::words::{Instant, Micros};
 use zabkeeper_core::zab::{
-    AdminRequest, ChangeStep, CloseReason, LeaveReason, MemberKind, Membership, Note, PeerFault,
-    Rejection, SyncKind, TargetRole, Unready,
+    AdminRequest, ChangeStep, CloseReason, HaltReason, LeaveReason, MemberKind, Membership, Note,
+    PeerFault, Rejection, SyncKind, TargetRole, Unready,
 };
 
 /// The counter, log level and text for a note. The text names nodes by their addresses in
@@ -55,10 +55,10 @@ fn membership(note: &Note, members: &Membership) -> Option<(Counter, Level, Stri
         return None;
     };
     let text = match missing.as_slice() {
-        [] => format!("the ensemble has not formed yet: all {of} nodes are here now"),
+        [] => format!("the ensemble has not formed yet: all its nodes are running now"),
         missing => format!(
-            "the ensemble has not formed yet: waiting for {}; the first time, all {of} nodes must \
-             be here",
+            "the ensemble has not formed yet: waiting for {}; all {of} nodes must be running \
+             for the first start",
             members.named(missing)
         ),
     };
@@ -261,7 +261,7 @@ fn trouble(note: &Note) -> Option<(Counter, Level, String)> {
         ),
         Note::RejectedBy { peer, why } => (
             Counter::NoteRejectedBy,
-            Level::Error,
+            rejection_level(why),
             match peer {
                 Some(peer) => format!("{peer} refuses this node: {}", rejection(why)),
                 None => format!("a node refuses this one: {}", rejection(why)),
@@ -306,7 +306,7 @@ fn leave_reason(why: LeaveReason) -> String {
         LeaveReason::SlowDisk => "the disk of this node is too slow".to_owned(),
         LeaveReason::CounterFull => "the entry numbers of the epoch are exhausted".to_owned(),
         LeaveReason::Fault => "the protocol was broken".to_owned(),
-        LeaveReason::Halting => "this node halts".to_owned(),
+        LeaveReason::Halting => "this node is halting".to_owned(),
         LeaveReason::Rejected => "it refused this node".to_owned(),
     }
 }
@@ -350,6 +350,22 @@ pub(crate) fn close_reason(why: &CloseReason) -> String {
     }
 }
 
+/// A removal is no error, because an operator has requested it. It remains a warning until a
+/// majority has confirmed it.
+pub(crate) const fn rejection_level(why: &Rejection) -> Level {
+    match why {
+        Rejection::NotMember { .. } => Level::Warn,
+        _ => Level::Error,
+    }
+}
+
+pub(crate) const fn halt_level(reason: &HaltReason) -> Level {
+    match reason {
+        HaltReason::NotMember => Level::Info,
+        _ => Level::Error,
+    }
+}
+
 /// The reason why one node refuses another, as text.
 pub(crate) fn rejection(why: &Rejection) -> String {
     match why {
@@ -366,10 +382,7 @@ pub(crate) fn rejection(why: &Rejection) -> String {
                 .to_owned()
         }
         Rejection::NotMember { version } => {
-            format!(
-                "this node is not in its list of members ({version}); use Join and `zabkeeper member \
-                 add`"
-            )
+            format!("this node was removed, or never added to the members ({version})")
         }
         Rejection::Redirect { members } => {
             format!("it does not lead; the newest members are {}", member_list(members))

@@ -63,6 +63,9 @@ fn a_removed_node_exits_although_its_old_majority_is_gone() {
     // Of the members that n3 knows, only n1 still runs.
     let (code, log) = three.run_to_end(2);
     assert_eq!(code, Some(8), "{log}");
+    for log in [three.log(1), log] {
+        assert!(!log.contains("ERROR"), "a planned removal is logged as an error: {log}");
+    }
 }
 
 #[test]

@@ -189,7 +189,7 @@ struct Silence {
 impl Silence {
     fn tell(&mut self, now: Instant, host: &str, why: &dyn std::fmt::Display) {
         if self.is_due(now) {
-            log::warn!("{host} cannot be resolved: {why}; trying on");
+            log::warn!("{host} cannot be resolved: {why}; retrying");
         }
     }
 

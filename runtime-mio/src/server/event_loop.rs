@@ -399,7 +399,7 @@ impl EventLoop {
             Action::Checkpoint(checkpoint) => disk.store(StorageCommand::Checkpoint(checkpoint)),
             Action::Note(note) => cx.note(&note),
             Action::Halt(reason) => {
-                log::error!("{} halts: {reason}", cx.shared.node);
+                log::log!(crate::notes::halt_level(&reason), "{} halts: {reason}", cx.shared.node);
                 self.exit.get_or_insert(ExitReason::Halted(reason));
             }
         }

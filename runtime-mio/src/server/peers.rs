@@ -74,7 +74,7 @@ impl Handler for Peers {
                 cx.events.push_back(Event::Accepted(id));
             }
             Err(error) => {
-                let text = format!("cannot take the peer connection of {from}: {error}");
+                let text = format!("cannot accept the peer connection of {from}: {error}");
                 cx.report.complain(Counter::PeerBroken, Level::Warn, cx.now, &text);
             }
         }
@@ -147,7 +147,7 @@ impl Handler for Peers {
         for (id, addr, stage) in self.conns.iter().filter_map(overdue).collect::<Vec<_>>() {
             let text = match stage {
                 Stage::Dialling(to) => format!("{to} at {addr} does not answer"),
-                _ => format!("closed the peer connection of {addr}: it said nothing"),
+                _ => format!("closed the peer connection of {addr}: it sent nothing"),
             };
             cx.report.complain(Counter::PeerSilent, Level::Warn, cx.now, &text);
             self.lose(cx, id);
@@ -220,7 +220,7 @@ impl Peers {
                 continue;
             }
             let text = format!(
-                "dropped the peer at {}: {} bytes wait for it, and it does not take them",
+                "disconnected the peer at {}: it is too slow to receive the {} queued bytes",
                 peer.conn.peer(),
                 peer.backlog()
             );

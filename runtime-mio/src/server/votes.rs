@@ -189,7 +189,7 @@ fn heard_rejection(cx: &mut Cx, (node, from): (NodeId, SocketAddr), why: &Reject
         }
         why => format!("{node} at {from} refuses this node: {}", notes::rejection(why)),
     };
-    cx.report.complain(Counter::ElectionRejected, Level::Error, cx.now, &text);
+    cx.report.complain(Counter::ElectionRejected, notes::rejection_level(why), cx.now, &text);
     if matches!(why, Rejection::WrongDisk | Rejection::NotMember { .. }) {
         cx.events.push_back(Event::Denied(node));
     }

@@ -117,7 +117,7 @@ fn retry<T>(
             return Err(error);
         }
         if !std::mem::replace(&mut told, true) {
-            log::warn!("storage waits until this is possible again: {error}");
+            log::warn!("a disk operation failed, and will be retried: {error}");
         }
         if scope.is_some_and(|scope| !(scope.waiting)()) {
             return Err(error);
