@@ -1,14 +1,15 @@
 //! `zabkeeper server`: runs a node in the foreground, usually under a supervisor such as systemd.
 
+mod check;
+
 use super::allocator::with_large_buffers_apart;
 use super::args::ServerArgs;
 use super::exit::{OTHER, USAGE};
-use super::notify::notify;
+use super::notify::{notify, start_watchdog};
 use super::sink::Sink;
 use super::stop::Held;
 use super::variable;
 use log::{error, info, warn};
-use rustix::fs::{Access, access};
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt;
 use std::fs;
@@ -82,7 +83,9 @@ fn failed(code: u8, text: impl fmt::Display) -> Failed {
 fn live(args: &ServerArgs, held: Held, streams: &Streams) -> Result<u8, Failed> {
     begin_log(args, &streams.err).map_err(|text| failed(USAGE, text))?;
     if args.check {
-        return check(args, streams).map_err(|error| failed(USAGE, error)).map(|()| 0);
+        let report = check::report(args).map_err(|error| failed(USAGE, error))?;
+        streams.out.put(report.as_bytes());
+        return Ok(0);
     }
     // Only the node's user may access the files that this process creates, including those that
     // libraries create.
@@ -94,7 +97,14 @@ fn live(args: &ServerArgs, held: Held, streams: &Streams) -> Result<u8, Failed> 
     };
     watching.map_err(|error| failed(OTHER, format_args!("cannot watch for signals: {error}")))?;
 
+    let watched = Arc::clone(&life);
+    start_watchdog(move || await_event_loop(&watched))
+        .map_err(|error| failed(OTHER, format_args!("cannot start the watchdog: {error}")))?;
+
     let JoinConfig { server: config, endpoints } = load(args, ADDRESS_WAIT)?;
+    for warning in check::warnings(&config) {
+        warn!("{warning}");
+    }
     let admin_port = admin_port(args, &config)?;
     let request_addr = config.request_addr.clone();
     let mut addresses = addresses(&config);
@@ -179,6 +189,17 @@ enum Life {
     Running(Handle),
 }
 
+/// Returns when the node's event loop has answered. Starting and stopping may take minutes, so it
+/// does not wait during these phases.
+fn await_event_loop(life: &Mutex<Life>) {
+    let handle = match &*life.lock().unwrap_or_else(PoisonError::into_inner) {
+        Life::Running(handle) => handle.clone(),
+        Life::Starting => return,
+    };
+    // An error means that the event loop has ended.
+    let _ = handle.status();
+}
+
 /// Stops the process. A running node stops cleanly. During the start, the process exits
 /// immediately. This is safe, because the stored data survives a crash at any time.
 fn stop(life: &Mutex<Life>, streams: &Streams, why: &str) {
@@ -247,7 +268,7 @@ fn filter(text: &str) -> Result<String, String> {
         word.contains(['=', '_', ':', '/']) || WORDS.contains(&word.to_lowercase().as_str())
     };
     if let Some(word) = text.split(',').find(|word| !known(word)) {
-        return Err(format!("'{word}' is no level; use error, warn, info, debug or trace"));
+        return Err(format!("'{word}' is not a log level; use error, warn, info, debug or trace"));
     }
     match env_filter::Builder::new().try_parse(text) {
         Ok(_) => Ok(text.to_owned()),
@@ -412,71 +433,6 @@ fn prepare(config: &ServerConfig, endpoints: &[String]) -> Result<Prepared, Star
         return Ok(Prepared::Joining(joining));
     }
     Ok(Prepared::Member(config.clone(), Sockets::bind(config)?))
-}
-
-/// Prints the configuration, without starting the node.
-fn check(args: &ServerArgs, streams: &Streams) -> Result<(), String> {
-    let JoinConfig { server: config, endpoints } =
-        load(args, Duration::ZERO).map_err(|(_, text)| text)?;
-    let file = args.config.as_deref().unwrap_or(Path::new("--join"));
-    let own = config.membership.members().get(&config.node);
-    let own = own.ok_or_else(|| format!("{} is not among the configured members", config.node))?;
-    let mut text = format!(
-        "{}: in order\nnode {}: election {}, messages {}, requests {}\n",
-        file.display(),
-        config.node,
-        own.election(),
-        own.message(),
-        config.request_addr
-    );
-    if let Some(ip) = config.listen_ip {
-        text += &format!("listens on {ip}\n");
-    }
-    for (node, member) in config.membership.members() {
-        if *node != config.node {
-            let (election, message) = (member.election(), member.message());
-            text += &format!("peer {node}: election {election}, messages {message}\n");
-        }
-    }
-    if !endpoints.is_empty() {
-        let endpoints = endpoints.join(", ");
-        text += &format!("joins the ensemble at {endpoints}; its id is assigned there\n");
-    }
-    let voters = config.membership.voters().count();
-    if voters > 1 {
-        let majority = voters / 2 + 1;
-        text += &format!("an ensemble of {voters} nodes: serves requests while {majority} run\n");
-    }
-    if let Some(port) = admin_config(args, &config)? {
-        let changes = if port.token_file.is_some() { "with a token" } else { "not accepted" };
-        text += &format!("admin port {} (changes: {changes})\n", port.addr);
-    }
-    let state = data_dir_state(&config.data_dir);
-    text += &format!("data directory {} ({state})\n", config.data_dir.display());
-    streams.out.put(text.as_bytes());
-    Ok(())
-}
-
-/// Describes the state of the data directory. An unreadable directory is not an error, because the
-/// node may run as another user.
-fn data_dir_state(dir: &Path) -> String {
-    match dir.try_exists() {
-        Ok(true) => return "there".to_owned(),
-        Err(error) if error.kind() != io::ErrorKind::NotADirectory => {
-            return format!("cannot be read: {error}");
-        }
-        _ => {}
-    }
-    let above = dir.ancestors().skip(1).find(|above| above.exists()).unwrap_or(Path::new("."));
-    let writable = if above.is_dir() {
-        access(above, Access::WRITE_OK | Access::EXEC_OK).map_err(io::Error::from)
-    } else {
-        Err(io::ErrorKind::NotADirectory.into())
-    };
-    match writable {
-        Ok(()) => "not there: a start makes it, and the node begins empty".to_owned(),
-        Err(error) => format!("not there, and cannot be created in {}: {error}", above.display()),
-    }
 }
 
 /// The addresses of the node, for the ready line.

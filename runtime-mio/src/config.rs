@@ -30,6 +30,7 @@ mod error;
 mod file;
 mod json;
 mod settings;
+mod syntax;
 
 pub use admin::{AdminConfig, listening_address};
 pub use error::{ConfigError, Problem};
@@ -39,12 +40,12 @@ use address::{address, client_addresses, endpoint};
 use file::{beside, parse, read};
 use json::{Fields, Json};
 use settings::{limits, timeouts};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zabkeeper_core::words::{Micros, NodeId};
-use zabkeeper_core::zab::{Config, Member, Membership};
+use zabkeeper_core::zab::{Config, MAX_MEMBERS, Member, Membership};
 
 /// Minimum value, in bytes, of the memory limit for all client connections.
 pub(crate) const CLIENTS_MEMORY_MIN: usize = 4 << 20;
@@ -354,10 +355,11 @@ impl ClientConfig {
         let nodes = host.into_iter().map(|json| ("Host".to_owned(), json)).chain(peers);
         let missing = "a client needs {\"Peer\": [{\"RequestAddr\": \"host:port\"}, ...]}";
         let (mut endpoints, mut silent) = (Vec::new(), 0);
+        let mut listed = BTreeSet::new();
         for (place, json) in nodes {
             let mut node = Fields::new(file, &place, json, &HOST_FIELDS)?;
             match address(&mut node, "RequestAddr")? {
-                Some(addr) if endpoints.contains(&addr) => {}
+                Some(addr) if !listed.insert(addr.clone()) => {}
                 Some(addr) => endpoints.push(addr),
                 None if of_server => silent += 1,
                 None => return Err(node.error("RequestAddr", Problem::Missing(missing))),
@@ -390,7 +392,7 @@ impl Host {
         let listen_ip = match fields.text("ListenIp")? {
             None => None,
             Some(text) => Some(text.parse().map_err(|_| {
-                let why = "it is not the number of an interface, such as \"0.0.0.0\"";
+                let why = "it must be an IP address, such as \"0.0.0.0\"";
                 fields.error("ListenIp", Problem::Address { text, why })
             })?),
         };
@@ -434,6 +436,10 @@ fn ensemble(file: &str, host: Host, peers: Vec<Json>) -> Result<(NodeId, Members
     let mut nodes = vec![host];
     for (index, json) in peers.into_iter().enumerate() {
         add_node(file, &mut nodes, Host::peer(file, index, json)?)?;
+        if nodes.len() > MAX_MEMBERS {
+            let what = format!("an ensemble has at most {MAX_MEMBERS} nodes; list 3 or 5");
+            return Err(ConfigError::new(file, "Peer", Problem::Contradiction(what)));
+        }
     }
     let with_id = nodes.iter().filter(|node| node.id.is_some()).count();
     if with_id != 0 && with_id != nodes.len() {

@@ -4,6 +4,7 @@ use crate::cli_support::{
     LONG, Process, free_port, ran, run, run_with, terminal, wrapped, zabkeeper,
 };
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
+use serde_json::json;
 use std::fs;
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
@@ -14,7 +15,7 @@ use std::process::{Command, Stdio};
 /// Writes the configuration of a single node. Returns the file and the node's client address.
 fn single(dir: &Path) -> (String, String) {
     let [election, message, request] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
-    let config = serde_json::json!({
+    let config = json!({
         "Host": {"ElectionAddr": election, "MessageAddr": message, "RequestAddr": request},
         "Peer": [],
     });
@@ -81,6 +82,48 @@ fn systemd_is_notified_of_start_and_stop() {
     process.signal("TERM");
     assert_eq!(received(), "STOPPING=1");
     assert_eq!(process.exit_code(), Some(0));
+}
+
+#[test]
+fn a_running_node_sends_keepalives_to_the_watchdog_of_systemd() {
+    let dir = tempfile::tempdir().unwrap();
+    let name = dir.path().join("systemd");
+    let socket = UnixDatagram::bind(&name).unwrap();
+    socket.set_read_timeout(Some(LONG)).unwrap();
+    let (file, _) = single(dir.path());
+    let mut server = zabkeeper(&["server", "--config", &file]);
+    let _process = Process::start(server.env("NOTIFY_SOCKET", &name).env("WATCHDOG_USEC", "80000"));
+    let messages = std::iter::repeat_with(|| {
+        let mut bytes = [0; 100];
+        let count = socket.recv(&mut bytes).unwrap();
+        String::from_utf8_lossy(&bytes[..count]).into_owned()
+    });
+    let after_start = messages.skip_while(|message| !message.starts_with("READY=1")).skip(1);
+    assert_eq!(after_start.take(3).collect::<Vec<_>>(), ["WATCHDOG=1"; 3]);
+}
+
+#[test]
+fn a_check_warns_of_likely_mistakes() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("node.json");
+    let peer =
+        |host| json!({"ElectionAddr": format!("{host}:1"), "MessageAddr": format!("{host}:2")});
+    for (field, value, warning) in [
+        ("AdminTokenFile", json!("missing"), "warning: cannot read the token in "),
+        ("DataDir", json!("~/data"), "warning: ~ is not expanded"),
+        ("Peer", ('b'..='p').map(peer).collect(), "warning: the configuration lists 16 voters"),
+    ] {
+        let mut config = json!({
+            "Host": {"ElectionAddr": "a:1", "MessageAddr": "a:2", "RequestAddr": "a:3"},
+            "Peer": [],
+            "AdminAddr": 5004,
+        });
+        config[field] = value;
+        fs::write(&file, config.to_string()).unwrap();
+        let ran = run(&["server", "--check", "--config", file.to_str().unwrap()]);
+        assert_eq!(ran.code, 0, "{ran:#?}");
+        assert!(ran.out.contains(warning) && !ran.out.contains("in order"), "{}", ran.out);
+    }
 }
 
 #[test]
@@ -162,7 +205,7 @@ fn a_check_shows_the_ensemble_size_and_directory_problems() {
     let dir = tempfile::tempdir().unwrap();
     let (file, taken) = (dir.path().join("node.json"), dir.path().join("taken"));
     fs::write(&taken, "a file").unwrap();
-    let config = serde_json::json!({
+    let config = json!({
         "Host": {"ElectionAddr": "a:1", "MessageAddr": "a:2", "RequestAddr": "a:3"},
         "Peer": [{"ElectionAddr": "b:1", "MessageAddr": "b:2"}],
         "DataDir": taken.join("data"),
@@ -275,16 +318,14 @@ fn missing_nodes_are_named_at_the_first_start() {
     let addrs = [0; 3].map(|_| [(); 3].map(|()| format!("127.0.0.1:{}", free_port())));
     let node = |index: usize, request: bool| {
         let [election, message, client] = &addrs[index];
-        let mut node =
-            serde_json::json!({"Id": index + 1, "ElectionAddr": election, "MessageAddr": message});
+        let mut node = json!({"Id": index + 1, "ElectionAddr": election, "MessageAddr": message});
         if request {
             node["RequestAddr"] = client.as_str().into();
         }
         node
     };
     let file = dir.path().join("n1.json");
-    let config =
-        serde_json::json!({"Host": node(0, true), "Peer": [node(1, false), node(2, false)]});
+    let config = json!({"Host": node(0, true), "Peer": [node(1, false), node(2, false)]});
     fs::write(&file, config.to_string()).unwrap();
     let mut command = zabkeeper(&["server", "--config", file.to_str().unwrap()]);
     let process = Process::start_logged(&mut command);
@@ -301,7 +342,7 @@ fn missing_nodes_are_named_at_the_first_start() {
     let status: serde_json::Value = serde_json::from_str(&status.out).unwrap();
     let obstacle = &status["nodes"][0]["obstacles"][0];
     assert_eq!(obstacle["kind"], "forming");
-    assert_eq!(obstacle["missing"], serde_json::json!(["n2", "n3"]));
+    assert_eq!(obstacle["missing"], json!(["n2", "n3"]));
     // A liveness probe must succeed while the node waits for the other nodes. Otherwise, the
     // supervisor would restart the node.
     let probe = run(&["get", "/", "--local", "--endpoints", &addrs[0][2]]);
@@ -371,8 +412,8 @@ fn damaged_data_ends_with_3() {
     let (file, _) = single(dir.path());
     let mut config: serde_json::Value =
         serde_json::from_str(&fs::read_to_string(&file).unwrap()).unwrap();
-    let peer = serde_json::json!({"ElectionAddr": "127.0.0.1:1", "MessageAddr": "127.0.0.1:2"});
-    config["Peer"] = serde_json::json!([peer]);
+    let peer = json!({"ElectionAddr": "127.0.0.1:1", "MessageAddr": "127.0.0.1:2"});
+    config["Peer"] = json!([peer]);
     fs::write(&file, config.to_string()).unwrap();
     let data = dir.path().join("data");
     let ran = run(&["server", "--config", &file, "--data-dir", data.to_str().unwrap()]);
@@ -415,7 +456,7 @@ fn status_checks_which_node_answers_at_an_address() {
     // epoch through restarts.
     let other = tempfile::tempdir().unwrap();
     let [election, message] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
-    let config = serde_json::json!({
+    let config = json!({
         "Host": {"Id": 2, "ElectionAddr": election, "MessageAddr": message, "RequestAddr": old},
         "Peer": [],
     });

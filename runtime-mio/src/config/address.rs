@@ -29,7 +29,7 @@ pub(super) fn address(fields: &mut Fields<'_>, name: &str) -> Result<Option<Stri
 /// that other nodes can reach, such as `0.0.0.0:5001`.
 fn split(text: &str) -> Result<(&str, u16), &'static str> {
     if text.contains("://") {
-        return Err("it stands without a scheme such as http://");
+        return Err("remove the scheme, such as http://");
     }
     if text.contains('/') {
         return Err("nothing may follow the port");
@@ -79,7 +79,7 @@ pub(super) fn client_addresses(file: &str, peers: Vec<Json>) -> Result<Vec<Strin
 pub(super) fn endpoint(file: &str, (index, json): (usize, Json)) -> Result<String, ConfigError> {
     let place = format!("Join[{index}]");
     let Json::Text(text) = json else {
-        let problem = Problem::Type { wanted: "a text", got: json.kind() };
+        let problem = Problem::Type { wanted: "a string", got: json.kind() };
         return Err(ConfigError::new(file, &place, problem));
     };
     ServerConfig::node_address(&text)

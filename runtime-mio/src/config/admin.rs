@@ -1,9 +1,15 @@
 //! The fields `AdminAddr` and `AdminTokenFile` of a server's configuration file.
 
 use super::file::{beside, parse, read};
-use super::json::Fields;
+use super::json::{Fields, Json};
 use super::{ConfigError, Problem, TOP_FIELDS};
+use crate::text;
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+
+/// A longer token would not fit into the head of a request.
+const MAX_TOKEN_BYTES: u64 = 16 << 10;
 
 /// The configuration of the [admin port](crate::admin_port).
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -40,6 +46,18 @@ impl AdminConfig {
         Ok(config)
     }
 
+    /// Reads the token from [`Self::token_file`]. Fails if there is no such file, or if it does not
+    /// contain exactly one line.
+    pub fn read_token(&self) -> io::Result<String> {
+        let Some(file) = &self.token_file else {
+            return Err(io::Error::new(io::ErrorKind::NotFound, "AdminTokenFile is not set"));
+        };
+        read_single_line(file).map_err(|error| {
+            let text = format!("cannot read the token in {}: {error}", file.display());
+            io::Error::new(error.kind(), text)
+        })
+    }
+
     /// Parses the text of a server's configuration file. `file` is its name in error messages.
     pub fn parse(file: &str, text: &str) -> Result<Option<Self>, ConfigError> {
         Self::parse_with(file, text, None)
@@ -48,7 +66,13 @@ impl AdminConfig {
     fn parse_with(file: &str, text: &str, addr: Option<&str>) -> Result<Option<Self>, ConfigError> {
         let mut top = Fields::new(file, "", parse(file, text)?, &TOP_FIELDS)?;
         let token_file = top.text("AdminTokenFile")?.map(PathBuf::from);
-        let Some(addr) = top.text("AdminAddr")?.or(addr.map(str::to_owned)) else {
+        let addr = match top.take("AdminAddr") {
+            None => addr.map(str::to_owned),
+            Some(Json::Text(addr)) => Some(addr),
+            Some(Json::Number(Some(port))) => Some(port.to_string()),
+            Some(other) => return Err(top.wrong_type("AdminAddr", "a port or an address", &other)),
+        };
+        let Some(addr) = addr else {
             if token_file.is_some() {
                 let problem = Problem::Missing("AdminTokenFile has no effect without it");
                 return Err(top.error("AdminAddr", problem));
@@ -59,6 +83,20 @@ impl AdminConfig {
             Ok(addr) => Ok(Some(Self { addr, token_file })),
             Err(why) => Err(top.error("AdminAddr", Problem::Address { text: addr, why })),
         }
+    }
+}
+
+fn read_single_line(file: &Path) -> io::Result<String> {
+    let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
+    let mut bytes = Vec::new();
+    if File::open(file)?.take(MAX_TOKEN_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_TOKEN_BYTES
+    {
+        return Err(invalid(format!("the file has more than {MAX_TOKEN_BYTES} bytes")));
+    }
+    let text = text::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
+    match text.trim().lines().count() {
+        1 => Ok(text.trim().to_owned()),
+        _ => Err(invalid("the file must contain exactly one line".to_owned())),
     }
 }
 

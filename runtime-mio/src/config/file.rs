@@ -1,7 +1,7 @@
 //! Reads configuration files, and resolves the paths in them.
 
 use super::json::Json;
-use super::{ConfigError, Problem};
+use super::{ConfigError, Problem, syntax};
 use crate::text;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -11,7 +11,7 @@ use std::sync::{Mutex, PoisonError};
 
 /// Maximum size of a configuration file in bytes. It prevents an endless read if the path is wrong,
 /// such as `/dev/zero`.
-const FILE_MAX: u64 = 16 << 20;
+const FILE_MAX: u64 = 1 << 20;
 
 /// Resolves a path in a configuration file. Relative paths are resolved from the file's directory,
 /// not from the working directory.
@@ -60,8 +60,7 @@ fn read_once(path: &Path) -> Result<String, ConfigError> {
 }
 
 pub(super) fn parse(file: &str, text: &str) -> Result<Json, ConfigError> {
-    serde_json::from_str(text.strip_prefix('\u{feff}').unwrap_or(text)).map_err(|error| {
-        let hint = text::json_hint(text, error.line(), error.column());
-        ConfigError::new(file, "", Problem::Syntax(format!("{error}{hint}")))
-    })
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    serde_json::from_str(text)
+        .map_err(|error| ConfigError::new(file, "", Problem::Syntax(syntax::explain(text, &error))))
 }

@@ -23,7 +23,7 @@ impl Json {
             Self::Null => "null",
             Self::Bool => "true or false",
             Self::Number(_) => "a number",
-            Self::Text(_) => "a text",
+            Self::Text(_) => "a string",
             Self::List(_) => "a list",
             Self::Object(_) => "an object",
         }
@@ -130,7 +130,7 @@ impl<'a> Fields<'a> {
         match self.take(name) {
             None => Ok(None),
             Some(Json::Text(text)) => Ok(Some(text)),
-            Some(other) => Err(self.wrong_type(name, "a text in quotes", &other)),
+            Some(other) => Err(self.wrong_type(name, "a string in quotes", &other)),
         }
     }
 
@@ -159,7 +159,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    fn wrong_type(&self, name: &str, wanted: &'static str, got: &Json) -> ConfigError {
+    pub(super) fn wrong_type(&self, name: &str, wanted: &'static str, got: &Json) -> ConfigError {
         self.error(name, Problem::Type { wanted, got: got.kind() })
     }
 }

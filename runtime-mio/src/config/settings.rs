@@ -50,7 +50,7 @@ pub(super) fn timeouts(file: &str, json: Option<Json>) -> Result<Timeouts, Confi
         log::warn!("{file}: Timeouts.PingMs is above 30000, so followers may leave an idle leader");
     }
     if timeouts.ping.get().saturating_mul(2) > timeouts.sync.get() {
-        let what = "must be at most half of SyncMs, or one lost heartbeat ends a leader's reign";
+        let what = "must be at most half of SyncMs, or one lost heartbeat causes an election";
         return contradiction("PingMs", what);
     }
     Ok(timeouts)

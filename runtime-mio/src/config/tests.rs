@@ -142,7 +142,7 @@ fn mistakes_in_a_server_s_file_are_explained() {
         (format!("{{{HOST}, \"Peer\": {{}}}}"), "Peer", "expected a list"),
         (extra(r#""Peers": []"#), "Peers", "the fields here are Host, Peer"),
         (extra(r#""peer": []"#), "peer", "given twice"),
-        (extra(r#""DataDir": 5"#), "DataDir", "expected a text in quotes, found a number"),
+        (extra(r#""DataDir": 5"#), "DataDir", "expected a string in quotes, found a number"),
         (host(own), "Host.RequestAddr", "where this node answers clients"),
         (host(r#""MessageAddr": "a:2""#), "Host.ElectionAddr", "UDP address"),
         (host(r#""ElectionAddr": "a:1""#), "Host.MessageAddr", "TCP address"),
@@ -156,7 +156,7 @@ fn mistakes_in_a_server_s_file_are_explained() {
             "Host.RequestAddr",
             "use Host.ListenIp",
         ),
-        (host(&format!(r#"{own}, "ListenIp": "eth0""#)), "Host.ListenIp", "interface"),
+        (host(&format!(r#"{own}, "ListenIp": "eth0""#)), "Host.ListenIp", "an IP address"),
         (peers(r#"{"ElectionAddr": "b:1"}"#), "Peer[0].MessageAddr", "is missing"),
         (peers("5"), "Peer[0]", "expected an object"),
         (
@@ -212,9 +212,9 @@ fn mistakes_in_a_server_s_file_are_explained() {
         (
             host(r#""ElectionAddr": "udp://a:1", "MessageAddr": "a:2", "RequestAddr": "a:3""#),
             "Host.ElectionAddr",
-            "without a scheme",
+            "remove the scheme",
         ),
-        (extra(r#""Limits": {"Clients": "9"}"#), "Limits.Clients", "found a text"),
+        (extra(r#""Limits": {"Clients": "9"}"#), "Limits.Clients", "found a string"),
     ];
     for (text, field, says) in table {
         let error = server(&text).expect_err(&text);
@@ -223,6 +223,17 @@ fn mistakes_in_a_server_s_file_are_explained() {
         assert!(message.starts_with("node.json: "), "{message}");
         assert!(message.contains(says), "{message}\nlacks: {says}");
     }
+}
+
+#[test]
+fn more_nodes_than_an_ensemble_can_have_are_refused() {
+    let peers = |count: usize| {
+        let peer = |host| format!(r#"{{"ElectionAddr": "h{host}:1", "MessageAddr": "h{host}:2"}}"#);
+        with_peers(&(0..count).map(peer).collect::<Vec<_>>().join(","))
+    };
+    assert!(peers(MAX_MEMBERS - 1).is_ok());
+    let error = peers(MAX_MEMBERS).unwrap_err();
+    assert!(error.field() == "Peer" && error.to_string().contains("at most 64"), "{error}");
 }
 
 #[test]
@@ -331,5 +342,7 @@ fn the_admin_port_listens_on_loopback_unless_configured_otherwise() {
     for text in ["", "host", "http://host:1", "::1:5004", "host:0"] {
         assert!(parse(&format!("\"AdminAddr\": \"{text}\"")).is_err(), "{text}");
     }
+    assert_eq!(parse("\"AdminAddr\": 5004"), Ok(Some(AdminConfig::new("127.0.0.1:5004"))));
+    assert!(parse("\"AdminAddr\": 70000").is_err() && parse("\"AdminAddr\": []").is_err());
     assert!(parse("\"AdminTokenFile\": \"token\"").is_err());
 }

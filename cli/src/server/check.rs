@@ -1,0 +1,110 @@
+//! `zabkeeper server --check`: checks a configuration without starting the node.
+
+use super::{ServerArgs, admin_config, load};
+use rustix::fs::{Access, access};
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::time::Duration;
+use zabkeeper_core::zab::MAX_VOTERS;
+use zabkeeper_runtime_mio::config::{JoinConfig, ServerConfig};
+
+/// Describes the configuration. Problems that depend on the machine or the user are not errors,
+/// because the node may run elsewhere.
+pub(super) fn report(args: &ServerArgs) -> Result<String, String> {
+    let JoinConfig { server: config, endpoints } =
+        load(args, Duration::ZERO).map_err(|(_, text)| text)?;
+    let file = args.config.as_deref().unwrap_or(Path::new("--join"));
+    let own = config.membership.members().get(&config.node);
+    let own = own.ok_or_else(|| format!("{} is not among the configured members", config.node))?;
+    let mut text = format!(
+        "node {}: election {}, messages {}, requests {}\n",
+        config.node,
+        own.election(),
+        own.message(),
+        config.request_addr
+    );
+    if let Some(ip) = config.listen_ip {
+        text += &format!("listens on {ip}\n");
+    }
+    for (node, member) in config.membership.members() {
+        if *node != config.node {
+            let (election, message) = (member.election(), member.message());
+            text += &format!("peer {node}: election {election}, messages {message}\n");
+        }
+    }
+    if !endpoints.is_empty() {
+        let endpoints = endpoints.join(", ");
+        text += &format!("joins the ensemble at {endpoints}; its id is assigned there\n");
+    }
+    let voters = config.membership.voters().count();
+    if voters > 1 {
+        let majority = voters / 2 + 1;
+        text += &format!("an ensemble of {voters} nodes: serves requests while {majority} run\n");
+    }
+    let mut warnings = warnings(&config);
+    if let Some(port) = admin_config(args, &config)? {
+        let changes = if port.token_file.is_some() { "with a token" } else { "not accepted" };
+        text += &format!("admin port {} (changes: {changes})\n", port.addr);
+        if port.token_file.is_some()
+            && let Err(error) = port.read_token()
+        {
+            warnings.push(format!("{error}; the admin port will refuse changes and backups"));
+        }
+    }
+    let state = data_dir_state(&config.data_dir);
+    let is_in_order = warnings.is_empty() && state.is_ok();
+    let (Ok(state) | Err(state)) = state;
+    text += &format!("data directory {} ({state})\n", config.data_dir.display());
+    for warning in warnings {
+        text += &format!("warning: {warning}\n");
+    }
+    let verdict = if is_in_order { "in order" } else { "valid, but see the problems below" };
+    Ok(format!("{}: {verdict}\n{text}", file.display()))
+}
+
+/// Settings that are probably mistakes. They are not errors, because nodes may already run with
+/// them.
+pub(super) fn warnings(config: &ServerConfig) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let is_unexpanded = |name: &&OsStr| matches!(name.as_bytes().first(), Some(b'~' | b'$'));
+    if let Some(name) = config.data_dir.iter().find(is_unexpanded) {
+        let name = name.display();
+        warnings.push(format!(
+            "{name} is not expanded, so the data is in a directory with that name; write DataDir \
+             as an absolute path"
+        ));
+    }
+    let voters = config.membership.voters().count();
+    if voters > MAX_VOTERS {
+        warnings.push(format!(
+            "the configuration lists {voters} voters, but the members can only be changed with at \
+             most {MAX_VOTERS}; 3 or 5 are usually enough"
+        ));
+    }
+    warnings
+}
+
+/// Describes the state of the data directory. `Err` if this user could not start a node with it.
+fn data_dir_state(dir: &Path) -> Result<String, String> {
+    match dir.try_exists() {
+        Ok(true) => return Ok("there".to_owned()),
+        Err(error) if error.kind() != io::ErrorKind::NotADirectory => {
+            return Err(format!("cannot be read: {error}"));
+        }
+        _ => {}
+    }
+    let above = dir.ancestors().skip(1).find(|above| above.exists()).unwrap_or(Path::new("."));
+    let writable = if above.is_dir() {
+        access(above, Access::WRITE_OK | Access::EXEC_OK).map_err(io::Error::from)
+    } else {
+        Err(io::ErrorKind::NotADirectory.into())
+    };
+    match writable {
+        Ok(()) => Ok("not there: a start makes it, and the node begins empty".to_owned()),
+        Err(error) => {
+            Err(format!("not there, and cannot be created in {}: {error}", above.display()))
+        }
+    }
+}
