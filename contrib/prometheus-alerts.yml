@@ -1,4 +1,6 @@
 # Alert rules for Prometheus. The job that scrapes the admin ports must be called `zabkeeper`.
+# The job may contain several ensembles. Nodes of release 0.2.0 do not report the id of theirs, so the rules that
+# group by ensemble have a fallback for these nodes.
 groups:
   - name: zabkeeper
     rules:
@@ -17,12 +19,29 @@ groups:
           summary: A node does not serve clients
           description: GET /readyz on its admin port names the reason.
       - alert: ZabkeeperNoLeader
-        expr: absent(zabkeeper_role{role="leading"} == 1)
+        expr: |
+          (
+            group by (ensemble) (zabkeeper_ensemble_info)
+              unless group by (ensemble) (zabkeeper_ensemble_info and on (job, instance) zabkeeper_role{role="leading"})
+              unless on () (zabkeeper_role{role="leading"} unless on (job, instance) zabkeeper_ensemble_info)
+          )
+          or on () absent(zabkeeper_role{role="leading"})
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: The ensemble has no leader
           description: Writes wait. Start the nodes that are down.
+      - alert: ZabkeeperMemberAbsent
+        expr: |
+          max by (ensemble, follower) (
+            zabkeeper_follower_ready * on (job, instance) group_left (ensemble) zabkeeper_ensemble_info
+            or on (job, instance) zabkeeper_follower_ready
+          ) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A member is absent or not up to date
+          description: Start the node, or replace it. `zabkeeper status` shows its state.
       - alert: ZabkeeperNoRoom
         expr: zabkeeper_problem{problem=~"disk_full|state_full|ensemble_full"} == 1
         for: 0m
@@ -37,6 +56,13 @@ groups:
         annotations:
           summary: The disk of a node fills up
           description: Below 128 MiB, or an eighth of a small disk, the node refuses writes with a value.
+      - alert: ZabkeeperMemoryFillsUp
+        expr: zabkeeper_state_memory_bytes / zabkeeper_state_memory_limit_bytes > 0.85
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The data is close to its memory limit
+          description: At Limits.TreeBytes, writes are refused. Delete keys, or raise the limit on all nodes.
       - alert: ZabkeeperFollowerBehind
         expr: zabkeeper_follower_lag_entries > 10000
         for: 5m
@@ -45,7 +71,12 @@ groups:
           summary: A follower stays behind
           description: Its disk or network is too slow for the writes.
       - alert: ZabkeeperLeaderChanges
-        expr: sum(increase(zabkeeper_events_total{event="established"}[15m])) > 3
+        expr: |
+          sum by (ensemble) (
+            increase(zabkeeper_events_total{event="established"}[15m])
+              * on (job, instance) group_left (ensemble) zabkeeper_ensemble_info
+            or on (job, instance) increase(zabkeeper_events_total{event="established"}[15m])
+          ) > 3
         for: 0m
         labels: {severity: warning}
         annotations:

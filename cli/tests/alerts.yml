@@ -57,3 +57,49 @@ tests:
             exp_annotations:
               summary: A node is busy with single steps for long
               description: At 0.8 s (Timeouts.SyncMs), the others elect a new leader.
+  # Ensemble a has lost a member, which is no longer scraped. Ensemble b has no leader. Their elections do not add up.
+  - interval: 1m
+    input_series:
+      - series: 'zabkeeper_ensemble_info{instance="a1", ensemble="a"}'
+        values: '1+0x20'
+      - series: 'zabkeeper_ensemble_info{instance="b1", ensemble="b"}'
+        values: '1+0x20'
+      - series: 'zabkeeper_role{instance="a1", role="leading"}'
+        values: '1+0x20'
+      - series: 'zabkeeper_role{instance="b1", role="looking"}'
+        values: '1+0x20'
+      - series: 'zabkeeper_events_total{instance="a1", event="established"}'
+        values: '0+0x5 2+0x20'
+      - series: 'zabkeeper_events_total{instance="b1", event="established"}'
+        values: '0+0x5 2+0x20'
+      - series: 'zabkeeper_follower_ready{instance="a1", follower="n2"}'
+        values: '1+0x20'
+      - series: 'zabkeeper_follower_ready{instance="a1", follower="n3"}'
+        values: '0+0x20'
+    alert_rule_test:
+      - {eval_time: 12m, alertname: ZabkeeperLeaderChanges}
+      - eval_time: 12m
+        alertname: ZabkeeperNoLeader
+        exp_alerts:
+          - exp_labels: {severity: critical, ensemble: b}
+            exp_annotations:
+              summary: The ensemble has no leader
+              description: Writes wait. Start the nodes that are down.
+      - eval_time: 12m
+        alertname: ZabkeeperMemberAbsent
+        exp_alerts:
+          - exp_labels: {severity: warning, ensemble: a, follower: n3}
+            exp_annotations:
+              summary: A member is absent or not up to date
+              description: Start the node, or replace it. `zabkeeper status` shows its state.
+  # During a rolling upgrade, the leader does not report the id of its ensemble yet.
+  - interval: 1m
+    input_series:
+      - series: 'zabkeeper_ensemble_info{instance="a2", ensemble="a"}'
+        values: '1+0x20'
+      - series: 'zabkeeper_role{instance="a1", role="leading"}'
+        values: '1+0x20'
+      - series: 'zabkeeper_role{instance="a2", role="following"}'
+        values: '1+0x20'
+    alert_rule_test:
+      - {eval_time: 12m, alertname: ZabkeeperNoLeader}

@@ -16,7 +16,7 @@ fn repository() -> PathBuf {
 }
 
 /// Sends a request. Returns the status code, the head and the body of the response.
-fn request(address: &str, text: &str) -> (u16, String, String) {
+pub(crate) fn request(address: &str, text: &str) -> (u16, String, String) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(LONG)).unwrap();
     stream.write_all(text.as_bytes()).unwrap();
@@ -33,7 +33,7 @@ fn call(address: &str, method: &str, path: &str) -> (u16, String) {
     (status, body)
 }
 
-fn get(address: &str, path: &str) -> (u16, String) {
+pub(crate) fn get(address: &str, path: &str) -> (u16, String) {
     call(address, "GET", path)
 }
 
@@ -44,7 +44,7 @@ fn json(address: &str, path: &str) -> Value {
 }
 
 /// The address of a node's admin port.
-fn admin(dev: &Dev, index: usize) -> String {
+pub(crate) fn admin(dev: &Dev, index: usize) -> String {
     let url = dev.ready["nodes"][index]["admin"].as_str().unwrap();
     url.trim_start_matches("http://").trim_end_matches('/').to_owned()
 }
@@ -209,6 +209,10 @@ fn the_api_works_on_a_node_that_cannot_reach_its_configured_address() {
     let (_node, admin) = start(&dir.path().join("n1"), &host, &json!([]));
     assert_eq!(json(&admin, "/v1/tasks")["tasks"], json!([]));
     assert_eq!(json(&admin, "/v1/topology")["confirmed"], true);
+    let status = json(&admin, "/v1/status");
+    assert_eq!(status["leader"], "n1", "{status}");
+    assert_eq!(status["nodes"].as_array().unwrap().len(), 1, "{status}");
+    assert_eq!(status["nodes"][0]["address"], host["RequestAddr"]);
 }
 
 #[test]
@@ -325,6 +329,10 @@ fn health_and_page_show_a_lost_leader_and_a_lost_majority() {
         let status = json(&address, "/v1/status");
         let is_replaced = status["leader"] != format!("n{}", leader + 1);
         is_replaced && others.iter().all(is_ready)
+    });
+    let absent = format!("\nzabkeeper_follower_ready{{follower=\"n{}\"}} 0\n", leader + 1);
+    eventually("the new leader reports the absent member", || {
+        others.iter().any(|index| get(&admin(&dev, *index), "/metrics").1.contains(&absent))
     });
     if let Some(shown) = page(&address) {
         assert!(shown.contains("leads. 2 of 3 nodes serve clients."), "{shown}");

@@ -4,6 +4,7 @@
 #[path = "../cli_support/mod.rs"]
 mod cli_support;
 
+mod admin_http;
 mod admin_port;
 mod backup;
 mod bench;

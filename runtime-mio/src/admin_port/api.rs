@@ -4,8 +4,7 @@ use super::Shared;
 use super::node::Seen;
 use super::reply::Problem;
 use super::routes::{Query, present};
-use super::{changes, health};
-use crate::client::ClientOptions;
+use super::{health, leader};
 use crate::survey::{self, Survey};
 use hyper::StatusCode;
 use serde_json::{Value, json};
@@ -14,43 +13,49 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use zabkeeper_core::words::NodeId;
 
 /// Maximum time in seconds for which a request may wait for a change.
 const LONGEST_WAIT: u64 = 30;
 /// Interval at which a waiting request checks for a change.
 const LOOK: Duration = Duration::from_millis(250);
+const OWN_STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum time for which a request waits for its turn in [`blocking`].
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The status of all nodes, in the format of `zabkeeper status --output json`.
 pub(super) async fn status(shared: &Arc<Shared>) -> Result<Value, Problem> {
     survey(shared).await.map(|survey| survey.json())
 }
 
+/// The status of all nodes. The node is not asked for its own status over the network, because it
+/// may be unable to reach its configured address.
 pub(super) async fn survey(shared: &Arc<Shared>) -> Result<Survey, Problem> {
-    let seen = shared.node.look().await;
-    let membership = &present(&seen)?.membership;
-    let (cluster, members) = (membership.cluster(), membership.members().values());
-    let mut endpoints: Vec<_> = members.map(|member| member.request().to_owned()).collect();
-    endpoints.extend(shared.node.running().map(|running| running.endpoint.clone()));
-    endpoints.retain(|endpoint| !endpoint.is_empty());
-    endpoints.sort_unstable();
-    endpoints.dedup();
-    blocking(move || {
-        Survey::within(cluster, &ClientOptions::new(endpoints))
+    present(&shared.node.look().await)?;
+    let no_answer = || Problem::new(StatusCode::SERVICE_UNAVAILABLE, "the node does not answer");
+    let running = shared.node.running().ok_or_else(no_answer)?;
+    let (handle, endpoint) = (running.handle.clone(), running.endpoint.clone());
+    let lookup = move || {
+        let status = handle.observe(OWN_STATUS_TIMEOUT).ok_or_else(no_answer)?.status;
+        Survey::around(endpoint, status)
             .map_err(|error| Problem::new(StatusCode::SERVICE_UNAVAILABLE, error))
-    })
-    .await
+    };
+    shared.survey.run(lookup).await
 }
 
-/// Runs a function that may block while it waits for other nodes.
+/// Runs a function that may block while it waits for other nodes. Requests that anybody may send
+/// use a [`SharedLookup`](super::lookup::SharedLookup) instead, so that they delay no change.
 pub(super) async fn blocking<T: Send + 'static>(
     act: impl FnOnce() -> Result<T, Problem> + Send + 'static,
 ) -> Result<T, Problem> {
-    static PLACES: Semaphore = Semaphore::const_new(super::WAITING);
+    static PLACES: Semaphore = Semaphore::const_new(super::MAX_WAITING_REQUESTS);
     let bug = |error| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error);
-    // An error is impossible, because the semaphore is never closed.
-    let place = PLACES.acquire().await;
+    // Acquiring cannot fail, because the semaphore is never closed.
+    let place = timeout(QUEUE_TIMEOUT, PLACES.acquire()).await.map_err(|_| {
+        let text = "too many requests are waiting for the leader; send this one again later";
+        Problem::new(StatusCode::SERVICE_UNAVAILABLE, text)
+    })?;
     // `work` continues even if the client disconnects, so it must hold the semaphore's permit
     // itself.
     let work = move || {
@@ -94,7 +99,7 @@ pub(super) async fn history(shared: &Arc<Shared>) -> Result<Value, Problem> {
 /// and `confirmed` is false.
 pub(super) async fn topology(shared: &Arc<Shared>, query: &Query) -> Result<Value, Problem> {
     newer(query, || async {
-        let (membership, confirmed) = match changes::members(shared).await {
+        let (membership, confirmed) = match leader::members(shared).await {
             Ok(members) => (members, true),
             Err(_) => (Arc::clone(&present(&shared.node.look().await)?.membership), false),
         };

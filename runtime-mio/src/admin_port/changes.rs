@@ -84,12 +84,6 @@ fn leader(shared: &Shared) -> Result<Admin, Problem> {
     Ok(Admin::new(vec![running.handle.local_request_addr().to_string()], PATIENCE))
 }
 
-/// The members, according to the leader.
-pub(super) async fn members(shared: &Arc<Shared>) -> Result<Arc<Membership>, Problem> {
-    let mut admin = leader(shared)?;
-    blocking(move || Ok(admin.members()?)).await
-}
-
 /// Begins the membership change that `body` describes. If a change with the same id already exists,
 /// returns its state.
 pub(super) async fn begin(shared: &Arc<Shared>, body: &[u8]) -> Result<Value, Problem> {
@@ -247,7 +241,7 @@ pub(super) async fn cancel(shared: &Arc<Shared>, id: &str) -> Result<Value, Prob
 /// The latest changes, oldest first.
 pub(super) async fn tasks(shared: &Arc<Shared>, query: &Query) -> Result<Value, Problem> {
     newer(query, || async {
-        let members = members(shared).await?;
+        let members = super::leader::members(shared).await?;
         let recent = members.changes().recent.iter();
         let tasks: Value = recent.filter_map(|change| task(&members, change.id)).collect();
         let rev = format!("{:08x}", crc32c::crc32c(tasks.to_string().as_bytes()));

@@ -1,106 +1,114 @@
-//! Accepts HTTP connections. Limits their number and their duration.
+//! Accepts HTTP connections, and limits their number.
+//!
+//! The port never stops accepting. At the limit, a new connection replaces an old one, so that a
+//! health check gets its answer whatever the other connections do.
 
-use super::{Shared, routes};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use std::convert::Infallible;
-use std::net::{IpAddr, SocketAddr};
-use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use super::Shared;
+use super::connection::{self, Activity};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
 
-/// Maximum number of connections. Further clients wait until a connection is closed.
-const CONNECTIONS: usize = 64;
-/// Maximum number of connections from one address, so that one client cannot block the health
-/// checks of others. Further connections are closed immediately.
-const FROM_ONE: usize = 56;
-/// Time limit for the head of a request. It also limits how long a connection may be idle.
-const HEAD_TIME: Duration = Duration::from_secs(10);
-/// Maximum size of a request's head in bytes.
-const HEAD_BYTES: usize = 16 << 10;
-/// Maximum age at which a connection still accepts requests.
-const LIFE: Duration = Duration::from_secs(300);
-/// Additional time for a request that is still running after [`LIFE`], such as a large backup.
-const GRACE: Duration = Duration::from_secs(24 * 3600);
-/// The pause after the port failed to accept a connection. The usual reason is a lack of file
-/// descriptors.
-const PAUSE: Duration = Duration::from_millis(100);
+pub(super) const MAX_CONNECTIONS: usize = 64;
+/// Time in which a new connection can send its request without being replaced. Without it, clients
+/// that reconnect in a loop would replace each connection before its request has arrived.
+const MIN_EVICTION_AGE: Duration = Duration::from_millis(100);
+const EVICTION_RETRY_DELAY: Duration = Duration::from_millis(5);
+/// The usual reason why the port cannot accept a connection is a lack of file descriptors.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The address of each open connection.
-type Sources = Arc<Mutex<Vec<IpAddr>>>;
+struct OpenConnection {
+    source: IpAddr,
+    accepted: Instant,
+    activity: Activity,
+    task: JoinHandle<()>,
+}
 
-/// A connection that counts towards the limit of its address.
-struct Counted(Sources, IpAddr);
+/// The facts that decide whether a connection is replaced.
+#[derive(Clone, Copy, Debug)]
+struct EvictionCandidate {
+    source: IpAddr,
+    age: Duration,
+    is_protected: bool,
+}
 
-impl Counted {
-    /// Returns `None` if there are too many connections from this address.
-    fn new(sources: &Sources, from: IpAddr) -> Option<Self> {
-        let mut all = sources.lock().unwrap_or_else(PoisonError::into_inner);
-        let may = all.iter().filter(|known| **known == from).count() < FROM_ONE;
-        all.extend(may.then_some(from));
-        may.then(|| Self(Arc::clone(sources), from))
+pub(super) async fn serve(listener: TcpListener, shared: Arc<Shared>) {
+    let mut connections = Vec::new();
+    let latest_backup = Arc::default();
+    loop {
+        let Ok((stream, from)) = listener.accept().await else {
+            sleep(ACCEPT_RETRY_DELAY).await;
+            continue;
+        };
+        free_one_slot(&mut connections).await;
+        let activity = Activity::new(from, Arc::clone(&latest_backup));
+        let task = tokio::spawn(connection::serve(stream, activity.clone(), Arc::clone(&shared)));
+        let (source, accepted) = (from.ip(), Instant::now());
+        connections.push(OpenConnection { source, accepted, activity, task });
     }
 }
 
-impl Drop for Counted {
-    fn drop(&mut self) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(index) = all.iter().position(|known| *known == self.1) {
-            all.swap_remove(index);
+async fn free_one_slot(connections: &mut Vec<OpenConnection>) {
+    loop {
+        connections.retain(|connection| !connection.task.is_finished());
+        if connections.len() < MAX_CONNECTIONS {
+            return;
+        }
+        let candidates = connections.iter().map(|connection| EvictionCandidate {
+            source: connection.source,
+            age: connection.accepted.elapsed(),
+            is_protected: connection.activity.is_protected(),
+        });
+        match choose_eviction(&candidates.collect::<Vec<_>>()) {
+            Some(index) => {
+                let task = connections.remove(index).task;
+                task.abort();
+                // The descriptor is closed only when the task has ended.
+                let _ = task.await;
+            }
+            None => sleep(EVICTION_RETRY_DELAY).await,
         }
     }
 }
 
-pub(super) async fn serve(listener: TcpListener, shared: Arc<Shared>) {
-    let slots = Arc::new(Semaphore::new(CONNECTIONS));
-    let sources = Sources::default();
-    while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
-        let Ok((stream, from)) = listener.accept().await else {
-            sleep(PAUSE).await;
-            continue;
-        };
-        let Some(counted) = Counted::new(&sources, from.ip()) else { continue };
-        let shared = Arc::clone(&shared);
-        tokio::spawn(async move {
-            converse(stream, from, shared).await;
-            drop((slot, counted));
-        });
-    }
-}
-
-/// Answers the requests of one connection.
-async fn converse(stream: TcpStream, from: SocketAddr, shared: Arc<Shared>) {
-    let service = service_fn(move |request| {
-        let shared = Arc::clone(&shared);
-        async move { Ok::<_, Infallible>(routes::answer(&shared, from, request).await) }
+/// The index of the oldest connection that may be replaced. An address that has most of the
+/// connections loses one of its own, so that a single client cannot disconnect the others.
+fn choose_eviction(candidates: &[EvictionCandidate]) -> Option<usize> {
+    let has_majority = |source: &IpAddr| {
+        candidates.iter().filter(|other| other.source == *source).count() > candidates.len() / 2
+    };
+    let majority = candidates.iter().map(|candidate| candidate.source).find(has_majority);
+    let eligible = candidates.iter().enumerate().filter(|(_, candidate)| {
+        !candidate.is_protected
+            && candidate.age >= MIN_EVICTION_AGE
+            && majority.is_none_or(|source| source == candidate.source)
     });
-    let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(HEAD_TIME).max_buf_size(HEAD_BYTES);
-    let mut connection = pin!(http.serve_connection(TokioIo::new(stream), service));
-    // Ignore errors: they affect only this client, which notices them itself.
-    if timeout(LIFE, connection.as_mut()).await.is_err() {
-        connection.as_mut().graceful_shutdown();
-        let _ = timeout(GRACE, connection).await;
-    }
+    eligible.max_by_key(|(_, candidate)| candidate.age).map(|(index, _)| index)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn candidate(host: u8, age_ms: u64) -> EvictionCandidate {
+        let (source, age) = (IpAddr::from([10, 0, 0, host]), Duration::from_millis(age_ms));
+        EvictionCandidate { source, age, is_protected: false }
+    }
+
     #[test]
-    fn one_address_cannot_use_all_connections() {
-        let (sources, one, other) =
-            (Sources::default(), IpAddr::from([1; 4]), IpAddr::from([2; 4]));
-        let mut held: Vec<_> =
-            (0..CONNECTIONS).filter_map(|_| Counted::new(&sources, one)).collect();
-        assert_eq!(held.len(), FROM_ONE);
-        assert!(Counted::new(&sources, other).is_some());
-        held.pop();
-        assert!(Counted::new(&sources, one).is_some());
+    fn the_oldest_unprotected_connection_is_replaced() {
+        let backup = EvictionCandidate { is_protected: true, ..candidate(1, 9000) };
+        assert_eq!(choose_eviction(&[backup, candidate(2, 800), candidate(3, 700)]), Some(1));
+        assert_eq!(choose_eviction(&[backup, candidate(2, 99), candidate(3, 0)]), None);
+    }
+
+    #[test]
+    fn an_address_with_most_connections_replaces_only_its_own() {
+        let other = candidate(1, 9000);
+        assert_eq!(choose_eviction(&[other, candidate(2, 800), candidate(2, 700)]), Some(1));
+        assert_eq!(choose_eviction(&[other, candidate(2, 50), candidate(2, 40)]), None);
     }
 }

@@ -15,35 +15,48 @@
 //! # Ok::<(), std::io::Error>(())
 //! ```
 
+mod access;
 mod api;
 mod changes;
+mod connection;
 mod health;
 mod history;
+mod leader;
 mod listener;
+mod lookup;
 mod node;
 mod prometheus;
 mod reply;
 mod routes;
 mod safe_to_stop;
 mod save;
+mod socket;
 
 use crate::config::AdminConfig;
 use crate::server::Handle;
+use crate::survey::Survey;
+use access::AccessControl;
 use history::History;
+use lookup::SharedLookup;
 use node::Node;
+use socket2::SockRef;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use tokio::runtime;
 use tokio::sync::oneshot;
+use zabkeeper_core::zab::Membership;
 
-/// Maximum number of requests that wait for other nodes at the same time.
-const WAITING: usize = 8;
-/// Number of threads for blocking work. At most [`WAITING`] of them wait for other nodes, so that
-/// some remain for health checks and backups.
-const THREADS: usize = 2 * WAITING;
+/// If the backlog is full, a health check loses seconds until its machine tries to connect again.
+/// The port accepts this number of connections in less than two seconds.
+const ACCEPT_BACKLOG: i32 = 1024;
+/// Maximum number of changes and backups that wait for other nodes at the same time.
+const MAX_WAITING_REQUESTS: usize = 8;
+/// Health checks must never wait for a thread. So there is one for each waiting request, for a
+/// backup on each connection, for the observation of the node, and for each [`SharedLookup`].
+/// Threads are started only when they are needed.
+const MAX_BLOCKING_THREADS: usize = MAX_WAITING_REQUESTS + listener::MAX_CONNECTIONS + 4;
 
 /// A running admin port. Dropping it closes the port.
 #[derive(Debug)]
@@ -59,7 +72,9 @@ pub struct AdminPort {
 struct Shared {
     node: Node,
     history: History,
-    token_file: Option<PathBuf>,
+    access: AccessControl,
+    survey: SharedLookup<Survey>,
+    leader_members: SharedLookup<Arc<Membership>>,
 }
 
 impl AdminPort {
@@ -68,14 +83,19 @@ impl AdminPort {
     pub fn start(config: &AdminConfig) -> io::Result<Self> {
         let listener = TcpListener::bind(&config.addr)?;
         listener.set_nonblocking(true)?;
+        SockRef::from(&listener).listen(ACCEPT_BACKLOG)?;
         let addr = listener.local_addr()?;
-        let token_file = config.token_file.clone();
-        let (node, history) = (Node::default(), History::default());
-        let shared = Arc::new(Shared { node, history, token_file });
+        let shared = Arc::new(Shared {
+            node: Node::default(),
+            history: History::default(),
+            access: AccessControl::new(config.clone()),
+            survey: SharedLookup::default(),
+            leader_members: SharedLookup::default(),
+        });
         let runtime = runtime::Builder::new_current_thread()
             .enable_io()
             .enable_time()
-            .max_blocking_threads(THREADS)
+            .max_blocking_threads(MAX_BLOCKING_THREADS)
             .build()?;
         let listener = {
             let _inside = runtime.enter();

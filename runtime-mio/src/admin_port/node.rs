@@ -16,7 +16,7 @@ const PATIENCE: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub(super) struct Node {
     running: OnceLock<Running>,
-    last: Mutex<Option<Last>>,
+    last: Arc<Mutex<Option<Last>>>,
 }
 
 #[derive(Debug)]
@@ -24,6 +24,7 @@ pub(super) struct Running {
     pub(super) handle: Handle,
     /// The address at which the node serves clients.
     pub(super) endpoint: String,
+    pub(super) attached: Instant,
 }
 
 /// The last attempt to observe the node.
@@ -55,7 +56,7 @@ pub(super) enum Seen {
 impl Node {
     pub(super) fn attach(&self, handle: Handle, endpoint: String) {
         // Ignore further calls, as `AdminPort::attach` documents.
-        let _ = self.running.set(Running { handle, endpoint });
+        let _ = self.running.set(Running { handle, endpoint, attached: Instant::now() });
     }
 
     pub(super) fn running(&self) -> Option<&Running> {
@@ -68,20 +69,19 @@ impl Node {
         if let Some(reason) = running.handle.exited() {
             return Seen::Ended(reason);
         }
-        let mut last = self.last.lock().await;
-        let is_fresh = last.as_ref().is_some_and(|last| last.tried.elapsed() < FRESH);
-        if !is_fresh {
-            let (asked, handle) = (Instant::now(), running.handle.clone());
-            let seen = spawn_blocking(move || handle.observe(PATIENCE)).await.ok().flatten();
-            let now = Instant::now();
-            // The period without an answer begins with the first unanswered request. If the event
-            // loop has completed a turn since the last attempt, the node is not stuck, so a new
-            // period begins.
-            let turns = running.handle.metrics().spans(Span::Turn).count();
-            let silent = last.as_ref().filter(|last| last.seen.is_none() && last.turns == turns);
-            let before = silent.map_or(asked, |last| last.answered);
-            let answered = if seen.is_some() { now } else { before };
-            *last = Some(Last { tried: now, answered, turns, seen: seen.map(Arc::new) });
+        let mut last = Arc::clone(&self.last).lock_owned().await;
+        if last.as_ref().is_none_or(|last| last.tried.elapsed() >= FRESH) {
+            let handle = running.handle.clone();
+            // The thread continues if the request is dropped, so it must hold the lock itself.
+            let refresh = spawn_blocking(move || {
+                *last = Some(observe(&handle, last.as_ref()));
+                last
+            });
+            match refresh.await {
+                Ok(refreshed) => last = refreshed,
+                // The admin port is being closed.
+                Err(_) => return Seen::Stopping,
+            }
         }
         match last.as_ref() {
             Some(Last { seen: Some(seen), .. }) => Seen::Running(Arc::clone(seen)),
@@ -90,4 +90,17 @@ impl Node {
             None => Seen::Starting,
         }
     }
+}
+
+fn observe(handle: &Handle, previous: Option<&Last>) -> Last {
+    let asked = Instant::now();
+    let seen = handle.observe(PATIENCE);
+    let now = Instant::now();
+    // The period without an answer begins with the first unanswered request. If the event loop has
+    // completed a turn since the last attempt, the node is not stuck, so a new period begins.
+    let turns = handle.metrics().spans(Span::Turn).count();
+    let silent = previous.filter(|last| last.seen.is_none() && last.turns == turns);
+    let before = silent.map_or(asked, |last| last.answered);
+    let answered = if seen.is_some() { now } else { before };
+    Last { tried: now, answered, turns, seen: seen.map(Arc::new) }
 }

@@ -4,9 +4,10 @@ use super::node::Seen;
 use crate::metrics::{Meaning, Metrics, Span, Spans, Unit};
 use crate::server::Observation;
 use crate::survey::role;
+use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
-use zabkeeper_core::words::Micros;
-use zabkeeper_core::zab::{MemberKind, Obstacle};
+use zabkeeper_core::words::{Micros, NodeId};
+use zabkeeper_core::zab::{MemberKind, Obstacle, RoleStatus, Status};
 
 /// Upper bounds of the histogram buckets, as exponents: from 2^5 to 2^23 microseconds (8.4
 /// seconds).
@@ -95,6 +96,10 @@ impl Text {
     /// Writes the metrics of the node's current state.
     fn state(&mut self, observation: &Observation) {
         let status = &observation.status;
+        let name = "zabkeeper_ensemble_info";
+        self.begin(name, "gauge", "The id of the ensemble, as a label. Empty until it has formed.");
+        let ensemble = status.membership.cluster().map(|id| id.to_string()).unwrap_or_default();
+        self.sample(name, &[("ensemble", &ensemble)], 1);
         let name = "zabkeeper_role";
         self.begin(name, "gauge", "The role of the node, as a label. The value is always 1.");
         self.sample(name, &[("role", role(status))], 1);
@@ -132,10 +137,10 @@ impl Text {
             self.sample(name, &[("follower", &follower.node.to_string())], follower.lag);
         }
         let name = "zabkeeper_follower_ready";
-        self.begin(name, "gauge", "1 if a follower is up to date. Only the leader reports it.");
-        for follower in &status.followers {
-            let ready = u8::from(follower.ready);
-            self.sample(name, &[("follower", &follower.node.to_string())], ready);
+        let help = "1 if a follower is up to date, 0 if it is catching up or absent. Only the leader reports it.";
+        self.begin(name, "gauge", help);
+        for (follower, ready) in follower_readiness(status) {
+            self.sample(name, &[("follower", &follower.to_string())], u8::from(ready));
         }
         let name = "zabkeeper_problem";
         self.begin(name, "gauge", "1 for each problem that `zabkeeper status` shows.");
@@ -197,6 +202,18 @@ impl Text {
         self.sample(&format!("{name}_sum"), &[], spans.sum().as_secs_f64());
         self.sample(&format!("{name}_count"), &[], spans.count());
     }
+}
+
+/// For each follower of a leader, whether it is up to date. Members that are not connected are
+/// included, because their own metrics may disappear with them.
+fn follower_readiness(status: &Status) -> BTreeMap<NodeId, bool> {
+    let mut readiness = BTreeMap::new();
+    if status.role == (RoleStatus::Leading { established: true }) {
+        let others = status.membership.members().keys().filter(|node| **node != status.node);
+        readiness.extend(others.map(|node| (*node, false)));
+    }
+    readiness.extend(status.followers.iter().map(|follower| (follower.node, follower.ready)));
+    readiness
 }
 
 /// The labels of all problems that the status of a node can report.

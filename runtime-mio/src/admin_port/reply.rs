@@ -30,7 +30,9 @@ pub(super) struct Problem {
 impl Problem {
     pub(super) fn new(status: StatusCode, text: impl ToString) -> Self {
         let code = match status {
-            StatusCode::BAD_REQUEST | StatusCode::REQUEST_TIMEOUT => "invalid",
+            StatusCode::BAD_REQUEST
+            | StatusCode::REQUEST_TIMEOUT
+            | StatusCode::PAYLOAD_TOO_LARGE => "invalid",
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => "forbidden",
             StatusCode::NOT_FOUND => "not_found",
             StatusCode::METHOD_NOT_ALLOWED => "wrong_method",
@@ -80,6 +82,10 @@ pub(super) fn page(body: &'static str) -> Reply {
     let mut reply = of(StatusCode::OK, "text/html; charset=utf-8", body);
     set(&mut reply, CONTENT_SECURITY_POLICY, POLICY);
     reply
+}
+
+pub(super) fn json_text(body: &'static str) -> Reply {
+    of(StatusCode::OK, "application/json", body)
 }
 
 pub(super) fn json(result: Result<Value, Problem>) -> Reply {

@@ -3,22 +3,21 @@
 use super::node::Seen;
 use super::reply::{self, Problem, Reply};
 use super::{Shared, api, changes, health, prometheus, safe_to_stop, save};
-use http_body_util::{BodyExt, Limited};
-use hyper::body::Incoming;
-use hyper::header::{AUTHORIZATION, HOST};
-use hyper::http::request::Parts;
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use hyper::body::{Body, Incoming};
 use hyper::{Method, Request, StatusCode};
 use std::collections::BTreeMap;
-use std::fs;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Maximum size of a request's body in bytes.
-const BODY: usize = 64 << 10;
-/// Time limit for a request's body.
-const BODY_TIME: Duration = Duration::from_secs(10);
+const MAX_BODY_BYTES: usize = 64 << 10;
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+const API_DESCRIPTION: &str = include_str!("openapi.json");
+pub(super) const BACKUP_PATH: &str = "/v1/backup";
+/// The paths for monitoring. They wait for no other node.
+pub(super) const PROBE_PATHS: [&str; 4] = ["/livez", "/readyz", "/metrics", "/v1/health"];
 /// All paths. The error message for an unknown path lists them.
 const PATHS: &str = "/, /metrics, /livez, /readyz, /v1/openapi.json, /v1/status, /v1/health, \
                      /v1/history, /v1/topology, /v1/tasks, /v1/changes, /v1/safe-to-stop, /v1/backup";
@@ -42,7 +41,7 @@ pub(super) async fn answer(
         if parts.method != allowed {
             return reply::wrong_method(name);
         }
-        if let Err(problem) = authorize(shared, &parts) {
+        if let Err(problem) = shared.access.require_token(&parts).await {
             return reply::json(Err(problem));
         }
         return reply::json(match task {
@@ -53,7 +52,12 @@ pub(super) async fn answer(
             },
         });
     }
-    let is_read = matches!(parts.method, Method::GET | Method::HEAD);
+    let is_read = match parts.method {
+        Method::GET | Method::HEAD => true,
+        // HAProxy uses this method for health checks by default.
+        Method::OPTIONS => PROBE_PATHS.contains(&path),
+        _ => false,
+    };
     if !is_read && PATHS.split(", ").any(|known| known == path) {
         return reply::wrong_method("GET");
     }
@@ -69,18 +73,11 @@ pub(super) async fn answer(
         },
         "/livez" => checked(&health::live(&node.look().await)),
         "/readyz" => checked(&health::ready(&node.look().await)),
-        "/v1/openapi.json" => reply::json(
-            serde_json::from_str(include_str!("openapi.json"))
-                .map_err(|error| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error)),
-        ),
-        "/v1/backup" => {
-            // If no token is configured, only clients on this machine get a backup.
-            let is_open = shared.token_file.is_none() && is_local(from, &parts);
-            match if is_open { Ok(()) } else { authorize(shared, &parts) } {
-                Ok(()) => save::backup(shared).await,
-                Err(problem) => reply::json(Err(problem)),
-            }
-        }
+        "/v1/openapi.json" => reply::json_text(API_DESCRIPTION),
+        BACKUP_PATH => match shared.access.require_token_or_local(from, &parts).await {
+            Ok(()) => save::backup(shared).await,
+            Err(problem) => reply::json(Err(problem)),
+        },
         "/v1/status" => reply::json(api::status(shared).await),
         "/v1/health" => reply::json(Ok(api::health(&node.look().await))),
         "/v1/history" => reply::json(api::history(shared).await),
@@ -111,67 +108,49 @@ pub(super) fn present(seen: &Seen) -> Result<&zabkeeper_core::zab::Status, Probl
 }
 
 async fn read(body: Incoming) -> Result<Vec<u8>, Problem> {
-    match timeout(BODY_TIME, Limited::new(body, BODY).collect()).await {
+    let too_large = || {
+        let text = format!("the body of a request may have at most {MAX_BODY_BYTES} bytes");
+        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, text)
+    };
+    // Check the declared length first: reading would invite the client to send the body.
+    if body.size_hint().lower() > MAX_BODY_BYTES as u64 {
+        return Err(too_large());
+    }
+    match timeout(BODY_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect()).await {
         Ok(Ok(body)) => Ok(body.to_bytes().to_vec()),
+        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large()),
         Ok(Err(error)) => Err(Problem::invalid(format!("cannot read the request: {error}"))),
         Err(_) => Err(Problem::new(StatusCode::REQUEST_TIMEOUT, "the request is incomplete")),
     }
 }
 
-/// Checks the token of a request. The token file is read each time, so that the token can be
-/// replaced while the node runs.
-fn authorize(shared: &Shared, parts: &Parts) -> Result<(), Problem> {
-    let Some(file) = &shared.token_file else {
-        let text = "set AdminTokenFile in the configuration of this node to allow this request";
-        return Err(Problem::new(StatusCode::FORBIDDEN, text));
-    };
-    let token = fs::read_to_string(file).map_err(|error| {
-        log::error!("cannot read the token of the admin port: {}: {error}", file.display());
-        Problem::new(StatusCode::FORBIDDEN, "the node cannot read its AdminTokenFile; see its log")
-    })?;
-    if token.trim().lines().count() != 1 {
-        log::error!("the token of the admin port must be a single line: {}", file.display());
-        let text = "the AdminTokenFile of this node must contain a single line";
-        return Err(Problem::new(StatusCode::FORBIDDEN, text));
-    }
-    let given = parts.headers.get(AUTHORIZATION).map(|value| value.as_bytes());
-    let given = given.and_then(|value| value.strip_prefix(b"Bearer ")).unwrap_or_default();
-    match is_same(token.trim().as_bytes(), given.trim_ascii()) {
-        true => Ok(()),
-        false => {
-            let text = "send the header `Authorization: Bearer TOKEN` with the token of this node";
-            Err(Problem::new(StatusCode::UNAUTHORIZED, text))
-        }
-    }
-}
-
-/// True if the request comes from this machine, and its `Host` header names this machine. Checking
-/// the header prevents DNS rebinding, with which a foreign web page could read responses through a
-/// local browser.
-fn is_local(from: SocketAddr, parts: &Parts) -> bool {
-    let host = parts.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    // The port follows the last colon. But if the text after that colon ends with `]`, the colon is
-    // part of an IPv6 address without a port.
-    let port = host.rsplit_once(':').filter(|(_, port)| !port.ends_with(']'));
-    let name = port.map_or(host, |(name, _)| name);
-    let ip = name.trim_matches(['[', ']']).parse::<IpAddr>();
-    let names_this = name == "localhost" || ip.is_ok_and(|ip| ip.is_loopback());
-    from.ip().to_canonical().is_loopback() && names_this
-}
-
-/// Compares two tokens. For tokens of equal length, this takes constant time, which prevents timing
-/// attacks.
-fn is_same(a: &[u8], b: &[u8]) -> bool {
-    a.len() == b.len() && a.iter().zip(b).fold(0, |all, (a, b)| all | (a ^ b)) == 0
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::Value;
+
+    /// Checks the rules of OpenAPI 3.0 and of code generators that are easy to break.
+    fn check_schemas(value: &Value) {
+        let Some(fields) = value.as_object() else {
+            return value.as_array().into_iter().flatten().for_each(check_schemas);
+        };
+        assert!(value["type"] != "integer" || value["format"] == "int64", "{value}");
+        assert!(value["required"].as_array().is_none_or(|names| !names.is_empty()), "{value}");
+        assert!(!fields.contains_key("$ref") || fields.len() == 1, "{value}");
+        fields.values().for_each(check_schemas);
+    }
 
     #[test]
-    fn only_the_whole_token_is_accepted() {
-        assert!(is_same(b"secret", b"secret"));
-        assert!(!is_same(b"secret", b"secre") && !is_same(b"secret", b"secreT"));
+    fn the_api_description_suits_code_generators() {
+        let description: Value = serde_json::from_str(API_DESCRIPTION).unwrap();
+        check_schemas(&description);
+        assert_eq!(description["components"]["securitySchemes"]["token"]["scheme"], "bearer");
+        for operations in description["paths"].as_object().unwrap().values() {
+            for operation in operations.as_object().unwrap().values() {
+                assert!(operation["operationId"].is_string(), "{operation}");
+                let needs_token = operation["responses"]["401"].is_object();
+                assert_eq!(operation["security"].is_array(), needs_token, "{operation}");
+            }
+        }
     }
 }

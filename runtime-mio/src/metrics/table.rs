@@ -175,5 +175,6 @@ table! {
         StateKeys "state.keys" Times "Keys, including the root."
         StateSessions "state.sessions" Times "Open sessions."
         StateMemory "state.memory" Bytes "Approximate memory of all keys, values and sessions."
+        StateMemoryLimit "state.memory_limit" Bytes "The memory of all keys, values and sessions at which writes are refused (`Limits.TreeBytes`)."
     }
 }

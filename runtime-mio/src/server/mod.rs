@@ -105,6 +105,7 @@ struct Shared {
     node: NodeId,
     /// Maximum size of a command in bytes.
     command_bytes: usize,
+    max_state_bytes: usize,
     metrics: Arc<Metrics>,
     data_dir: PathBuf,
     disk_probe: Arc<DiskProbe>,

@@ -113,6 +113,7 @@ impl EventLoop {
             Gauge::StateKeys => tree.len(),
             Gauge::StateSessions => tree.sessions(),
             Gauge::StateMemory => tree.bytes(),
+            Gauge::StateMemoryLimit => self.cx.shared.max_state_bytes,
         };
         let gauges = Gauge::ALL.iter().map(|gauge| (*gauge, value(*gauge) as u64)).collect();
         Observation { gauges, log: self.cx.report.recent(), disk: None, status }

@@ -143,7 +143,12 @@ impl fmt::Display for StartError {
                         write!(f, "; another process uses the port, perhaps this node already runs")
                     }
                     io::ErrorKind::AddrNotAvailable => {
-                        write!(f, "; this machine has no such address now: see ListenIp")
+                        write!(
+                            f,
+                            "; this machine does not have that address now: check that Host \
+                             describes this machine, or set Host.ListenIp behind address \
+                             translation"
+                        )
                     }
                     _ => Ok(()),
                 }
@@ -248,6 +253,7 @@ pub(super) fn prepare(
     let shared = Arc::new(Shared {
         node: config.node,
         command_bytes: config.core.limits.command_bytes,
+        max_state_bytes: config.core.limits.state_bytes,
         metrics: Arc::clone(&metrics),
         data_dir: config.data_dir.clone(),
         disk_probe: Arc::default(),
@@ -402,7 +408,7 @@ fn tell_ensemble(
     }
     let voters = membership.voters().count();
     if voters.is_multiple_of(2) {
-        log::warn!("{node}: {voters} voters tolerate no more failures than {}", voters - 1);
+        log::warn!("{node}: {voters} voters survive no more failures than {} would", voters - 1);
     }
 }
 

@@ -59,13 +59,25 @@ pub struct Survey {
 impl Survey {
     /// Queries every endpoint, and every node that the replies name.
     pub fn make(options: &ClientOptions) -> Result<Self, ClientError> {
-        Self::within(None, options)
+        Self::within(None, Vec::new(), options)
+    }
+
+    /// Queries the other members of a node whose status is known. `addr` is its client address.
+    pub(crate) fn around(addr: String, status: Status) -> Result<Self, ClientError> {
+        let membership = status.membership.clone();
+        let members = membership.members().values().map(|member| member.request().to_owned());
+        let mut endpoints: Vec<_> = members.chain([addr.clone()]).collect();
+        let own = Asked { addr, said: Ok(status) };
+        endpoints.extend(hints(&own));
+        endpoints.retain(|endpoint| !endpoint.is_empty());
+        Self::within(membership.cluster(), vec![own], &ClientOptions::new(endpoints))
     }
 
     /// Like [`Self::make`]. But if `cluster` is given, a reply from another ensemble counts as an
-    /// error.
-    pub(crate) fn within(
+    /// error. The addresses in `asked` are not queried again.
+    fn within(
         cluster: Option<ClusterId>,
+        mut asked: Vec<Asked>,
         options: &ClientOptions,
     ) -> Result<Self, ClientError> {
         let ask_all = |addrs: &[String]| {
@@ -80,7 +92,6 @@ impl Survey {
         };
         // Return an error if an endpoint is invalid. This call does not contact any node.
         Client::connect(options.clone())?;
-        let mut asked: Vec<Asked> = Vec::new();
         let mut next = options.endpoints.clone();
         for _ in 0..ROUNDS {
             let known: BTreeSet<_> = asked.iter().map(|a| a.addr.clone()).collect();

@@ -1,0 +1,102 @@
+//! Serves one HTTP connection, and limits its duration.
+
+use super::reply::Reply;
+use super::socket::Socket;
+use super::{Shared, routes};
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::task::yield_now;
+use tokio::time::timeout;
+
+/// Time limit for the head of a request. It also limits how long a connection may be idle.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_HEAD_BYTES: usize = 16 << 10;
+/// Maximum time for which a client may read nothing of a response.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum age at which a connection still accepts requests.
+const MAX_KEEPALIVE_AGE: Duration = Duration::from_secs(300);
+/// Additional time for a request that is still running at this age, such as a large backup.
+const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+const DISCONNECT_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Tells the listener whether it may replace a connection.
+#[derive(Clone, Debug)]
+pub(super) struct Activity {
+    from: SocketAddr,
+    is_probing: Arc<AtomicBool>,
+    /// The client of the latest backup. All connections of the port share this value.
+    latest_backup: Arc<Mutex<Option<SocketAddr>>>,
+}
+
+impl Activity {
+    pub(super) fn new(from: SocketAddr, latest_backup: Arc<Mutex<Option<SocketAddr>>>) -> Self {
+        Self { from, is_probing: Arc::default(), latest_backup }
+    }
+
+    /// Clients cannot use this protection to occupy the port: a probe is answered within a second,
+    /// and only one backup runs at a time.
+    pub(super) fn is_protected(&self) -> bool {
+        let backup = *self.latest_backup.lock().unwrap_or_else(PoisonError::into_inner);
+        self.is_probing.load(Ordering::Relaxed) || backup == Some(self.from)
+    }
+
+    fn begin_backup(&self) {
+        *self.latest_backup.lock().unwrap_or_else(PoisonError::into_inner) = Some(self.from);
+    }
+}
+
+pub(super) async fn serve(stream: TcpStream, activity: Activity, shared: Arc<Shared>) {
+    let stream = Arc::new(stream);
+    let socket = Socket::new(Arc::clone(&stream), WRITE_TIMEOUT);
+    let service = service_fn(|request| respond(&shared, &stream, &activity, request));
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(MAX_HEAD_BYTES);
+    // Tools such as `nc -N` close their sending side after the request.
+    http.half_close(true);
+    let mut connection = pin!(http.serve_connection(TokioIo::new(socket), service));
+    // Ignore errors: they affect only this client, which notices them itself.
+    if timeout(MAX_KEEPALIVE_AGE, connection.as_mut()).await.is_err() {
+        connection.as_mut().graceful_shutdown();
+        let _ = timeout(LAST_REQUEST_TIMEOUT, connection).await;
+    }
+}
+
+async fn respond(
+    shared: &Arc<Shared>,
+    stream: &TcpStream,
+    activity: &Activity,
+    request: Request<Incoming>,
+) -> io::Result<Reply> {
+    // Clients that send many requests at once take turns with the others. They are not protected
+    // meanwhile, or they would be protected all the time.
+    yield_now().await;
+    let path = request.uri().path();
+    let is_backup = path == routes::BACKUP_PATH;
+    let is_read = request.method().is_safe();
+    activity.is_probing.store(routes::PROBE_PATHS.contains(&path), Ordering::Relaxed);
+    let mut answer = pin!(routes::answer(shared, activity.from, request));
+    let reply = loop {
+        if let Ok(reply) = timeout(DISCONNECT_CHECK_INTERVAL, answer.as_mut()).await {
+            break reply;
+        }
+        // A change must not begin long after its client has given up.
+        if !is_read && Socket::is_closed_by_client(stream) {
+            return Err(io::ErrorKind::ConnectionAborted.into());
+        }
+    };
+    activity.is_probing.store(false, Ordering::Relaxed);
+    if is_backup && reply.status().is_success() {
+        activity.begin_backup();
+    }
+    Ok(reply)
+}

@@ -1,0 +1,108 @@
+//! The socket of an HTTP connection. It adds a write timeout, which hyper lacks.
+
+use socket2::SockRef;
+use std::io;
+use std::mem::MaybeUninit;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::time::{Sleep, sleep};
+
+#[derive(Debug)]
+pub(super) struct Socket {
+    /// Shared, so that a request can check whether its client is still connected.
+    stream: Arc<TcpStream>,
+    write_timeout: Duration,
+    /// Runs while writes make no progress.
+    stall_timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl Socket {
+    pub(super) const fn new(stream: Arc<TcpStream>, write_timeout: Duration) -> Self {
+        Self { stream, write_timeout, stall_timer: None }
+    }
+
+    /// True if the client has closed the connection, or only its sending side.
+    pub(super) fn is_closed_by_client(stream: &TcpStream) -> bool {
+        match SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]) {
+            Ok(count) => count == 0,
+            Err(error) => error.kind() != io::ErrorKind::WouldBlock,
+        }
+    }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        loop {
+            ready!(self.stream.poll_read_ready(cx))?;
+            match self.stream.try_read(buffer.initialize_unfilled()) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                result => return Poll::Ready(result.map(|count| buffer.advance(count))),
+            }
+        }
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        while self.stream.poll_write_ready(cx)?.is_ready() {
+            match self.stream.try_write(bytes) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                result => {
+                    self.stall_timer = None;
+                    return Poll::Ready(result);
+                }
+            }
+        }
+        let write_timeout = self.write_timeout;
+        let timer = self.stall_timer.get_or_insert_with(|| Box::pin(sleep(write_timeout)));
+        ready!(timer.as_mut().poll(cx));
+        Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(SockRef::from(&*self.stream).shutdown(std::net::Shutdown::Write))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::future::poll_fn;
+    use tokio::net::TcpListener;
+    use tokio::runtime;
+
+    #[test]
+    fn a_write_fails_if_the_client_reads_nothing() {
+        let runtime = runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(async {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            let stream = Arc::new(listener.accept().await.unwrap().0);
+            assert!(!Socket::is_closed_by_client(&stream));
+            let mut socket = Socket::new(stream, Duration::from_millis(50));
+            let error = loop {
+                let write = poll_fn(|cx| Pin::new(&mut socket).poll_write(cx, &[0; 1 << 16]));
+                if let Err(error) = write.await {
+                    break error;
+                }
+            };
+            assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+        });
+    }
+}
