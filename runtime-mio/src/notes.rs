@@ -55,7 +55,7 @@ fn membership(note: &Note, members: &Membership) -> Option<(Counter, Level, Stri
         return None;
     };
     let text = match missing.as_slice() {
-        [] => format!("the ensemble has not formed yet: all its nodes are running now"),
+        [] => "the ensemble has not formed yet: all its nodes are running now".to_owned(),
         missing => format!(
             "the ensemble has not formed yet: waiting for {}; all {of} nodes must be running \
              for the first start",
