@@ -16,12 +16,13 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 use zabkeeper_core::client::Position;
+use zabkeeper_runtime_mio::build_info::LONG_VERSION;
 use zabkeeper_runtime_mio::config::listening_address;
 use zabkeeper_runtime_mio::exit_code;
 
 /// A small, durable, strongly ordered tree of keys, replicated by Zab.
 #[derive(Debug, Parser)]
-#[command(name = "zabkeeper", version, long_version = env!("ZABKEEPER_VERSION"))]
+#[command(name = "zabkeeper", version, long_version = LONG_VERSION)]
 #[command(max_term_width = 100, after_help = after())]
 pub(crate) struct Cli {
     #[command(subcommand)]

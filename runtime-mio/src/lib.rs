@@ -17,6 +17,7 @@
 pub mod admin;
 pub mod admin_port;
 pub mod backup;
+pub mod build_info;
 pub mod config;
 pub mod exit_code;
 pub mod metrics;

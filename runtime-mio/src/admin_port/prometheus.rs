@@ -1,6 +1,7 @@
 //! The metrics of a node in the text format of Prometheus.
 
 use super::node::Seen;
+use crate::build_info;
 use crate::metrics::{Meaning, Metrics, Span, Spans, Unit};
 use crate::server::Observation;
 use crate::survey::role;
@@ -84,9 +85,9 @@ impl Text {
     }
 
     fn release(&mut self) {
-        let version = [("version", env!("CARGO_PKG_VERSION"))];
-        self.begin("zabkeeper_build_info", "gauge", "The release of this node.");
-        self.sample("zabkeeper_build_info", &version, 1);
+        let labels = [("version", build_info::VERSION), ("commit", build_info::COMMIT)];
+        self.begin("zabkeeper_build_info", "gauge", "The release and the commit of this node.");
+        self.sample("zabkeeper_build_info", &labels, 1);
     }
 
     fn serving(&mut self, serving: bool) {
