@@ -153,26 +153,10 @@ fn commands_of_the_page_on_watches_work() {
 
 #[test]
 fn commands_of_the_readme_work() {
-    let mut steps = steps(&document("README.md"));
-    let ci = document(".ci/run") + &document(".ci/readme");
-    // Commands with `cargo` take a long time, so the project's CI script `.ci/run` runs them
-    // instead.
-    steps.retain(|step| {
-        let by_ci = step.command.starts_with("cargo ");
-        assert!(!by_ci || ci_runs(&ci, &step.command), "{} is run nowhere", step.command);
-        !by_ci
-    });
-    for step in &mut steps {
-        step.command = step.command.replace("target/release/zabkeeper", "zabkeeper");
-    }
+    // `.ci/readme` runs the commands that build the program or need three machines.
+    let steps = steps(&document("README.md"));
     assert!(steps.len() >= 5, "only {} commands were found", steps.len());
     run_all(&steps);
-}
-
-/// True if the CI script contains this command, with or without `--locked`.
-fn ci_runs(ci: &str, command: &str) -> bool {
-    let plain = |text: &str| text.replace(" --locked", "");
-    ci.lines().any(|line| plain(line).contains(&plain(command)))
 }
 
 #[test]
