@@ -264,18 +264,19 @@ fn damage_in_the_state_store_is_always_detected() {
 }
 
 #[test]
+#[ignore = "needs mounts"]
 fn a_read_only_and_a_full_file_system_are_named() {
-    let Some(small) = Mounted::tmpfs("full", "size=256k") else { return };
+    let small = Mounted::tmpfs("full", "size=256k");
     let error =
         open(&small.dir.join("node"), &Options::default(), &bootstrap(1, 3, 1)).err().unwrap();
     let text = error.to_string();
     assert!(text.contains("free space") || text.contains("No space"), "{text}");
-    let Some(mut read_only) = Mounted::tmpfs("read-only", "size=64m") else { return };
+    let mut read_only = Mounted::tmpfs("read-only", "size=64m");
     drop(open_node(&read_only.dir));
     read_only.remount("ro");
     let error = open(&read_only.dir, &Options::default(), &bootstrap(1, 3, 1)).err().unwrap();
     assert!(error.to_string().contains("make the directory writable"), "{error}");
-    let Some(few) = Mounted::tmpfs("inodes", "size=64m,nr_inodes=4") else { return };
+    let few = Mounted::tmpfs("inodes", "size=64m,nr_inodes=4");
     let error = open(&few.dir, &Options::default(), &bootstrap(1, 3, 1)).err().unwrap();
     let text = error.to_string();
     assert!(text.contains("no inodes left") && text.contains(few.dir.to_str().unwrap()), "{text}");

@@ -1,5 +1,5 @@
 //! Tests that storage waits for free space, without an error, if other programs fill the disk. The
-//! tests mount small file systems, so they are skipped unless they run as root.
+//! tests mount small file systems, so they must run as root.
 
 mod storage_common;
 
@@ -83,8 +83,9 @@ fn saved(at: Txid) -> Completion {
 }
 
 #[test]
+#[ignore = "needs mounts"]
 fn a_journal_without_space_waits_until_there_is_some() {
-    let Some(small) = Mounted::tmpfs("journal-waits", "size=64m") else { return };
+    let small = Mounted::tmpfs("journal-waits", "size=64m");
     let mut node = Node::start(&small.dir);
     let filler = Filler::fill(&small.dir);
     // The threads notice the lack of space even if nothing is written.
@@ -107,8 +108,9 @@ fn a_journal_without_space_waits_until_there_is_some() {
 }
 
 #[test]
+#[ignore = "needs mounts"]
 fn checkpoints_and_merges_go_on_when_space_is_freed() {
-    let Some(small) = Mounted::tmpfs("state-waits", "size=160m") else { return };
+    let small = Mounted::tmpfs("state-waits", "size=160m");
     let mut node = Node::start(&small.dir);
     let entries = chain(Position::ZERO, 1, 40, 10);
     node.log(1, &entries);
@@ -131,8 +133,9 @@ fn checkpoints_and_merges_go_on_when_space_is_freed() {
 }
 
 #[test]
+#[ignore = "needs mounts"]
 fn a_discarded_snapshot_releases_its_space_on_a_full_disk() {
-    let Some(small) = Mounted::tmpfs("snapshot-gives-up", "size=160m") else { return };
+    let small = Mounted::tmpfs("snapshot-gives-up", "size=160m");
     let mut node = Node::start(&small.dir);
     node.handle.submit(vec![StorageCommand::StageOpen(1)]);
     for n in 0..300 {
@@ -148,18 +151,20 @@ fn a_discarded_snapshot_releases_its_space_on_a_full_disk() {
 }
 
 #[test]
+#[ignore = "needs mounts"]
 fn a_node_starts_on_a_full_disk_and_deletes_give_space_back() {
     restart_on_a_full_disk("restart", 1);
 }
 
 #[test]
+#[ignore = "needs mounts"]
 fn a_node_starts_on_a_full_disk_again_and_again() {
     restart_on_a_full_disk("restarts", 12);
 }
 
 /// Restarts a node repeatedly. Before each restart, another program uses all free space.
 fn restart_on_a_full_disk(name: &str, restarts: usize) {
-    let Some(small) = Mounted::tmpfs(name, "size=256m") else { return };
+    let small = Mounted::tmpfs(name, "size=256m");
     let entries = chain(Position::ZERO, 1, 40, 1000);
     let names: Vec<String> = (0..60).map(|n| format!("{n:02}")).collect();
     let all = |value: Option<usize>| -> Vec<_> {

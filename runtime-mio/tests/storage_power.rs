@@ -3,7 +3,7 @@
 //! the image, and copies the image.
 //!
 //! The copy contains all flushed data, and any other data that the kernel had already written. The
-//! test needs root and loop devices, and is skipped without them.
+//! test needs root and loop devices.
 
 mod storage_common;
 
@@ -49,15 +49,11 @@ struct Acknowledged {
 }
 
 #[test]
+#[ignore = "needs loop devices"]
 fn after_real_power_cuts_everything_acknowledged_is_there() {
     let scratch = Scratch::new("power");
-    let (outer, inner_image) = match nested(&scratch) {
-        Ok(nested) => nested,
-        Err(why) => {
-            eprintln!("skipped: power cuts need root, loop devices and ext4 tools ({why})");
-            return;
-        }
-    };
+    let (outer, inner_image) =
+        nested(&scratch).expect("power cuts need root, loop devices and ext4 tools");
     let inner = Mounted::image("power-inner", &inner_image).unwrap();
     let dir = inner.dir.join("node");
     let acknowledged = Acknowledged::default();

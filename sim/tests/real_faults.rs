@@ -12,7 +12,7 @@ fn args(binary: PathBuf, seed: u64) -> Args {
 
 #[test]
 fn daemons_keep_their_word_under_real_faults() {
-    let Some(binary) = daemon::daemon() else { return };
+    let binary = daemon::daemon();
     let report = run(&args(binary, 41)).expect("the program runs");
     println!("{report}");
     assert_eq!(report.verdict, Ok(()));
@@ -22,7 +22,7 @@ fn daemons_keep_their_word_under_real_faults() {
 
 #[test]
 fn lost_acknowledged_writes_are_detected() {
-    let Some(binary) = daemon::daemon() else { return };
+    let binary = daemon::daemon();
     let report = run(&Args { canary: true, ..args(binary, 42) }).expect("the program runs");
     println!("{report}");
     let wrong = report.verdict.expect_err("all disks were put back to an earlier state");

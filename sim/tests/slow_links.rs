@@ -13,7 +13,7 @@ fn number(name: &str, otherwise: u64) -> u64 {
 
 #[test]
 fn a_late_node_catches_up_over_a_slow_and_unreliable_link() {
-    let Some(binary) = daemon::daemon() else { return };
+    let binary = daemon::daemon();
     let (state, rate) = (number("STATE", 160_000), number("RATE", 40_000));
     let cut = Duration::from_secs(number("CUT", 1));
     let took = laggard(&binary, state, rate, cut).expect("it gets there");
@@ -26,7 +26,7 @@ fn a_late_node_catches_up_over_a_slow_and_unreliable_link() {
 
 #[test]
 fn a_large_value_on_slow_links_causes_no_election() {
-    let Some(binary) = daemon::daemon() else { return };
+    let binary = daemon::daemon();
     let (bytes, rate) = (number("VALUE", 1 << 20), number("LINK", 250_000));
     let (took, epochs) = large_value(&binary, bytes, rate).expect("it is written");
     println!("{bytes} bytes at {rate} a second: {took:.1?}, {epochs} changes of the leader");

@@ -104,16 +104,27 @@ fn metrics_are_documented_and_alerts_and_charts_use_them() {
         let missing: Vec<_> = used.difference(&existing).collect();
         assert!(!used.is_empty() && missing.is_empty(), "{name} uses {missing:?}");
     }
-    check_with_promtool(&text);
 }
 
-/// Checks metrics and alerts with Prometheus' tool `promtool`, if it is installed.
-fn check_with_promtool(metrics: &str) {
+#[test]
+fn the_metrics_name_the_release_and_the_commit() {
+    let dev = Dev::start(&["--nodes", "1"]);
+    let (_, metrics) = get(&admin(&dev, 0), "/metrics");
+    let printed = dev.run(&["--version"]).out;
+    let words: Vec<_> = printed.trim_end_matches([')', '\n']).split(' ').collect();
+    let (version, commit) = (words[1], words.get(3).unwrap_or(&"unknown"));
+    let line = metrics.lines().find(|line| line.starts_with("zabkeeper_build_info{")).unwrap();
+    assert!(line.contains(&format!("version=\"{version}\",commit=\"{commit}\"")), "{line}");
+}
+
+#[test]
+#[ignore = "needs promtool"]
+fn promtool_accepts_the_metrics_and_the_alerts() {
+    let dev = Dev::start(&["--nodes", "1"]);
+    let (_, metrics) = get(&admin(&dev, 0), "/metrics");
     let alerts = repository().join("contrib/prometheus-alerts.yml");
-    let Ok(checked) = Command::new("promtool").args(["check", "rules"]).arg(alerts).output() else {
-        eprintln!("skipped: promtool is not installed");
-        return;
-    };
+    let checked = Command::new("promtool").args(["check", "rules"]).arg(alerts).output();
+    let checked = checked.expect("promtool is installed");
     assert!(checked.status.success(), "{checked:?}");
     let tests = repository().join("cli/tests/alerts.yml");
     let tested = Command::new("promtool").args(["test", "rules"]).arg(tests).output().unwrap();
@@ -296,23 +307,30 @@ fn broken_and_slow_requests_do_not_disturb_others() {
     drop(idle);
 }
 
-/// Returns the status page as a browser renders it, or `None` if there is no browser.
-fn page(address: &str) -> Option<String> {
+/// Returns the status page as a browser renders it.
+fn page(address: &str) -> String {
     let dir = tempfile::tempdir().unwrap();
     let shown = Command::new("chromium")
         .args(["--headless", "--no-sandbox", "--disable-gpu", "--virtual-time-budget=5000"])
         .arg(format!("--user-data-dir={}", dir.path().display()))
         .args(["--dump-dom", &format!("http://{address}/")])
         .output();
-    let Ok(shown) = shown else {
-        eprintln!("skipped: chromium is not installed");
-        return None;
-    };
-    Some(String::from_utf8_lossy(&shown.stdout).into_owned())
+    String::from_utf8_lossy(&shown.expect("chromium is installed").stdout).into_owned()
 }
 
 #[test]
-fn health_and_page_show_a_lost_leader_and_a_lost_majority() {
+fn health_checks_show_a_lost_leader_and_a_lost_majority() {
+    lose_leader_and_majority(|_| None);
+}
+
+#[test]
+#[ignore = "needs chromium"]
+fn the_page_shows_a_lost_leader() {
+    lose_leader_and_majority(|address| Some(page(address)));
+}
+
+/// `page` returns the rendered status page, if the test checks it.
+fn lose_leader_and_majority(page: impl Fn(&str) -> Option<String>) {
     let dev = Dev::start(&[]);
     let is_ready = |index: &usize| get(&admin(&dev, *index), "/readyz").0 == 200;
     eventually("all nodes are ready", || (0..3).all(|index| is_ready(&index)));

@@ -107,15 +107,13 @@ fn a_command_gets_signals_that_do_not_ask_it_to_stop() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_command_that_may_not_be_signalled_is_not_reported_as_stopped() {
     // Without the capability `CAP_KILL`, even root may not signal the processes of another user.
     let weak = ["setpriv", "--bounding-set", "-kill"];
     let other = ["setpriv", "--reuid", "65534", "--clear-groups"];
     let tried = Command::new(weak[0]).args(&weak[1..]).args(other).arg("true").status();
-    if !tried.is_ok_and(|status| status.success()) {
-        println!("skipped: changing the user needs setpriv and root");
-        return;
-    }
+    assert!(tried.is_ok_and(|status| status.success()), "changing the user needs setpriv and root");
     let dev = Dev::start(&["--nodes", "1"]);
     let script = "echo held >&2; read line; echo finished >&2";
     let args = [&["lock", "a", "--"][..], &other, &["sh", "-c", script]].concat();

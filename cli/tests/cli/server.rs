@@ -374,11 +374,9 @@ fn data_is_private_and_beside_the_configuration_file() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn the_names_of_new_directories_are_flushed_where_they_stand() {
-    if Command::new("strace").arg("-V").output().is_err() {
-        println!("skipped: strace is not installed");
-        return;
-    }
+    Command::new("strace").arg("-V").output().expect("strace is installed");
     let dir = tempfile::tempdir().unwrap();
     let (file, _) = single(dir.path());
     let trace = dir.path().join("trace");

@@ -43,7 +43,8 @@ pub(crate) fn zabkeeper(args: &[&str]) -> Command {
         .env_remove("ZABKEEPER_ENDPOINTS")
         .env_remove("ZABKEEPER_TIMEOUT")
         .env("RUST_LOG", "warn")
-        .stdin(Stdio::null());
+        .stdin(Stdio::null())
+        .stderr(Stdio::piped());
     command
 }
 
@@ -51,6 +52,7 @@ pub(crate) fn zabkeeper(args: &[&str]) -> Command {
 pub(crate) fn wrapped(wrapper: &[&str], command: &Command) -> Command {
     let mut outer = Command::new(wrapper[0]);
     outer.args(&wrapper[1..]).arg(command.get_program()).args(command.get_args());
+    outer.stderr(Stdio::piped());
     for (name, value) in command.get_envs() {
         match value {
             Some(value) => outer.env(name, value),
@@ -85,9 +87,17 @@ impl Process {
         Self::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()))
     }
 
-    /// Starts a process with the given stdin, and reads its stdout.
+    /// Starts a process with the given stdin, and reads its stdout. A piped stderr becomes part of
+    /// the test's output, which cargo shows only if the test fails.
     pub(crate) fn spawn(command: &mut Command) -> Self {
         let mut child = command.spawn().expect("the program starts");
+        if let Some(stderr) = child.stderr.take() {
+            thread::spawn(move || {
+                for line in BufReader::new(stderr).split(b'\n').map_while(Result::ok) {
+                    eprintln!("{}", String::from_utf8_lossy(&line));
+                }
+            });
+        }
         let lines = lines(child.stdout.take().expect("stdout is piped"));
         Self { child, lines }
     }

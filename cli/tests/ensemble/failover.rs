@@ -262,11 +262,9 @@ fn wall_clock() -> f64 {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn writes_are_flushed_on_a_quorum_before_they_are_answered() {
-    if !has("strace") {
-        println!("skipped: strace is not installed");
-        return;
-    }
+    assert!(has("strace"), "strace is not installed");
     let mut ensemble = Ensemble::start_traced();
     ensemble.until_equal(&[0, 1, 2]);
     let mut client = ensemble.client(&[0, 1, 2]);

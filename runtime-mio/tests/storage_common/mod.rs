@@ -48,13 +48,12 @@ pub(crate) struct Mounted {
 }
 
 impl Mounted {
-    pub(crate) fn tmpfs(name: &str, options: &str) -> Option<Self> {
+    pub(crate) fn tmpfs(name: &str, options: &str) -> Self {
         let mount = Scratch::new(name);
         if let Err(why) = run("mount", &["-t", "tmpfs", "-o", options, "tmpfs", &text(&mount)]) {
-            eprintln!("skipped: cannot mount a tmpfs ({why})");
-            return None;
+            panic!("mounting a tmpfs needs root: {why}");
         }
-        Some(Self { dir: mount.to_path_buf(), mount: Some(mount) })
+        Self { dir: mount.to_path_buf(), mount: Some(mount) }
     }
 
     /// Mounts the image of a file system. If mounting fails, returns the reason as an error.

@@ -81,12 +81,10 @@ fn a_run_that_keeps_nothing_records_nothing() {
 }
 
 #[test]
+#[ignore = "needs chromium"]
 fn a_browser_runs_the_page_without_an_error() {
     let browser = PathBuf::from("/usr/bin/chromium");
-    if !browser.exists() {
-        println!("skipped: {} is not installed", browser.display());
-        return;
-    }
+    assert!(browser.exists(), "{} is not installed", browser.display());
     let (report, nodes, text) = drawn(1, Some("AckAtAppend"));
     // The page shows script errors in its title, where the test finds them.
     let trap = "<script>addEventListener('error', e => document.title = 'ERROR ' + e.message)\
