@@ -246,6 +246,7 @@ fn signals_that_were_ignored_when_it_started_stay_ignored() {
     let (file, request) = single(dir.path());
     let server = format!("exec {} server --config {file}", env!("CARGO_BIN_EXE_zabkeeper"));
     let mut shell = Command::new("sh");
+    shell.stderr(Stdio::piped());
     let mut process = Process::start(shell.args(["-c", &format!("trap '' HUP INT; {server}")]));
     process.line(|line| line.starts_with("ready "));
     process.signal("HUP");
@@ -382,6 +383,7 @@ fn the_names_of_new_directories_are_flushed_where_they_stand() {
     let trace = dir.path().join("trace");
     let data = dir.path().join("new/and/new");
     let mut command = Command::new("strace");
+    command.stderr(Stdio::piped());
     command.args(["-f", "-y", "-e", "trace=fsync", "-o"]).arg(&trace);
     let data_dir = data.to_str().unwrap();
     let args = ["server", "--config", &file, "--data-dir", data_dir, "--watch-stdin"];
