@@ -80,6 +80,15 @@ impl Caller {
         }
     }
 
+    /// Ends all requests as if their deadlines had passed. The runtime calls this if it knows that
+    /// waiting is useless.
+    pub fn expire_all(&mut self, out: &mut Vec<Action<Op, Answer>>) {
+        match self {
+            Self::Plain(client) => client.expire_all(out),
+            Self::Session(session) => session.expire_all(out),
+        }
+    }
+
     /// Time at which the runtime must pass the next [`Event::Tick`], unless another event comes
     /// first.
     pub fn deadline(&self) -> Option<Instant> {

@@ -7,6 +7,9 @@ use crate::words::{ClusterId, ConnId, End, Instant, Operation, RefuseReason, Rev
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
+/// The text of [`End::Invalid`] for a request that contains a revision of an earlier ensemble.
+pub const ENSEMBLE_REPLACED: &str = "the request refers to an ensemble that was set up again";
+
 impl<O: Operation> Client<O> {
     /// Ensemble to which the client is connected, or was last connected. `None` if no node has
     /// reported its ensemble yet.
@@ -24,6 +27,7 @@ impl<O: Operation> Client<O> {
         out: &mut Vec<Action<O, R>>,
     ) {
         self.now = self.now.max(now);
+        let is_leaderless = matches!(ensemble, NodeEnsemble::Idle(_));
         let ensemble = ensemble.for_client_of(self.ensemble);
         if self.is_connecting(conn)
             && let NodeEnsemble::Of(ensemble) = ensemble
@@ -33,7 +37,7 @@ impl<O: Operation> Client<O> {
             self.seen = Revision::ZERO;
             self.close_all(out);
         }
-        self.connected(conn, ensemble != NodeEnsemble::Unformed);
+        self.connected(conn, ensemble != NodeEnsemble::Unformed, is_leaderless);
         self.proceed(out);
     }
 
@@ -81,7 +85,7 @@ impl<O: Operation> Client<O> {
     pub(super) fn drop_foreign<R>(&mut self, pending: Pending<O>, out: &mut Vec<Action<O, R>>) {
         let end = match pending.open > 0 && pending.op.has_effect() {
             true => End::Unknown,
-            false => End::Invalid("the ensemble was set up again since".to_string()),
+            false => End::Invalid(ENSEMBLE_REPLACED.to_string()),
         };
         self.done(pending, end, out);
     }

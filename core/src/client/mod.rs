@@ -6,6 +6,8 @@
 //!   again, because it could then take effect twice.
 //! - Commands that can safely be repeated, such as the end of a session, are retried at other
 //!   endpoints until their deadline. The same applies to reads, unsent writes and refused requests.
+//! - After a refusal, the client opens a new connection even if it has a single endpoint, because
+//!   several nodes may be behind that endpoint.
 //! - A connection that is silent for [`Config::attempt_timeout`] gets no new requests. Its reads
 //!   are retried on other connections, and its writes continue to wait for their answers. A slow
 //!   transfer does not count as silence, because a retry would have to start it again. The only
@@ -45,13 +47,14 @@ mod types;
 mod watch;
 
 pub use caller::Caller;
+pub use ensemble::ENSEMBLE_REPLACED;
 pub use position::{Position, PositionError};
 pub use session::{Session, SessionConfig, SessionState};
 pub use talk::{GREETING_WAIT, NodeEnsemble, Talk, Told};
 pub use types::{Action, Config, Event};
 pub use watch::{Heard, Watcher};
 
-/// Minimum timeout that is sent to a node if there are several endpoints, in microseconds.
+/// Minimum timeout that is sent to a node if there may be other nodes to try, in microseconds.
 /// Normally, the timeout is half of the remaining time, so that the client can then try another
 /// node. If less time remains than this minimum, the timeout is the whole remaining time.
 const HALVED: u64 = 1_000_000;
@@ -106,6 +109,9 @@ struct Conn<O> {
     /// False if the node does not belong to an ensemble yet. Such a node cannot answer most
     /// requests.
     serves: bool,
+    /// True if the node had no leader when the connection was opened, and has executed no request
+    /// since.
+    is_leaderless: bool,
 }
 
 impl<O> Conn<O> {
@@ -238,7 +244,7 @@ impl<O: Operation> Client<O> {
                 let pending = Pending { id, place, op, deadline, refused, taken, open, ensemble };
                 self.queue.push_back(pending);
             }
-            Event::Connected(conn) => self.connected(conn, true),
+            Event::Connected(conn) => self.connected(conn, true, false),
             Event::ConnectFailed(conn) => self.connect_failed(conn),
             Event::Received { conn, end } => self.received(conn, end, out),
             Event::Closed(conn) => self.lost(conn, out),
@@ -258,12 +264,13 @@ impl<O: Operation> Client<O> {
         self.send(out);
     }
 
-    fn connected(&mut self, conn: ConnId, serves: bool) {
+    fn connected(&mut self, conn: ConnId, serves: bool, is_leaderless: bool) {
         if self.is_connecting(conn) {
             self.link = Link::Open(conn);
             self.late = 0;
             let (sent, heard) = (VecDeque::new(), self.now);
-            self.conns.insert(conn, Conn { sent, ended: 0, heard, given_up: false, serves });
+            let opened = Conn { sent, ended: 0, heard, given_up: false, serves, is_leaderless };
+            self.conns.insert(conn, opened);
         }
     }
 
@@ -300,6 +307,7 @@ impl<O: Operation> Client<O> {
         };
         let heard = mem::replace(&mut conn.heard, self.now);
         let serves = conn.serves;
+        conn.is_leaderless &= !matches!(end, End::Done { .. });
         conn.ended = conn.ended.saturating_sub(1);
         let Some(sent) = conn.sent.pop_front() else {
             // No request waits for this answer. So the client can no longer tell to which request
@@ -393,13 +401,15 @@ impl<O: Operation> Client<O> {
         self.done(pending, if unknown { End::Unknown } else { end }, out);
     }
 
-    /// Queues a request for a retry after a pause, at another endpoint if there is one. The current
-    /// connection stays open for its other requests.
+    /// Queues a request for a retry after a pause, on a new connection. The current connection
+    /// stays open for its other requests.
     fn retry(&mut self, conn: ConnId, pending: Pending<O>) {
+        // A busy node works, and new connections would only add to its load.
+        let stays = self.config.endpoints == 1 && pending.refused == Some(RefuseReason::Busy);
         self.queue_again(pending);
         // A series of refusals on one connection causes a single pause.
         if self.link == Link::Open(conn) && self.resume <= self.now {
-            if self.config.endpoints > 1 {
+            if !stays {
                 self.leave();
             }
             self.pause();
@@ -527,6 +537,14 @@ impl<O: Operation> Client<O> {
         }
     }
 
+    /// Ends all requests as if their deadlines had passed.
+    fn expire_all<R>(&mut self, out: &mut Vec<Action<O, R>>) {
+        while let Some((deadline, id)) = self.deadlines.first().copied() {
+            self.expire(deadline, id, out);
+        }
+        self.close_unused(out);
+    }
+
     fn expire<R>(&mut self, deadline: Instant, id: Ticket, out: &mut Vec<Action<O, R>>) {
         self.deadlines.remove(&(deadline, id));
         let ours = |pending: &Pending<O>| pending.id == id;
@@ -607,6 +625,7 @@ impl<O: Operation> Client<O> {
         }
         let Some(conn) = self.conns.get(&id) else { return };
         let serves = conn.serves;
+        let may_switch = self.config.endpoints > 1 || conn.is_leaderless;
         let mut after_watch = conn.sent.back().is_some_and(|last| last.is_watch);
         for mut pending in mem::take(&mut self.queue) {
             if after_watch || !serves && !self.suits_unformed(&pending.op) {
@@ -619,7 +638,7 @@ impl<O: Operation> Client<O> {
             }
             let mut op = pending.op.clone();
             op.see(self.seen);
-            let wait = self.config.told(pending.deadline.since(self.now));
+            let wait = self.config.told(pending.deadline.since(self.now), may_switch);
             out.push(Action::Send { conn: id, id: pending.id, op, wait });
             pending.open += 1;
             pending.ensemble = self.ensemble;
@@ -636,15 +655,11 @@ impl Config {
     /// Returns the timeout to send to a node for a request. `left` is the time until the caller's
     /// deadline.
     ///
-    /// A node without a leader holds the request until this timeout. If there are several
-    /// endpoints, the timeout is usually half of the remaining time, so that the client can then
-    /// try another node.
-    fn told(&self, left: Micros) -> Micros {
+    /// A node without a leader holds the request until this timeout. With `may_switch`, the timeout
+    /// is usually half of the remaining time, so that the client can then try another node.
+    fn told(&self, left: Micros, may_switch: bool) -> Micros {
         let left = left.get() - self.margin.get().min(left.get() / 8);
-        let told = match self.endpoints {
-            1 => left,
-            _ => (left / 2).max(left.min(HALVED)),
-        };
+        let told = if may_switch { (left / 2).max(left.min(HALVED)) } else { left };
         Micros::new(told.max(LEAST))
     }
 }

@@ -286,7 +286,7 @@ impl Session {
 
     /// Ends expired requests, and sends all requests that are due.
     fn proceed(&mut self, out: &mut Vec<Action<Op, Answer>>) {
-        self.expire(out);
+        self.expire(self.now, out);
         self.open(out);
         if self.state != SessionState::Opening {
             for (id, op, deadline) in core::mem::take(&mut self.held) {
@@ -431,9 +431,16 @@ impl Session {
         }
     }
 
-    /// Ends requests that have reached their deadline.
-    fn expire(&mut self, out: &mut Vec<Action<Op, Answer>>) {
-        let now = self.now;
+    /// Ends all requests as if their deadlines had passed. The session itself continues.
+    pub(super) fn expire_all(&mut self, out: &mut Vec<Action<Op, Answer>>) {
+        let mut actions = Vec::new();
+        self.client.expire_all(&mut actions);
+        self.take_actions(actions, out);
+        self.expire(Instant::from_micros(u64::MAX), out);
+    }
+
+    /// Ends requests whose deadline is not later than `now`.
+    fn expire(&mut self, now: Instant, out: &mut Vec<Action<Op, Answer>>) {
         let late = End::Refused(self.refused.unwrap_or(RefuseReason::TimedOut));
         for (id, ..) in self.held.extract_if(.., |(_, _, deadline)| *deadline <= now) {
             out.push(Action::Done { id, end: late.clone() });

@@ -235,14 +235,30 @@ fn refused_requests_are_retried_elsewhere_until_the_deadline() {
 }
 
 #[test]
-fn the_only_endpoint_is_asked_again_on_the_same_connection() {
+fn the_only_endpoint_gets_a_new_connection_if_its_node_cannot_serve() {
+    for why in ["no-leader", "stopping", "full", "unknown"] {
+        run(
+            1,
+            &format!(
+                "0 read t1 9000 : connect c1 e0
+                 1 connected c1 : send c1 t1
+                 2 {why} c1 : close c1
+                 * tick : connect c2 e0
+                 50 connected c2 : send c2 t1"
+            ),
+        );
+    }
+}
+
+#[test]
+fn a_busy_node_at_the_only_endpoint_is_asked_again_on_the_same_connection() {
     run(
         1,
         "0 write t1 9000 : connect c1 e0
          0 write t2 9000 :
          1 connected c1 : send c1 t1, send c1 t2
-         2 no-leader c1 :
-         2 no-leader c1 :
+         2 busy c1 :
+         2 busy c1 :
          * tick : send c1 t1, send c1 t2",
     );
 }

@@ -4,13 +4,16 @@
 use super::ms;
 use super::sessions::{World, done, path};
 use crate::client::{
-    Action, Caller, Client, Config, Event, Heard, NodeEnsemble, Position, SessionState, Watcher,
+    Action, Caller, Client, Config, Event, Heard, NodeEnsemble, Position, SessionConfig,
+    SessionState, Watcher,
 };
 use crate::store::{
-    Answer, Attachment, Changes, Command, Op, Query, Reach, SessionCommand, SessionError, Then,
-    Watch,
+    Answer, Attachment, Changes, Command, Op, Query, Reach, Secret, SessionCommand, SessionError,
+    Then, Watch,
 };
-use crate::words::{ClusterId, ConnId, End, ReadLevel, RefuseReason, Revision, SessionId, Ticket};
+use crate::words::{
+    ClusterId, ConnId, End, Micros, ReadLevel, RefuseReason, Revision, SessionId, Ticket,
+};
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -111,6 +114,45 @@ fn a_probe_works_before_the_ensemble_has_formed() {
     client.handle(ms(900), Event::Tick, &mut out);
     client.connected_to(ms(901), ConnId::new(2), NodeEnsemble::Unformed, &mut out);
     assert!(!sent(&out).contains(&&local_read()), "{out:?}");
+}
+
+#[test]
+fn a_leaderless_node_at_the_only_endpoint_gets_half_of_the_time() {
+    let wait_millis = |ensemble| {
+        let mut client = Client::new(Config::new(1), 7, ms(0));
+        let mut out = Vec::new();
+        client.handle(ms(0), submit(1, local_read()), &mut out);
+        client.connected_to(ms(0), ConnId::new(1), ensemble, &mut out);
+        let Some(Action::Send { wait, .. }) = out.last() else { panic!("{out:?}") };
+        wait.get() / 1000
+    };
+    assert_eq!(wait_millis(FIRST), 4_800);
+    assert_eq!(wait_millis(NodeEnsemble::Idle(ClusterId::new(1))), 2_400);
+}
+
+#[test]
+fn requests_that_are_expired_early_are_never_sent() {
+    let session = SessionConfig {
+        timeout: Micros::millis(10_000),
+        secret: Secret::new([7; 16]),
+        resume: None,
+    };
+    for session in [None, Some(session)] {
+        let mut client = Caller::new(Config::new(1), session, 7, ms(0));
+        let mut out = Vec::new();
+        let write = Command::Set { path: path("a"), value: b"b".as_slice().into() };
+        client.handle(ms(0), submit(1, Op::Write(write)), &mut out);
+        client.handle(ms(0), submit(2, local_read()), &mut out);
+        out.clear();
+        client.expire_all(&mut out);
+        for id in [1, 2].map(Ticket::new) {
+            let end = End::Refused(RefuseReason::TimedOut);
+            assert!(out.contains(&Action::Done { id, end }), "{out:?}");
+        }
+        assert_eq!(client.pending(), 0);
+        client.connected_to(ms(1), ConnId::new(1), FIRST, &mut out);
+        assert_eq!(sent(&out), [&Op::Status; 0]);
+    }
 }
 
 #[test]
