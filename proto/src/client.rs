@@ -46,6 +46,18 @@ pub fn encode_request(request: &ClientRequest, out: &mut Vec<u8>) {
     frame::write(out, Kind::Request, &wire::ClientRequest::from(request));
 }
 
+/// Like [`encode_request`], for a status request that subscribes to the membership: the node sends
+/// its status with the id `members_id` whenever the membership changes.
+pub fn encode_subscription(request: &ClientRequest, members_id: u64, out: &mut Vec<u8>) {
+    frame::write(out, Kind::Request, &wire::ClientRequest { members_id, ..request.into() });
+}
+
+/// The `members_id` of a request, if it has one. See [`encode_subscription`].
+pub fn members_id(frame: &Frame<'_>) -> Option<u64> {
+    let request = wire::ClientRequest::decode(frame.body()).ok()?;
+    (request.members_id != 0).then_some(request.members_id)
+}
+
 /// Decodes the request in a frame.
 ///
 /// If this fails, [`request_id`] may still return the request's id. The node can then reply with
@@ -138,6 +150,7 @@ impl From<&ClientRequest> for wire::ClientRequest {
         Self {
             id: request.id,
             timeout_ms: request.timeout_ms,
+            members_id: 0,
             op: Some(match &request.op {
                 Op::Write(command) => Wire::Write(command.into()),
                 Op::Read { query, level } => Wire::Read(wire::Read {

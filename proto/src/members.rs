@@ -26,7 +26,7 @@ pub enum AdminCall {
 pub fn encode_admin(id: u64, call: &AdminCall, out: &mut Vec<u8>) {
     let admin = wire::AdminRequest { request: Some(call.into()) };
     let op = Some(wire::client_request::Op::Admin(admin));
-    frame::write(out, Kind::Request, &wire::ClientRequest { id, timeout_ms: 0, op });
+    frame::write(out, Kind::Request, &wire::ClientRequest { id, timeout_ms: 0, members_id: 0, op });
 }
 
 /// Decodes an operator's request and its id. `None` if the frame contains another kind of request.

@@ -20,7 +20,7 @@ fn peer(message: wire::peer_message::Message) -> DecodeError {
 }
 
 fn request(op: Option<wire::client_request::Op>) -> DecodeError {
-    let request = wire::ClientRequest { id: 7, timeout_ms: 1, op };
+    let request = wire::ClientRequest { id: 7, timeout_ms: 1, members_id: 0, op };
     let bytes = framed(|out| frame::write(out, Kind::Request, &request));
     let frame = parsed(&bytes, Kind::Request);
     assert_eq!(client::request_id(&frame), Some(7));

@@ -828,6 +828,10 @@ pub struct ClientRequest {
     /// After this time, the client no longer waits for a reply.
     #[prost(uint32, tag = "2")]
     pub timeout_ms: u32,
+    /// Only for `status`. If not 0, the node also sends its status with this id whenever the membership
+    /// changes, between other replies. Nodes before release 0.3.0 skip this field.
+    #[prost(uint64, tag = "3")]
+    pub members_id: u64,
     #[prost(oneof = "client_request::Op", tags = "10, 11, 12, 13")]
     pub op: ::core::option::Option<client_request::Op>,
 }

@@ -76,6 +76,7 @@ impl Handler for Clients {
     fn write(&mut self, cx: &mut Cx) {
         let now = cx.now.at;
         self.service.write(now, &mut self.links.begin(cx));
+        self.links.announce_members(cx);
     }
 
     fn is_busy(&self, cx: &Cx) -> bool {

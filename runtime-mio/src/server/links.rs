@@ -11,12 +11,13 @@ use log::Level;
 use mio::event::Event as Report;
 use mio::net::TcpStream;
 use std::io;
+use std::mem;
 use std::net::SocketAddr;
 use std::time::Duration;
 use zabkeeper_client::parts::Clock;
 use zabkeeper_core::service::{Arrived, Fault, Received, Reply, Sent, Transport};
 use zabkeeper_core::store::Answer;
-use zabkeeper_core::words::{ConnId, End, RefuseReason, place_of};
+use zabkeeper_core::words::{ConnId, End, RefuseReason, Txid, place_of};
 use zabkeeper_core::zab::{ChangeError, Event, Status};
 use zabkeeper_proto::{AdminCall, Replies};
 
@@ -30,6 +31,8 @@ pub(super) struct Links {
     /// The socket of each client, at the index that [`place_of`] returns for its connection.
     sockets: Vec<Option<Socket>>,
     replies: Replies,
+    /// The version of the membership of which subscribers were last notified.
+    members_version: Txid,
 }
 
 struct Socket {
@@ -39,6 +42,8 @@ struct Socket {
     /// Number of bytes of an oversized request that have not arrived yet. They are discarded on
     /// arrival.
     skip: usize,
+    /// The id for notifications, if the client has subscribed to the membership.
+    members_id: Option<u64>,
 }
 
 /// Access to the sockets during one phase of the event loop's turn, for a limited time.
@@ -66,7 +71,7 @@ impl Links {
             self.sockets.resize_with(at + 1, || None);
         }
         if let Some(socket) = self.sockets.get_mut(at) {
-            *socket = Some(Socket { conn, id, waits: Waits::default(), skip: 0 });
+            *socket = Some(Socket { conn, id, waits: Waits::default(), skip: 0, members_id: None });
         }
         Ok(())
     }
@@ -79,6 +84,27 @@ impl Links {
     /// Begins a phase of the turn.
     pub(super) fn begin<'a>(&'a mut self, cx: &'a mut Cx) -> Phase<'a> {
         Phase { links: self, cx, begun: None }
+    }
+
+    /// Sends the node's status to all subscribers if the membership has changed. All nodes that a
+    /// client knows may be removed before it would ask for the members again.
+    pub(super) fn announce_members(&mut self, cx: &Cx) {
+        let version = cx.replica.node().ensemble().committed().version();
+        if mem::replace(&mut self.members_version, version) == version {
+            return;
+        }
+        let status = cx.status();
+        let end = End::Done { revision: status.revision, answer: Answer::Status(Box::new(status)) };
+        for socket in self.sockets.iter_mut().flatten() {
+            let Some(id) = socket.members_id else { continue };
+            // The service writes to a connection only if it knows of a backlog.
+            let has_backlog = socket.conn.backlog() > 0;
+            self.replies.encode_end(id, &end, socket.conn.output());
+            if !has_backlog {
+                // If the connection is broken, the service notices it at the next read.
+                let _ = socket.conn.write();
+            }
+        }
     }
 
     fn socket(&mut self, id: ConnId) -> Option<&mut Socket> {
@@ -114,7 +140,7 @@ impl Transport for Phase<'_> {
         if unread.is_empty() {
             return Received::Partial(0);
         }
-        let wire::Request { mut asked, admin, size, more } = match wire::request(unread, limit) {
+        let request = match wire::request(unread, limit) {
             Ok(Some(request)) => request,
             Ok(None) => return Received::Partial(unread.len() + wire::missing(unread, limit)),
             Err(error) => {
@@ -130,6 +156,8 @@ impl Transport for Phase<'_> {
                 return Received::Invalid;
             }
         };
+        let wire::Request { mut asked, admin, members_id, size, more } = request;
+        socket.members_id = members_id.or(socket.members_id);
         socket.conn.consume(size);
         socket.skip = more;
         let span = asked.op.as_ref().map_or(Span::ClientRead, waits::span_of);
@@ -146,7 +174,7 @@ impl Transport for Phase<'_> {
     }
 
     fn reply(&mut self, conn: ConnId, reply: Reply<'_>) -> usize {
-        let Links { sockets, replies } = &mut *self.links;
+        let Links { sockets, replies, .. } = &mut *self.links;
         let socket = sockets.get_mut(place_of(conn)).and_then(Option::as_mut);
         let Some(socket) = socket.filter(|socket| socket.id == conn) else { return 0 };
         let Reply { id, end, is_event } = reply;

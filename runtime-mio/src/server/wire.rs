@@ -63,6 +63,8 @@ pub(super) struct Request {
     /// The operator's command, if the request contains one. In this case, `asked` is a status
     /// query, because the node answers an accepted command with its status.
     pub(super) admin: Option<AdminCall>,
+    /// The id with which the client wants to be notified of changes of the membership.
+    pub(super) members_id: Option<u64>,
     /// Number of bytes to remove from the buffer.
     pub(super) size: usize,
     /// Number of bytes of an oversized request that have not arrived yet and must be skipped.
@@ -87,7 +89,13 @@ pub(super) fn request(bytes: &[u8], command_bytes: usize) -> Result<Option<Reque
     if bytes > limit {
         let id = client::id_at_start(found.body());
         let asked = Asked { bytes: limit, ..unasked(id, End::Refused(RefuseReason::TooLarge)) };
-        return Ok(Some(Request { asked, admin: None, size: found.consumed(), more: 0 }));
+        return Ok(Some(Request {
+            asked,
+            admin: None,
+            members_id: None,
+            size: found.consumed(),
+            more: 0,
+        }));
     }
     let mut admin = None;
     let asked = match client::decode_request(&found) {
@@ -106,7 +114,9 @@ pub(super) fn request(bytes: &[u8], command_bytes: usize) -> Result<Option<Reque
             (_, None) => return Err(error.into()),
         },
     };
-    Ok(Some(Request { asked, admin, size: found.consumed(), more: 0 }))
+    let is_status = matches!(asked.op, Ok(Op::Status));
+    let members_id = if is_status { client::members_id(&found) } else { None };
+    Ok(Some(Request { asked, admin, members_id, size: found.consumed(), more: 0 }))
 }
 
 /// A request that is not executed, but answered with the result `end`.
@@ -125,7 +135,7 @@ fn too_long(bytes: &[u8], len: usize) -> Option<Request> {
     let start = bytes.get(frame::HEADER..)?.first_chunk::<ID_WITHIN>()?;
     let (size, more) = (frame::HEADER + start.len(), len - start.len());
     let asked = unasked(client::id_at_start(start), End::Refused(RefuseReason::TooLarge));
-    Some(Request { asked, admin: None, size, more })
+    Some(Request { asked, admin: None, members_id: None, size, more })
 }
 
 /// Appends a message between nodes to `out`, encoded in the given protocol version.
