@@ -69,8 +69,12 @@ impl From<ClientError> for Failure {
             ClientError::Unknown => UNKNOWN,
             // Later versions of the library may add variants to `ClientError`. These variants get
             // the exit code for an incompatible node.
-            ClientError::Invalid(_) | _ => INVALID,
+            ClientError::Invalid(_) | ClientError::MixedEnsembles(_) | _ => INVALID,
         };
+        if let ClientError::Unreachable(_) = error {
+            let hint = "with --endpoints. To try Zabkeeper, run `zabkeeper dev`";
+            return Self::new(code, format_args!("{error} {hint}"));
+        }
         Self::new(code, error)
     }
 }

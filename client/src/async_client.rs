@@ -1,5 +1,6 @@
 //! A client for async programs. It works with any async runtime.
 
+use super::sockets::check_process;
 use super::typed::Typed;
 use super::{
     Asked, Canceller, ClientError, ClientOptions, Compared, Done, Heard, Listing, Read, Shared,
@@ -158,6 +159,8 @@ pub struct AsyncWatching {
     queue: Arc<Queue>,
     canceller: Canceller,
     position: Option<Position>,
+    /// Id of the process in which the watch's thread runs.
+    process: u32,
 }
 
 /// The reports that the watch's thread has received, but the program has not read yet.
@@ -245,13 +248,13 @@ impl AsyncWatching {
             .name("zabkeeper watch".to_owned())
             .spawn(run)
             .map_err(|error| ClientError::Options(format!("cannot start a thread: {error}")))?;
-        Ok(Self { queue, canceller, position })
+        Ok(Self { queue, canceller, position, process: std::process::id() })
     }
 
     /// Waits for the next report. An error ends the watch: all later calls return `None`. If the
     /// returned future is dropped, no report is lost.
     pub async fn next(&mut self) -> Option<Result<Heard, ClientError>> {
-        let queue = &self.queue;
+        let (queue, process) = (&self.queue, self.process);
         let report = poll_fn(|cx| {
             let mut state = queue.lock();
             if let Some(report) = state.waiting.pop_front() {
@@ -260,6 +263,10 @@ impl AsyncWatching {
             }
             if state.closed {
                 return Poll::Ready(None);
+            }
+            if let Err(error) = check_process(process) {
+                state.closed = true;
+                return Poll::Ready(Some((Err(ClientError::sockets(error)), None)));
             }
             state.waker = Some(cx.waker().clone());
             Poll::Pending
@@ -280,5 +287,27 @@ impl Drop for AsyncWatching {
     fn drop(&mut self) {
         self.queue.close();
         self.canceller.cancel();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::net::TcpListener;
+    use std::pin::pin;
+    use zabkeeper_core::store::Reach;
+
+    #[test]
+    fn a_watch_that_is_used_after_a_fork_ends_with_an_error() {
+        let node = TcpListener::bind("127.0.0.1:0").unwrap();
+        let options = ClientOptions::new(vec![node.local_addr().unwrap().to_string()]);
+        let watch = Watch { path: Path::root(), reach: Reach::Node, values: false };
+        let mut watching = AsyncWatching::start(options, watch).unwrap();
+        // No process of a program has this id, so the watch behaves as in a forked child.
+        watching.process = 0;
+        let mut next = || pin!(watching.next()).poll(&mut Context::from_waker(Waker::noop()));
+        let Poll::Ready(Some(Err(error))) = next() else { panic!("the watch waits") };
+        assert!(error.to_string().contains("after a fork"), "{error}");
+        assert_eq!(next(), Poll::Ready(None));
     }
 }

@@ -38,6 +38,7 @@ const KEEPALIVE: Duration = Duration::from_secs(30);
 const PROBE: Duration = Duration::from_secs(10);
 const PROBES: u32 = 3;
 /// The connection ends if sent data is not acknowledged within this time.
+#[cfg(any(target_os = "linux", target_os = "android"))]
 const UNACKNOWLEDGED: Duration = Duration::from_secs(60);
 
 /// A non-blocking TCP connection with a receive buffer and a send buffer.
@@ -93,7 +94,9 @@ impl Conn {
         token: Token,
         registry: &Registry,
     ) -> io::Result<Self> {
-        let interest = Interest::READABLE | Interest::WRITABLE | Interest::PRIORITY;
+        let interest = Interest::READABLE | Interest::WRITABLE;
+        #[cfg(any(target_os = "linux", target_os = "android"))]
+        let interest = interest | Interest::PRIORITY;
         registry.register(&mut stream, token, interest)?;
         Ok(Self {
             stream,
@@ -126,15 +129,23 @@ impl Conn {
         // The protocol does not use urgent data. If a peer sends some, it is read like any other
         // data.
         socket.set_out_of_band_inline(true)?;
+        #[cfg(any(target_os = "linux", target_os = "android"))]
         socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED))?;
         socket.set_tcp_keepalive(&keepalive)
     }
 
     /// Limits the unsent data in the kernel's send buffer to about `bytes` bytes. This data delays
     /// all later messages, even those with a higher priority.
+    #[cfg(any(target_os = "linux", target_os = "android"))]
     pub fn hold_back(&self, bytes: usize) -> io::Result<()> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         socket2::SockRef::from(&self.stream).set_tcp_notsent_lowat(bytes)
+    }
+
+    /// Does nothing, because `socket2` cannot limit the unsent data on this system.
+    #[cfg(not(any(target_os = "linux", target_os = "android")))]
+    pub fn hold_back(&self, _bytes: usize) -> io::Result<()> {
+        Ok(())
     }
 
     /// The other side's address.
@@ -369,6 +380,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(any(target_os = "linux", target_os = "android"))]
     fn dead_connections_end_within_two_minutes() {
         let (conn, _poll, _peer) = connection();
         let socket = socket2::SockRef::from(&conn.stream);

@@ -22,7 +22,7 @@ pub(super) fn endpoint(text: &str) -> Result<String, ClientError> {
     };
     if let Some((_, rest)) = name.split_once("://") {
         let bare = rest.trim_end_matches('/');
-        return wrong(&format!("it stands without a scheme; write {bare}"));
+        return wrong(&format!("remove the scheme, and write {bare}"));
     }
     if let Some(odd) = name.chars().find(|c| c.is_whitespace() || "/\\;@?#\"'".contains(*c)) {
         return wrong(&format!("no host name has {odd:?}; commas separate endpoints"));
@@ -60,8 +60,8 @@ mod tests {
         for (text, says) in [
             ("", "no endpoint"),
             (" , ", "no endpoint"),
-            ("http://a:1", "without a scheme; write a:1"),
-            ("zk://a:1/x", "without a scheme"),
+            ("http://a:1", "remove the scheme, and write a:1"),
+            ("zk://a:1/x", "remove the scheme"),
             ("a:1/", "'/'"),
             ("a:1 b:2", "commas separate"),
             ("a:1;b:2", "commas separate"),

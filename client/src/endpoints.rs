@@ -1,9 +1,12 @@
 //! The endpoints of a client with their recent failures, and the current members of the ensemble.
 
+use super::member_cache::MemberCache;
+use super::{ClientError, Tried, random};
+use rand::RngExt;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
-use zabkeeper_core::zab::Membership;
+use std::sync::Arc;
+use std::time::Duration;
 
 /// Maximum number of tried addresses to remember for each endpoint.
 const TRIED: usize = 64;
@@ -11,35 +14,37 @@ const TRIED: usize = 64;
 /// All endpoints of a client.
 ///
 /// All nodes of the ensemble may be replaced while the client runs. So the client remembers the
-/// members that the last connected node reported. If an endpoint fails, and members seem to have
+/// newest members that a node has reported. If an endpoint fails, and members seem to have
 /// been replaced, the client also tries the addresses of the current members.
 #[derive(Debug)]
 pub(super) struct Endpoints {
     list: Vec<Endpoint>,
-    /// Two lists of the members' addresses: the first and the latest that a node has reported.
-    members: Option<[Vec<String>; 2]>,
-    /// True if the client may also connect to members that are not among its endpoints.
-    follows: bool,
-    /// A copy of the result of [`Endpoints::others`] for other threads. It is updated whenever a
-    /// node reports the members.
-    published: Others,
+    others: Others,
+    /// A random index of the first other member to try, so that successive clients do not all begin
+    /// with the same one.
+    first_other: usize,
 }
 
 /// The current members that are not among the endpoints of a client. All threads of the program can
 /// read them.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Others(Arc<Mutex<Vec<String>>>);
+#[derive(Clone, Debug)]
+pub(super) struct Others {
+    cache: MemberCache,
+    endpoints: Arc<[String]>,
+    /// True if the client may also connect to members that are not among its endpoints.
+    follows: bool,
+}
 
 impl Others {
     pub(super) fn get(&self) -> Vec<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        if self.follows { self.cache.new_members(&self.endpoints) } else { Vec::new() }
     }
 }
 
 #[derive(Debug)]
-pub(super) struct Endpoint {
-    pub(super) name: String,
-    pub(super) trouble: Option<Trouble>,
+struct Endpoint {
+    name: String,
+    trouble: Option<Trouble>,
     /// The address to which the client last tried to connect: the endpoint itself, or another
     /// member.
     used: String,
@@ -69,65 +74,40 @@ impl Trouble {
 impl Endpoints {
     /// Creates the list of endpoints. If `follows` is true, the client may also connect to other
     /// members of the ensemble.
-    pub(super) fn new(names: Vec<String>, follows: bool) -> Self {
-        let endpoint = |name: String| {
-            let used = name.clone();
-            Endpoint { name, trouble: None, used, failures: 0, tried: Vec::new() }
+    pub(super) fn new(names: Vec<String>, follows: bool, cache: MemberCache) -> Self {
+        let endpoint = |name: &String| {
+            // An endpoint whose node is known to be removed counts as having failed once.
+            let failures = usize::from(cache.is_removed(name));
+            let (name, used) = (name.clone(), name.clone());
+            Endpoint { name, trouble: None, used, failures, tried: Vec::new() }
         };
-        let list = names.into_iter().map(endpoint).collect();
-        Self { list, members: None, follows, published: Others::default() }
+        let list = names.iter().map(endpoint).collect();
+        let first_other = random::generator().random::<u16>().into();
+        Self { list, others: Others { cache, endpoints: names.into(), follows }, first_other }
     }
 
-    pub(super) fn published(&self) -> Others {
-        self.published.clone()
+    pub(super) fn names(&self) -> &[String] {
+        &self.others.endpoints
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Endpoint> {
-        self.list.iter()
+    pub(super) const fn others(&self) -> &Others {
+        &self.others
     }
 
     /// The address to try next for an endpoint. If the members have changed, the node at the
     /// endpoint may have been removed. So after a failure, the attempts alternate between another
     /// member and the endpoint.
     pub(super) fn next(&mut self, index: usize) -> Option<String> {
-        let others = self.others();
+        let others = self.others.get();
         let endpoint = self.list.get_mut(index)?;
         let other = match endpoint.failures % 2 {
-            1 => others.get((endpoint.failures / 2 + index) % others.len().max(1)),
+            1 => {
+                others.get((self.first_other + endpoint.failures / 2 + index) % others.len().max(1))
+            }
             _ => None,
         };
         endpoint.used.clone_from(other.unwrap_or(&endpoint.name));
         Some(endpoint.used.clone())
-    }
-
-    /// The current members that are not among the endpoints. The client may be unable to reach the
-    /// addresses that nodes report. So the list is empty unless members seem to have been replaced.
-    fn others(&self) -> Vec<String> {
-        let Some([first, now]) = self.members.as_ref().filter(|_| self.follows) else {
-            return Vec::new();
-        };
-        // If no endpoint is a member, all of them may belong to a load balancer. But if some
-        // endpoints are members, the others were probably replaced before the client started.
-        let is_member = |endpoint: &Endpoint| now.contains(&endpoint.name);
-        let replaced = self.list.iter().any(is_member) && !self.list.iter().all(is_member);
-        if first == now && !replaced {
-            return Vec::new();
-        }
-        let is_other = |address: &&String| self.list.iter().all(|it| it.name != **address);
-        now.iter().filter(is_other).cloned().collect()
-    }
-
-    /// Records the members that a node has reported.
-    pub(super) fn learn(&mut self, membership: &Membership) {
-        let addresses = membership.members().values().map(|member| member.request());
-        let addresses = addresses.filter(|address| !address.is_empty()).map(str::to_owned);
-        let now: Vec<String> = addresses.collect();
-        match &mut self.members {
-            Some([_, last]) => *last = now,
-            none => *none = Some([now.clone(), now]),
-        }
-        let others = self.others();
-        *self.published.0.lock().unwrap_or_else(PoisonError::into_inner) = others;
     }
 
     /// Sorts the addresses of an endpoint's name: untried addresses come first, and the most
@@ -165,6 +145,13 @@ impl Endpoints {
         }
     }
 
+    /// Makes the next attempt use another address, because the node answers but cannot serve.
+    pub(super) fn rotate(&mut self, index: usize) {
+        if let Some(endpoint) = self.list.get_mut(index) {
+            endpoint.failures += 1;
+        }
+    }
+
     pub(super) fn failed(&mut self, index: usize, why: Trouble) {
         if let Some(endpoint) = self.list.get_mut(index) {
             endpoint.failures += 1;
@@ -175,21 +162,84 @@ impl Endpoints {
             }
         }
     }
+
+    /// If the last attempt at every endpoint has failed, returns the error to report without
+    /// waiting for the time limit. Otherwise, returns `None`.
+    pub(super) fn early_failure(&self) -> Option<ClientError> {
+        let all_failed = self.list.iter().all(|e| e.trouble.is_some());
+        all_failed.then(|| match self.failure(Duration::ZERO) {
+            ClientError::Timeout(_, tried) => ClientError::Unreachable(tried),
+            why => why,
+        })
+    }
+
+    /// Describes what a request is waiting for. `timeout` is its time limit.
+    pub(super) fn waits_for(&self, timeout: Duration) -> String {
+        let troubles = self.list.iter().filter_map(|Endpoint { name, trouble, .. }| {
+            Some((name.clone(), trouble.as_ref()?.text().to_owned()))
+        });
+        let tried = Tried(troubles.collect());
+        match tried.0.is_empty() {
+            true => format!("waiting for an answer for up to {timeout:?}"),
+            false => format!("no answer yet ({tried}); retrying for up to {timeout:?}"),
+        }
+    }
+
+    /// The error of a request that was not answered in time.
+    pub(super) fn failure(&self, timeout: Duration) -> ClientError {
+        let mut tried = Vec::new();
+        let mut reached = false;
+        let mut invalid = None;
+        let mut all_invalid = true;
+        for Endpoint { name, trouble, .. } in self.list.iter() {
+            all_invalid &= matches!(trouble, Some(Trouble::Invalid(_)));
+            let why = match trouble {
+                Some(Trouble::Invalid(why)) => {
+                    invalid = Some(why);
+                    why
+                }
+                Some(Trouble::Connect(why)) => why,
+                Some(Trouble::Lost(why)) => {
+                    reached = true;
+                    why
+                }
+                None => {
+                    reached = true;
+                    continue;
+                }
+            };
+            tried.push((name.clone(), why.clone()));
+        }
+        match (invalid, reached) {
+            // Report invalid data only if all endpoints sent it: a single endpoint may belong to
+            // another program.
+            (Some(why), _) if all_invalid => ClientError::Invalid(why.clone()),
+            (_, true) => ClientError::Timeout(timeout, Tried(tried)),
+            (_, false) => ClientError::Unreachable(Tried(tried)),
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zabkeeper_core::words::NodeId;
-    use zabkeeper_core::zab::Member;
+    use crate::member_cache::NodeReport;
+    use zabkeeper_core::words::{ClusterId, Txid};
 
-    fn members(addresses: &[&str]) -> Membership {
-        let member = |(id, address): (u32, &&str)| {
-            let mut member = Member::initial("e", "m");
-            member.addresses.set("request", *address);
-            (NodeId::new(id), member)
+    fn endpoints(names: &[&str], follows: bool, cache: &MemberCache) -> Endpoints {
+        Endpoints::new(names.iter().map(ToString::to_string).collect(), follows, cache.clone())
+    }
+
+    fn learn(cache: &MemberCache, addresses: &[&str]) {
+        let report = NodeReport {
+            endpoint: String::new(),
+            cluster: ClusterId::new(1),
+            version: Txid::ZERO,
+            is_serving: true,
+            addresses: addresses.iter().map(ToString::to_string).collect(),
         };
-        Membership::initial((1..).zip(addresses).map(member).collect())
+        cache.adopt(&report);
+        cache.update(&report);
     }
 
     /// Makes five attempts that all fail. Returns the addresses that were tried.
@@ -204,12 +254,13 @@ mod tests {
 
     #[test]
     fn new_members_and_failing_endpoints_are_tried_in_turn() {
-        let mut endpoints = Endpoints::new(vec!["a:1".to_owned()], true);
-        endpoints.learn(&members(&["a:1", "b:1"]));
+        let cache = MemberCache::new();
+        let mut endpoints = endpoints(&["a:1"], true, &cache);
+        learn(&cache, &["a:1", "b:1"]);
         assert_eq!(tried(&mut endpoints), ["a:1"; 5], "nothing has changed");
-        let published = endpoints.published();
+        let published = endpoints.others().clone();
         assert!(published.get().is_empty());
-        endpoints.learn(&members(&["b:1", "", "c:1"]));
+        learn(&cache, &["b:1", "c:1"]);
         assert_eq!(published.get(), ["b:1", "c:1"]);
         let tried = tried(&mut endpoints);
         assert!(["a:1", "b:1", "c:1"].iter().all(|it| tried.iter().any(|name| name == it)));
@@ -217,7 +268,8 @@ mod tests {
 
     #[test]
     fn each_attempt_begins_with_the_address_not_tried_for_longest() {
-        let mut endpoints = Endpoints::new(vec!["a:1".to_owned()], true);
+        let cache = MemberCache::new();
+        let mut endpoints = endpoints(&["a:1"], true, &cache);
         let all: Vec<SocketAddr> = (1..=3).map(|port| ([127, 0, 0, 1], port).into()).collect();
         let mut attempt = |addrs: &[usize]| {
             let mut addrs = addrs.iter().map(|index| all[*index]).collect();
@@ -231,9 +283,9 @@ mod tests {
     #[test]
     fn members_that_replaced_an_endpoint_before_the_start_are_tried() {
         let tried = |now: &[&str]| {
-            let names = ["a:1", "b:1"].map(str::to_owned).to_vec();
-            let mut endpoints = Endpoints::new(names, true);
-            endpoints.learn(&members(now));
+            let cache = MemberCache::new();
+            let mut endpoints = endpoints(&["a:1", "b:1"], true, &cache);
+            learn(&cache, now);
             tried(&mut endpoints)
         };
         assert_eq!(tried(&["b:1", "c:1"]), ["a:1", "c:1", "a:1", "c:1", "a:1"]);
@@ -242,10 +294,20 @@ mod tests {
     }
 
     #[test]
+    fn a_later_client_begins_with_the_member_that_has_replaced_its_endpoint() {
+        let cache = MemberCache::new();
+        learn(&cache, &["a:1"]);
+        learn(&cache, &["b:1"]);
+        let mut endpoints = endpoints(&["a:1"], true, &cache);
+        assert_eq!(tried(&mut endpoints), ["b:1", "a:1", "b:1", "a:1", "b:1"]);
+    }
+
+    #[test]
     fn a_client_that_asks_about_one_node_stays_with_it() {
-        let mut endpoints = Endpoints::new(vec!["a:1".to_owned()], false);
-        endpoints.learn(&members(&["a:1"]));
-        endpoints.learn(&members(&["b:1"]));
+        let cache = MemberCache::new();
+        let mut endpoints = endpoints(&["a:1"], false, &cache);
+        learn(&cache, &["a:1"]);
+        learn(&cache, &["b:1"]);
         assert_eq!(tried(&mut endpoints), ["a:1"; 5]);
     }
 }

@@ -36,6 +36,12 @@ pub enum ClientError {
     Unknown,
     /// The node and this client are incompatible.
     Invalid(String),
+    /// The request was not executed, because the endpoints belong to different ensembles. Contains
+    /// the ensemble of each node that has answered.
+    MixedEnsembles(Tried),
+    /// The request was not executed, because it contains a revision or a session of an ensemble
+    /// that has since been set up again.
+    EnsembleReplaced,
 }
 
 impl ClientError {
@@ -74,7 +80,7 @@ impl fmt::Display for ClientError {
             Self::Unreachable(tried) => write!(
                 f,
                 "certainly not done: no node could be reached ({tried}); start the nodes, or \
-                 name the right ones with --endpoints; `zabkeeper dev` starts some to try"
+                 correct the endpoints"
             ),
             Self::Timeout(after, tried) => {
                 write!(f, "certainly not done: no answer within {after:?}")?;
@@ -92,6 +98,17 @@ impl fmt::Display for ClientError {
                 f,
                 "the node and this client are incompatible: {why}; check that the \
                  address is that of a node's RequestAddr, and the versions of both"
+            ),
+            Self::MixedEnsembles(nodes) => write!(
+                f,
+                "certainly not done: the endpoints belong to different ensembles ({nodes}); list \
+                 only the nodes of one ensemble. If these nodes should form one, stop those with \
+                 the wrong data, and add them again with empty data directories and Join"
+            ),
+            Self::EnsembleReplaced => write!(
+                f,
+                "certainly not done: the ensemble was set up again, so earlier revisions and \
+                 sessions are no longer valid; read the key again"
             ),
         }
     }

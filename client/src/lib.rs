@@ -19,9 +19,9 @@
 //! keys:
 //!
 //! - [`Shared`] is for any number of threads, and [`AsyncClient`] for async programs.
-//! - [`Client`] belongs to one thread, and starts other threads only to look up host names. With
-//!   [`Client::submit`] and [`Client::collect`], it can have many requests in progress at the same
-//!   time.
+//! - [`Client`] belongs to one thread, and starts other threads only to look up host names and to
+//!   compare its endpoints. With [`Client::submit`] and [`Client::collect`], it can have many
+//!   requests in progress at the same time.
 #![cfg_attr(not(doctest), doc = "\n", doc = include_str!("../README.md"))]
 //!
 
@@ -34,9 +34,11 @@ mod endpoints;
 mod error;
 pub mod kv;
 mod lock;
+mod member_cache;
 mod names;
 mod options;
 mod prefix;
+mod random;
 mod renewal;
 mod shared;
 mod slot;
@@ -52,6 +54,7 @@ pub use calls::{Calls, Compared, Deleted, Listing, Read, Written};
 pub use endpoint::endpoint_list;
 pub use error::{ClientError, Tried};
 pub use lock::{Blocked, Lock};
+pub use member_cache::MemberCache;
 pub use options::{ClientOptions, Notice, SessionOptions};
 pub use shared::Shared;
 pub use slot::Asked;
@@ -65,11 +68,12 @@ pub use zabkeeper_core::{store, words};
 use clock::Clock;
 use options::{config, micros};
 use prefix::Prefix;
+use rand::RngExt;
 use sockets::{News, Sockets};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant as StdInstant};
-use zabkeeper_core::client::{Action, Caller, Event, NodeEnsemble};
+use zabkeeper_core::client::{Action, Caller, ENSEMBLE_REPLACED, Event, NodeEnsemble};
 use zabkeeper_core::store::{
     Answer, Attachment, Command, MAX_VALUE_BYTES, Op, SessionCommand, Step,
 };
@@ -144,8 +148,14 @@ impl Calls for Client {
 impl Client {
     /// Creates a client. The first request opens the connection.
     pub fn connect(options: ClientOptions) -> Result<Self, ClientError> {
-        let sockets = Sockets::open(&options)?;
-        let (seed, config, now) = (rand::random(), config(&options), Instant::default());
+        Self::connect_with(options, &MemberCache::new())
+    }
+
+    /// Like [`Client::connect`], but shares what it learns about the ensemble with other clients.
+    pub fn connect_with(options: ClientOptions, cache: &MemberCache) -> Result<Self, ClientError> {
+        let sockets = Sockets::open(&options, cache)?;
+        let (seed, config, now) =
+            (random::generator().random(), config(&options), Instant::default());
         let session = options.session.as_ref().map(|session| session.config()).transpose()?;
         let machine = Caller::new(config, session, seed, now);
         Ok(Self {
@@ -212,7 +222,7 @@ impl Client {
                 return result;
             }
             if let Some((_, tell)) = notice.take_if(|(at, _)| *at <= self.now()) {
-                tell(&self.sockets.waits_for(self.options.timeout));
+                tell(&self.sockets.endpoints().waits_for(self.options.timeout));
             }
             // If waiting fails, the result of a write is unknown, because the write may already
             // have been sent.
@@ -223,7 +233,7 @@ impl Client {
             let may_leave = !writes && !self.results.contains_key(&ticket);
             if may_leave
                 && self.options.fail_fast
-                && let Some(why) = self.sockets.early_failure()
+                && let Some(why) = self.sockets.endpoints().early_failure()
             {
                 return Err(why);
             }
@@ -338,9 +348,22 @@ impl Client {
                         machine.connected_to(now, conn, ensemble, out);
                     });
                 }
+                News::MixedEnsembles(nodes) => self.fail_all(&ClientError::MixedEnsembles(nodes)),
             }
         }
         Ok(())
+    }
+
+    /// Ends all requests with this error, unless they may have been executed.
+    fn fail_all(&mut self, error: &ClientError) {
+        let mut actions = Vec::new();
+        self.machine.expire_all(&mut actions);
+        for action in actions {
+            match action {
+                Action::Done { id, end: End::Refused(_) } => self.finish(id, Err(error.clone())),
+                action => self.execute(action),
+            }
+        }
     }
 
     /// Returns the ensemble to report to the state machine for a newly connected node. If the node
@@ -392,10 +415,14 @@ impl Client {
                     return;
                 };
                 let outcome = self.conclude(end, timeout);
-                if self.ended(id, &outcome) {
-                    self.results.insert(id, outcome);
-                }
+                self.finish(id, outcome);
             }
+        }
+    }
+
+    fn finish(&mut self, id: Ticket, outcome: Result<Done, ClientError>) {
+        if self.ended(id, &outcome) {
+            self.results.insert(id, outcome);
         }
     }
 
@@ -418,8 +445,9 @@ impl Client {
                 self.prefix.leave(&mut answer);
                 Ok(Done { revision, answer })
             }
-            End::Refused(RefuseReason::TimedOut) => Err(self.sockets.failure(timeout)),
+            End::Refused(RefuseReason::TimedOut) => Err(self.sockets.endpoints().failure(timeout)),
             End::Refused(why) => Err(ClientError::Refused(why)),
+            End::Invalid(why) if why == ENSEMBLE_REPLACED => Err(ClientError::EnsembleReplaced),
             End::Invalid(why) => Err(ClientError::Invalid(why)),
             End::Unknown => Err(ClientError::Unknown),
         }

@@ -14,6 +14,9 @@ use zabkeeper_core::words::ConnId;
 /// The addresses of a name, or the error.
 pub(super) type Found = io::Result<VecDeque<SocketAddr>>;
 
+/// Looks up a name, and blocks until the result is known.
+pub(super) type Resolver = fn(&str) -> Found;
+
 /// Time for which a result is kept if no connection waits for it.
 const RECENT: Duration = Duration::from_secs(10);
 /// Time for which a connection waits for a lookup if earlier addresses of the name are known.
@@ -27,7 +30,7 @@ type Key = (usize, String);
 #[derive(Debug)]
 pub(super) struct Names {
     waker: Arc<Waker>,
-    look_up: fn(&str) -> Found,
+    look_up: Resolver,
     tell: Sender<(Key, Found, Instant)>,
     told: Receiver<(Key, Found, Instant)>,
     /// Lookups in progress, each with the connection that waits for it, and the time since which it
@@ -48,10 +51,23 @@ impl Names {
         Self::by(waker, |name| name.to_socket_addrs().map(Iterator::collect))
     }
 
-    pub(super) fn by(waker: Arc<Waker>, look_up: fn(&str) -> Found) -> Self {
+    pub(super) fn by(waker: Arc<Waker>, look_up: Resolver) -> Self {
         let (tell, told) = channel();
         let (asked, late, last) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         Self { waker, look_up, tell, told, asked, late, last }
+    }
+
+    pub(super) fn resolver(&self) -> Resolver {
+        self.look_up
+    }
+
+    pub(super) fn waker(&self) -> Arc<Waker> {
+        Arc::clone(&self.waker)
+    }
+
+    /// The result of the last successful lookup of a name.
+    pub(super) fn addresses(&self, name: &str) -> Vec<SocketAddr> {
+        self.last.get(name).into_iter().flatten().copied().collect()
     }
 
     /// Returns the addresses of an endpoint (`host:port`) if they are known. Otherwise, starts a

@@ -1,6 +1,7 @@
 //! The options of a client, and the configuration of its state machine.
 
-use super::{ClientError, Hook};
+use super::{ClientError, Hook, random};
+use rand::RngExt;
 use std::time::Duration;
 use zabkeeper_core::client::{Config, SessionConfig};
 use zabkeeper_core::store::{MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Path, Secret};
@@ -11,7 +12,8 @@ use zabkeeper_core::words::{Micros, SessionId};
 pub struct ClientOptions {
     /// The addresses at which nodes serve clients, as `host:port`. The client uses one endpoint
     /// until it fails, and then the next. If the members of the ensemble change while the client is
-    /// running, it learns the new addresses.
+    /// running, it learns the new addresses. If the endpoints belong to different ensembles, requests
+    /// fail with [`ClientError::MixedEnsembles`].
     pub endpoints: Vec<String>,
     /// True to shuffle the endpoints, so that many clients spread over the nodes. If false, the
     /// client begins with the first endpoint, so the nearest node can be listed first.
@@ -80,7 +82,7 @@ impl SessionOptions {
     /// Creates options for a new session that ends after this time without contact between the
     /// client and the ensemble.
     pub fn new(timeout: Duration) -> Self {
-        Self { timeout, secret: Secret::new(rand::random()), resume: None }
+        Self { timeout, secret: Secret::new(random::generator().random()), resume: None }
     }
 
     pub(super) fn config(&self) -> Result<SessionConfig, ClientError> {

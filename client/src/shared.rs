@@ -20,10 +20,9 @@
 
 use super::endpoints::Others;
 use super::slot::{Asked, Teller};
-use super::sockets::check_process;
-use super::{Calls, Client, ClientError, ClientOptions, Completed, Counters, Done};
+use super::sockets::{WakeGuard, check_process};
+use super::{Calls, Client, ClientError, ClientOptions, Completed, Counters, Done, MemberCache};
 use crate::clock::Clock;
-use mio::Waker;
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -57,7 +56,8 @@ enum Task {
 #[derive(Clone, Debug)]
 pub struct Shared {
     jobs: Sender<Job>,
-    waker: Arc<Wakes>,
+    /// Also wakes the client's thread when the last clone is dropped.
+    waker: Arc<WakeGuard>,
     counters: Arc<Counters>,
     others: Others,
     /// Time limit for the requests of this clone of the client.
@@ -68,25 +68,18 @@ pub struct Shared {
     process: u32,
 }
 
-/// Wakes the client's thread. Dropping this value also wakes the thread, so that the thread notices
-/// when the last clone is dropped.
-#[derive(Debug)]
-struct Wakes(Arc<Waker>);
-
-impl Drop for Wakes {
-    fn drop(&mut self) {
-        // If the thread has ended, there is nothing to wake.
-        let _ = self.0.wake();
-    }
-}
-
 impl Shared {
     /// Starts the client's thread. The first write opens the session.
     pub fn start(options: ClientOptions) -> Result<Self, ClientError> {
+        Self::start_with(options, &MemberCache::new())
+    }
+
+    /// Like [`Shared::start`], but shares what it learns about the ensemble with other clients.
+    pub fn start_with(options: ClientOptions, cache: &MemberCache) -> Result<Self, ClientError> {
         let timeout = options.timeout;
-        let mut client = Client::connect(options)?;
+        let mut client = Client::connect_with(options, cache)?;
         client.sockets.catch_panics();
-        let (counters, others) = (client.counters(), client.sockets.others());
+        let (counters, others) = (client.counters(), client.sockets.endpoints().others().clone());
         let (waker, clock) = (client.sockets.waker(), client.clock);
         let session = Arc::new(Mutex::new(client.session()));
         let (jobs, asked) = channel();
@@ -98,7 +91,7 @@ impl Shared {
             .name("zabkeeper client".to_owned())
             .spawn(drive)
             .map_err(|error| ClientError::Options(format!("cannot start a thread: {error}")))?;
-        let waker = Arc::new(Wakes(waker));
+        let waker = Arc::new(WakeGuard(waker));
         let process = std::process::id();
         Ok(Self { jobs, waker, counters, others, timeout, session, clock, process })
     }
@@ -114,9 +107,8 @@ impl Shared {
         Arc::clone(&self.counters)
     }
 
-    /// The addresses of members that have replaced the nodes in the client's options. Add them to
-    /// the endpoints if you start further clients or watches with the same options: all original
-    /// nodes may have been replaced.
+    /// The addresses of members that have replaced the nodes in the client's options. A
+    /// [`MemberCache`] passes them on to further clients and watches.
     pub fn new_members(&self) -> Vec<String> {
         self.others.get()
     }
@@ -128,7 +120,7 @@ impl Shared {
     }
 
     fn hand_over(&self, task: Task) -> Asked {
-        let (teller, asked) = Asked::new();
+        let (teller, asked) = Asked::new(self.process);
         // The client's thread does not exist in a forked child process, so nothing would ever take
         // the job from the queue.
         if let Err(error) = check_process(self.process) {
@@ -183,6 +175,13 @@ impl Shared {
             Answer::Session(Err(why)) => Err(ClientError::Session(why)),
             _ => Err(ClientError::Unknown),
         }
+    }
+
+    /// Ends the session, and waits at most `max_wait` for that. The client's thread then keeps
+    /// trying until the client's time limit.
+    pub(super) fn discard_session(&mut self, max_wait: Duration) {
+        self.timeout = self.timeout.max(max_wait);
+        self.hand_over(Task::EndSession).wait_at_most(max_wait);
     }
 }
 
@@ -358,7 +357,7 @@ mod tests {
         let client = Client::connect(options(&node)).unwrap();
         let (jobs, asked) = channel();
         for _ in 0..=PORTION {
-            let (teller, _) = Asked::new();
+            let (teller, _) = Asked::new(std::process::id());
             jobs.send((Task::Do(Op::Status), Duration::from_secs(60), teller)).unwrap();
         }
         let (told, waiting, next_look) = (Arc::default(), BTreeMap::new(), client.now());
@@ -377,7 +376,7 @@ mod tests {
         let mut client = Client::connect(away).unwrap();
         let counters = client.counters();
         client.look_for_members();
-        while client.sockets.early_failure().is_none() {
+        while client.sockets.endpoints().early_failure().is_none() {
             client.turn(None).unwrap();
         }
         assert_eq!(counters.troubles.get(), 0);

@@ -9,11 +9,14 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use zabkeeper_core::client::{GREETING_WAIT, Talk};
 use zabkeeper_core::store::Op;
-use zabkeeper_proto::client::{ClientRequest, encode_request};
+use zabkeeper_proto::client::{ClientRequest, encode_subscription};
 
 /// The request id of the greeting: a status request, which the client sends first on each
 /// connection, and repeats regularly. No other request has this id.
 pub(super) const GREETING: u64 = 0;
+
+/// The id of the status that a node sends whenever the membership changes.
+pub(super) const MEMBERS_NOTIFICATION: u64 = u64::MAX;
 
 /// Maximum pause before the client tries the next address of a name. If there are many addresses,
 /// the pause is shorter, so that the client tries all of them within the time limit.
@@ -37,6 +40,8 @@ pub(super) struct Socket {
     pub(super) conn: Conn,
     /// The state of the protocol with the node. `None` until TCP is connected.
     pub(super) talk: Option<Talk>,
+    /// False if the node has last reported that it does not serve clients.
+    pub(super) is_serving: bool,
     /// The time at which the last greeting was sent.
     pub(super) greeted: Instant,
     /// True if a part of an answer was received, or a part of the queued requests was sent, and
@@ -74,6 +79,7 @@ impl Socket {
             endpoint,
             conn,
             talk: None,
+            is_serving: true,
             greeted,
             progress: false,
             sends_until: None,
@@ -102,7 +108,7 @@ impl Socket {
         self.greeted = Instant::now();
         let timeout_ms = u32::try_from(GREETING_WAIT.get() / 1000).unwrap_or(u32::MAX);
         let greeting = ClientRequest { id: GREETING, timeout_ms, op: Op::Status };
-        encode_request(&greeting, self.conn.output());
+        encode_subscription(&greeting, MEMBERS_NOTIFICATION, self.conn.output());
     }
 
     /// Time until the next address must be tried. `None` if the connection is open, or if there are

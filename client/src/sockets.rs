@@ -1,28 +1,33 @@
 //! The connections of a client. Opening a connection does not block. All connections make progress
 //! only during [`Sockets::wait`].
 
+mod admission;
+mod probe;
+mod replies;
+
+pub(super) use probe::WakeGuard;
+
 use super::endpoint::endpoint;
-use super::endpoints::{Endpoint, Endpoints, Others, Trouble};
-use super::error::refused;
+use super::endpoints::{Endpoints, Trouble};
+use super::member_cache::MemberCache;
 use super::names::Names;
 use super::options::config;
-use super::socket::{GREETING, Socket};
+use super::socket::Socket;
 use super::trace::{Trace, Traced};
-use super::{ClientError, ClientOptions, Tried};
+use super::{ClientError, ClientOptions, Tried, random};
 use crate::conn::Conn;
+use admission::{Admission, Candidate};
 use mio::{Events, Poll, Token, Waker};
 use rand::seq::SliceRandom;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};
-use std::iter;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use zabkeeper_core::client::{Event as MachineEvent, NodeEnsemble, Told};
+use zabkeeper_core::client::{Event as MachineEvent, NodeEnsemble};
 use zabkeeper_core::store::{Answer, Op};
-use zabkeeper_core::words::{ConnId, End};
-use zabkeeper_proto::client::{ClientRequest, decode_reply, encode_request};
-use zabkeeper_proto::frame::{self, Kind};
+use zabkeeper_core::words::ConnId;
+use zabkeeper_proto::client::{ClientRequest, encode_request};
 
 type Event = MachineEvent<Op, Answer>;
 
@@ -33,12 +38,14 @@ pub(super) enum News {
     Connected(ConnId, NodeEnsemble),
     /// A part of an answer was received, or a part of the queued requests was sent.
     Progress(ConnId),
+    /// The endpoints belong to different ensembles, so no request may be sent.
+    MixedEnsembles(Tried),
     /// Any other event.
     Event(Event),
 }
 
 /// Interval at which the client repeats the status request on open connections, to learn of new
-/// members.
+/// members from nodes before release 0.3.0, which send no notifications.
 const GREET_AGAIN: Duration = Duration::from_secs(5);
 /// The token of the waker, which interrupts the poll, for example after a lookup. The tokens of
 /// connections start from 1.
@@ -49,9 +56,13 @@ const LOOKED_UP: Token = Token(0);
 pub(super) struct Sockets {
     poll: Poll,
     names: Names,
-    waker: Arc<Waker>,
     ready: Events,
     endpoints: Endpoints,
+    cache: MemberCache,
+    admission: Admission,
+    /// The connection whose node has answered, but has not been accepted yet. A client opens only
+    /// one connection at a time.
+    candidate: Option<(ConnId, Candidate)>,
     /// Time limit for opening a connection.
     patience: Duration,
     conns: BTreeMap<ConnId, Socket>,
@@ -68,32 +79,30 @@ pub(super) struct Sockets {
 
 impl Sockets {
     /// Checks the endpoints, but does not connect to them yet.
-    pub(super) fn open(options: &ClientOptions) -> Result<Self, ClientError> {
+    pub(super) fn open(options: &ClientOptions, cache: &MemberCache) -> Result<Self, ClientError> {
         let names = options.endpoints.iter().map(|name| endpoint(name));
         let mut names = names.collect::<Result<Vec<_>, _>>()?;
         if names.is_empty() {
             return Err(ClientError::Options("there is no endpoint".to_owned()));
         }
         if options.shuffle {
-            names.shuffle(&mut rand::rng());
+            names.shuffle(&mut random::generator());
         }
         let trace = Trace { hook: options.hook.clone(), ..Trace::default() };
         let patience = Duration::from_micros(config(options).connect_timeout.get());
         // With `fail_fast`, the caller wants to know whether these endpoints work. So the client
         // does not connect to other members.
-        let endpoints = Endpoints::new(names, !options.fail_fast);
-        Self::new(endpoints, patience, trace).map_err(ClientError::sockets)
-    }
-
-    fn new(endpoints: Endpoints, patience: Duration, trace: Trace) -> io::Result<Self> {
-        let poll = Poll::new()?;
-        let waker = Arc::new(Waker::new(poll.registry(), LOOKED_UP)?);
+        let endpoints = Endpoints::new(names, !options.fail_fast, cache.clone());
+        let poll = Poll::new().map_err(ClientError::sockets)?;
+        let waker = Waker::new(poll.registry(), LOOKED_UP).map_err(ClientError::sockets)?;
         Ok(Self {
             poll,
-            names: Names::new(Arc::clone(&waker)),
-            waker,
+            names: Names::new(Arc::new(waker)),
             ready: Events::with_capacity(64),
             endpoints,
+            cache: cache.clone(),
+            admission: Admission::new(cache.clone(), options.timeout),
+            candidate: None,
             patience,
             conns: BTreeMap::new(),
             news: Vec::new(),
@@ -103,9 +112,8 @@ impl Sockets {
         })
     }
 
-    /// The current members that are not among the endpoints.
-    pub(super) fn others(&self) -> Others {
-        self.endpoints.published()
+    pub(super) const fn endpoints(&self) -> &Endpoints {
+        &self.endpoints
     }
 
     /// The hook and the counters of this client.
@@ -125,7 +133,7 @@ impl Sockets {
 
     /// Returns a waker with which another thread can interrupt [`Sockets::wait`].
     pub(super) fn waker(&self) -> Arc<Waker> {
-        Arc::clone(&self.waker)
+        self.names.waker()
     }
 
     /// Starts to open a connection. [`Sockets::wait`] reports the result.
@@ -174,6 +182,7 @@ impl Sockets {
             let why = "its name was not resolved in time".to_owned();
             self.trouble(endpoint, Trouble::Connect(why));
         }
+        self.candidate.take_if(|(candidate, _)| *candidate == conn);
         let Some(socket) = self.conns.remove(&conn) else {
             return;
         };
@@ -186,6 +195,9 @@ impl Sockets {
                 // up, that is the only harm.
                 if talk.is_waiting() {
                     let _ = socket.conn.reset_on_drop();
+                }
+                if talk.is_waiting() || !socket.is_serving {
+                    self.endpoints.rotate(socket.endpoint);
                 }
                 return;
             }
@@ -224,7 +236,8 @@ impl Sockets {
         let timeout = match self.news.is_empty() {
             true => {
                 let attempts = self.conns.values().filter_map(Socket::next_attempt);
-                attempts.chain(self.names.next_fallback()).chain(timeout).min()
+                let probe = self.candidate.as_ref().and_then(|_| self.admission.remaining_time());
+                attempts.chain(self.names.next_fallback()).chain(probe).chain(timeout).min()
             }
             false => Some(Duration::ZERO),
         };
@@ -242,6 +255,7 @@ impl Sockets {
         for token in ready.into_iter().filter(|token| *token != LOOKED_UP) {
             self.progress(conn_id(token));
         }
+        self.admit();
         self.take_addresses();
         self.try_other_addresses();
         for (conn, socket) in &mut self.conns {
@@ -257,65 +271,9 @@ impl Sockets {
         self.conns.values_mut().filter(due).for_each(Socket::greet);
     }
 
-    /// Forgets earlier failures, so that [`Sockets::early_failure`] considers only later attempts.
+    /// Forgets earlier failures, so that [`Endpoints::early_failure`] considers only later attempts.
     pub(super) fn forget_failures(&mut self) {
         self.endpoints.forget_failures();
-    }
-
-    /// If the last attempt at every endpoint has failed, returns the error to report without
-    /// waiting for the time limit. Otherwise, returns `None`.
-    pub(super) fn early_failure(&self) -> Option<ClientError> {
-        let all_failed = self.endpoints.iter().all(|e| e.trouble.is_some());
-        all_failed.then(|| match self.failure(Duration::ZERO) {
-            ClientError::Timeout(_, tried) => ClientError::Unreachable(tried),
-            why => why,
-        })
-    }
-
-    /// Describes what a request is waiting for. `timeout` is its time limit.
-    pub(super) fn waits_for(&self, timeout: Duration) -> String {
-        let troubles = self.endpoints.iter().filter_map(|Endpoint { name, trouble, .. }| {
-            Some((name.clone(), trouble.as_ref()?.text().to_owned()))
-        });
-        let tried = Tried(troubles.collect());
-        match tried.0.is_empty() {
-            true => format!("waiting for an answer, for {timeout:?} in all"),
-            false => format!("no answer yet ({tried}); trying on, for {timeout:?} in all"),
-        }
-    }
-
-    /// The error of a request that was not answered in time.
-    pub(super) fn failure(&self, timeout: Duration) -> ClientError {
-        let mut tried = Vec::new();
-        let mut reached = false;
-        let mut invalid = None;
-        let mut all_invalid = true;
-        for Endpoint { name, trouble, .. } in self.endpoints.iter() {
-            all_invalid &= matches!(trouble, Some(Trouble::Invalid(_)));
-            let why = match trouble {
-                Some(Trouble::Invalid(why)) => {
-                    invalid = Some(why);
-                    why
-                }
-                Some(Trouble::Connect(why)) => why,
-                Some(Trouble::Lost(why)) => {
-                    reached = true;
-                    why
-                }
-                None => {
-                    reached = true;
-                    continue;
-                }
-            };
-            tried.push((name.clone(), why.clone()));
-        }
-        match (invalid, reached) {
-            // Report invalid data only if all endpoints sent it: a single endpoint may belong to
-            // another program.
-            (Some(why), _) if all_invalid => ClientError::Invalid(why.clone()),
-            (_, true) => ClientError::Timeout(timeout, Tried(tried)),
-            (_, false) => ClientError::Unreachable(Tried(tried)),
-        }
     }
 
     fn take_addresses(&mut self) {
@@ -395,71 +353,6 @@ impl Sockets {
         }
     }
 
-    /// Processes all complete replies. Returns false if an invalid reply has ended the connection.
-    fn take_replies(&mut self, conn: ConnId) -> bool {
-        let Some(socket) = self.conns.get_mut(&conn) else {
-            return false;
-        };
-        let mut heard = false;
-        let invalid = loop {
-            let unread = socket.conn.unread();
-            let frame = match frame::parse(unread, Kind::Reply, frame::MAX_REPLY_BODY) {
-                Ok(Some(frame)) => frame,
-                Ok(None) => break None,
-                Err(error) => break Some(error.to_string()),
-            };
-            let reply = match decode_reply(&frame) {
-                Ok(reply) => reply,
-                Err(error) => break Some(error.to_string()),
-            };
-            let size = frame.consumed();
-            socket.conn.consume(size);
-            self.trace.counters.bytes_received.add(size);
-            heard = true;
-            socket.answered();
-            let Some(talk) = &mut socket.talk else { break None };
-            let greeting = reply.id == GREETING;
-            // Ignore the member list of a node that has no leader. The node may have been removed
-            // from the ensemble, so its list may be outdated.
-            if greeting
-                && let End::Done { answer: Answer::Status(status), .. } = &reply.end
-                && status.role.is_serving()
-            {
-                self.endpoints.learn(&status.membership);
-            }
-            match talk.hear(reply.id, reply.end) {
-                None => break Some("an answer to another question".to_owned()),
-                Some(Told::Reply(_)) if greeting => {}
-                Some(Told::Reply(end)) => {
-                    self.news.push(News::Event(Event::Received { conn, end }))
-                }
-                Some(Told::TurnedAway(why)) => {
-                    self.end(conn, Trouble::Lost(refused(why).to_owned()));
-                    return false;
-                }
-                Some(Told::Open) => {
-                    self.news.push(News::Connected(conn, talk.ensemble()));
-                    // The other addresses may be dead. Record them last, so that the next attempt
-                    // does not begin with them.
-                    for addr in iter::once(socket.conn.peer()).chain(socket.rivals()) {
-                        self.endpoints.tried(socket.endpoint, addr);
-                    }
-                    let endpoint = self.endpoints.used(socket.endpoint);
-                    self.trace.tell(Traced::Connected { endpoint });
-                }
-            }
-        };
-        let endpoint = socket.endpoint;
-        if let Some(why) = invalid {
-            self.end(conn, Trouble::Invalid(why));
-            return false;
-        }
-        if heard {
-            self.endpoints.works(endpoint);
-        }
-        true
-    }
-
     fn end(&mut self, conn: ConnId, why: Trouble) {
         let Some(socket) = self.conns.remove(&conn) else {
             return;
@@ -475,7 +368,8 @@ impl Sockets {
             .iter()
             .position(|news| matches!(news, News::Connected(connected, _) if *connected == conn));
         unheard.map(|index| self.news.remove(index));
-        match socket.is_open() && unheard.is_none() {
+        let candidate = self.candidate.take_if(|(candidate, _)| *candidate == conn);
+        match socket.is_open() && unheard.is_none() && candidate.is_none() {
             true => self.news.push(News::Event(Event::Closed(conn))),
             false => self.news.push(News::Event(Event::ConnectFailed(conn))),
         }

@@ -105,6 +105,13 @@ impl Hook {
     pub fn new(hear: impl Fn(Traced<'_>) + Send + Sync + 'static) -> Self {
         Self(Arc::new(hear))
     }
+
+    pub(super) fn ignoring_panics(self) -> Self {
+        Self::new(move |step| {
+            // The panic was already reported on stderr, so ignore it here.
+            let _ = catch_unwind(AssertUnwindSafe(|| (self.0)(step)));
+        })
+    }
 }
 
 impl fmt::Debug for Hook {
@@ -116,12 +123,7 @@ impl fmt::Debug for Hook {
 impl Trace {
     /// Makes the client ignore panics of the hook, which would otherwise end the client's thread.
     pub(super) fn catch_panics(&mut self) {
-        self.hook = self.hook.take().map(|Hook(hear)| {
-            Hook::new(move |step| {
-                // The panic was already reported on stderr, so ignore it here.
-                let _ = catch_unwind(AssertUnwindSafe(|| hear(step)));
-            })
-        });
+        self.hook = self.hook.take().map(Hook::ignoring_panics);
     }
 
     /// Counts a step, and calls the hook.

@@ -3,9 +3,10 @@
 use super::options::config;
 use super::prefix::Prefix;
 use super::sockets::{News, Sockets};
-use super::{ClientError, ClientOptions, Counters};
+use super::{ClientError, ClientOptions, Counters, MemberCache, random};
 use crate::clock::Clock;
 use mio::Waker;
+use rand::RngExt;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -94,7 +95,8 @@ impl Watching {
         watch: Watch,
         after: Option<Revision>,
     ) -> Result<Self, ClientError> {
-        Self::start(options, watch, after.map(|after| Position::new(after, None)))
+        let position = after.map(|after| Position::new(after, None));
+        Self::start_with(options, watch, position, &MemberCache::new())
     }
 
     /// Starts a watch that reports all changes after this position. If the position belongs to
@@ -104,20 +106,23 @@ impl Watching {
         watch: Watch,
         position: Position,
     ) -> Result<Self, ClientError> {
-        Self::start(options, watch, Some(position))
+        Self::start_with(options, watch, Some(position), &MemberCache::new())
     }
 
-    fn start(
+    /// Like [`Watching::resume`], but shares what it learns about the ensemble with other clients.
+    /// Without a position, the watch starts at the current revision.
+    pub fn start_with(
         options: ClientOptions,
         mut watch: Watch,
         position: Option<Position>,
+        cache: &MemberCache,
     ) -> Result<Self, ClientError> {
-        let sockets = Sockets::open(&options)?;
+        let sockets = Sockets::open(&options, cache)?;
         let config = config(&options);
         let prefix = Prefix::new(options.prefix);
         prefix.lead(&mut watch.path)?;
         let pause_max = Micros::new(config.connect_timeout.get() / CALLS);
-        let (seed, now) = (rand::random(), Instant::default());
+        let (seed, now) = (random::generator().random(), Instant::default());
         let machine = match position {
             Some(position) => Watcher::resume(config, watch, position, seed, now),
             None => Watcher::new(config, watch, None, seed, now),
@@ -174,6 +179,7 @@ impl Watching {
     }
 
     /// Waits up to `longest` for the next report. Returns `None` if there is none in this time.
+    /// Fails if the endpoints belong to different ensembles.
     pub fn next_within(&mut self, longest: Duration) -> Result<Option<Heard>, ClientError> {
         self.skip_pause();
         let heard = self.wait(longest);
@@ -233,6 +239,7 @@ impl Watching {
             // The messages in `events` arrived at an unknown time after the end of the previous
             // wait.
             let before = std::mem::replace(&mut self.polled, self.clock.at());
+            let mut refusal = None;
             for news in events.map_err(ClientError::sockets)? {
                 if let News::Event(Event::Received { .. }) = &news {
                     self.received = before;
@@ -243,7 +250,11 @@ impl Watching {
                     News::Connected(conn, ensemble) => self.drive(|machine, now, out, heard| {
                         machine.connected_to(now, conn, ensemble, out, heard);
                     }),
+                    News::MixedEnsembles(nodes) => refusal = Some(nodes),
                 }
+            }
+            if let Some(nodes) = refusal {
+                return Err(ClientError::MixedEnsembles(nodes));
             }
             self.handle(Event::Tick);
             if left == Some(Duration::ZERO) && self.heard.is_empty() {
@@ -255,7 +266,7 @@ impl Watching {
     /// The reason why the watch cannot report anything: no endpoint can be reached, or no node
     /// accepts the watch. `None` if the watch works.
     pub fn trouble(&self) -> Option<ClientError> {
-        let failure = self.sockets.early_failure();
+        let failure = self.sockets.endpoints().early_failure();
         match self.machine.refused() {
             _ if failure.is_some() => failure,
             None => None,

@@ -20,7 +20,7 @@ use zabkeeper_core::store::{Found, Owner, Path};
 use zabkeeper_core::words::{Payload, ReadLevel};
 use zabkeeper_runtime_mio::client::parts::Clock;
 use zabkeeper_runtime_mio::client::{
-    Blocked, Calls, Client, ClientError, ClientOptions, Lock, SessionOptions,
+    Blocked, Calls, Client, ClientError, ClientOptions, Lock, MemberCache, SessionOptions,
 };
 
 /// Interval at which the command and the lock are checked.
@@ -87,6 +87,7 @@ pub(super) fn register(args: &RegisterArgs) -> Result<(), Failure> {
         value: args.value.as_bytes().to_vec().into(),
         reach: options.timeout.min(REGISTER),
         options,
+        cache: MemberCache::new(),
         session: args.program.session,
         release: args.program.connect.timeout,
     };
@@ -166,6 +167,8 @@ struct Held {
     path: Path,
     value: Payload,
     options: ClientOptions,
+    /// Keeps the addresses of new nodes from one attempt to the next.
+    cache: MemberCache,
     /// Time limit for each attempt to reach the ensemble. See [`Held::acquire_while`].
     reach: Duration,
     session: Duration,
@@ -190,7 +193,8 @@ impl Held {
         let part = args.wait.map(|wait| (wait / 4).max(Duration::from_secs(1)));
         let reach = part.map_or(options.timeout, |part| part.min(options.timeout));
         let (session, release) = (args.program.session, args.program.connect.timeout);
-        Ok(Self { path, value: value.into(), options, reach, session, release })
+        let cache = MemberCache::new();
+        Ok(Self { path, value: value.into(), options, cache, reach, session, release })
     }
 
     /// Like [`Lock::acquire_while`], but first waits until the ensemble answers a read. Each read
@@ -202,7 +206,7 @@ impl Held {
     ) -> Result<Option<Lock>, ClientError> {
         let options = ClientOptions { session: None, timeout: self.reach, ..self.options.clone() };
         loop {
-            let read = Client::connect(options.clone())
+            let read = Client::connect_with(options.clone(), &self.cache)
                 .and_then(|mut client| client.get(&self.path, ReadLevel::Linearizable));
             if let Err(error) = read
                 && Failure::from(error.clone()).code == NOT_DONE
@@ -221,7 +225,7 @@ impl Held {
                 goes_on && !again
             };
             let (options, value) = (self.options.clone(), self.value.clone());
-            let lock = Lock::acquire_while(options, &self.path, value, waits);
+            let lock = Lock::acquire_with(options, &self.path, value, &self.cache, waits);
             if !again {
                 return lock;
             }

@@ -3,6 +3,7 @@
 use crate::cli_support::{LONG, until};
 use crate::ensemble_support::{Ensemble, key};
 use std::collections::BTreeSet;
+use std::io::{Read as _, Write as _};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use zabkeeper_core::client::Heard;
@@ -11,7 +12,8 @@ use zabkeeper_core::store::{
 };
 use zabkeeper_core::words::{ReadLevel, Revision};
 use zabkeeper_runtime_mio::client::{
-    Calls, Client, ClientError, ClientOptions, Compared, Hook, Listing, Shared, Traced, Watching,
+    Calls, Client, ClientError, ClientOptions, Compared, Hook, Listing, SessionOptions, Shared,
+    Traced, Watching,
 };
 
 const FRESH: ReadLevel = ReadLevel::Linearizable;
@@ -188,4 +190,26 @@ fn what_became_of_a_call_that_gave_up_is_nobodys_result() {
     assert_eq!(client.collect().unwrap(), None);
     let counters = client.counters();
     assert_eq!((counters.begun.get(), counters.ended.get()), (1, 1));
+}
+
+#[test]
+#[allow(unsafe_code, reason = "the standard library cannot fork")]
+fn a_forked_child_gets_other_secrets_than_its_parent() {
+    let secret = || *SessionOptions::new(LONG).secret.reveal();
+    let (mut reader, mut writer) = std::io::pipe().unwrap();
+    // A generator that keeps its state would now be seeded, and the fork would copy it.
+    secret();
+    // SAFETY: the child takes no lock that another thread may hold, and runs no destructors.
+    let child = unsafe { libc::fork() };
+    if child == 0 {
+        let has_failed = writer.write_all(&secret()).is_err();
+        // SAFETY: `_exit` has no preconditions.
+        unsafe { libc::_exit(has_failed.into()) };
+    }
+    drop(writer);
+    let mut child_secret = [0; 16];
+    reader.read_exact(&mut child_secret).unwrap();
+    // SAFETY: `waitpid` accepts a null pointer for the status.
+    unsafe { libc::waitpid(child, std::ptr::null_mut(), 0) };
+    assert_ne!(child_secret, secret());
 }

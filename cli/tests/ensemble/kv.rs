@@ -1,9 +1,15 @@
 //! Tests of the client's simple interface, `zabkeeper_client::kv`.
 
-use crate::ensemble_support::Ensemble;
+use crate::cli_support::{LONG, until};
+use crate::ensemble_support::{Ensemble, key, timed};
+use crate::machine::accept;
+use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 use zabkeeper_client::kv::{Client, Entry, Error, Event, Options, Watch};
+use zabkeeper_client::{Calls, Hook, Traced};
+use zabkeeper_core::store::Owner;
+use zabkeeper_core::words::ReadLevel;
 
 fn client(ensemble: &Ensemble) -> Client {
     let nodes: Vec<_> = (0..3).map(|node| ensemble.endpoint(node)).collect();
@@ -112,4 +118,90 @@ fn a_lock_belongs_to_one_client_at_a_time() {
         first.release().unwrap();
         assert!(second.join().unwrap().token() > token);
     });
+}
+
+#[test]
+fn dropping_a_guard_deletes_its_key_and_blocks_only_briefly() {
+    let mut ensemble = Ensemble::start("");
+    let client = client(&ensemble).with_timeout(LONG);
+    let guards = || {
+        let (lock, election) = (client.lock("guards/lock"), client.elect("guards/leader", "a"));
+        [lock, election, client.register("guards/service", "a")].map(Result::unwrap)
+    };
+    drop(guards());
+    assert_eq!(keys(client.list("guards").unwrap()), [""; 0]);
+
+    let guards = guards();
+    (0..3).for_each(|node| ensemble.kill(node));
+    thread::scope(|scope| {
+        for guard in guards {
+            scope.spawn(move || assert!(timed(|| drop(guard)).1 < LONG / 2));
+        }
+    });
+}
+
+#[test]
+fn a_lost_registration_is_created_again() {
+    let ensemble = Ensemble::start("");
+    let client = client(&ensemble);
+    let mut registration = client.register("web", "here").unwrap();
+    let found = ensemble.client(&[0]).get(&key("web"), ReadLevel::Linearizable).unwrap().answer;
+    let Owner::Session(session) = found.unwrap().stat.owner else { panic!("a permanent key") };
+    let kill_session = || {
+        accept(&ensemble.endpoint(0), &["session", "kill", &session.get().to_string()]);
+    };
+    let delete_key = || assert!(client.delete("web").is_ok());
+    for lose in [&kill_session as &dyn Fn(), &delete_key] {
+        let token = registration.token();
+        lose();
+        until("the key is created again", || registration.token() > token);
+        assert_eq!(client.get("web").unwrap().unwrap().text(), Some("here"));
+        assert!(registration.is_held(Duration::ZERO));
+    }
+    registration.release().unwrap();
+    assert_eq!(client.get("web"), Ok(None));
+}
+
+#[test]
+fn a_program_can_replace_a_registration_that_it_has_seen_lost() {
+    let ensemble = Ensemble::start("");
+    let client = client(&ensemble);
+    let mut first = client.register("web", "first").unwrap();
+    client.transaction().delete("web").set("web", "ordinary").commit().unwrap();
+    assert!(!first.is_held(LONG));
+    client.delete("web").unwrap();
+    until("the key is created again", || first.is_held(Duration::ZERO));
+    let _second = client.register("web", "second").unwrap();
+    drop(first);
+    assert_eq!(client.get("web").unwrap().unwrap().text(), Some("second"));
+}
+
+#[test]
+fn a_lock_fails_at_the_time_limit_if_no_node_runs() {
+    let client = Client::connect("127.0.0.77:1").unwrap().with_timeout(Duration::from_millis(100));
+    for result in [client.lock("a"), client.elect("a", ""), client.register("a", "")] {
+        let Err(Error::Unavailable(why)) = result else { panic!("{result:?}") };
+        assert!(why.contains("127.0.0.77:1") && !why.contains("--endpoints"), "{why}");
+    }
+}
+
+#[test]
+fn a_standby_outlasts_an_outage_that_is_longer_than_its_time_limit() {
+    let mut ensemble = Ensemble::start("");
+    let holder = client(&ensemble).with_timeout(LONG).lock("leader").unwrap();
+    let (sender, outcomes) = mpsc::channel();
+    let hook = Hook::new(move |step| {
+        if let Traced::Ended { outcome, .. } = step {
+            let _ = sender.send(outcome.is_ok());
+        }
+    });
+    let options = Options::new(&ensemble.endpoint(0)).unwrap().hook(hook);
+    let client = Client::open(options.timeout(Duration::from_secs(2))).unwrap();
+    let standby = thread::spawn(move || client.elect("leader", "standby"));
+    assert_eq!(outcomes.recv(), Ok(true), "the standby has seen the holder");
+    ensemble.kill(0);
+    assert!(outcomes.iter().any(|is_ok| !is_ok));
+    ensemble.spawn(0);
+    holder.release().unwrap();
+    assert!(standby.join().unwrap().is_ok());
 }

@@ -8,6 +8,7 @@ mod ensemble_support;
 
 mod client;
 mod client_tour;
+mod endpoints;
 mod failover;
 mod kv;
 mod machine;

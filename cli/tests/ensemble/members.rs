@@ -83,8 +83,6 @@ fn all_nodes_are_replaced_and_the_new_ones_survive_kill_9() {
     new.iter_mut().for_each(|node| node.start(&endpoints));
     let addresses: Vec<&str> = new.iter().map(|node| node.address.as_str()).collect();
     accept(&endpoints, &[&["member", "add"][..], &addresses].concat());
-    // Wait until the client has updated its list of members, which it does every five seconds.
-    thread::sleep(Duration::from_secs(6));
     accept(&endpoints, &["member", "remove", "n1", "n2", "n3"]);
     for node in 0..3 {
         assert_eq!(three.exit_code(node), Some(8), "n{} leaves by itself", node + 1);

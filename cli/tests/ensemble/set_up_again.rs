@@ -4,6 +4,7 @@
 use crate::cli_support::LONG;
 use crate::ensemble_support::{Ensemble, key};
 use std::time::Duration;
+use zabkeeper_client::kv;
 use zabkeeper_core::client::{Heard, SessionState};
 use zabkeeper_core::store::{Lasts, Reach, SessionError, Watch};
 use zabkeeper_core::words::{ReadLevel, Revision};
@@ -22,6 +23,8 @@ fn running_programs_notice_that_the_ensemble_was_set_up_again() {
     worker.create(&key("lock"), b"".as_slice().into(), Lasts::Session).unwrap();
     assert!(worker.lives_until().is_some());
     let watch = Watch { path: key("a"), reach: Reach::Node, values: true };
+    let simple = kv::Client::open(options.clone().into()).unwrap();
+    let old_entry = simple.get("started").unwrap().unwrap();
     let mut watching = Watching::new(options, watch, Some(Revision::ZERO)).unwrap();
     for number in 0..50 {
         plain.set(&key("a"), format!("old{number}").into_bytes().into()).unwrap();
@@ -56,6 +59,7 @@ fn running_programs_notice_that_the_ensemble_was_set_up_again() {
     assert!(plain.get(&key("a"), ReadLevel::Linearizable).unwrap().answer.is_some());
     let local = plain.get(&key("a"), ReadLevel::Local(Revision::ZERO)).unwrap();
     assert!(local.revision < Revision::new(50), "{}", local.revision);
+    assert_eq!(simple.replace(&old_entry, ""), Err(kv::Error::Changed));
     let late = worker.set(&key("a"), b"late".as_slice().into());
     assert_eq!(late, Err(ClientError::Session(SessionError::Gone)));
     assert_eq!(worker.session(), Some(SessionState::Ended(SessionError::Gone)));

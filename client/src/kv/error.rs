@@ -18,8 +18,8 @@ pub enum Error {
     HasChildren,
     /// The key was changed or deleted after it was read, or another condition does not hold.
     Changed,
-    /// The request is invalid, for example because its value is too large. Another attempt would
-    /// also fail.
+    /// The request is invalid, for example because its value is too large, or the endpoints belong
+    /// to different ensembles. Another attempt would also fail.
     Invalid(String),
     /// The nodes did not accept the request within the time limit. Another attempt may succeed.
     Unavailable(String),
@@ -60,6 +60,7 @@ impl From<ClientError> for Error {
         match error {
             ClientError::Rejected(why) => why.into(),
             ClientError::Unknown => Self::Unknown,
+            ClientError::EnsembleReplaced => Self::Changed,
             ClientError::Session(_) | ClientError::Unreachable(_) | ClientError::Timeout(..) => {
                 Self::Unavailable(error.to_string())
             }
@@ -69,9 +70,10 @@ impl From<ClientError> for Error {
                 }
                 _ => Self::Unavailable(error.to_string()),
             },
-            ClientError::Options(_) | ClientError::TooLarge { .. } | ClientError::Invalid(_) => {
-                Self::Invalid(error.to_string())
-            }
+            ClientError::Options(_)
+            | ClientError::TooLarge { .. }
+            | ClientError::Invalid(_)
+            | ClientError::MixedEnsembles(_) => Self::Invalid(error.to_string()),
         }
     }
 }

@@ -30,7 +30,9 @@ pub use transaction::Transaction;
 pub use watch::{Event, Watch};
 
 use crate::typed::Typed;
-use crate::{Blocked, Calls, ClientOptions, Compared, Listing, Lock, Read, Shared};
+use crate::{
+    Blocked, Calls, ClientError, ClientOptions, Compared, Listing, Lock, MemberCache, Read, Shared,
+};
 use std::time::{Duration, Instant};
 use zabkeeper_core::store::{Command, Expected, Found, Lasts, Owner, Parents, Path, Step, Txn};
 use zabkeeper_core::words::{Payload, ReadLevel, Revision};
@@ -43,11 +45,14 @@ use zabkeeper_core::words::{Payload, ReadLevel, Revision};
 pub struct Client {
     shared: Shared,
     options: ClientOptions,
+    /// Passes the addresses of new nodes on to locks and watches, which have their own connections.
+    cache: MemberCache,
 }
 
 impl Client {
     /// Creates a client with the default options. `nodes` contains the client addresses of one or
-    /// more nodes, such as `10.0.0.1:5003,10.0.0.2:5003`.
+    /// more nodes, such as `10.0.0.1:5003,10.0.0.2:5003`. The first request opens the connection,
+    /// so this call succeeds even if no node runs.
     pub fn connect(nodes: &str) -> Result<Self, Error> {
         Self::open(Options::new(nodes)?)
     }
@@ -55,7 +60,8 @@ impl Client {
     /// Creates a client. The first request opens the connection.
     pub fn open(options: Options) -> Result<Self, Error> {
         let options = ClientOptions::from(options);
-        Ok(Self { shared: Shared::start(options.clone())?, options })
+        let cache = MemberCache::new();
+        Ok(Self { shared: Shared::start_with(options.clone(), &cache)?, options, cache })
     }
 
     /// Returns a clone of this client with another time limit for its requests.
@@ -70,14 +76,6 @@ impl Client {
     /// The complete interface of this client, for example to send many requests at the same time.
     pub const fn shared(&self) -> &Shared {
         &self.shared
-    }
-
-    /// The options for further connections. They include the nodes that were added since the start
-    /// of this client, because all original nodes may have been replaced.
-    fn options(&self) -> ClientOptions {
-        let mut options = self.options.clone();
-        options.endpoints.extend(self.shared.new_members());
-        options
     }
 
     fn call<T>(&self, typed: Typed<T>) -> Result<T, Error> {
@@ -232,17 +230,18 @@ impl Client {
         }
     }
 
-    /// Reports the current value of a key and of all keys below it, and then each change.
+    /// Reports the current value of a key and of all keys below it, and then each change. The
+    /// watch keeps trying while no node can be reached: see [`Watch::trouble`].
     pub fn watch(&self, key: &str) -> Result<Watch, Error> {
-        Watch::start(self.options(), Path::parse(key)?)
+        Watch::start(self.options.clone(), Path::parse(key)?, &self.cache)
     }
 
-    /// Acquires a lock. Keeps waiting while another client holds it or no node can be reached.
+    /// Acquires a lock. Fails if the ensemble does not answer within the time limit. If another
+    /// client holds the lock, waits without a limit, even if the nodes fail in the meantime.
     ///
-    /// The lock is a key, which is deleted when the lock is [released](Lock::release). If the
-    /// returned [`Lock`] is dropped or this process fails, the key is deleted about ten seconds
-    /// later. So keep the [`Lock`], and check [`Lock::is_held`] before each step that needs the
-    /// lock.
+    /// The lock is a key, which is deleted when the returned [`Lock`] is dropped or
+    /// [released](Lock::release). If this process fails, the key is deleted about ten seconds
+    /// later. Check [`Lock::is_held`] before each step that needs the lock.
     pub fn lock(&self, key: &str) -> Result<Lock, Error> {
         self.elect(key, "")
     }
@@ -251,7 +250,9 @@ impl Client {
     /// client still holds the lock, and fails if no node can be reached. The call can take longer
     /// than `patience`, because each request may use the client's whole time limit.
     pub fn try_lock(&self, key: &str, patience: Duration) -> Result<Option<Lock>, Error> {
-        self.acquire(key, "", Some(patience))
+        self.acquire(key, Some(patience), |options, path, waits| {
+            Lock::acquire_with(options, path, payload(""), &self.cache, waits)
+        })
     }
 
     /// Takes part in a leader election: waits until this client is elected. Only one client is
@@ -260,32 +261,46 @@ impl Client {
     ///
     /// The result is a [lock](Client::lock). If it is lost or released, another client is elected.
     pub fn elect(&self, key: &str, value: impl AsRef<[u8]>) -> Result<Lock, Error> {
-        let lock = self.acquire(key, value, None)?;
+        let lock = self.acquire(key, None, |options, path, waits| {
+            Lock::acquire_with(options, path, payload(value), &self.cache, waits)
+        })?;
         Ok(lock.expect("without a time limit, the call waits until it has the lock"))
     }
 
     /// Registers an instance of a service: creates a key that exists as long as this process runs
     /// and keeps the returned [`Lock`]. If an earlier instance has failed and left the same key,
-    /// waits until that key is deleted.
+    /// waits until that key is deleted, like [`Client::lock`].
     ///
-    /// The result is a [lock](Client::lock). If it is lost, register the instance again.
+    /// If the key is lost, a thread creates it again as soon as possible. [`Lock::is_held`] returns
+    /// false until then. If the program reacts to this by registering the key again, the new
+    /// registration replaces the earlier one.
     pub fn register(&self, key: &str, value: impl AsRef<[u8]>) -> Result<Lock, Error> {
-        self.elect(key, value)
+        let lock = self.acquire(key, None, |options, path, waits| {
+            Lock::register(options, path, payload(value), &self.cache, waits)
+        })?;
+        Ok(lock.expect("without a time limit, the call waits until it has the key"))
     }
 
+    /// Calls `acquire` with a function that decides how long to wait for the key.
     fn acquire(
         &self,
         key: &str,
-        value: impl AsRef<[u8]>,
         patience: Option<Duration>,
+        acquire: impl FnOnce(ClientOptions, &Path, WaitPolicy<'_>) -> Result<Option<Lock>, ClientError>,
     ) -> Result<Option<Lock>, Error> {
-        let (begun, mut is_ordinary) = (Instant::now(), false);
-        let waits = |blocked: &Blocked| {
-            is_ordinary = matches!(blocked, Blocked::Held(it) if it.stat.owner == Owner::None);
-            !is_ordinary && patience.is_none_or(|patience| begun.elapsed() < patience)
+        let begun = Instant::now();
+        let mut is_ordinary = false;
+        let mut limit = Some(patience.unwrap_or(self.options.timeout));
+        let mut waits = |blocked: &Blocked| {
+            if let Blocked::Held(found) = blocked {
+                is_ordinary = found.stat.owner == Owner::None;
+                // The ensemble has answered. From now on, a standby must outlast outages.
+                limit = patience;
+            }
+            !is_ordinary && limit.is_none_or(|limit| begun.elapsed() < limit)
         };
         let path = Path::parse(key)?;
-        let lock = Lock::acquire_while(self.options(), &path, payload(value), waits)?;
+        let lock = acquire(self.options.clone(), &path, &mut waits)?;
         match is_ordinary {
             true => {
                 Err(Error::Invalid(format!("{path} is an ordinary key, which nobody releases")))
@@ -294,6 +309,9 @@ impl Client {
         }
     }
 }
+
+/// Returns true to keep waiting for a key.
+type WaitPolicy<'a> = &'a mut dyn FnMut(&Blocked) -> bool;
 
 fn payload(value: impl AsRef<[u8]>) -> Payload {
     value.as_ref().into()

@@ -1,7 +1,7 @@
 //! Reports changes of keys.
 
 use super::{Entry, Error};
-use crate::{Canceller, ClientOptions, Watching};
+use crate::{Canceller, ClientOptions, MemberCache, Watching};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 use zabkeeper_core::client::{Heard, Position};
@@ -56,13 +56,17 @@ pub struct Watch {
 }
 
 impl Watch {
-    pub(super) fn start(options: ClientOptions, path: Path) -> Result<Self, Error> {
+    pub(super) fn start(
+        options: ClientOptions,
+        path: Path,
+        cache: &MemberCache,
+    ) -> Result<Self, Error> {
         let watch = store::Watch { path, reach: Reach::Subtree, values: true };
         let options = ClientOptions { session: None, ..options };
         // No ensemble has the id 0. So the watch treats this as a position in another ensemble, and
         // first reports the current values.
         let elsewhere = Position::new(Revision::ZERO, Some(ClusterId::new(0)));
-        let watching = Watching::resume(options, watch, elsewhere)?;
+        let watching = Watching::start_with(options, watch, Some(elsewhere), cache)?;
         Ok(Self { watching, events: VecDeque::new(), begun: false })
     }
 

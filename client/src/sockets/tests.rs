@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::names::Found;
+use crate::socket::GREETING;
 use crate::{Calls, Client};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -10,8 +11,9 @@ use std::sync::{Mutex, OnceLock};
 use std::thread;
 use std::time::Instant;
 use zabkeeper_core::store::{Command, Path, Query};
-use zabkeeper_core::words::{ReadLevel, Revision};
+use zabkeeper_core::words::{End, ReadLevel, Revision};
 use zabkeeper_proto::client::{ClientReply, decode_request, encode_reply};
+use zabkeeper_proto::frame::{self, Kind};
 
 static ADDRESSES: OnceLock<Vec<SocketAddr>> = OnceLock::new();
 
@@ -42,13 +44,16 @@ pub(crate) fn serve_with(mut stream: TcpStream, end: impl Fn(&Op) -> Option<End<
             let used = frame.consumed();
             bytes.drain(..used);
             let end = match (&request.op, end(&request.op)) {
+                (Op::Status, Some(end @ End::Done { answer: Answer::Status(_), .. })) => end,
                 (Op::Status, _) => End::Unknown,
                 (_, Some(end)) => end,
                 (_, None) => continue,
             };
             let mut reply = Vec::new();
             encode_reply(&ClientReply { id: request.id, end }, &mut reply);
-            stream.write_all(&reply).unwrap();
+            if stream.write_all(&reply).is_err() {
+                return;
+            }
         }
     }
 }
@@ -113,7 +118,7 @@ const CONN: ConnId = ConnId::new(1);
 fn connection() -> (Sockets, TcpStream) {
     let node = TcpListener::bind("127.0.0.1:0").unwrap();
     let options = ClientOptions::new(vec![node.local_addr().unwrap().to_string()]);
-    let mut sockets = Sockets::open(&options).unwrap();
+    let mut sockets = Sockets::open(&options, &MemberCache::new()).unwrap();
     sockets.connect(CONN, 0);
     let (mut stream, _) = node.accept().unwrap();
     stream.write_all(&reply(GREETING)).unwrap();
@@ -148,7 +153,8 @@ fn the_next_attempt_does_not_begin_with_an_address_that_did_not_answer() {
     let [silent, node] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let [dead, alive] = [&silent, &node].map(|listener| listener.local_addr().unwrap());
     thread::spawn(move || node.incoming().flatten().for_each(serve));
-    let mut sockets = Sockets::open(&ClientOptions::new(vec!["name:1".to_owned()])).unwrap();
+    let options = ClientOptions::new(vec!["name:1".to_owned()]);
+    let mut sockets = Sockets::open(&options, &MemberCache::new()).unwrap();
     let mut addrs = VecDeque::from([dead, alive]);
     sockets.connect_any(CONN, 0, addrs.clone());
     assert!(matches!(next(&mut sockets), News::Connected(CONN, _)));

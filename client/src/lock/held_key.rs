@@ -1,8 +1,8 @@
-//! Locks. A lock is a key that exists as long as the session of its owner.
+//! Acquires a key that exists as long as a session, and watches it.
 
-use super::{Calls, ClientError, ClientOptions, SessionOptions, Shared, Watching};
+use crate::{Calls, ClientError, ClientOptions, MemberCache, SessionOptions, Shared, Watching};
 use std::time::{Duration, Instant};
-use zabkeeper_core::client::Heard;
+use zabkeeper_core::client::{Heard, Position, SessionState};
 use zabkeeper_core::store::{CommandError, Found, Lasts, Path, Reach, Watch};
 use zabkeeper_core::words::{Payload, ReadLevel, RefuseReason, Revision};
 
@@ -15,40 +15,20 @@ const ASK: Duration = Duration::from_millis(100);
 /// reports the release earlier.
 const READ: Duration = Duration::from_secs(2);
 
-/// Interval at which [`Lock::is_held`] checks the lease while it waits. Also the time limit for
+/// Interval at which [`HeldKey::is_held`] checks the lease while it waits. Also the time limit for
 /// reading the lock's key, which is necessary only if the watch may have missed the loss of the
 /// lock.
 const READ_AGAIN: Duration = Duration::from_millis(500);
 /// Maximum time to wait until the watch on an acquired lock is connected.
 const CONNECT: Duration = Duration::from_secs(1);
+/// Maximum time for which dropping a lock blocks. It is long enough for the election of a leader.
+pub(super) const MAX_DROP_WAIT: Duration = Duration::from_secs(2);
 
-/// A lock that this process holds. The lock is a key that is deleted when its session ends.
-///
-/// ```no_run
-/// use std::time::Duration;
-/// use zabkeeper_client::store::Path;
-/// use zabkeeper_client::{ClientOptions, Lock};
-///
-/// let options = ClientOptions::new(vec!["127.0.0.1:4213".to_owned()]);
-/// let key = Path::parse("locks/reports")?;
-/// let patience = Some(Duration::from_secs(60));
-/// if let Some(mut lock) = Lock::acquire(options, &key, b"worker 7".to_vec().into(), patience)? {
-///     while lock.is_held(Duration::ZERO) {
-///         // Do a piece of work that ends before `lock.lives_until()`. Send `lock.token()` with
-///         // each request to another service, which should refuse any token lower than the highest
-///         // one that it has seen.
-///         # break;
-///     }
-///     lock.release()?;
-/// }
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
-///
-/// If a `Lock` is dropped without [`Lock::release`], the key remains until the session times out.
+/// A key with a session of its own. Dropping this value ends the session.
 #[derive(Debug)]
-#[must_use = "without this value, the lock is soon released"]
-pub struct Lock {
+pub(super) struct HeldKey {
     client: Shared,
+    is_released: bool,
     watching: Watching,
     path: Path,
     token: Revision,
@@ -70,33 +50,20 @@ pub enum Blocked {
     Failed(ClientError),
 }
 
-impl Lock {
-    /// Acquires the lock by creating the key with this value. Waits for up to `patience` while
-    /// another client holds the lock, and then returns `None`. Without `patience`, the waiting time
-    /// is not limited.
-    pub fn acquire(
+impl HeldKey {
+    /// See [`Lock::acquire_while`](super::Lock::acquire_while).
+    pub(super) fn acquire(
         options: ClientOptions,
         path: &Path,
         value: Payload,
-        patience: Option<Duration>,
-    ) -> Result<Option<Self>, ClientError> {
-        let begun = Instant::now();
-        let waits = |_: &Blocked| patience.is_none_or(|patience| begun.elapsed() < patience);
-        Self::acquire_while(options, path, value, waits)
-    }
-
-    /// Like [`Lock::acquire`], but waits as long as `waits` returns true. `waits` is called about
-    /// ten times per second, beginning after the first attempt.
-    pub fn acquire_while(
-        options: ClientOptions,
-        path: &Path,
-        value: Payload,
+        cache: &MemberCache,
         mut waits: impl FnMut(&Blocked) -> bool,
     ) -> Result<Option<Self>, ClientError> {
         let watch = Watch { path: path.clone(), reach: Reach::Node, values: false };
         let without_session = ClientOptions { session: None, ..options.clone() };
-        let mut watching = Watching::new(without_session.clone(), watch.clone(), None)?;
-        let mut client = start(&options)?;
+        let mut watching =
+            Watching::start_with(without_session.clone(), watch.clone(), None, cache)?;
+        let mut client = start(&options, cache)?;
         loop {
             let blocked = match client.get(path, ReadLevel::Linearizable).map(|read| read.answer) {
                 Ok(Some(found)) => Blocked::Held(found),
@@ -106,8 +73,9 @@ impl Lock {
                         // The watch begins just before the creation of the key. So it reports the
                         // creation and all later changes, but not the deletion of the previous
                         // holder's key.
-                        let before = Revision::new(token.get() - 1);
-                        let watching = Watching::new(without_session, watch, Some(before));
+                        let before = Position::new(Revision::new(token.get() - 1), None);
+                        let watching =
+                            Watching::start_with(without_session, watch, Some(before), cache);
                         let watching = watching.inspect_err(|_| drop(client.end_session()))?;
                         let mut lock = Self::new(client, watching, path, token);
                         lock.connect();
@@ -130,7 +98,7 @@ impl Lock {
             // deletes it, and the next attempt uses a new session.
             if let Blocked::Failed(ClientError::Unknown | ClientError::Session(_)) = blocked {
                 let _ = client.end_session();
-                client = start(&options)?;
+                client = start(&options, cache)?;
             }
             match blocked {
                 _ if goes_on => {}
@@ -141,33 +109,44 @@ impl Lock {
     }
 
     fn new(client: Shared, watching: Watching, path: Path, token: Revision) -> Self {
-        Self { client, watching, path, token, lost: false, unsure: false, read_at: None }
+        Self {
+            client,
+            is_released: false,
+            watching,
+            path,
+            token,
+            lost: false,
+            unsure: false,
+            read_at: None,
+        }
     }
 
     /// Waits for the first report of the watch, so that the watch is connected. Later calls of
-    /// [`Lock::is_held`] then need not read the key.
+    /// [`HeldKey::is_held`] then need not read the key.
     fn connect(&mut self) {
         if let Ok(Some(heard)) = self.watching.next_within(CONNECT) {
             self.hear(&heard);
         }
     }
 
-    /// The fencing token of the lock: the revision that created the key. It is higher than the
-    /// token of every earlier holder, so a service can refuse late requests from a client that has
-    /// lost the lock.
-    pub fn token(&self) -> Revision {
+    pub(super) const fn client(&self) -> &Shared {
+        &self.client
+    }
+
+    /// True if the key is certainly lost. After an expired lease, the session may still be renewed.
+    pub(super) fn is_lost(&self) -> bool {
+        self.lost || matches!(self.client.session(), Some(SessionState::Ended(_)))
+    }
+
+    pub(super) const fn token(&self) -> Revision {
         self.token
     }
 
-    /// The earliest time at which the lock may be lost. See [`Shared::lives_until`].
-    pub fn lives_until(&self) -> Option<Instant> {
+    pub(super) fn lives_until(&self) -> Option<Instant> {
         self.client.lives_until().filter(|_| !self.lost)
     }
 
-    /// Watches the key for the time `within`, and returns whether the lock is still held. Returns
-    /// early if the lock is lost. If the last call ended more than three seconds ago, or the watch
-    /// is not connected, a call can take half a second longer, because it reads the key.
-    pub fn is_held(&mut self, within: Duration) -> bool {
+    pub(super) fn is_held(&mut self, within: Duration) -> bool {
         let until = Instant::now().checked_add(within);
         while let Some(lives_until) = self.lives_until() {
             // Wait at most until the lease ends. Usually, a keepalive has renewed the lease by
@@ -241,25 +220,30 @@ impl Lock {
         found.stat.created == self.token
     }
 
-    /// Releases the lock by ending its session, which deletes the key.
-    pub fn release(mut self) -> Result<(), ClientError> {
+    /// Ends the session. Without `timeout`, the client's time limit applies.
+    pub(super) fn release(&mut self, timeout: Option<Duration>) -> Result<(), ClientError> {
+        self.is_released = true;
+        if let Some(timeout) = timeout {
+            self.client.set_timeout(timeout);
+        }
         self.client.end_session()
-    }
-
-    /// Like [`Lock::release`], but with this time limit instead of the one in the client's options.
-    /// If the ensemble cannot be reached, the call keeps trying until the time limit.
-    pub fn release_within(mut self, timeout: Duration) -> Result<(), ClientError> {
-        self.client.set_timeout(timeout);
-        self.release()
     }
 }
 
-fn start(options: &ClientOptions) -> Result<Shared, ClientError> {
+impl Drop for HeldKey {
+    fn drop(&mut self) {
+        if !self.is_released {
+            self.client.discard_session(MAX_DROP_WAIT);
+        }
+    }
+}
+
+fn start(options: &ClientOptions, cache: &MemberCache) -> Result<Shared, ClientError> {
     let mut options = options.clone();
     let timeout = options.session.as_ref().map_or(SESSION, |session| session.timeout);
     // An ended session cannot be used again, so each attempt has its own session.
     options.session = Some(SessionOptions::new(timeout));
-    Shared::start(options)
+    Shared::start_with(options, cache)
 }
 
 /// True if another attempt would fail for the same reason.
@@ -270,6 +254,7 @@ fn is_final(error: &ClientError) -> bool {
             | ClientError::Options(_)
             | ClientError::TooLarge { .. }
             | ClientError::Invalid(_)
+            | ClientError::MixedEnsembles(_)
             | ClientError::Refused(RefuseReason::TooLarge | RefuseReason::Unsupported)
     )
 }
@@ -332,12 +317,12 @@ mod tests {
     }
 
     /// Returns a lock with this fencing token. Its client uses a simulated node.
-    fn lock(token: Revision, found: Option<Found>) -> Lock {
+    fn lock(token: Revision, found: Option<Found>) -> HeldKey {
         let options = node(found, None);
         let path = Path::root();
         let watch = Watch { path: path.clone(), reach: Reach::Node, values: false };
         let watching = Watching::new(options.clone(), watch, None).unwrap();
-        Lock::new(start(&options).unwrap(), watching, path, token)
+        HeldKey::new(start(&options, &MemberCache::new()).unwrap(), watching, path, token)
     }
 
     #[test]
@@ -361,7 +346,7 @@ mod tests {
                 true
             };
             let (options, value) = (node(None, Some(why)), b"".as_slice().into());
-            let lock = Lock::acquire_while(options, &Path::root(), value, waits);
+            let lock = HeldKey::acquire(options, &Path::root(), value, &MemberCache::new(), waits);
             assert_eq!(lock.unwrap_err(), refused);
         }
     }

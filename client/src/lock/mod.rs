@@ -1,0 +1,151 @@
+//! Locks. A lock is a key that exists as long as the session of its owner.
+
+mod held_key;
+mod registration;
+
+pub use held_key::Blocked;
+
+use crate::{ClientError, ClientOptions, MemberCache};
+use held_key::HeldKey;
+use registration::{Instance, Registration};
+use std::time::{Duration, Instant};
+use zabkeeper_core::store::Path;
+use zabkeeper_core::words::{Payload, Revision};
+
+/// A lock that this process holds. The lock is a key that is deleted when its session ends.
+///
+/// ```no_run
+/// use std::time::Duration;
+/// use zabkeeper_client::store::Path;
+/// use zabkeeper_client::{ClientOptions, Lock};
+///
+/// let options = ClientOptions::new(vec!["127.0.0.1:4213".to_owned()]);
+/// let key = Path::parse("locks/reports")?;
+/// let patience = Some(Duration::from_secs(60));
+/// if let Some(mut lock) = Lock::acquire(options, &key, b"worker 7".to_vec().into(), patience)? {
+///     while lock.is_held(Duration::ZERO) {
+///         // Do a piece of work that ends before `lock.lives_until()`. Send `lock.token()` with
+///         // each request to another service, which should refuse any token lower than the highest
+///         // one that it has seen.
+///         # break;
+///     }
+///     lock.release()?;
+/// }
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
+/// Dropping a `Lock` releases it, and blocks for up to two seconds until the ensemble has confirmed
+/// this. If the ensemble cannot be reached, or the process ends without running destructors, as
+/// with [`std::process::exit`], the key remains until the session times out.
+#[derive(Debug)]
+#[must_use = "the lock is released when this value is dropped"]
+pub struct Lock(Ownership);
+
+#[derive(Debug)]
+enum Ownership {
+    /// The lock ends when its key is lost.
+    Once(Box<HeldKey>),
+    /// The key is created again when it is lost.
+    Renewed(Registration),
+}
+
+impl Lock {
+    /// Acquires the lock by creating the key with this value. Waits for up to `patience` while
+    /// another client holds the lock or no node can be reached. Then returns `None` in the first
+    /// case, and an error in the second. Without `patience`, the waiting time is not limited.
+    pub fn acquire(
+        options: ClientOptions,
+        path: &Path,
+        value: Payload,
+        patience: Option<Duration>,
+    ) -> Result<Option<Self>, ClientError> {
+        let begun = Instant::now();
+        let waits = |_: &Blocked| patience.is_none_or(|patience| begun.elapsed() < patience);
+        Self::acquire_while(options, path, value, waits)
+    }
+
+    /// Like [`Lock::acquire`], but waits as long as `waits` returns true. `waits` is called about
+    /// ten times per second, beginning after the first attempt.
+    pub fn acquire_while(
+        options: ClientOptions,
+        path: &Path,
+        value: Payload,
+        waits: impl FnMut(&Blocked) -> bool,
+    ) -> Result<Option<Self>, ClientError> {
+        Self::acquire_with(options, path, value, &MemberCache::new(), waits)
+    }
+
+    /// Like [`Lock::acquire_while`], but shares what it learns about the ensemble with other
+    /// clients.
+    pub fn acquire_with(
+        options: ClientOptions,
+        path: &Path,
+        value: Payload,
+        cache: &MemberCache,
+        waits: impl FnMut(&Blocked) -> bool,
+    ) -> Result<Option<Self>, ClientError> {
+        let key = HeldKey::acquire(options, path, value, cache, waits)?;
+        Ok(key.map(|key| Self(Ownership::Once(Box::new(key)))))
+    }
+
+    /// Like [`Lock::acquire_with`], but the key is created again whenever it is lost.
+    pub(crate) fn register(
+        options: ClientOptions,
+        path: &Path,
+        value: Payload,
+        cache: &MemberCache,
+        waits: impl FnMut(&Blocked) -> bool,
+    ) -> Result<Option<Self>, ClientError> {
+        let instance = Instance { options, path: path.clone(), value, cache: cache.clone() };
+        let registration = Registration::start(instance, waits)?;
+        Ok(registration.map(|registration| Self(Ownership::Renewed(registration))))
+    }
+
+    /// The fencing token of the lock: the revision that created the key. It is higher than the
+    /// token of every earlier holder, so a service can refuse late requests from a client that has
+    /// lost the lock.
+    pub fn token(&self) -> Revision {
+        match &self.0 {
+            Ownership::Once(key) => key.token(),
+            Ownership::Renewed(registration) => registration.token(),
+        }
+    }
+
+    /// The earliest time at which the lock may be lost. See
+    /// [`Shared::lives_until`](crate::Shared::lives_until).
+    pub fn lives_until(&self) -> Option<Instant> {
+        match &self.0 {
+            Ownership::Once(key) => key.lives_until(),
+            Ownership::Renewed(registration) => registration.lives_until(),
+        }
+    }
+
+    /// Watches the key for the time `within`, and returns whether the lock is still held. Returns
+    /// early if the lock is lost. If the last call ended more than three seconds ago, or the watch
+    /// is not connected, a call can take half a second longer, because it reads the key.
+    pub fn is_held(&mut self, within: Duration) -> bool {
+        match &mut self.0 {
+            Ownership::Once(key) => key.is_held(within),
+            Ownership::Renewed(registration) => registration.is_held(within),
+        }
+    }
+
+    /// Releases the lock by ending its session, which deletes the key. Unlike dropping the lock,
+    /// this reports whether the release has succeeded.
+    pub fn release(self) -> Result<(), ClientError> {
+        self.end_session(None)
+    }
+
+    /// Like [`Lock::release`], but with this time limit instead of the one in the client's options.
+    /// If the ensemble cannot be reached, the call keeps trying until the time limit.
+    pub fn release_within(self, timeout: Duration) -> Result<(), ClientError> {
+        self.end_session(Some(timeout))
+    }
+
+    fn end_session(self, timeout: Option<Duration>) -> Result<(), ClientError> {
+        match self.0 {
+            Ownership::Once(mut key) => key.release(timeout),
+            Ownership::Renewed(registration) => registration.release(timeout),
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! Decides whether the client may use a node that has answered on a new connection.
+//!
+//! Endpoints that belong to different ensembles would let clients miss writes, and let two of them
+//! hold the same lock. So before the client uses an ensemble for the first time, it asks all
+//! endpoints that the node's member list does not name. Usually there are none. An endpoint that
+//! does not answer in time, or belongs to no ensemble yet, is ignored.
+//!
+//! An old copy of a node has the id of its ensemble, but an older membership. So the client never
+//! uses a node whose membership is older than one that it has seen.
+
+use super::probe::{Probe, ProbeTargets};
+use crate::Tried;
+use crate::endpoints::Endpoints;
+use crate::member_cache::{MemberCache, NodeReport};
+use crate::names::Names;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// Maximum time for which endpoints that do not answer can delay the first request.
+const MAX_PROBE_TIME: Duration = Duration::from_millis(500);
+/// The probe gets at most this fraction of the time limit for a request.
+const PROBE_TIME_DIVISOR: u32 = 3;
+
+/// A node that has answered on a new connection, and has not been accepted yet.
+#[derive(Debug)]
+pub(crate) struct Candidate {
+    pub(super) report: NodeReport,
+    /// The name by which the node was reached.
+    pub(super) name: String,
+    pub(super) addr: SocketAddr,
+}
+
+#[derive(Debug)]
+pub(super) enum Verdict {
+    Accept,
+    /// The other endpoints are being asked.
+    Wait,
+    /// The node has no leader, and does not belong to the client's ensemble. It may have been
+    /// started with the wrong disk, so it can only answer requests about itself.
+    StatusOnly,
+    /// The client must use another node, for this reason.
+    Skip(String),
+    /// The endpoints belong to different ensembles, and the client cannot tell which is right.
+    Refuse(Tried),
+}
+
+#[derive(Debug)]
+pub(super) struct Admission {
+    cache: MemberCache,
+    probe_timeout: Duration,
+    /// The comparison in progress. It continues if the connection that has begun it is closed, so
+    /// that the next connection need not wait as long.
+    comparison: Option<Comparison>,
+}
+
+#[derive(Debug)]
+struct Comparison {
+    candidate: NodeReport,
+    /// Asks the endpoints.
+    endpoints: Option<Probe>,
+    /// Asks the members of the client's present ensemble that are not among the endpoints.
+    members: Option<Probe>,
+    reports: Vec<NodeReport>,
+}
+
+impl Admission {
+    pub(super) fn new(cache: MemberCache, request_timeout: Duration) -> Self {
+        let probe_timeout = MAX_PROBE_TIME.min(request_timeout / PROBE_TIME_DIVISOR);
+        Self { cache, probe_timeout, comparison: None }
+    }
+
+    /// The time after which [`Admission::verdict`] no longer returns [`Verdict::Wait`].
+    pub(super) fn remaining_time(&self) -> Option<Duration> {
+        let Comparison { endpoints, members, .. } = self.comparison.as_ref()?;
+        endpoints.iter().chain(members).map(Probe::remaining_time).max()
+    }
+
+    pub(super) fn verdict(
+        &mut self,
+        candidate: &Candidate,
+        endpoints: &Endpoints,
+        names: &Names,
+    ) -> Verdict {
+        let report = &candidate.report;
+        loop {
+            match self.cache.cluster() {
+                Some(cluster) if cluster == report.cluster => {
+                    self.comparison = None;
+                    return self.verdict_on_member(report);
+                }
+                Some(_) if !report.is_serving => return Verdict::StatusOnly,
+                _ => {}
+            }
+            let comparison = self.comparison.take();
+            let mut comparison =
+                comparison.unwrap_or_else(|| self.compare(candidate, endpoints, names));
+            if !comparison.poll(&self.cache) {
+                self.comparison = Some(comparison);
+                return Verdict::Wait;
+            }
+            if let Some(conflict) = self.conclude(comparison) {
+                return conflict;
+            }
+        }
+    }
+
+    fn verdict_on_member(&self, report: &NodeReport) -> Verdict {
+        self.cache.update(report);
+        match self.cache.newer_than(report) {
+            None => Verdict::Accept,
+            Some(other) => Verdict::Skip(format!(
+                "its member list is older than that of {other}; it lags behind, or runs with an \
+                 old copy of its data"
+            )),
+        }
+    }
+
+    fn compare(&self, candidate: &Candidate, endpoints: &Endpoints, names: &Names) -> Comparison {
+        // Once the client has seen two ensembles, it no longer relies on the member list of either.
+        let is_suspect = self.cache.cluster().is_some() || self.cache.has_conflict();
+        let listed = if is_suspect { &[] } else { candidate.report.addresses.as_slice() };
+        let start = |targets: ProbeTargets| {
+            let is_needed = !targets.endpoints.is_empty();
+            is_needed
+                .then(|| Probe::start(targets, self.probe_timeout, names.resolver(), names.waker()))
+        };
+        let addrs = names.addresses(&candidate.name);
+        let members = endpoints.others().get().into_iter().map(|member| (member, None)).collect();
+        Comparison {
+            candidate: candidate.report.clone(),
+            endpoints: start(unlisted(candidate, addrs, endpoints.names(), listed)),
+            members: start(ProbeTargets { endpoints: members, excluded: vec![candidate.addr] }),
+            reports: Vec::new(),
+        }
+    }
+
+    /// Adopts the ensemble of the compared node, or returns the verdict if there are several
+    /// ensembles.
+    fn conclude(&self, comparison: Comparison) -> Option<Verdict> {
+        let Comparison { candidate, mut reports, .. } = comparison;
+        if reports.iter().all(|report| report.cluster == candidate.cluster) {
+            self.cache.adopt(&candidate);
+            reports.iter().for_each(|report| self.cache.update(report));
+            return None;
+        }
+        self.cache.record_conflict();
+        let present = self.cache.cluster();
+        if let Some(member) = reports.iter().find(|report| Some(report.cluster) == present) {
+            let why = format!("it belongs to another ensemble than {}", member.endpoint);
+            return Some(Verdict::Skip(why));
+        }
+        reports.push(candidate);
+        reports.sort_by(|a, b| a.endpoint.cmp(&b.endpoint));
+        let describe = |report: NodeReport| {
+            (report.endpoint, format!("ensemble {:016x}", report.cluster.get()))
+        };
+        Some(Verdict::Refuse(Tried(reports.into_iter().map(describe).collect())))
+    }
+}
+
+impl Comparison {
+    /// Collects the reports. Returns true once no further report is expected.
+    fn poll(&mut self, cache: &MemberCache) -> bool {
+        if let Some(reports) = self.endpoints.as_mut().and_then(Probe::poll) {
+            self.endpoints = None;
+            self.reports.extend(reports);
+        }
+        if let Some(mut reports) = self.members.as_mut().and_then(Probe::poll) {
+            self.members = None;
+            // The user has not listed these nodes, so they only matter if they prove that the
+            // present ensemble still works.
+            reports.retain(|report| report.is_serving && Some(report.cluster) == cache.cluster());
+            self.reports.extend(reports);
+        }
+        self.endpoints.is_none() && self.members.is_none()
+    }
+}
+
+/// The nodes that the member addresses in `listed` do not account for. `addrs` are the addresses of
+/// the name by which the candidate was reached.
+fn unlisted(
+    candidate: &Candidate,
+    mut addrs: Vec<SocketAddr>,
+    endpoints: &[String],
+    listed: &[String],
+) -> ProbeTargets {
+    let mut excluded: Vec<SocketAddr> = listed.iter().filter_map(|it| it.parse().ok()).collect();
+    excluded.push(candidate.addr);
+    let others = endpoints.iter().filter(|it| **it != candidate.name && !listed.contains(it));
+    let mut targets: Vec<_> = others.map(|endpoint| (endpoint.clone(), None)).collect();
+    // Addresses of the other family lead to the same machines.
+    addrs.retain(|addr| addr.is_ipv4() == candidate.addr.is_ipv4());
+    // Several members can have the same name, such as that of a service.
+    let members_with_name = listed.iter().filter(|it| **it == candidate.name).count();
+    if addrs.len() > members_with_name && addrs.iter().any(|addr| !excluded.contains(addr)) {
+        targets.push((candidate.name.clone(), Some(addrs)));
+    }
+    ProbeTargets { endpoints: targets, excluded }
+}
+
+#[cfg(test)]
+mod tests;

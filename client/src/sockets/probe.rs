@@ -1,0 +1,146 @@
+//! Asks several nodes for their status at the same time. Each address gets a short-lived thread, so
+//! that a slow name or node delays no other.
+
+use crate::member_cache::NodeReport;
+use crate::names::Resolver;
+use mio::Waker;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
+use std::thread;
+use std::time::{Duration, Instant};
+use zabkeeper_core::store::{Answer, Op};
+use zabkeeper_core::words::End;
+use zabkeeper_core::zab::Status;
+use zabkeeper_proto::client::{ClientRequest, decode_reply, encode_request};
+use zabkeeper_proto::frame::{self, Kind};
+
+/// Limits the number of threads if a name has very many addresses.
+const MAX_ADDRESSES_PER_NAME: usize = 32;
+
+/// The nodes to ask.
+#[derive(Debug, Default)]
+pub(super) struct ProbeTargets {
+    /// Endpoints, each with its addresses if they need not be looked up.
+    pub(super) endpoints: Vec<(String, Option<Vec<SocketAddr>>)>,
+    /// Addresses that are not asked, even if a name resolves to them.
+    pub(super) excluded: Vec<SocketAddr>,
+}
+
+/// Status requests in progress.
+#[derive(Debug)]
+pub(super) struct Probe {
+    receiver: Receiver<NodeReport>,
+    reports: Vec<NodeReport>,
+    deadline: Instant,
+}
+
+/// Interrupts the client's wait when it is dropped.
+#[derive(Debug)]
+pub(crate) struct WakeGuard(pub(crate) Arc<Waker>);
+
+impl Drop for WakeGuard {
+    fn drop(&mut self) {
+        // If the client has ended, there is nothing to wake.
+        let _ = self.0.wake();
+    }
+}
+
+/// The data of one thread.
+#[derive(Clone)]
+struct Worker {
+    deadline: Instant,
+    sender: Sender<NodeReport>,
+    /// Dropped after `sender`, so that the woken client finds the channel closed.
+    _guard: Arc<WakeGuard>,
+}
+
+impl Probe {
+    /// Starts the requests. `waker` is called once all of them have ended.
+    pub(super) fn start(
+        targets: ProbeTargets,
+        timeout: Duration,
+        resolve: Resolver,
+        waker: Arc<Waker>,
+    ) -> Self {
+        let (sender, receiver) = channel();
+        let deadline = Instant::now() + timeout;
+        let worker = Worker { deadline, sender, _guard: Arc::new(WakeGuard(waker)) };
+        for (endpoint, addrs) in targets.endpoints {
+            let excluded = targets.excluded.clone();
+            worker.spawn(move |worker| {
+                let mut addrs =
+                    addrs.unwrap_or_else(|| resolve(&endpoint).unwrap_or_default().into());
+                addrs.retain(|addr| !excluded.contains(addr));
+                for addr in addrs.into_iter().take(MAX_ADDRESSES_PER_NAME) {
+                    let label = label(&endpoint, addr);
+                    worker.spawn(move |worker| worker.report(label, addr));
+                }
+            });
+        }
+        Self { receiver, reports: Vec::new(), deadline }
+    }
+
+    pub(super) fn remaining_time(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+
+    /// Returns the reports once all requests have ended, or the time is up.
+    pub(super) fn poll(&mut self) -> Option<Vec<NodeReport>> {
+        let is_overdue = self.remaining_time().is_zero();
+        loop {
+            match self.receiver.try_recv() {
+                Ok(report) => self.reports.push(report),
+                Err(TryRecvError::Empty) if !is_overdue => return None,
+                Err(_) => return Some(std::mem::take(&mut self.reports)),
+            }
+        }
+    }
+}
+
+/// Names a node by its endpoint, and by its address if the endpoint is a host name.
+pub(super) fn label(endpoint: &str, addr: SocketAddr) -> String {
+    match endpoint.parse::<SocketAddr>() {
+        Ok(_) => endpoint.to_owned(),
+        Err(_) => format!("{endpoint} at {addr}"),
+    }
+}
+
+impl Worker {
+    fn spawn(&self, work: impl FnOnce(&Self) + Send + 'static) {
+        let worker = self.clone();
+        // Without a thread, the node counts as one that does not answer.
+        let _ = thread::Builder::new().name("probe".to_owned()).spawn(move || work(&worker));
+    }
+
+    fn report(&self, label: String, addr: SocketAddr) {
+        if let Some(status) = self.request_status(addr)
+            && let Some(report) = NodeReport::new(label, &status)
+        {
+            // The client may have stopped waiting.
+            let _ = self.sender.send(report);
+        }
+    }
+
+    fn request_status(&self, addr: SocketAddr) -> Option<Box<Status>> {
+        let remaining_time = || self.deadline.checked_duration_since(Instant::now());
+        let mut stream = TcpStream::connect_timeout(&addr, remaining_time()?).ok()?;
+        let timeout_ms = u32::try_from(remaining_time()?.as_millis()).ok()?;
+        let mut request = Vec::new();
+        encode_request(&ClientRequest { id: 1, timeout_ms, op: Op::Status }, &mut request);
+        stream.write_all(&request).ok()?;
+        let (mut received, mut chunk) = (Vec::new(), [0; 4096]);
+        loop {
+            if let Some(frame) = frame::parse(&received, Kind::Reply, frame::MAX_REPLY_BODY).ok()? {
+                return match decode_reply(&frame).ok()?.end {
+                    End::Done { answer: Answer::Status(status), .. } => Some(status),
+                    _ => None,
+                };
+            }
+            stream.set_read_timeout(Some(remaining_time()?)).ok()?;
+            let count = stream.read(&mut chunk).ok().filter(|count| *count > 0)?;
+            received.extend_from_slice(chunk.get(..count)?);
+        }
+    }
+}
