@@ -5,8 +5,8 @@ use super::exit::{Failure, OTHER};
 use super::stop::forward;
 use rustix::io::Errno;
 use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, test_kill_process_group,
-    waitid,
+    Pid, Signal, WaitId, WaitIdOptions, WaitOptions, kill_process, kill_process_group,
+    test_kill_process_group, wait, waitid,
 };
 use signal_hook::consts::SIGCHLD;
 use signal_hook::low_level::emulate_default_handler;
@@ -49,8 +49,11 @@ impl Runner {
         let grouped = File::open("/dev/tty").is_err();
         let state = Arc::new(Mutex::new(State::default()));
         let shared = Arc::clone(&state);
-        let pass_on = move |signal, by_terminal| stop(&shared, grouped, signal, by_terminal);
-        forward(&[], pass_on).map_err(failed)?;
+        let handle = move |signal, by_terminal| match signal {
+            SIGCHLD => reap_orphans(&lock(&shared)),
+            _ => stop(&shared, grouped, signal, by_terminal),
+        };
+        forward(&[SIGCHLD], handle).map_err(failed)?;
         Ok(Self { state, grouped })
     }
 
@@ -85,9 +88,10 @@ impl Runner {
         while matches!(waitid(WaitId::Pid(first), ended), Err(Errno::INTR)) {}
         let mut state = lock(&self.state);
         state.first = None;
+        let status = child.wait().map_err(failed)?;
+        reap_orphans(&state);
         let stopped = state.stop;
         drop(state);
-        let status = child.wait().map_err(failed)?;
         if let Some(signal) = stopped {
             if self.grouped {
                 end_group(first, Instant::now() + GRACE);
@@ -95,6 +99,14 @@ impl Runner {
             end_by(signal);
         }
         Ok(status)
+    }
+}
+
+/// Removes zombies. As process 1 of a container, this process adopts the background processes of
+/// its commands. Does nothing while a command runs, because that could take its exit status.
+fn reap_orphans(state: &State) {
+    if state.first.is_none() {
+        while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
     }
 }
 

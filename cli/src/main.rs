@@ -45,6 +45,9 @@ use std::process::ExitCode;
 use stop::Held;
 
 fn main() -> ExitCode {
+    if std::env::args_os().next().is_some_and(|name| name == hold::guard::NAME) {
+        return hold::guard::main(&std::env::args_os().skip(1).collect::<Vec<_>>());
+    }
     // Long-running commands collect signals from the start, because a request to stop may arrive
     // before the command line is parsed.
     let long = std::env::args_os().nth(1).is_some_and(|word| word == "server" || word == "dev");

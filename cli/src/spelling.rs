@@ -1,7 +1,7 @@
 //! Alternative spellings of the command line for users of Couchbase's gometa, whose flags have a
 //! single dash, as is usual in Go.
 
-use super::args::Cli;
+use super::args::{self, Cli};
 use clap::error::ErrorKind;
 use clap::{Arg, Command, CommandFactory, Error, Parser};
 use std::collections::BTreeSet;
@@ -11,11 +11,11 @@ use std::path::Path;
 
 /// Help text for users who call this program as `gometa`.
 const GOMETA: &str = "\
-Usage, as that of gometa:
+Usage:
   gometa -config=FILE                # run one node
   gometa -client=true -config=FILE   # talk to an ensemble
   gometa -watcher=true -config=FILE  # run a node that does not vote
-More is in `zabkeeper --help`.
+See `zabkeeper --help` for more commands.
 ";
 
 /// Parses a command line, including the program's name. If the program was called as `gometa`, its
@@ -29,7 +29,30 @@ pub(super) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Err
         // to parse the command line as it was typed.
         false => Cli::try_parse_from(&args)
             .or_else(|_| Cli::try_parse_from(two_dashes(args.clone())))
-            .map_err(|error| no_help(error, &args)),
+            .map_err(|error| no_help(error, &args))
+            .and_then(|cli| check_separator(cli, &args)),
+    }
+}
+
+/// Refuses a command line in which the first word of the program to run has taken the place of a
+/// missing key or value, as in `lock $UNSET -- nice job`.
+fn check_separator(cli: Cli, words: &[OsString]) -> Result<Cli, Error> {
+    let (program, expected) = match &cli.command {
+        args::Command::Lock(hold) | args::Command::Elect(hold) => (&hold.program, "the key"),
+        args::Command::Register(register) => (&register.program, "the key and the value"),
+        _ => return Ok(cli),
+    };
+    let own_words = &words[..words.len().saturating_sub(program.command.len())];
+    match own_words.iter().skip_while(|word| *word != "--").nth(1) {
+        // A key or value that looks like an option can only be written after `--`.
+        Some(word) if !word.as_bytes().starts_with(b"-") => {
+            let text = format!(
+                "an argument is missing: write {expected} before '--', and the command after it\n\n  \
+                 tip: if you used a variable, check that it is set\n"
+            );
+            Err(Error::raw(ErrorKind::MissingRequiredArgument, text))
+        }
+        _ => Ok(cli),
     }
 }
 
@@ -80,7 +103,10 @@ fn gometa(flags: &[OsString]) -> Result<Vec<OsString>, Error> {
                     Some(_) => return Err(wrong(format!("'{shown}' is neither true nor false"))),
                 };
             }
-            b"h" | b"help" => return Err(Error::raw(ErrorKind::DisplayHelp, GOMETA)),
+            b"h" | b"help" => {
+                let mut help = Command::new("gometa").override_help(GOMETA);
+                return help.try_get_matches_from_mut(["gometa", "--help"]).map(|_| Vec::new());
+            }
             _ => return Err(wrong(format!("gometa has no flag '{shown}'"))),
         }
     }
@@ -179,7 +205,33 @@ mod tests {
             assert!(error.to_string().contains("-client=true -config=FILE"), "{error}");
             assert_eq!(error.exit_code(), 2);
         }
-        assert_eq!(read("gometa -help").unwrap_err().exit_code(), 0);
+        let help = read("gometa -help").unwrap_err();
+        assert_eq!(help.exit_code(), 0);
+        assert!(help.to_string().starts_with("Usage:\n  gometa -config=FILE"), "{help}");
+    }
+
+    #[test]
+    fn the_program_to_run_does_not_fill_a_missing_argument() {
+        for line in [
+            "lock -- nice job",
+            "elect --wait 1s -- nice job -- x",
+            "lock -wait 1s -- nice job",
+            "register key -- env job",
+            "register -- nice env job",
+        ] {
+            let error = read(&format!("zabkeeper {line}")).unwrap_err();
+            assert!(error.to_string().contains("before '--'"), "{line}: {error}");
+            assert_eq!(error.exit_code(), 2);
+        }
+        for line in [
+            "lock key -- job -- x",
+            "lock key job -- x y",
+            "lock -- -key job",
+            "register key value -- job",
+            "register key -- -1 job",
+        ] {
+            assert!(read(&format!("zabkeeper {line}")).is_ok(), "{line}");
+        }
     }
 
     #[test]

@@ -2,11 +2,14 @@
 //! also a line on stdin, or the end of stdin.
 
 use log::info;
-use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
+use signal_hook::consts::{
+    SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU, SIGUSR1, SIGUSR2,
+};
 use signal_hook::iterator::exfiltrator::WithRawSiginfo;
 use signal_hook::iterator::{Signals, SignalsInfo};
 use std::fs::File;
 use std::io::{self, Read};
+use std::sync::Arc;
 use std::thread;
 
 /// Signals that ask the process to stop. They are held back until [`Held::watch`] handles them.
@@ -91,6 +94,15 @@ pub(crate) fn forward(
     Ok(())
 }
 
+/// Keeps the signals of terminals and supervisors from ending or suspending this process. It
+/// installs handlers, because child processes would inherit ignored signals.
+pub(crate) fn discard_signals() -> io::Result<()> {
+    for signal in forwarded().into_iter().chain(unignored(&[SIGTSTP, SIGTTIN, SIGTTOU])) {
+        signal_hook::flag::register(signal, Arc::default())?;
+    }
+    Ok(())
+}
+
 fn unignored(signals: &[i32]) -> Vec<i32> {
     // Without /proc, assume that no signal is ignored.
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -99,7 +111,7 @@ fn unignored(signals: &[i32]) -> Vec<i32> {
 }
 
 /// Reads the set of ignored signals from `/proc/PID/status`, with one bit for each signal.
-fn ignored(status: &str) -> u64 {
+pub(crate) fn ignored(status: &str) -> u64 {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
 }

@@ -24,7 +24,10 @@ one they have seen are safe from late work. A transaction can check the number, 
 If this machine loses the ensemble, the command gets SIGTERM and then SIGKILL, before anybody else
 can have the key. After a suspension, it gets SIGKILL at once if somebody else may have the key.
 `lock` then ends with exit code 4, and `elect` tries again. Otherwise the exit code is that of the
-command. After kill -9 of zabkeeper itself, the command runs on without the key.")]
+command.
+
+The key is released when all processes of the command have ended. Background processes that outlive
+the command are stopped. If zabkeeper itself is killed, so is the command.")]
 pub(crate) struct HoldArgs {
     /// The key: names joined by /
     pub(crate) key: String,
@@ -46,8 +49,11 @@ Examples:
   zabkeeper list services/web --values                  # which ones run, and where
 
 The key disappears when the command ends, or when this machine is silent for the time of --session.
-The command runs on without the ensemble, and its key comes back with it. If another process has the
-key, this one gets it afterwards.")]
+The command starts and keeps running even if the ensemble cannot be reached, or if another process
+has the key. The key is then created as soon as possible.
+
+Background processes that outlive the command are stopped. If zabkeeper itself is killed, so is the
+command.")]
 pub(crate) struct RegisterArgs {
     /// The key: names joined by /
     pub(crate) key: String,
@@ -63,6 +69,9 @@ pub(crate) struct ProgramArgs {
     /// Delete the key if this machine loses contact with the ensemble for TIME (1s to 1d)
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration::session)]
     pub(crate) session: Duration,
+    /// When the command exits, let its background processes continue without the key
+    #[arg(long)]
+    pub(crate) keep_background: bool,
     #[command(flatten)]
     pub(crate) connect: Connect,
     /// The command and its arguments

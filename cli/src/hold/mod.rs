@@ -1,13 +1,16 @@
 //! `lock`, `elect` and `register`: run a command while this client owns a key.
 
 pub(super) mod args;
+pub(super) mod guard;
 mod job;
+mod process;
 
 use super::exec::end_by;
 use super::exit::{Failure, NOT_DONE, OTHER, REFUSED, UNKNOWN};
 use super::output;
 use super::tree::{about, path, shown};
 use args::{HoldArgs, RegisterArgs};
+use guard::uptime;
 use job::Job;
 use rustix::process::Signal;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
@@ -18,7 +21,6 @@ use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 use zabkeeper_core::store::{Found, Owner, Path};
 use zabkeeper_core::words::{Payload, ReadLevel};
-use zabkeeper_runtime_mio::client::parts::Clock;
 use zabkeeper_runtime_mio::client::{
     Blocked, Calls, Client, ClientError, ClientOptions, Lock, MemberCache, SessionOptions,
 };
@@ -40,14 +42,12 @@ const RELEASE: Duration = Duration::from_secs(3600);
 
 pub(super) fn lock(args: &HoldArgs) -> Result<(), Failure> {
     let held = Held::new(args)?;
-    let job = Job::new()?;
+    let job = Job::new(&args.program)?;
     let mut lock = held.acquire(args.wait)?;
-    if let Err(failure) =
-        job.start(&args.program.command, &held.options.endpoints, &held.path, Some(&lock))
-    {
+    if let Err(failure) = job.start(&held.options.endpoints, &held.path, Some(&lock)) {
         return held.give_back(lock, failure);
     }
-    match held.run(&job, &mut lock)? {
+    match held.run(&job, &mut lock) {
         Ended { status, lost: false } => held.end(lock, status),
         Ended { lost: true, .. } => {
             // If the connection has returned, the key may still exist. Release it, so that nobody
@@ -60,16 +60,14 @@ pub(super) fn lock(args: &HoldArgs) -> Result<(), Failure> {
 
 pub(super) fn elect(args: &HoldArgs) -> Result<(), Failure> {
     let held = Held::new(args)?;
-    let job = Job::new()?;
+    let job = Job::new(&args.program)?;
     loop {
         let mut lock = held.acquire(args.wait)?;
         output::say(format_args!("zabkeeper: elected, with token {}", lock.token()));
-        if let Err(failure) =
-            job.start(&args.program.command, &held.options.endpoints, &held.path, Some(&lock))
-        {
+        if let Err(failure) = job.start(&held.options.endpoints, &held.path, Some(&lock)) {
             return held.give_back(lock, failure);
         }
-        let ended = held.run(&job, &mut lock)?;
+        let ended = held.run(&job, &mut lock);
         if !ended.lost || job.is_asked_to_stop() {
             return held.end(lock, ended.status);
         }
@@ -91,24 +89,35 @@ pub(super) fn register(args: &RegisterArgs) -> Result<(), Failure> {
         session: args.program.session,
         release: args.program.connect.timeout,
     };
-    let job = Job::new()?;
-    job.start(&args.program.command, &held.options.endpoints, &held.path, None)?;
+    let job = Job::new(&args.program)?;
+    // Try once before the service starts, so that it usually finds its key. The loop below repeats
+    // a failed attempt, and reports the reason.
+    let mut first_attempt = held.acquire_while(|_| false).ok().flatten();
+    if let Err(failure) = job.start(&held.options.endpoints, &held.path, None) {
+        return match first_attempt {
+            Some(lock) => held.give_back(lock, failure),
+            None => Err(failure),
+        };
+    }
     let mut was_registered = false;
     loop {
         let mut notice = Notice::new(&held.path, "not registered yet");
         let waits = |blocked: &Blocked| {
-            let runs = matches!(job.ended(), Ok(None));
+            let runs = job.ended().is_none();
             match runs {
                 true => notice.tell(blocked),
                 false => notice.tell_now(blocked),
             }
             runs
         };
-        let lock = held.acquire_while(waits);
+        let lock = match first_attempt.take() {
+            Some(lock) => Ok(Some(lock)),
+            None => held.acquire_while(waits),
+        };
         let mut lock = match lock.map_err(|error| about(&held.path, error)) {
             Ok(lock) => lock,
             Err(failure) => {
-                if let Some(status) = job.ended()? {
+                if let Some(status) = job.ended() {
                     if !notice.is_told() {
                         failure.report_code();
                     }
@@ -120,7 +129,7 @@ pub(super) fn register(args: &RegisterArgs) -> Result<(), Failure> {
                     output::say(format_args!("zabkeeper: cannot register again yet: {text}"));
                     let until = Instant::now() + RETRY;
                     while Instant::now() < until {
-                        if let Some(status) = job.ended()? {
+                        if let Some(status) = job.ended() {
                             return exit_as(status);
                         }
                         std::thread::sleep(LOOK);
@@ -130,7 +139,7 @@ pub(super) fn register(args: &RegisterArgs) -> Result<(), Failure> {
                 // The service cannot be registered, and another attempt would fail for the same
                 // reason. So stop the service.
                 job.stop(Signal::TERM);
-                while job.ended()?.is_none() {
+                while job.ended().is_none() {
                     std::thread::sleep(LOOK);
                 }
                 return Err(failure);
@@ -138,12 +147,12 @@ pub(super) fn register(args: &RegisterArgs) -> Result<(), Failure> {
         };
         was_registered |= lock.is_some();
         // If the key is lost, the service keeps running and is registered again.
-        while job.ended()?.is_none() {
+        while job.ended().is_none() {
             if !lock.as_mut().is_some_and(|lock| lock.is_held(LOOK)) {
                 break;
             }
         }
-        match (job.ended()?, lock) {
+        match (job.ended(), lock) {
             (Some(status), Some(lock)) => return held.end(lock, status),
             (Some(status), None) => return exit_as(status),
             (None, lock) => {
@@ -273,32 +282,26 @@ impl Held {
 
     /// Waits until the command has ended. Stops it if the session is about to expire, or if another
     /// client has deleted the key.
-    fn run(&self, job: &Job, lock: &mut Lock) -> Result<Ended, Failure> {
-        let clock = Clock::start();
-        let now = || Duration::from_micros(clock.at().as_micros());
+    fn run(&self, job: &Job, lock: &mut Lock) -> Ended {
         let (mut limit, mut asked) = (Limit::new(self.session), false);
         loop {
-            if let Some(status) = job.ended()? {
-                return Ok(Ended { status, lost: limit.kill_at.is_some() });
+            if let Some(status) = job.ended() {
+                return Ended { status, lost: limit.kill_at.is_some() || job.is_expired() };
             }
-            // Read the clock first, and then the remaining time of the lease. In this order, the
-            // computed end of the lease is never later than the real end, even if the machine is
-            // suspended between the two steps.
-            let before = now();
-            let left =
-                lock.lives_until().map(|until| until.saturating_duration_since(Instant::now()));
-            limit.update(now(), left.map(|left| before + left));
+            let lease = lease_end(lock);
+            limit.update(uptime(), lease);
+            job.set_deadline(limit.kill_at.or(lease).unwrap_or_default());
             match limit.kill_at {
                 // Send SIGKILL repeatedly, because the command may have started processes since the
                 // previous SIGKILL.
-                Some(at) if at <= now() => job.stop(Signal::KILL),
+                Some(at) if at <= uptime() => job.stop(Signal::KILL),
                 Some(_) if !asked => {
                     job.stop(Signal::TERM);
                     asked = true;
                 }
                 _ => {}
             }
-            if left.is_some() {
+            if lease.is_some() {
                 // Wait for up to `LOOK`. `is_held` returns early if the lock is lost.
                 lock.is_held(LOOK);
             } else {
@@ -323,9 +326,17 @@ impl Held {
     }
 }
 
+/// The [`uptime`] at which the lease ends. `None` if the lock is lost.
+fn lease_end(lock: &Lock) -> Option<Duration> {
+    // Read the clock first, and then the remaining time of the lease. In this order, the result is
+    // never later than the real end, even if the machine is suspended between the two steps.
+    let now = uptime();
+    Some(now + lock.lives_until()?.saturating_duration_since(Instant::now()))
+}
+
 /// Decides when a command must end because its key is lost, or about to be lost.
 ///
-/// All times are measured with a [`Clock`], because an [`Instant`] stands still while the machine
+/// All times are values of [`uptime`], because an [`Instant`] stands still while the machine
 /// is suspended.
 struct Limit {
     /// The timeout of the session.

@@ -210,6 +210,19 @@ fn a_service_is_registered_while_it_runs() {
 }
 
 #[test]
+fn a_service_finds_its_key_when_it_starts() {
+    let dev = Dev::start(&["--nodes", "1"]);
+    let get = [env!("CARGO_BIN_EXE_zabkeeper"), "get", "web/1"];
+    for _ in 0..5 {
+        let ran = dev.run(&[&["register", "web/1", "here", "--"][..], &get].concat());
+        assert_eq!((ran.code, ran.out.as_str()), (0, "here\n"), "{ran:#?}");
+    }
+    // The key must be released if the program does not exist.
+    assert_eq!(dev.run(&["register", "web/1", "here", "--", "/no/such/program"]).code, 2);
+    assert_eq!(dev.run(&["get", "web/1"]).code, 1);
+}
+
+#[test]
 fn a_service_that_ends_before_its_registration_leaves_a_warning() {
     let dev = Dev::start(&["--nodes", "1"]);
     assert_eq!(dev.run(&["set", "web/1", "other"]).code, 0);

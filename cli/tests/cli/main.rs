@@ -15,6 +15,7 @@ mod export;
 mod generate;
 mod hold;
 mod input;
+mod job;
 mod recover;
 mod script;
 mod server;

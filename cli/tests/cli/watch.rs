@@ -159,3 +159,18 @@ fn a_watch_sees_how_its_commands_end_even_if_its_parent_ignores_sigchld() {
     let ran = ran(&run_with(watch.env("ZABKEEPER_ENDPOINTS", dev.endpoints()), b""));
     assert_eq!(ran.code, 0, "{ran:#?}");
 }
+
+#[test]
+fn a_watch_leaves_no_zombies() {
+    let dev = Dev::start(&["--nodes", "1"]);
+    let begin = transact(&dev, "jobs");
+    let watch = zabkeeper(&["watch", "jobs", "--only", "--from", &begin, "--exec", "echo ran"]);
+    // Like process 1 of a container, the watch gets a child that it has not started.
+    let wrapper = ["sh", "-c", "sleep 60 & echo $!; exec \"$@\"", "sh"];
+    let mut watch = wrapped(&wrapper, &watch);
+    let watch = Process::start(watch.env("ZABKEEPER_ENDPOINTS", dev.endpoints()));
+    let child: u32 = watch.line(|_| true).parse().unwrap();
+    watch.line(|line| line == "ran");
+    crate::cli_support::signal(child, "KILL");
+    until("the zombie is removed", || !std::fs::exists(format!("/proc/{child}")).unwrap());
+}
