@@ -1,52 +1,38 @@
 //! The commands `zabkeeper backup` and `zabkeeper restore`.
 
-use super::connect::DEFAULT_ENDPOINTS;
+use super::atomic_file::AtomicFile;
+use super::download::{Source, SourceArgs};
 use super::exit::{Failure, NOT_DONE, OTHER, OUTPUT};
-use super::output;
-use super::stop::heeded;
-use super::variable;
+use super::output::{self, count};
 use clap::Args;
-use signal_hook::iterator::Signals;
-use signal_hook::low_level::emulate_default_handler;
 use std::cell::Cell;
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
-use std::net::TcpStream;
-use std::os::unix::fs::{MetadataExt, fchown};
+use std::io::{self, BufReader, ErrorKind, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
-use std::thread;
 use std::time::{Duration, Instant};
 use zabkeeper_runtime_mio::backup::{BackupError, Reader, RestoreFailure, Restored, restore};
 use zabkeeper_runtime_mio::config::JoinConfig;
 
 /// Interval between progress reports.
 pub(super) const TELL: Duration = Duration::from_secs(2);
-/// Maximum time to wait for the node to send more data.
-const PATIENCE: Duration = Duration::from_secs(60);
-
-/// The admin port of the first node of `zabkeeper dev`.
-const DEV_ADMIN: &str = "127.0.0.1:4214";
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
   zabkeeper backup today.zkb
-  zabkeeper backup today.zkb --admin 127.0.0.1:5004      # on the machine of the node
+  zabkeeper backup today.zkb --admin 5004                # on the machine of the node
+  zabkeeper backup today.zkb --config zabkeeper.json     # the same, with the node's configuration
   zabkeeper backup - --admin 10.0.0.1:5004 --token-file token | gzip > today.zkb.gz
 
 You need the token if the node has an AdminTokenFile. Without this file, the node sends backups only
-to its own machine, at a loopback address.
+to its own machine, at a loopback address. A node sends one backup at a time.
 
 To restore a compressed backup, run `gunzip today.zkb.gz` first.")]
 pub(crate) struct BackupArgs {
     /// The file to write; - for stdout
     file: PathBuf,
-    /// The admin port of any node: see AdminAddr [default: that of `zabkeeper dev`]
-    #[arg(long, value_name = "HOST:PORT")]
-    admin: Option<String>,
-    /// The file with the token of the admin port
-    #[arg(long, value_name = "FILE")]
-    token_file: Option<PathBuf>,
+    #[command(flatten)]
+    source: SourceArgs,
 }
 
 #[derive(Args, Debug)]
@@ -81,7 +67,10 @@ struct Tee<'a, R, W> {
 
 impl<R: Read, W: Write> Read for Tee<'_, R, W> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.from.read(buffer)?;
+        let count = match self.from.read(buffer) {
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => 0,
+            read => read?,
+        };
         self.ended.set(count == 0);
         self.to.write_all(buffer.get(..count).unwrap_or_default()).map_err(|error| {
             self.unwritten.set(Some(error));
@@ -92,13 +81,7 @@ impl<R: Read, W: Write> Read for Tee<'_, R, W> {
 }
 
 pub(super) fn backup(args: &BackupArgs) -> Result<(), Failure> {
-    let token = args.token_file.as_ref().map(fs::read_to_string).transpose();
-    let token = token.map_err(|error| Failure::usage(format_args!("--token-file: {error}")))?;
-    if token.as_ref().is_some_and(|token| token.trim().lines().count() > 1) {
-        return Err(Failure::usage("--token-file: the token must be a single line"));
-    }
-    let admin = admin(args)?;
-    let begin = || request(&admin, token.as_deref().map(str::trim));
+    let source = Source::new(&args.source)?;
     let cannot = |error: io::Error| {
         Failure::new(OTHER, format_args!("cannot write {}: {error}", args.file.display()))
     };
@@ -107,12 +90,14 @@ pub(super) fn backup(args: &BackupArgs) -> Result<(), Failure> {
         let cannot = |error: io::Error| {
             Failure::new(OUTPUT, format_args!("cannot write the result: {error}"))
         };
-        save(begin()?, &mut io::stdout().lock(), cannot)?
+        refuse_terminal(&io::stdout())?;
+        save(source.open()?, &mut io::stdout().lock(), cannot)?
     } else if is_stream(&args.file) {
         // Open a named pipe before the request. Otherwise, if the request failed, the program that
         // reads the pipe would wait forever.
         let mut stream = File::options().write(true).open(&args.file).map_err(cannot)?;
-        let saved = save(begin()?, &mut stream, cannot)?;
+        refuse_terminal(&stream)?;
+        let saved = save(source.open()?, &mut stream, cannot)?;
         // Only devices that store data can be flushed. Pipes return one of these errors.
         let unable = [ErrorKind::InvalidInput, ErrorKind::Unsupported];
         match stream.sync_all() {
@@ -120,11 +105,24 @@ pub(super) fn backup(args: &BackupArgs) -> Result<(), Failure> {
             _ => saved,
         }
     } else {
-        let file = behind_links(&args.file).map_err(cannot)?;
-        replace(&file, begin()?, cannot)?
+        // An interrupted backup must neither look complete nor replace an older one.
+        let file = behind_links(&args.file).and_then(AtomicFile::create).map_err(cannot)?;
+        let saved = save(source.open()?, &mut file.file(), cannot)?;
+        file.commit().map_err(cannot)?;
+        saved
     };
     output::say(format_args!("zabkeeper: saved {saved}"));
     Ok(())
+}
+
+fn refuse_terminal(stream: &impl IsTerminal) -> Result<(), Failure> {
+    match stream.is_terminal() {
+        true => Err(Failure::usage(
+            "the output is a terminal, which would damage the backup; name a file, or redirect the \
+             output. With ssh or docker, leave out the option -t",
+        )),
+        false => Ok(()),
+    }
 }
 
 /// True for devices and named pipes, which can neither be replaced nor read twice.
@@ -147,105 +145,6 @@ fn behind_links(file: &Path) -> io::Result<PathBuf> {
         file.push(target);
     }
     Ok(file)
-}
-
-/// Saves a backup to `file`. Writes it to a temporary file first, so that an interrupted backup
-/// neither looks complete nor replaces an older one.
-fn replace(
-    file: &Path,
-    from: impl Read,
-    cannot: impl Fn(io::Error) -> Failure + Copy,
-) -> Result<String, Failure> {
-    if file.is_dir() {
-        return Err(cannot(ErrorKind::IsADirectory.into()));
-    }
-    let dir = file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let mut partial =
-        tempfile::Builder::new().prefix(".zabkeeper-backup-").tempfile_in(dir).map_err(cannot)?;
-    remove_on_signal(partial.path().to_owned()).map_err(cannot)?;
-    let saved = save(from, &mut partial, cannot)?;
-    if let Ok(old) = fs::metadata(file) {
-        // Give the same users access to the new backup as to the old one. Only root can change the
-        // owner, so ignore errors.
-        let _ = fchown(partial.as_file(), Some(old.uid()), Some(old.gid()));
-        let _ = partial.as_file().set_permissions(old.permissions());
-    }
-    partial.as_file().sync_all().map_err(cannot)?;
-    partial.persist(file).map_err(|error| cannot(error.error))?;
-    // The backup is complete. So ignore errors that only mean that the directory cannot be flushed:
-    // some file systems do not support this, and the user may lack the permission to open the
-    // directory.
-    let unable = [ErrorKind::PermissionDenied, ErrorKind::InvalidInput, ErrorKind::Unsupported];
-    match File::open(dir).and_then(|dir| dir.sync_all()) {
-        Err(error) if !unable.contains(&error.kind()) => Err(cannot(error)),
-        _ => Ok(saved),
-    }
-}
-
-/// Removes the temporary file when a signal ends this process.
-fn remove_on_signal(file: PathBuf) -> io::Result<()> {
-    let mut signals = Signals::new(heeded())?;
-    let remove = move || {
-        for signal in signals.forever() {
-            // Removing the file fails if the backup is complete and already has its final name.
-            let _ = fs::remove_file(&file);
-            let _ = emulate_default_handler(signal);
-        }
-    };
-    thread::Builder::new().name("signals".to_owned()).spawn(remove).map(drop)
-}
-
-/// Returns the address of the admin port. The default is that of `zabkeeper dev`, so `--admin` is
-/// required if `ZABKEEPER_ENDPOINTS` names another ensemble.
-fn admin(args: &BackupArgs) -> Result<String, Failure> {
-    let endpoints = variable::text("ZABKEEPER_ENDPOINTS").map_err(Failure::usage)?;
-    let is_dev = endpoints.is_none_or(|endpoints| {
-        let endpoints = endpoints.replace("localhost", "127.0.0.1");
-        let mut endpoints = endpoints.split(',').map(str::trim);
-        endpoints.any(|endpoint| DEFAULT_ENDPOINTS.split(',').any(|default| default == endpoint))
-    });
-    match &args.admin {
-        Some(admin) => Ok(admin.clone()),
-        None if is_dev => Ok(DEV_ADMIN.to_owned()),
-        None => Err(Failure::usage("name the admin port of a node, such as --admin 10.0.0.1:5004")),
-    }
-}
-
-/// Requests a backup. Returns the connection, from which the backup can then be read.
-fn request(address: &str, token: Option<&str>) -> Result<BufReader<TcpStream>, Failure> {
-    let failed = |error: io::Error| {
-        let text = format_args!(
-            "cannot get a backup from {address}: {error}; name the admin port of a node with --admin, \
-             and enable it there with AdminAddr"
-        );
-        Failure::new(NOT_DONE, text)
-    };
-    let mut stream = TcpStream::connect(address).map_err(failed)?;
-    stream.set_read_timeout(Some(PATIENCE)).map_err(failed)?;
-    let token = token.map_or(String::new(), |token| format!("Authorization: Bearer {token}\r\n"));
-    // Use HTTP 1.0: the server then marks the end of the backup by closing the connection.
-    let text = format!("GET /v1/backup HTTP/1.0\r\nHost: {address}\r\n{token}\r\n");
-    stream.write_all(text.as_bytes()).map_err(failed)?;
-    let mut stream = BufReader::new(stream);
-    let (mut first, mut line) = (String::new(), String::from("-"));
-    stream.read_line(&mut first).map_err(failed)?;
-    while !line.trim().is_empty() {
-        line.clear();
-        stream.read_line(&mut line).map_err(failed)?;
-    }
-    if first.split(' ').nth(1) == Some("200") {
-        return Ok(stream);
-    }
-    let mut body = String::new();
-    // If the body cannot be read, the message below quotes the status line.
-    let _ = stream.take(4096).read_to_string(&mut body);
-    let why = serde_json::from_str::<serde_json::Value>(&body).ok();
-    let why = why.and_then(|body| Some(body.get("error")?.as_str()?.to_owned()));
-    let why = why.unwrap_or_else(|| match first.trim() {
-        "" => "this is not the admin port of a node: see AdminAddr".to_owned(),
-        answer => format!("it answered {answer:?}"),
-    });
-    Err(Failure::new(NOT_DONE, format_args!("{address}: {why}")))
 }
 
 /// Copies a backup to `to`, and checks it at the same time. Returns a description of what was
@@ -277,12 +176,12 @@ fn save(
         if told.elapsed() >= TELL {
             told = Instant::now();
             let megabytes = reader.offset() / 1_000_000;
-            output::say(format_args!("zabkeeper: {keys} keys, {megabytes} MB"));
+            output::say(format_args!("zabkeeper: {}, {megabytes} MB", count(keys, "key")));
         }
     }
     let (revision, bytes) = (reader.head().revision, reader.offset());
     to.flush().map_err(cannot)?;
-    Ok(format!("revision {revision}: {keys} keys, {bytes} bytes"))
+    Ok(format!("revision {revision}: {}, {bytes} bytes", count(keys, "key")))
 }
 
 pub(super) fn open(file: &Path) -> Result<Reader<BufReader<File>>, BackupError> {
@@ -318,9 +217,9 @@ pub(super) fn tell_created(
 ) {
     let option = chosen.map_or(String::new(), |dir| format!(" --data-dir {}", dir.display()));
     // Exclude the root from the number of keys, as `list` does.
-    let keys = restored.keys.saturating_sub(1);
+    let keys = count(restored.keys.saturating_sub(1), "key");
     output::say(format_args!(
-        "zabkeeper: {} has {keys} keys, and is the only member of the new ensemble {}. Start it \
+        "zabkeeper: {} has {keys}, and is the only member of the new ensemble {}. Start it \
          with `zabkeeper server --config {}{option}`, and let other nodes join it",
         data_dir.display(),
         restored.cluster,

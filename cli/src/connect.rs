@@ -12,8 +12,8 @@ use zabkeeper_runtime_mio::client::{Client, ClientOptions, Notice, endpoint_list
 use zabkeeper_runtime_mio::config::ClientConfig;
 
 const ENDPOINTS: &str = "ZABKEEPER_ENDPOINTS";
-const TIMEOUT: &str = "ZABKEEPER_TIMEOUT";
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const TIMEOUT: &str = "ZABKEEPER_TIMEOUT";
+pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The client addresses of the three nodes that `zabkeeper dev` starts by default.
 pub(crate) const DEFAULT_ENDPOINTS: &str = "127.0.0.1:4213,127.0.0.1:4223,127.0.0.1:4233";
@@ -99,9 +99,9 @@ impl Connect {
             if config.silent > 0 && io::stderr().is_terminal() {
                 let known = config.endpoints.join(",");
                 let file = file.display();
-                let what = "zabkeeper: this is a server's file, which does not say where the other";
-                let what = format!("{file}: {what} {} nodes answer; asking {known}", config.silent);
-                output::say(format_args!("{}", output::tame(&what)));
+                let others = output::count(config.silent, "other node");
+                let what = format!("{file} lacks the client address of {others}; using {known}");
+                output::say(format_args!("zabkeeper: {}", output::tame(&what)));
             }
             return Ok(config.endpoints);
         }

@@ -10,6 +10,9 @@ pub(crate) use zabkeeper_runtime_mio::exit_code::{
 };
 use zabkeeper_runtime_mio::text::hint;
 
+/// Errors of parsers may quote input of any length.
+const MAX_MESSAGE_BYTES: usize = 8 << 10;
+
 /// The reason why a command failed.
 #[derive(Debug)]
 pub(crate) struct Failure {
@@ -50,7 +53,8 @@ impl Failure {
     /// exit yet.
     pub(crate) fn report_code(&self) -> u8 {
         if !self.text.is_empty() {
-            output::say(format_args!("zabkeeper: {}", output::tame(&self.text)));
+            let text = output::shorten(&self.text, MAX_MESSAGE_BYTES);
+            output::say(format_args!("zabkeeper: {}", output::tame(&text)));
         }
         self.code
     }

@@ -41,7 +41,7 @@ pub(super) fn run(args: &InspectArgs) -> Result<(), Failure> {
     let mut out = BufWriter::new(io::stdout().lock());
     match args.output {
         Output::Text => {
-            writeln!(out, "revision {}, {} keys", head.revision, keys)?;
+            writeln!(out, "revision {}, {}", head.revision, output::count(keys, "key"))?;
             writeln!(out, "saved by {} of {}", head.node, head.cluster.as_deref().unwrap_or("-"))?;
             for (node, addresses) in &head.members {
                 let addresses = addresses.iter().map(|(purpose, at)| format!("{purpose} {at}"));

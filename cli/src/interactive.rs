@@ -31,9 +31,9 @@ Status                         show all nodes
 help                           show this, and the other commands
 quit                           leave; so does Ctrl-D
 
-A command alone asks for the rest. A repetition of N uses KEY-0 ... KEY-(N-1), and for Add and
-Set VALUE-0 ... VALUE-(N-1). A word is taken as it is typed; one that begins with \" or ' goes to
-the next one, so that it can hold blanks.";
+A command without arguments asks for them. A repetition of N uses KEY-0 ... KEY-(N-1), and for
+Add and Set also VALUE-0 ... VALUE-(N-1). Put words with spaces between \" or '. No other characters
+are special.";
 
 /// Maximum number of repetitions that a command at a terminal may have without a confirmation. A
 /// larger number is often the last word of a value that lacks its quotes.
@@ -138,11 +138,11 @@ fn choose_host(lines: &mut Lines, options: &mut ClientOptions) -> Result<Option<
                     options.endpoints = vec![host.clone()];
                     return Ok(None);
                 }
-                None => format!("'{text}' is none of 0 to {}", hosts.len() - 1),
+                None => format!("'{text}' is not a number from 0 to {}", hosts.len() - 1),
             },
             Ok(_) | Err(_) if !lines.is_terminal() => return Ok(Some(line)),
-            Ok((text, _)) => format!("'{text}' is none of 0 to {}", hosts.len() - 1),
-            Err(_) => "that is no number".to_owned(),
+            Ok((text, _)) => format!("'{text}' is not a number from 0 to {}", hosts.len() - 1),
+            Err(_) => "that is not a number".to_owned(),
         };
         if !lines.is_terminal() {
             return Err(Failure::usage(wrong));
@@ -210,8 +210,8 @@ impl Session {
                 self.run_program(other, &words)?;
             }
             _ => {
-                let name = printable(name.as_bytes());
-                let text = format!("there is no command '{name}'; type help for those there are");
+                let name = output::excerpt(&name);
+                let text = format!("there is no command '{name}'; type help to list the commands");
                 return Err(Failure::usage(text));
             }
         }
@@ -303,7 +303,7 @@ impl Session {
     fn get(&mut self, words: Vec<String>) -> Result<(), Failure> {
         let request = self.complete(words, false)?;
         for (key, _) in request.each() {
-            let path = tree::path(&key)?;
+            let path = tree::path_to_read(&key)?;
             let read = self.client.get(&path, ReadLevel::Linearizable)?;
             tree::print_read(read, &path, None, self.connect.output, true)?;
         }
@@ -358,7 +358,7 @@ impl Session {
         let answer = answered(self.lines.ask_user(question))?;
         match answer.trim().to_ascii_lowercase().as_str() {
             "y" | "yes" => Ok(()),
-            _ => Err(Failure::usage("nothing was done; a value with blanks needs quotes")),
+            _ => Err(Failure::usage("nothing was done; a value with spaces needs quotes")),
         }
     }
 
@@ -465,7 +465,7 @@ impl Request {
 }
 
 fn too_many() -> Failure {
-    Failure::usage("too many words; put a value with blanks in quotes")
+    Failure::usage("too many words; put a value with spaces in quotes")
 }
 
 #[cfg(test)]

@@ -5,18 +5,21 @@
 
 mod allocator;
 mod args;
+mod atomic_file;
 mod backup;
 mod bench;
 mod cas;
 mod complete;
 mod connect;
 mod dev;
+mod download;
 mod duration;
 mod exec;
 mod exit;
 mod export;
 mod generate;
 mod hold;
+mod import;
 mod inspect;
 mod interactive;
 mod lines;
@@ -83,7 +86,7 @@ fn main() -> ExitCode {
         Command::Recover(args) => recover::run(&args),
         Command::Inspect(args) => inspect::run(&args),
         Command::Export(args) => export::export(&args),
-        Command::Import(args) => export::import(&args),
+        Command::Import(args) => import::import(&args),
         Command::Completions(args) => generate::completions(&args),
         Command::ManPages(args) => generate::man_pages(&args),
     };

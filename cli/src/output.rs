@@ -74,6 +74,29 @@ pub(crate) fn say(line: fmt::Arguments<'_>) {
     let _ = io::stderr().lock().write_all(format!("{line}\n").as_bytes());
 }
 
+/// A number with a noun whose plural ends in "s": `1 key`, `2 keys`.
+pub(crate) fn count(number: impl fmt::Display, noun: &str) -> String {
+    let number = number.to_string();
+    let ending = if number == "1" { "" } else { "s" };
+    format!("{number} {noun}{ending}")
+}
+
+/// The printable form of input that an error message quotes. Long input is shortened.
+pub(crate) fn excerpt(input: &str) -> String {
+    const MAX_EXCERPT_BYTES: usize = 200;
+    printable(shorten(input, MAX_EXCERPT_BYTES).as_bytes())
+}
+
+/// Replaces the middle of a text by dots, so that about `max_bytes` remain.
+pub(crate) fn shorten(text: &str, max_bytes: usize) -> String {
+    if text.len() <= max_bytes {
+        return text.to_owned();
+    }
+    let start = &text[..text.floor_char_boundary(max_bytes / 2)];
+    let end = &text[text.ceil_char_boundary(text.len() - max_bytes / 2)..];
+    format!("{start}...{end}")
+}
+
 /// Escapes bytes so that they fit on one line and can be decoded again. For example, invalid UTF-8
 /// becomes `\xHH`, and a newline becomes `\n`.
 pub(crate) fn printable(bytes: &[u8]) -> String {
@@ -166,6 +189,17 @@ mod tests {
         assert_eq!(node(b"text")["key"], "/a/b");
         assert_eq!(node(&[0xff, 0])["value_base64"], "/wA=");
         assert_eq!(node(&[0xff, 0]).get("value"), None);
+    }
+
+    #[test]
+    fn only_one_has_a_singular() {
+        assert_eq!([0, 1, 11].map(|number| count(number, "key")), ["0 keys", "1 key", "11 keys"]);
+    }
+
+    #[test]
+    fn long_text_loses_its_middle_but_no_half_character() {
+        assert_eq!(shorten("abcdef", 6), "abcdef");
+        assert_eq!(shorten("aäääz", 4), "a...z");
     }
 
     #[test]

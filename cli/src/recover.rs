@@ -133,10 +133,17 @@ fn report(recovery: &Recovery, args: &RecoverArgs) -> Result<(), Failure> {
     }
     writeln!(out, "\nRevisions up to {committed} are certainly complete.")?;
     if committed < last.revision {
-        writeln!(out, "Later ones up to {} are kept too, acknowledged or not.", last.revision)?;
+        writeln!(
+            out,
+            "Later writes in this log, up to {}, are kept too, acknowledged or not.",
+            last.revision
+        )?;
     }
     match may_lack {
-        true => writeln!(out, "Writes after {} are lost, if there were any.", last.revision)?,
+        // A later leader may have used the revisions of uncommitted entries for other writes.
+        true => {
+            writeln!(out, "Writes after {committed} may be lost, even if they were acknowledged.")?
+        }
         false => writeln!(out, "No acknowledged write is lost.")?,
     }
     Ok(())

@@ -131,7 +131,7 @@ fn kill(connect: &Connect, id: u64) -> Result<(), Failure> {
             }
             Ok(_) | Err(ClientError::Unknown) => {
                 let what = "no answer came, so the session may have ended, or may end later";
-                let then = "`zabkeeper session show` tells, and the command may be repeated";
+                let then = "check with `zabkeeper session show`, or repeat the command";
                 return Err(Failure::new(UNKNOWN, format_args!("unknown: {what}; {then}")));
             }
             Err(error) => return Err(error.into()),
@@ -141,6 +141,6 @@ fn kill(connect: &Connect, id: u64) -> Result<(), Failure> {
             None => return Ok(()),
         }
     }
-    let what = "its client attaches it again each time; stop the client first";
+    let what = "its client keeps reconnecting to it; stop the client first";
     Err(Failure::new(REFUSED, format_args!("session {id} has not ended: {what}")))
 }

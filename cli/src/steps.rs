@@ -1,7 +1,7 @@
 //! Parser for transactions: one step per line, or JSON with the same words.
 
 use super::exit::Failure;
-use super::output::printable;
+use super::output::excerpt;
 use super::{duration, tree, words};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -14,10 +14,10 @@ use zabkeeper_runtime_mio::text::{hint, json_hint};
 /// The keyword that marks the word before it as a value in base64.
 const BASE64: &str = "base64";
 const CONDITIONS: &str =
-    "a key is absent, present, version N, revision N, value TEXT or children N";
-const STEPS: &str = "a step is get KEY, add KEY VALUE, set KEY VALUE, delete KEY, next KEY PREFIX \
-                     VALUE or check KEY CONDITION; put a value with blanks in quotes";
-const WORD: &str = "a word is a text in quotes, a number, or {\"value_base64\": TEXT}";
+    "expected a key and one of: absent, present, version N, revision N, value TEXT, children N";
+const STEPS: &str = "expected get KEY, add KEY VALUE, set KEY VALUE, delete KEY, next KEY PREFIX \
+                     VALUE or check KEY CONDITION; put a value with spaces in quotes";
+const WORD: &str = "expected a string, a number, or {\"value_base64\": TEXT}";
 
 /// Parses a transaction. Skips empty lines and those that begin with `#`.
 pub(super) fn parse(text: &str) -> Result<Txn, Failure> {
@@ -43,7 +43,7 @@ fn parse_lines(text: &str) -> Result<Txn, Failure> {
             continue;
         }
         add_line(&mut txn, line).map_err(|why| {
-            let (shown, hint) = (printable(line.as_bytes()), hint(line));
+            let (shown, hint) = (excerpt(line), hint(line));
             Failure::usage(format_args!("line {number}, '{shown}': {why}{hint}"))
         })?;
     }
@@ -57,7 +57,7 @@ fn add_line(txn: &mut Txn, line: &str) -> Result<(), String> {
         ["if", rest @ ..] => txn.checks.push(check(rest)?),
         ["then", rest @ ..] => txn.then.push(step(rest)?),
         ["else", rest @ ..] => txn.otherwise.push(step(rest)?),
-        _ => return Err("a line begins with if, then or else".to_owned()),
+        _ => return Err("a line must begin with if, then or else".to_owned()),
     }
     Ok(())
 }
@@ -104,7 +104,7 @@ fn each<T>(
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         read(&words).map_err(|why| {
             let text = words.join(" ");
-            format!("'{}': {why}{}", printable(text.as_bytes()), hint(&text))
+            format!("'{}': {why}{}", excerpt(&text), hint(&text))
         })
     };
     let wrong = |number: usize, why: String| {
@@ -135,7 +135,8 @@ fn path(key: &str) -> Result<Path, String> {
 }
 
 fn check(words: &[&str]) -> Result<Check, String> {
-    let number = |text: &str| text.parse().map_err(|_| format!("'{text}' is not a whole number"));
+    let number =
+        |text: &str| text.parse().map_err(|_| format!("'{}' is not a whole number", excerpt(text)));
     let (key, expected) = match words {
         [key, "absent"] => (key, Expected::Absent),
         [key, "present"] => (key, Expected::Present),
@@ -151,6 +152,7 @@ fn check(words: &[&str]) -> Result<Check, String> {
 fn step(words: &[&str]) -> Result<Step, String> {
     let parents = Parents::Make;
     Ok(match words {
+        ["get", ""] => Step::Get(Path::root()),
         ["get", key] => Step::Get(path(key)?),
         ["add", key, rest @ ..] => {
             let (value, rest) = value(rest, STEPS)?;
@@ -177,7 +179,8 @@ fn value<'a, 'b>(words: &'a [&'b str], usage: &str) -> Result<(Payload, &'a [&'b
         [encoded, BASE64, rest @ ..] => {
             let compact: String = encoded.split_ascii_whitespace().collect();
             let bytes = STANDARD.decode(compact);
-            let bytes = bytes.map_err(|error| format!("'{encoded}' is not base64: {error}"))?;
+            let bytes =
+                bytes.map_err(|error| format!("'{}' is not base64: {error}", excerpt(encoded)))?;
             Ok((bytes.into(), rest))
         }
         [text, rest @ ..] => Ok((text.as_bytes().into(), rest)),
@@ -264,21 +267,31 @@ mod tests {
     }
 
     #[test]
+    fn an_error_quotes_only_a_part_of_a_long_line() {
+        let word = "?".repeat(100_000);
+        for line in ["WORD", "if a version WORD", "then set a WORD base64", r#"{"if": [["WORD"]]}"#]
+        {
+            let failure = parse(&line.replace("WORD", &word)).unwrap_err().text;
+            assert!(failure.len() < 600, "{line}: {} bytes", failure.len());
+        }
+    }
+
+    #[test]
     fn what_cannot_be_read_names_the_line_and_the_reason() {
         for (text, part) in [
             (
                 "{\"then\": [[\"get\", \"a\"], [\"put\", \"a\"]]}",
-                "number 2: 'put a': a step is get KEY",
+                "number 2: 'put a': expected get KEY",
             ),
-            ("{\"then\": [[\"set\", \"a\", true]]}", "number 1: a word is a text in quotes"),
-            ("{\"then\": [[\"set\", \"a\", {\"value\": 1}]]}", "a word is a text in quotes"),
+            ("{\"then\": [[\"set\", \"a\", true]]}", "number 1: expected a string"),
+            ("{\"then\": [[\"set\", \"a\", {\"value\": 1}]]}", "expected a string"),
             ("{\"than\": []}", "unknown field `than`"),
             ("{\"then\":\u{a0}[]}", "column 9; it contains \\u{a0}, a no-break space"),
             ("{“then”: []}", "it contains \\u{201c}, a typographic quotation mark"),
-            ("then get a\nset a b", "line 2, 'set a b': a line begins with if"),
+            ("then get a\nset a b", "line 2, 'set a b': a line must begin with if"),
             ("if a version x", "line 1, 'if a version x': 'x' is not a whole number"),
-            ("then put a b", "a step is get KEY"),
-            ("then set a b c", "put a value with blanks in quotes"),
+            ("then put a b", "expected get KEY"),
+            ("then set a b c", "put a value with spaces in quotes"),
             ("then get 'a", "a quote is not closed"),
             ("then\u{a0}get a", "it contains \\u{a0}, a no-break space"),
             ("then set a ? base64", "'?' is not base64"),

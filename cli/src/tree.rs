@@ -15,7 +15,7 @@ use zabkeeper_core::words::{Micros, ReadLevel, Revision};
 use zabkeeper_runtime_mio::client::{Calls, Client, ClientError, Listing, Read, Written};
 
 pub(super) fn get(args: &GetArgs) -> Result<(), Failure> {
-    let path = path(&args.key)?;
+    let path = path_to_read(&args.key)?;
     let mut client = args.connect.client()?;
     let read = client.get(&path, level(args.local, args.max_age))?;
     let output = args.connect.output;
@@ -153,7 +153,7 @@ pub(super) fn list(args: &ListArgs) -> Result<(), Failure> {
 /// Parses the key of a listing. A `/` at its end is ignored, because some users type it to mean
 /// "everything below".
 pub(super) fn directory(key: &str) -> Result<Path, Failure> {
-    path(match key.strip_suffix('/') {
+    path_to_read(match key.strip_suffix('/') {
         Some(name) if !name.is_empty() && !name.ends_with('/') => name,
         _ => key,
     })
@@ -211,8 +211,8 @@ impl Parts {
         let Self(first, last) = self;
         if first < last {
             output::say(format_args!(
-                "zabkeeper: listed in parts, from revision {first} to {last}: what changed \
-                 meanwhile may be in it or not"
+                "zabkeeper: the keys were read in pages, from revision {first} to {last}; changes \
+                 between these revisions may be missing"
             ));
         }
     }
@@ -252,11 +252,15 @@ fn print_listed(out: &mut impl Write, node: &Found, output: Output) -> io::Resul
     }
 }
 
+/// Parses the key of a command that only reads. An empty key means the root, as in `list "$PREFIX"`.
+pub(super) fn path_to_read(key: &str) -> Result<Path, Failure> {
+    if key.is_empty() { Ok(Path::root()) } else { path(key) }
+}
+
 /// Parses a key. The error contains the invalid key.
 pub(super) fn path(key: &str) -> Result<Path, Failure> {
-    parse_key(key).map_err(|why| {
-        Failure::usage(format_args!("the key '{}': {why}", printable(key.as_bytes())))
-    })
+    parse_key(key)
+        .map_err(|why| Failure::usage(format_args!("the key '{}': {why}", output::excerpt(key))))
 }
 
 /// Parses a key. An empty key is an error, because it usually comes from an unset variable in a
@@ -297,7 +301,7 @@ fn value(args: &WriteArgs) -> Result<Option<Vec<u8>>, Failure> {
 }
 
 fn missing_value() -> Failure {
-    Failure::usage("the value is missing: give it behind the key, as - for stdin, or with --file")
+    Failure::usage("the value is missing: write it after the key, or use - for stdin, or --file")
 }
 
 pub(super) fn report(connect: &Connect, path: &Path, written: &Written) -> Result<(), Failure> {

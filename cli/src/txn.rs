@@ -38,10 +38,9 @@ pub(super) fn run(args: &TxnArgs) -> Result<(), Failure> {
         Ok(_) if !done.held && txn.otherwise.is_empty() => {
             Err(Failure::new(REFUSED, "a condition does not hold: nothing was done"))
         }
-        Ok(_) if !done.held => Err(Failure::new(
-            REFUSED,
-            "a condition does not hold: the steps behind `else` were done",
-        )),
+        Ok(_) if !done.held => {
+            Err(Failure::new(REFUSED, "a condition does not hold: the `else` steps were executed"))
+        }
         Ok(_) => Ok(()),
     }
 }

@@ -4,7 +4,7 @@ use super::args::{Output, WatchArgs};
 use super::exec::Runner;
 use super::exit::{Failure, OTHER};
 use super::output;
-use super::tree::{path, shown};
+use super::tree::{path, path_to_read, shown};
 use serde_json::{Map, Value, json};
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
@@ -29,7 +29,7 @@ struct Line {
 }
 
 pub(super) fn run(args: &WatchArgs) -> Result<(), Failure> {
-    let path = path(args.key.as_deref().unwrap_or("/"))?;
+    let path = path_to_read(args.key.as_deref().unwrap_or("/"))?;
     let reach = match (args.only, args.children) {
         (true, _) => Reach::Node,
         (_, true) => Reach::Children,
@@ -56,7 +56,7 @@ pub(super) fn run(args: &WatchArgs) -> Result<(), Failure> {
                 }
                 Some(why) if !std::mem::replace(&mut told, true) => {
                     let why = why.to_string();
-                    output::say(format_args!("zabkeeper: trying on: {}", output::tame(&why)));
+                    output::say(format_args!("zabkeeper: still trying: {}", output::tame(&why)));
                 }
                 _ => {}
             }
@@ -221,7 +221,10 @@ impl<'a> Teller<'a> {
         let Self { lines, failed, .. } = self;
         match failed {
             0 => Ok(()),
-            _ => Err(Failure::new(OTHER, format_args!("{failed} of {lines} commands failed"))),
+            _ => Err(Failure::new(
+                OTHER,
+                format_args!("{failed} of {} failed", output::count(lines, "command")),
+            )),
         }
     }
 }

@@ -25,8 +25,10 @@ pub(super) fn split(line: &str) -> Result<Vec<String>, &'static str> {
             Some(_) => rest.split_at(rest.find(BLANK).unwrap_or(rest.len())),
         };
         if !after.is_empty() && !after.starts_with(BLANK) {
-            return Err("a word that begins with a quote ends with it; put the whole word into \
-                        quotes of the other kind to have quotes in it");
+            return Err(
+                "a space must follow a closing quote; if a word contains quotes, enclose it \
+                        in quotes of the other kind",
+            );
         }
         words.push(word.to_owned());
         rest = after;

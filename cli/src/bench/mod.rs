@@ -11,7 +11,7 @@ mod subject;
 
 use super::args::{Connect, Output};
 use super::exit::{Failure, INVALID, NOT_DONE, OTHER, UNKNOWN};
-use super::output::say;
+use super::output::{count, say};
 use super::stop::Held;
 use args::{BenchArgs, BenchCommand, EnsembleArgs, LoadArgs, Target};
 use local::Local;
@@ -38,7 +38,7 @@ pub(super) fn run(args: &BenchArgs) -> Result<(), Failure> {
     plot(&args.load, &[])?;
     let local = match args.ensemble.local {
         Some(nodes) => {
-            say(format_args!("Starting {nodes} nodes ..."));
+            say(format_args!("Starting {} ...", count(nodes, "node")));
             let EnsembleArgs { data_dir, set, .. } = &args.ensemble;
             Some(Local::start(nodes, data_dir.as_deref(), set, &stop)?)
         }

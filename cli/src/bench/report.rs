@@ -2,7 +2,7 @@
 
 use super::args::{FailoverArgs, How, LoadArgs};
 use super::failover::Round;
-use crate::output::table;
+use crate::output::{count, table};
 use serde_json::{Value, json};
 use std::io::{self, Write};
 use std::time::Duration;
@@ -28,10 +28,10 @@ pub(super) fn text(out: &mut impl Write, load: &LoadArgs, outcomes: &[Outcome]) 
     };
     writeln!(
         out,
-        "Load: {}{write_share}, {} keys of {} bytes, connections to {}, {} outstanding each.",
+        "Load: {}{write_share}, {} of {}, connections to {}, {} outstanding each.",
         load.load.name(),
-        load.keys,
-        load.value_size,
+        count(load.keys, "key"),
+        count(load.value_size, "byte"),
         match load.target {
             super::args::Target::Spread => "all nodes in turn",
             super::args::Target::Leader => "the leader alone",
@@ -134,11 +134,11 @@ pub(super) fn failover_text(
     if let Some([min, median, max]) = spread(rounds) {
         writeln!(
             out,
-            "\n{what}: min {} ms, median {} ms, max {} ms ({} rounds).",
+            "\n{what}: min {} ms, median {} ms, max {} ms ({}).",
             ms(min),
             ms(median),
             ms(max),
-            rounds.len(),
+            count(rounds.len(), "round"),
         )?;
     }
     Ok(())

@@ -5,7 +5,7 @@ use super::driver::Zabkeeper;
 use super::frames::Frames;
 use super::local::Local;
 use crate::exit::Failure;
-use crate::output::say;
+use crate::output::{count, say};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -42,7 +42,11 @@ pub(super) struct Subject<'a> {
 impl Subject<'_> {
     /// Writes every key of the load once, as fast as possible.
     pub(super) fn fill(&self, load: &LoadArgs) -> Result<(), Failure> {
-        say(format_args!("Writing {} keys of {} bytes ...", load.keys, load.value_size));
+        say(format_args!(
+            "Writing {} of {} ...",
+            count(load.keys, "key"),
+            count(load.value_size, "byte")
+        ));
         let writes = LoadArgs { load: Load::Write, outstanding: FILL_OUTSTANDING, ..load.clone() };
         Ok(self.engine(&writes, FILL_CONNECTIONS, Revision::ZERO)?.fill()?)
     }

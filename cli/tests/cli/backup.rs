@@ -1,12 +1,12 @@
 //! Tests `backup`, `restore`, `inspect`, `export` and `import` with running nodes.
 
-use crate::cli_support::{Dev, Process, eventually, free_port, ran, run_with, zabkeeper};
+use crate::cli_support::{Dev, Process, eventually, free_port, ran, run_with, terminal, zabkeeper};
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::{FileTypeExt, symlink};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -277,24 +277,102 @@ fn a_backup_that_cannot_be_written_is_not_blamed_on_the_node() {
     }
 }
 
+/// Starts a backup to `file` from a simulated admin port. Returns the process, whose lines are those
+/// of stderr, and the connection after the request.
+fn backup_from_mock(file: &Path, options: &[&str]) -> (Process, TcpStream) {
+    let node = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = node.local_addr().unwrap().to_string();
+    let mut command = zabkeeper(&["backup", file.to_str().unwrap(), "--admin", &address]);
+    let process = Process::start_logged(command.args(options));
+    let mut stream = BufReader::new(node.accept().unwrap().0);
+    // Read the whole request, because closing a socket with unread data resets the connection.
+    let end = stream.by_ref().lines().find(|line| line.as_ref().is_ok_and(String::is_empty));
+    assert!(end.is_some());
+    (process, stream.into_inner())
+}
+
 #[test]
 fn a_backup_that_the_node_does_not_finish_can_be_tried_again() {
-    let (dir, node) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
-    let address = node.local_addr().unwrap().to_string();
-    let answer = thread::spawn(move || {
-        let mut stream = BufReader::new(node.accept().unwrap().0);
-        // Read the whole request, because closing a socket with unread data resets the connection.
-        let end = stream.by_ref().lines().find(|line| line.as_ref().is_ok_and(String::is_empty));
-        assert!(end.is_some());
-        stream.get_mut().write_all(b"HTTP/1.0 200 OK\r\n\r\n").unwrap();
-        stream.get_mut().write_all(MAGIC).unwrap();
-    });
+    let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("backup");
-    let failed = run(&["backup", file.to_str().unwrap(), "--admin", &address]);
-    answer.join().unwrap();
-    let says = failed.err.contains("the node ended the transfer early; try again");
-    assert!(failed.code == 3 && says, "{failed:?}");
-    assert!(!file.exists());
+    for head in
+        ["HTTP/1.0 200 OK\r\n\r\n", "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nff\r\n"]
+    {
+        let (mut backup, mut stream) = backup_from_mock(&file, &[]);
+        stream.write_all(&[head.as_bytes(), MAGIC].concat()).unwrap();
+        drop(stream);
+        backup.line(|line| line.contains("the node ended the transfer early; try again"));
+        assert_eq!(backup.exit_code(), Some(3));
+        assert!(!file.exists());
+    }
+}
+
+#[test]
+fn a_backup_gives_up_on_a_silent_or_endless_answer() {
+    let dir = tempfile::tempdir().unwrap();
+    let endless = format!("HTTP/1.1 200 OK\r\nName: {}", "x".repeat(20_000));
+    for (answer, timeout, reason) in [
+        ("", "1s", "no answer in time"),
+        ("HTTP/1.1 200 OK\r\n\r\nzab", "1s", "the backup was interrupted"),
+        (&endless, "1h", "the answer is not HTTP"),
+    ] {
+        let (mut backup, mut stream) =
+            backup_from_mock(&dir.path().join("backup"), &["--timeout", timeout]);
+        stream.write_all(answer.as_bytes()).unwrap();
+        backup.line(|line| line.contains(reason));
+        assert_eq!(backup.exit_code(), Some(3));
+    }
+}
+
+#[test]
+fn a_killed_backup_leaves_no_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut backup, mut stream) = backup_from_mock(&dir.path().join("backup"), &[]);
+    // A block of 64 MiB begins. It exceeds the buffers of the sockets, so `write_all` returns only
+    // after `backup` has saved a part of it.
+    let head = [b"HTTP/1.0 200 OK\r\n\r\n", &MAGIC[..], b"\x01\0\0\0\x04\0\0\0\0"].concat();
+    stream.write_all(&head).unwrap();
+    stream.write_all(&vec![0; 48 << 20]).unwrap();
+    backup.signal("KILL");
+    assert_eq!(backup.exit_code(), Some(128 + 9));
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+}
+
+#[test]
+fn a_backup_is_not_written_to_a_terminal() {
+    let (_keyboard, device) = terminal();
+    for file in ["-", "/dev/stdout"] {
+        let mut command = zabkeeper(&["backup", file, "--admin", "127.0.0.1:1"]);
+        let refused = ran(&command.stdout(device.try_clone().unwrap()).output().unwrap());
+        assert!(refused.code == 2 && refused.err.contains("is a terminal"), "{refused:?}");
+    }
+}
+
+#[test]
+fn the_admin_port_is_found_by_url_port_list_or_configuration() {
+    let dir = tempfile::tempdir().unwrap();
+    let port = free_port().to_string();
+    let settings = json!({"Peer": [], "AdminAddr": port, "AdminTokenFile": "token"});
+    let (config_file, request) = config(dir.path(), settings);
+    let [token, file] = ["token", "backup"].map(|name| format!("{}/{name}", dir.path().display()));
+    fs::write(&token, "0123456789abcdef0123456789abcdef\n").unwrap();
+    let node = Process::start(&mut zabkeeper(&["server", "--config", &config_file]));
+    node.line(|line| line.starts_with("ready "));
+    assert_eq!(run(&["set", "a", "1", "--endpoints", &request]).code, 0);
+    let (url, list) = (format!("http://127.0.0.1:{port}/"), format!("{request},{port}"));
+    for options in [
+        &["--config", &config_file][..],
+        &["--token-file", &token, "--admin", &port],
+        &["--token-file", &token, "--admin", &url],
+        &["--token-file", &token, "--admin", &list],
+    ] {
+        let mut command = zabkeeper(&["backup", &file]);
+        command.args(options).env("http_proxy", format!("http://{request}")).env_remove("no_proxy");
+        let saved = ran(&run_with(command.env_remove("NO_PROXY"), b""));
+        assert!(saved.code == 0 && saved.err.contains(": 1 key, "), "{options:?}: {saved:?}");
+    }
+    let refused = run(&["backup", &file, "--admin", &request]);
+    assert!(refused.code == 3 && refused.err.contains("the admin port"), "{refused:?}");
 }
 
 #[test]
@@ -354,7 +432,7 @@ fn listed_keys_can_be_imported_elsewhere() {
     let owned = "{\"key\":\"o/1\",\"value\":\"\",\"owner\":{\"time_to_live_ms\":60000}}\n\
                  {\"key\":\"o/2\",\"value\":\"\",\"owner\":{\"session\":7}}\n";
     let imported = two.run_with(&["import", "-"], owned.as_bytes());
-    assert!(imported.err.contains("left out 1 ephemeral keys"), "{imported:?}");
+    assert!(imported.err.contains("left out 1 ephemeral key\n"), "{imported:?}");
     let exported_again = two.run(&["export", "o"]).out;
     assert!(exported_again.contains("\"time_to_live_ms\":60000"), "{exported_again}");
     assert_eq!(two.run(&["delete", "o", "--recursive"]).code, 0);
@@ -365,7 +443,7 @@ fn listed_keys_can_be_imported_elsewhere() {
     for (line, why) in [
         ("{\"key\": \"a\"}", "line 2: \"value\" is missing"),
         ("nonsense", "line 2: expected"),
-        ("{\"key\": \"a//b\", \"value\": \"\"}", "line 2: \"a//b\""),
+        ("{\"key\": \"a//b\", \"value\": \"\"}", "line 2: the key 'a//b'"),
     ] {
         let wrong = two.run_with(&["import", "-"], format!("\n{line}\n").as_bytes());
         assert!(wrong.code == 2 && wrong.err.contains(why), "{wrong:?}");

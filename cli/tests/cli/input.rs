@@ -25,7 +25,7 @@ fn input_means_what_people_meant() {
     let dev = Dev::start(&["--nodes", "1"]);
     text_is_read_however_it_was_saved(&dev);
     lookalikes_are_named(&dev);
-    an_empty_key_is_refused(&dev);
+    an_empty_key_can_be_read_but_not_written(&dev);
     variables_may_be_empty_or_in_quotes(&dev);
     binary_values_go_out_and_in_again(&dev);
     a_line_end_that_makes_the_difference_is_named(&dev);
@@ -64,27 +64,31 @@ fn lookalikes_are_named(dev: &Dev) {
     assert!(latin.err.contains("line 2 is not UTF-8 (byte 0xf6)"), "{}", latin.err);
 }
 
-fn an_empty_key_is_refused(dev: &Dev) {
+fn an_empty_key_can_be_read_but_not_written(dev: &Dev) {
     let root = dev.json(&["get", "/"]);
     for args in [
-        &["get", ""][..],
-        &["set", "", "v"],
+        &["set", "", "v"][..],
         &["add", "", "v"],
         &["add", "", "v", "--numbered"],
         &["cas", "", "v", "--value", ""],
         &["delete", "", "--recursive"],
-        &["list", ""],
-        &["watch", "", "--count", "1"],
+        &["lock", "", "--", "true"],
     ] {
         let ran = dev.run(args);
         assert_eq!(ran.code, 2, "{args:?}: {ran:#?}");
         assert!(ran.err.contains("the root is /"), "{args:?}: {}", ran.err);
     }
-    for (command, text) in [("txn", "then set '' v"), ("client", "Set '' v"), ("client", "List ''")]
-    {
+    for (command, text) in [("txn", "then set '' v"), ("client", "Set '' v")] {
         assert_eq!(dev.run_with(&[command], text.as_bytes()).code, 2, "{text}");
     }
-    assert_eq!(dev.json(&["get", "/"])["version"], root["version"]);
+    assert_eq!(dev.json(&["get", ""])["version"], root["version"]);
+    for command in ["list", "export"] {
+        assert_eq!(dev.run(&[command, ""]).out, dev.run(&[command, "/"]).out);
+    }
+    assert_eq!(dev.run(&["watch", "", "--from", "0", "--count", "1"]).code, 0);
+    for (command, text) in [("txn", "then get ''"), ("client", "Get ''"), ("client", "List ''")] {
+        assert_eq!(dev.run_with(&[command], text.as_bytes()).code, 0, "{text}");
+    }
 }
 
 fn variables_may_be_empty_or_in_quotes(dev: &Dev) {

@@ -104,6 +104,9 @@ fn recover(remains: &Remains, present: Vec<usize>, new: &Path) {
         return;
     }
     assert_eq!(created.code, 0, "{created:?}");
+    // The missing nodes may have used the revisions of uncommitted entries for other writes.
+    let loss = format!("Writes after {} may be lost", report["committed"]);
+    assert!(created.out.contains(&loss), "{created:?}");
     // An attempt that cannot succeed must fail without asking for a confirmation.
     let again = run(&[&args[..], &["--config", &config]].concat());
     assert!(again.code == 2 && again.err.contains("contains the data of a node"), "{again:?}");

@@ -117,6 +117,10 @@ pub enum BackupError {
     Newer(String),
     /// Another backup replaced the file while it was being read.
     Changed,
+    /// The file is compressed. Contains the name of a program that decompresses it.
+    Compressed(&'static str),
+    /// The file contains JSON, as an export does.
+    Json,
 }
 
 impl BackupError {
@@ -136,6 +140,12 @@ impl fmt::Display for BackupError {
                 )
             }
             Self::Changed => write!(f, "another program replaced it meanwhile; try again"),
+            Self::Compressed(program) => {
+                write!(f, "it is compressed: decompress it with `{program}` first")
+            }
+            Self::Json => {
+                write!(f, "it is JSON, not a backup: for an export, use `zabkeeper import`")
+            }
             Self::Newer(what) => write!(f, "a newer release wrote it ({what}): use that release"),
         }
     }

@@ -6,8 +6,16 @@ use std::io::{ErrorKind, Read};
 use zabkeeper_core::words::Payload;
 use zabkeeper_core::zab::Item;
 
-/// The magic number of gzip files.
-const GZIP: [u8; 2] = [0x1f, 0x8b];
+/// The magic numbers of compressed files, and the programs that decompress them.
+const COMPRESSIONS: [(&[u8], &str); 4] = [
+    (b"\x1f\x8b", "gunzip"),
+    (b"\x28\xb5\x2f\xfd", "unzstd"),
+    (b"\xfd7zXZ", "unxz"),
+    (b"BZh", "bunzip2"),
+];
+/// A decoded element can need many times more memory than its encoding, so a block is decoded in
+/// parts.
+const MAX_PART_ELEMENTS: usize = 1 << 16;
 
 /// Reads a backup, block by block. Every block is checked before it is used.
 #[derive(Debug)]
@@ -17,6 +25,11 @@ pub struct Reader<R> {
     head: Head,
     elements: u64,
     ended: bool,
+    /// The content of the current block of elements.
+    block: Vec<u8>,
+    /// The number of bytes of `block` that are decoded.
+    decoded: usize,
+    fingerprint: u32,
 }
 
 impl<R: Read> Reader<R> {
@@ -25,20 +38,23 @@ impl<R: Read> Reader<R> {
         let mut magic = [0; MAGIC.len()];
         fill(&mut input, &mut magic, 0)?;
         if magic != *MAGIC {
-            return Err(if magic.starts_with(b"zabkeeper backup ") {
-                BackupError::Newer("its format is unknown here".to_owned())
-            } else if magic.starts_with(&GZIP) {
-                BackupError::damaged(0, "it is compressed: run `gunzip` first")
-            } else {
-                BackupError::damaged(0, "this is not a backup of Zabkeeper")
-            });
+            return Err(unknown_format(&magic));
         }
         let mut offset = MAGIC.len() as u64;
         let (kind, content) = block(&mut input, &mut offset)?;
         let head = serde_json::from_slice(&content).ok().filter(|_| kind == 1);
         let head =
             head.ok_or_else(|| BackupError::damaged(MAGIC.len() as u64, "there is no head"))?;
-        Ok(Self { input, offset, head, elements: 0, ended: false })
+        Ok(Self {
+            input,
+            offset,
+            head,
+            elements: 0,
+            ended: false,
+            block: Vec::new(),
+            decoded: 0,
+            fingerprint: 0,
+        })
     }
 
     /// The first block, which describes the saved state.
@@ -51,20 +67,34 @@ impl<R: Read> Reader<R> {
         self.offset
     }
 
+    /// A checksum of all elements read so far. Unlike those of the blocks, it tells backups apart.
+    pub(super) const fn fingerprint(&self) -> u32 {
+        self.fingerprint
+    }
+
     /// The next elements. `None` if the backup is complete and all elements were returned.
     pub fn next_part(&mut self) -> Result<Option<Vec<Item>>, BackupError> {
         if self.ended {
             return Ok(None);
         }
+        if self.decoded < self.block.len() {
+            return Ok(Some(self.decode_part()));
+        }
         let start = self.offset;
         let (kind, content) = block(&mut self.input, &mut self.offset)?;
         match kind {
             2 => {
-                let items = items(&content);
-                let items =
-                    items.ok_or_else(|| BackupError::damaged(start, "an element is cut off"))?;
-                self.elements += items.len() as u64;
-                Ok(Some(items))
+                let mut rest = content.as_slice();
+                while next_element(&mut rest).is_some() {
+                    self.elements += 1;
+                }
+                if !rest.is_empty() {
+                    return Err(BackupError::damaged(start, "an element is cut off"));
+                }
+                self.fingerprint = crc32c::crc32c_append(self.fingerprint, &content);
+                self.block = content;
+                self.decoded = 0;
+                Ok(Some(self.decode_part()))
             }
             3 => {
                 let end: Option<End> = serde_json::from_slice(&content).ok();
@@ -79,6 +109,35 @@ impl<R: Read> Reader<R> {
             }
             _ => Err(BackupError::Newer(format!("it has a block of kind {kind}"))),
         }
+    }
+
+    fn decode_part(&mut self) -> Vec<Item> {
+        let mut rest = &self.block[self.decoded..];
+        let mut items = Vec::new();
+        while items.len() < MAX_PART_ELEMENTS
+            && let Some((key, value)) = next_element(&mut rest)
+        {
+            items.push(Item { key: Payload::from(key), value: Payload::from(value) });
+        }
+        self.decoded = self.block.len() - rest.len();
+        items
+    }
+}
+
+/// The error for a file that begins with `start` instead of [`MAGIC`].
+fn unknown_format(start: &[u8]) -> BackupError {
+    if let Some((_, program)) = COMPRESSIONS.iter().find(|(magic, _)| start.starts_with(magic)) {
+        return BackupError::Compressed(program);
+    }
+    match start.strip_prefix(b"zabkeeper backup ") {
+        Some([b'1'..=b'9', b'0'..=b'9' | b'\n']) => {
+            BackupError::Newer("its format is unknown here".to_owned())
+        }
+        Some([_, b'\r']) => {
+            BackupError::damaged(0, "a terminal or a transfer as text has changed its line ends")
+        }
+        _ if start.starts_with(b"{") => BackupError::Json,
+        _ => BackupError::damaged(0, "this is not a backup of Zabkeeper"),
     }
 }
 
@@ -112,18 +171,16 @@ fn block(input: &mut impl Read, offset: &mut u64) -> Result<(u8, Vec<u8>), Backu
     Ok((kind, content))
 }
 
-fn items(mut content: &[u8]) -> Option<Vec<Item>> {
-    let mut part = || {
-        let (length, rest) = content.split_first_chunk()?;
-        let (part, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-        content = rest;
-        Some(Payload::from(part))
+/// Takes a key and its value from `content`. Takes nothing if they are incomplete.
+fn next_element<'a>(content: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
+    let field = |bytes: &'a [u8]| {
+        let (length, rest) = bytes.split_first_chunk()?;
+        rest.split_at_checked(u32::from_le_bytes(*length) as usize)
     };
-    let mut items = Vec::new();
-    while let Some(key) = part() {
-        items.push(Item { key, value: part()? });
-    }
-    content.is_empty().then_some(items)
+    let (key, rest) = field(content)?;
+    let (value, rest) = field(rest)?;
+    *content = rest;
+    Some((key, value))
 }
 
 #[cfg(test)]
@@ -172,6 +229,32 @@ mod tests {
         // Never change the expected checksum: later releases must be able to read existing files.
         // If the format changes, the first line of the file must change, too.
         assert_eq!(crc32c::crc32c(&file()), 19_122_169);
+    }
+
+    #[test]
+    fn a_block_of_many_elements_is_decoded_in_parts() {
+        let items: Vec<Item> = (0..=MAX_PART_ELEMENTS).map(item).collect();
+        let (head, mut writer) = (Reader::new(&file()[..]).unwrap().head, Writer::default());
+        let file = [writer.head(&head), writer.elements(&items), writer.end()].concat();
+        let first = Reader::new(&file[..]).unwrap().next_part().unwrap().unwrap();
+        assert_eq!(first.len(), MAX_PART_ELEMENTS);
+        assert_eq!(read(&file).unwrap(), items);
+    }
+
+    #[test]
+    fn a_file_in_another_format_gets_the_right_advice() {
+        for (start, advice) in [
+            (&b"zabkeeper backup 2\n"[..], "a newer release wrote it"),
+            (b"zabkeeper backup 10\n", "a newer release wrote it"),
+            (b"zabkeeper backup 1\r\n", "it is damaged"),
+            (b"zabkeeper backup 1?", "it is damaged"),
+            (b"{\"key\":", "it is JSON"),
+            (b"\x1f\x8b", "it is compressed: decompress it with `gunzip` first"),
+            (b"\x28\xb5\x2f\xfd", "it is compressed: decompress it with `unzstd` first"),
+        ] {
+            let error = read(&[start, &[0; 30]].concat()).unwrap_err().to_string();
+            assert!(error.starts_with(advice), "{error}");
+        }
     }
 
     #[test]

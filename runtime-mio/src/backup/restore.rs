@@ -128,6 +128,7 @@ pub fn restore<R: Read>(
     let head = reader.head().clone();
     let (keys, digest) = (tree.len(), tree.digest());
     drop(tree);
+    let fingerprint = reader.fingerprint();
 
     let mut reader = open()?;
     if *reader.head() != head {
@@ -144,6 +145,12 @@ pub fn restore<R: Read>(
         level,
         digest,
     };
-    let (cluster, revision) = create(config, &start, || Ok(reader.next_part()?))?;
+    let next_part = || match reader.next_part() {
+        // The file was intact in the first pass, so it has been overwritten since then.
+        Ok(None) if reader.fingerprint() != fingerprint => Err(BackupError::Changed.into()),
+        Err(BackupError::Damaged { .. }) => Err(BackupError::Changed.into()),
+        part => Ok(part?),
+    };
+    let (cluster, revision) = create(config, &start, next_part)?;
     Ok(Restored { cluster, keys, revision })
 }

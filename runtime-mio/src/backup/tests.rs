@@ -83,3 +83,16 @@ fn a_backup_that_is_replaced_during_the_restore_is_refused() {
     assert!(matches!(refused, RestoreFailure::Backup(BackupError::Changed)), "{refused}");
     assert!(!config.data_dir.exists());
 }
+
+#[test]
+fn a_backup_that_is_overwritten_after_its_head_was_read_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let (config, first) = (config(dir.path()), backup("one"));
+    let head = Reader::new(&first[..]).unwrap().head().clone();
+    let items = Reader::new(&backup("two")[..]).unwrap().next_part().unwrap().unwrap();
+    let mut writer = Writer::default();
+    let mixed = [writer.head(&head), writer.elements(&items), writer.end()].concat();
+    let refused = restore_from(&first, &mixed, &config).unwrap_err();
+    assert!(matches!(refused, RestoreFailure::Backup(BackupError::Changed)), "{refused}");
+    restore_from(&first, &first, &config).unwrap();
+}
