@@ -36,7 +36,7 @@ pub const WRONG_DISK: u8 = 9;
 /// nodes.
 pub type Row = (u8, &'static str, &'static str);
 
-/// The table of exit codes, as `docs/cli.md` and `--help` show it.
+/// The table of exit codes, as the manual and `--help` show it.
 pub const TABLE: [Row; 10] = [
     (DONE, "done", "asked to stop"),
     (
@@ -90,14 +90,17 @@ mod tests {
 
     #[test]
     fn the_documented_exit_codes_are_correct() {
-        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/cli.md");
-        let document = std::fs::read_to_string(file).unwrap();
+        let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
+        let [clients, nodes] = ["cli.md", "operations.md"]
+            .map(|name| std::fs::read_to_string(docs.join(name)).unwrap());
         for (index, row) in TABLE.iter().enumerate() {
             let (code, client, node) = row;
             assert_eq!(usize::from(*code), index);
-            let line = format!("| {code} | {client} | {node} |");
-            assert!(document.lines().any(|it| it == line), "docs/cli.md lacks: {line}");
-            assert_eq!(node.contains("do not restart"), is_final(*code), "{line}");
+            let line = format!("| {code} | {client} |");
+            assert!(*client == "-" || clients.contains(&line), "docs/cli.md lacks: {line}");
+            let is_listed = nodes.contains(&format!("\n| {code} | "));
+            assert_eq!(is_listed, *node != "-", "docs/operations.md, exit code {code}");
+            assert_eq!(node.contains("do not restart"), is_final(*code), "{node}");
         }
     }
 }
