@@ -245,7 +245,7 @@ mod tests {
         let Ok(Command::List(args)) = read("zabkeeper ls a -recursive -output json") else {
             panic!()
         };
-        assert!(args.recursive && args.connect.output == super::super::args::Output::Json);
+        assert!(args.recursive && args.connect.output == args::Output::Json);
     }
 
     #[test]

@@ -9,7 +9,9 @@ use super::process::{descendants, own_group};
 use crate::exit::{OTHER, USAGE};
 use crate::stop;
 use rustix::io::{Errno, FdFlags, fcntl_setfd};
-use rustix::process::{Pid, Signal, WaitOptions, getpid, set_child_subreaper, setsid, wait};
+use rustix::process::{
+    Pid, Signal, WaitOptions, getpid, set_child_subreaper, setpgid, setsid, wait,
+};
 use rustix::time::{ClockId, clock_gettime};
 use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind, Read, Write};
@@ -23,6 +25,8 @@ use std::{fs, thread};
 /// The program runs as a guard if it is started under this name. The name lacks "zabkeeper", so
 /// that `pkill -9 zabkeeper` does not kill the guard together with the holder.
 pub(crate) const NAME: &str = "job-guard";
+/// This path leads to the running release, even after an update has replaced its file.
+const OWN_PROGRAM: &str = "/proc/self/exe";
 
 /// The timeout of a socket stands still while the machine is suspended, so the guard reads the
 /// clock at least this often.
@@ -92,8 +96,7 @@ impl Guard {
         let (socket, inherited) = UnixStream::pair()?;
         fcntl_setfd(&inherited, FdFlags::empty())?;
         send_deadline(&socket, deadline);
-        // This path leads to the running release, even after an update has replaced its file.
-        let mut guard = Command::new("/proc/self/exe");
+        let mut guard = Command::new(OWN_PROGRAM);
         guard.arg0(NAME).arg(inherited.as_raw_fd().to_string()).args(command);
         guard.envs(variables.iter().cloned());
         if grouped {
@@ -177,18 +180,30 @@ fn start(socket: &UnixStream, program: &OsStr, arguments: &[OsString]) -> io::Re
 
     let mut command = Command::new(program);
     command.args(arguments);
-    let grouped = own_group() == Some(getpid());
-    if grouped {
-        command.process_group(0);
+    let group = own_group();
+    if group == Some(getpid()) {
+        return Ok(Pid::from_child(&command.process_group(0).spawn()?));
+    }
+    // The command shares the holder's process group and terminal. The guard leaves this group
+    // first, so that SIGKILL or SIGSTOP for the group cannot hit it once the command runs.
+    if let Some(group) = group {
+        join_new_group()?;
+        command.process_group(group.as_raw_pid());
     }
     let first = Pid::from_child(&command.spawn()?);
-    if !grouped {
-        // The command has inherited the terminal and the holder's process group. Leave both, so
-        // that SIGKILL or SIGSTOP for this group misses the guard. This cannot fail, because the
-        // guard does not lead the group.
-        let _ = setsid();
-    }
+    // With a parent in another group of its session, the command could be suspended even if there
+    // is no shell to resume it. This call cannot fail, because the guard leads no group.
+    let _ = setsid();
     Ok(first)
+}
+
+/// Moves this process to a new process group. A short-lived child creates the group, because the
+/// leader of a group could not call `setsid` afterwards.
+fn join_new_group() -> io::Result<()> {
+    let mut leader = Command::new(OWN_PROGRAM).arg0(NAME).process_group(0).spawn()?;
+    setpgid(None, Some(Pid::from_child(&leader)))?;
+    leader.kill()?;
+    leader.wait().map(drop)
 }
 
 /// Returns when the holder has ended, or its deadline has passed.

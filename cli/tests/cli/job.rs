@@ -1,7 +1,7 @@
 //! Tests that no process of a command outlives the key of `lock`, `elect` or `register`.
 
 use crate::cli_support::{Dev, Process, is_alive, signal, terminal, until, wrapped, zabkeeper};
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, getsid, kill_process_group};
 use std::fs::File;
 use std::io::Write;
 use std::process::Stdio;
@@ -53,6 +53,12 @@ impl Holder {
         until("the key is released", || dev.run(&["get", "a"]).code == 1);
         assert!(!is_alive(self.worker), "a process has outlived the key");
     }
+}
+
+fn parent(pid: u32) -> Option<Pid> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    let id = status.lines().find_map(|line| line.strip_prefix("PPid:")).unwrap();
+    Pid::from_raw(id.trim().parse().unwrap())
 }
 
 #[test]
@@ -173,7 +179,12 @@ fn a_command_can_read_from_the_terminal() {
     let dev = Dev::start(&["--nodes", "1"]);
     let script = "echo $$; read answer < /dev/tty; echo $answer";
     let mut holder = Holder::start(&dev, &["lock", "a"], script, true);
-    holder.keyboard.as_ref().unwrap().write_all(b"yes\n").unwrap();
+    // Ctrl-Z must have no effect, because no shell could resume the command.
+    until("the guard has left the session", || {
+        let guard = getsid(parent(holder.worker)).unwrap();
+        guard != Pid::from_child(&holder.process.child)
+    });
+    holder.keyboard.as_ref().unwrap().write_all(b"\x1ayes\n").unwrap();
     assert_eq!(holder.process.line(|_| true), "yes");
     assert_eq!(holder.process.exit_code(), Some(0));
 }
