@@ -159,7 +159,8 @@ pub(crate) fn table(out: &mut impl Write, rows: &[Vec<String>]) -> io::Result<()
     let rows: Vec<Vec<String>> = rows.iter().map(tame_row).collect();
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {
-        let cells = rows.iter().filter_map(|row| row.get(column));
+        // The last cell of a row may extend over the remaining columns.
+        let cells = rows.iter().filter_map(|row| row.split_last()?.1.get(column));
         cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
     };
     let widths: Vec<_> = (0..columns).map(width).collect();

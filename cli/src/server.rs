@@ -387,8 +387,9 @@ fn start(config: ServerConfig, endpoints: &[String], learner: bool) -> Result<Se
     let mut told = false;
     loop {
         match prepare(&config, endpoints) {
-            Ok(Prepared::Member(config, sockets)) => {
-                return Server::start_with_sockets(config, sockets);
+            Ok(Prepared::Member(server, sockets)) => {
+                let config = JoinConfig { server, endpoints: endpoints.to_vec() };
+                return Server::start_member(config, sockets);
             }
             Ok(Prepared::Joining(joining)) => {
                 let joining = match learner {

@@ -15,6 +15,9 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
     let survey = Survey::make(&options)?;
     let printing = print(&survey, args.connect.output, &mut io::stdout().lock());
     printed(printing.map_err(Failure::from))?;
+    if let Some(problem) = survey.split_brain() {
+        return Err(Failure::new(NOT_DONE, problem));
+    }
     match survey.leader() {
         Some(_) => Ok(()),
         None => Err(Failure::new(NOT_DONE, survey.without_leader())),
@@ -30,7 +33,7 @@ pub(super) fn print(survey: &Survey, output: Output, out: &mut impl Write) -> io
 }
 
 fn print_table(survey: &Survey, out: &mut impl Write) -> io::Result<()> {
-    const HEAD: [&str; 12] = [
+    const HEAD: [&str; 13] = [
         "node",
         "address",
         "role",
@@ -43,10 +46,11 @@ fn print_table(survey: &Survey, out: &mut impl Write) -> io::Result<()> {
         "lag",
         "same",
         "reached",
+        "release",
     ];
     let mut rows = vec![HEAD.map(str::to_owned).to_vec()];
     let silent = |node: &str, addr: &str, why: &str| {
-        let mut row = vec!["-".to_owned(); HEAD.len() - 1];
+        let mut row = vec!["-".to_owned(); HEAD.len() - 2];
         row.splice(..2, [node.to_owned(), addr.to_owned()]);
         row.push(format!("no: {why}"));
         row
@@ -75,6 +79,7 @@ fn print_table(survey: &Survey, out: &mut impl Write) -> io::Result<()> {
                 }
                 .to_owned(),
                 "yes".to_owned(),
+                survey.release(status).unwrap_or("-").to_owned(),
             ],
         });
     }
@@ -86,6 +91,9 @@ fn print_table(survey: &Survey, out: &mut impl Write) -> io::Result<()> {
         writeln!(out, "{problem}")?;
     }
     for status in survey.statuses() {
+        if let Some(problem) = survey.outdated_release(status) {
+            writeln!(out, "{}: {problem}", status.node)?;
+        }
         for obstacle in &status.obstacles {
             writeln!(out, "{}: {}", status.node, survey::obstacle(obstacle, &status.membership))?;
         }

@@ -306,6 +306,12 @@ pub enum Mutant {
     RemovedNodeDeposesLeader,
     /// M90: a client connection beyond the limit is served like any other.
     ServeWithoutPlace,
+    /// M155: a sole voter with an empty disk keeps serving beside the ensemble that it founded.
+    EmptyTwinServes,
+    /// M156: a leader keeps serving although its ensemble has committed a membership that it lacks.
+    OutdatedTwinServes,
+    /// M157: a leader does not send the membership to absent members.
+    NoInvitation,
     /// M160: a transaction with many small checks and steps counts as a small request.
     IgnoreElements,
     /// M161: to find the watches for a change, a node searches at every level of the key, even far

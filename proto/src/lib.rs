@@ -11,6 +11,7 @@
 //! | UDP datagram | [`encode_datagram`] | [`decode_datagram`] |
 //! | any TCP stream | | [`frame::parse`] finds a frame, then one of: |
 //! | peer message | [`peer::encode`] | [`peer::decode`] |
+//! | probe | [`probe::encode`] | [`probe::decode`] |
 //! | client request | [`client::encode_request`] | [`client::decode_request`] |
 //! | operator's request | [`encode_admin`] | [`decode_admin`] |
 //! | client reply | [`client::encode_reply`], [`Replies`] | [`client::decode_reply`] |
@@ -44,6 +45,7 @@ mod members;
 mod outline;
 pub mod peer;
 pub mod pieces;
+pub mod probe;
 pub mod record;
 mod sessions;
 mod status;
@@ -61,3 +63,4 @@ pub use datagram::{
 pub use error::{DecodeError, FrameError};
 pub use hot::told::Replies;
 pub use members::{AdminCall, decode_admin, encode_admin};
+pub use status::{decode_release, encode_status};

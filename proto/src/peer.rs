@@ -219,6 +219,7 @@ impl TryFrom<Wire> for Message {
                 epoch: epoch(transfer.epoch, "leader_transfer.epoch")?,
                 successor: node(transfer.successor, "leader_transfer.successor")?,
             },
+            Wire::Probe(_) | Wire::ProbeReply(_) => return Err(DecodeError::Invalid("message")),
             Wire::ReadIndex(question) => Self::ReadIndex { id: question.id },
             Wire::ReadIndexAck(answer) => Self::ReadIndexAck {
                 id: answer.id,

@@ -16,4 +16,5 @@ mod members;
 mod removals;
 mod sessions;
 mod set_up_again;
+mod split_brain;
 mod watches;

@@ -20,8 +20,8 @@ use crate::words::{
     Ticket,
 };
 use crate::zab::{
-    Actions, Config, Event, Knows, Node, Obstacle, Position, Recovered, RestoreError, Status,
-    Submission, Upcall,
+    Actions, Config, Event, Knows, Node, Obstacle, Position, ProbeResult, Recovered, RestoreError,
+    Status, Submission, Upcall,
 };
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -143,6 +143,13 @@ impl<A: App> Replica<A> {
             Input::Requests(requests) => self.request(now, requests, &mut actions),
         }
         self.run(now, ticks, actions, out);
+    }
+
+    /// Passes the replies to one round of probes to the node: see [`Node::handle_probes`].
+    pub fn handle_probes(&mut self, now: Now, results: &[ProbeResult], out: &mut Outputs<A>) {
+        let mut actions = self.begin(out);
+        self.node.handle_probes(now, results, &mut actions);
+        self.run(now, false, actions, out);
     }
 
     /// Records a keepalive for each session in `sessions`. The replica reports the keepalives to

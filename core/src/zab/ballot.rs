@@ -4,6 +4,7 @@ use crate::words::{NodeId, Round, Txid};
 use crate::zab::cx::{Cx, Next};
 use crate::zab::error::HaltReason;
 use crate::zab::event::Action;
+use crate::zab::membership::change::CHANGES_SINCE;
 use crate::zab::membership::list::Membership;
 use crate::zab::membership::lives::Lives;
 use crate::zab::message::{Candidate, Rejection, Stance, Vote};
@@ -57,10 +58,23 @@ impl Cx<'_> {
     /// Sends the newest membership to a node that may have missed membership changes. Without this
     /// message, a node that knows only removed members could not find the ensemble again.
     pub(crate) fn send_members(&mut self, to: NodeId) {
-        let members = self.s.ensemble.latest().clone().without_lives();
-        if !members.changes().is_empty() {
-            self.out.push(Action::NotifyRejected { to, why: Rejection::Redirect { members } });
+        if !self.s.ensemble.latest().changes().is_empty() {
+            self.push_members(to);
         }
+    }
+
+    /// Sends the newest membership to an absent member, even if the members have never changed: a
+    /// node of another ensemble may run at its address. Release 0.1.0 cannot decode the datagram.
+    pub(crate) fn invite(&mut self, to: NodeId) {
+        planted!(NoInvitation => return);
+        if self.s.ensemble.committed().level() >= CHANGES_SINCE {
+            self.push_members(to);
+        }
+    }
+
+    fn push_members(&mut self, to: NodeId) {
+        let members = self.s.ensemble.latest().clone().without_lives();
+        self.out.push(Action::NotifyRejected { to, why: Rejection::Redirect { members } });
     }
 
     /// Remembers a newer membership that another node has reported, so that this node can ask the

@@ -2,6 +2,7 @@
 
 use crate::words::{Epoch, Incarnation, NodeId, Txid, Version};
 use crate::zab::history::entry::Gap;
+use alloc::string::String;
 use core::fmt;
 
 /// A violation of the protocol by a peer. The peer's connection is closed.
@@ -94,6 +95,16 @@ pub enum HaltReason {
     /// The ensemble has recorded a later state of this node's disk. The data directory is an old
     /// copy, is damaged, or is also used by another process.
     OldDisk,
+    /// Another ensemble has a member at this node's address, with another data directory.
+    TwinOfMember {
+        /// The address of a node of that ensemble.
+        peer: String,
+    },
+    /// The peers of this node belong to another ensemble, which serves clients.
+    ForeignPeer {
+        /// The address of one of these peers.
+        peer: String,
+    },
     /// This node is no longer a member.
     NotMember,
     /// A committed command is not supported by this release.
@@ -130,10 +141,26 @@ impl fmt::Display for HaltReason {
             ),
             Self::OldDisk => write!(
                 f,
-                "the ensemble has met a later life of this data directory: it is an older copy of \
+                "the ensemble knows a later state of this data directory: it is an older copy of \
                  the node's directory, or a copy of one that is in use, or its disk lost what was \
-                 acknowledged; put the node's newest directory in its place, and never run two \
-                 copies; a node without its disk cannot vote"
+                 acknowledged. Put the node's newest directory in its place, and never run two \
+                 copies. If that directory is lost, start the node with an empty one and with Join, \
+                 and run `zabkeeper member replace`"
+            ),
+            Self::TwinOfMember { peer } => write!(
+                f,
+                "the node at {peer} belongs to another ensemble, which has a member at this node's \
+                 address: this data directory is empty, restored or foreign, and would form a \
+                 second ensemble. To take the member's place, move the directory away, start the \
+                 node with Join, and run `zabkeeper member replace`. If the other ensemble is \
+                 obsolete, stop its nodes, or remove this address from its members"
+            ),
+            Self::ForeignPeer { peer } => write!(
+                f,
+                "the node at {peer}, which Peer, Join or the members name, serves another ensemble. \
+                 To join that ensemble, move this data directory away, start the node with Join, \
+                 and run `zabkeeper member add`; a backup is restored on one node only. To keep this \
+                 node's data, correct Peer or Join, or stop the other ensemble"
             ),
             Self::NotMember => write!(
                 f,

@@ -10,6 +10,7 @@
 //! | voters, quorums, and the disk of each voter | `membership/` |
 //! | entries, the log, and the records on disk | `history/` |
 //! | votes and their replay protection | `ballot.rs`, `fresh.rs` |
+//! | detecting a second ensemble | `probe.rs` |
 //! | receiving and installing a snapshot | `incoming.rs`, `installing.rs` |
 //! | messages between nodes | `message.rs`, `sync_plan.rs`, `parts.rs` |
 
@@ -29,6 +30,7 @@ mod message;
 mod node;
 mod note;
 pub mod parts;
+mod probe;
 mod rejections;
 mod requests;
 mod retention;
@@ -62,5 +64,6 @@ pub use message::{
 };
 pub use node::Node;
 pub use note::{LeaveReason, Note, Unready};
+pub use probe::{Probe, ProbeOrigin, ProbeReply, ProbeResult, SenderRecord};
 pub use status::{FollowerStatus, Obstacle, RoleStatus, Status, Stray};
 pub use sync_plan::{SyncKind, SyncPlan};

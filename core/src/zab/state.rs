@@ -76,6 +76,8 @@ pub(crate) struct State {
     /// Back-off times after failed attempts to lead or follow, and nodes to avoid as leaders.
     pub(crate) standing: Standing,
     pub(crate) rejections: Rejections,
+    /// The version of the newest membership that a probed node has reported as committed.
+    pub(crate) probed_membership: Txid,
     /// The highest epoch that another voter is known to have promised. If this node is elected, it
     /// must claim a higher epoch.
     pub(crate) epoch_floor: Epoch,
@@ -176,6 +178,7 @@ impl State {
             fresh: Fresh::new(&cfg, rng.split(4)),
             standing: Standing::default(),
             rejections: Rejections::default(),
+            probed_membership: Txid::ZERO,
             epoch_floor: Epoch::ZERO,
             readmitted: None,
             installing: None,

@@ -498,7 +498,7 @@ pub struct Rejected {
 pub struct PeerMessage {
     #[prost(
         oneof = "peer_message::Message",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 40, 41"
     )]
     pub message: ::core::option::Option<peer_message::Message>,
 }
@@ -569,7 +569,40 @@ pub mod peer_message {
         Report(::prost::bytes::Bytes),
         #[prost(message, tag = "27")]
         LeaderTransfer(super::LeaderTransfer),
+        #[prost(message, tag = "40")]
+        Probe(super::Probe),
+        #[prost(message, tag = "41")]
+        ProbeReply(super::ProbeReply),
     }
+}
+/// Asks a node for its ensemble. Sent instead of FollowerInfo, in version 1. The receiver answers
+/// with ProbeReply, and closes the connection. Releases before 0.3.0 close it without an answer.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Probe {
+    /// The sender's election address.
+    #[prost(string, tag = "1")]
+    pub election: ::prost::alloc::string::String,
+    /// The id of the sender's data directory.
+    #[prost(fixed64, tag = "2")]
+    pub incarnation: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProbeReply {
+    /// Absent if the node does not belong to an ensemble yet.
+    #[prost(fixed64, optional, tag = "1")]
+    pub cluster: ::core::option::Option<u64>,
+    /// The version of the committed membership.
+    #[prost(message, optional, tag = "2")]
+    pub membership: ::core::option::Option<Txid>,
+    #[prost(uint64, tag = "3")]
+    pub revision: u64,
+    /// True if the node serves clients.
+    #[prost(bool, tag = "4")]
+    pub serving: bool,
+    /// True if a member has the sender's data directory. False if a member has only its address.
+    /// Absent otherwise.
+    #[prost(bool, optional, tag = "5")]
+    pub same_disk: ::core::option::Option<bool>,
 }
 /// The first message on a connection, from the node that opened it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1589,6 +1622,9 @@ pub struct Status {
     /// Votes that did not come from their voter's address.
     #[prost(message, repeated, tag = "31")]
     pub strays: ::prost::alloc::vec::Vec<Stray>,
+    /// The version of the node's program, such as "0.3.0". Empty before 0.3.0.
+    #[prost(string, tag = "40")]
+    pub release: ::prost::alloc::string::String,
     #[prost(oneof = "status::Role", tags = "3, 4, 5, 6")]
     pub role: ::core::option::Option<status::Role>,
 }

@@ -1,6 +1,8 @@
 //! Connections with limited buffers, and name resolution. This module does not depend on Zab.
 
+mod exchange;
 mod resolve;
 
+pub(crate) use exchange::exchange;
 pub(crate) use resolve::{Names, canonical, resolve_now};
 pub(crate) use zabkeeper_client::parts::{Conn, Drained};

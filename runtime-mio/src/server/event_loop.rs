@@ -427,6 +427,11 @@ impl EventLoop {
                 Call::Status(answer) => drop(answer.try_send(self.cx.status())),
                 Call::Copy(call) => self.copies.call(&mut self.cx.replica, call),
                 Call::Observe(answer) => drop(answer.try_send(self.observe())),
+                Call::Probed(results) => {
+                    self.cx.replica.handle_probes(self.cx.now, &results, &mut self.outputs);
+                    self.execute();
+                    self.settle();
+                }
                 Call::Stop if self.stopping => {}
                 Call::Stop => {
                     self.stopping = true;

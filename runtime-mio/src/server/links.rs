@@ -19,7 +19,7 @@ use zabkeeper_core::service::{Arrived, Fault, Received, Reply, Sent, Transport};
 use zabkeeper_core::store::Answer;
 use zabkeeper_core::words::{ConnId, End, RefuseReason, Txid, place_of};
 use zabkeeper_core::zab::{ChangeError, Event, Status};
-use zabkeeper_proto::{AdminCall, Replies};
+use zabkeeper_proto::{AdminCall, Replies, encode_status};
 
 /// Approximate maximum time per turn of the event loop for reading from clients. The same limit
 /// applies separately to writing to clients. If writing uses it up, watches with a backlog get the
@@ -184,7 +184,12 @@ impl Transport for Phase<'_> {
         if matches!(end, End::Refused(_)) {
             self.cx.report.metrics().tally(Counter::ClientRefused);
         }
-        replies.encode_end(id, end, socket.conn.output());
+        match end {
+            End::Done { answer: Answer::Status(status), .. } => {
+                encode_status(id, status, env!("CARGO_PKG_VERSION"), socket.conn.output());
+            }
+            _ => replies.encode_end(id, end, socket.conn.output()),
+        }
         socket.conn.backlog()
     }
 

@@ -26,6 +26,7 @@ mod observation;
 mod peer;
 mod peers;
 mod ports;
+mod prober;
 mod report;
 mod resources;
 mod sockets;
@@ -43,7 +44,7 @@ pub use sockets::Sockets;
 pub use start::StartError;
 pub(crate) use start::load_state;
 
-use crate::config::ServerConfig;
+use crate::config::{JoinConfig, ServerConfig};
 use crate::exit_code;
 use crate::metrics::Metrics;
 use crate::storage::Failure;
@@ -61,7 +62,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use zabkeeper_core::store::{Answer, Op};
 use zabkeeper_core::words::{End, Micros, NodeId, RefuseReason};
-use zabkeeper_core::zab::{HaltReason, Status};
+use zabkeeper_core::zab::{HaltReason, ProbeResult, Status};
 
 /// Maximum number of queued requests from this process. If the queue is full, callers block.
 const CALLS: usize = 1024;
@@ -124,6 +125,7 @@ enum Call {
     Status(SyncSender<Status>),
     Observe(SyncSender<Observation>),
     Copy(CopyCall),
+    Probed(Vec<ProbeResult>),
     Stop,
 }
 
@@ -157,9 +159,17 @@ impl Server {
 
     /// Like [`Server::start`], but with sockets that are already bound. See [`Sockets::loopback`].
     pub fn start_with_sockets(config: ServerConfig, sockets: Sockets) -> Result<Self, StartError> {
+        Self::start_member(JoinConfig { server: config, endpoints: Vec::new() }, sockets)
+    }
+
+    /// Like [`Server::start_with_sockets`], for a node that has data and whose configuration may
+    /// contain `Join`. The node stops if these addresses belong to another ensemble.
+    pub fn start_member(config: JoinConfig, sockets: Sockets) -> Result<Self, StartError> {
         let (calls, inbox) = sync_channel(CALLS);
-        let Prepared { event_loop, waker, shared, moved } = start::prepare(config, sockets, inbox)?;
+        let Prepared { event_loop, waker, shared, moved, prober } =
+            start::prepare(config, sockets, inbox)?;
         let handle = Handle { calls, waker, shared: Arc::clone(&shared) };
+        prober.spawn(handle.clone()).map_err(StartError::thread)?;
         if let Some(moved) = moved {
             moved.record(handle.clone()).map_err(StartError::thread)?;
         }
@@ -324,9 +334,12 @@ impl ExitReason {
             | Self::Halted(HaltReason::Storage | HaltReason::StateStoreStalled) => {
                 exit_code::DISK_FAILED
             }
-            Self::Halted(HaltReason::WrongDisk { .. } | HaltReason::OldDisk) => {
-                exit_code::WRONG_DISK
-            }
+            Self::Halted(
+                HaltReason::WrongDisk { .. }
+                | HaltReason::OldDisk
+                | HaltReason::TwinOfMember { .. },
+            ) => exit_code::WRONG_DISK,
+            Self::Halted(HaltReason::ForeignPeer { .. }) => exit_code::DAMAGED,
             Self::Halted(HaltReason::NotMember) => exit_code::REMOVED,
             Self::Halted(HaltReason::Unsupported { .. }) => exit_code::NEWER_DATA,
             Self::Halted(_) => exit_code::HALTED,

@@ -16,8 +16,9 @@ use std::io::{self, ErrorKind};
 use std::mem;
 use std::net::{IpAddr, SocketAddr};
 use zabkeeper_core::words::{ConnId, Instant, Life, Micros, NodeId, Version};
-use zabkeeper_core::zab::{CloseReason, Event, Lives, Member, Message};
+use zabkeeper_core::zab::{CloseReason, Event, Lives, Member, Message, Probe};
 use zabkeeper_proto::frame::MAX_PEER_BODY;
+use zabkeeper_proto::probe;
 
 /// Maximum number of strangers, which are nodes that have connected but not identified themselves.
 /// If there are more, the address with the most strangers loses its oldest connection.
@@ -254,6 +255,12 @@ impl Peers {
             // Stop if the connection is closed. The node may have closed it because of an earlier
             // message.
             let Some(peer) = self.conns.get_mut(&id) else { return false };
+            if peer.stage == Stage::Stranger
+                && let Some(probe) = wire::probe(peer.conn.unread(), GREETING)
+            {
+                self.answer_probe(cx, id, &probe);
+                return false;
+            }
             // A node that has not identified itself yet may only send a short message, so that it
             // cannot occupy much memory.
             let limit = if peer.stage == Stage::Stranger { GREETING } else { MAX_PEER_BODY };
@@ -279,6 +286,17 @@ impl Peers {
         }
         self.end_share(cx, reading);
         false
+    }
+
+    fn answer_probe(&mut self, cx: &mut Cx, id: ConnId, probe: &Probe) {
+        if let Some(peer) = self.conns.get_mut(&id) {
+            let mut reply = Vec::new();
+            probe::encode_reply(&probe.reply(&cx.replica.status()), &mut reply);
+            peer.put(&reply, false);
+            // The socket's buffer is empty, so it takes the whole reply.
+            let _ = peer.write();
+        }
+        self.lose(cx, id);
     }
 
     /// Finishes a read once all messages in its data have been processed.

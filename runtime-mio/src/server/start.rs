@@ -7,10 +7,11 @@ use super::event_loop::EventLoop;
 use super::moved::Moved;
 use super::peers::Peers;
 use super::ports::{Handlers, WAKER};
+use super::prober::Prober;
 use super::report::Report;
 use super::votes::Votes;
 use super::{Call, Shared, Sockets, join, resources};
-use crate::config::{CLIENTS_MEMORY_MIN, NetLimits, ServerConfig};
+use crate::config::{CLIENTS_MEMORY_MIN, JoinConfig, NetLimits, ServerConfig};
 use crate::exit_code;
 use crate::metrics::Metrics;
 use crate::net::Names;
@@ -188,11 +189,12 @@ pub(super) struct Prepared {
     pub(super) shared: Arc<Shared>,
     /// The addresses that the ensemble must record, if the configured addresses have changed.
     pub(super) moved: Option<Moved>,
+    pub(super) prober: Prober,
 }
 
 /// Builds the event loop. The node sends and answers nothing before the loop runs.
 pub(super) fn prepare(
-    config: ServerConfig,
+    JoinConfig { server: config, endpoints }: JoinConfig,
     sockets: Sockets,
     calls: Receiver<Call>,
 ) -> Result<Prepared, StartError> {
@@ -206,6 +208,7 @@ pub(super) fn prepare(
     if pending.is_some() && config.membership.cluster().is_none() {
         return Err(StartError::Joining(config.data_dir));
     }
+    let (mut prober, invitations) = Prober::new(&config, &endpoints);
     let bootstrap = Bootstrap {
         node: config.node,
         membership: Arc::clone(&config.membership),
@@ -227,10 +230,12 @@ pub(super) fn prepare(
     let own = sockets.tell(config.node).map_err(StartError::poll)?;
     tell_start(&config, &recovered, created && joined.is_none());
     let app = load_state(items, digest, recovered.applied)?;
-    let (mut replica, outputs) =
+    let (mut replica, mut outputs) =
         Replica::restore(config.core.clone(), recovered, app, rand::random(), clock.now())
             .map_err(StartError::Restore)?;
     replica.share_limits();
+    let probed = prober.probe_before_start(&replica.status());
+    replica.handle_probes(clock.now(), &probed, &mut outputs);
     let members = replica.node().ensemble().latest();
     let disk = replica.node().status().incarnation;
     let moved = configured.as_ref().and_then(|own| Moved::detect(&config, own, disk, members));
@@ -262,7 +267,7 @@ pub(super) fn prepare(
     });
     let net = &config.net;
     let handlers = Handlers {
-        votes: Votes::new(votes),
+        votes: Votes::new(votes, invitations),
         peers: Peers::new(net.peer_buffer, config.core.timeouts.init),
         clients: Clients::new(Service::new(service_limits(net), Ticket::new(0))),
     };
@@ -278,7 +283,7 @@ pub(super) fn prepare(
     };
     let disk = Disk::new(storage);
     let event_loop = EventLoop::new(clock, cx, (listeners, handlers), disk, outputs, calls);
-    Ok(Prepared { event_loop, waker, shared, moved })
+    Ok(Prepared { event_loop, waker, shared, moved, prober })
 }
 
 /// Limits the tree to 1/`TREE_SHARE` of the memory, unless the configuration sets a limit. The

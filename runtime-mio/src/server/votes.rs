@@ -3,6 +3,7 @@
 
 use super::cx::Cx;
 use super::ports::Handler;
+use super::prober::ProbeTarget;
 use super::wire;
 use crate::metrics::Counter;
 use crate::net::canonical;
@@ -14,8 +15,9 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::mpsc::SyncSender;
 use zabkeeper_core::words::{ConnId, Instant, NodeId};
-use zabkeeper_core::zab::{Event, Member, Membership, Rejection, Vote};
+use zabkeeper_core::zab::{Event, Member, Membership, ProbeOrigin, Rejection, Vote};
 use zabkeeper_proto::{Datagram, decode_datagram, encode_datagram};
 
 /// Size of the receive buffer in bytes. It is larger than every valid datagram, so that oversized
@@ -34,6 +36,7 @@ pub(super) struct Votes {
     share: usize,
     /// The source address of the datagram that the node is processing.
     sender: Option<SocketAddr>,
+    prober: SyncSender<Vec<ProbeTarget>>,
 }
 
 impl Handler for Votes {
@@ -66,6 +69,9 @@ impl Handler for Votes {
                 cx.events.push_back(Event::Notified(vote));
             }
             Ok(Datagram::Rejected { from: node, why, omitted }) => {
+                if let Rejection::Redirect { members } = &why {
+                    self.probe_if_contradictory(cx, members);
+                }
                 heard_rejection(cx, (node, from), &why, omitted);
             }
             Err(error) => {
@@ -91,9 +97,19 @@ impl Handler for Votes {
 }
 
 impl Votes {
-    pub(super) fn new(socket: UdpSocket) -> Self {
+    pub(super) fn new(socket: UdpSocket, prober: SyncSender<Vec<ProbeTarget>>) -> Self {
         let room = vec![0; ROOM].into_boxed_slice();
-        Self { socket, room, ready: false, share: 0, sender: None }
+        Self { socket, room, ready: false, share: 0, sender: None, prober }
+    }
+
+    fn probe_if_contradictory(&self, cx: &Cx, invitation: &Membership) {
+        let members = cx.replica.node().members_to_probe(invitation).into_iter();
+        let targets: Vec<_> =
+            members.map(|(_, member)| ProbeTarget::new(ProbeOrigin::Invitation, member)).collect();
+        if !targets.is_empty() {
+            // If the prober is busy, a later invitation has the same effect.
+            let _ = self.prober.try_send(targets);
+        }
     }
 
     pub(super) fn send(&self, cx: &mut Cx, to: NodeId, vote: Vote) {

@@ -6,7 +6,7 @@ use std::fmt;
 use zabkeeper_core::service::Asked;
 use zabkeeper_core::store::{Answer, Op, request_cost};
 use zabkeeper_core::words::{End, Micros, RefuseReason, Version};
-use zabkeeper_core::zab::{Message, VERSIONS};
+use zabkeeper_core::zab::{Message, Probe, VERSIONS};
 use zabkeeper_proto::client::{self, ClientRequest};
 use zabkeeper_proto::pieces::{self, Assembly};
 use zabkeeper_proto::{AdminCall, DecodeError, FrameError, decode_admin, frame, peer};
@@ -54,6 +54,11 @@ pub(super) fn peer_message(
         None => Ok(None),
         Some(found) => Ok(Some((Some(peer::decode(&found, VERSIONS)?), found.consumed()))),
     }
+}
+
+/// The probe at the start of `bytes`, if there is a complete one.
+pub(super) fn probe(bytes: &[u8], limit: usize) -> Option<Probe> {
+    zabkeeper_proto::probe::decode(&frame::parse(bytes, frame::Kind::Peer, limit).ok()??)
 }
 
 /// A complete request, or the start of one that is too long.

@@ -16,8 +16,10 @@ impl Survey {
             json!({"node": node, "address": null, "reached": false, "error": NO_ADDRESS})
         });
         let nodes: Vec<_> = reached.chain(missing).collect();
-        let leader = self.leader().map(|leader| leader.node.to_string());
-        json!({"leader": leader, "nodes": nodes})
+        let split_brain = self.split_brain();
+        let leader = self.leader().filter(|_| split_brain.is_none());
+        let leader = leader.map(|leader| leader.node.to_string());
+        json!({"leader": leader, "split_brain": split_brain, "nodes": nodes})
     }
 
     fn node(&self, asked: &Asked) -> Value {
@@ -37,6 +39,7 @@ impl Survey {
             "node": status.node.to_string(),
             "address": asked.addr,
             "reached": true,
+            "release": self.release(status),
             "role": match status.role {
                 RoleStatus::Looking => "looking",
                 RoleStatus::Following { .. } => "following",

@@ -12,6 +12,8 @@
 
 mod json;
 mod lost;
+mod release;
+mod split;
 mod text;
 
 pub use json::members;
@@ -23,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_core::words::{ClusterId, Digest, NodeId, RefuseReason, Txid};
+use zabkeeper_core::words::{ClusterId, Digest, Incarnation, NodeId, RefuseReason, Txid};
 use zabkeeper_core::zab::{Obstacle, RoleStatus, Status};
 
 /// Maximum time to wait for a node. A healthy node replies immediately.
@@ -54,6 +56,7 @@ pub struct Asked {
 pub struct Survey {
     asked: Vec<Asked>,
     missing: Vec<NodeId>,
+    releases: BTreeMap<Incarnation, String>,
 }
 
 impl Survey {
@@ -130,7 +133,16 @@ impl Survey {
             }),
             ..reply
         }));
-        Ok(Self::of(asked))
+        // The replies were sent at different times, so a change of the leader can look like two
+        // leaders.
+        let leaders: Vec<_> = asked.iter().filter(|a| leads(a)).map(|a| a.addr.clone()).collect();
+        if leaders.len() > 1 {
+            asked.retain(|a| !leads(a));
+            asked.extend(ask_all(&leaders));
+        }
+        let mut survey = Self::of(asked);
+        survey.releases = release::query_all(&survey.asked, options.timeout.min(LONGEST));
+        Ok(survey)
     }
 
     fn of(asked: Vec<Asked>) -> Self {
@@ -138,14 +150,14 @@ impl Survey {
         // A node may have replied at two addresses, so keep only its first reply.
         let mut asked: Vec<_> = asked
             .into_iter()
-            .filter(|a| a.said.as_ref().map_or(true, |status| seen.insert(status.node)))
+            .filter(|a| a.said.as_ref().map_or(true, |it| seen.insert((it.node, it.incarnation))))
             .collect();
         asked.sort_by_key(|a| {
             let node = a.said.as_ref().map(|status| status.node).ok();
             (node.is_none(), node, a.addr.clone())
         });
         let missing = absent(&asked).into_iter().map(|(node, _)| node).collect();
-        Self { asked, missing }
+        Self { asked, missing, releases: BTreeMap::new() }
     }
 
     /// The status of each node that replied.
@@ -191,7 +203,7 @@ impl Survey {
     /// The number of log entries that a node lacks. `None` if no leader was found, or if the node
     /// is not one of the leader's followers.
     pub fn lag(&self, status: &Status) -> Option<u64> {
-        let leader = self.leader()?;
+        let leader = self.leader().filter(|leader| split::is_same_ensemble(leader, status))?;
         if leader.node == status.node {
             return Some(0);
         }
@@ -203,7 +215,7 @@ impl Survey {
     /// `None` if there are no such nodes.
     pub fn same(&self, status: &Status) -> Option<bool> {
         let mut digests: BTreeMap<Txid, Vec<Digest>> = BTreeMap::new();
-        for other in self.statuses() {
+        for other in self.statuses().filter(|other| split::is_same_ensemble(other, status)) {
             digests.entry(other.applied).or_default().push(other.digest);
         }
         let at = digests.get(&status.applied)?;
@@ -219,6 +231,10 @@ impl Survey {
     pub fn missing(&self) -> &[NodeId] {
         &self.missing
     }
+}
+
+fn leads(asked: &Asked) -> bool {
+    asked.said.as_ref().is_ok_and(|it| it.role == RoleStatus::Leading { established: true })
 }
 
 /// The client addresses of the leader and of the followers, as reported in a node's status.

@@ -36,7 +36,7 @@ impl World {
     pub(crate) fn request(&mut self, calls: Vec<usize>) -> Check {
         let Some(first) = calls.first() else { return Ok(()) };
         let node = NodeId::new(self.clients.calls[*first].op.node);
-        if self.host(node).process.is_some() {
+        if self.host(node).process.is_some() && !self.host(node).twin {
             self.call(node, calls);
             return Ok(());
         }

@@ -166,7 +166,7 @@ impl World {
         (count, requests): (u32, u32),
         apart: bool,
     ) -> Check {
-        if self.quiet.is_some() || self.host(node).process.is_none() {
+        if self.quiet.is_some() || self.host(node).process.is_none() || self.host(node).twin {
             return Ok(());
         }
         self.mark(&format!("guests: {kind:?}"));

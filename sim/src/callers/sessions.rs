@@ -429,7 +429,7 @@ impl World {
         let boot = self.host(node).boots;
         let process = self.host(node).process.as_ref();
         let closed = process.is_none_or(|process| process.doors.service.is_stopping());
-        if refused && self.quiet.is_none() || closed {
+        if refused && self.quiet.is_none() || closed || self.host(node).twin {
             self.queue.push(self.now + 100, Occur::Turned { client, conn });
             return Ok(());
         }

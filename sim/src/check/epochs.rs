@@ -82,7 +82,7 @@ impl Epochs {
             "{node} is established in {epoch} on {last} without a quorum of disks that entered it"
         );
         self.established.insert(epoch, (node, end));
-        for host in hosts {
+        for host in hosts.iter().filter(|host| !host.twin) {
             self.history_before_epoch(host)?;
         }
         Ok(())

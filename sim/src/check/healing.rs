@@ -51,7 +51,11 @@ impl World {
         let records = |node| self.host(node).disk.image.committed >= committed.version();
         let settled = is_quorum(committed, true, records);
         let before = self.checks.order.memberships().iter().rev().nth(1).filter(|_| !settled);
-        let logs = self.hosts.iter().filter(|host| !host.foreign).map(|host| &host.issued.log);
+        let logs = self
+            .hosts
+            .iter()
+            .filter(|host| !host.foreign && !host.twin)
+            .map(|host| &host.issued.log);
         let newest = logs.map(|log| log.membership_at(log.last().txid));
         let newer = newest.filter(|known| known.version() > committed.version());
         let all = newer.chain(before.cloned()).chain([committed.clone()]);

@@ -99,7 +99,7 @@ impl World {
             }
         }
         for node in nodes {
-            match core.contains(&node) {
+            match core.contains(&node) || self.host(node).twin {
                 true => self.heal_node(node, &mut rng),
                 false => self.doom_node(node, &mut rng)?,
             }
@@ -374,6 +374,9 @@ impl World {
         }
         if let Some(change) = self.unfinished_change(&quiet.core) {
             return Some(change);
+        }
+        if let Some(twin) = self.running_twin(&quiet.core) {
+            return Some(twin);
         }
         let mut unproven = self.required(quiet).flat_map(|node| [(node, true), (node, false)]);
         let unproven = unproven.find(|probe| !self.probe_succeeded(*probe));

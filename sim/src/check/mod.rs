@@ -101,6 +101,9 @@ impl Checks {
     /// Checks a record that a process is about to add to its journal. Must be called before the
     /// record is added to `host.issued`.
     pub fn issued(&mut self, host: &Host, record: &Record, now: u64) -> Check {
+        if host.twin {
+            return Ok(());
+        }
         progress::cut_safe(host, record, &self.order)?;
         // A node that promised an epoch to itself does not always lead it. After a power cut, the
         // node may instead follow another node that leads this epoch.
@@ -125,6 +128,9 @@ impl Checks {
 
     /// Checks a transition that a node reports, such as its election.
     pub fn noted(&mut self, hosts: &[Host], node: NodeId, note: &Note) -> Check {
+        if hosts[place(node)].twin {
+            return Ok(());
+        }
         if let Note::Established { epoch, last } = note {
             self.epochs.established(hosts, node, *epoch, *last, &self.order)?;
         }
@@ -149,6 +155,9 @@ impl Checks {
     /// Checks a process after it has handled an event. `host.issued` must already include the
     /// records that the process issued for this event.
     pub fn stepped(&mut self, hosts: &[Host], host: &Host, status: &Status, now: u64) -> Check {
+        if host.twin {
+            return Ok(());
+        }
         if serves(status) && status.applied == status.committed {
             self.order.lifetimes.caught_up(host.id, host.boots, now);
         }
@@ -176,6 +185,9 @@ impl Checks {
 
     /// Checks a disk after a flush or a power cut has changed its contents.
     pub fn disk_changed(&mut self, hosts: &[Host], host: &Host) -> Check {
+        if host.twin {
+            return Ok(());
+        }
         self.epochs.disk_changed(host)?;
         self.durability.still_there(host, &self.order)?;
         quorum::committed_never_lost(hosts, &self.order)
@@ -194,6 +206,9 @@ impl Checks {
 
     /// Checks a message that a process sends to a peer.
     pub fn sent(&mut self, host: &Host, to: NodeId, msg: &Message) -> Check {
+        if host.twin {
+            return Ok(());
+        }
         self.epochs.sent(host, to, msg)?;
         self.transfers.sent(host, to, msg)?;
         if let Message::Snapshot(head) = msg
@@ -206,6 +221,9 @@ impl Checks {
 
     /// Checks a vote that a process sends.
     pub fn voted(&mut self, host: &Host, vote: &Vote) -> Check {
+        if host.twin {
+            return Ok(());
+        }
         self.epochs.voted(vote);
         durability::vote_is_durable(host, vote)
     }

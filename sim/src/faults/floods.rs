@@ -166,7 +166,7 @@ impl World {
         count: u32,
         patience: u64,
     ) -> Check {
-        if self.quiet.is_some() {
+        if self.quiet.is_some() || self.host(node).twin {
             return Ok(());
         }
         if kind == FloodKind::Bulk {

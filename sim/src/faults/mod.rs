@@ -4,6 +4,7 @@ mod again;
 pub(crate) mod floods;
 mod members;
 pub mod overheard;
+pub(crate) mod twins;
 
 use crate::check::quorum::{is_quorum, needed};
 use crate::check::{Check, Violation};
@@ -359,8 +360,9 @@ impl World {
         let is_safe = |known: &Arc<Membership>| is_quorum(known, true, keeps);
         let host = self.host(node);
         // A majority of the initial members must also keep their disks. Otherwise, the members with
-        // empty disks could form another ensemble.
-        let initial = self.checks.order.memberships().first();
+        // empty disks could form another ensemble. A single founder does so, and becomes a twin.
+        let initial =
+            self.checks.order.memberships().first().filter(|_| self.plan.options.nodes > 1);
         !host.wiped
             && host.config.joined.is_none()
             && self.memberships_to_come().iter().chain(initial).all(is_safe)
@@ -381,9 +383,6 @@ impl World {
     ///
     /// Also does nothing if another member, or a former member that the copy still lists, cannot
     /// tell from its own disk that the copy is old. Such a member might accept the copy.
-    ///
-    /// Also does nothing if the node is the only voter in the copy. The node would then elect
-    /// itself without asking the others.
     fn put_back(&mut self, node: NodeId, down: u64) -> Check {
         if self.quiet.is_some() || !self.others_know_it_formed(node) || !self.may_lose_disk(node) {
             return Ok(());
@@ -401,8 +400,7 @@ impl World {
         };
         let needed_hosts = self.hosts.iter().filter(is_needed);
         let known = self.others(node).chain(needed_hosts).all(|it| it.wiped || knows(it).is_some());
-        let alone = |members: &Arc<Membership>| is_quorum(members, true, |voter| voter == node);
-        if !known || needed.iter().all(alone) {
+        if !known {
             self.mark("an old disk that somebody would not know");
             return Ok(());
         }
@@ -420,9 +418,14 @@ impl World {
         (host.wiped, host.foreign) = (true, false);
         host.formed = false;
         host.copy = None;
+        let alone = |members: &Arc<Membership>| is_quorum(members, true, |voter| voter == node);
+        host.twin = needed(&disk.image, disk.state.at.txid).iter().all(alone);
         host.disk = disk;
         host.issued = host.disk.image.clone();
         let boot = host.boots;
+        if host.twin {
+            self.mark("twin");
+        }
         self.checks.wiped(node);
         self.queue.push(self.now + down, Occur::Start { node, boot });
         Ok(())

@@ -1,5 +1,6 @@
 //! Generates the plan of a seed: random faults and requests at random times.
 
+use crate::faults::twins::{TWIN_STREAM, draw_twin};
 use crate::run::options::Swarm;
 use crate::run::plan::{
     Fault, FloodKind, Forgery, GuestKind, Knows, Lie, Op, OpKind, Plan, Planned, TRANSACTED, Tale,
@@ -175,6 +176,9 @@ fn draw_faults(rng: &Rng, swarm: &Swarm) -> Vec<Planned> {
             let at = at + from;
             faults.push(Planned { at, on: None, fault });
         }
+    }
+    if let Some(faults) = draw_twin(&mut rng.split(TWIN_STREAM), swarm, &faults) {
+        return faults;
     }
     if swarm.birth {
         faults.extend(draw_birth(&mut rng.split(BIRTH_STREAM), nodes));

@@ -100,6 +100,7 @@ const EXPECTED: &[&str] = &[
     "disk wiped",
     "disk of another ensemble",
     "old disk put back",
+    "twin",
     "fault: ambush",
     "fault: broken connections",
     "fault: cut connections",

@@ -23,7 +23,9 @@ impl World {
             HaltReason::Storage => true,
             // A state store that makes progress is not hung, however slow it is.
             HaltReason::StateStoreStalled => host.stands(Lane::Store, now) >= patience,
-            HaltReason::WrongDisk { .. } | HaltReason::OldDisk => host.wiped,
+            HaltReason::WrongDisk { .. }
+            | HaltReason::OldDisk
+            | HaltReason::TwinOfMember { .. } => host.wiped,
             HaltReason::NotMember => removed,
             _ => false,
         };

@@ -33,6 +33,8 @@ pub struct Host {
     /// True while the disk belongs to another ensemble, which shares no history with the simulated
     /// one.
     pub foreign: bool,
+    /// True if the replaced disk makes the node a quorum of its own: see `faults/twins.rs`.
+    pub twin: bool,
     /// True for a machine that has not been added to the ensemble yet.
     pub spare: bool,
     /// True once the first committed membership is certainly on the disk: the process has reported
@@ -128,6 +130,7 @@ impl Host {
             grave: None,
             wiped: false,
             foreign: false,
+            twin: false,
             spare: false,
             formed: false,
             boots: 0,
@@ -215,6 +218,7 @@ impl Host {
         self.disk = disk;
         (self.copy, self.grave, self.halted) = (None, None, None);
         (self.wiped, self.foreign, self.formed) = (false, false, false);
+        self.twin = false;
     }
 
     /// Records that the flushes of a file made progress at the time `now`.

@@ -70,6 +70,8 @@ pub enum Occur {
     Denied { to: NodeId, by: NodeId },
     /// The node `to` receives a datagram with a newer membership than its own.
     Redirected { to: NodeId, members: Arc<Membership> },
+    /// The replies to a node's probes arrive.
+    Probes { node: NodeId, boot: u64, targets: Vec<NodeId> },
     /// The next packet of a connection arrives.
     Arrive { pipe: u64, end: usize },
     /// A part of the next packet of a connection arrives.
@@ -379,7 +381,8 @@ impl World {
                 Ok(())
             }
             Occur::Denied { to, by } => self.deliver(to, Event::Denied(by)),
-            Occur::Redirected { to, members } => self.deliver(to, Event::Redirected(members)),
+            Occur::Redirected { to, members } => self.receive_invitation(to, members),
+            Occur::Probes { node, boot, targets } => self.probe_nodes(node, boot, &targets),
             Occur::Arrive { pipe, end } => self.arrive(pipe, end),
             Occur::Part { pipe, end } => self.part(pipe, end),
             Occur::Strike(index) => self.strike(index),

@@ -3,6 +3,7 @@
 mod admission;
 mod change;
 mod gate;
+mod probe;
 mod role;
 #[cfg(feature = "explore")]
 mod search;
@@ -66,20 +67,25 @@ impl Node {
 
     /// Handles one event, and appends the resulting actions to `out`.
     pub fn handle(&mut self, now: Now, event: Event, out: &mut Actions) {
-        if now.at > self.latest {
-            self.wake(now.at);
-        }
-        let now = self.time(Now { at: self.latest, wall: now.wall });
+        let now = self.advance_clock(now);
         if matches!(self.role, Role::Halted) {
             return admission::refuse_all(event, out);
         }
         let next = self.role.on_event(&mut Cx { s: &mut self.state, out, now }, event);
         self.change(next, now, out);
+        self.change(self.verify_leader_completeness(), now, out);
         if self.role.holds_writes() || self.state.requests.holds_writes() {
             let next = self.role.pass_writes(&mut Cx { s: &mut self.state, out, now });
             self.change(next, now, out);
         }
         self.forget(now, out);
+    }
+
+    fn advance_clock(&mut self, now: Now) -> Now {
+        if now.at > self.latest {
+            self.wake(now.at);
+        }
+        self.time(Now { at: self.latest, wall: now.wall })
     }
 
     /// Returns `now` with the wall-clock time replaced by the timestamp for the next log entry.

@@ -42,7 +42,7 @@ impl Reigning {
         let members = cx.s.ensemble.latest().members().keys();
         let is_absent = |node: &NodeId| *node != cx.s.node() && !here.contains(node);
         for node in members.copied().filter(is_absent).collect::<Vec<_>>() {
-            cx.send_members(node);
+            cx.invite(node);
         }
     }
 

@@ -1,0 +1,95 @@
+//! Probes, with which a node finds out to which ensemble another node belongs. A probe and its
+//! reply are the only messages on their connection.
+
+use crate::convert::need;
+use crate::frame::{self, Frame, Kind};
+use crate::wire;
+use crate::wire::peer_message::Message as Wire;
+use prost::Message as _;
+use zabkeeper_core::words::{ClusterId, Incarnation, Revision, Version};
+use zabkeeper_core::zab::{Probe, ProbeReply, SenderRecord};
+
+/// Appends the probe to `out` as a complete frame.
+pub fn encode(probe: &Probe, out: &mut Vec<u8>) {
+    let election = probe.election.clone();
+    put(Wire::Probe(wire::Probe { election, incarnation: probe.incarnation.get() }), out);
+}
+
+/// The probe in a frame. `None` if the frame contains anything else.
+pub fn decode(frame: &Frame<'_>) -> Option<Probe> {
+    let Wire::Probe(probe) = message(frame)? else { return None };
+    Some(Probe { election: probe.election, incarnation: Incarnation::new(probe.incarnation) })
+}
+
+/// Appends the reply to `out` as a complete frame.
+pub fn encode_reply(reply: &ProbeReply, out: &mut Vec<u8>) {
+    let reply = wire::ProbeReply {
+        cluster: reply.cluster.map(ClusterId::get),
+        membership: Some(reply.membership.into()),
+        revision: reply.revision.get(),
+        serving: reply.serving,
+        same_disk: match reply.sender {
+            SenderRecord::Unknown => None,
+            SenderRecord::SameDisk => Some(true),
+            SenderRecord::OtherDisk => Some(false),
+        },
+    };
+    put(Wire::ProbeReply(reply), out);
+}
+
+/// The reply in a frame. `None` if the frame contains anything else.
+pub fn decode_reply(frame: &Frame<'_>) -> Option<ProbeReply> {
+    let Wire::ProbeReply(reply) = message(frame)? else { return None };
+    Some(ProbeReply {
+        cluster: reply.cluster.map(ClusterId::new),
+        membership: need(reply.membership, "probe_reply.membership").ok()?,
+        revision: Revision::new(reply.revision),
+        serving: reply.serving,
+        sender: match reply.same_disk {
+            None => SenderRecord::Unknown,
+            Some(true) => SenderRecord::SameDisk,
+            Some(false) => SenderRecord::OtherDisk,
+        },
+    })
+}
+
+fn put(message: Wire, out: &mut Vec<u8>) {
+    let begun = frame::begin(out, Kind::Peer, Version::FIRST);
+    wire::PeerMessage { message: Some(message) }.encode_raw(out);
+    frame::finish(out, begun);
+}
+
+fn message(frame: &Frame<'_>) -> Option<Wire> {
+    wire::PeerMessage::decode(frame.body()).ok()?.message
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zabkeeper_core::words::{Epoch, Txid};
+
+    fn parse(bytes: &[u8]) -> Frame<'_> {
+        frame::parse(bytes, Kind::Peer, frame::MAX_PEER_BODY).unwrap().unwrap()
+    }
+
+    #[test]
+    fn probes_and_replies_survive_encoding() {
+        let probe = Probe { election: "a:1".into(), incarnation: Incarnation::new(7) };
+        let mut bytes = Vec::new();
+        encode(&probe, &mut bytes);
+        assert_eq!(decode(&parse(&bytes)), Some(probe));
+        assert_eq!(decode_reply(&parse(&bytes)), None);
+        for sender in [SenderRecord::Unknown, SenderRecord::SameDisk, SenderRecord::OtherDisk] {
+            let reply = ProbeReply {
+                cluster: Some(ClusterId::new(0)),
+                membership: Txid::first(Epoch::new(2)),
+                revision: Revision::new(5),
+                serving: true,
+                sender,
+            };
+            bytes.clear();
+            encode_reply(&reply, &mut bytes);
+            assert_eq!(decode_reply(&parse(&bytes)), Some(reply));
+        }
+    }
+}

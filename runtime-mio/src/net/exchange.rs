@@ -1,0 +1,48 @@
+//! One request and its reply on a blocking connection, for threads other than the event loop.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::time::{Duration, Instant};
+use zabkeeper_proto::frame::{self, Frame, Kind};
+
+/// Sends `request` to `address`, and passes the first frame of the reply to `decode`.
+pub(crate) fn exchange<T>(
+    address: &str,
+    request: &[u8],
+    reply_kind: Kind,
+    timeout: Duration,
+    decode: impl FnOnce(&Frame<'_>) -> Option<T>,
+) -> io::Result<T> {
+    let mut stream = connect(address, timeout)?;
+    let deadline = Instant::now() + timeout;
+    stream.set_write_timeout(Some(timeout))?;
+    stream.write_all(request)?;
+    let mut received = Vec::new();
+    let mut chunk = [0; 4096];
+    loop {
+        let parsed = frame::parse(&received, reply_kind, frame::MAX_REPLY_BODY);
+        if let Some(frame) = parsed.map_err(io::Error::other)? {
+            return decode(&frame).ok_or_else(|| ErrorKind::InvalidData.into());
+        }
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        if remaining.is_zero() {
+            return Err(ErrorKind::TimedOut.into());
+        }
+        stream.set_read_timeout(Some(remaining))?;
+        match stream.read(&mut chunk)? {
+            0 => return Err(ErrorKind::UnexpectedEof.into()),
+            count => received.extend(chunk.iter().take(count)),
+        }
+    }
+}
+
+fn connect(address: &str, timeout: Duration) -> io::Result<TcpStream> {
+    let mut error = io::Error::new(ErrorKind::NotFound, "the name has no address");
+    for resolved in address.to_socket_addrs()? {
+        match TcpStream::connect_timeout(&resolved, timeout) {
+            Ok(stream) => return Ok(stream),
+            Err(failed) => error = failed,
+        }
+    }
+    Err(error)
+}

@@ -1,0 +1,223 @@
+//! Sends the probes with which a node detects that it belongs to the wrong ensemble. The core
+//! judges the replies.
+
+use super::{Call, Handle};
+use crate::config::ServerConfig;
+use crate::net::exchange;
+use crate::{admin, storage};
+use std::path::PathBuf;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::time::{Duration, Instant};
+use std::{fs, io, thread};
+use zabkeeper_core::zab::{
+    MAX_VOTERS, Member, Probe, ProbeOrigin, ProbeReply, ProbeResult, RoleStatus, SenderRecord,
+    Status,
+};
+use zabkeeper_proto::{frame, probe};
+
+/// The interval between two rounds of probes, unless an invitation arrives.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// Limits the connections that forged invitations can cause.
+const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(200);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Ordinary elections and removals end sooner, and need no probes.
+const LEADERLESS_DELAY: Duration = Duration::from_secs(3);
+/// Lists the nodes that have contradicted a sole voter. If a supervisor restarts the node, it asks
+/// them before it serves, instead of serving until their next invitation.
+const CONFLICT_FILE: &str = "conflicting-peers";
+
+/// A node to probe. An address is empty if it is unknown.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct ProbeTarget {
+    origin: ProbeOrigin,
+    message_addr: String,
+    client_addr: String,
+}
+
+impl ProbeTarget {
+    pub(super) fn new(origin: ProbeOrigin, member: &Member) -> Self {
+        Self { origin, message_addr: member.message().into(), client_addr: member.request().into() }
+    }
+
+    /// Tries the client port first, because releases before 0.3.0 answer only there. Between nodes,
+    /// it may be blocked, or lead back to this node.
+    fn send(&self, probe: &Probe) -> Option<ProbeResult> {
+        let (peer, reply) = match self.query_status(probe) {
+            Some(reply) => (&self.client_addr, reply),
+            None => (&self.message_addr, self.query_message_port(probe)?),
+        };
+        Some(ProbeResult { peer: peer.clone(), origin: self.origin, reply })
+    }
+
+    fn query_status(&self, probe: &Probe) -> Option<ProbeReply> {
+        if self.client_addr.is_empty() {
+            return None;
+        }
+        let status = admin::status(&self.client_addr, PROBE_TIMEOUT).ok()?;
+        (status.incarnation != probe.incarnation).then(|| probe.reply(&status))
+    }
+
+    fn query_message_port(&self, probe: &Probe) -> Option<ProbeReply> {
+        let mut request = Vec::new();
+        probe::encode(probe, &mut request);
+        let kind = frame::Kind::Peer;
+        exchange(&self.message_addr, &request, kind, PROBE_TIMEOUT, probe::decode_reply).ok()
+    }
+}
+
+/// Decides which nodes to probe, and when.
+pub(super) struct Prober {
+    /// The other nodes in `Peer` or `Join`.
+    configured: Vec<ProbeTarget>,
+    invitations: Receiver<Vec<ProbeTarget>>,
+    data_dir: PathBuf,
+    /// True once the configured nodes were probed.
+    has_started: bool,
+    leaderless_since: Option<Instant>,
+}
+
+impl Prober {
+    /// Also returns the sender for the members of invitations. The prober ends when it is dropped.
+    pub(super) fn new(
+        config: &ServerConfig,
+        join: &[String],
+    ) -> (Self, SyncSender<Vec<ProbeTarget>>) {
+        let origin = ProbeOrigin::Configuration;
+        let peers = config.membership.members().iter().filter(|(node, _)| **node != config.node);
+        let peers = peers.map(|(_, member)| ProbeTarget::new(origin, member));
+        let join = join.iter().filter(|address| **address != config.request_addr);
+        let join = join.map(|address| ProbeTarget {
+            origin,
+            message_addr: String::new(),
+            client_addr: address.clone(),
+        });
+        let (sender, invitations) = sync_channel(1);
+        let prober = Self {
+            configured: peers.chain(join).collect(),
+            invitations,
+            data_dir: config.data_dir.clone(),
+            has_started: false,
+            leaderless_since: None,
+        };
+        (prober, sender)
+    }
+
+    /// A sole voter needs nobody's consent to serve, so its first round must end before it does.
+    pub(super) fn probe_before_start(&mut self, status: &Status) -> Vec<ProbeResult> {
+        if !is_sole_voter(status) {
+            return Vec::new();
+        }
+        let conflicting = self.take_conflicting_peers();
+        self.probe(status, conflicting)
+    }
+
+    pub(super) fn spawn(self, handle: Handle) -> io::Result<()> {
+        let name = "prober".to_owned();
+        thread::Builder::new().name(name).spawn(move || self.run(&handle)).map(drop)
+    }
+
+    fn run(mut self, handle: &Handle) {
+        let mut invited = Vec::new();
+        while let Ok(status) = handle.status() {
+            let results = self.probe(&status, invited);
+            if !results.is_empty() && handle.call(Call::Probed(results)).is_err() {
+                return;
+            }
+            thread::sleep(MIN_PROBE_INTERVAL);
+            invited = match self.invitations.recv_timeout(PROBE_INTERVAL) {
+                Ok(targets) => targets,
+                Err(RecvTimeoutError::Timeout) => Vec::new(),
+                Err(RecvTimeoutError::Disconnected) => return,
+            };
+        }
+    }
+
+    /// Runs one round, which also probes `invited`.
+    fn probe(&mut self, status: &Status, mut invited: Vec<ProbeTarget>) -> Vec<ProbeResult> {
+        let Some(probe) = Probe::new(status) else { return Vec::new() };
+        invited.truncate(MAX_VOTERS);
+        let mut targets = invited.clone();
+        targets.extend(self.unknown_configured_nodes(status));
+        targets.extend(self.voters_while_leaderless(status));
+        let results = probe_all(&targets, &probe);
+        let contradicts = |result: &ProbeResult| {
+            let is_newer = result.reply.cluster == status.membership.cluster()
+                && result.reply.membership > status.membership.version();
+            is_newer || result.reply.sender == SenderRecord::OtherDisk
+        };
+        if is_sole_voter(status) && !invited.is_empty() && results.iter().any(contradicts) {
+            self.save_conflicting_peers(&invited);
+        }
+        results
+    }
+
+    /// The configured nodes, unless one of them is a member. Once an operator has changed the
+    /// members, the configuration may be outdated, so it no longer stops a running node.
+    fn unknown_configured_nodes(&mut self, status: &Status) -> Vec<ProbeTarget> {
+        let is_first_round = !std::mem::replace(&mut self.has_started, true);
+        let members = &status.membership;
+        let is_member = |target: &ProbeTarget| {
+            let mut others = members.members().iter().filter(|(node, _)| **node != status.node);
+            others.any(|(_, member)| {
+                member.message() == target.message_addr
+                    || !target.client_addr.is_empty() && member.request() == target.client_addr
+            })
+        };
+        let is_due = is_first_round || members.changes().is_empty();
+        if !is_due || self.configured.iter().any(is_member) {
+            return Vec::new();
+        }
+        self.configured.clone()
+    }
+
+    fn voters_while_leaderless(&mut self, status: &Status) -> Vec<ProbeTarget> {
+        if status.role != RoleStatus::Looking {
+            self.leaderless_since = None;
+            return Vec::new();
+        }
+        if self.leaderless_since.get_or_insert_with(Instant::now).elapsed() < LEADERLESS_DELAY {
+            return Vec::new();
+        }
+        let members = status.membership.members().iter();
+        let voters =
+            members.filter(|(node, _)| **node != status.node && status.membership.is_voter(**node));
+        voters.map(|(node, member)| ProbeTarget::new(ProbeOrigin::Member(*node), member)).collect()
+    }
+
+    fn save_conflicting_peers(&self, peers: &[ProbeTarget]) {
+        let line = |peer: &ProbeTarget| format!("{} {}\n", peer.message_addr, peer.client_addr);
+        let text: String = peers.iter().map(line).collect();
+        if let Err(error) = storage::replace_file(&self.data_dir, CONFLICT_FILE, &text) {
+            log::warn!("cannot write {}: {error}", self.data_dir.join(CONFLICT_FILE).display());
+        }
+    }
+
+    /// Reads and removes the file. The next round writes it again if the conflict persists.
+    fn take_conflicting_peers(&self) -> Vec<ProbeTarget> {
+        let file = self.data_dir.join(CONFLICT_FILE);
+        let text = fs::read_to_string(&file).unwrap_or_default();
+        let _ = fs::remove_file(file);
+        let addresses = text.lines().filter_map(|line| line.split_once(' '));
+        let target = |(message_addr, client_addr): (&str, &str)| ProbeTarget {
+            origin: ProbeOrigin::Invitation,
+            message_addr: message_addr.to_owned(),
+            client_addr: client_addr.to_owned(),
+        };
+        addresses.map(target).collect()
+    }
+}
+
+fn is_sole_voter(status: &Status) -> bool {
+    status.membership.voters().eq([status.node])
+}
+
+/// Probes all targets at the same time. Skips a target if no thread can be started for it.
+fn probe_all(targets: &[ProbeTarget], probe: &Probe) -> Vec<ProbeResult> {
+    thread::scope(|scope| {
+        let spawn = |target| {
+            thread::Builder::new().spawn_scoped(scope, move || ProbeTarget::send(target, probe))
+        };
+        let threads: Vec<_> = targets.iter().flat_map(spawn).collect();
+        threads.into_iter().filter_map(|thread| thread.join().ok().flatten()).collect()
+    })
+}
