@@ -87,6 +87,9 @@ fn print_table(survey: &Survey, out: &mut impl Write) -> io::Result<()> {
         rows.push(silent(&node.to_string(), "-", NO_ADDRESS));
     }
     output::table(out, &rows)?;
+    if let Some(leader) = survey.leader() {
+        super::member::running_change(&leader.membership, out)?;
+    }
     if let Some(problem) = survey.lost_disks() {
         writeln!(out, "{problem}")?;
     }

@@ -248,6 +248,8 @@ pub enum Mutant {
     DoneBeforeActivation,
     /// M123: a learner becomes a voter before it has caught up with the log.
     PromoteBeforeCatchUp,
+    /// M190: a node becomes a voter although the other voters cannot reach its ports.
+    PromoteUnreachable,
     /// M124: a new voter halts when members with an older membership reject it.
     StaleRejectionHalts,
     /// M125: a node waits for the votes of members that were replaced while it was away.

@@ -137,6 +137,29 @@ fn a_new_node_votes_once_it_has_the_log() {
 }
 
 #[test]
+fn a_change_waits_until_the_future_voters_are_reachable() {
+    let mut three = Ensemble::new(3);
+    let leader = three.leader();
+    let report = |three: &mut Ensemble, version: Txid, nodes: &[u32]| {
+        let node = three.net.nodes.get_mut(&leader).unwrap();
+        node.report_reachable(version, nodes.iter().copied().map(n));
+        three.net.pass(2 * SECOND);
+        progress(&three.net, leader).map(|status| status.waiting_for)
+    };
+    let before = three.members().version();
+    report(&mut three, before, &[1, 2, 3, 4]);
+    three.change(vec![add(4, MemberKind::Voter)]);
+    three.net.pass(SECOND);
+    three.start(4);
+    let version = three.members().version();
+    assert_eq!(report(&mut three, before, &[1, 2, 3, 4]), Some(vec![n(4)]), "other addresses");
+    assert_eq!(report(&mut three, version, &[1, 2, 3]), Some(vec![n(4)]));
+    assert_eq!(report(&mut three, version, &[1, 4]), Some(vec![n(2), n(3)]), "no quorum");
+    assert_eq!(report(&mut three, version, &[1, 2, 4]), None);
+    assert_eq!(three.voters(), [1, 2, 3, 4]);
+}
+
+#[test]
 fn a_learner_gets_the_log_and_changes_no_quorum() {
     let mut two = Ensemble::new(2);
     two.change(vec![add(3, MemberKind::Learner)]);

@@ -38,6 +38,7 @@
 pub mod client;
 mod convert;
 mod datagram;
+mod diagnostic;
 mod error;
 pub mod frame;
 mod hot;
@@ -60,6 +61,7 @@ mod wire;
 pub use datagram::{
     DATAGRAM_VERSIONS, Datagram, MAX_DATAGRAM, MAX_VOTE, decode_datagram, encode_datagram,
 };
+pub use diagnostic::{DiagnosticRequest, DiagnosticTarget, decode_diagnostic, encode_diagnostic};
 pub use error::{DecodeError, FrameError};
 pub use hot::told::Replies;
 pub use members::{AdminCall, decode_admin, encode_admin};

@@ -65,6 +65,7 @@ impl TryFrom<wire::AdminRequest> for AdminCall {
         use wire::admin_request::Request as Wire;
         let request = match wire.request.ok_or(DecodeError::Missing("admin.request"))? {
             Wire::Identify(wire::Empty {}) => return Ok(Self::Identify),
+            Wire::Diagnostic(_) => return Err(DecodeError::Invalid("admin.diagnostic")),
             Wire::MoveLeader(to) => AdminRequest::MoveLeader((to != 0).then_some(NodeId::new(to))),
             Wire::Change(change) => AdminRequest::Change(ChangeRequest {
                 id: ChangeId::new(change.id),

@@ -10,24 +10,31 @@
 //! # Ok::<(), zabkeeper_runtime_mio::admin::AdminError>(())
 //! ```
 
-use crate::client::{Calls, Client, ClientOptions};
+pub(crate) mod connectivity;
+mod intent;
+mod transport;
+
+pub use intent::{Intent, check_repetition, explain_refusal, plan_change};
+pub(crate) use transport::{cause, status};
+
+use connectivity::probe;
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::fmt;
-use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::io;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
+use transport::send;
 use zabkeeper_core::store::Answer;
-use zabkeeper_core::words::{ClusterId, End, NodeId};
-use zabkeeper_core::zab::{AdminRequest, Membership, RoleStatus, Status};
-use zabkeeper_proto::client::{self, ClientReply};
-use zabkeeper_proto::{AdminCall, encode_admin, frame};
+use zabkeeper_core::words::{ClusterId, End, NodeId, RefuseReason};
+use zabkeeper_core::zab::{Addresses, AdminRequest, Membership, RoleStatus, Status};
+use zabkeeper_proto::{AdminCall, DiagnosticTarget};
 
 /// The pause between two attempts to send a request.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The maximum time to wait for an answer from one node.
-const ONE: Duration = Duration::from_secs(2);
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The maximum timeout.
 const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -90,7 +97,9 @@ impl fmt::Display for AdminError {
 impl std::error::Error for AdminError {}
 
 /// The error with which release 0.1.0 answers a request that it does not know.
-const NOT_KNOWN: &str = "request.op is missing";
+const UNKNOWN_REQUEST: &str = "request.op is missing";
+/// The error with which release 0.2.0 answers an operator's request that it does not know.
+const UNKNOWN_ADMIN_REQUEST: &str = "request.admin has a value that it cannot have";
 
 impl Admin {
     /// Prepares requests to the ensemble that serves clients at `endpoints`. Each request fails if
@@ -137,6 +146,33 @@ impl Admin {
         self.send_to(Some(leader), request)
     }
 
+    /// The addresses that the leader has found unreachable while it prepares the running change.
+    /// `None` if there are none, or if the leader does not answer.
+    pub fn unreachable_addresses(&mut self) -> Option<String> {
+        self.probe_at_leader(DiagnosticTarget::RunningChange).ok()?
+    }
+
+    /// Fails if the leader cannot reach a member at these addresses.
+    pub(crate) fn check_ports(
+        &mut self,
+        node: NodeId,
+        addresses: Addresses,
+    ) -> Result<(), AdminError> {
+        match self.probe_at_leader(DiagnosticTarget::Ports(node, addresses))? {
+            Some(why) => {
+                Err(AdminError::Refused(format!("{why}; check the address and the firewalls")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the reason if the probe has failed.
+    fn probe_at_leader(&mut self, target: DiagnosticTarget) -> Result<Option<String>, AdminError> {
+        let verdict = self
+            .with_leader(|address, status| Ok(Some(probe(status.node, address, target.clone()))))?;
+        Ok(verdict.into_failure())
+    }
+
     fn send_to(
         &mut self,
         only: Option<NodeId>,
@@ -144,17 +180,25 @@ impl Admin {
     ) -> Result<bool, AdminError> {
         let call = AdminCall::Execute(request.clone());
         let unanswered = Cell::new(false);
+        let deadline = Instant::now() + self.timeout;
         let sent = self.with_leader(|address, status| {
             if only.is_some_and(|leader| leader != status.node) {
                 return Ok(Some(false));
             }
-            match send(address, &call, ONE) {
+            match send_while_busy(address, &call, deadline) {
                 Ok(End::Done { .. }) => Ok(Some(true)),
-                Ok(End::Invalid(why)) if why == NOT_KNOWN => Err(AdminError::Refused(format!(
-                    "{} leads and runs an older release: start the new release there",
-                    status.node
-                ))),
+                Ok(End::Invalid(why)) if why == UNKNOWN_REQUEST => {
+                    Err(AdminError::Refused(format!(
+                        "{} leads and runs an older release: start the new release there",
+                        status.node
+                    )))
+                }
                 Ok(End::Invalid(why)) => Err(AdminError::Refused(why)),
+                Ok(End::Refused(RefuseReason::Busy)) if !unanswered.get() => {
+                    let why =
+                        "the leader has not finished testing the new addresses: allow more time";
+                    Err(AdminError::Refused(why.to_owned()))
+                }
                 // Try again in all other cases, because requests can be repeated safely.
                 Ok(End::Refused(_)) => Ok(None),
                 Ok(End::Unknown) | Err(_) => {
@@ -176,35 +220,42 @@ impl Admin {
         act: impl Fn(&str, Status) -> Result<Option<T>, AdminError>,
     ) -> Result<T, AdminError> {
         let until = Instant::now() + self.timeout;
-        let mut problem = "there are no endpoints".to_owned();
+        let mut answers: BTreeMap<String, String> = BTreeMap::new();
         loop {
             for endpoint in self.endpoints.clone() {
                 let left = until.saturating_duration_since(Instant::now());
                 let address = endpoint.address.as_str();
-                match status(address, left.min(ONE).max(PAUSE)) {
+                let answer = match status(address, left.min(NODE_TIMEOUT).max(RETRY_PAUSE)) {
                     Ok(status)
                         if endpoint.is_foreign(&status) || is_other(self.cluster, &status) =>
                     {
-                        problem = format!("{address} belongs to another ensemble");
+                        format!("{address} belongs to another ensemble")
                     }
                     Ok(status) => {
                         self.learn(&status);
+                        let answer = describe_role(address, &status);
                         if status.role == (RoleStatus::Leading { established: true }) {
                             self.compare(address, &status)?;
                             if let Some(result) = act(address, status)? {
                                 return Ok(result);
                             }
-                        } else {
-                            problem = format!("{address} does not lead");
                         }
+                        answer
                     }
-                    Err(why) => problem = why,
-                }
+                    // The last attempts have little time, so an earlier result says more.
+                    Err(_) if left < NODE_TIMEOUT && answers.contains_key(address) => continue,
+                    Err(why) => format!("{address} does not answer ({why})"),
+                };
+                answers.insert(endpoint.address, answer);
             }
             if Instant::now() >= until {
-                return Err(AdminError::NoLeader(problem));
+                let answers: Vec<String> = answers.into_values().collect();
+                return Err(AdminError::NoLeader(match answers.is_empty() {
+                    true => "there are no endpoints".to_owned(),
+                    false => answers.join("; "),
+                }));
             }
-            thread::sleep(PAUSE);
+            thread::sleep(RETRY_PAUSE);
         }
     }
 
@@ -215,7 +266,8 @@ impl Admin {
         let others = self.endpoints.iter().filter(|it| it.cluster.is_none());
         let others: Vec<_> = others.map(|it| &it.address).filter(|it| *it != leader).collect();
         let foreign = thread::scope(|scope| {
-            let ask = |address: &String| self::status(address, ONE).ok()?.membership.cluster();
+            let ask =
+                |address: &String| self::status(address, NODE_TIMEOUT).ok()?.membership.cluster();
             let threads: Vec<_> =
                 others.iter().map(|it| (it, scope.spawn(move || ask(it)))).collect();
             let clusters =
@@ -252,14 +304,41 @@ impl Admin {
     }
 }
 
+/// What a node knows about the leader, for the error after a request has found none.
+fn describe_role(address: &str, status: &Status) -> String {
+    let role = match status.role {
+        RoleStatus::Looking => "knows no leader".to_owned(),
+        RoleStatus::Following { leader, .. } => format!("follows {leader}"),
+        RoleStatus::Leading { established: false } => {
+            "was elected, but does not lead yet".to_owned()
+        }
+        RoleStatus::Leading { established: true } => {
+            "leads, but has not accepted the request".to_owned()
+        }
+        RoleStatus::Halted => "has halted".to_owned(),
+    };
+    format!("{} at {address} {role}", status.node)
+}
+
+/// Sends a request, and repeats it while the leader is probing the addresses in it.
+fn send_while_busy(address: &str, call: &AdminCall, deadline: Instant) -> io::Result<End<Answer>> {
+    loop {
+        let end = send(address, call, NODE_TIMEOUT)?;
+        if !matches!(end, End::Refused(RefuseReason::Busy)) || Instant::now() >= deadline {
+            return Ok(end);
+        }
+        thread::sleep(RETRY_PAUSE);
+    }
+}
+
 /// Queries a node that is waiting to be added to an ensemble. Returns a membership whose only
 /// member is the queried node. Retries for up to `timeout`, because the node may still be starting.
 pub fn identify(address: &str, timeout: Duration) -> Result<Arc<Membership>, AdminError> {
     let until = Instant::now() + timeout.min(LONGEST);
-    let mut answer = send(address, &AdminCall::Identify, ONE.min(timeout));
+    let mut answer = send(address, &AdminCall::Identify, NODE_TIMEOUT.min(timeout));
     while answer.is_err() && Instant::now() < until {
-        thread::sleep(PAUSE);
-        answer = send(address, &AdminCall::Identify, ONE.min(timeout));
+        thread::sleep(RETRY_PAUSE);
+        answer = send(address, &AdminCall::Identify, NODE_TIMEOUT.min(timeout));
     }
     match answer {
         Ok(End::Done { answer: Answer::Status(status), .. }) => Ok(status.membership),
@@ -268,49 +347,5 @@ pub fn identify(address: &str, timeout: Duration) -> Result<Arc<Membership>, Adm
         Err(error) => Err(AdminError::Refused(format!(
             "{address} does not answer ({error}): start the new node there with Join or --join"
         ))),
-    }
-}
-
-/// Queries the status of the node at `endpoint`.
-pub(crate) fn status(endpoint: &str, timeout: Duration) -> Result<Status, String> {
-    let mut options = ClientOptions::new(vec![endpoint.to_owned()]);
-    options.timeout = timeout;
-    options.fail_fast = true;
-    let status = Client::connect(options).and_then(|mut client| client.status());
-    status.map_err(|error| error.to_string())
-}
-
-/// Opens a connection, sends one request, and waits for the answer.
-fn send(address: &str, call: &AdminCall, timeout: Duration) -> io::Result<End<Answer>> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    for to in address.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&to, timeout) {
-            Ok(stream) => return exchange(stream, call, timeout),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
-}
-
-fn exchange(mut stream: TcpStream, call: &AdminCall, timeout: Duration) -> io::Result<End<Answer>> {
-    let invalid =
-        |error: &dyn fmt::Display| io::Error::new(io::ErrorKind::InvalidData, error.to_string());
-    stream.set_read_timeout(Some(timeout))?;
-    stream.set_write_timeout(Some(timeout))?;
-    let mut request = Vec::new();
-    encode_admin(1, call, &mut request);
-    stream.write_all(&request)?;
-    let (mut bytes, mut part) = (Vec::new(), [0; 4096]);
-    loop {
-        let found = frame::parse(&bytes, frame::Kind::Reply, frame::MAX_REPLY_BODY);
-        if let Some(found) = found.map_err(|error| invalid(&error))? {
-            let reply: ClientReply =
-                client::decode_reply(&found).map_err(|error| invalid(&error))?;
-            return Ok(reply.end);
-        }
-        match stream.read(&mut part)? {
-            0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-            count => bytes.extend_from_slice(part.get(..count).unwrap_or_default()),
-        }
     }
 }

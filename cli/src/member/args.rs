@@ -13,8 +13,8 @@ Examples:
   zabkeeper member replace n3 10.0.0.4:5003
   zabkeeper member remove n2 --dry-run     # what would change, and what could still fail
 
-A change takes effect once all new voters have the data. Do not switch off removed nodes before the
-command is done: they exit by themselves, with code 8.")]
+A change takes effect once all new voters have the data, and can be reached. Do not switch off removed
+nodes before the command is done: they exit by themselves, with code 8.")]
 pub(crate) struct MemberArgs {
     #[command(subcommand)]
     pub(crate) command: MemberCommand,
@@ -98,16 +98,16 @@ Example:
     /// Show whether a change is complete
     #[command(after_help = "Example:\n  zabkeeper member change-status 8151623")]
     ChangeStatus {
-        /// The number of the change, as printed when it began
-        id: u64,
+        /// The number of the change, as printed when it began [default: the running change]
+        id: Option<u64>,
         #[command(flatten)]
         connect: Connect,
     },
     /// Cancel a change that waits for a new node
     #[command(after_help = "Example:\n  zabkeeper member cancel-change 8151623")]
     CancelChange {
-        /// The number of the change, as printed when it began
-        id: u64,
+        /// The number of the change, as printed when it began [default: the running change]
+        id: Option<u64>,
         #[command(flatten)]
         connect: Connect,
     },

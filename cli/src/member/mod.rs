@@ -3,6 +3,8 @@
 pub(super) mod args;
 mod show;
 
+pub(super) use show::running_change;
+
 use super::args::Output;
 use super::connect::Connect;
 use super::exit::{Failure, INVALID, NOT_DONE, REFUSED, UNKNOWN};
@@ -15,10 +17,11 @@ use std::time::{Duration, Instant};
 use zabkeeper_core::words::{ChangeId, NodeId, Version};
 use zabkeeper_core::zab::{
     Addresses, AdminRequest, CHANGES_SINCE, ChangeError, ChangeOutcome, ChangeRequest, ChangeStage,
-    ChangeStep, MemberKind, Membership, RoleStatus, Status, TargetRole, VERSIONS,
+    MemberKind, Membership, TargetRole, VERSIONS,
 };
-use zabkeeper_runtime_mio::admin::{Admin, AdminError, identify};
-use zabkeeper_runtime_mio::client::{Calls, Client, ClientOptions};
+use zabkeeper_runtime_mio::admin::{
+    Admin, AdminError, Intent, check_repetition, explain_refusal, plan_change,
+};
 use zabkeeper_runtime_mio::survey;
 
 /// Interval at which the progress of a change is read from the ensemble.
@@ -38,8 +41,8 @@ impl From<AdminError> for Failure {
             AdminError::NoLeader(_) => Self::new(
                 code,
                 format_args!(
-                    "{error}; a leader needs a majority of the voters: start the missing nodes, or \
-                     see `zabkeeper recover --help` if their disks are lost"
+                    "{error}. A leader needs a majority of the voters: check the addresses, and \
+                     start the missing nodes. If their disks are lost, see `zabkeeper recover --help`"
                 ),
             ),
             error => Self::new(code, error),
@@ -55,55 +58,42 @@ pub(super) fn run(args: &MemberArgs) -> Result<(), Failure> {
         }
         MemberCommand::Add { nodes, learner, change } => {
             let kind = if *learner { MemberKind::Learner } else { MemberKind::Voter };
-            apply(change, |present| {
-                nodes.iter().map(|node| add(present, node, kind, change)).collect()
-            })
+            let add = |address: &String| Intent::Add(address.clone(), kind);
+            apply(change, &nodes.iter().map(add).collect::<Vec<_>>())
         }
         MemberCommand::Remove { nodes, change } => {
             let remove = |node: &u32| set_role(*node, TargetRole::Removed);
-            apply(change, |_| Ok(nodes.iter().map(remove).collect()))
+            apply(change, &nodes.iter().map(remove).collect::<Vec<_>>())
         }
-        MemberCommand::Replace { node, by, change } => apply(change, |present| {
-            let old = present.members().get(&NodeId::new(*node));
-            let kind = old.map_or(MemberKind::Voter, |member| member.kind);
-            Ok(vec![set_role(*node, TargetRole::Removed), add(present, by, kind, change)?])
-        }),
+        MemberCommand::Replace { node, by, change } => {
+            apply(change, &[Intent::Replace(NodeId::new(*node), by.clone())])
+        }
         MemberCommand::Promote { node, change } => {
-            apply(change, |_| Ok(vec![set_role(*node, TargetRole::Voter)]))
+            apply(change, &[set_role(*node, TargetRole::Voter)])
         }
         MemberCommand::Demote { node, change } => {
-            apply(change, |_| Ok(vec![set_role(*node, TargetRole::Learner)]))
+            apply(change, &[set_role(*node, TargetRole::Learner)])
         }
         MemberCommand::SetAddress { node, election, message, request, change } => {
-            let new = [
+            let options = [
                 (Addresses::ELECTION, election),
                 (Addresses::MESSAGE, message),
                 (Addresses::REQUEST, request),
             ];
-            if new.iter().all(|(_, address)| address.is_none()) {
+            let mut addresses = Addresses::default();
+            for (purpose, address) in options {
+                if let Some(address) = address {
+                    addresses.set(purpose, address.as_str());
+                }
+            }
+            if addresses == Addresses::default() {
                 let text = "name at least one of --election, --message and --request";
                 return Err(Failure::usage(text));
             }
-            apply(change, |present| {
-                let node = NodeId::new(*node);
-                let known = present.members().get(&node).map(|member| member.addresses.clone());
-                let mut addresses = known.unwrap_or_default();
-                for (purpose, address) in new {
-                    address.iter().for_each(|address| addresses.set(purpose, address.as_str()));
-                }
-                Ok(vec![ChangeStep::SetAddresses { node, addresses }])
-            })
+            apply(change, &[Intent::SetAddresses(NodeId::new(*node), addresses)])
         }
-        MemberCommand::ChangeStatus { id, connect } => {
-            let members = admin(connect)?.members()?;
-            match progress(&members, ChangeId::new(*id)) {
-                Progress::Missing => {
-                    Err(Failure::new(REFUSED, format_args!("the ensemble knows no change {id}")))
-                }
-                state => report(connect.output, *id, &state, &members),
-            }
-        }
-        MemberCommand::CancelChange { id, connect } => cancel(connect, ChangeId::new(*id)),
+        MemberCommand::ChangeStatus { id, connect } => change_status(connect, *id),
+        MemberCommand::CancelChange { id, connect } => cancel(connect, *id),
     }
 }
 
@@ -111,100 +101,28 @@ fn admin(connect: &Connect) -> Result<Admin, Failure> {
     Ok(Admin::new(connect.endpoints()?, connect.timeout))
 }
 
-fn set_role(node: u32, role: TargetRole) -> ChangeStep {
-    ChangeStep::SetRole { node: NodeId::new(node), role }
+fn set_role(node: u32, role: TargetRole) -> Intent {
+    Intent::SetRole(NodeId::new(node), role)
 }
 
-/// Asks a new node for its addresses and the id of its data directory. Returns the step that adds
-/// the node.
-fn add(
-    present: &Membership,
-    address: &str,
-    kind: MemberKind,
-    change: &ChangeArgs,
-) -> Result<ChangeStep, Failure> {
-    let timeout = change.connect.timeout;
-    let found = identify(address, timeout).map_err(|error| {
-        // If the node belongs to no ensemble yet and is looking for a leader, tell the user how to
-        // fix this. Otherwise, return the error of `identify` unchanged.
-        let waits = |status: &Status| {
-            status.role == RoleStatus::Looking && status.membership.cluster().is_none()
-        };
-        let Some(status) = status(address, timeout).filter(waits) else { return error.into() };
-        let mut members = present.members().iter();
-        let own = members.find(|(_, member)| member.incarnation == Some(status.incarnation));
-        let why = match own {
-            Some((node, _)) => format!(
-                "{address} is {node}, which was added but finds no leader: check that the other \
-                 nodes can reach its addresses in `zabkeeper member list`"
-            ),
-            None => format!(
-                "{address} was started with Peer, so it waits to form a new ensemble: start it with \
-                 Join instead"
-            ),
-        };
-        Failure::new(REFUSED, why)
-    })?;
-    let member = found.members().values().next();
-    let known = member.and_then(|member| Some((member.incarnation?, member.addresses.clone())));
-    let Some((directory, addresses)) = known else {
-        let text = format_args!("{address} does not say which data directory it has");
-        return Err(Failure::new(INVALID, text));
-    };
-    Ok(ChangeStep::Add { directory, addresses, kind })
-}
-
-/// The status of the node at this address. `None` if it does not answer.
-fn status(address: &str, timeout: Duration) -> Option<Status> {
-    let mut options = ClientOptions::new(vec![address.to_owned()]);
-    options.timeout = timeout.min(Duration::from_secs(2));
-    options.fail_fast = true;
-    Client::connect(options).and_then(|mut client| client.status()).ok()
-}
-
-/// Explains why a change was refused. If a new node has the address of a member, names the member
-/// and the command that replaces it.
-fn explain(why: String, present: &Membership, steps: &[ChangeStep]) -> String {
-    for step in steps {
-        let ChangeStep::Add { addresses, .. } = step else { continue };
-        for (purpose, address) in addresses.iter() {
-            let mut members = present.members().iter();
-            let owner = members.find(|(_, member)| member.addresses.get(purpose) == address);
-            if let Some((node, _)) = owner
-                && why == ChangeError::DuplicateAddress(address.to_owned()).to_string()
-            {
-                let new = addresses.get(Addresses::REQUEST);
-                return format!(
-                    "{node} already has the address {address}; to replace {node}, run `zabkeeper \
-                     member replace {node} {new}`"
-                );
-            }
-        }
-    }
-    why
-}
-
-/// Requests a change, and waits until it is complete. `steps` returns the steps of the change,
-/// based on the current members.
-fn apply(
-    change: &ChangeArgs,
-    steps: impl FnOnce(&Membership) -> Result<Vec<ChangeStep>, Failure>,
-) -> Result<(), Failure> {
+/// Requests a change, and waits until it is complete.
+fn apply(change: &ChangeArgs, intents: &[Intent]) -> Result<(), Failure> {
     let connect = &change.connect;
     let mut admin = admin(connect)?;
-    let present = admin.members()?;
+    let leader = admin.leader()?;
+    let present = &leader.membership;
     let id = ChangeId::new(change.change_id.unwrap_or_else(|| rand::random::<u64>() >> 16));
-    if !matches!(progress(&present, id), Progress::Missing) {
-        // The log already contains this change, because the user has repeated the command. Do not
-        // compute the steps again, because the change may already have taken effect.
+    if !matches!(progress(present, id), Progress::Missing) {
+        // Do not plan the steps again, because the change may already have taken effect.
+        check_repetition(present, id, intents)?;
         return wait(&mut admin, connect, id, None);
     }
-    let request = ChangeRequest { id, base: present.version(), steps: steps(&present)? };
+    let steps = plan_change(present, intents, connect.timeout)?;
+    let request = ChangeRequest { id, base: present.version(), steps: steps.clone() };
+    let refused = |why: String| Failure::new(REFUSED, explain_refusal(why, present, &steps));
     if change.dry_run {
         let next = present.begin_change(present.version(), &request);
-        let next = next.map_err(|error| {
-            Failure::new(REFUSED, explain(error.to_string(), &present, &request.steps))
-        })?;
+        let next = next.map_err(|error| refused(error.to_string()))?;
         // While another change is running, only addresses can be changed, and `next` already
         // contains the new ones. Do not call `finish_change`: it would apply the roles of the
         // running change.
@@ -213,19 +131,59 @@ fn apply(
             None => next.finish_change(present.version()),
         };
         let mut out = io::stdout().lock();
-        return Ok(show::difference(&present, &next, change.output(), &mut out)?);
+        return Ok(show::difference(&leader, &next, change.output(), &mut out)?);
     }
-    let steps = request.steps.clone();
     let request = AdminRequest::Change(request);
     admin.execute(&request).map_err(|error| match error {
-        AdminError::Refused(why) => Failure::new(REFUSED, explain(why, &present, &steps)),
+        AdminError::Refused(why) => refused(why),
         AdminError::Unknown(_) => unknown(id, &error),
         error => error.into(),
     })?;
     if connect.output == Output::Text {
         output::say(format_args!("zabkeeper: change {} has begun", id.get()));
     }
-    wait(&mut admin, connect, id, Some(&request))
+    let result = wait(&mut admin, connect, id, Some(&request));
+    if result.is_ok()
+        && let Some(advice) = show::advice(&leader, &steps)
+    {
+        output::say(format_args!("zabkeeper: {advice}"));
+    }
+    result
+}
+
+/// The id that the user has given, or else the id of the running change.
+fn given_or_running(id: Option<u64>, members: &Membership) -> Result<ChangeId, Failure> {
+    let running = show::incomplete_change(members);
+    let id = id.map(ChangeId::new).or(running);
+    id.ok_or_else(|| Failure::new(REFUSED, "no change is running"))
+}
+
+fn change_status(connect: &Connect, id: Option<u64>) -> Result<(), Failure> {
+    let mut admin = admin(connect)?;
+    let members = admin.members()?;
+    let id = given_or_running(id, &members)?;
+    match progress(&members, id) {
+        Progress::Missing => {
+            Err(Failure::new(REFUSED, format_args!("the ensemble knows no change {}", id.get())))
+        }
+        state => report(&mut admin, connect.output, id, &state, &members),
+    }
+}
+
+/// The state of a change in words. If the change waits, names the addresses that were not reached.
+fn describe(admin: &mut Admin, state: &Progress, members: &Membership) -> String {
+    match state {
+        Progress::Missing => "it has not begun".to_owned(),
+        Progress::Done => "complete".to_owned(),
+        Progress::Cancelled => "cancelled".to_owned(),
+        Progress::Running(stage, waiting) => {
+            let text = show::stage(*stage, waiting, members);
+            match admin.unreachable_addresses() {
+                Some(addresses) => format!("{text}: {addresses}"),
+                None => text,
+            }
+        }
+    }
 }
 
 /// The state of a membership change.
@@ -264,10 +222,10 @@ fn wait(
         let members = admin.members().map_err(|error| unknown(id, &error))?;
         let state = progress(&members, id);
         match &state {
-            Progress::Done => return report(connect.output, id.get(), &state, &members),
+            Progress::Done => return report(admin, connect.output, id, &state, &members),
             Progress::Cancelled => {
                 if connect.output == Output::Json {
-                    report(connect.output, id.get(), &state, &members)?;
+                    report(admin, connect.output, id, &state, &members)?;
                 }
                 let text = format_args!("change {} was cancelled", id.get());
                 return Err(Failure::new(REFUSED, text));
@@ -287,18 +245,15 @@ fn wait(
                     return Err(Failure::new(NOT_DONE, format_args!("change {} {text}", id.get())));
                 }
             },
-            Progress::Running(stage, waiting) if told.elapsed() >= TELL => {
+            Progress::Running(..) if told.elapsed() >= TELL => {
                 told = Instant::now();
-                let text = show::stage(*stage, waiting, &members);
+                let text = describe(admin, &state, &members);
                 output::say(format_args!("zabkeeper: {text}"));
             }
             Progress::Running(..) => {}
         }
         if begin.elapsed() >= connect.timeout {
-            let text = match &state {
-                Progress::Running(stage, waiting) => show::stage(*stage, waiting, &members),
-                _ => "it has not begun".to_owned(),
-            };
+            let text = describe(admin, &state, &members);
             let id = id.get();
             let text = format!(
                 "change {id} is not complete yet ({text}), and continues: see `zabkeeper member \
@@ -322,9 +277,9 @@ fn unknown(id: ChangeId, error: &AdminError) -> Failure {
 
 /// Cancels a change, and waits until the cancellation is committed. Repeats the request, because a
 /// new leader may not have received it.
-fn cancel(connect: &Connect, id: ChangeId) -> Result<(), Failure> {
+fn cancel(connect: &Connect, id: Option<u64>) -> Result<(), Failure> {
     let mut admin = admin(connect)?;
-    admin.members()?;
+    let id = given_or_running(id, &*admin.members()?)?;
     let until = Instant::now() + connect.timeout;
     let mut sent = false;
     loop {
@@ -341,7 +296,7 @@ fn cancel(connect: &Connect, id: ChangeId) -> Result<(), Failure> {
         })?;
         let state = progress(&members, id);
         match state {
-            Progress::Cancelled => return report(connect.output, id.get(), &state, &members),
+            Progress::Cancelled => return report(&mut admin, connect.output, id, &state, &members),
             Progress::Done => {
                 let text = format_args!("change {} is complete, and was not cancelled", id.get());
                 return Err(Failure::new(REFUSED, text));
@@ -358,16 +313,23 @@ fn cancel(connect: &Connect, id: ChangeId) -> Result<(), Failure> {
     }
 }
 
-fn report(output: Output, id: u64, state: &Progress, members: &Membership) -> Result<(), Failure> {
-    let (word, text) = match state {
-        Progress::Missing => ("missing", "unknown".to_owned()),
-        Progress::Running(stage, waiting) => ("running", show::stage(*stage, waiting, members)),
-        Progress::Done => ("done", "complete".to_owned()),
-        Progress::Cancelled => ("cancelled", "cancelled".to_owned()),
+fn report(
+    admin: &mut Admin,
+    output: Output,
+    id: ChangeId,
+    state: &Progress,
+    members: &Membership,
+) -> Result<(), Failure> {
+    let id = id.get();
+    let word = match state {
+        Progress::Missing => "missing",
+        Progress::Running(..) => "running",
+        Progress::Done => "done",
+        Progress::Cancelled => "cancelled",
     };
     let mut out = io::stdout().lock();
     match output {
-        Output::Text => writeln!(out, "change {id}: {text}")?,
+        Output::Text => writeln!(out, "change {id}: {}", describe(admin, state, members))?,
         Output::Json => {
             let members = survey::members(members);
             writeln!(out, "{}", json!({"change": id, "state": word, "members": members}))?;
@@ -481,27 +443,5 @@ fn meaning(level: Version) -> &'static str {
     match level < CHANGES_SINCE {
         true => "the members cannot change",
         false => "all features of this release",
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::collections::BTreeMap;
-    use zabkeeper_core::words::Incarnation;
-    use zabkeeper_core::zab::Member;
-
-    #[test]
-    fn a_refusal_names_the_member_that_has_the_address() {
-        let old = Member::initial("h:1", "h:2");
-        let mut addresses = old.addresses.clone();
-        addresses.set(Addresses::REQUEST, "h:3");
-        let present = Membership::initial(BTreeMap::from([(NodeId::new(2), old)]));
-        let (directory, kind) = (Incarnation::new(7), MemberKind::Voter);
-        let steps = [ChangeStep::Add { directory, addresses, kind }];
-        let why = ChangeError::DuplicateAddress("h:1".to_owned()).to_string();
-        let text = explain(why, &present, &steps);
-        assert!(text.ends_with("run `zabkeeper member replace n2 h:3`"), "{text}");
-        assert_eq!(explain("another reason".to_owned(), &present, &steps), "another reason");
     }
 }

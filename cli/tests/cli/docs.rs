@@ -118,7 +118,8 @@ fn commands_of_the_command_line_page_work() {
 
 #[test]
 fn commands_of_the_page_on_members_work() {
-    let steps = steps(&document("docs/members.md"));
+    // The ensemble of this test runs on one machine.
+    let steps = steps(&document("docs/members.md").replace("10.0.0.", "127.0.0."));
     assert!(steps.len() >= 6, "only {} commands were found", steps.len());
     run_all(&steps);
 }

@@ -16,8 +16,8 @@ pub use inputs::{ClientRequest, Input, Request};
 pub use outputs::{News, Outputs};
 
 use crate::words::{
-    ConnId, Digest, Instant, Micros, Now, QueueMap, ReadLevel, RefuseReason, Revision, SessionId,
-    Ticket,
+    ConnId, Digest, Instant, Micros, NodeId, Now, QueueMap, ReadLevel, RefuseReason, Revision,
+    SessionId, Ticket, Txid,
 };
 use crate::zab::{
     Actions, Config, Event, Knows, Node, Obstacle, Position, ProbeResult, Recovered, RestoreError,
@@ -178,6 +178,15 @@ impl<A: App> Replica<A> {
     /// runtime must pass it at [`Replica::deadline`].
     pub fn share_limits(&mut self) {
         self.shares_limits = true;
+    }
+
+    /// Reports the members that can reach each other at the addresses in the membership `version`.
+    /// Each report replaces the previous one.
+    ///
+    /// After the first report, a leader changes the voters only if the last report is about the
+    /// committed membership, and contains all new voters and a quorum of the future voters.
+    pub fn report_reachable(&mut self, version: Txid, nodes: impl IntoIterator<Item = NodeId>) {
+        self.node.report_reachable(version, nodes);
     }
 
     /// Pauses or continues the reading of checkpoints.

@@ -13,6 +13,7 @@ use crate::zab::history::log::{Log, lives as lives_of, membership};
 use crate::zab::history::storage::{Identity, Keep, Promise};
 use crate::zab::incoming::Incoming;
 use crate::zab::ledger::Ledger;
+use crate::zab::membership::changes::ReachableMembers;
 use crate::zab::membership::lives::Lives;
 use crate::zab::membership::quorum::Ensemble;
 use crate::zab::message::{Candidate, FollowerInfo};
@@ -99,6 +100,8 @@ pub(crate) struct State {
     pub(crate) kept: Option<Keep>,
     /// True while the application's state has reached its size limit.
     pub(crate) state_full: bool,
+    /// The runtime's last report on the ports of the members. `None` if it does not probe them.
+    pub(crate) reachable: Option<ReachableMembers>,
     /// The application's unsent reports to the leader about client keepalives.
     pub(crate) reports: Vec<Payload>,
     /// The size of the application's state in bytes at the start of the last checkpoint, if there
@@ -187,6 +190,7 @@ impl State {
             disk_short: false,
             kept: None,
             state_full: false,
+            reachable: None,
             reports: Vec::new(),
             weight: None,
             strangers: BTreeMap::new(),

@@ -886,7 +886,7 @@ pub mod client_request {
 /// An operator's request. Only the leader executes it, except `identify`.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AdminRequest {
-    #[prost(oneof = "admin_request::Request", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "admin_request::Request", tags = "1, 2, 3, 4, 5, 6")]
     pub request: ::core::option::Option<admin_request::Request>,
 }
 /// Nested message and enum types in `AdminRequest`.
@@ -908,6 +908,36 @@ pub mod admin_request {
         /// status whose only member is that node.
         #[prost(message, tag = "5")]
         Identify(super::Empty),
+        #[prost(message, tag = "6")]
+        Diagnostic(super::Diagnostic),
+    }
+}
+/// Asks a node to test the ports of a member, or its own disk. Until the test has ended, the node
+/// refuses the request as busy, and the client repeats it. The final reply is the node's status if
+/// the test has passed, and otherwise `invalid` with the reason. Available since 0.3.0.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Diagnostic {
+    /// A random number that identifies the test.
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// The node that must run the test. Other nodes refuse the request as busy.
+    #[prost(uint32, tag = "2")]
+    pub source: u32,
+    #[prost(oneof = "diagnostic::Target", tags = "3, 4, 5")]
+    pub target: ::core::option::Option<diagnostic::Target>,
+}
+/// Nested message and enum types in `Diagnostic`.
+pub mod diagnostic {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Target {
+        /// The member's id, and its addresses for elections and messages.
+        #[prost(message, tag = "3")]
+        Ports(super::Member),
+        #[prost(message, tag = "4")]
+        Disk(super::Empty),
+        /// Starts no test, but returns the result of the leader's last tests for the running change.
+        #[prost(message, tag = "5")]
+        RunningChange(super::Empty),
     }
 }
 /// A change of the membership. All steps take effect together.

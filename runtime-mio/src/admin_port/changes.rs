@@ -4,7 +4,7 @@ use super::Shared;
 use super::api::{blocking, newer, node};
 use super::reply::Problem;
 use super::routes::Query;
-use crate::admin::{Admin, AdminError, identify};
+use crate::admin::{Admin, AdminError, Intent, check_repetition, plan_change};
 use crate::survey;
 use hyper::StatusCode;
 use serde::Deserialize;
@@ -15,8 +15,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 use zabkeeper_core::words::{ChangeId, NodeId};
 use zabkeeper_core::zab::{
-    AdminRequest, ChangeError, ChangeOutcome, ChangeRequest, ChangeStage, ChangeStep, MemberKind,
-    Membership, TargetRole,
+    AdminRequest, ChangeError, ChangeOutcome, ChangeRequest, ChangeStage, MemberKind, Membership,
+    TargetRole,
 };
 
 /// Time limit for an answer from the leader or from a new node.
@@ -99,23 +99,26 @@ pub(super) async fn begin(shared: &Arc<Shared>, body: &[u8]) -> Result<Value, Pr
     let connected = Arc::downgrade(&client);
     let begun = blocking(move || {
         let present = admin.members()?;
-        if !wanted.dry_run
-            && let Some(task) = task(&present, ChangeId::new(wanted.id))
-        {
-            return Ok(json!({"task": task}));
+        let id = ChangeId::new(wanted.id);
+        let intents = intents(&wanted)?;
+        let repeated = |members: &Membership| match task(members, id) {
+            Some(task) if !wanted.dry_run => {
+                Some(check_repetition(members, id, &intents).map(|()| json!({"task": task})))
+            }
+            _ => None,
+        };
+        if let Some(answer) = repeated(&present) {
+            return Ok(answer?);
         }
         if wanted.base_rev != present.version().to_string() {
             return Err(ChangeError::Stale(present.version()).into());
         }
-        let id = ChangeId::new(wanted.id);
-        let steps = match steps(&present, &wanted) {
+        check_names(&present, &wanted)?;
+        let steps = match plan_change(&present, &intents, PATIENCE) {
             Ok(steps) => steps,
             // Another attempt of the same request may have begun the change since the check above.
-            // `steps` then fails, because the new nodes are already members.
-            Err(problem) => match task(&*admin.members()?, id) {
-                Some(task) if !wanted.dry_run => return Ok(json!({"task": task})),
-                _ => return Err(problem),
-            },
+            // The plan then fails, because the new nodes are already members.
+            Err(error) => return Ok(repeated(&*admin.members()?).unwrap_or(Err(error))?),
         };
         let request = ChangeRequest { id, base: present.version(), steps };
         let next = present.begin_change(present.version(), &request)?;
@@ -161,14 +164,31 @@ pub(super) async fn begin(shared: &Arc<Shared>, body: &[u8]) -> Result<Value, Pr
     begun
 }
 
-/// Translates the wanted members into steps of a membership change. Fails if a current member is in
-/// neither `keep` nor `eject`, so that no node is removed by mistake.
-fn steps(present: &Membership, wanted: &Wanted) -> Result<Vec<ChangeStep>, Problem> {
-    let is_address = |text: &&String| text.contains(':');
-    let ids = |list: &[String]| {
-        let ids = list.iter().filter(|text| !is_address(text)).map(|text| node(text));
-        ids.collect::<Result<BTreeSet<NodeId>, _>>()
-    };
+fn is_address(text: &str) -> bool {
+    text.contains(':')
+}
+
+fn ids(list: &[String]) -> Result<BTreeSet<NodeId>, Problem> {
+    list.iter().filter(|text| !is_address(text)).map(|text| node(text)).collect()
+}
+
+/// The removals and additions in a request. Members are removed first, so that a new node can have
+/// the addresses of a removed one.
+fn intents(wanted: &Wanted) -> Result<Vec<Intent>, Problem> {
+    let new: Vec<&String> = wanted.keep.iter().filter(|text| is_address(text)).collect();
+    if wanted.kind == Kind::Failover && !new.is_empty() {
+        return Err(Problem::invalid(
+            "a failover only removes nodes; add nodes with kind rebalance",
+        ));
+    }
+    let remove = |node| Intent::SetRole(node, TargetRole::Removed);
+    let add = |address: &String| Intent::Add(address.clone(), MemberKind::Voter);
+    Ok(ids(&wanted.eject)?.into_iter().map(remove).chain(new.into_iter().map(add)).collect())
+}
+
+/// Checks that each current member is in either `keep` or `eject`, so that no node is removed by
+/// mistake.
+fn check_names(present: &Membership, wanted: &Wanted) -> Result<(), Problem> {
     let (keep, eject) = (ids(&wanted.keep)?, ids(&wanted.eject)?);
     let known: BTreeSet<NodeId> = present.members().keys().copied().collect();
     if let Some(stranger) = keep.union(&eject).find(|node| !known.contains(node)) {
@@ -184,25 +204,7 @@ fn steps(present: &Membership, wanted: &Wanted) -> Result<Vec<ChangeStep>, Probl
             "{unnamed} is a member: name it in keep or in eject"
         )));
     }
-    let new: Vec<&String> = wanted.keep.iter().filter(is_address).collect();
-    if wanted.kind == Kind::Failover && !new.is_empty() {
-        return Err(Problem::invalid(
-            "a failover only removes nodes; add nodes with kind rebalance",
-        ));
-    }
-    // Members are removed first, so that a new node can have the addresses of a removed one.
-    let remove = |node: &NodeId| ChangeStep::SetRole { node: *node, role: TargetRole::Removed };
-    let mut steps: Vec<ChangeStep> = eject.iter().map(remove).collect();
-    for address in new {
-        let found = identify(address, PATIENCE)?;
-        let member = found.members().values().next();
-        let Some((directory, member)) = member.and_then(|it| Some((it.incarnation?, it))) else {
-            return Err(Problem::invalid(format!("{address} does not wait to be added")));
-        };
-        let (addresses, kind) = (member.addresses.clone(), MemberKind::Voter);
-        steps.push(ChangeStep::Add { directory, addresses, kind });
-    }
-    Ok(steps)
+    Ok(())
 }
 
 /// Cancels a change, and waits until the cancellation is committed.
@@ -243,7 +245,13 @@ pub(super) async fn tasks(shared: &Arc<Shared>, query: &Query) -> Result<Value, 
     newer(query, || async {
         let members = super::leader::members(shared).await?;
         let recent = members.changes().recent.iter();
-        let tasks: Value = recent.filter_map(|change| task(&members, change.id)).collect();
+        let mut tasks: Vec<Value> = recent.filter_map(|change| task(&members, change.id)).collect();
+        if let Some(waiting) = tasks.iter_mut().find(|task| task["stage"] == "catching_up") {
+            let mut admin = leader(shared)?;
+            waiting["unreachable"] =
+                blocking(move || Ok(admin.unreachable_addresses())).await?.into();
+        }
+        let tasks = Value::from(tasks);
         let rev = format!("{:08x}", crc32c::crc32c(tasks.to_string().as_bytes()));
         Ok(json!({"rev": rev, "tasks": tasks}))
     })

@@ -1,7 +1,8 @@
 //! One request and its reply on a blocking connection, for threads other than the event loop.
 
+use super::resolve::resolve_within;
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 use zabkeeper_proto::frame::{self, Frame, Kind};
 
@@ -29,16 +30,21 @@ pub(crate) fn exchange<T>(
             return Err(ErrorKind::TimedOut.into());
         }
         stream.set_read_timeout(Some(remaining))?;
-        match stream.read(&mut chunk)? {
-            0 => return Err(ErrorKind::UnexpectedEof.into()),
-            count => received.extend(chunk.iter().take(count)),
+        match stream.read(&mut chunk) {
+            Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
+            Ok(count) => received.extend(chunk.iter().take(count)),
+            // `WouldBlock` means that the read has timed out, which the next iteration reports.
+            Err(error)
+                if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
+            Err(error) => return Err(error),
         }
     }
 }
 
-fn connect(address: &str, timeout: Duration) -> io::Result<TcpStream> {
+/// `timeout` applies to the name lookup, and to each address of the name.
+pub(crate) fn connect(address: &str, timeout: Duration) -> io::Result<TcpStream> {
     let mut error = io::Error::new(ErrorKind::NotFound, "the name has no address");
-    for resolved in address.to_socket_addrs()? {
+    for resolved in resolve_within(address, timeout)? {
         match TcpStream::connect_timeout(&resolved, timeout) {
             Ok(stream) => return Ok(stream),
             Err(failed) => error = failed,

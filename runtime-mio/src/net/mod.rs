@@ -3,6 +3,6 @@
 mod exchange;
 mod resolve;
 
-pub(crate) use exchange::exchange;
-pub(crate) use resolve::{Names, canonical, resolve_now};
+pub(crate) use exchange::{connect, exchange};
+pub(crate) use resolve::{Names, Resolver, canonical, resolve_now};
 pub(crate) use zabkeeper_client::parts::{Conn, Drained};

@@ -10,6 +10,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Duration;
 use zabkeeper_core::words::{Instant, Micros};
 
 /// Maximum age of an answer before the name is looked up again. A look-up that takes longer than
@@ -22,7 +23,8 @@ const AGAIN: (Micros, Micros) = (Micros::millis(30_000), Micros::millis(1_800_00
 const THREADS: usize = 32;
 
 type Answer = (String, io::Result<SocketAddr>);
-type Resolver = dyn Fn(&str) -> io::Result<SocketAddr> + Send + Sync;
+/// Looks up a host name. It blocks.
+pub(crate) type Resolver = dyn Fn(&str) -> io::Result<SocketAddr> + Send + Sync;
 
 /// The host names in use and their known addresses.
 pub(crate) struct Names {
@@ -117,6 +119,11 @@ impl Names {
             self.compare(name, addr);
         }
         found
+    }
+
+    /// The function that looks up names, for threads that must find the same addresses.
+    pub(crate) fn resolver(&self) -> Arc<Resolver> {
+        Arc::clone(&self.resolver)
     }
 
     /// Processes the answers that have arrived.
@@ -218,6 +225,28 @@ pub(crate) fn resolve_now(name: &str) -> io::Result<SocketAddr> {
     lookup(name, true)
 }
 
+/// Looks up all addresses of `name`, and blocks for at most `timeout`.
+pub(super) fn resolve_within(name: &str, timeout: Duration) -> io::Result<Vec<SocketAddr>> {
+    if let Ok(addr) = name.parse() {
+        return Ok(vec![addr]);
+    }
+    let name = name.to_owned();
+    within(timeout, move || name.to_socket_addrs().map(Iterator::collect))
+}
+
+/// Runs a look-up on a thread of its own, because the system's resolver cannot be interrupted.
+fn within<T: Send + 'static>(
+    timeout: Duration,
+    look_up: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let (sender, receiver) = channel();
+    std::thread::Builder::new()
+        .name("name".to_owned())
+        .spawn(move || drop(sender.send(look_up())))?;
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "no name server has answered in time");
+    receiver.recv_timeout(timeout).map_err(late)?
+}
+
 /// True if `name` resolves to addresses of this machine, and all of these are IPv6 addresses. This
 /// blocks, like [`resolve_now`].
 fn has_only_ipv6(name: &str) -> bool {
@@ -242,6 +271,14 @@ mod tests {
 
     fn at(seconds: u64) -> Instant {
         Instant::from_micros(seconds * 1_000_000)
+    }
+
+    #[test]
+    fn a_blocking_lookup_ends_at_its_time_limit() {
+        let (_release, held) = channel::<()>();
+        let result =
+            within(Duration::from_millis(10), move || held.recv().map_err(io::Error::other));
+        assert_eq!(result.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The context that all parts of the event loop share.
 
 use super::Shared;
+use super::diagnostics::Diagnostics;
 use super::report::Report;
 use crate::net::Names;
 use mio::{Poll, Registry};
@@ -22,6 +23,7 @@ pub(super) struct Cx {
     pub(super) poll: Poll,
     pub(super) names: Names,
     pub(super) report: Report,
+    pub(super) diagnostics: Diagnostics,
     /// The node and its tree. Only the event loop passes input to the node.
     pub(super) replica: Replica<Tree>,
     /// Events that the node has not processed yet, in order.

@@ -3,7 +3,7 @@
 use super::cx::Cx;
 use super::ports::Port;
 use super::waits::{self, Waits};
-use super::wire;
+use super::wire::{self, OperatorCall};
 use crate::metrics::{Counter, Span};
 use crate::net::{Conn, Drained};
 use crate::notes;
@@ -13,12 +13,13 @@ use mio::net::TcpStream;
 use std::io;
 use std::mem;
 use std::net::SocketAddr;
+use std::task::Poll;
 use std::time::Duration;
 use zabkeeper_client::parts::Clock;
 use zabkeeper_core::service::{Arrived, Fault, Received, Reply, Sent, Transport};
 use zabkeeper_core::store::Answer;
 use zabkeeper_core::words::{ConnId, End, RefuseReason, Txid, place_of};
-use zabkeeper_core::zab::{ChangeError, Event, Status};
+use zabkeeper_core::zab::{AdminRequest, ChangeError, Event, Status};
 use zabkeeper_proto::{AdminCall, Replies, encode_status};
 
 /// Approximate maximum time per turn of the event loop for reading from clients. The same limit
@@ -252,18 +253,36 @@ impl Transport for Phase<'_> {
 
 /// Checks an operator's request, and queues it for the node if it is acceptable. Otherwise, returns
 /// the answer for the operator.
-fn administer(cx: &mut Cx, call: AdminCall) -> Option<End<Answer>> {
-    let AdminCall::Execute(request) = call else {
-        let why = "this node already belongs to an ensemble, and does not wait to be added";
-        return Some(End::Invalid(why.to_owned()));
+fn administer(cx: &mut Cx, call: OperatorCall) -> Option<End<Answer>> {
+    let request = match call {
+        OperatorCall::Admin(AdminCall::Execute(request)) => request,
+        OperatorCall::Admin(AdminCall::Identify) => {
+            let why = "this node already belongs to an ensemble, and does not wait to be added";
+            return Some(End::Invalid(why.to_owned()));
+        }
+        OperatorCall::Diagnostic(probe) => {
+            return unless_passed(cx.diagnostics.poll_request(&cx.replica, &probe, cx.now.at));
+        }
     };
     match cx.replica.node().check_admin(&request) {
-        Ok(()) => {
-            log::info!("{}: an operator {}", cx.shared.node, notes::request(&request));
-            cx.events.push_back(Event::Administer(request));
-            None
-        }
-        Err(ChangeError::NotLeading) => Some(End::Refused(RefuseReason::NoLeader)),
-        Err(error) => Some(End::Invalid(error.to_string())),
+        Ok(()) => {}
+        Err(ChangeError::NotLeading) => return Some(End::Refused(RefuseReason::NoLeader)),
+        Err(error) => return Some(End::Invalid(error.to_string())),
+    }
+    if let AdminRequest::Change(change) = &request
+        && let Some(end) = unless_passed(cx.diagnostics.poll_change(&cx.replica, change, cx.now.at))
+    {
+        return Some(end);
+    }
+    log::info!("{}: an operator {}", cx.shared.node, notes::request(&request));
+    cx.events.push_back(Event::Administer(request));
+    None
+}
+
+/// The answer to a request whose probes are still running, or have failed.
+fn unless_passed(probes: Poll<Result<(), String>>) -> Option<End<Answer>> {
+    match probes {
+        Poll::Pending => Some(End::Refused(RefuseReason::Busy)),
+        Poll::Ready(result) => result.err().map(End::Invalid),
     }
 }

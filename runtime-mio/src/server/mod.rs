@@ -16,6 +16,7 @@ mod callers;
 mod clients;
 mod copies;
 mod cx;
+mod diagnostics;
 mod disk;
 mod event_loop;
 mod join;

@@ -16,7 +16,8 @@ use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 use zabkeeper_core::words::{ChangeId, ClusterId, Incarnation, NodeId};
 use zabkeeper_core::zab::{
-    Addresses, AdminRequest, ChangeRequest, ChangeStep, Member, Membership, RoleStatus, Status,
+    Addresses, AdminRequest, ChangeRequest, ChangeStage, ChangeStep, Member, Membership,
+    RoleStatus, Status,
 };
 
 /// The name of the file that stores the configured addresses for the next start.
@@ -157,12 +158,17 @@ impl Moved {
         };
         let (node, addresses) = (self.node, self.update(&known.addresses));
         if addresses == known.addresses {
-            return Ok(Recording::Done);
+            return Ok(if is_settled(&members) { Recording::Done } else { Recording::Requested });
         }
         // Get this node's own status from `handle`, not over the network: all nodes may share one
         // client address, so another node could answer.
         if is_elsewhere(node, &leader, handle.status().ok().as_ref()) {
             return Ok(Recording::Copy);
+        }
+        // If neither port answers, the leader would take this node for a stopped one, and accept
+        // the addresses.
+        if members.is_voter(node) && leader.node != node {
+            admin.check_ports(node, addresses.clone())?;
         }
         let steps = vec![ChangeStep::SetAddresses { node, addresses }];
         let id = ChangeId::new(rand::random::<u64>() >> 16);
@@ -180,6 +186,12 @@ impl Moved {
         }
         updated
     }
+}
+
+/// False if the leader's log may contain an uncommitted membership, for example with addresses that
+/// this node's previous process has requested.
+fn is_settled(members: &Membership) -> bool {
+    members.changes().status.as_ref().is_none_or(|it| it.stage == ChangeStage::CatchingUp)
 }
 
 /// True if the leader is connected to another process with this node's id. Recording new addresses
@@ -231,7 +243,19 @@ mod tests {
     use std::collections::BTreeMap;
     use std::sync::Arc;
     use zabkeeper_core::words::{ClusterId, Epoch, Txid};
-    use zabkeeper_core::zab::MemberChanges;
+    use zabkeeper_core::zab::{ChangeStatus, MemberChanges};
+
+    #[test]
+    fn recorded_addresses_are_not_final_while_a_change_is_being_committed() {
+        let settled = |stage: Option<ChangeStage>| {
+            let id = ChangeId::new(1);
+            let status = stage.map(|stage| ChangeStatus { id, stage, waiting_for: Vec::new() });
+            let changes = MemberChanges { status, ..MemberChanges::default() };
+            is_settled(&Membership::initial(BTreeMap::new()).with_changes(changes))
+        };
+        assert!(settled(None) && settled(Some(ChangeStage::CatchingUp)));
+        assert!(!settled(Some(ChangeStage::Committing)) && !settled(Some(ChangeStage::Activating)));
+    }
 
     #[test]
     fn only_changed_addresses_replace_the_recorded_ones() {

@@ -103,6 +103,11 @@ impl Sockets {
         Ok(addr)
     }
 
+    /// A second handle to the election socket.
+    pub(super) fn clone_election(&self) -> io::Result<UdpSocket> {
+        self.election.try_clone()
+    }
+
     /// The listener for client connections. While a node waits to be added to an ensemble, it uses
     /// this listener to answer operators.
     pub(super) fn requests(&self) -> Option<&TcpListener> {

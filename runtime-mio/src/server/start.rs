@@ -2,6 +2,7 @@
 
 use super::clients::Clients;
 use super::cx::Cx;
+use super::diagnostics::Diagnostics;
 use super::disk::Disk;
 use super::event_loop::EventLoop;
 use super::moved::Moved;
@@ -72,6 +73,8 @@ pub enum StartError {
     /// The node in this data directory is waiting to be added to an ensemble, but the configuration
     /// does not say which one.
     Joining(PathBuf),
+    /// The node waits to be added, and these two addresses in `Join` belong to different ensembles.
+    AmbiguousJoin([String; 2]),
     /// The stored data is not a valid state of a node, or needs a newer release.
     Restore(RestoreError),
     /// A system call that no other variant describes has failed.
@@ -106,7 +109,7 @@ impl StartError {
     /// The exit code for a process whose node cannot start. See [`exit_code`].
     pub fn exit_code(&self) -> u8 {
         match self {
-            Self::NotMember(_) | Self::Joining(_) => 2,
+            Self::NotMember(_) | Self::Joining(_) | Self::AmbiguousJoin(_) => 2,
             // A later attempt may succeed, because addresses and names may not be available right
             // after a boot.
             Self::Bind { .. } | Self::Resolve { .. } => 1,
@@ -136,6 +139,12 @@ impl fmt::Display for StartError {
                 "{} belongs to a node that waits to be added to an ensemble: start it with Join in \
                  its configuration, or remove the directory",
                 dir.display()
+            ),
+            Self::AmbiguousJoin([first, second]) => write!(
+                f,
+                "{first} and {second} belong to different ensembles: list only the nodes of one \
+                 ensemble in Join or --join. `zabkeeper member list --endpoints ADDRESS` shows the \
+                 members of each"
             ),
             Self::Bind { field, addr, error } => {
                 write!(f, "cannot listen on {addr} ({field}): {error}")?;
@@ -245,6 +254,7 @@ pub(super) fn prepare(
     let poll = Poll::new().map_err(StartError::poll)?;
     let waker = Arc::new(Waker::new(poll.registry(), WAKER).map_err(StartError::poll)?);
     let local_request_addr = sockets.local_request_addr().map_err(StartError::poll)?;
+    let election = sockets.clone_election().map_err(StartError::poll)?;
     let (votes, listeners) = sockets.watch(poll.registry()).map_err(StartError::poll)?;
     let notify = {
         let waker = Arc::clone(&waker);
@@ -265,6 +275,8 @@ pub(super) fn prepare(
         local_request_addr,
         exit: Mutex::new(None),
     });
+    let diagnostics =
+        Diagnostics::new(Arc::clone(&shared), election, names.resolver(), &mut replica);
     let net = &config.net;
     let handlers = Handlers {
         votes: Votes::new(votes, invitations),
@@ -277,6 +289,7 @@ pub(super) fn prepare(
         poll,
         names,
         report: Report::new(config.node, metrics),
+        diagnostics,
         replica,
         events: VecDeque::new(),
         shared: Arc::clone(&shared),

@@ -47,7 +47,8 @@ impl Handler for Votes {
         self.ready = true;
     }
 
-    fn begin(&mut self, _: &mut Cx) {
+    fn begin(&mut self, cx: &mut Cx) {
+        cx.diagnostics.advance(&mut cx.replica, cx.now.at);
         self.share = SHARE;
     }
 
@@ -63,6 +64,7 @@ impl Handler for Votes {
         };
         cx.report.metrics().tally(Counter::ElectionReceived);
         match decode_datagram(bytes) {
+            Ok(Datagram::Vote(vote)) if cx.diagnostics.intercept(&vote) => {}
             Ok(Datagram::Vote(vote)) => {
                 look_at_sender(cx, vote.from, from);
                 self.sender = Some(from);

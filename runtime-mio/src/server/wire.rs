@@ -9,7 +9,10 @@ use zabkeeper_core::words::{End, Micros, RefuseReason, Version};
 use zabkeeper_core::zab::{Message, Probe, VERSIONS};
 use zabkeeper_proto::client::{self, ClientRequest};
 use zabkeeper_proto::pieces::{self, Assembly};
-use zabkeeper_proto::{AdminCall, DecodeError, FrameError, decode_admin, frame, peer};
+use zabkeeper_proto::{
+    AdminCall, DecodeError, DiagnosticRequest, FrameError, decode_admin, decode_diagnostic, frame,
+    peer,
+};
 
 /// Maximum size in bytes of everything in a request except the command, such as the frame header
 /// and the request's id and timeout. It is added to the maximum size of a command, which already
@@ -61,13 +64,19 @@ pub(super) fn probe(bytes: &[u8], limit: usize) -> Option<Probe> {
     zabkeeper_proto::probe::decode(&frame::parse(bytes, frame::Kind::Peer, limit).ok()??)
 }
 
+/// A request that the runtime handles, not the client service.
+pub(super) enum OperatorCall {
+    Admin(AdminCall),
+    Diagnostic(DiagnosticRequest),
+}
+
 /// A complete request, or the start of one that is too long.
 pub(super) struct Request {
     /// The request itself, or its result if the request is too long or invalid.
     pub(super) asked: Asked,
     /// The operator's command, if the request contains one. In this case, `asked` is a status
     /// query, because the node answers an accepted command with its status.
-    pub(super) admin: Option<AdminCall>,
+    pub(super) admin: Option<OperatorCall>,
     /// The id with which the client wants to be notified of changes of the membership.
     pub(super) members_id: Option<u64>,
     /// Number of bytes to remove from the buffer.
@@ -110,8 +119,8 @@ pub(super) fn request(bytes: &[u8], command_bytes: usize) -> Result<Option<Reque
         Err(error @ (DecodeError::Version { .. } | DecodeError::Speaks(_))) => {
             return Err(error.into());
         }
-        Err(error) => match (decode_admin(&found), client::request_id(&found)) {
-            (Some((id, Ok(call))), _) => {
+        Err(error) => match (operator_call(&found), client::request_id(&found)) {
+            (Some((id, call)), _) => {
                 admin = Some(call);
                 Asked { id, wait: Micros::new(0), bytes, op: Ok(Op::Status) }
             }
@@ -122,6 +131,15 @@ pub(super) fn request(bytes: &[u8], command_bytes: usize) -> Result<Option<Reque
     let is_status = matches!(asked.op, Ok(Op::Status));
     let members_id = if is_status { client::members_id(&found) } else { None };
     Ok(Some(Request { asked, admin, members_id, size: found.consumed(), more: 0 }))
+}
+
+fn operator_call(found: &frame::Frame<'_>) -> Option<(u64, OperatorCall)> {
+    match decode_admin(found)? {
+        (id, Ok(call)) => Some((id, OperatorCall::Admin(call))),
+        (_, Err(_)) => {
+            decode_diagnostic(found).map(|(id, probe)| (id, OperatorCall::Diagnostic(probe)))
+        }
+    }
 }
 
 /// A request that is not executed, but answered with the result `end`.

@@ -170,9 +170,11 @@ impl fmt::Display for OpenError {
             ),
             Self::WrongCluster { dir, stored, configured } => write!(
                 f,
-                "{} belongs to another cluster: it was made for the members {}, but configured are \
-                 {}; correct the list of peers, or configure another data directory. If all nodes \
-                 have new addresses, see `zabkeeper recover --help`",
+                "{} belongs to another cluster: it was created for the members {}, but the \
+                 configuration lists {}; correct the list of peers, or configure another data \
+                 directory. To add nodes, keep the old list, start the new nodes with Join instead \
+                 of Peer, and run `zabkeeper member add`. If all nodes have new addresses, see \
+                 `zabkeeper recover --help`",
                 dir.display(),
                 Members(stored),
                 Members(configured)

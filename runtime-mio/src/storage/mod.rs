@@ -12,6 +12,7 @@
 //! | `reserve` | space that the node frees when another program has filled the disk |
 //! | `LOCK` | locked by the process that uses the directory |
 //! | `pending-join` | the id of the directory, while the node waits to be added to an ensemble |
+//! | `pending-join-ids` | the ids that the waiting node has had, one for each of its addresses |
 //! | `initialising` | exists only while the directory is being initialised |
 //! | `restoring` | exists until `restore` or `recover` has written all data |
 //!

@@ -1,6 +1,7 @@
 //! Fault injection: carries out the planned faults in the simulated world.
 
 mod again;
+pub(crate) mod firewall;
 pub(crate) mod floods;
 mod members;
 pub mod overheard;

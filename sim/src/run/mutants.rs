@@ -102,6 +102,7 @@ pub const ALL: &[(Mutant, &str)] = &[
     (Mutant::SecondChangeWhilePending, "M51"),
     (Mutant::DoneBeforeActivation, "M57"),
     (Mutant::PromoteBeforeCatchUp, "M123"),
+    (Mutant::PromoteUnreachable, "M190"),
     (Mutant::StaleRejectionHalts, "M124"),
     (Mutant::FollowOnlyByJointQuorum, "M125"),
     (Mutant::RaiseWithoutAllMembers, "M127"),

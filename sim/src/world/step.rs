@@ -4,6 +4,7 @@
 use crate::check::bounds::{self, Deed};
 use crate::check::epochs::Epochs;
 use crate::check::{Check, Violation};
+use crate::faults::firewall;
 use crate::report::trace::What;
 use crate::world::dice::Dice;
 use crate::world::disk::DiskOp;
@@ -77,7 +78,9 @@ impl World {
         }
         self.trace.keep(now, node.get(), || What::Input(crate::report::show::input(&input)));
         let mut out = Outputs::default();
+        firewall::report_probes(&mut process.replica, now);
         process.replica.handle(clock, input, &mut out);
+        firewall::new_voters_are_reachable(&process.replica, now)?;
         if failed {
             halt_only(node, &out)?;
         }

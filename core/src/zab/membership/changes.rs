@@ -2,7 +2,7 @@
 //! change.
 
 use crate::words::{ChangeId, Digester, NodeId, Txid};
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 /// The role of a member after the running change.
@@ -59,6 +59,14 @@ pub struct ChangeStatus {
     pub stage: ChangeStage,
     /// The members that the change waits for.
     pub waiting_for: Vec<NodeId>,
+}
+
+/// The members that can reach each other at their election and message addresses.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct ReachableMembers {
+    /// The version of the membership whose addresses were probed.
+    pub(crate) version: Txid,
+    pub(crate) nodes: BTreeSet<NodeId>,
 }
 
 /// Describes the latest changes of a membership. Empty until the first change.

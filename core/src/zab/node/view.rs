@@ -2,13 +2,13 @@
 
 use super::Node;
 use super::role::Role;
-use crate::words::{ConnId, Epoch, Instant, Micros, NodeId, Payload, Ticket};
+use crate::words::{ConnId, Epoch, Instant, Micros, NodeId, Payload, Ticket, Txid};
 use crate::zab::config::Limits;
 use crate::zab::event::Hearing;
 use crate::zab::history::entry::Position;
 use crate::zab::history::log::Log;
 use crate::zab::membership::change::{AdminRequest, ChangeError};
-use crate::zab::membership::changes::MemberChanges;
+use crate::zab::membership::changes::{MemberChanges, ReachableMembers};
 use crate::zab::membership::list::Membership;
 use crate::zab::membership::quorum::Ensemble;
 use crate::zab::status::{Obstacle, RoleStatus, Status};
@@ -154,6 +154,12 @@ impl Node {
     /// Records whether the application's state has reached its size limit.
     pub(crate) fn state_full(&mut self, full: bool) {
         self.state.state_full = full;
+    }
+
+    /// See [`Replica::report_reachable`](crate::replica::Replica::report_reachable).
+    pub fn report_reachable(&mut self, version: Txid, nodes: impl IntoIterator<Item = NodeId>) {
+        self.state.reachable =
+            Some(ReachableMembers { version, nodes: nodes.into_iter().collect() });
     }
 
     /// The connection to this node's leader. `None` unless this node is an up-to-date follower.

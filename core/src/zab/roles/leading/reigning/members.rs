@@ -139,14 +139,16 @@ impl Reigning {
     }
 
     /// The lagging voters for which the running change waits. The change needs all new voters, and
-    /// a quorum of the new membership, to be up to date.
+    /// a quorum of the new membership, to be up to date and reachable.
     fn lagging(&self, s: &State) -> Vec<NodeId> {
         let now = s.ensemble.committed();
         let after = now.finish_change(now.version());
         let (last, window) = (s.log.last().txid, s.cfg.limits.window_bytes);
+        let keeps_voters = after.voters().eq(now.voters());
         let is_ready = |node| {
             let mut ready = self.ready().filter(|(_, it)| it.guest.node == node && !it.busy);
-            node == s.node() || ready.any(|(_, it)| it.feed.is_live_at(last, window))
+            let has_log = node == s.node() || ready.any(|(_, it)| it.feed.is_live_at(last, window));
+            has_log && (keeps_voters || is_reachable(s, node))
         };
         let new = after.voters().filter(|node| !now.is_voter(*node) && !is_ready(*node));
         let new: Vec<NodeId> = planted!(PromoteBeforeCatchUp, new.collect() => Vec::new());
@@ -208,6 +210,15 @@ impl Reigning {
         };
         Some(ChangeStatus { id: last.id, stage, waiting_for })
     }
+}
+
+/// True if the runtime has reached the ports of a member, or does not probe ports. That a follower
+/// has the log proves nothing about its ports, which are first needed in the next election.
+fn is_reachable(s: &State, node: NodeId) -> bool {
+    planted!(PromoteUnreachable => return true);
+    let Some(report) = &s.reachable else { return true };
+    let is_current = report.version == s.ensemble.committed().version();
+    is_current && report.nodes.contains(&node)
 }
 
 /// True if `request` repeats the request for the change `known`.

@@ -1,0 +1,279 @@
+//! Finds out whether members can reach each other, by requesting probes from each of them.
+//!
+//! Followers connect to their leader, so an ensemble works although nobody can reach the followers.
+//! Their ports are first needed in the next election.
+
+use super::transport::{self, send_diagnostic};
+use super::{NODE_TIMEOUT, RETRY_PAUSE, UNKNOWN_ADMIN_REQUEST, UNKNOWN_REQUEST};
+use std::collections::{BTreeMap, BTreeSet};
+use std::thread;
+use std::time::{Duration, Instant};
+use zabkeeper_core::words::{End, NodeId, RefuseReason};
+use zabkeeper_core::zab::Status;
+use zabkeeper_proto::{DiagnosticRequest, DiagnosticTarget};
+
+/// Time limit for the results of a node's probes. The node gives up earlier.
+const RESULT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The first pause between two requests for a result. Each further pause is twice as long.
+const MIN_POLL_PAUSE: Duration = Duration::from_millis(5);
+const MAX_POLL_PAUSE: Duration = Duration::from_millis(200);
+
+/// The result of one probe.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Verdict {
+    Passed,
+    Failed(String),
+    /// The node did not answer, or runs a release without probes.
+    Unknown,
+}
+
+impl Verdict {
+    pub(crate) fn into_failure(self) -> Option<String> {
+        match self {
+            Self::Failed(why) => Some(why),
+            Self::Passed | Self::Unknown => None,
+        }
+    }
+}
+
+/// Lets the node `source`, which serves clients at `address`, probe all targets at the same time.
+pub(crate) fn probe_all(
+    source: NodeId,
+    address: &str,
+    targets: Vec<DiagnosticTarget>,
+) -> Vec<Verdict> {
+    let mut verdicts = vec![Verdict::Unknown; targets.len()];
+    let request = |target| DiagnosticRequest::new(rand::random(), source, target);
+    let mut pending: Vec<_> = targets.into_iter().map(request).zip(&mut verdicts).collect();
+    let deadline = Instant::now() + RESULT_TIMEOUT;
+    let mut pause = MIN_POLL_PAUSE;
+    loop {
+        pending.retain_mut(|(request, verdict)| {
+            if Instant::now() >= deadline {
+                return false;
+            }
+            **verdict = match send_diagnostic(address, request, NODE_TIMEOUT) {
+                Ok(End::Refused(RefuseReason::Busy)) => return true,
+                Ok(End::Done { .. }) => Verdict::Passed,
+                Ok(End::Invalid(why)) if why != UNKNOWN_REQUEST && why != UNKNOWN_ADMIN_REQUEST => {
+                    Verdict::Failed(why)
+                }
+                Ok(_) | Err(_) => Verdict::Unknown,
+            };
+            false
+        });
+        if pending.is_empty() {
+            return verdicts;
+        }
+        thread::sleep(pause);
+        pause = (pause * 2).min(MAX_POLL_PAUSE);
+    }
+}
+
+/// Like [`probe_all`], for one target.
+pub(crate) fn probe(source: NodeId, address: &str, target: DiagnosticTarget) -> Verdict {
+    probe_all(source, address, vec![target]).pop().unwrap_or(Verdict::Unknown)
+}
+
+/// Calls `work` for all nodes at the same time. Omits a node if its thread cannot be started.
+pub(crate) fn for_each_node<T: Send>(
+    nodes: &BTreeSet<NodeId>,
+    work: impl Fn(NodeId) -> T + Sync,
+) -> BTreeMap<NodeId, T> {
+    let work = &work;
+    thread::scope(|scope| {
+        let spawn = |node: &NodeId| {
+            let node = *node;
+            thread::Builder::new().spawn_scoped(scope, move || (node, work(node))).ok()
+        };
+        let threads: Vec<_> = nodes.iter().filter_map(spawn).collect();
+        threads.into_iter().filter_map(|thread| thread.join().ok()).collect()
+    })
+}
+
+/// The ensemble, as one of its nodes sees it.
+#[derive(Clone, Debug)]
+pub(crate) struct Observer {
+    /// The node in this process.
+    pub(crate) node: NodeId,
+    /// The address at which this process reaches the client port of `node`.
+    pub(crate) address: String,
+    pub(crate) leader: Status,
+}
+
+impl Observer {
+    /// The address at which a member serves clients.
+    pub(crate) fn client_address(&self, node: NodeId) -> &str {
+        if node == self.node {
+            return &self.address;
+        }
+        let recorded = self.leader.membership.members().get(&node).map(|member| member.request());
+        let follower = self.leader.followers.iter().find(|follower| follower.node == node);
+        let reported = follower.map_or(&self.leader.leader_addr, |follower| &follower.client_addr);
+        recorded.filter(|address| !address.is_empty()).unwrap_or(reported)
+    }
+
+    /// The status of a member. Tries repeatedly, because several nodes may share its address.
+    pub(crate) fn status(&self, node: NodeId) -> Result<Status, String> {
+        let deadline = Instant::now() + NODE_TIMEOUT;
+        loop {
+            let status = transport::status(self.client_address(node), NODE_TIMEOUT)?;
+            let cluster = status.membership.cluster();
+            if status.node == node && cluster == self.leader.membership.cluster() {
+                return Ok(status);
+            }
+            if Instant::now() >= deadline {
+                return Err("another node answers there".to_owned());
+            }
+            thread::sleep(RETRY_PAUSE);
+        }
+    }
+
+    /// Lets each node of `group` probe the others. This node probes them, too, because nodes of
+    /// older releases cannot.
+    pub(crate) fn connectivity(&self, group: &BTreeSet<NodeId>) -> Connectivity {
+        let members = self.leader.membership.members();
+        let sources = group.iter().copied().chain([self.node]).collect();
+        let results = for_each_node(&sources, |source| {
+            if self.status(source).is_err() {
+                return Vec::new();
+            }
+            let others = members.iter().filter(|(id, _)| **id != source && group.contains(id));
+            let targets =
+                others.clone().map(|(id, it)| DiagnosticTarget::Ports(*id, it.addresses.clone()));
+            let verdicts = probe_all(source, self.client_address(source), targets.collect());
+            let link = |((target, _), verdict): ((&NodeId, _), _)| Link {
+                source,
+                target: *target,
+                verdict,
+            };
+            others.zip(verdicts).map(link).collect()
+        });
+        let links: Vec<Link> = results.into_values().flatten().collect();
+        Connectivity::evaluate(&links, group, self.node, |node| {
+            !self.leader.membership.is_voter(node)
+        })
+    }
+}
+
+/// The result of probing the ports of `target` from `source`.
+#[derive(Clone, Debug)]
+struct Link {
+    source: NodeId,
+    target: NodeId,
+    verdict: Verdict,
+}
+
+/// The nodes of a group that can elect each other.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Connectivity {
+    /// Nodes whose ports were reached, and among which no probe has failed.
+    pub(crate) connected: BTreeSet<NodeId>,
+    /// One reason for each node of the group that is missing from `connected`.
+    pub(crate) problems: Vec<String>,
+}
+
+impl Connectivity {
+    /// Drops the node with the most failed links from `group`, until no failed link is left. In a
+    /// tie, drops a new voter, or else the target of the link.
+    fn evaluate(
+        links: &[Link],
+        group: &BTreeSet<NodeId>,
+        observer: NodeId,
+        is_new: impl Fn(NodeId) -> bool,
+    ) -> Self {
+        let mut connected = group.clone();
+        let mut problems = Vec::new();
+        loop {
+            let failed: Vec<(&Link, &String)> = links
+                .iter()
+                .filter(|link| connected.contains(&link.source) && connected.contains(&link.target))
+                .filter_map(|link| Some((link, link.failure()?)))
+                .collect();
+            let involving = |node: NodeId| {
+                failed.iter().filter(move |(link, _)| link.source == node || link.target == node)
+            };
+            let worst = connected.iter().copied().max_by_key(|node| {
+                let is_target = failed.iter().any(|(link, _)| link.target == *node);
+                (involving(*node).count(), is_new(*node), is_target)
+            });
+            let Some(worst) = worst else { break };
+            let clearest = involving(worst).min_by_key(|(link, _)| link.target != worst);
+            let Some((_, why)) = clearest else { break };
+            problems.push((*why).clone());
+            connected.remove(&worst);
+        }
+        connected.retain(|node| {
+            let mut incoming = links.iter().filter(|link| link.target == *node);
+            // If all other nodes run an older release, nobody can probe the observer.
+            if *node == observer || incoming.clone().any(|link| link.verdict == Verdict::Passed) {
+                return true;
+            }
+            let why = incoming.find_map(Link::failure).cloned();
+            problems
+                .push(why.unwrap_or_else(|| format!("the ports of {node} could not be tested")));
+            false
+        });
+        problems.sort();
+        Self { connected, problems }
+    }
+}
+
+impl Link {
+    fn failure(&self) -> Option<&String> {
+        match &self.verdict {
+            Verdict::Failed(why) => Some(why),
+            Verdict::Passed | Verdict::Unknown => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Evaluates probes of `group` from all of n1 to n4. n1 is the observer, and n4 is new.
+    fn evaluate(group: &[u32], verdict: impl Fn(u32, u32) -> Option<bool>) -> (Vec<u32>, String) {
+        let mut links = Vec::new();
+        for source in 1..=4 {
+            for target in group.iter().copied().filter(|target| *target != source) {
+                let verdict = match verdict(source, target) {
+                    Some(true) => Verdict::Passed,
+                    Some(false) => Verdict::Failed(format!("{source}>{target}")),
+                    None => Verdict::Unknown,
+                };
+                links.push(Link {
+                    source: NodeId::new(source),
+                    target: NodeId::new(target),
+                    verdict,
+                });
+            }
+        }
+        let group = group.iter().copied().map(NodeId::new).collect();
+        let result = Connectivity::evaluate(&links, &group, NodeId::new(1), |node| node.get() == 4);
+        (result.connected.iter().map(|node| node.get()).collect(), result.problems.join(" "))
+    }
+
+    #[test]
+    fn only_the_node_behind_a_firewall_is_dropped() {
+        let all = [1, 2, 3, 4];
+        assert_eq!(evaluate(&all, |_, _| Some(true)), (vec![1, 2, 3, 4], String::new()));
+        assert_eq!(evaluate(&all, |_, to| Some(to != 2)), (vec![1, 3, 4], "1>2".to_owned()));
+        let no_datagrams = |from, to| Some(from != 2 && to != 2);
+        assert_eq!(evaluate(&all, no_datagrams), (vec![1, 3, 4], "1>2".to_owned()));
+    }
+
+    #[test]
+    fn a_new_voter_must_also_reach_the_others() {
+        let one_link = |from, to| Some((from, to) != (4, 2));
+        assert_eq!(evaluate(&[1, 2, 3, 4], one_link), (vec![1, 2, 3], "4>2".to_owned()));
+    }
+
+    #[test]
+    fn an_observer_outside_the_group_matters_only_if_nobody_else_can_probe() {
+        assert_eq!(evaluate(&[2, 3], |from, _| Some(from != 1)).0, [2, 3]);
+        let old_nodes = |from, to| (from == 1).then_some(to != 3);
+        assert_eq!(evaluate(&[2, 3], old_nodes), (vec![2], "1>3".to_owned()));
+        assert_eq!(evaluate(&[1, 2], |_, _| None).0, [1]);
+    }
+}

@@ -1,0 +1,116 @@
+//! While a change of the voters is running, lets the future voters probe each other, and reports
+//! the result to the core. The change waits for this report.
+
+use crate::admin::connectivity::{Connectivity, Observer, Verdict, probe_all};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::mpsc::{Receiver, TryRecvError, channel};
+use std::thread;
+use zabkeeper_core::replica::Replica;
+use zabkeeper_core::store::Tree;
+use zabkeeper_core::words::{Instant, Micros, NodeId, Txid};
+use zabkeeper_core::zab::{Status, TargetRole};
+use zabkeeper_proto::DiagnosticTarget;
+
+/// Interval at which the leader checks whether more future voters can be probed.
+const CHECK_INTERVAL: Micros = Micros::millis(50);
+/// Pause between two rounds of probes among the same nodes.
+const ROUND_PAUSE: Micros = Micros::millis(1_000);
+
+/// A new voter needs some time to notice that it was added. If it is still absent after this time,
+/// the leader probes it, to tell the operator which of its addresses does not answer.
+const ABSENCE_GRACE: Micros = Micros::millis(3_000);
+
+/// The probes of a leader for its running change.
+#[derive(Default)]
+pub(super) struct ChangeGate {
+    /// The membership version and the nodes of the latest round.
+    subject: (Txid, BTreeSet<NodeId>),
+    subject_since: Instant,
+    running_round: Option<Receiver<Connectivity>>,
+    next_check: Instant,
+    next_round: Instant,
+    /// The failed probes of the last complete round.
+    pub(super) problems: Vec<String>,
+}
+
+impl ChangeGate {
+    /// Takes the result of a round of probes, or starts the next round. `address` is this node's
+    /// client port.
+    pub(super) fn advance(
+        &mut self,
+        replica: &mut Replica<Tree>,
+        address: SocketAddr,
+        now: Instant,
+    ) {
+        if let Some(round) = &self.running_round {
+            match round.try_recv() {
+                Err(TryRecvError::Empty) => return,
+                Err(TryRecvError::Disconnected) => {}
+                Ok(result) => self.report(replica, result),
+            }
+            self.running_round = None;
+            self.next_round = now.after(ROUND_PAUSE);
+        }
+        if now < self.next_check {
+            return;
+        }
+        self.next_check = now.after(CHECK_INTERVAL);
+        let leader = replica.node().status();
+        let subject = (leader.membership.version(), ready_future_voters(&leader));
+        if subject == self.subject && now < self.next_round {
+            return;
+        }
+        let group = subject.1.clone();
+        if subject != self.subject {
+            self.subject = subject;
+            self.subject_since = now;
+        }
+        let is_overdue = now.since(self.subject_since) >= ABSENCE_GRACE;
+        let observer = Observer { node: leader.node, address: address.to_string(), leader };
+        let (sender, receiver) = channel();
+        let round = move || {
+            let mut result = observer.connectivity(&group);
+            if is_overdue {
+                result.problems.extend(probe_absent_new_voters(&observer));
+            }
+            // An error means that the change has ended, or that this node no longer leads.
+            let _ = sender.send(result);
+        };
+        // If the thread cannot start, the channel is closed, and the next round tries again.
+        let _ = thread::Builder::new().name("probe round".to_owned()).spawn(round);
+        self.running_round = Some(receiver);
+    }
+
+    fn report(&mut self, replica: &mut Replica<Tree>, result: Connectivity) {
+        for problem in result.problems.iter().filter(|it| !self.problems.contains(it)) {
+            log::warn!("{}: {problem}; check the address and the firewalls", replica.node().id());
+        }
+        self.problems = result.problems;
+        replica.report_reachable(self.subject.0, result.connected);
+    }
+}
+
+/// Probes the new voters that are not connected to the leader, and returns the failures.
+fn probe_absent_new_voters(observer: &Observer) -> Vec<String> {
+    let members = &observer.leader.membership;
+    let target = |node: NodeId| {
+        let is_new = members.changes().targets.get(&node) == Some(&TargetRole::Voter);
+        let member = members.members().get(&node).filter(|_| is_new)?;
+        Some(DiagnosticTarget::Ports(node, member.addresses.clone()))
+    };
+    let targets = observer.leader.absent().into_iter().filter_map(target).collect();
+    let verdicts = probe_all(observer.node, &observer.address, targets);
+    verdicts.into_iter().filter_map(Verdict::into_failure).collect()
+}
+
+/// The future voters that are connected, and whose logs contain the change. Others might not know
+/// all new nodes yet, and would not answer their probes.
+fn ready_future_voters(leader: &Status) -> BTreeSet<NodeId> {
+    let version = leader.membership.version();
+    let has_change = |node: &NodeId| {
+        let mut followers = leader.followers.iter().filter(|it| it.node == *node && it.ready);
+        *node == leader.node || followers.any(|it| it.lag == 0 || it.matched >= version)
+    };
+    leader.membership.finish_change(version).voters().filter(has_change).collect()
+}

@@ -1,0 +1,239 @@
+//! Joins a running ensemble. A node without data waits until an operator adds it with `zabkeeper
+//! member add`. Until then, it answers only requests for its addresses and the id of its data
+//! directory. A learner can add itself, because learners do not count towards a quorum.
+
+mod identity;
+mod listener;
+mod polling;
+
+pub(super) use identity::{forget, pending};
+
+use super::{Sockets, StartError};
+use crate::admin::{Admin, AdminError, explain_refusal};
+use crate::config::ServerConfig;
+use crate::{net, storage};
+use identity::DirectoryIds;
+use polling::{JoinPoller, REQUEST_TIMEOUT};
+use std::collections::BTreeMap;
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use std::{io, thread};
+use zabkeeper_core::words::{ChangeId, Incarnation, NodeId};
+use zabkeeper_core::zab::{
+    Addresses, AdminRequest, ChangeRequest, ChangeStep, Member, MemberKind, Membership, Status,
+    TargetRole,
+};
+
+/// Time limit for finding out whether another node runs at a former address of this one.
+const ORIGINAL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A node that waits to be added to an ensemble. Its sockets are bound.
+#[derive(Debug)]
+pub struct Joining {
+    config: ServerConfig,
+    sockets: Sockets,
+    endpoints: Vec<String>,
+    ids: DirectoryIds,
+    /// True if the node adds itself as a learner.
+    learner: bool,
+    /// Prevents other nodes from using the data directory.
+    _lock: storage::Lock,
+}
+
+impl Joining {
+    /// Prepares a node to join the ensemble that serves clients at `endpoints`. `config` must
+    /// contain the node as its only member. If the node has already joined, returns the
+    /// configuration as the inner `Err`. The node can then start normally.
+    pub fn prepare(
+        mut config: ServerConfig,
+        endpoints: Vec<String>,
+    ) -> Result<Result<Self, ServerConfig>, StartError> {
+        config.data_dir = storage::absolute(config.data_dir);
+        if storage::keep_used(&config.data_dir)? {
+            return Ok(Err(config));
+        }
+        let sockets = Sockets::bind(&config)?;
+        let dir = &config.data_dir;
+        let stored = pending(dir)?;
+        if stored.is_none() {
+            storage::private_dir(dir).map_err(directory_error)?;
+        }
+        let lock = storage::Lock::take(dir)?;
+        let address = config.membership.members().get(&config.node).map_or("", Member::message);
+        let ids = DirectoryIds::prepare(dir, stored, address).map_err(directory_error)?;
+        Ok(Ok(Self { config, sockets, endpoints, ids, learner: false, _lock: lock }))
+    }
+
+    /// Makes the node add itself as a learner, without an operator.
+    #[must_use]
+    pub fn as_learner(self) -> Self {
+        Self { learner: true, ..self }
+    }
+
+    /// The node's address for clients, at which `zabkeeper member add` finds the node.
+    pub fn request_addr(&self) -> &str {
+        &self.config.request_addr
+    }
+
+    /// Waits until the node is a member. Returns what [`Server::start_with_sockets`] needs.
+    ///
+    /// [`Server::start_with_sockets`]: super::Server::start_with_sockets
+    pub fn wait(self) -> Result<(ServerConfig, Sockets), StartError> {
+        let done = AtomicBool::new(false);
+        let listener = self.sockets.requests().map(TcpListener::try_clone);
+        let listener = listener.transpose().map_err(StartError::thread)?;
+        if let Some(listener) = &listener {
+            listener.set_nonblocking(true).map_err(StartError::thread)?;
+        }
+        let admission = thread::scope(|scope| {
+            if let Some(listener) = &listener {
+                scope.spawn(|| listener::serve(listener, &self.status(), &done));
+            }
+            let admission = self.wait_for_admission();
+            done.store(true, Ordering::Relaxed);
+            admission
+        })?;
+        if admission.directory != self.ids.current {
+            identity::choose(&self.config.data_dir, admission.directory)
+                .map_err(directory_error)?;
+        }
+        let (mut config, mut sockets) = (self.config, self.sockets);
+        sockets.joined_with = config.membership.members().get(&config.node).cloned();
+        config.node = admission.node;
+        config.core.node = admission.node;
+        config.membership = admission.members;
+        Ok((config, sockets))
+    }
+
+    /// Polls the ensemble until its committed membership contains this node.
+    fn wait_for_admission(&self) -> Result<Admission, StartError> {
+        let mut poller = JoinPoller::start(&self.other_endpoints()).map_err(StartError::thread)?;
+        let change = ChangeId::new(rand::random::<u64>() >> 16);
+        let mut last_refusal = None;
+        let mut was_unanswered = false;
+        loop {
+            if let Some(addresses) = poller.conflict() {
+                return Err(StartError::AmbiguousJoin(addresses));
+            }
+            let newest = poller.memberships().map(|(_, it)| it).max_by_key(|it| it.version());
+            if let Some(admission) = newest.and_then(|members| self.find_admission(members)) {
+                return Ok(admission);
+            }
+            if self.learner
+                && newest.is_some()
+                && let Err(error) = self.add_learner(change)
+                && last_refusal.as_ref() != Some(&error)
+            {
+                log::warn!("the ensemble has not added this node yet: {error}");
+                last_refusal = Some(error);
+            }
+            let failures = poller.failures();
+            if let Some(failures) = failures.as_ref().filter(|_| !was_unanswered) {
+                log::warn!(
+                    "no address in Join answers, so this node cannot learn whether it was added \
+                     ({failures}). Join and --join need the client address (RequestAddr) of a \
+                     running member: check the hosts and ports"
+                );
+            }
+            was_unanswered = failures.is_some();
+            poller.wait();
+        }
+    }
+
+    /// The addresses in `Join`, without this node's own. But if `Join` contains no other address,
+    /// all nodes share this one, and a request may reach another node.
+    fn other_endpoints(&self) -> Vec<String> {
+        let own = &self.config.request_addr;
+        let others: Vec<String> = self.endpoints.iter().filter(|it| *it != own).cloned().collect();
+        if others.is_empty() { vec![own.clone()] } else { others }
+    }
+
+    /// Finds this node among the members.
+    fn find_admission(&self, members: &Arc<Membership>) -> Option<Admission> {
+        members.members().iter().find_map(|(node, member)| {
+            let directory = member.incarnation?;
+            let is_own = directory == self.ids.current
+                || self.ids.former.contains(&directory) && self.may_continue_as(member);
+            is_own.then(|| Admission { node: *node, directory, members: Arc::clone(members) })
+        })
+    }
+
+    /// True if this node has moved since it was added as `member`. False if its data directory is a
+    /// copy, and the original was added: then the original runs, or has become a voter.
+    fn may_continue_as(&self, member: &Member) -> bool {
+        member.message() == self.own_addresses().get(Addresses::MESSAGE)
+            || member.kind == MemberKind::Learner
+                && net::connect(member.message(), ORIGINAL_TIMEOUT).is_err()
+    }
+
+    /// Asks the leader to add this node as a learner.
+    fn add_learner(&self, id: ChangeId) -> Result<(), AdminError> {
+        let mut admin = Admin::new(self.endpoints.clone(), REQUEST_TIMEOUT);
+        let leader = admin.leader()?;
+        if self.find_admission(&leader.membership).is_some() {
+            return Ok(());
+        }
+        let addresses = self.own_addresses();
+        let mut steps = Vec::new();
+        if let Some(node) = predecessor(&leader, &addresses) {
+            steps.push(ChangeStep::SetRole { node, role: TargetRole::Removed });
+        }
+        let directory = self.ids.current;
+        steps.push(ChangeStep::Add { directory, addresses, kind: MemberKind::Learner });
+        let request = ChangeRequest { id, base: leader.membership.version(), steps: steps.clone() };
+        admin.execute(&AdminRequest::Change(request)).map_err(|error| match error {
+            AdminError::Refused(why) => {
+                AdminError::Refused(explain_refusal(why, &leader.membership, &steps))
+            }
+            error => error,
+        })
+    }
+
+    fn own_addresses(&self) -> Addresses {
+        let own = self.config.membership.members().get(&self.config.node);
+        let mut addresses = own.map(|member| member.addresses.clone()).unwrap_or_default();
+        addresses.set(Addresses::REQUEST, self.config.request_addr.clone());
+        addresses
+    }
+
+    /// A status whose only member is this node, with its addresses and the id of its data
+    /// directory.
+    fn status(&self) -> Status {
+        let (node, directory) = (self.config.node, self.ids.current);
+        let own = Member {
+            kind: MemberKind::Voter,
+            addresses: self.own_addresses(),
+            incarnation: Some(directory),
+            life: None,
+        };
+        Status::initial(
+            node,
+            directory,
+            Arc::new(Membership::initial(BTreeMap::from([(node, own)]))),
+        )
+    }
+}
+
+/// A membership that contains the waiting node.
+struct Admission {
+    node: NodeId,
+    directory: Incarnation,
+    members: Arc<Membership>,
+}
+
+/// An absent learner with these addresses: usually this node, before it lost its data directory. No
+/// quorum depends on a learner, so the node may replace it without an operator.
+fn predecessor(leader: &Status, addresses: &Addresses) -> Option<NodeId> {
+    leader.absent().into_iter().find(|node| {
+        leader.membership.members().get(node).is_some_and(|member| {
+            member.kind == MemberKind::Learner
+                && member.message() == addresses.get(Addresses::MESSAGE)
+        })
+    })
+}
+
+fn directory_error(error: io::Error) -> StartError {
+    StartError::System { what: "prepare the data directory", error }
+}

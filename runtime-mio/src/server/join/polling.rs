@@ -1,0 +1,100 @@
+//! Polls the addresses in `Join` for the members. Each address has its own thread, so that a dead
+//! one delays no other.
+
+use crate::admin::cause;
+use crate::client::{Calls, Client, ClientError, ClientOptions};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::{Duration, Instant};
+use std::{io, thread};
+use zabkeeper_core::words::RefuseReason;
+use zabkeeper_core::zab::Membership;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// Time limit for one request to the ensemble. It allows for slow connections to distant nodes.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum time to wait for the first reply of every address, which shows whether all of them
+/// belong to one ensemble.
+const FIRST_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The members that a node has reported, or the reason why it has not answered.
+type Reply = Result<Arc<Membership>, String>;
+
+/// The threads end after this value has been dropped.
+pub(super) struct JoinPoller {
+    replies: Receiver<(String, Reply)>,
+    latest: BTreeMap<String, Reply>,
+}
+
+impl JoinPoller {
+    /// Starts the threads, and waits for their first replies.
+    pub(super) fn start(endpoints: &[String]) -> io::Result<Self> {
+        let (sender, replies) = channel();
+        for endpoint in endpoints {
+            let (endpoint, sender) = (endpoint.clone(), sender.clone());
+            thread::Builder::new()
+                .name("join".to_owned())
+                .spawn(move || poll(&endpoint, &sender))?;
+        }
+        let mut latest = BTreeMap::new();
+        let deadline = Instant::now() + FIRST_REPLY_TIMEOUT;
+        while let Some(silent) = endpoints.iter().find(|it| !latest.contains_key(*it)) {
+            let reply = replies.recv_timeout(deadline.saturating_duration_since(Instant::now()));
+            let (endpoint, reply) =
+                reply.unwrap_or_else(|_| (silent.clone(), Err("no answer".to_owned())));
+            latest.insert(endpoint, reply);
+        }
+        Ok(Self { replies, latest })
+    }
+
+    /// Waits for the next replies.
+    pub(super) fn wait(&mut self) {
+        self.latest.extend(self.replies.recv().ok());
+        self.latest.extend(self.replies.try_iter());
+    }
+
+    /// The latest membership from each address at which a member of an ensemble answers.
+    pub(super) fn memberships(&self) -> impl Iterator<Item = (&str, &Arc<Membership>)> {
+        let answers =
+            self.latest.iter().filter_map(|(at, it)| Some((at.as_str(), it.as_ref().ok()?)));
+        answers.filter(|(_, members)| members.cluster().is_some())
+    }
+
+    /// Two addresses at which members of different ensembles answer.
+    pub(super) fn conflict(&self) -> Option<[String; 2]> {
+        let mut memberships = self.memberships();
+        let (first, members) = memberships.next()?;
+        let (second, _) = memberships.find(|(_, other)| other.cluster() != members.cluster())?;
+        Some([first.to_owned(), second.to_owned()])
+    }
+
+    /// The reason for each address, if none of them answers.
+    pub(super) fn failures(&self) -> Option<String> {
+        let failure = |(endpoint, reply): (&String, &Reply)| {
+            Some(format!("{endpoint}: {}", reply.as_ref().err()?))
+        };
+        let failures: Option<Vec<String>> = self.latest.iter().map(failure).collect();
+        Some(failures?.join("; "))
+    }
+}
+
+fn poll(endpoint: &str, replies: &Sender<(String, Reply)>) {
+    let mut fail_fast = true;
+    loop {
+        let mut options = ClientOptions::new(vec![endpoint.to_owned()]);
+        options.timeout = REQUEST_TIMEOUT;
+        options.fail_fast = fail_fast;
+        let status = Client::connect(options).and_then(|mut client| client.status());
+        // After a quick failure, let the client retry: it allows more time for each new attempt.
+        fail_fast = status.is_ok() || !fail_fast;
+        let reply = status.map(|status| status.membership).map_err(|error| match error {
+            ClientError::Refused(RefuseReason::NoLeader) => "not a member yet".to_owned(),
+            error => cause(&error),
+        });
+        if replies.send((endpoint.to_owned(), reply)).is_err() {
+            return;
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+}
