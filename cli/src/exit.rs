@@ -76,7 +76,7 @@ impl From<ClientError> for Failure {
             ClientError::Invalid(_) | ClientError::MixedEnsembles(_) | _ => INVALID,
         };
         if let ClientError::Unreachable(_) = error {
-            let hint = "with --endpoints. To try Zabkeeper, run `zabkeeper dev`";
+            let hint = "with --endpoints; `zabkeeper dev` starts nodes for a trial";
             return Self::new(code, format_args!("{error} {hint}"));
         }
         Self::new(code, error)

@@ -44,7 +44,7 @@ pub(super) fn lock(args: &HoldArgs) -> Result<(), Failure> {
     let held = Held::new(args)?;
     let job = Job::new(&args.program)?;
     let mut lock = held.acquire(args.wait)?;
-    if let Err(failure) = job.start(&held.options.endpoints, &held.path, Some(&lock)) {
+    if let Err(failure) = job.start(&held.endpoints(), &held.path, Some(&lock)) {
         return held.give_back(lock, failure);
     }
     match held.run(&job, &mut lock) {
@@ -64,7 +64,7 @@ pub(super) fn elect(args: &HoldArgs) -> Result<(), Failure> {
     loop {
         let mut lock = held.acquire(args.wait)?;
         output::say(format_args!("zabkeeper: elected, with token {}", lock.token()));
-        if let Err(failure) = job.start(&held.options.endpoints, &held.path, Some(&lock)) {
+        if let Err(failure) = job.start(&held.endpoints(), &held.path, Some(&lock)) {
             return held.give_back(lock, failure);
         }
         let ended = held.run(&job, &mut lock);
@@ -93,7 +93,7 @@ pub(super) fn register(args: &RegisterArgs) -> Result<(), Failure> {
     // Try once before the service starts, so that it usually finds its key. The loop below repeats
     // a failed attempt, and reports the reason.
     let mut first_attempt = held.acquire_while(|_| false).ok().flatten();
-    if let Err(failure) = job.start(&held.options.endpoints, &held.path, None) {
+    if let Err(failure) = job.start(&held.endpoints(), &held.path, None) {
         return match first_attempt {
             Some(lock) => held.give_back(lock, failure),
             None => Err(failure),
@@ -204,6 +204,13 @@ impl Held {
         let (session, release) = (args.program.session, args.program.connect.timeout);
         let cache = MemberCache::new();
         Ok(Self { path, value: value.into(), options, cache, reach, session, release })
+    }
+
+    /// The endpoints for the command. They include new members, because all original nodes may have
+    /// been replaced while this program waited for the key.
+    fn endpoints(&self) -> Vec<String> {
+        let original = &self.options.endpoints;
+        [original.clone(), self.cache.new_members(original)].concat()
     }
 
     /// Like [`Lock::acquire_while`], but first waits until the ensemble answers a read. Each read

@@ -45,10 +45,10 @@ fn running_programs_follow_a_quick_replacement_of_all_nodes() {
     simple.set("app", "old").unwrap();
     let mut watch = simple.watch("app").unwrap();
     assert!(watch.any(|event| event == Ok(kv::Event::Complete)));
-    let elect =
-        ["elect", "leader", "--endpoints", &endpoint, "--", "sh", "-c", "echo elected; exec cat"];
+    let job = "echo $ZABKEEPER_ENDPOINTS; exec cat";
+    let elect = ["elect", "leader", "--endpoints", &endpoint, "--", "sh", "-c", job];
     let candidate = Process::start(zabkeeper(&elect).stderr(Stdio::null()));
-    candidate.line(|line| line == "elected");
+    candidate.line(|line| line == endpoint);
 
     accept(&endpoint, &["member", "add", &new.address]);
     accept(&endpoint, &["member", "remove", "n1", "n2", "n3"]);
@@ -62,5 +62,5 @@ fn running_programs_follow_a_quick_replacement_of_all_nodes() {
     assert!(simple.try_lock("lock", Duration::ZERO).unwrap().is_some());
     // To be elected again, the command needs new connections.
     until("the key is deleted", || simple.delete("leader").is_ok());
-    candidate.line(|line| line == "elected");
+    candidate.line(|line| line == format!("{endpoint},{}", new.address));
 }
