@@ -323,4 +323,16 @@ pub enum Mutant {
     AdmitAllSteps,
     /// M163: a reply overtakes a change that a watch of the same connection has not reported.
     ReplyBeforeChange,
+    /// M180: a session that has sent a keepalive loses its timer at the leader, and never expires.
+    DropRenewedTimer,
+    /// M181: keys that were set before a replica started never expire while this replica leads.
+    KeepInheritedKeys,
+    /// M182: the leader adds keys that have not expired yet to a batch of deletions.
+    FillBatchEarly,
+    /// M183: small requests wait for memory behind large ones.
+    ReserveStrictlyInOrder,
+    /// M184: a node starts recursive deletes regardless of how many are in progress.
+    AdmitAllDeletes,
+    /// M185: a follower that joins a leader passes on its waiting requests before their keepalives.
+    ReportAfterRequests,
 }

@@ -2,6 +2,8 @@
 //! while its node leads, and the core reports a change before it answers any read that shows this
 //! change.
 
+mod rejoining;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use zabkeeper_core::replica::{App, ClientRequest, Input, LoadError, News, Request};

@@ -8,7 +8,7 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use zabkeeper_core::store::{
-    Answer, CLEAR_NODES, Command, CommandError, DELETE_NODES, Op, Path, Query,
+    Answer, CLEAR_NODES, Command, CommandError, DELETE_NODES, Op, Parents, Path, Query, Step, Txn,
 };
 use zabkeeper_core::words::{End, Micros, ReadLevel, RefuseReason, Revision};
 use zabkeeper_runtime_mio::client::{Calls, Client, ClientError, ClientOptions};
@@ -139,6 +139,59 @@ fn incomplete_requests_stay_within_the_memory_limit() {
     ));
     assert!(ensemble.count(0, "client.greedy") > 0);
     drop(half);
+    ensemble.stop();
+}
+
+#[test]
+fn small_requests_do_not_wait_for_slow_uploads() {
+    let ensemble = Ensemble::start(1, |config| {
+        config.net.clients_memory = 8 << 20;
+        config.net.client_stall = Micros::millis(600_000);
+    });
+    let addr = ensemble.addrs[0].request;
+    ensemble.set(0, "dir/a", b"v");
+    let whole = request(1, set("k", &vec![1; 1 << 20]));
+    let mut uploads: Vec<Wire> = (0..12).map(|_| Wire::connect(addr)).collect();
+    for upload in &mut uploads {
+        // The reply shows that the node has read the beginning of the upload too.
+        let bytes = [&request(0, Op::Status), &whole[..100]].concat();
+        upload.stream.write_all(&bytes).unwrap();
+        upload.receive();
+    }
+    let path = Path::parse("dir").unwrap();
+    let query = Query::List { path, recursive: false, after: None, limit: 10_000, values: true };
+    let list = Op::Read { query, level: ReadLevel::Linearizable };
+    let mut other = Wire::connect(addr);
+    for op in [list.clone(), set("dir/b", &[1; 8 << 10]), list] {
+        assert!(matches!(other.ask(1, op), End::Done { .. }));
+    }
+    assert_eq!(ensemble.count(0, "client.greedy") + ensemble.count(0, "client.unfinished"), 0);
+    drop(uploads);
+    ensemble.stop();
+}
+
+#[test]
+fn large_recursive_deletes_start_one_after_another() {
+    let ensemble = Ensemble::start(1, |_| ());
+    let mut wire = Wire::connect(ensemble.addrs[0].request);
+    let top = Path::parse("big").unwrap();
+    let transact = |then| Op::Write(Command::Transact(Txn { then, ..Txn::default() }));
+    let create = |number: u32| Step::Set {
+        path: top.child(&number.to_string()).unwrap(),
+        value: Vec::new().into(),
+        parents: Parents::Make,
+    };
+    ensemble.set(0, "big", b"");
+    assert!(matches!(wire.ask(1, transact((0..5_000).map(create).collect())), End::Done { .. }));
+    // The second step fails, so the deletion can be repeated.
+    let failing = transact(vec![Step::Delete { path: top, recursive: true }; 2]);
+    let requests = [request(2, failing.clone()), request(3, failing), request(4, Op::Status)];
+    wire.stream.write_all(&requests.concat()).unwrap();
+    let [first, _, status] = [(); 3].map(|()| match wire.receive().end {
+        End::Done { revision, .. } => revision,
+        other => panic!("{other:?}"),
+    });
+    assert!(status >= first, "the node read on before it had applied the first transaction");
     ensemble.stop();
 }
 

@@ -154,6 +154,10 @@ pub trait App: Clone + fmt::Debug {
     /// keepalive.
     fn keep_alive(&self, _signs: &mut Self::Signs, _now: Now, _session: SessionId) {}
 
+    /// Called regularly while this node follows a leader and has caught up with it. The application
+    /// can start the timers that it will need if the node becomes the leader.
+    fn update_timers(&self, _signs: &mut Self::Signs, _now: Now) {}
+
     /// Returns the keepalives that this node must report to its leader. `all` is true in the first
     /// call for a new leader, which needs the keepalives from all clients. If they do not fit into
     /// one report, the following calls return the rest.

@@ -20,14 +20,17 @@ use crate::words::{
     SessionId, Ticket, Txid,
 };
 use crate::zab::{
-    Actions, Config, Event, Knows, Node, Obstacle, Position, ProbeResult, Recovered, RestoreError,
-    Status, Submission, Upcall,
+    Actions, Config, Event, Knows, Message, Node, Obstacle, Position, ProbeResult, Recovered,
+    RestoreError, Status, Submission, Upcall,
 };
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::mem;
 use incoming::Incoming;
 use twins::Twins;
+
+/// Limits the reports of keepalives in one step, in case an application always has another one.
+const MAX_REPORTS_PER_STEP: usize = 256;
 
 /// A consensus node together with its application.
 #[derive(Clone, Debug)]
@@ -66,8 +69,8 @@ pub struct Replica<A: App> {
     /// must be called again.
     reign: Option<(A::Reign, Option<Instant>)>,
     /// True once this node serves clients, and the application has applied the backlog of committed
-    /// entries. Until then, the application proposes and reports nothing, because its state is too
-    /// old.
+    /// entries. Until then, the application proposes nothing and starts no timers, because its
+    /// state is too old.
     caught_up: bool,
     /// The keepalives from this node's clients, and the connection on which all of them were last
     /// reported to a leader.
@@ -138,6 +141,13 @@ impl<A: App> Replica<A> {
                     Event::Forget(tickets) => Event::Forget(self.forget(tickets)),
                     event => event,
                 };
+                // UP-TO-DATE makes the node pass the waiting requests to the leader, which must
+                // receive their keepalives first.
+                if let Event::Received { conn, msg: Message::UpToDate { .. } } = &event
+                    && self.node.is_leader_conn(*conn)
+                {
+                    planted!(ReportAfterRequests, self.queue_reports(now, *conn) => ());
+                }
                 self.node.handle(now, event, &mut actions);
             }
             Input::Requests(requests) => self.request(now, requests, &mut actions),
@@ -367,12 +377,19 @@ impl<A: App> Replica<A> {
 
     /// Reports the keepalives from this node's clients to the leader, while this node follows.
     fn report(&mut self, now: Now) {
-        let leader = self.node.follows();
-        if self.caught_up && leader.is_some() {
-            let all = mem::replace(&mut self.signs.1, leader) != leader;
-            if let Some(report) = self.app.report(&mut self.signs.0, now, all) {
-                self.node.report(report);
-            }
+        let Some(leader) = self.node.follows() else { return };
+        if self.caught_up {
+            self.app.update_timers(&mut self.signs.0, now);
+        }
+        self.queue_reports(now, leader);
+    }
+
+    /// Queues all keepalives that the leader at the other end of `leader` has not received.
+    fn queue_reports(&mut self, now: Now, leader: ConnId) {
+        for _ in 0..MAX_REPORTS_PER_STEP {
+            let all = self.signs.1.replace(leader) != Some(leader);
+            let Some(report) = self.app.report(&mut self.signs.0, now, all) else { return };
+            self.node.report(report);
         }
     }
 

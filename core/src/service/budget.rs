@@ -1,7 +1,9 @@
 //! Memory budget of all client connections.
 //!
 //! Large requests and pages of listings must reserve memory in advance. Reservations are granted in
-//! the order in which they are requested.
+//! the order in which they are requested, up to three quarters of the budget. Slow clients can
+//! occupy this memory for a long time, so a reservation that is small compared to the remaining
+//! memory may *overtake* the others.
 //!
 //! Replies that are not encoded yet are counted separately, since they usually share the memory of
 //! their values with the replicated state.
@@ -9,13 +11,17 @@
 /// Size in bytes up to which requests and replies need no reservation, even while memory is short.
 pub(super) const SMALL: usize = 4 << 10;
 
+/// A reservation that overtakes others gets at most `1 / OVERTAKING_DIVISOR` of the remaining
+/// memory. So however many reservations of one size there are, there is memory for smaller ones.
+const OVERTAKING_DIVISOR: usize = 8;
+
 /// Memory that a connection uses, in bytes, and its transactions in progress.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Charge {
     /// Total memory that is used or reserved. Does not include replies that are not encoded yet.
     pub(super) used: usize,
-    /// Part of `used` that is reserved for large data, or occupied by requests that wait for the
-    /// disk.
+    /// Part of `used` that is reserved without overtaking, or occupied by requests that wait for
+    /// other writes.
     pub(super) reserved: usize,
     /// Part of `used` that encoded replies occupy until the clients have read them.
     pub(super) unsent: usize,
@@ -25,6 +31,8 @@ pub(super) struct Charge {
     pub(super) replies: usize,
     /// Number of checks and steps in unanswered transactions, or 0 if they are few.
     pub(super) steps: usize,
+    /// Number of keys that unanswered costly writes touch, or 0 if they are few.
+    pub(super) keys: usize,
 }
 
 /// The memory budget and its current use, in bytes.
@@ -51,12 +59,19 @@ impl Budget {
         all.watches = all.watches - before.watches + now.watches;
         all.replies = all.replies - before.replies + now.replies;
         all.steps = all.steps - before.steps + now.steps;
+        all.keys = all.keys - before.keys + now.keys;
     }
 
     /// Number of bytes that are free for large data. A quarter of the budget is kept for small
     /// requests.
     pub(super) const fn free(&self) -> usize {
         (self.limit - self.limit / 4).saturating_sub(self.used())
+    }
+
+    /// Size in bytes of the largest reservation that may overtake others. An eighth of the budget is
+    /// kept for requests that need no reservation.
+    pub(super) const fn overtaking_bytes(&self) -> usize {
+        (self.limit - self.limit / 8).saturating_sub(self.used()) / OVERTAKING_DIVISOR
     }
 
     /// True if there is enough free memory to encode a reply of this size. For a very large reply,
@@ -77,7 +92,7 @@ impl Budget {
 
     /// True if a watch of this size fits into the quarter of the budget that watches may use.
     pub(super) const fn has_for_watch(&self, bytes: usize) -> bool {
-        self.all.watches + bytes <= self.limit / 4 && !self.is_over()
+        self.all.watches + bytes <= self.limit / 4 && self.used() <= self.limit
     }
 
     /// True if more than half of the budget is used. The node then keeps its buffers small.
@@ -92,8 +107,8 @@ impl Budget {
     }
 
     /// True if the memory usage of the connections, including replies that are not encoded yet,
-    /// exceeds the whole budget. The node then refuses new watches, and closes connections that use
-    /// much memory without progress.
+    /// exceeds the whole budget. The node then closes connections that use much memory without
+    /// progress.
     pub(super) const fn is_over(&self) -> bool {
         self.used() + self.all.replies > self.limit
     }

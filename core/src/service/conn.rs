@@ -30,6 +30,8 @@ pub(super) enum Waits {
     Replies,
     /// The next write waits until the disk has caught up, or until other transactions are done.
     Disk,
+    /// The next write is costly, and waits until other costly writes are done.
+    CostlyWrites,
     /// The connection waits until this number of bytes is reserved for its next request, or for the
     /// reply to that request.
     Memory(usize),
@@ -61,7 +63,7 @@ pub(super) struct Conn {
     pub(super) starved: bool,
     /// The session that last used the connection.
     pub(super) session: Option<SessionId>,
-    /// Time of the last keepalive on this connection.
+    /// Last time at which the node decided whether the connection's data counts as a keepalive.
     pub(super) signed: Instant,
     /// True once a listing has timed out waiting for a leader. Until there is a leader, further
     /// listings are refused immediately.
@@ -78,6 +80,8 @@ pub(super) struct Conn {
     pub(super) incoming: usize,
     /// Memory reserved for a large reply, in bytes.
     pub(super) outgoing: usize,
+    /// True if the last reservation overtook others.
+    pub(super) has_overtaken: bool,
     /// True from the start of a listing until its page is in the send buffer.
     pub(super) lists: bool,
     pub(super) watch_bytes: usize,
@@ -87,6 +91,8 @@ pub(super) struct Conn {
     pub(super) replies: usize,
     /// Number of checks and steps in unanswered transactions.
     pub(super) steps: usize,
+    /// Number of keys that unanswered writes touch beyond those that they name.
+    pub(super) keys: usize,
     /// Moving average of a reply's size, in bytes.
     typical: usize,
     /// Memory usage of the connection, as counted in the memory budget.
@@ -121,6 +127,8 @@ pub(super) struct Open {
     pub(super) bytes: usize,
     /// Number of checks and steps, if the request is a transaction.
     pub(super) steps: usize,
+    /// Number of keys that a write touches beyond those that it names.
+    pub(super) keys: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -151,6 +159,7 @@ impl Conn {
         *if open.end.is_some() { &mut self.replies } else { &mut self.asked } += bytes;
         self.lists |= open.page;
         self.steps += open.steps;
+        self.keys += open.keys;
         self.requests.push_back(Open { bytes, ..open });
         // A refused listing needs no memory for its page.
         if !self.needs_outgoing() {
@@ -170,7 +179,9 @@ impl Conn {
         let bytes = weight(&end);
         let asked = mem::replace(&mut open.bytes, bytes);
         open.end = Some(end);
-        self.steps -= open.steps;
+        let (steps, keys) = (open.steps, open.keys);
+        self.steps -= steps;
+        self.keys -= keys;
         (self.asked, self.replies) = (self.asked - asked, self.replies + bytes);
         self.typical = self.typical - self.typical / 8 + bytes / 8;
         planted!(AnswerAsReady => self.requests.make_contiguous().sort_by_key(|it| it.end.is_none()));
@@ -216,19 +227,23 @@ impl Conn {
         self.ended && self.is_idle() && !self.queued && self.waits == Waits::Nothing
     }
 
-    pub(super) fn charge(&self) -> Charge {
+    pub(super) fn charge(&self, limits: &Limits) -> Charge {
         let next = self.next.as_ref().map_or(0, |asked| asked.bytes);
         let held = self.buffers.max(self.incoming) + self.outgoing;
         // In these cases, the request may depend on others that still need memory. If its own
         // memory counted as reserved, it could block them, and cause a deadlock.
         let is_stuck = matches!(self.waits, Waits::Memory(_) | Waits::State(_) | Waits::Replies);
+        // If overtaking reservations counted, a stream of them could keep a large one waiting
+        // forever.
+        let in_order = if self.has_overtaken { 0 } else { self.incoming + self.outgoing };
         Charge {
             used: held + next + self.asked + self.watch_bytes,
-            reserved: self.incoming + self.outgoing + if is_stuck { 0 } else { next },
+            reserved: in_order + if is_stuck { 0 } else { next },
             unsent: self.backlog,
             watches: self.watch_bytes,
             replies: self.replies,
             steps: if self.steps > FEW_STEPS { self.steps } else { 0 },
+            keys: if self.keys > limits.exempt_keys() { self.keys } else { 0 },
         }
     }
 
@@ -303,12 +318,18 @@ impl Conn {
         ((sent as u128) < enough).then_some(Fault::Stuck)
     }
 
+    /// True if the node does not read the connection because its client has not read any replies
+    /// after the time `since`.
+    pub(super) fn is_blocked_by_client(&self, since: Instant) -> bool {
+        self.waits == Waits::Replies && self.backlog > 0 && !self.due && self.progress <= since
+    }
+
     /// True if the connection uses more than `large` bytes, and has made no progress for `span`
     /// because it waits for its client.
     pub(super) fn hoards(&self, now: Instant, span: Micros, large: usize) -> bool {
         let is_read = self.waits == Waits::Nothing && !self.queued;
         let client = self.window.is_some() && !self.due || self.partial.is_some() && is_read;
-        client && self.uses() > large && now.since(self.progress) > span
+        client && self.uses() > large && now.since(self.progress) >= span
     }
 }
 

@@ -28,13 +28,15 @@ pub struct Limits {
     pub stall: Micros,
     /// Lowest rate, in bytes per second, at which a client must read its replies.
     pub rate: usize,
-    /// Maximum time for a request to arrive completely, after its first bytes were read.
+    /// Maximum time for a request to arrive completely, after its first bytes were read. Also the
+    /// time for which large requests wait for memory before the node closes a slow connection.
     pub request: Micros,
     /// Idle timeout of a connection.
     pub idle: Micros,
     /// Approximate amount of work for clients in one turn of the event loop, measured in small
     /// requests. A lower value reduces the latency of other work, such as replication. Large
-    /// transactions wait while more than twice this number of checks and steps are in progress.
+    /// transactions wait while more than twice this number of checks and steps are in progress. The
+    /// same applies to the keys that recursive deletes touch.
     pub batch: usize,
     /// Backlog of the disk, in bytes, above which new writes must wait. They must also wait while
     /// the pending writes of clients exceed half of this size.
@@ -65,7 +67,18 @@ impl Limits {
         self.buffer / 16
     }
 
-    /// Memory reserved for a page of a listing, in bytes.
+    /// Number of keys that costly writes in progress may touch before further ones must wait.
+    pub(super) const fn costly_keys(&self) -> usize {
+        2 * self.batch
+    }
+
+    /// Number of keys that the unanswered writes of one connection may touch without counting as
+    /// costly.
+    pub(super) const fn exempt_keys(&self) -> usize {
+        self.batch / 2
+    }
+
+    /// Memory reserved for a full page of a listing, in bytes.
     pub(super) fn page(&self) -> usize {
         MAX_PAGE_BYTES.min(self.memory / 6)
     }

@@ -9,9 +9,9 @@
 //! 2. In each turn of the event loop, every connection gets a limited share of the work. Watches
 //!    with a backlog of changes come last.
 //! 3. The node stops reading a connection that has too many unanswered requests, too many unsent
-//!    replies, or a write that waits for the disk or for other large transactions.
+//!    replies, or a write that waits for the disk or for other large or costly writes.
 //! 4. All connections share one memory budget. Large requests and pages of listings must reserve
-//!    memory in advance.
+//!    memory in advance. Small reservations overtake large ones.
 //! 5. Replies are sent in the order of the requests, but watches report changes immediately. If
 //!    there is no memory for the changes, the watch ends, and its client must set it again.
 //! 6. A connection is closed if it is idle, or if its client is too slow. While memory is short,
@@ -38,6 +38,7 @@ mod slots;
 mod testing;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod transport;
 mod watching;
 mod writing;
@@ -55,6 +56,7 @@ use conn::{Conn, Waits};
 use core::mem;
 use core::net::IpAddr;
 use slots::Slots;
+use throttle::WriteThrottle;
 
 /// Number of low bits of a ticket that contain the connection's index in the connection table. The
 /// other bits are a counter.
@@ -79,6 +81,7 @@ pub struct Service {
     reserving: VecDeque<ConnId>,
     /// Connections whose next write waits for the disk, or for other transactions.
     blocked: Vec<ConnId>,
+    throttle: WriteThrottle,
     /// Connections that may have unread requests, each with the time at which it was queued.
     reading: VecDeque<(ConnId, Instant)>,
     /// Connections with something to send.
@@ -97,8 +100,8 @@ pub struct Service {
     /// Time of the last read or write on any connection. [`Service::next_sweep`] uses it to find
     /// out whether deadlines of requests or replies must still be checked.
     active: Instant,
-    /// Time at which the current shortage of memory began. Reset when a connection is closed
-    /// because the shortage has lasted too long.
+    /// Time at which the current shortage of memory began. Reset when the first connection in
+    /// `reserving` gets its memory, or when one is closed because the shortage has lasted too long.
     short_since: Option<Instant>,
     /// Highest revision seen in replies and changes. The node's state has at least this revision.
     applied: Revision,
@@ -147,6 +150,7 @@ impl Service {
         let Some(it) = self.conns.remove(conn) else { return };
         planted!(KeepCharge, self.budget.replace(it.charged, Charge::default()) => ());
         self.controls.retain(|other| *other != conn);
+        self.throttle.abandon(it.charged.keys, self.now);
         if let Some(addr) = it.addr.filter(|_| !it.control) {
             planted!(KeepPlace, self.slots.give_back(addr) => ());
         }
@@ -193,7 +197,8 @@ impl Service {
     /// True if the next turn of the event loop has work to do even without a new event. `load` is
     /// the current backlog.
     pub fn is_busy(&self, load: Load) -> bool {
-        let wakes = !self.blocked.is_empty() && self.admits_all(load);
+        let wakes = !self.blocked.is_empty() && self.admits_all(load)
+            || !self.throttle.waiting.is_empty() && self.admits_costly_writes();
         let asks = self.requests.len() + self.forgotten.len() + self.own.len() > 0;
         let turns = self.reading.len() + self.writing.len() + self.lagging.len() > 0;
         let reports = self.topics.is_busy();
@@ -239,31 +244,52 @@ impl Service {
         self.budget.used()
     }
 
-    /// Grants memory to the connections that wait for it, in order, as long as there is enough
-    /// memory.
+    /// Grants memory to the connections that wait for it: in order as long as there is enough
+    /// memory, and then to those that may overtake the others.
     pub(super) fn reserve(&mut self) {
-        while let Some(conn) = self.reserving.front().copied() {
-            if let Some(it) = self.conns.get_mut(conn) {
-                let (bytes, more) = it.wants();
-                // A reply of any size may be sent once a third of the budget is free. Otherwise, a
-                // very large reply might never be sent.
-                if !(it.starved && self.budget.has(more) || self.budget.may_reserve(more)) {
-                    return;
-                }
-                if mem::take(&mut it.starved) {
-                    it.outgoing = bytes;
-                    self.queue_for_writing(conn);
-                } else if bytes > 0 {
-                    *if it.next.is_some() { &mut it.outgoing } else { &mut it.incoming } = bytes;
-                    // The time limit for receiving the request starts at this point, so it does not
-                    // include the wait for memory.
-                    (it.partial, it.progress) = (None, self.now);
-                    self.resume(conn);
-                }
-                self.settle(conn, None);
+        let mut queue = mem::take(&mut self.reserving);
+        let mut is_first = true;
+        queue.retain(|conn| {
+            let Some(waiter) = self.conns.get(*conn) else { return false };
+            let (bytes, more) = waiter.wants();
+            // A reply of any size may be sent once a third of the budget is free. Otherwise, a very
+            // large reply might never be sent.
+            let fits = waiter.starved && self.budget.has(more) || self.budget.may_reserve(more);
+            let may_overtake = more <= self.budget.overtaking_bytes();
+            planted!(ReserveStrictlyInOrder: may_overtake = false);
+            if is_first && fits {
+                self.short_since = None;
+                self.grant(*conn, bytes, false);
+            } else if may_overtake {
+                self.grant(*conn, bytes, true);
+            } else {
+                is_first = false;
+                return true;
             }
-            self.reserving.pop_front();
+            false
+        });
+        self.reserving = queue;
+    }
+
+    fn grant(&mut self, conn: ConnId, bytes: usize, overtakes: bool) {
+        let Some(waiter) = self.conns.get_mut(conn).filter(|_| bytes > 0) else { return };
+        waiter.has_overtaken = overtakes;
+        if mem::take(&mut waiter.starved) {
+            waiter.outgoing = bytes;
+            self.queue_for_writing(conn);
+        } else {
+            if waiter.next.is_some() {
+                waiter.outgoing = bytes.max(waiter.outgoing);
+            } else {
+                waiter.incoming = bytes;
+            }
+            // The time limit for receiving the request starts at this point, so it does not include
+            // the wait for memory.
+            waiter.partial = None;
+            waiter.progress = self.now;
+            self.resume(conn);
         }
+        self.settle(conn, None);
     }
 
     /// Updates the amount of memory that counts as used by a connection. `buffers` is the new size
@@ -271,7 +297,7 @@ impl Service {
     pub(super) fn settle(&mut self, conn: ConnId, buffers: Option<usize>) {
         let Some(it) = self.conns.get_mut(conn) else { return };
         it.buffers = buffers.unwrap_or(it.buffers);
-        let charge = it.charge();
+        let charge = it.charge(&self.limits);
         self.budget.replace(mem::replace(&mut it.charged, charge), charge);
     }
 }

@@ -19,6 +19,9 @@ use core::mem;
 const WORK: usize = 512;
 /// Maximum number of bytes read from a connection in one turn of the event loop.
 const READ: usize = 256 << 10;
+/// Work of measuring a page, in small requests. It also limits the pages per turn that could
+/// outgrow their reservations before the replica reads them.
+const PAGE_MEASUREMENT_WORK: usize = 16;
 /// Longest timeout that a client may set for a request.
 const LONGEST_WAIT: Micros = Micros::millis(3_600_000);
 
@@ -53,6 +56,7 @@ impl Service {
                 planted!(KeepBlocked, self.resume(conn) => ());
             }
         }
+        self.resume_costly_writes();
         self.reserve();
         self.dismiss_surplus(transport);
         let waiting = self.reading.len();
@@ -173,11 +177,19 @@ impl Service {
         self.refuse(&mut asked.op, control, leaderless && self.load.cut_off);
         let steps = if let Ok(Op::Write(write)) = &asked.op { write.elements() } else { 0 };
         let is_large = planted!(AdmitAllSteps, steps > 0 && earlier + steps > FEW_STEPS => false);
+        let mut keys = 0;
         let waits = match &asked.op {
             Ok(Op::Write(_)) if self.limits.is_behind(self.load) => Waits::Disk,
             Ok(Op::Write(_)) if is_large && !self.admits_all(self.load) => Waits::Disk,
+            Ok(Op::Write(write)) => match self.admit_keys(conn, write, transport) {
+                Some(admitted) => {
+                    keys = admitted;
+                    Waits::Nothing
+                }
+                None => Waits::CostlyWrites,
+            },
             Ok(Op::Read { query, level }) if query.is_paged() => {
-                self.page_waits(conn, query, *level)
+                self.page_waits(conn, query, *level, transport)
             }
             _ => Waits::Nothing,
         };
@@ -186,7 +198,9 @@ impl Service {
             return false;
         }
         let (id, bytes, ticket) = (asked.id, asked.bytes, self.last);
-        let mut open = Open { id, ticket, session, bytes, steps, ..Open::default() };
+        let mut open = Open { id, ticket, session, bytes, steps, keys, ..Open::default() };
+        // This sends the connection to the end of the queue, so that costly clients take turns.
+        self.work += keys;
         match asked.op {
             Err(end) => open.end = Some(*end),
             Ok(Op::Status) => open.end = Some(status(transport.status())),
@@ -197,6 +211,9 @@ impl Service {
         }
         let Some(it) = self.conns.get_mut(conn) else { return true };
         it.open(open);
+        if keys > 0 {
+            self.settle(conn, None);
+        }
         true
     }
 
@@ -226,8 +243,12 @@ impl Service {
     fn suspend(&mut self, conn: ConnId, waits: Waits, next: Option<Asked>) {
         let Some(it) = self.conns.get_mut(conn) else { return };
         (it.next, it.waits) = (next, waits);
-        self.blocked.extend((waits == Waits::Disk).then_some(conn));
-        self.reserving.extend(matches!(waits, Waits::Memory(_)).then_some(conn));
+        match waits {
+            Waits::Disk => self.blocked.push(conn),
+            Waits::CostlyWrites => self.throttle.waiting.push(conn),
+            Waits::Memory(_) => self.reserving.push_back(conn),
+            Waits::Nothing | Waits::Replies | Waits::State(_) => {}
+        }
     }
 
     /// True if the state of this node is fresh enough for a read at this level.
@@ -237,7 +258,13 @@ impl Service {
 
     /// Returns what a request for a page must wait for. The request reserves memory last, so that
     /// it holds none while it waits for a leader.
-    fn page_waits(&mut self, conn: ConnId, query: &Query, level: ReadLevel) -> Waits {
+    fn page_waits(
+        &mut self,
+        conn: ConnId,
+        query: &Query,
+        level: ReadLevel,
+        transport: &mut impl Transport,
+    ) -> Waits {
         let (level, page) = (query.level(level), self.limits.page());
         let reached = self.has_reached(level);
         let Some(it) = self.conns.get_mut(conn) else { return Waits::Nothing };
@@ -249,11 +276,27 @@ impl Service {
             // A connection can have only one listing in progress.
             return Waits::Replies;
         }
-        if it.outgoing < page && !(self.reserving.is_empty() && self.budget.may_reserve(page)) {
-            return Waits::Memory(page);
+        if it.outgoing >= page {
+            it.outgoing = page;
+            return Waits::Nothing;
         }
-        it.outgoing = page;
-        Waits::Nothing
+        if self.reserving.is_empty() && self.budget.may_reserve(page) {
+            it.outgoing = page;
+            it.has_overtaken = false;
+            return Waits::Nothing;
+        }
+        // Most pages are far smaller than a full one, and need not wait behind large requests.
+        self.work += PAGE_MEASUREMENT_WORK;
+        let bytes = transport.page_bytes(query).max(SMALL).min(page);
+        if it.outgoing >= bytes {
+            return Waits::Nothing;
+        }
+        // An earlier reservation is too small if the page has grown. Keeping it while waiting for
+        // a larger one could cause a deadlock.
+        if it.ready().is_none() {
+            it.outgoing = 0;
+        }
+        Waits::Memory(bytes)
     }
 
     /// Passes a request to the replica. A watch that cannot be set is refused instead.

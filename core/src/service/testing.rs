@@ -31,7 +31,13 @@ impl Service {
 
     /// Number of checks and steps in the large transactions that are in progress.
     pub fn steps(&self) -> usize {
-        self.conns.iter().map(|(_, it)| it.charge().steps).sum()
+        self.conns.iter().map(|(_, it)| it.charge(&self.limits).steps).sum()
+    }
+
+    /// Size in bytes of the smallest reservation for which a connection waits.
+    pub fn smallest_memory_wait(&self) -> Option<usize> {
+        let waiters = self.reserving.iter().filter_map(|conn| self.conns.get(*conn));
+        waiters.map(|waiter| waiter.wants().0).filter(|bytes| *bytes > 0).min()
     }
 
     /// Describes the memory usage of all connections together, and of the largest one.
@@ -63,6 +69,7 @@ impl Service {
                 Waits::Nothing => it.next.is_none() || it.queued,
                 Waits::Replies => open > 0 || it.backlog > 0,
                 Waits::Disk => self.blocked.contains(&conn),
+                Waits::CostlyWrites => self.throttle.waiting.contains(&conn),
                 Waits::Memory(_) => self.reserving.contains(&conn),
                 Waits::State(_) => it.next.is_some(),
             };

@@ -11,6 +11,7 @@ use alloc::vec;
 use core::net::Ipv4Addr;
 
 mod deadlines;
+mod fairness;
 mod memory;
 mod transactions;
 mod watches;
@@ -97,6 +98,8 @@ struct Net {
     most: usize,
     /// True if a turn has time for only one connection of each queue.
     is_slow: bool,
+    /// Size of every page in bytes. `None` stands for full pages.
+    page_bytes: Option<usize>,
 }
 
 impl Net {
@@ -160,6 +163,18 @@ impl Transport for Net {
 
     fn status(&mut self) -> crate::zab::Status {
         unreachable!("nobody asks for the status")
+    }
+
+    fn page_bytes(&mut self, _: &Query) -> usize {
+        self.page_bytes.unwrap_or(usize::MAX)
+    }
+
+    /// The name of a deleted key is the number of keys below it.
+    fn implied_keys(&mut self, command: &Command, enough: usize) -> usize {
+        match command {
+            Command::Delete { path, .. } => enough.min(path.as_str().parse().unwrap()),
+            _ => 0,
+        }
     }
 
     fn is_late(&mut self) -> bool {

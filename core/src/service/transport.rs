@@ -1,7 +1,7 @@
 //! Interface through which the [`Service`](super::Service) reads and writes its connections. The
 //! runtime and the simulator implement it.
 
-use crate::store::{Answer, Op};
+use crate::store::{Answer, Command, Op, Query};
 use crate::words::{ConnId, End, Micros};
 use crate::zab::Status;
 use alloc::boxed::Box;
@@ -33,6 +33,16 @@ pub trait Transport {
 
     /// Status of this node.
     fn status(&mut self) -> Status;
+
+    /// The result of `Tree::page_bytes` for this node's state.
+    fn page_bytes(&mut self, _query: &Query) -> usize {
+        usize::MAX
+    }
+
+    /// The result of `Tree::implied_keys` for this node's state.
+    fn implied_keys(&mut self, _command: &Command, _enough: usize) -> usize {
+        0
+    }
 
     /// True if the current turn of the event loop has used up its time for clients. Returning true
     /// restarts the timer, so that the next queue of connections gets time too.

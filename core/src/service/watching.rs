@@ -120,7 +120,7 @@ impl Service {
                 });
                 break;
             }
-            let free = self.budget.free().max(SMALL);
+            let free = self.budget.free().max(self.budget.overtaking_bytes()).max(SMALL);
             planted!(ReportWithoutMemory: free = usize::MAX);
             let (revision, told, then) = match self.topics.take(topic, watcher, free) {
                 Some((_, told)) if told.is_empty() => break,

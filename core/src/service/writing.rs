@@ -28,6 +28,13 @@ impl Service {
         }
         let Some(open) = it.request(ticket) else { return };
         let (id, session) = (open.id, open.session);
+        if open.keys > self.limits.exempt_keys() {
+            match end {
+                End::Done { .. } => self.throttle.answered(open.keys),
+                End::Unknown => self.throttle.abandon(open.keys, self.now),
+                End::Refused(_) | End::Invalid(_) => {}
+            }
+        }
         if open.watch {
             self.set_watch(conn, id, &end);
         }
@@ -93,6 +100,7 @@ impl Service {
     /// used up its time. Serves the connections whose watches have a backlog last.
     pub fn write(&mut self, now: Instant, transport: &mut impl Transport) {
         self.now = now;
+        self.throttle.begin_pause(now);
         self.notify(transport);
         for lags in [false, true] {
             let waiting = if lags { &self.lagging } else { &self.writing }.len();
@@ -168,8 +176,12 @@ impl Service {
         let can_send = |it: &&mut Conn| it.backlog < full && !it.starved && !it.behind;
         let Some(it) = self.conns.get_mut(conn).filter(can_send) else { return false };
         let Some(bytes) = it.ready().map(|(open, _)| open.bytes) else { return false };
-        it.starved = bytes > SMALL && it.outgoing == 0 && !self.budget.has(bytes);
+        let is_large = bytes > SMALL.max(self.budget.overtaking_bytes());
+        let is_reserved = it.outgoing >= bytes.min(self.limits.page());
+        it.starved = is_large && !is_reserved && !self.budget.has(bytes);
         if it.starved {
+            // Keeping a smaller reservation while waiting could cause a deadlock.
+            it.outgoing = 0;
             self.reserving.push_back(conn);
         }
         !it.starved

@@ -7,9 +7,11 @@ use super::effects::Effect;
 use super::elements::Kind;
 use super::history::{History, LOOKED_AT};
 use super::key::Key;
+use super::logged::Verb;
 use super::node::Node;
 use super::nodes::Nodes;
 use super::session::{Attachment, SessionCommand};
+use super::shortened::EarlierTimeouts;
 use super::signs::{Reign, Signs};
 use super::snapshot::Held;
 use super::stat::Stat;
@@ -58,7 +60,7 @@ impl App for Tree {
             taken: Revision::ZERO,
             newest: Revision::ZERO,
             held: BTreeMap::new(),
-            promised: BTreeMap::new(),
+            earlier_timeouts: EarlierTimeouts::default(),
         }
     }
 
@@ -151,6 +153,11 @@ impl App for Tree {
         self.note_client(signs, now, session);
     }
 
+    fn update_timers(&self, signs: &mut Signs, now: Now) {
+        signs.timers.update(&self.derived, &self.nodes, now);
+        signs.earlier_leases.update(&self.earlier_timeouts, now.at);
+    }
+
     fn report(&self, signs: &mut Signs, now: Now, all: bool) -> Option<Payload> {
         self.report_signs(signs, now, all)
     }
@@ -184,12 +191,17 @@ impl App for Tree {
         if !command::may_clear(command) {
             return false;
         }
-        match command::read(command) {
+        let has_children =
+            |path| self.nodes.get(&Key::of(path)).is_some_and(|node| node.stat().children > 0);
+        let deletes_subtree =
+            |(path, verb)| matches!(verb, Verb::Delete { recursive: true }) && has_children(path);
+        match command::read_logged(command) {
             Ok((_, Said::Session(SessionCommand::End(by)))) => {
                 self.derived.count_of(by.session) >= MANY
             }
-            Ok((_, Said::One(path, _))) => {
-                self.nodes.get(&Key::of(path)).is_some_and(|node| node.stat().children > 0)
+            Ok((_, Said::One(path, _))) => has_children(path),
+            Ok((_, Said::Many(txn))) => {
+                txn.steps(true).chain(txn.steps(false)).any(deletes_subtree)
             }
             _ => false,
         }

@@ -208,7 +208,10 @@ pub(super) fn is_of_session(bytes: &[u8]) -> bool {
 
 /// True if commands of this kind can delete many keys.
 pub(super) fn may_clear(bytes: &[u8]) -> bool {
-    matches!(without_number(bytes), Some([FORMAT, DELETE_RECURSIVE | CLEAR | SESSION, ..]))
+    matches!(
+        without_number(bytes),
+        Some([FORMAT, DELETE_RECURSIVE | CLEAR | TRANSACT | SESSION, ..])
+    )
 }
 
 /// True for a transaction that may have thousands of steps.

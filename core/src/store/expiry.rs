@@ -158,11 +158,19 @@ impl Timers {
         };
         let left = Micros::new(length.get().saturating_sub(age.get()));
         let ends = (stat.children == 0).then(|| applied.after(left));
+        planted!(KeepInheritedKeys: ends = ends.filter(|_| started));
         if let Some(before) = known.and_then(|known| known.ends) {
             self.ends.remove(&(before, key.clone()));
         }
         self.ends.extend(ends.map(|ends| (ends, key.clone())));
         entry.insert_entry(Timer { from, applied, age, ends });
+    }
+
+    /// Planted bug: once a key has expired, the keys of the next second count as expired too.
+    #[cfg(feature = "mutants")]
+    fn end_of_early_batch(&self, now: Instant) -> Instant {
+        let is_batch = self.ends.first().is_some_and(|(ends, _)| *ends <= now);
+        if is_batch { now.after(Micros::millis(1_000)) } else { now }
     }
 
     #[cfg(test)]
@@ -181,6 +189,7 @@ impl Timers {
         mut bytes: usize,
     ) -> Vec<(Key, Stat)> {
         planted!(ExpireEarly: now = Instant::from_micros(u64::MAX));
+        planted!(FillBatchEarly: now = self.end_of_early_batch(now));
         // Up to `max` timers belong to keys that the last call returned, and that are deleted now.
         let over = self.ends.iter().take_while(|(ends, _)| *ends <= now).take(2 * max);
         let over: Vec<Key> = over.map(|(_, key)| key.clone()).collect();

@@ -7,7 +7,8 @@ use super::node::Node;
 use super::path::{Path, end_of_subtree, is_below};
 use super::stat::Found;
 use super::tree::Tree;
-use super::types::Page;
+use super::types::{Page, Query};
+use crate::replica::App;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
@@ -30,11 +31,10 @@ impl Tree {
         if !self.nodes.contains_key(&top) {
             return None;
         }
-        let after = after.map(Path::key).filter(|after| *after > top);
         let mut page = Page { nodes: Vec::new(), more: false };
         let mut room = MAX_PAGE_BYTES;
-        for (key, node) in self.below(&top, &after.unwrap_or_else(|| top.clone()), recursive) {
-            let size = FIXED_BYTES + key.len() + if values { node.value().len() } else { 0 };
+        for (key, node) in self.below(&top, after, recursive) {
+            let size = listed_bytes(key, node, values);
             let full = room < size && !page.nodes.is_empty();
             if full || page.nodes.len() >= limit as usize {
                 page.more = true;
@@ -50,18 +50,37 @@ impl Tree {
         Some(page)
     }
 
-    /// Nodes below `top` and after `start`, in order. Without `recursive`, only the children of
+    /// Approximate size in bytes of the answer to a listing or a resumed watch. Stops counting at
+    /// [`MAX_PAGE_BYTES`].
+    #[doc(hidden)]
+    pub fn page_bytes(&self, query: &Query) -> usize {
+        let Query::List { path, recursive, after, limit, values } = query else {
+            return self.query(query).bytes(FIXED_BYTES);
+        };
+        let top = path.key();
+        let mut bytes = 0;
+        for (key, node) in self.below(&top, after.as_ref(), *recursive).take(*limit as usize) {
+            bytes += listed_bytes(key, node, *values);
+            if bytes >= MAX_PAGE_BYTES {
+                break;
+            }
+        }
+        bytes
+    }
+
+    /// Nodes below `top` and after `after`, in order. Without `recursive`, only the children of
     /// `top`.
-    fn below<'a>(
+    pub(super) fn below<'a>(
         &'a self,
         top: &'a str,
-        start: &str,
+        after: Option<&Path>,
         recursive: bool,
-    ) -> impl Iterator<Item = (&'a Key, &'a Node)> {
+    ) -> impl Iterator<Item = (&'a Key, &'a Node)> + use<'a> {
         let from = |start: Bound<&[u8]>| self.nodes.tail(start);
+        let after = after.map(Path::key);
         // Skips sessions and other elements that are not nodes. They sort between the root and its
         // first child.
-        let mut nodes = match start {
+        let mut nodes = match after.as_deref().map_or(top, |after| after.max(top)) {
             "" => from(Bound::Included(FIRST_CHILD)),
             start => from(Bound::Excluded(start.as_bytes())),
         };
@@ -82,6 +101,10 @@ impl Tree {
             }
         })
     }
+}
+
+fn listed_bytes(key: &Key, node: &Node, values: bool) -> usize {
+    FIXED_BYTES + key.len() + if values { node.value().len() } else { 0 }
 }
 
 /// The child of `top` whose subtree contains `key`. `key` must be below `top`.

@@ -35,6 +35,7 @@ mod reign;
 mod saving;
 mod session;
 mod sessions;
+mod shortened;
 mod signs;
 mod snapshot;
 mod stat;

@@ -43,8 +43,11 @@ impl Tree {
         let stat = self.nodes.get(&parent).map(|node| node.stat()).unwrap_or_default();
         assert!(stat.counts_children(), "children were added or deleted and not counted");
         let mut number = children_ever(&stat);
-        if self.level >= AFTER_EXISTING
-            && let Some(highest) = self.highest_number(&parent, prefix)
+        let mut misfits = self.misfits;
+        let highest = self.highest_number(&parent, prefix, &mut misfits);
+        self.effort += (misfits - self.misfits).max(1);
+        self.misfits = misfits;
+        if let Some(highest) = highest
             && highest >= number
         {
             // Changes the parent's stat as if `skipped` more children had been added and deleted.
@@ -59,8 +62,17 @@ impl Tree {
         above.child(&format!("{prefix}{number:010}")).map_err(|_| CommandError::TooLong)
     }
 
-    /// Highest number that follows the prefix in the name of an existing child.
-    fn highest_number(&mut self, parent: &str, prefix: &str) -> Option<u64> {
+    /// Highest number that follows the prefix in the name of an existing child. Adds the examined
+    /// names without a suitable number to `misfits`.
+    pub(super) fn highest_number(
+        &self,
+        parent: &str,
+        prefix: &str,
+        misfits: &mut usize,
+    ) -> Option<u64> {
+        if self.level < AFTER_EXISTING {
+            return None;
+        }
         let mut start = String::from(parent);
         if !parent.is_empty() {
             start.push('\0');
@@ -73,7 +85,6 @@ impl Tree {
         let mut end = format!("{start}:");
         start.push('0');
         loop {
-            self.effort += 1;
             let bounds = (Bound::Included(start.as_bytes()), Bound::Excluded(end.as_bytes()));
             let (last, _) = self.nodes.range::<[u8], _>(bounds).next_back()?;
             let child = last.get(name..)?.find('\0').map_or(last.len(), |length| name + length);
@@ -82,8 +93,8 @@ impl Tree {
             if DIGITS.contains(&number.len()) && number.bytes().all(|it| it.is_ascii_digit()) {
                 return number.parse().ok();
             }
-            self.misfits += 1;
-            if self.misfits >= MISFITS {
+            *misfits += 1;
+            if *misfits >= MISFITS {
                 return None;
             }
             // In a generated name, only digits follow the prefix. So after the name `job-12x`, for

@@ -15,7 +15,7 @@ use super::tree::Tree;
 use super::txn::{Check, Expected, Step, Txn};
 use super::types::{Command, Query};
 use super::wire::{Reader, put_number};
-use crate::replica::Request;
+use crate::replica::{App, Request};
 use crate::words::{Instant, Micros, Now, Payload, SessionId};
 use crate::zab::Hearing;
 use alloc::collections::BTreeMap;
@@ -85,26 +85,35 @@ impl Tree {
     /// Records a keepalive of a session whose client is connected to this replica.
     pub(super) fn note_client(&self, signs: &mut Signs, now: Now, session: SessionId) {
         // Deletes the keepalives of unknown and ended sessions, to limit the memory for keepalives.
-        if signs.heard.len() > 2 * self.derived.sessions() + 1_000 {
-            for _ in 0..CHECKED {
-                let rest = (Bound::Excluded(signs.checked), Bound::Unbounded);
-                let next = signs.heard.range::<SessionId, _>(rest).next();
-                // After the last session, the search starts again with the first one.
-                signs.checked = next.map(|(session, _)| *session).unwrap_or_default();
-                if self.session(signs.checked).is_none() {
-                    signs.heard.remove(&signs.checked);
-                    signs.fresh.remove(&signs.checked);
-                }
+        for _ in 0..CHECKED {
+            if let Some(ended) = self.next_ended(&signs.heard, &mut signs.checked) {
+                signs.heard.remove(&ended);
+                signs.fresh.remove(&ended);
             }
         }
         signs.hear(session, now.at);
+    }
+
+    /// If `tracked` has far more entries than there are sessions, advances `cursor` to the next
+    /// entry. Returns that session if it is not open.
+    fn next_ended<T>(
+        &self,
+        tracked: &BTreeMap<SessionId, T>,
+        cursor: &mut SessionId,
+    ) -> Option<SessionId> {
+        if tracked.len() <= 2 * self.derived.sessions() + 1_000 {
+            return None;
+        }
+        let next = tracked.range((Bound::Excluded(*cursor), Bound::Unbounded)).next();
+        // After the last session, the search starts again with the first one.
+        *cursor = next.map(|(session, _)| *session).unwrap_or_default();
+        self.session(*cursor).is_none().then_some(*cursor)
     }
 
     /// Returns keepalives that this replica has not reported to the leader. If `all` is true, the
     /// leader is new, and needs the last keepalive of every session. This call then returns the
     /// first part of them, and the following calls return the rest.
     pub(super) fn report_signs(&self, signs: &mut Signs, now: Now, all: bool) -> Option<Payload> {
-        signs.timers.update(&self.derived, &self.nodes, now);
         if all {
             signs.repeat = Some(SessionId::new(0));
         }
@@ -156,7 +165,7 @@ impl Tree {
         now: Now,
         hearing: Hearing,
     ) -> (Vec<Payload>, Option<Instant>) {
-        signs.timers.update(&self.derived, &self.nodes, now);
+        self.update_timers(signs, now);
         let idle = self.derived.sessions() == 0 && self.derived.expiring() == 0;
         if let Some(next) = reign.wakes().filter(|next| now.at < *next) {
             return (Vec::new(), (!idle).then_some(next));
@@ -173,6 +182,8 @@ impl Tree {
         reign.soon = None;
         if idle {
             signs.fresh.clear();
+            reign.heard.clear();
+            reign.timers.clear();
             return (Vec::new(), None);
         }
         for session in mem::take(&mut signs.fresh) {
@@ -182,15 +193,17 @@ impl Tree {
             reign.seen = since;
             // Attaching a session may have changed its timeout, so the session is checked
             // immediately.
-            if let Some((_, look)) = reign.heard.insert(session, (now.at, now.at)) {
-                reign.timers.remove(&(look, session));
-            }
+            reign.forget(session);
+            reign.heard.insert(session, (now.at, now.at));
             reign.timers.insert((now.at, session));
-            if let Some(timeout) = self.promised.get(&session) {
-                reign.promised.insert(session, now.at.after(Micros::millis(*timeout)));
+            // The timer of a session that its client has ended may not fire for another day.
+            for _ in 0..CHECKED {
+                if let Some(ended) = self.next_ended(&reign.heard, &mut reign.checked) {
+                    reign.forget(ended);
+                }
             }
         }
-        let mut commands = self.silent(reign, now.at, hearing);
+        let mut commands = self.silent(reign, signs, now.at, hearing);
         let is_behind = self.derived.attached_after(reign.seen).next().is_some()
             || reign.timers.first().is_some_and(|(at, _)| *at <= now.at);
         reign.soon = is_behind.then(|| now.at.after(SOON));
@@ -201,7 +214,13 @@ impl Tree {
     }
 
     /// Returns commands that end the sessions whose timeout has passed without a keepalive.
-    fn silent(&self, reign: &mut Reign, now: Instant, hearing: Hearing) -> Vec<Command> {
+    fn silent(
+        &self,
+        reign: &mut Reign,
+        signs: &Signs,
+        now: Instant,
+        hearing: Hearing,
+    ) -> Vec<Command> {
         let mut commands = Vec::new();
         let mut examined = 0;
         while commands.len() < ENDED
@@ -216,7 +235,6 @@ impl Tree {
             // session gets a new timer when the leader processes the new attachment.
             let Some(session) = self.session(id).filter(|it| it.since <= reign.seen) else {
                 reign.heard.remove(&id);
-                reign.promised.remove(&id);
                 continue;
             };
             let heard = reign.heard.get(&id).map_or(now, |(heard, _)| *heard);
@@ -230,8 +248,7 @@ impl Tree {
                 // a second time.
                 end = end.after(timeout);
             }
-            let promised = reign.promised.get(&id).copied().unwrap_or_default();
-            let end = end.max(reign.patient).max(promised);
+            let end = end.max(reign.patient).max(signs.earlier_leases.end(id));
             if end <= now {
                 let attachment = Attachment { session: id, since: session.since };
                 commands.push(Command::Session(SessionCommand::End(attachment)));
@@ -242,6 +259,7 @@ impl Tree {
                 reign.heard.remove(&id);
             } else {
                 reign.timers.insert((end, id));
+                planted!(DropRenewedTimer => if heard > reign.patient { reign.timers.remove(&(end, id)); });
                 reign.heard.insert(id, (heard, end));
             }
         }

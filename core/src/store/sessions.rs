@@ -14,7 +14,7 @@ use super::tree::Tree;
 use super::txn::{Failed, Transacted};
 use super::types::Answer;
 use crate::replica::LoadError;
-use crate::words::{Moment, Revision, SessionId};
+use crate::words::{Micros, Moment, Revision, SessionId};
 use alloc::vec::Vec;
 
 /// Maximum number of sessions in one answer.
@@ -41,8 +41,7 @@ impl Tree {
                 Some(session) => {
                     let since = at.revision;
                     if session.timeout > timeout {
-                        let promised = self.promised.entry(id).or_default();
-                        *promised = session.timeout.max(*promised);
+                        self.earlier_timeouts.record(id, since, Micros::millis(session.timeout));
                     }
                     let attached = Session { timeout, since, ..session };
                     self.derived.attach(id, Some(session.since), since);
@@ -168,7 +167,7 @@ impl Tree {
         kept.iter().for_each(|key| self.remove(key));
         self.remove(&session_key(id));
         self.derived.detach(session.since);
-        self.promised.remove(&id);
+        self.earlier_timeouts.remove(id);
     }
 
     /// Returns the session of an attachment. Fails if the session has ended, or was attached again.

@@ -3,6 +3,7 @@
 use super::expiry::Timers;
 use super::key::Key;
 use super::session::Attachment;
+use super::shortened::EarlierLeases;
 use crate::words::{Instant, Revision, SessionId};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -20,6 +21,7 @@ pub struct Signs {
     /// `None` if all were reported.
     pub(super) repeat: Option<SessionId>,
     pub(super) timers: Timers,
+    pub(super) earlier_leases: EarlierLeases,
 }
 
 /// Timing data of a leader.
@@ -37,9 +39,8 @@ pub struct Reign {
     /// For each session, the time of its last keepalive or attachment, and the time of its next
     /// check.
     pub(super) heard: BTreeMap<SessionId, (Instant, Instant)>,
-    /// For sessions whose timeout was shortened, the time before which they must not time out. An
-    /// earlier client may still rely on the longer timeout.
-    pub(super) promised: BTreeMap<SessionId, Instant>,
+    /// The last session that the search for ended sessions in `heard` has checked.
+    pub(super) checked: SessionId,
     /// Sessions by the time of their next check.
     pub(super) timers: BTreeSet<(Instant, SessionId)>,
     /// The latest attachments whose end the leader has proposed, oldest first.
@@ -74,6 +75,13 @@ impl Reign {
     /// Time of the leader's next step. `None` before the first one.
     pub(super) fn wakes(&self) -> Option<Instant> {
         self.next.into_iter().chain(self.soon).min()
+    }
+
+    /// Stops tracking a session.
+    pub(super) fn forget(&mut self, session: SessionId) {
+        if let Some((_, next_check)) = self.heard.remove(&session) {
+            self.timers.remove(&(next_check, session));
+        }
     }
 
     /// Records a keepalive, if the leader tracks the session.

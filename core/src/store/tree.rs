@@ -12,11 +12,12 @@ use super::node::Node;
 use super::nodes::Nodes;
 use super::path::{Path, end_of_subtree, is_below, parent_key};
 use super::session::Author;
+use super::shortened::EarlierTimeouts;
 use super::snapshot::Held;
 use super::stat::{CommandError, Found, Outcome, Owner, Stat};
 use super::types::Answer;
 use crate::replica::App;
-use crate::words::{ConnId, Digest, Moment, Payload, Revision, SessionId, Version};
+use crate::words::{ConnId, Digest, Moment, Payload, Revision, Version};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::Bound;
@@ -64,11 +65,7 @@ pub struct Tree {
     pub(super) newest: Revision,
     /// States that are frozen for snapshots.
     pub(super) held: BTreeMap<ConnId, Held>,
-    /// For each session whose timeout was shortened, the longest earlier timeout in milliseconds.
-    /// An earlier client of the session may still rely on that timeout.
-    ///
-    /// These timeouts are not part of the replicated state, and are lost when the replica restarts.
-    pub(super) promised: BTreeMap<SessionId, u64>,
+    pub(super) earlier_timeouts: EarlierTimeouts,
 }
 
 /// Data to roll back the current transaction.

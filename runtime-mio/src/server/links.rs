@@ -17,7 +17,7 @@ use std::task::Poll;
 use std::time::Duration;
 use zabkeeper_client::parts::Clock;
 use zabkeeper_core::service::{Arrived, Fault, Received, Reply, Sent, Transport};
-use zabkeeper_core::store::Answer;
+use zabkeeper_core::store::{Answer, Command, Query};
 use zabkeeper_core::words::{ConnId, End, RefuseReason, Txid, place_of};
 use zabkeeper_core::zab::{AdminRequest, ChangeError, Event, Status};
 use zabkeeper_proto::{AdminCall, Replies, encode_status};
@@ -242,6 +242,14 @@ impl Transport for Phase<'_> {
 
     fn status(&mut self) -> Status {
         self.cx.status()
+    }
+
+    fn page_bytes(&mut self, query: &Query) -> usize {
+        self.cx.replica.app().page_bytes(query)
+    }
+
+    fn implied_keys(&mut self, command: &Command, enough: usize) -> usize {
+        self.cx.replica.app().implied_keys(command, enough)
     }
 
     fn is_late(&mut self) -> bool {

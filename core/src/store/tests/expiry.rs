@@ -35,7 +35,7 @@ impl Node {
 
     fn follows(&mut self, world: &World, millis: u64) {
         let now = self.now(millis);
-        world.tree.report(&mut self.signs, now, false);
+        world.tree.update_timers(&mut self.signs, now);
     }
 
     /// Applies a command with the wall-clock time that this node would give it as the leader.

@@ -2,6 +2,7 @@
 //! keys.
 
 mod commands;
+mod cost;
 mod expiry;
 mod golden;
 mod judged;

@@ -206,3 +206,24 @@ fn renewed_keys_do_not_hold_up_the_deletion_of_others() {
     assert!(left[2] - left[3] >= 10_000, "{left:?}");
     assert!(left[5] < 1_000, "{left:?}");
 }
+
+#[test]
+fn the_leader_forgets_sessions_that_their_clients_have_ended() {
+    let mut leader = Leader::new();
+    let lasting = leader.world.open();
+    // The clock advances so little that no timer fires.
+    for _ in 0..10 {
+        let sessions: Vec<_> = (0..1_000).map(|_| leader.world.open()).collect();
+        leader.step();
+        for by in sessions {
+            leader.world.apply(&Command::Session(SessionCommand::End(by)));
+        }
+    }
+    assert!(leader.reign.heard.len() < 4_000, "it tracks {}", leader.reign.heard.len());
+    assert_eq!(leader.reign.timers.len(), leader.reign.heard.len());
+    assert!(leader.reign.heard.contains_key(&lasting.session));
+
+    leader.world.apply(&Command::Session(SessionCommand::End(lasting)));
+    leader.step();
+    assert!(leader.reign.heard.is_empty() && leader.reign.timers.is_empty());
+}

@@ -354,6 +354,28 @@ fn a_shorter_timeout_applies_after_the_earlier_one() {
 }
 
 #[test]
+fn a_new_leader_does_not_restart_an_earlier_timeout() {
+    let mut world = World::new();
+    let open = SessionCommand::Open { secret: SECRET, timeout: 60_000, keeps: true };
+    let by = world.session(open).unwrap().attachment;
+    let (session, upto) = (by.session, by.since);
+    world
+        .session(SessionCommand::Attach { session, secret: SECRET, timeout: 2_000, upto })
+        .unwrap();
+    // The replica applies the attachment as a follower, at 10 s.
+    let end = |leads_from: u64| {
+        let (mut reign, mut signs) = Default::default();
+        world.tree.update_timers(&mut signs, now(10_000));
+        let mut times = (leads_from..200_000).step_by(100);
+        times.find(|millis| {
+            !world.tree.reign(&mut reign, &mut signs, now(*millis), ALL).0.is_empty()
+        })
+    };
+    assert_eq!(end(40_000), Some(70_000));
+    assert_eq!(end(90_000), Some(92_400));
+}
+
+#[test]
 fn a_container_that_was_used_again_is_asked_for_again() {
     let mut world = World::new();
     world.apply(&txn(alloc::vec![add("box", Lasts::Container), add("box/in", Lasts::Always)]));

@@ -170,6 +170,11 @@ impl Node {
         }
     }
 
+    /// True if this node follows a leader on this connection, even if it is not up to date yet.
+    pub(crate) fn is_leader_conn(&self, conn: ConnId) -> bool {
+        matches!(&self.role, Role::Following(following) if following.holds(conn))
+    }
+
     /// True if a report of client keepalives waits to be sent to the leader.
     pub(crate) fn has_report(&self) -> bool {
         !self.state.reports.is_empty()

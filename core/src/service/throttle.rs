@@ -1,0 +1,105 @@
+//! Limits the costly writes in progress. A write is costly if it is short but touches many keys,
+//! like a recursive delete. Every node applies writes in the order of the log, so a backlog of them
+//! would stall the writes of all clients.
+
+use super::Service;
+use super::transport::Transport;
+use crate::store::Command;
+use crate::words::{ConnId, Instant, Micros};
+use alloc::vec::Vec;
+use core::mem;
+
+/// Time for which a costly write still counts after its client has stopped waiting. The node does
+/// not learn when such a write is applied.
+const ABANDONED_WRITE_DELAY: Micros = Micros::millis(1_000);
+
+/// Shorter writes need no pause after them. The node may notice the end of a pause only in its next
+/// sweep, which would slow them down many times.
+const MIN_PAUSE: Micros = Micros::millis(25);
+const MAX_PAUSE: Micros = Micros::millis(2_000);
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct WriteThrottle {
+    /// Connections whose next write waits for other costly writes.
+    pub(super) waiting: Vec<ConnId>,
+    /// Time at which the last costly write started.
+    last_start: Instant,
+    /// Keys of the costly writes that were answered since the last [`WriteThrottle::begin_pause`].
+    answered_keys: usize,
+    /// Keys of writes that still count although they are answered or abandoned.
+    lingering_keys: usize,
+    lingering_until: Instant,
+}
+
+impl WriteThrottle {
+    /// Records writes that may still be applied, although nobody waits for their results.
+    pub(super) fn abandon(&mut self, keys: usize, now: Instant) {
+        self.linger(keys, now, ABANDONED_WRITE_DELAY);
+    }
+
+    pub(super) fn answered(&mut self, keys: usize) {
+        self.answered_keys += keys;
+    }
+
+    /// Lets answered writes count for as long again as they took. Without this pause, a node that
+    /// applies them more slowly than this one would fall further behind with each of them.
+    ///
+    /// `now` must have been measured after the writes were applied.
+    pub(super) fn begin_pause(&mut self, now: Instant) {
+        let keys = mem::take(&mut self.answered_keys);
+        let duration = now.since(self.last_start);
+        if duration >= MIN_PAUSE {
+            self.linger(keys, now, duration.min(MAX_PAUSE));
+        }
+    }
+
+    fn linger(&mut self, keys: usize, now: Instant, duration: Micros) {
+        if keys > 0 {
+            self.lingering_keys = self.lingering_keys(now) + keys;
+            self.lingering_until = now.after(duration).max(self.lingering_until);
+        }
+    }
+
+    fn lingering_keys(&self, now: Instant) -> usize {
+        if now < self.lingering_until { self.lingering_keys } else { 0 }
+    }
+}
+
+impl Service {
+    pub(super) fn admits_costly_writes(&self) -> bool {
+        let keys = self.budget.all.keys + self.throttle.lingering_keys(self.now);
+        keys <= self.limits.costly_keys()
+    }
+
+    /// Returns the number of keys that a write touches beyond those that it names, or `None` if the
+    /// write must wait for other costly writes.
+    pub(super) fn admit_keys(
+        &mut self,
+        conn: ConnId,
+        write: &Command,
+        transport: &mut impl Transport,
+    ) -> Option<usize> {
+        let has_room = planted!(AdmitAllDeletes, self.admits_costly_writes() => true);
+        let exempt = self.limits.exempt_keys();
+        // Counting takes time too, and a higher count would not change any decision.
+        let enough = if has_room { self.limits.costly_keys() } else { exempt };
+        let keys = transport.implied_keys(write, enough + 1);
+        let earlier = self.conns.get(conn).map_or(0, |conn| conn.keys);
+        if keys > 0 && earlier + keys > exempt {
+            if !has_room {
+                return None;
+            }
+            self.throttle.last_start = self.now;
+        }
+        Some(keys)
+    }
+
+    pub(super) fn resume_costly_writes(&mut self) {
+        self.throttle.begin_pause(self.now);
+        if self.admits_costly_writes() {
+            for conn in mem::take(&mut self.throttle.waiting) {
+                self.resume(conn);
+            }
+        }
+    }
+}
