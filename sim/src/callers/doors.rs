@@ -5,6 +5,7 @@
 
 use crate::callers::guests::Guest;
 use crate::callers::sessions::OWN;
+use crate::check::fairness::{self, LargeDeletions};
 use crate::check::{Check, ensure};
 use crate::world::dice::Dice;
 use crate::world::lane::Lane;
@@ -39,6 +40,7 @@ pub struct Doors {
     pub(super) calls: Vec<usize>,
     /// Number of path segments of the deepest watch that a client has requested from this process.
     pub(super) deepest_watch: usize,
+    pub(super) deletions: LargeDeletions,
     /// True while a turn is scheduled.
     pub(super) due: bool,
     /// Earliest time of the next turn: one microsecond after the last turn.
@@ -93,6 +95,7 @@ impl Doors {
             by_net: BTreeMap::new(),
             calls: Vec::new(),
             deepest_watch: 0,
+            deletions: LargeDeletions::default(),
             due: false,
             next_turn: 0,
             sweeps: false,
@@ -333,6 +336,7 @@ impl World {
         let largest = self.largest as usize;
         let Some(doors) = self.doors(node) else { return Ok(()) };
         doors.service.check();
+        fairness::small_requests_get_memory(&doors.service)?;
         for (conn, door) in &doors.doors {
             let is_read = door.inbox.is_empty() && door.read.is_empty();
             ensure!(

@@ -5,8 +5,11 @@ use crate::callers::app;
 use crate::check::Check;
 use crate::run::plan::{Fault, GuestKind, Plan, Planned};
 use crate::world::World;
+use std::iter;
 use std::net::{IpAddr, Ipv4Addr};
-use zabkeeper_core::store::{self, Command, Expected, Op, Path, Query, Reach, Step, Txn, Watch};
+use zabkeeper_core::store::{
+    self, Command, Expected, Op, Parents, Path, Query, Reach, Step, Txn, Watch,
+};
 use zabkeeper_core::words::{NodeId, ReadLevel, Revision};
 use zabkeeper_proto::client::ClientRequest;
 
@@ -15,6 +18,8 @@ use zabkeeper_proto::client::ClientRequest;
 const BIG: usize = 17_000;
 /// Size in bytes of a watched value that is small enough to be reported without reserving memory.
 const SMALL: usize = 16;
+/// Number of keys in the subtree that clients try to delete.
+const SUBTREE_KEYS: usize = 40;
 /// Number of levels of the deep key that clients write.
 const DEEP: usize = 256;
 /// Number of levels that one write may add to a key, because it creates only a limited number of
@@ -49,6 +54,11 @@ impl Guest {
                 let path = Path::parse("guest").expect("a plain segment");
                 Op::Write(Command::Set { path, value })
             }
+            GuestKind::Uploading => {
+                let path = Path::parse("guest").expect("a plain segment");
+                Op::Write(Command::Set { path, value: vec![b'g'; BIG].into() })
+            }
+            GuestKind::Deleting => return numbered(failing_deletes(self.requests)),
             GuestKind::Deaf | GuestKind::Slow => {
                 let after = None;
                 let (path, limit) = (top, u32::MAX);
@@ -88,7 +98,7 @@ impl Guest {
 
     /// True if the last byte of the first request never arrives.
     pub fn stops_amid(&self) -> bool {
-        self.kind == GuestKind::Unfinished
+        matches!(self.kind, GuestKind::Unfinished | GuestKind::Uploading)
     }
 
     /// True if the requests are invalid.
@@ -110,6 +120,8 @@ impl Guest {
             | GuestKind::WatchingSmall
             | GuestKind::Deep
             | GuestKind::Transacting
+            | GuestKind::Uploading
+            | GuestKind::Deleting
             | GuestKind::WritingDeep => Some(10_000_000),
         }
     }
@@ -131,6 +143,20 @@ fn tiny_elements() -> Txn {
     }
 }
 
+/// Creates a subtree, and then sends `count` transactions that fail after they have deleted it.
+fn failing_deletes(count: u32) -> impl Iterator<Item = Op> {
+    let top = Path::parse("sub").expect("a plain segment");
+    let set = |number: usize| Step::Set {
+        path: top.child(&number.to_string()).expect("a plain segment"),
+        value: Vec::new().into(),
+        parents: Parents::Make,
+    };
+    let create = (0..SUBTREE_KEYS).map(set).collect();
+    let delete = vec![Step::Delete { path: top, recursive: true }; 2];
+    let steps = iter::once(create).chain(iter::repeat_n(delete, count as usize));
+    steps.map(|then| Op::Write(Command::Transact(Txn { then, ..Txn::default() })))
+}
+
 /// Sets watches around the deep key, creates the key in several steps, and then overwrites it
 /// `writes` times.
 fn deep_writes(writes: u32) -> impl Iterator<Item = Op> {
@@ -150,10 +176,13 @@ fn deep_writes(writes: u32) -> impl Iterator<Item = Op> {
 
 /// Size in bytes of the largest value that misbehaving clients write in a run.
 pub(crate) fn largest(plan: &Plan) -> u64 {
-    let watching = |planned: &Planned| {
-        matches!(planned.fault, Fault::Guests { kind: GuestKind::Watching, .. })
+    let writes_big = |planned: &Planned| {
+        matches!(
+            planned.fault,
+            Fault::Guests { kind: GuestKind::Watching | GuestKind::Uploading, .. }
+        )
     };
-    if plan.faults.iter().any(watching) { BIG as u64 } else { 0 }
+    if plan.faults.iter().any(writes_big) { BIG as u64 } else { 0 }
 }
 
 impl World {

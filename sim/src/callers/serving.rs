@@ -172,6 +172,14 @@ impl Transport for Phase<'_> {
         self.replica.status()
     }
 
+    fn page_bytes(&mut self, query: &Query) -> usize {
+        self.replica.app().page_bytes(query)
+    }
+
+    fn implied_keys(&mut self, command: &Command, enough: usize) -> usize {
+        self.replica.app().implied_keys(command, enough)
+    }
+
     fn is_late(&mut self) -> bool {
         self.events.0 = 0;
         self.rng.as_mut().is_some_and(|rng| rng.chance(100_000))
@@ -302,6 +310,8 @@ impl World {
         process.replica.keep_alive(clock, process.doors.service.take_signs());
         let forgotten = process.doors.service.take_forgotten();
         let mut requests = process.doors.service.take_requests();
+        let Doors { service, deletions, .. } = &mut process.doors;
+        deletions.started(service, process.replica.app(), &requests)?;
         if mutants::is_planted(Mutant::JudgeAtArrival) {
             let next = process.replica.status().revision.next();
             judge(process.replica.app(), next, &mut requests);

@@ -3,7 +3,7 @@
 
 use super::ensure;
 use std::collections::BTreeMap;
-use zabkeeper_core::store::{Check, Command, Expected, Found, Owner, Path, Step, Txn};
+use zabkeeper_core::store::{Command, Found, Owner, Path, Step};
 use zabkeeper_core::words::{NodeId, Revision, Txid};
 use zabkeeper_core::zab::Entry;
 
@@ -55,15 +55,11 @@ impl Lifetimes {
         self.entries.insert(entry.revision, entry.txid);
     }
 
-    /// Returns the key that a leader's command deletes because it has expired. Returns `None` for
-    /// all other commands.
-    pub fn expired(command: &Command) -> Option<&Path> {
-        let Command::Transact(Txn { checks, then, otherwise }) = command else { return None };
-        match (&**checks, &**then, &**otherwise) {
-            ([Check { expected: Expected::Revision(_), .. }], [Step::Delete { path, .. }], []) => {
-                Some(path)
-            }
-            _ => None,
+    /// Returns the keys that a leader's own command deletes because they have expired.
+    pub fn expired(command: &Command) -> Vec<&Path> {
+        match command {
+            Command::Transact(txn) => txn.steps().map(Step::path).collect(),
+            _ => Vec::new(),
         }
     }
 

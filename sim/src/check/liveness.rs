@@ -187,7 +187,7 @@ impl World {
                     );
                     return Err(Violation::new("liveness (L2): stays settled", what));
                 }
-                if self.now > at + 3 * timeouts.sync {
+                if self.now > at + 3 * timeouts.sync && !self.awaits_expiry(at + self.bound())? {
                     self.end();
                     return Ok(());
                 }

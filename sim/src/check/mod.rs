@@ -5,7 +5,10 @@ pub mod bounds;
 pub mod client;
 pub mod durability;
 pub mod epochs;
+mod expiry;
+pub mod fairness;
 mod healing;
+pub mod keepalives;
 pub mod lifetimes;
 pub mod linear;
 pub mod liveness;
@@ -83,6 +86,7 @@ pub struct Checks {
     /// Heartbeat rounds that confirm linearizable reads.
     pub rounds: rounds::Rounds,
     pub transfers: transfers::Transfers,
+    keepalives: keepalives::KeepaliveReports,
 }
 
 impl Checks {
@@ -95,6 +99,7 @@ impl Checks {
             progress: progress::Progress::default(),
             rounds: rounds::Rounds::default(),
             transfers: transfers::Transfers::default(),
+            keepalives: keepalives::KeepaliveReports::default(),
         }
     }
 
@@ -211,6 +216,7 @@ impl Checks {
         }
         self.epochs.sent(host, to, msg)?;
         self.transfers.sent(host, to, msg)?;
+        self.keepalives.sent(host.id, msg)?;
         if let Message::Snapshot(head) = msg
             && !host.foreign
         {

@@ -313,8 +313,9 @@ impl Order {
         // Only commands of clients have an origin. A command without an origin comes from the
         // leader itself.
         let own = command.as_ref().filter(|_| entry.origin.is_none());
-        let expired = own.and_then(Lifetimes::expired);
-        let expired = expired.map(|path| self.oracle.query(&Query::Get { path: path.clone() }));
+        let expired = own.map(Lifetimes::expired).unwrap_or_default();
+        let before = |path: &Path| self.oracle.query(&Query::Get { path: path.clone() });
+        let expired: Vec<Answer> = expired.into_iter().map(before).collect();
         let answer = self.oracle.change(entry.position().moment(), bytes);
         let effects: Arc<[Effect]> = self.oracle.effects().collect();
         for effect in &*effects {
@@ -328,10 +329,12 @@ impl Order {
             self.effects.insert(entry.revision, effects.clone());
         }
         let Some(command) = command else { return Ok(()) };
-        if let Some(Answer::Node(Some(key))) = expired
-            && !effects.is_empty()
-        {
-            self.lifetimes.deleted(entry, &key)?;
+        for key in expired {
+            if let Answer::Node(Some(key)) = key
+                && !effects.is_empty()
+            {
+                self.lifetimes.deleted(entry, &key)?;
+            }
         }
         let tree = &self.oracle;
         let did = Applied { entry, answer: &answer, effects: &effects, tree };

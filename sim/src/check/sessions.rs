@@ -42,6 +42,8 @@ struct Open {
     awaits: u64,
     /// Earliest time at which a leader may end the session for lack of keepalives.
     expires: u64,
+    /// Longest timeout that the session has had, in milliseconds.
+    timeout_millis: u64,
 }
 
 /// Applied entry and its results.
@@ -65,6 +67,11 @@ impl Sessions {
             Some(ended) => outlived(session, *ended, until),
             None => Ok(()),
         }
+    }
+
+    /// The open sessions, each with its longest timeout in milliseconds.
+    pub fn timeouts(&self) -> impl Iterator<Item = (SessionId, u64)> {
+        self.open.iter().map(|(id, open)| (*id, open.timeout_millis))
     }
 
     /// Records the proposal of a command that opens, attaches or ends a session.
@@ -93,12 +100,16 @@ impl Sessions {
                 let id = SessionId::new(at.get());
                 // A leader whose clock runs fast may end the session early, by up to `1 / DRIFT` of
                 // the timeout. This does not harm clients, because their leases are even shorter.
+                let timeout_millis = timeout;
                 let timeout = timeout * 1000;
                 let expires = asked + timeout - timeout / DRIFT;
-                self.open.insert(id, Open { secret, since: at, last: 0, awaits: 1, expires });
+                self.open.insert(
+                    id,
+                    Open { secret, since: at, last: 0, awaits: 1, expires, timeout_millis },
+                );
                 expect(answer.map(|info| info.attachment.session), Ok(id), did)
             }
-            SessionCommand::Attach { session: id, secret, upto, .. } => {
+            SessionCommand::Attach { session: id, secret, upto, timeout } => {
                 let Some(open) = self.open.get_mut(&id) else {
                     return expect(answer.map(|_| ()), Err(SessionError::Gone), did);
                 };
@@ -111,6 +122,7 @@ impl Sessions {
                     return expect(answer.map(|_| ()), Err(SessionError::Moved), did);
                 }
                 open.since = at;
+                open.timeout_millis = timeout.max(open.timeout_millis);
                 expect(answer.map(|info| info.attachment.since), Ok(at), did)
             }
             SessionCommand::End(by) => match self.open.get(&by.session).copied() {

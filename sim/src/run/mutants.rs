@@ -135,6 +135,12 @@ pub const ALL: &[(Mutant, &str)] = &[
     (Mutant::SearchEveryLevel, "M161"),
     (Mutant::AdmitAllSteps, "M162"),
     (Mutant::ReplyBeforeChange, "M163"),
+    (Mutant::DropRenewedTimer, "M180"),
+    (Mutant::KeepInheritedKeys, "M181"),
+    (Mutant::FillBatchEarly, "M182"),
+    (Mutant::ReserveStrictlyInOrder, "M183"),
+    (Mutant::AdmitAllDeletes, "M184"),
+    (Mutant::ReportAfterRequests, "M185"),
 ];
 
 /// Returns the mutant with this name.

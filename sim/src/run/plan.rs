@@ -244,6 +244,10 @@ pub enum GuestKind {
     Transacting,
     /// Sets watches above and beside a key that is hundreds of levels deep, and then writes to it.
     WritingDeep,
+    /// Begins to upload a large value, and does not finish.
+    Uploading,
+    /// Creates a subtree, and sends transactions that delete it and are then rolled back.
+    Deleting,
 }
 
 /// Value of [`Planned::on`] for faults that strike when a node learns that it was removed.

@@ -196,7 +196,12 @@ pub(super) fn draw_costly(rng: &mut Rng, swarm: &Swarm, faults: &mut Vec<Planned
     }
     let (nodes, duration) = (u64::from(swarm.options.nodes), swarm.options.duration);
     // A few clients are enough to write a deep key. It takes more to fill a turn with transactions.
-    let groups = [(GuestKind::Transacting, 16), (GuestKind::WritingDeep, 2)];
+    let groups = [
+        (GuestKind::Transacting, 16),
+        (GuestKind::WritingDeep, 2),
+        (GuestKind::Uploading, 16),
+        (GuestKind::Deleting, 8),
+    ];
     // Each group comes several times, because it often finds its node down or without a leader.
     for (kind, most) in groups.repeat(4) {
         let (at, node) = (rng.between(duration / 8, duration), node(rng, nodes));

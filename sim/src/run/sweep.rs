@@ -95,6 +95,8 @@ const EXPECTED: &[&str] = &[
     "guests: Watching",
     "guests: Transacting",
     "guests: WritingDeep",
+    "guests: Uploading",
+    "guests: Deleting",
     "watch: a deep key has changed",
     "crash",
     "disk wiped",

@@ -1,0 +1,49 @@
+//! A follower reports the keepalive of a session before it passes on a request of this session.
+//! Otherwise, the leader could confirm a session just before it ends the session.
+
+use super::{Check, ensure};
+use std::collections::{BTreeMap, BTreeSet};
+use zabkeeper_core::store::Command;
+use zabkeeper_core::words::{NodeId, SessionId};
+use zabkeeper_core::zab::Message;
+
+/// The sessions that each follower has reported on its current connection to a leader.
+#[derive(Debug, Default)]
+pub struct KeepaliveReports {
+    reported: BTreeMap<NodeId, BTreeSet<SessionId>>,
+}
+
+impl KeepaliveReports {
+    /// Checks a message that a node sends.
+    pub fn sent(&mut self, node: NodeId, msg: &Message) -> Check {
+        match msg {
+            Message::FollowerInfo(_) => drop(self.reported.remove(&node)),
+            Message::Report { report } => {
+                self.reported.entry(node).or_default().extend(reported_sessions(report));
+            }
+            Message::Forward { requests } => {
+                let reported = self.reported.entry(node).or_default();
+                for request in requests {
+                    if let Ok(Command::Numbered(number, _)) = Command::decode(&request.body) {
+                        ensure!(
+                            reported.contains(&number.by.session),
+                            "keepalives precede requests",
+                            "{node} forwards {number:?}, and has not reported its session"
+                        );
+                    }
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+/// A report consists of pairs of varints: the distance from the previous session id, and an age.
+fn reported_sessions(report: &[u8]) -> impl Iterator<Item = SessionId> {
+    let varints = report.split_inclusive(|byte| byte & 0x80 == 0);
+    varints.step_by(2).scan(0, |session, varint| {
+        *session += varint.iter().rev().fold(0, |sum, byte| sum << 7 | u64::from(byte & 0x7f));
+        Some(SessionId::new(*session))
+    })
+}
