@@ -296,7 +296,7 @@ mod tests {
         let mut names = Names::with(own, move || notify.send(()).unwrap_or_default(), resolver);
         assert_eq!(names.lookup("hangs:1", at(1)), None);
         assert_eq!(names.lookup("works:2", at(1)), None);
-        notified.recv_timeout(std::time::Duration::from_secs(30)).unwrap();
+        notified.recv_timeout(Duration::from_secs(30)).unwrap();
         names.take_answers(at(2));
         assert_eq!(names.lookup("works:2", at(2)), Some(SocketAddr::from(([10, 0, 0, 7], 2))));
         assert_eq!(names.lookup("hangs:1", at(20)), None);
@@ -323,7 +323,7 @@ mod tests {
         let notify = move || notify.send(()).unwrap_or_default();
         let mut names = Names::with(local, notify, move |_| Ok(local));
         assert_eq!(names.lookup("peer:5001", at(1)), None);
-        notified.recv_timeout(std::time::Duration::from_secs(30)).unwrap();
+        notified.recv_timeout(Duration::from_secs(30)).unwrap();
         names.take_answers(at(1));
         let expected: SocketAddr = "[fe80::1%3]:5001".parse().unwrap();
         assert_eq!(names.lookup("peer:5001", at(1)), Some(expected));
