@@ -306,6 +306,19 @@ pub enum Mutant {
     FollowerPinsLog,
     /// M150: a leader steps down because a removed node looks for a leader.
     RemovedNodeDeposesLeader,
+    /// M170: a node ignores the votes of a member, because an uncommitted entry in its log gives
+    /// that member's id to another node.
+    TrustUncommittedId,
+    /// M171: a node sends votes only to the address in the newest membership, even if that
+    /// membership is not committed.
+    VoteToNewestAddressOnly,
+    /// M172: a node connects only to the address in the newest membership, even if that membership
+    /// is not committed.
+    DialNewestAddressOnly,
+    /// M173: a leader deletes expired keys while it waits for a successor to catch up.
+    ExpireDuringTransfer,
+    /// M174: a leader that no longer votes repeats a failed transfer instead of stepping down.
+    RemovedLeaderRetries,
     /// M90: a client connection beyond the limit is served like any other.
     ServeWithoutPlace,
     /// M155: a sole voter with an empty disk keeps serving beside the ensemble that it founded.

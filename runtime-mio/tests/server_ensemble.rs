@@ -9,11 +9,13 @@ use server_support::{
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use zabkeeper_core::store::Answer;
-use zabkeeper_core::words::{End, Epoch, Micros, RefuseReason};
-use zabkeeper_core::zab::RoleStatus;
+use zabkeeper_core::words::{End, Epoch, Micros, NodeId, RefuseReason, Txid};
+use zabkeeper_core::zab::{Member, Membership, Rejection, RoleStatus};
+use zabkeeper_proto::{Datagram, encode_datagram};
 use zabkeeper_runtime_mio::config::ServerConfig;
 use zabkeeper_runtime_mio::metrics::{Counter, Span};
 use zabkeeper_runtime_mio::server::{Handle, Server, Sockets, StartError};
@@ -359,6 +361,37 @@ fn nodes_that_listen_on_all_addresses_accept_ipv4_votes() {
         assert_eq!(server.handle().status().unwrap().strays, []);
         server.stop();
     }
+}
+
+#[test]
+fn a_member_is_found_although_a_newer_membership_names_other_addresses() {
+    let ensemble = Ensemble::start(2, |_| {});
+    ensemble.set(0, "k", b"v");
+    let Ensemble { mut servers, addrs, membership, dir } = ensemble;
+    drop(servers.pop());
+    let status = || servers[0].handle().status().unwrap();
+    eventually("n1 looks for a leader", || status().role == RoleStatus::Looking);
+
+    // A member reports an address change that will never be committed.
+    let (unused, second) = (UdpSocket::bind("127.0.0.1:0").unwrap(), NodeId::new(2));
+    let address = unused.local_addr().unwrap().to_string();
+    let known = status().membership;
+    let mut members = known.members().clone();
+    members.insert(second, Member::initial(address.clone(), address));
+    let version = Txid::first(Epoch::new(99));
+    let members = Arc::new(Membership::new(version, known.cluster().unwrap(), members));
+    let why = Rejection::Redirect { members };
+    let report = encode_datagram(&Datagram::Rejected { from: second, why, omitted: 0 });
+    unused.set_nonblocking(true).unwrap();
+    eventually("n1 votes at the reported address", || {
+        unused.send_to(&report, addrs[0].election).unwrap();
+        unused.recv(&mut [0; 1024]).is_ok()
+    });
+
+    let (request_addr, data_dir) = (addrs[1].request.to_string(), dir.path().join("2"));
+    let config = ServerConfig::new(second, membership, request_addr, data_dir);
+    let restarted = Server::start(config).unwrap();
+    eventually("both nodes serve", || serves(&servers[0]) && serves(&restarted));
 }
 
 #[test]

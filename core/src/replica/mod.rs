@@ -357,7 +357,7 @@ impl<A: App> Replica<A> {
         for report in mem::take(&mut actions.reports) {
             self.app.hear(reign, now, &report);
         }
-        if self.node.has_successor() {
+        if !self.node.accepts_commands() {
             // While the node transfers its leadership, it does not propose commands.
             *at = None;
             return;

@@ -55,11 +55,18 @@ impl Cx<'_> {
         planted!(AnswerWithoutEnd, may => true)
     }
 
-    /// Sends the newest membership to a node that may have missed membership changes. Without this
-    /// message, a node that knows only removed members could not find the ensemble again.
+    /// Sends the memberships in force to a node that may have missed membership changes. Without
+    /// this message, a node that knows only removed members could not find the ensemble again.
+    ///
+    /// A pending membership is not enough: it lacks removed voters that still count, and its
+    /// addresses may never come into use.
     pub(crate) fn send_members(&mut self, to: NodeId) {
-        if !self.s.ensemble.latest().changes().is_empty() {
-            self.push_members(to);
+        let ensemble = &self.s.ensemble;
+        let in_force = [Some(ensemble.committed().clone()), ensemble.pending().cloned()];
+        for members in in_force.into_iter().flatten() {
+            if !members.changes().is_empty() {
+                self.push_members(to, members);
+            }
         }
     }
 
@@ -68,12 +75,12 @@ impl Cx<'_> {
     pub(crate) fn invite(&mut self, to: NodeId) {
         planted!(NoInvitation => return);
         if self.s.ensemble.committed().level() >= CHANGES_SINCE {
-            self.push_members(to);
+            self.push_members(to, self.s.ensemble.latest().clone());
         }
     }
 
-    fn push_members(&mut self, to: NodeId) {
-        let members = self.s.ensemble.latest().clone().without_lives();
+    fn push_members(&mut self, to: NodeId, members: Arc<Membership>) {
+        let members = members.without_lives();
         self.out.push(Action::NotifyRejected { to, why: Rejection::Redirect { members } });
     }
 

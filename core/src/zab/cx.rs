@@ -52,6 +52,11 @@ impl Cx<'_> {
         }
     }
 
+    pub(crate) fn connect(&mut self, to: NodeId) {
+        self.s.ensemble.count_dial(to);
+        self.out.push(Action::Connect(to));
+    }
+
     pub(crate) fn close(&mut self, conn: ConnId, why: CloseReason) {
         self.out.push(Action::Close { conn, why });
     }
@@ -300,6 +305,7 @@ impl Cx<'_> {
     /// Allows the node to serve clients.
     pub(crate) fn serves(&mut self) {
         self.s.serving = true;
+        self.s.ensemble.forget_advertised();
         self.s.standing.serves(self.now.at);
     }
 

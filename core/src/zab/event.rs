@@ -161,7 +161,8 @@ pub enum Event {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[allow(missing_docs, reason = "the names describe the fields")]
 pub enum Action {
-    /// Send a datagram, which may be lost.
+    /// Send a datagram, which may be lost, to each of the node's
+    /// [election addresses](crate::zab::Ensemble::election_addresses).
     Notify { to: NodeId, vote: Vote },
     /// Tell a node why its datagrams are rejected, or that the membership has changed. Transports
     /// that cannot do this ignore the action.

@@ -82,7 +82,8 @@ pub struct Vote {
     /// The candidate that the sender votes for, as that candidate described itself.
     pub candidate: Candidate,
     /// The sender's description of itself as a candidate. Receivers use this description, and
-    /// ignore how the votes of other nodes describe the sender.
+    /// ignore how the votes of other nodes describe the sender. A sender that cannot be elected
+    /// may report an empty history.
     pub own: Candidate,
     /// True if the sender asks not to be elected for a while, because no quorum joined it after an
     /// earlier election.

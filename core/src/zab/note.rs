@@ -131,7 +131,7 @@ pub enum Note {
         /// The follower that claims the next epoch.
         to: NodeId,
     },
-    /// A leader keeps its leadership: no follower could take over in time.
+    /// No follower could take over in time. The leader keeps its leadership if it is a voter.
     TransferFailed {
         /// The requested successor; `None` if any follower was acceptable.
         to: Option<NodeId>,

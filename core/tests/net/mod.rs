@@ -46,10 +46,12 @@ pub(crate) enum Fault {
     Refusal,
 }
 
-/// Nodes of one ensemble, with disks that complete writes immediately.
+/// Nodes of one ensemble, with disks that never lose a write.
 pub(crate) struct Net {
     pub(crate) nodes: BTreeMap<u32, Node>,
     pub(crate) disks: BTreeMap<u32, Image>,
+    /// The time that each disk write takes, in microseconds.
+    pub(crate) flush_micros: u64,
     pub(crate) now: u64,
     pub(crate) packets: BTreeMap<(u64, u64), Packet>,
     pub(crate) sent: u64,
@@ -58,6 +60,8 @@ pub(crate) struct Net {
     pub(crate) no_tcp: BTreeMap<(u32, u32), Fault>,
     /// Pairs of nodes (from, to) whose datagrams are lost.
     pub(crate) no_udp: BTreeSet<(u32, u32)>,
+    /// Addresses at which no node listens, and how attempts to connect to them fail.
+    pub(crate) unused: BTreeMap<String, Fault>,
     pub(crate) votes: Vec<(u32, Vote)>,
     pub(crate) dials: u64,
     pub(crate) notes: Vec<(u64, u32, Note)>,
@@ -106,12 +110,14 @@ impl Net {
         let mut net = Self {
             nodes: BTreeMap::new(),
             disks: BTreeMap::new(),
+            flush_micros: 0,
             now: 0,
             packets: BTreeMap::new(),
             sent: 0,
             conns: BTreeMap::new(),
             no_tcp: BTreeMap::new(),
             no_udp: BTreeSet::new(),
+            unused: BTreeMap::new(),
             votes: Vec::new(),
             dials: 0,
             notes: Vec::new(),
@@ -173,7 +179,7 @@ impl Net {
         let identity = Identity {
             list: membership.list_digest(),
             node: n(id),
-            incarnation: Incarnation::new(u64::from(id)),
+            incarnation: known.members()[&n(id)].incarnation.unwrap(),
         };
         let blank = || Image::new(Base { at: Position::ZERO, membership });
         let image = self.disks.entry(id).or_insert_with(blank);
@@ -194,6 +200,16 @@ impl Net {
         }
     }
 
+    /// Like [`Net::crash`], but also drops the events that the process was still waiting for, so
+    /// that the node can restart at once.
+    pub(crate) fn kill(&mut self, id: u32) {
+        self.crash(id);
+        self.packets.retain(|_, packet| match packet {
+            Packet::Done(of, _) | Packet::Opened { from: of, .. } => *of != id,
+            _ => true,
+        });
+    }
+
     pub(crate) fn clock(&self) -> Now {
         Now { at: Instant::from_micros(self.now), wall: WallTime::default() }
     }
@@ -208,12 +224,14 @@ impl Net {
             match action {
                 Action::Notify { to, vote } => {
                     self.votes.push((to.get(), vote.clone()));
-                    if !self.no_udp.contains(&(id, to.get())) {
+                    if !self.no_udp.contains(&(id, to.get())) && self.datagram_finds(id, to) {
                         self.send(LATENCY, Packet::Vote(to.get(), vote));
                     }
                 }
                 Action::NotifyRejected { to, why: Rejection::Redirect { members } } => {
-                    self.send(LATENCY, Packet::Redirected { to: to.get(), members });
+                    if self.datagram_finds(id, to) {
+                        self.send(LATENCY, Packet::Redirected { to: to.get(), members });
+                    }
                 }
                 Action::NotifyRejected { to, .. } => {
                     self.send(LATENCY, Packet::Denied { to: to.get(), by: id });
@@ -236,7 +254,7 @@ impl Net {
                 Action::Persist { id: write, record } => {
                     let disk = self.disks.get_mut(&id).unwrap();
                     disk.apply(&record).expect("records follow each other");
-                    self.send(0, Packet::Done(id, write));
+                    self.send(self.flush_micros, Packet::Done(id, write));
                 }
                 Action::Note(note) => self.notes.push((self.now, id, note)),
                 Action::Halt(why) if self.may_halt.contains(&id) => {
@@ -249,9 +267,16 @@ impl Net {
         }
     }
 
+    fn datagram_finds(&self, from: u32, to: NodeId) -> bool {
+        let addresses = self.nodes[&from].ensemble().election_addresses(to);
+        addresses.into_iter().any(|address| !self.unused.contains_key(address))
+    }
+
     pub(crate) fn dial(&mut self, from: u32, to: u32) {
         self.dials += 1;
-        match self.no_tcp.get(&(from, to)) {
+        let member = self.nodes[&from].ensemble().member(n(to));
+        let unused = member.and_then(|member| self.unused.get(member.message()));
+        match unused.or(self.no_tcp.get(&(from, to))) {
             Some(Fault::Silence) => self.send(3 * SECOND, Packet::Failed { from, to }),
             Some(Fault::Refusal) => self.send(2 * LATENCY, Packet::Refused { from, to }),
             None => {

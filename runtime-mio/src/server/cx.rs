@@ -52,6 +52,13 @@ impl Cx {
         names.lookup(name(member), now.at)
     }
 
+    /// The addresses at which a member may receive datagrams. Omits names that are not resolved.
+    pub(super) fn resolve_election(&mut self, node: NodeId) -> Vec<SocketAddr> {
+        let Self { now, names, replica, .. } = self;
+        let known = replica.node().ensemble().election_addresses(node);
+        known.into_iter().filter_map(|name| names.lookup(name, now.at)).collect()
+    }
+
     /// Logs and counts a [`Note`]. The core reports transitions and problems as notes.
     pub(super) fn note(&mut self, note: &Note) {
         self.report.note(self.now, note, self.replica.node().ensemble().latest());

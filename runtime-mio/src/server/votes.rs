@@ -116,19 +116,20 @@ impl Votes {
 
     pub(super) fn send(&self, cx: &mut Cx, to: NodeId, vote: Vote) {
         let bytes = encode_datagram(&Datagram::Vote(vote));
-        let Some(addr) = cx.resolve(to, Member::election) else { return };
-        // If sending fails, only count the error, because votes are sent repeatedly anyway.
-        cx.report.metrics().tally(match self.socket.send_to(&bytes, addr) {
-            Ok(_) => Counter::ElectionSent,
-            Err(_) => Counter::ElectionUnsent,
-        });
+        for addr in cx.resolve_election(to) {
+            // If sending fails, only count the error, because votes are sent repeatedly anyway.
+            cx.report.metrics().tally(match self.socket.send_to(&bytes, addr) {
+                Ok(_) => Counter::ElectionSent,
+                Err(_) => Counter::ElectionUnsent,
+            });
+        }
     }
 
     /// Sends the latest membership to a member that may have missed a membership change.
     fn redirect(&self, cx: &mut Cx, to: NodeId, why: &Rejection) {
         let (from, why) = (cx.shared.node, why.clone());
         let datagram = Datagram::Rejected { from, why, omitted: 0 };
-        if let Some(addr) = cx.resolve(to, Member::election) {
+        for addr in cx.resolve_election(to) {
             // Ignore errors: the membership is sent again as long as the member is not connected.
             let _ = self.socket.send_to(&datagram.encode_for(to), addr);
         }
@@ -235,7 +236,7 @@ fn is_part(part: &Membership, omitted: u32, known: &Membership) -> bool {
 /// answered a challenge, which the core sends only to the address in the membership.
 fn look_at_sender(cx: &mut Cx, node: NodeId, from: SocketAddr) {
     let Some(addr) = cx.resolve(node, Member::election) else { return };
-    if addr == from {
+    if cx.resolve_election(node).contains(&from) {
         cx.report.expected(node, from);
     } else if let Some(member) = cx.replica.node().ensemble().member(node) {
         cx.report.stray(cx.now, node, from, (member.election(), addr));

@@ -6,3 +6,4 @@ pub(super) mod list;
 pub(super) mod lives;
 pub(super) mod member;
 pub(super) mod quorum;
+mod routing;

@@ -13,7 +13,6 @@
 use crate::words::{Incarnation, Life, NodeId, Txid};
 use crate::zab::membership::list::Membership;
 use crate::zab::membership::lives::Recorded;
-use crate::zab::membership::member::Member;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -33,10 +32,9 @@ pub struct Ensemble {
     /// Members with different logs report different memberships, and a report may be forged. So a
     /// new report does not replace the older ones.
     advertised: Vec<Arc<Membership>>,
-    /// Decides which report to use if several reports describe the same member differently. If
-    /// true, the most recent report is used. If false, the report with the newest membership is
-    /// used. See [`Ensemble::alternate`].
-    prefers_last: bool,
+    /// For members with several possible addresses, the index of the latest attempt to connect.
+    /// It selects the address (see [`Ensemble::member`]).
+    pub(super) dial_attempts: BTreeMap<NodeId, usize>,
     /// For each node, the last life that the log records, even if that log entry is not committed.
     /// A life is the random id of one start of a node (see [`Recorded`]).
     lives: BTreeMap<NodeId, Recorded>,
@@ -54,7 +52,7 @@ impl Ensemble {
     /// An ensemble without a pending membership.
     pub fn new(committed: Arc<Membership>) -> Self {
         let (lives, advertised) = (committed.lives(), Vec::new());
-        Self { committed, pending: None, advertised, prefers_last: false, lives }
+        Self { committed, pending: None, advertised, dial_attempts: BTreeMap::new(), lives }
     }
 
     /// The last committed membership.
@@ -93,21 +91,11 @@ impl Ensemble {
         &self.advertised
     }
 
-    /// Forgets the reported memberships. An established leader does not need them, because its log
-    /// contains every committed membership.
+    /// Forgets the reported memberships. A node that serves clients does not need them, because it
+    /// has the log of an established leader.
     pub fn forget_advertised(&mut self) {
         self.advertised.clear();
-        self.prefers_last = false;
-    }
-
-    /// Switches between the most recent report and the report with the newest membership, for
-    /// members that the reports describe differently.
-    ///
-    /// Usually, the newest membership contains the current addresses. But a forged report can claim
-    /// to contain the newest membership. The most recent report is probably genuine, because
-    /// members repeat their reports. So a node that finds no leader tries both in turn.
-    pub fn alternate(&mut self) {
-        self.prefers_last = !self.prefers_last && self.advertised.len() > 1;
+        self.dial_attempts.clear();
     }
 
     /// Adds a membership when its entry is logged; `before` is the previous entry. Marks the
@@ -227,24 +215,21 @@ impl Ensemble {
         self.committed.version().is_zero()
     }
 
-    /// The description of a member in a reported membership (see [`Ensemble::alternate`]), or else
-    /// in the newest membership in force that contains it.
-    pub fn member(&self, node: NodeId) -> Option<&Member> {
-        planted!(ResolveNewestMembershipOnly => return self.latest().members().get(&node));
-        let has = |membership: &&Arc<Membership>| membership.members().contains_key(&node);
-        let mut reports = self.advertised.iter().filter(has);
-        let reported = match self.prefers_last {
-            true => reports.next(),
-            false => reports.max_by_key(|membership| membership.version()),
-        };
-        let mut in_force = self.pending().into_iter().chain([&self.committed]);
-        reported.or_else(|| in_force.find(has))?.members().get(&node)
+    /// All memberships that are in force or were reported.
+    pub(super) fn known(&self) -> impl Iterator<Item = &Arc<Membership>> {
+        self.advertised.iter().chain(self.pending()).chain([&self.committed])
     }
 
     /// The members of all memberships that are in force or were reported.
     pub fn members(&self) -> BTreeSet<NodeId> {
-        let known = self.advertised.iter().chain(self.pending()).chain([&self.committed]);
-        known.flat_map(|membership| membership.members().keys().copied()).collect()
+        self.known().flat_map(|membership| membership.members().keys().copied()).collect()
+    }
+
+    /// True if the id `node` may belong to another node than this node's log says. If the entry
+    /// that adds a learner is lost, the next leader assigns the same id again.
+    pub(crate) fn is_provisional(&self, node: NodeId) -> bool {
+        planted!(TrustUncommittedId => return false);
+        !self.committed.members().contains_key(&node) && !self.is_voter(node)
     }
 
     /// The version of the newest membership in force that contains `node`.
@@ -257,8 +242,7 @@ impl Ensemble {
     /// that is in force or was reported. If such a majority follows a leader, this node can try to
     /// join that leader. Later phases of the protocol verify that the leader is valid.
     pub fn is_majority_of_one(&self, has: impl Fn(NodeId) -> bool) -> bool {
-        let mut known = self.advertised.iter().chain(self.pending()).chain([&self.committed]);
-        known.any(|membership| membership.is_majority(&has))
+        self.known().any(|membership| membership.is_majority(&has))
     }
 
     /// The id of the disk that the ensemble has recorded for a node. `None` if the ensemble has not
@@ -273,9 +257,8 @@ impl Ensemble {
 mod tests {
     use super::*;
     use crate::words::{ClusterId, Epoch};
-    use crate::zab::membership::member::MemberKind;
+    use crate::zab::membership::member::{Member, MemberKind};
     use alloc::format;
-    use alloc::string::String;
     use proptest::prelude::*;
 
     fn txid(counter: u64) -> Txid {
@@ -327,32 +310,6 @@ mod tests {
         assert_eq!(ensemble.advertised().len(), REPORTS);
         ensemble.log(membership(txid(18), &[1], &[]), txid(17));
         assert_eq!(ensemble.advertised().len(), 1, "the log contains the others, or a newer one");
-    }
-
-    #[test]
-    fn a_moved_member_is_found_whoever_reports_last() {
-        let at = |version, addr: &str| {
-            let member = Member::initial(String::from(addr), String::from(addr));
-            let members = [(NodeId::new(2), member)].into();
-            Arc::new(Membership::new(txid(version), ClusterId::new(9), members))
-        };
-        let mut ensemble = Ensemble::new(membership(txid(1), &[1, 2, 3], &[]));
-        let address = |ensemble: &Ensemble| {
-            ensemble.member(NodeId::new(2)).map(|member| String::from(member.election()))
-        };
-        let (removed, member) = (at(2, "old"), at(3, "new"));
-        for report in [&removed, &member, &removed] {
-            ensemble.advertise(report.clone());
-        }
-        assert_eq!(address(&ensemble).as_deref(), Some("new"));
-        ensemble.advertise(at(99, "forged"));
-        ensemble.advertise(member);
-        assert_eq!(address(&ensemble).as_deref(), Some("forged"));
-        ensemble.alternate();
-        assert_eq!(address(&ensemble).as_deref(), Some("new"));
-        ensemble.alternate();
-        ensemble.forget_advertised();
-        assert_eq!(address(&ensemble).as_deref(), Some("host2"));
     }
 
     #[test]

@@ -56,7 +56,9 @@ pub(super) fn vouch(cx: &mut Cx<'_>, vote: &Vote) -> Option<Vouched> {
         }
         return None;
     }
-    if is_other_disk(cx, from, vote.cluster, vote.incarnation) {
+    if is_other_disk(cx, from, vote.cluster, vote.incarnation)
+        && !may_have_reused_id(cx, from, vote.cluster)
+    {
         cx.note(Note::WrongDisk { node: from, presents: vote.incarnation });
         cx.out.push(Action::NotifyRejected { to, why: Rejection::WrongDisk });
         return None;
@@ -110,6 +112,14 @@ pub(super) fn let_in(cx: &mut Cx<'_>, conn: ConnId, info: FollowerInfo) -> Optio
     if cx.s.ensemble.member(info.node).is_none() && cx.s.settled_version().is_none() {
         // An incomplete membership change may have removed the peer. The peer must keep running
         // until the change is complete, so do not reject it yet.
+        cx.close(conn, CloseReason::NotLeading);
+        return None;
+    }
+    if is_other_disk(cx, info.node, info.cluster, info.incarnation)
+        && may_have_reused_id(cx, info.node, info.cluster)
+    {
+        // Either this node's log is outdated or the peer's disk is wrong. In both cases the peer
+        // must not follow this node, but a rejection could help to halt a valid member.
         cx.close(conn, CloseReason::NotLeading);
         return None;
     }
@@ -167,6 +177,12 @@ fn is_other_disk(cx: &Cx<'_>, node: NodeId, cluster: Option<ClusterId>, disk: In
     planted!(EnsemblesMix => if formed_apart(cx, cluster) { return false; });
     let other = cx.s.ensemble.disk_of(node).is_some_and(|known| known != disk);
     formed_apart(cx, cluster) || planted!(WipedNodeCounts, other => false)
+}
+
+/// True if a node may be a member although this node's log records another disk for its id. This
+/// node does not count such a member towards a quorum, but may have to elect it.
+fn may_have_reused_id(cx: &Cx<'_>, node: NodeId, cluster: Option<ClusterId>) -> bool {
+    cx.s.ensemble.is_provisional(node) && !formed_apart(cx, cluster)
 }
 
 /// True if a node is known to belong to another ensemble.

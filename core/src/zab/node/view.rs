@@ -285,10 +285,9 @@ impl Node {
         matches!(&self.role, Role::Reigning(reigning) if reigning.is_transferring())
     }
 
-    /// True once this leader has asked a follower to take over. From then on, the caller must not
-    /// propose entries.
-    pub(crate) fn has_successor(&self) -> bool {
-        matches!(&self.role, Role::Reigning(reigning) if reigning.has_successor())
+    /// True if this leader would propose the application's own commands now.
+    pub(crate) fn accepts_commands(&self) -> bool {
+        matches!(&self.role, Role::Reigning(reigning) if reigning.accepts_commands())
     }
 
     /// Panics if the node's state violates an invariant. Checks only the first and the last entry

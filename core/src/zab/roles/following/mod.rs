@@ -10,7 +10,6 @@ use crate::words::{ConnId, Instant, NodeId, Round};
 use crate::zab::ballot::own;
 use crate::zab::cx::{Cx, Next};
 use crate::zab::error::{CloseReason, HaltReason, PeerFault};
-use crate::zab::event::Action;
 use crate::zab::ledger::Duty;
 use crate::zab::message::{Candidate, Message, Rejection, Stance, Vote};
 use crate::zab::note::{LeaveReason, Note};
@@ -51,12 +50,23 @@ enum Link {
     Joined(Joined),
 }
 
+impl Link {
+    /// Begins an attempt to connect. An attempt at a wrong address may get no answer at all. So if
+    /// the leader has several possible addresses, the next attempt does not wait for this one.
+    fn dial(cx: &mut Cx<'_>, leader: NodeId) -> Self {
+        cx.connect(leader);
+        let next_attempt = cx.now.at.after(cx.s.cfg.timeouts.resend_max);
+        let again_at = cx.s.ensemble.has_several_addresses(leader).then_some(next_attempt);
+        Self::Dialling { again_at }
+    }
+}
+
 impl Following {
     /// Follows the leader that this vote names.
     pub(crate) fn start(cx: &mut Cx<'_>, vote: &Vote) -> Self {
         let leader = vote.candidate.node;
         cx.s.round = vote.round;
-        cx.out.push(Action::Connect(leader));
+        let link = Link::dial(cx, leader);
         if let Stance::Leading(Some(epoch)) | Stance::Following(Some(epoch)) = vote.stance {
             cx.note(Note::Joins { leader, epoch });
         }
@@ -68,7 +78,7 @@ impl Following {
             refused: 0,
             work: 0,
             successor: false,
-            link: Link::Dialling { again_at: None },
+            link,
         }
     }
 
@@ -172,7 +182,7 @@ impl Following {
         if let Link::Dialling { again_at } = &mut self.link
             && again_at.take_if(|at| *at <= cx.now.at).is_some()
         {
-            cx.out.push(Action::Connect(self.leader));
+            self.link = Link::dial(cx, self.leader);
         }
         planted!(NoHeartbeat => if self.is_serving() { self.heard = cx.now.at });
         if planted!(ServeOnHungDisk, cx.s.disk_hangs(cx.now.at) => false) {

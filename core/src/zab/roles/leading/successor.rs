@@ -10,7 +10,7 @@ pub(super) struct Transfer {
     /// Until this time, a successor is chosen only if all followers are up to date.
     pub(super) patient: Instant,
     /// The deadline of the transfer. If no successor has taken over by then, this node continues to
-    /// lead.
+    /// lead if it is a voter, and steps down otherwise.
     pub(super) until: Instant,
     /// The follower that was asked to take over, with its connection.
     pub(super) asked: Option<(ConnId, NodeId)>,

@@ -5,7 +5,6 @@ use super::Looking;
 use crate::words::{ConnId, NodeId};
 use crate::zab::cx::{Cx, Next};
 use crate::zab::error::CloseReason;
-use crate::zab::event::Action;
 use crate::zab::membership::list::Membership;
 use crate::zab::message::{Message, Rejection};
 use crate::zab::state::Newcomer;
@@ -35,7 +34,7 @@ impl Looking {
         let is_member = cx.s.ensemble.member(by).is_some();
         if by != cx.s.node() && is_member && !self.asking.contains_key(&by) {
             self.asking.insert(by, (None, cx.now.at));
-            cx.out.push(Action::Connect(by));
+            cx.connect(by);
         }
     }
 

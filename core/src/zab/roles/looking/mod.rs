@@ -6,7 +6,7 @@
 mod connections;
 mod tally;
 
-use crate::words::{ConnId, Instant, Micros, NodeId, Round, Txid};
+use crate::words::{ConnId, Epoch, Instant, Micros, NodeId, Round, Txid};
 use crate::zab::ballot::own;
 use crate::zab::cx::{Cx, Next};
 use crate::zab::event::Action;
@@ -179,7 +179,6 @@ impl Looking {
         }
         self.backoff = self.backoff.doubled(cx.s.cfg.timeouts.resend_max);
         self.vote = self.best(cx);
-        cx.s.ensemble.alternate();
         self.broadcast(cx);
         // A silent voter may not know that this node is a member, so this node sends it the newest
         // membership.
@@ -397,7 +396,14 @@ impl Looking {
 
     fn ballot(&self, cx: &mut Cx<'_>, to: NodeId, asked: Option<u64>) -> Vote {
         let (round, hears) = (cx.s.round, self.hears(cx.s));
-        Vote { hears, ..cx.ballot(to, asked, Stance::Looking, round, self.vote) }
+        let vote = Vote { hears, ..cx.ballot(to, asked, Stance::Looking, round, self.vote) };
+        if is_eligible(cx.s, cx.s.node(), self.newest_membership(cx.s)) {
+            return vote;
+        }
+        // Nodes with other logs may take this node for a voter, and would vote for it in vain.
+        // Without a history, it ranks behind all voters, even those that ask not to be elected.
+        let own = Candidate { epoch: Epoch::ZERO, txid: Txid::ZERO, node: cx.s.node() };
+        Vote { own, abstains: true, ..vote }
     }
 
     /// Sends this node's vote to one other node, at most once per `resend_min`.
@@ -413,6 +419,16 @@ impl Looking {
     }
 }
 
+/// True if `node` is a voter according to this node's log. `committed` is the version of the newest
+/// membership that is known to be committed.
+fn is_eligible(s: &State, node: NodeId, committed: Txid) -> bool {
+    let latest = s.ensemble.latest();
+    match committed >= latest.version() {
+        true => latest.is_voter(node),
+        false => s.ensemble.is_voter(node),
+    }
+}
+
 /// True if this candidate may be a voter, as far as this node can know. `committed` is the version
 /// of the newest membership that is known to be committed.
 ///
@@ -420,12 +436,9 @@ impl Looking {
 /// promoted the candidate. So the candidate counts as a voter, unless it asks not to be elected.
 fn may_lead(s: &State, candidate: Candidate, abstains: bool, committed: Txid) -> bool {
     let history = |of: Candidate| (of.epoch, of.txid);
-    let latest = s.ensemble.latest();
-    let is_voter = match committed >= latest.version() {
-        true => latest.is_voter(candidate.node),
-        false => s.ensemble.is_voter(candidate.node),
-    };
-    let is_known = is_voter || s.ensemble.may_vote(candidate.node);
+    // Only its own log can make this node a candidate. A reported entry may never reach it.
+    let is_reported = candidate.node != s.node() && s.ensemble.may_vote(candidate.node);
+    let is_known = is_reported || is_eligible(s, candidate.node, committed);
     is_known || !abstains && history(candidate) > history(own(s))
 }
 
@@ -446,7 +459,6 @@ impl Word {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::words::Epoch;
     use proptest::prelude::*;
 
     fn candidate() -> impl Strategy<Value = Candidate> {

@@ -29,7 +29,7 @@ impl Reigning {
 
     /// Proposes commands that come from the application itself, not from a client.
     pub(crate) fn propose_commands(&mut self, cx: &mut Cx<'_>, commands: Vec<Payload>) -> Next {
-        if !self.established || self.has_successor() {
+        if !self.established || !self.accepts_commands() {
             return Next::Stay;
         }
         let bodies = commands.into_iter().map(|it| (None, Body::Command(it))).collect();

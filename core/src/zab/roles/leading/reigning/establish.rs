@@ -126,7 +126,6 @@ impl Reigning {
             return Next::Stay;
         }
         self.established = true;
-        cx.s.ensemble.forget_advertised();
         let last = cx.s.log.last().txid;
         cx.note(Note::Established { epoch: self.epoch, last });
         cx.serves();

@@ -121,7 +121,7 @@ impl Reigning {
         }
         if !cx.s.ensemble.is_voter(cx.s.node()) {
             self.begin_transfer(cx, None);
-            return Next::Stay;
+            return self.step_down_unless_voter(cx);
         }
         if cx.s.ensemble.pending().is_some() {
             return Next::Stay;

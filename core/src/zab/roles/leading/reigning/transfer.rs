@@ -52,9 +52,16 @@ impl Reigning {
         self.transfer.is_some()
     }
 
+    /// False during a transfer. If the application's commands, such as deletions of expired keys,
+    /// arrived faster than one commit takes, no follower would ever have the whole log.
+    pub(crate) fn accepts_commands(&self) -> bool {
+        planted!(ExpireDuringTransfer => return !self.has_successor());
+        !self.is_transferring()
+    }
+
     /// True once a follower was asked to take over. From then on, the leader must not propose
     /// entries.
-    pub(crate) fn has_successor(&self) -> bool {
+    pub(super) fn has_successor(&self) -> bool {
         self.transfer.as_ref().is_some_and(|transfer| transfer.asked.is_some())
     }
 
@@ -135,14 +142,27 @@ impl Reigning {
         }
     }
 
-    /// Tries again to choose a successor. Cancels the transfer if it has taken too long, so that
-    /// this node continues to lead.
+    /// Tries again to choose a successor. Cancels the transfer if it has taken too long.
     pub(super) fn end_late_transfer(&mut self, cx: &mut Cx<'_>) -> Next {
         self.name_successor(cx);
         let Some(transfer) = self.transfer.take_if(|it| it.until <= cx.now.at) else {
             return Next::Stay;
         };
         cx.note(Note::TransferFailed { to: transfer.to });
-        self.record_lives(cx)
+        match self.step_down_unless_voter(cx) {
+            Next::Stay => self.record_lives(cx),
+            next => next,
+        }
+    }
+
+    /// Decides whether this node continues to lead after a transfer has failed. A node that no
+    /// longer votes leaves the choice to an election, because each further attempt would delay all
+    /// writes again.
+    pub(super) fn step_down_unless_voter(&self, cx: &Cx<'_>) -> Next {
+        planted!(RemovedLeaderRetries => return Next::Stay);
+        if self.is_transferring() || cx.s.ensemble.is_voter(cx.s.node()) {
+            return Next::Stay;
+        }
+        Next::Look(LeaveReason::InitTimeout)
     }
 }

@@ -1,6 +1,10 @@
 //! Membership changes with several nodes.
 
+#[path = "../net/mod.rs"]
 mod net;
+mod removed_leader;
+mod survivors;
+mod uncommitted;
 
 use net::{LATENCY, Net, Packet, SECOND, history, n};
 use std::collections::BTreeSet;

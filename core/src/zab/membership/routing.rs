@@ -1,0 +1,122 @@
+//! The addresses at which a node tries to reach a member.
+//!
+//! The committed, the pending and the reported memberships can disagree about the addresses of a
+//! member, and any of them can be right. A newer one may come from an entry that is never
+//! committed, or from a forged report. So votes go to all addresses, and connection attempts use
+//! them in turn.
+
+use super::member::Member;
+use super::quorum::Ensemble;
+use crate::words::NodeId;
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+
+impl Ensemble {
+    /// The description of a member. If the known memberships disagree about its address for
+    /// connections, this is the description for the latest connection attempt.
+    pub fn member(&self, node: NodeId) -> Option<&Member> {
+        let descriptions = self.descriptions(node, Member::message);
+        let attempt = self.dial_attempts.get(&node).copied().unwrap_or(0);
+        planted!(DialNewestAddressOnly: attempt = attempt.min(0));
+        descriptions.get(attempt.checked_rem(descriptions.len())?).copied()
+    }
+
+    /// The addresses to which each datagram for a member must be sent. Usually there is only one.
+    pub fn election_addresses(&self, node: NodeId) -> Vec<&str> {
+        let descriptions = self.descriptions(node, Member::election);
+        planted!(VoteToNewestAddressOnly => return descriptions.first().map(|it| it.election()).into_iter().collect());
+        descriptions.into_iter().map(Member::election).collect()
+    }
+
+    /// Makes [`Self::member`] return the next description of each member.
+    pub fn alternate(&mut self) {
+        for node in self.members() {
+            self.dial_attempts.entry(node).or_default();
+            self.count_dial(node);
+        }
+    }
+
+    /// Selects the address for a new attempt to connect to `node`.
+    pub(crate) fn count_dial(&mut self, node: NodeId) {
+        if !self.has_several_addresses(node) {
+            self.dial_attempts.remove(&node);
+            return;
+        }
+        // Forged reports can name any number of nodes over time.
+        let members = self.members();
+        self.dial_attempts.retain(|known, _| members.contains(known));
+        let attempt = self.dial_attempts.get(&node).map_or(0, |last| last.wrapping_add(1));
+        self.dial_attempts.insert(node, attempt);
+    }
+
+    /// True if the known memberships disagree about the address for connections to `node`.
+    pub(crate) fn has_several_addresses(&self, node: NodeId) -> bool {
+        self.descriptions(node, Member::message).len() > 1
+    }
+
+    /// One description of `node` for each distinct `address`, starting with the newest membership.
+    fn descriptions(&self, node: NodeId, address: fn(&Member) -> &str) -> Vec<&Member> {
+        planted!(ResolveNewestMembershipOnly => return self.latest().members().get(&node).into_iter().collect());
+        let mut memberships: Vec<_> = self.known().collect();
+        memberships.sort_by_key(|membership| Reverse(membership.version()));
+        let mut descriptions: Vec<&Member> = Vec::new();
+        for member in memberships.iter().filter_map(|known| known.members().get(&node)) {
+            if descriptions.iter().all(|newer| address(newer) != address(member)) {
+                descriptions.push(member);
+            }
+        }
+        descriptions
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::words::{ClusterId, Epoch, Txid};
+    use crate::zab::membership::list::Membership;
+    use alloc::string::String;
+    use alloc::sync::Arc;
+
+    const NODE: NodeId = NodeId::new(2);
+
+    fn txid(counter: u64) -> Txid {
+        Txid::new(Epoch::new(1), counter).unwrap()
+    }
+
+    fn membership(version: u64, election: &str, message: &str) -> Arc<Membership> {
+        let members = [(NODE, Member::initial(election, message))].into();
+        Arc::new(Membership::new(txid(version), ClusterId::new(9), members))
+    }
+
+    fn dial(ensemble: &mut Ensemble) -> String {
+        ensemble.count_dial(NODE);
+        ensemble.member(NODE).unwrap().message().into()
+    }
+
+    #[test]
+    fn every_known_address_is_tried_and_the_newest_first() {
+        let mut ensemble = Ensemble::new(membership(1, "committed", "committed"));
+        ensemble.log(membership(2, "pending", "pending"), txid(1));
+        ensemble.advertise(membership(99, "forged", "forged"));
+        ensemble.advertise(membership(3, "reported", "reported"));
+        let all = ["forged", "reported", "pending", "committed"];
+        assert_eq!(ensemble.election_addresses(NODE), all);
+        for address in all.iter().chain(&all) {
+            assert_eq!(dial(&mut ensemble), *address);
+        }
+        ensemble.alternate();
+        assert_eq!(ensemble.member(NODE).unwrap().message(), "forged");
+        ensemble.forget_advertised();
+        assert_eq!(dial(&mut ensemble), "pending");
+    }
+
+    #[test]
+    fn an_address_on_which_the_memberships_agree_is_used_once() {
+        let mut ensemble = Ensemble::new(membership(1, "votes", "old"));
+        ensemble.log(membership(2, "votes", "new"), txid(1));
+        assert_eq!(ensemble.election_addresses(NODE), ["votes"]);
+        assert!(ensemble.has_several_addresses(NODE));
+        ensemble.commit(txid(2));
+        assert_eq!([dial(&mut ensemble), dial(&mut ensemble)], ["new", "new"]);
+    }
+}

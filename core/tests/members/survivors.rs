@@ -1,0 +1,228 @@
+//! Interrupts random membership changes, and lets a random set of nodes survive. Whenever the disks
+//! of the survivors allow a leader, one must be established, and all surviving members must serve.
+
+use super::net::{Fault, Net, SECOND, n};
+use super::{Ensemble, addresses};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use zabkeeper_core::words::{ChangeId, Incarnation, NodeId, Rng};
+use zabkeeper_core::zab::{
+    Addresses, AdminRequest, ChangeRequest, ChangeStep, Event, MemberKind, Membership, Note,
+    TargetRole,
+};
+
+/// The number of runs, unless the variable `SEEDS` sets another one.
+const SEEDS: u64 = 500;
+/// Runs in which nodes with different logs disagree on whether the best candidate is a voter.
+const RARE_SEEDS: [u64; 2] = [2_852, 21_153];
+/// The time within which the survivors must have a lasting leader, in microseconds.
+const RECOVERY_MICROS: u64 = 40 * SECOND;
+/// The time for which a leader must last, and within which all members must join it.
+const STABLE_MICROS: u64 = 4 * SECOND;
+
+struct Scenario {
+    net: Net,
+    rng: Rng,
+    founders: u32,
+    /// The membership with which each added node has joined.
+    joined: BTreeMap<u32, Arc<Membership>>,
+    /// Makes start ids, directories and addresses unique.
+    serial: u32,
+}
+
+impl Scenario {
+    fn new(seed: u64) -> Self {
+        let mut rng = Rng::new(seed);
+        let founders = [1, 2, 3, 3, 3, 4, 5][rng.below(7) as usize];
+        let mut net = Ensemble::new(founders as usize).net;
+        net.may_halt = (1..100).collect();
+        Self { net, rng, founders, joined: BTreeMap::new(), serial: 100 }
+    }
+
+    fn next_serial(&mut self) -> u32 {
+        self.serial += 1;
+        self.serial
+    }
+
+    fn start(&mut self, id: u32) {
+        if self.net.nodes.contains_key(&id) || self.net.halted.contains_key(&id) {
+            return;
+        }
+        let seed = self.next_serial().into();
+        match self.joined.get(&id) {
+            Some(known) => self.net.join(id, known, seed),
+            None => self.net.start(id, self.founders, 2, seed),
+        }
+    }
+
+    /// Executes one event. Once a membership is committed, its addresses work, and its new nodes
+    /// start.
+    fn step(&mut self, until: u64) -> bool {
+        let has_stepped = self.net.step(until);
+        let Some(leader) = self.net.leader() else { return has_stepped };
+        let known = self.net.nodes[&leader].ensemble().committed().clone();
+        for (node, member) in known.members() {
+            self.net.unused.retain(|address, _| !member.addresses.has(address));
+            if !self.net.disks.contains_key(&node.get()) {
+                self.joined.insert(node.get(), known.clone());
+                self.start(node.get());
+            }
+        }
+        has_stepped
+    }
+
+    fn pass(&mut self, micros: u64) {
+        let until = self.net.now + micros;
+        while self.step(until) {}
+    }
+
+    fn unused_addresses(&mut self) -> Addresses {
+        let new = addresses(self.next_serial());
+        let fault = [Fault::Refusal, Fault::Silence][self.rng.below(2) as usize];
+        self.net.unused.extend(new.iter().map(|(_, address)| (address.to_owned(), fault)));
+        new
+    }
+
+    fn random_request(&mut self, known: &Membership) -> AdminRequest {
+        if let Some(running) = known.changes().running() {
+            return AdminRequest::Cancel(running.id);
+        }
+        let mut steps = Vec::new();
+        for node in known.members().keys().copied() {
+            steps.push(match self.rng.below(8) {
+                0 | 1 => ChangeStep::SetRole { node, role: TargetRole::Removed },
+                2 => ChangeStep::SetRole { node, role: TargetRole::Learner },
+                3 => ChangeStep::SetRole { node, role: TargetRole::Voter },
+                4 => ChangeStep::SetAddresses { node, addresses: self.unused_addresses() },
+                _ => continue,
+            });
+        }
+        for _ in 0..self.rng.below(4) {
+            let kind = if self.rng.below(4) == 0 { MemberKind::Learner } else { MemberKind::Voter };
+            let directory = Incarnation::new(self.next_serial().into());
+            steps.push(ChangeStep::Add { directory, addresses: self.unused_addresses(), kind });
+        }
+        let id = ChangeId::new(self.rng.next_u64());
+        AdminRequest::Change(ChangeRequest { id, base: known.version(), steps })
+    }
+
+    /// Begins a change, and stops a few events after its first or second entry was proposed.
+    fn interrupt_change(&mut self) {
+        for id in self.machines() {
+            match self.rng.below(10) {
+                0 => self.net.kill(id),
+                1..8 => self.start(id),
+                _ => {}
+            }
+        }
+        self.pass(SECOND);
+        let Some(leader) = self.net.leader() else { return };
+        let known = self.net.nodes[&leader].ensemble().committed().clone();
+        let request = self.random_request(&known);
+        self.net.event(leader, Event::Administer(request));
+        let until = self.net.now + SECOND;
+        if self.rng.below(3) > 0 {
+            self.net.notes.clear();
+            let is_proposal =
+                |(_, _, note): &(_, _, Note)| matches!(note, Note::MembershipProposed(_));
+            while !self.net.notes.iter().any(is_proposal) && self.step(until) {}
+        }
+        let max_events = [1, 6, 25, 80][self.rng.below(4) as usize];
+        for _ in 0..self.rng.below(max_events) {
+            self.step(until);
+        }
+        if self.rng.below(3) > 0 {
+            self.net.kill(leader);
+        }
+    }
+
+    fn machines(&self) -> Vec<u32> {
+        self.net.disks.keys().copied().collect()
+    }
+
+    fn choose_survivors(&mut self) {
+        for id in self.machines() {
+            let fate = self.rng.below(10);
+            if fate < 6 {
+                self.net.kill(id);
+            }
+            if fate >= 3 {
+                self.start(id);
+            }
+        }
+    }
+
+    /// True if a running voter has a quorum among the running nodes with no longer history.
+    fn can_elect(&self) -> bool {
+        let Net { nodes, disks, .. } = &self.net;
+        let history = |id: u32| (disks[&id].current, disks[&id].log.last().txid);
+        nodes.iter().any(|(id, node)| {
+            let supports = |other: NodeId| {
+                nodes.contains_key(&other.get()) && history(other.get()) <= history(*id)
+            };
+            node.ensemble().is_voter(n(*id)) && node.ensemble().is_quorum(supports)
+        })
+    }
+
+    /// Waits for a lasting leader. Returns `None` if the survivors cannot have one.
+    fn await_leader(&mut self) -> Result<Option<u32>, String> {
+        let began = self.net.now;
+        let mut leaderless_at = began;
+        while self.net.now < began + RECOVERY_MICROS {
+            self.pass(SECOND / 10);
+            match self.net.leader() {
+                Some(leader) if self.net.now > leaderless_at + STABLE_MICROS => {
+                    return Ok(Some(leader));
+                }
+                Some(_) => {}
+                None if self.net.now > began + 2 * SECOND && !self.can_elect() => return Ok(None),
+                None => leaderless_at = self.net.now,
+            }
+        }
+        Err("no leader, although the disks allow one".to_owned())
+    }
+
+    /// Returns true if the survivors have elected a leader, and false if they cannot.
+    fn run(&mut self) -> Result<bool, String> {
+        for _ in 0..=self.rng.below(4) {
+            self.interrupt_change();
+        }
+        self.choose_survivors();
+        let Some(leader) = self.await_leader()? else { return Ok(false) };
+        for node in self.net.nodes[&leader].ensemble().committed().members().keys() {
+            if let Some(why) = self.net.halted.get(&node.get()) {
+                return Err(format!("the member {node} has halted: {why}"));
+            }
+            if self.net.nodes.get(&node.get()).is_some_and(|member| !member.is_serving()) {
+                return Err(format!("the member {node} does not serve"));
+            }
+        }
+        Ok(true)
+    }
+
+    fn describe_nodes(&self) -> String {
+        let voters = |known: &Arc<Membership>| (known.version(), Vec::from_iter(known.voters()));
+        let lines = self.net.nodes.iter().map(|(id, node)| {
+            let (ensemble, status) = (node.ensemble(), node.status());
+            let (committed, pending) =
+                (voters(ensemble.committed()), ensemble.pending().map(voters));
+            let (role, epoch, last) = (status.role, status.current, status.last);
+            format!("n{id}: {role:?} in {epoch} at {last}, {committed:?}, pending {pending:?}\n")
+        });
+        lines.collect()
+    }
+}
+
+#[test]
+fn survivors_elect_a_leader_whenever_their_disks_allow_it() {
+    let seeds = std::env::var("SEEDS").map_or(SEEDS, |seeds| seeds.parse().unwrap());
+    let mut elections = 0;
+    for seed in (0..seeds).chain(RARE_SEEDS) {
+        let mut scenario = Scenario::new(seed);
+        match scenario.run() {
+            Ok(has_leader) => elections += u64::from(has_leader),
+            Err(why) => panic!("seed {seed}: {why}\n{}", scenario.describe_nodes()),
+        }
+    }
+    assert!(elections > seeds / 3, "only {elections} of {seeds} runs had enough survivors");
+}
