@@ -1,7 +1,7 @@
 //! Commands and queries of simulated clients. Each value contains the id of the request that wrote
 //! it, so all written values differ.
 
-use crate::run::plan::{Op, OpKind, TRANSACTED};
+use crate::run::plan::{EXPIRING, Op, OpKind, TRANSACTED};
 use zabkeeper_core::store::{
     Answer, Check, Command, Expected, Lasts, Parents, Path, Query, Step, Txn,
 };
@@ -60,6 +60,10 @@ fn txn(id: usize, op: &Op) -> Txn {
         parents,
         lasts,
     };
+    if op.key == EXPIRING {
+        let key = here.child(&id.to_string()).expect("a plain segment");
+        return Txn { then: vec![created(&key, Lasts::Millis(3_000))], ..Txn::default() };
+    }
     match id % 9 {
         0 => Txn {
             checks: vec![check(&here, Expected::Absent)],

@@ -1,7 +1,7 @@
 //! Start of the quiet period: chooses the nodes that must recover, and how the other nodes fail.
 
 use crate::check::Check;
-use crate::check::quorum::{is_quorum, voters};
+use crate::check::quorum::{in_force, is_quorum, voters};
 use crate::world::dice::Dice;
 use crate::world::host::Host;
 use crate::world::{Occur, World};
@@ -17,14 +17,24 @@ impl World {
     /// - None of the nodes in the quorum knows that the ensemble has formed. An ensemble can form
     ///   only if all nodes take part.
     /// - A process has yet to handle a requested membership change, which may need any node.
-    pub(super) fn choose_core(&self, rng: &mut Rng) -> BTreeSet<NodeId> {
-        let memberships = self.memberships_to_come();
+    ///
+    /// If `bare` is true, the nodes need only be a quorum of the committed membership. Most voters
+    /// of an uncommitted or planned membership may then be lost.
+    pub(super) fn choose_core(&self, rng: &mut Rng, bare: bool) -> BTreeSet<NodeId> {
+        let memberships = match bare {
+            true => vec![self.checks.order.membership().clone()],
+            false => self.memberships_to_come(),
+        };
         let is_member = |host: &&Host| {
             !host.wiped && memberships.iter().any(|known| known.members().contains_key(&host.id))
         };
         let mut sound: Vec<NodeId> =
             self.hosts.iter().filter(is_member).map(|host| host.id).collect();
         rng.shuffle(&mut sound);
+        // A node with an uncommitted membership is the most likely one to obstruct an election.
+        if rng.split(1).chance(700_000) {
+            sound.sort_by_key(|node| !self.has_uncommitted_membership(*node));
+        }
         let all = sound.iter().copied().collect();
         let quorum = voters(self.checks.order.membership()).count() / 2 + 1;
         let size = match rng.chance(600_000) {
@@ -41,6 +51,25 @@ impl World {
         }
         let formed = core.iter().any(|node| self.host(*node).formed);
         if formed && !self.hosts.iter().any(Host::has_queued_change) { core } else { all }
+    }
+
+    fn has_uncommitted_membership(&self, node: NodeId) -> bool {
+        let log = &self.host(node).disk.image.log;
+        let newest = log.membership_at(log.last().txid).version();
+        self.checks.order.committed_at(newest).is_none()
+    }
+
+    /// True if the disks of these nodes allow them to elect one of them: for each membership in
+    /// force at the candidate, the nodes with no longer history must be a quorum.
+    pub(super) fn can_elect(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        let history = |host: &Host| (host.disk.image.current, host.disk.image.log.last().txid);
+        nodes.iter().map(|node| self.host(*node)).any(|candidate| {
+            let supports =
+                |node| nodes.contains(&node) && history(self.host(node)) <= history(candidate);
+            let memberships = in_force(candidate, &candidate.disk.image);
+            memberships.iter().any(|known| known.is_voter(candidate.id))
+                && memberships.iter().all(|known| is_quorum(known, true, supports))
+        })
     }
 
     /// Memberships whose quorums may be needed to elect a leader or to commit an entry. The

@@ -6,7 +6,7 @@
 //! but not receive might keep the others from working.
 
 use crate::callers::calls::PROBER;
-use crate::check::quorum::voters;
+use crate::check::quorum::{is_quorum, voters};
 use crate::check::{Check, Violation};
 use crate::run::options::Options;
 use crate::run::plan::{Op, OpKind};
@@ -22,6 +22,9 @@ use zabkeeper_core::zab::{Log, Membership, RoleStatus};
 pub struct Quiet {
     /// The nodes without faults, which must recover.
     pub core: BTreeSet<NodeId>,
+    /// True if the core lacks a quorum of an uncommitted or planned membership. It must then
+    /// recover only if its disks allow it to elect a leader.
+    partial: bool,
     since: u64,
     /// Time and epoch of the last complete recovery, in which all nodes without faults and all
     /// clients had recovered.
@@ -42,6 +45,9 @@ pub struct Quiet {
     members: Txid,
     probes: BTreeMap<(NodeId, bool), usize>,
 }
+
+/// Chance, in parts per million, that the core is chosen without regard to membership changes.
+const BARE_CORE_PPM: u32 = 500_000;
 
 /// Microseconds between two checks of the cluster.
 const LOOK: u64 = 20_000;
@@ -71,7 +77,14 @@ impl World {
         let mut rng = stream(self.plan.seed, Stream::Quiet);
         self.net.calm_down(rng.chance(400_000));
         self.net.links.recover();
-        let core = self.choose_core(&mut rng);
+        let bare = rng.split(0).chance(BARE_CORE_PPM);
+        let core = self.choose_core(&mut rng, bare);
+        let has_quorum =
+            |known: &Arc<Membership>| is_quorum(known, true, |node| core.contains(&node));
+        let partial = bare && !self.memberships_to_come().iter().all(has_quorum);
+        if partial {
+            self.mark("quiet without a quorum of the new voters");
+        }
         self.tell(0, || format!("quiet: the core is {core:?}"));
         let nodes: Vec<NodeId> = self.hosts.iter().map(|host| host.id).collect();
         for a in &nodes {
@@ -81,6 +94,7 @@ impl World {
         }
         self.quiet = Some(Quiet {
             core: core.clone(),
+            partial,
             // The time limit starts when the messages in transit on slow links have arrived.
             since: self.now.max(self.net.busy_until()),
             settled: None,
@@ -132,6 +146,17 @@ impl World {
     /// Checks whether the nodes without faults have recovered. The run succeeds if they then keep
     /// their leader for a while.
     pub(crate) fn look(&mut self) -> Check {
+        let result = self.check_recovery();
+        let is_hopeless = |quiet: &Quiet| quiet.partial && !self.can_elect(&quiet.core);
+        if result.is_err() && self.quiet.as_ref().is_some_and(is_hopeless) {
+            self.mark("a change of the members needs voters that are lost");
+            self.end();
+            return Ok(());
+        }
+        result
+    }
+
+    fn check_recovery(&mut self) -> Check {
         if self.has_spares() && self.follow_members() {
             return self.settle_again();
         }

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use zabkeeper_core::words::{NodeId, Txid};
 use zabkeeper_core::zab::{
-    ChangeOutcome, Image, Member, MemberKind, Membership, Recorded, SnapshotHead, TargetRole,
+    ChangeOutcome, Entry, Image, Member, MemberKind, Membership, Recorded, SnapshotHead, TargetRole,
 };
 
 /// Checks that a node does not use a higher feature level than the committed one.
@@ -27,13 +27,20 @@ pub(super) fn level_is_committed(host: &Host) -> Check {
     Ok(())
 }
 
-/// Checks a membership that a leader proposes. A node that becomes a voter must have a copy of the
-/// log. Otherwise, the ensemble could lose its quorum as soon as an old voter stops.
-pub(super) fn new_voters_have_log(hosts: &[Host], leader: &Host) -> Check {
+/// Checks a membership that a leader proposes. A node that becomes a voter must have entered the
+/// leader's epoch, and may lack at most one flow-control window of the committed entries.
+/// Otherwise, writes would have to wait for this node as soon as an old voter stops.
+pub(super) fn new_voters_have_log(hosts: &[Host], leader: &Host, committed: &[Entry]) -> Check {
     let Some(process) = &leader.process else { return Ok(()) };
     let ensemble = process.replica.node().ensemble();
+    let proposed = ensemble.latest().version();
+    let has_log = |image: &Image| {
+        let is_missing =
+            |entry: &&Entry| image.log.last().txid < entry.txid && entry.txid < proposed;
+        let missing_bytes: usize = committed.iter().filter(is_missing).map(Entry::size).sum();
+        image.current >= proposed.epoch() && missing_bytes <= leader.config.limits.window_bytes
+    };
     for node in ensemble.latest().voters().filter(|node| !ensemble.committed().is_voter(*node)) {
-        let has_log = |image: &Image| !image.log.last().txid.is_zero();
         ensure!(
             hosts[place(node)].ever().any(has_log),
             "NewVotersHaveLog (43)",
@@ -122,9 +129,8 @@ pub(super) fn succeeds(
 /// Checks that the ensemble does not need the vote of a removed node any longer. The check passes
 /// if the node was never a voter.
 ///
-/// Otherwise, a membership in which the node is not a voter must be committed, and a quorum must
-/// have recorded the commit on disk. This can be a quorum of that membership or of the previous
-/// one. In a quorum of the previous membership, the removed node and halted nodes do not count.
+/// Otherwise, a membership in which the node is not a voter must be committed, and a quorum of that
+/// membership must have recorded the commit on disk.
 pub(crate) fn needs_no_more(
     hosts: &[Host],
     committed: &[Arc<Membership>],
@@ -136,17 +142,14 @@ pub(crate) fn needs_no_more(
     if !committed.iter().any(|members| votes(members)) {
         return Ok(());
     }
-    let pairs = committed.iter().zip(committed.iter().skip(1)).rev();
-    let mut without = pairs.take_while(|(_, it)| !votes(it));
-    let is_recorded = |(before, members): (&Arc<Membership>, &Arc<Membership>)| {
+    let mut without = committed.iter().rev().take_while(|members| !votes(members));
+    let is_recorded = |members: &Arc<Membership>| {
         let records = |node| {
             let host: &Host = &hosts[place(node)];
             let stored = if host.wiped { Txid::ZERO } else { host.disk.state.at.txid };
             host.ever().any(|image| known_committed(image, stored) >= members.version())
         };
-        let remains = |node| node != removed && hosts[place(node)].halted.is_none();
         is_quorum(members, true, records)
-            || is_quorum(before, true, |node| remains(node) && records(node))
     };
     ensure!(
         without.any(is_recorded),

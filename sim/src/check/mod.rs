@@ -140,7 +140,7 @@ impl Checks {
             self.epochs.established(hosts, node, *epoch, *last, &self.order)?;
         }
         if let Note::MembershipProposed(_) = note {
-            members::new_voters_have_log(hosts, &hosts[place(node)])?;
+            members::new_voters_have_log(hosts, &hosts[place(node)], self.order.entries())?;
         }
         if let Note::Elected { leader, round } = note {
             self.epochs.elected(hosts, node, *leader, *round)?;

@@ -1,12 +1,28 @@
 //! Checks leadership transfers: the successor must have all entries of the epoch that the transfer
-//! ends.
+//! ends, and a transfer must not delay writes for long: TransferEndsInTime (70).
 
 use super::{Check, ensure};
 use crate::world::host::Host;
 use crate::world::place;
 use std::collections::{BTreeMap, BTreeSet};
-use zabkeeper_core::words::{Epoch, NodeId, Txid};
-use zabkeeper_core::zab::{LeaveReason, Message, Note};
+use zabkeeper_core::replica::Input;
+use zabkeeper_core::store::Query;
+use zabkeeper_core::words::{Epoch, Instant, NodeId, Txid};
+use zabkeeper_core::zab::{Action, Body, Event, LeaveReason, Message, Node, Note, Record};
+
+/// The facts from before a step that [`Transfers::stepped`] needs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TransferState {
+    is_transferring: bool,
+    is_tick: bool,
+}
+
+impl TransferState {
+    pub(crate) fn before(node: &Node, input: &Input<Query>) -> Self {
+        let is_tick = matches!(input, Input::Event(Event::Tick));
+        Self { is_transferring: node.is_transferring(), is_tick }
+    }
+}
 
 /// Leadership transfers in progress.
 #[derive(Debug, Default)]
@@ -19,9 +35,46 @@ pub struct Transfers {
     failed: BTreeSet<Epoch>,
     /// The last entry that each follower has acknowledged in each epoch.
     acknowledged: BTreeMap<(NodeId, Epoch), Txid>,
+    /// For each epoch whose leader no longer votes, the time of the leader's first tick since then,
+    /// on its own clock.
+    removed_since: BTreeMap<Epoch, Instant>,
 }
 
 impl Transfers {
+    /// Checks the step of a leader. Writes wait during a transfer, so the leader must not prolong
+    /// it with commands of its own. A leader that no longer votes has time for only one transfer.
+    pub(crate) fn stepped(
+        &mut self,
+        host: &Host,
+        before: TransferState,
+        actions: &[Action],
+        now: Instant,
+    ) -> Check {
+        let Some(node) = host.process.as_ref().map(|process| process.replica.node()) else {
+            return Ok(());
+        };
+        let Some(epoch) = node.reigns().filter(|_| node.is_established()) else { return Ok(()) };
+        ensure!(
+            !(before.is_transferring && node.is_transferring() && actions.iter().any(logs_command)),
+            "TransferEndsInTime (70)",
+            "{} proposes a command while it transfers its leadership",
+            host.id
+        );
+        if node.ensemble().is_voter(host.id) {
+            self.removed_since.remove(&epoch);
+        } else if before.is_tick {
+            let elapsed = now.since(*self.removed_since.entry(epoch).or_insert(now));
+            ensure!(
+                elapsed <= host.config.timeouts.sync,
+                "TransferEndsInTime (70)",
+                "{} still leads {} us after it has ceased to vote",
+                host.id,
+                elapsed.get()
+            );
+        }
+        Ok(())
+    }
+
     /// Checks that a leader names only a successor that has acknowledged the leader's whole log.
     pub fn sent(&mut self, host: &Host, to: NodeId, msg: &Message) -> Check {
         match *msg {
@@ -73,4 +126,11 @@ impl Transfers {
         }
         Ok(())
     }
+}
+
+fn logs_command(action: &Action) -> bool {
+    let Action::Persist { record: Record::Append { entries, .. }, .. } = action else {
+        return false;
+    };
+    entries.iter().any(|entry| matches!(entry.body, Body::Command(_)))
 }

@@ -7,7 +7,7 @@ use crate::world::disk::Disk;
 use crate::world::host::Host;
 use crate::world::{Occur, World};
 use std::sync::Arc;
-use zabkeeper_core::words::{ChangeId, NodeId};
+use zabkeeper_core::words::{ChangeId, Incarnation, NodeId};
 use zabkeeper_core::zab::{
     AdminRequest, Base, CHANGES_SINCE, ChangeRequest, ChangeStep, Event, Identity, Joined, Member,
     MemberKind, Membership, TargetRole,
@@ -113,13 +113,18 @@ impl World {
 
     /// Returns the steps of a membership change that adds the next `count` spare machines, or fewer
     /// if not enough machines are left.
+    ///
+    /// Each request names new directories and addresses. So if an entry is lost, the next request
+    /// gives the same ids to other nodes.
     fn add(&self, known: &Membership, kind: MemberKind, count: usize) -> Vec<ChangeStep> {
         let highest = known.members().last_key_value().map_or(NodeId::new(0), |(node, _)| *node);
         let used = known.changes().last_id.max(highest).get() as usize;
         let step = |host: &Host| {
-            let id = host.id;
-            let addresses = Member::initial(format!("e{id}"), format!("m{id}")).addresses;
-            ChangeStep::Add { directory: host.disk.identity.incarnation, addresses, kind }
+            let (id, now) = (host.id, self.now);
+            let addresses =
+                Member::initial(format!("e{id}@{now}"), format!("m{id}@{now}")).addresses;
+            let directory = Incarnation::new(u64::from(id.get()) << 48 | now);
+            ChangeStep::Add { directory, addresses, kind }
         };
         self.hosts.iter().skip(used).take(count).map(step).collect()
     }
@@ -138,7 +143,8 @@ impl World {
             let (now, core) = (self.now, self.quiet.as_ref().map(|quiet| &quiet.core));
             let broken = core.is_some_and(|core| !core.contains(&node));
             let host = self.host_mut(node);
-            let identity = Identity { list: membership.list_digest(), ..host.disk.identity };
+            let incarnation = known.members()[&node].incarnation.expect("a change names it");
+            let identity = Identity { list: membership.list_digest(), node, incarnation };
             host.disk = Disk::new(identity, Base { at: Default::default(), membership });
             host.issued = host.disk.image.clone();
             host.config.joined = Joined::new(&known);

@@ -1,6 +1,7 @@
 //! Generates the plan of a seed: random faults and requests at random times.
 
 use crate::faults::twins::{TWIN_STREAM, draw_twin};
+use crate::run::member_scenes::{MAJORITY_STREAM, draw_majority_scene};
 use crate::run::options::Swarm;
 use crate::run::plan::{
     Fault, FloodKind, Forgery, GuestKind, Knows, Lie, Op, OpKind, Plan, Planned, TRANSACTED, Tale,
@@ -38,14 +39,17 @@ impl Plan {
 
     /// Generates the plan of a seed, with the given options instead of random ones.
     pub fn from_swarm(seed: u64, swarm: &Swarm) -> Self {
-        let mut faults = draw_faults(&stream(seed, Stream::Faults), swarm);
-        faults.sort_by_key(|planned| planned.at);
-        let mut ops = draw_ops(&stream(seed, Stream::Workload), swarm);
+        let rng = stream(seed, Stream::Faults);
+        let faults = draw_faults(&rng, swarm);
+        let ops = draw_ops(&stream(seed, Stream::Workload), swarm);
+        let mut plan = Self { seed, mutant: None, options: swarm.options.clone(), faults, ops };
+        draw_majority_scene(&mut rng.split(MAJORITY_STREAM), swarm, &mut plan);
+        plan.faults.sort_by_key(|planned| planned.at);
         if swarm.options.clients.is_none() && swarm.options.wide.is_none() {
-            ops.extend(ask_around_suspensions(&faults, swarm.options.nodes));
+            plan.ops.extend(ask_around_suspensions(&plan.faults, swarm.options.nodes));
         }
-        ops.sort_by_key(|op| op.at);
-        Self { seed, mutant: None, options: swarm.options.clone(), faults, ops }
+        plan.ops.sort_by_key(|op| op.at);
+        plan
     }
 }
 

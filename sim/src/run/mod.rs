@@ -3,6 +3,7 @@
 pub(crate) mod climate;
 mod draw;
 pub mod hashes;
+mod member_scenes;
 pub mod mutants;
 pub mod options;
 pub mod plan;

@@ -357,6 +357,9 @@ impl OpKind {
 /// ones, because it checks each key separately, but a transaction can use several keys.
 pub const TRANSACTED: u32 = 1_000;
 
+/// Each transaction on this key creates a new key below it, which expires after three seconds.
+pub(crate) const EXPIRING: u32 = 1_170;
+
 #[cfg(test)]
 mod tests {
     use super::*;

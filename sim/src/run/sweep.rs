@@ -69,6 +69,8 @@ const EXPECTED: &[&str] = &[
     "SyncPlanned Trunc",
     "Truncated",
     "WrongDisk",
+    "net: connection attempt at a wrong address",
+    "quiet without a quorum of the new voters",
     "client: calls a node",
     "client: read",
     "client: refused",

@@ -13,6 +13,7 @@ pub mod past;
 pub mod pipe;
 pub mod queue;
 pub mod reading;
+mod routing;
 pub mod size;
 pub mod space;
 mod start;

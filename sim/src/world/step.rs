@@ -3,6 +3,7 @@
 
 use crate::check::bounds::{self, Deed};
 use crate::check::epochs::Epochs;
+use crate::check::transfers::TransferState;
 use crate::check::{Check, Violation};
 use crate::faults::firewall;
 use crate::report::trace::What;
@@ -79,8 +80,10 @@ impl World {
         self.trace.keep(now, node.get(), || What::Input(crate::report::show::input(&input)));
         let mut out = Outputs::default();
         firewall::report_probes(&mut process.replica, now);
+        let before = TransferState::before(process.replica.node(), &input);
         process.replica.handle(clock, input, &mut out);
         firewall::new_voters_are_reachable(&process.replica, now)?;
+        self.checks.transfers.stepped(host, before, &out.actions, clock.at)?;
         if failed {
             halt_only(node, &out)?;
         }
@@ -340,6 +343,9 @@ impl World {
                 });
                 self.checks.voted(host, &vote)?;
                 self.does(node, Deed::Datagram)?;
+                if !self.datagram_finds(node, to) {
+                    return Ok(());
+                }
                 let vote = if self.plan.options.codec { codec::vote(vote) } else { vote };
                 let text = self.trace.view.is_some().then(|| crate::report::show::vote(&vote));
                 let going = self.net.notify(to, vote, now, &mut self.queue);
@@ -350,6 +356,7 @@ impl World {
             }
             Action::NotifyRejected { to, why } => {
                 let what = match why {
+                    Rejection::Redirect { .. } if !self.datagram_finds(node, to) => return Ok(()),
                     Rejection::Redirect { members } => Occur::Redirected { to, members },
                     _ => Occur::Denied { to, by: node },
                 };
@@ -359,9 +366,8 @@ impl World {
             }
             Action::Connect(to) => {
                 self.does(node, Deed::Dial)?;
-                let host = &self.hosts[place(node)];
                 self.trace.keep(now, node.get(), || What::Action(format!("connect {to}")));
-                self.net.dial(node, host.boots, to, now, &mut self.queue);
+                self.connect(node, to);
             }
             Action::Send { to, msg } => {
                 if let Message::Ping { epoch, nonce, .. } = &msg {
