@@ -228,10 +228,10 @@ impl Net {
                         self.send(LATENCY, Packet::Vote(to.get(), vote));
                     }
                 }
+                Action::NotifyRejected { to, why: Rejection::Redirect { .. } }
+                    if !self.datagram_finds(id, to) => {}
                 Action::NotifyRejected { to, why: Rejection::Redirect { members } } => {
-                    if self.datagram_finds(id, to) {
-                        self.send(LATENCY, Packet::Redirected { to: to.get(), members });
-                    }
+                    self.send(LATENCY, Packet::Redirected { to: to.get(), members });
                 }
                 Action::NotifyRejected { to, .. } => {
                     self.send(LATENCY, Packet::Denied { to: to.get(), by: id });

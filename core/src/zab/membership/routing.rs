@@ -17,7 +17,7 @@ impl Ensemble {
     pub fn member(&self, node: NodeId) -> Option<&Member> {
         let descriptions = self.descriptions(node, Member::message);
         let attempt = self.dial_attempts.get(&node).copied().unwrap_or(0);
-        planted!(DialNewestAddressOnly: attempt = attempt.min(0));
+        planted!(DialNewestAddressOnly: attempt = 0_usize);
         descriptions.get(attempt.checked_rem(descriptions.len())?).copied()
     }
 
