@@ -220,7 +220,8 @@ pub(super) fn tell_created(
     let keys = count(restored.keys.saturating_sub(1), "key");
     output::say(format_args!(
         "zabkeeper: {} has {keys}, and is the only member of the new ensemble {}. Start it \
-         with `zabkeeper server --config {}{option}`, and let other nodes join it",
+         with `zabkeeper server --config {}{option}`, and let other nodes join it with empty \
+         data directories. Do not restore the data on them too",
         data_dir.display(),
         restored.cluster,
         config.display()

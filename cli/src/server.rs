@@ -407,7 +407,8 @@ fn start(config: ServerConfig, endpoints: &[String], learner: bool) -> Result<Se
                 notify("READY=1\nSTATUS=waiting to be added to the ensemble");
                 let (config, sockets) = joining.wait()?;
                 info!("added to the ensemble as {}", config.node);
-                return Server::start_with_sockets(config, sockets);
+                let config = JoinConfig { server: config, endpoints: endpoints.to_vec() };
+                return Server::start_member(config, sockets);
             }
             Err(error) if error.may_pass() && begin.elapsed() < ADDRESS_WAIT => {
                 if !told {

@@ -39,6 +39,11 @@ impl Others {
     pub(super) fn get(&self) -> Vec<String> {
         if self.follows { self.cache.new_members(&self.endpoints) } else { Vec::new() }
     }
+
+    /// Like [`Others::get`], but even if no member has been replaced.
+    pub(super) fn all(&self) -> Vec<String> {
+        if self.follows { self.cache.unlisted_members(&self.endpoints) } else { Vec::new() }
+    }
 }
 
 #[derive(Debug)]

@@ -118,6 +118,12 @@ impl MemberCache {
         state.first_addresses.contains(address) && !is_member
     }
 
+    pub(crate) fn unlisted_members(&self, endpoints: &[String]) -> Vec<String> {
+        let state = self.state();
+        let addresses = state.newest.iter().flat_map(|newest| &newest.addresses);
+        addresses.filter(|address| !endpoints.contains(address)).cloned().collect()
+    }
+
     /// The current members that are not among the endpoints. A client may be unable to reach the
     /// addresses that nodes report. So the list is empty unless members seem to have been replaced.
     pub fn new_members(&self, endpoints: &[String]) -> Vec<String> {

@@ -137,6 +137,26 @@ fn a_node_with_data_stops_if_join_names_another_ensemble() {
 }
 
 #[test]
+fn a_member_stops_if_join_is_edited_to_name_another_ensemble_but_not_if_it_is_outdated() {
+    let mut first = single_node();
+    let mut added = grow(&first, 2);
+    accept(&added[0].address, &["member", "remove", "n1"]);
+    assert_eq!(first.exit_code(), Some(8));
+    fs::remove_dir_all(first.data()).unwrap();
+    start(&mut first, json!({"Peer": []}));
+    accept(&first.address, &["set", "key", "other"]);
+
+    let member = &mut added[0];
+    member.kill();
+    member.start(&first.address);
+    accept(&member.address, &["set", "key", "later"]);
+    member.kill();
+    let other = single_node();
+    member.start(&other.address);
+    assert_eq!(member.exit_code(), OTHER_ENSEMBLE, "{}", log(member));
+}
+
+#[test]
 fn a_new_node_stops_if_its_peer_serves_another_ensemble() {
     let (mut node, other) = (Machine::new(), single_node());
     let peers = json!({"Peer": [addresses(&node), addresses(&other)]});

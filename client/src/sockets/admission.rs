@@ -125,7 +125,7 @@ impl Admission {
                 .then(|| Probe::start(targets, self.probe_timeout, names.resolver(), names.waker()))
         };
         let addrs = names.addresses(&candidate.name);
-        let members = endpoints.others().get().into_iter().map(|member| (member, None)).collect();
+        let members = endpoints.others().all().into_iter().map(|member| (member, None)).collect();
         Comparison {
             candidate: candidate.report.clone(),
             endpoints: start(unlisted(candidate, addrs, endpoints.names(), listed)),
@@ -151,9 +151,8 @@ impl Admission {
         }
         reports.push(candidate);
         reports.sort_by(|a, b| a.endpoint.cmp(&b.endpoint));
-        let describe = |report: NodeReport| {
-            (report.endpoint, format!("ensemble {:016x}", report.cluster.get()))
-        };
+        let describe =
+            |report: NodeReport| (report.endpoint, format!("ensemble {}", report.cluster));
         Some(Verdict::Refuse(Tried(reports.into_iter().map(describe).collect())))
     }
 }

@@ -4,5 +4,5 @@ mod exchange;
 mod resolve;
 
 pub(crate) use exchange::{connect, exchange};
-pub(crate) use resolve::{Names, Resolver, canonical, resolve_now};
+pub(crate) use resolve::{Names, Resolver, canonical, resolve_now, resolve_within};
 pub(crate) use zabkeeper_client::parts::{Conn, Drained};

@@ -226,7 +226,7 @@ pub(crate) fn resolve_now(name: &str) -> io::Result<SocketAddr> {
 }
 
 /// Looks up all addresses of `name`, and blocks for at most `timeout`.
-pub(super) fn resolve_within(name: &str, timeout: Duration) -> io::Result<Vec<SocketAddr>> {
+pub(crate) fn resolve_within(name: &str, timeout: Duration) -> io::Result<Vec<SocketAddr>> {
     if let Ok(addr) = name.parse() {
         return Ok(vec![addr]);
     }

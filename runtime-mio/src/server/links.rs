@@ -187,7 +187,7 @@ impl Transport for Phase<'_> {
         }
         match end {
             End::Done { answer: Answer::Status(status), .. } => {
-                encode_status(id, status, env!("CARGO_PKG_VERSION"), socket.conn.output());
+                encode_status(id, status, crate::build_info::VERSION, socket.conn.output());
             }
             _ => replies.encode_end(id, end, socket.conn.output()),
         }

@@ -3,16 +3,19 @@
 
 use super::{Call, Handle};
 use crate::config::ServerConfig;
-use crate::net::exchange;
-use crate::{admin, storage};
+use crate::net::{exchange, resolve_within};
+use crate::storage;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
+use zabkeeper_core::store::{Answer, Op};
+use zabkeeper_core::words::End;
 use zabkeeper_core::zab::{
     MAX_VOTERS, Member, Probe, ProbeOrigin, ProbeReply, ProbeResult, RoleStatus, SenderRecord,
     Status,
 };
+use zabkeeper_proto::client::{self, ClientRequest};
 use zabkeeper_proto::{frame, probe};
 
 /// The interval between two rounds of probes, unless an invitation arrives.
@@ -25,6 +28,8 @@ const LEADERLESS_DELAY: Duration = Duration::from_secs(3);
 /// Lists the nodes that have contradicted a sole voter. If a supervisor restarts the node, it asks
 /// them before it serves, instead of serving until their next invitation.
 const CONFLICT_FILE: &str = "conflicting-peers";
+/// The `Join` addresses with which the node has last started without a conflict.
+const JOIN_FILE: &str = "join-addresses";
 
 /// A node to probe. An address is empty if it is unknown.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -37,6 +42,16 @@ pub(super) struct ProbeTarget {
 impl ProbeTarget {
     pub(super) fn new(origin: ProbeOrigin, member: &Member) -> Self {
         Self { origin, message_addr: member.message().into(), client_addr: member.request().into() }
+    }
+
+    /// One target for each address of a name in `Join`, which may stand for all nodes.
+    fn resolve(&self) -> Vec<Self> {
+        if !self.message_addr.is_empty() {
+            return vec![self.clone()];
+        }
+        let addresses = resolve_within(&self.client_addr, PROBE_TIMEOUT).unwrap_or_default();
+        let addresses = addresses.into_iter().take(MAX_VOTERS);
+        addresses.map(|address| Self { client_addr: address.to_string(), ..self.clone() }).collect()
     }
 
     /// Tries the client port first, because releases before 0.3.0 answer only there. Between nodes,
@@ -53,7 +68,18 @@ impl ProbeTarget {
         if self.client_addr.is_empty() {
             return None;
         }
-        let status = admin::status(&self.client_addr, PROBE_TIMEOUT).ok()?;
+        // An ordinary client would refuse an address that leads to several ensembles.
+        let mut request = Vec::new();
+        client::encode_request(
+            &ClientRequest { id: 1, timeout_ms: 0, op: Op::Status },
+            &mut request,
+        );
+        let decode = |frame: &frame::Frame<'_>| match client::decode_reply(frame).ok()?.end {
+            End::Done { answer: Answer::Status(status), .. } => Some(status),
+            _ => None,
+        };
+        let kind = frame::Kind::Reply;
+        let status = exchange(&self.client_addr, &request, kind, PROBE_TIMEOUT, decode).ok()?;
         (status.incarnation != probe.incarnation).then(|| probe.reply(&status))
     }
 
@@ -69,9 +95,11 @@ impl ProbeTarget {
 pub(super) struct Prober {
     /// The other nodes in `Peer` or `Join`.
     configured: Vec<ProbeTarget>,
+    /// The addresses in `Join`, in the format of [`JOIN_FILE`].
+    join: String,
     invitations: Receiver<Vec<ProbeTarget>>,
     data_dir: PathBuf,
-    /// True once the configured nodes were probed.
+    /// True once the first round has begun.
     has_started: bool,
     leaderless_since: Option<Instant>,
 }
@@ -85,15 +113,15 @@ impl Prober {
         let origin = ProbeOrigin::Configuration;
         let peers = config.membership.members().iter().filter(|(node, _)| **node != config.node);
         let peers = peers.map(|(_, member)| ProbeTarget::new(origin, member));
-        let join = join.iter().filter(|address| **address != config.request_addr);
-        let join = join.map(|address| ProbeTarget {
+        let join_targets = join.iter().map(|address| ProbeTarget {
             origin,
             message_addr: String::new(),
             client_addr: address.clone(),
         });
         let (sender, invitations) = sync_channel(1);
         let prober = Self {
-            configured: peers.chain(join).collect(),
+            configured: peers.chain(join_targets).collect(),
+            join: join.join("\n"),
             invitations,
             data_dir: config.data_dir.clone(),
             has_started: false,
@@ -137,9 +165,16 @@ impl Prober {
         let Some(probe) = Probe::new(status) else { return Vec::new() };
         invited.truncate(MAX_VOTERS);
         let mut targets = invited.clone();
-        targets.extend(self.unknown_configured_nodes(status));
+        let is_first_round = !std::mem::replace(&mut self.has_started, true);
+        if self.must_verify_configuration(status, is_first_round) {
+            targets.extend(self.unknown_configured_nodes(status));
+        }
         targets.extend(self.voters_while_leaderless(status));
         let results = probe_all(&targets, &probe);
+        let is_foreign = |result: &ProbeResult| result.reply.cluster != status.membership.cluster();
+        if is_first_round && !results.iter().any(is_foreign) {
+            self.save_join();
+        }
         let contradicts = |result: &ProbeResult| {
             let is_newer = result.reply.cluster == status.membership.cluster()
                 && result.reply.membership > status.membership.version();
@@ -151,10 +186,32 @@ impl Prober {
         results
     }
 
-    /// The configured nodes, unless one of them is a member. Once an operator has changed the
-    /// members, the configuration may be outdated, so it no longer stops a running node.
-    fn unknown_configured_nodes(&mut self, status: &Status) -> Vec<ProbeTarget> {
-        let is_first_round = !std::mem::replace(&mut self.has_started, true);
+    /// Once an operator has changed the members, the configuration may name machines that have gone
+    /// to another ensemble since. That must not stop a running node, or all voters at a restart.
+    fn must_verify_configuration(&self, status: &Status, is_first_round: bool) -> bool {
+        let is_edited = || self.saved_join().is_some_and(|saved| saved != self.join);
+        status.membership.changes().is_empty()
+            || is_first_round && (is_sole_voter(status) || is_edited())
+    }
+
+    fn saved_join(&self) -> Option<String> {
+        fs::read_to_string(self.data_dir.join(JOIN_FILE)).ok()
+    }
+
+    fn save_join(&self) {
+        if self.saved_join().as_ref() != Some(&self.join) {
+            self.save(JOIN_FILE, &self.join);
+        }
+    }
+
+    fn save(&self, name: &str, text: &str) {
+        if let Err(error) = storage::replace_file(&self.data_dir, name, text) {
+            log::warn!("cannot write {}: {error}", self.data_dir.join(name).display());
+        }
+    }
+
+    /// The configured nodes, unless one of them is a member.
+    fn unknown_configured_nodes(&self, status: &Status) -> Vec<ProbeTarget> {
         let members = &status.membership;
         let is_member = |target: &ProbeTarget| {
             let mut others = members.members().iter().filter(|(node, _)| **node != status.node);
@@ -163,11 +220,10 @@ impl Prober {
                     || !target.client_addr.is_empty() && member.request() == target.client_addr
             })
         };
-        let is_due = is_first_round || members.changes().is_empty();
-        if !is_due || self.configured.iter().any(is_member) {
+        if self.configured.iter().any(is_member) {
             return Vec::new();
         }
-        self.configured.clone()
+        self.configured.iter().flat_map(ProbeTarget::resolve).collect()
     }
 
     fn voters_while_leaderless(&mut self, status: &Status) -> Vec<ProbeTarget> {
@@ -186,10 +242,7 @@ impl Prober {
 
     fn save_conflicting_peers(&self, peers: &[ProbeTarget]) {
         let line = |peer: &ProbeTarget| format!("{} {}\n", peer.message_addr, peer.client_addr);
-        let text: String = peers.iter().map(line).collect();
-        if let Err(error) = storage::replace_file(&self.data_dir, CONFLICT_FILE, &text) {
-            log::warn!("cannot write {}: {error}", self.data_dir.join(CONFLICT_FILE).display());
-        }
+        self.save(CONFLICT_FILE, &peers.iter().map(line).collect::<String>());
     }
 
     /// Reads and removes the file. The next round writes it again if the conflict persists.

@@ -208,6 +208,20 @@ fn a_running_program_stays_with_its_ensemble_while_that_exists() {
 }
 
 #[test]
+fn a_program_with_one_endpoint_does_not_follow_that_node_into_another_ensemble() {
+    let [first, second] = nodes();
+    let (options, cache) = (options(&[first.addr]), MemberCache::new());
+    let whole = membership(1, 1, &[first.addr, second.addr]);
+    first.serve(whole.clone());
+    second.serve(whole);
+    read(&mut Client::connect_with(options.clone(), &cache).unwrap()).unwrap();
+    first.serve(membership(2, 1, &[first.addr]));
+    let options = ClientOptions { timeout: Duration::from_secs(2), ..options };
+    assert!(read(&mut Client::connect_with(options, &cache).unwrap()).is_err());
+    assert_eq!(first.requests(), 1);
+}
+
+#[test]
 fn all_addresses_of_a_name_are_compared() {
     static ADDRESSES: Mutex<Vec<SocketAddr>> = Mutex::new(Vec::new());
     let [first, second] = nodes();
