@@ -239,7 +239,8 @@ impl Conn {
         Charge {
             used: held + next + self.asked + self.watch_bytes,
             reserved: in_order + if is_stuck { 0 } else { next },
-            unsent: self.backlog,
+            // A send buffer keeps its size until the client has read all of it.
+            unsent: if self.backlog > 0 { self.buffers.max(self.backlog) } else { 0 },
             watches: self.watch_bytes,
             replies: self.replies,
             steps: if self.steps > FEW_STEPS { self.steps } else { 0 },

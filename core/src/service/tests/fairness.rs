@@ -204,3 +204,12 @@ fn a_costly_write_is_followed_by_a_pause_of_the_same_length() {
     bench.pass(1);
     assert_eq!(bench.read_all().len(), 1);
 }
+
+#[test]
+fn partly_sent_buffers_count_as_unsent_with_their_whole_size() {
+    let mut conn = Conn::new(addr(1), false, at(0));
+    conn.buffers = 1 << 20;
+    assert_eq!(conn.charge(&Limits::default()).unsent, 0);
+    conn.backlog = 100;
+    assert_eq!(conn.charge(&Limits::default()).unsent, 1 << 20);
+}
