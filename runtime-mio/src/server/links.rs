@@ -27,6 +27,9 @@ use zabkeeper_proto::{AdminCall, Replies, encode_status};
 /// same time again. A write needs several turns, so a longer time multiplies the latency.
 const SPAN: Duration = Duration::from_millis(5);
 
+/// Size in bytes up to which a reply needs no memory reservation.
+const SMALL_REPLY_BYTES: usize = 4 << 10;
+
 #[derive(Default)]
 pub(super) struct Links {
     /// The socket of each client, at the index that [`place_of`] returns for its connection.
@@ -189,7 +192,7 @@ impl Transport for Phase<'_> {
             End::Done { answer: Answer::Status(status), .. } => {
                 encode_status(id, status, crate::build_info::VERSION, socket.conn.output());
             }
-            _ => replies.encode_end(id, end, socket.conn.output()),
+            _ => append_tightly(socket.conn.output(), |output| replies.encode_end(id, end, output)),
         }
         socket.conn.backlog()
     }
@@ -292,5 +295,32 @@ fn unless_passed(probes: Poll<Result<(), String>>) -> Option<End<Answer>> {
     match probes {
         Poll::Pending => Some(End::Refused(RefuseReason::Busy)),
         Poll::Ready(result) => result.err().map(End::Invalid),
+    }
+}
+
+/// Appends a reply to a send buffer. A growing buffer doubles its capacity, so a large reply could
+/// occupy twice its reservation, and use up the memory that is kept for small requests.
+fn append_tightly(buffer: &mut Vec<u8>, encode: impl FnOnce(&mut Vec<u8>)) {
+    let (length, capacity) = (buffer.len(), buffer.capacity());
+    encode(buffer);
+    // Shrinking may copy the buffer, so it pays only if the reply is a large part of it.
+    let is_large = buffer.len() - length > SMALL_REPLY_BYTES.max(length / 2);
+    if is_large && buffer.capacity() > capacity {
+        buffer.shrink_to_fit();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_reply_occupies_no_more_than_its_size() {
+        let mut buffer = Vec::new();
+        append_tightly(&mut buffer, |buffer| {
+            buffer.extend(vec![0; 1 << 20]);
+            buffer.extend(b"stat");
+        });
+        assert_eq!(buffer.capacity(), buffer.len());
     }
 }
