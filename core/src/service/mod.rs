@@ -31,6 +31,7 @@
 mod budget;
 mod closing;
 mod conn;
+mod costly_writes;
 mod limits;
 mod reading;
 mod slots;
