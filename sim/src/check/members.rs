@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use zabkeeper_core::words::{NodeId, Txid};
 use zabkeeper_core::zab::{
-    ChangeOutcome, Entry, Image, Member, MemberKind, Membership, Recorded, SnapshotHead, TargetRole,
+    ChangeOutcome, Entry, Image, Member, MemberKind, Membership, Recorded, RoleStatus,
+    SnapshotHead, Status, TargetRole,
 };
 
 /// Checks that a node does not use a higher feature level than the committed one.
@@ -143,20 +144,36 @@ pub(crate) fn needs_no_more(
         return Ok(());
     }
     let mut without = committed.iter().rev().take_while(|members| !votes(members));
-    let is_recorded = |members: &Arc<Membership>| {
-        let records = |node| {
-            let host: &Host = &hosts[place(node)];
-            let stored = if host.wiped { Txid::ZERO } else { host.disk.state.at.txid };
-            host.ever().any(|image| known_committed(image, stored) >= members.version())
-        };
-        is_quorum(members, true, records)
-    };
     ensure!(
-        without.any(is_recorded),
+        without.any(|members| is_recorded(hosts, members)),
         "DoneIsDurable (40)",
         "{removed} leaves before a quorum has recorded that it no longer votes"
     );
     Ok(())
+}
+
+/// Checks that a leader reports a change as complete only when operators may stop the removed
+/// nodes.
+pub(super) fn done_is_durable(hosts: &[Host], status: &Status) -> Check {
+    let changes = status.membership.changes();
+    let leads = status.role == RoleStatus::Leading { established: true };
+    let reports_done = leads && changes.status.is_none() && !changes.recent.is_empty();
+    ensure!(
+        !reports_done || is_recorded(hosts, &status.membership),
+        "DoneIsDurable (40)",
+        "{} reports a change as complete before a quorum has recorded its commit",
+        status.node
+    );
+    Ok(())
+}
+
+/// True if a quorum of `members` has recorded on disk that this membership is committed.
+fn is_recorded(hosts: &[Host], members: &Membership) -> bool {
+    is_quorum(members, true, |node| {
+        let host = &hosts[place(node)];
+        let stored = if host.wiped { Txid::ZERO } else { host.disk.state.at.txid };
+        host.ever().any(|image| known_committed(image, stored) >= members.version())
+    })
 }
 
 /// Checks that a membership that a node considers committed was really committed, with the same

@@ -182,6 +182,7 @@ impl Checks {
             quorum::committed_never_lost(hosts, &self.order)?;
         }
         members::level_is_committed(host)?;
+        members::done_is_durable(hosts, status)?;
         members::is_committed(self.order.memberships(), host.id, &status.membership)?;
         self.progress.stepped(host, status)?;
         self.order.digest(host.id, status)?;
