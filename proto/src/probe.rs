@@ -62,34 +62,3 @@ fn put(message: Wire, out: &mut Vec<u8>) {
 fn message(frame: &Frame<'_>) -> Option<Wire> {
     wire::PeerMessage::decode(frame.body()).ok()?.message
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use zabkeeper_core::words::{Epoch, Txid};
-
-    fn parse(bytes: &[u8]) -> Frame<'_> {
-        frame::parse(bytes, Kind::Peer, frame::MAX_PEER_BODY).unwrap().unwrap()
-    }
-
-    #[test]
-    fn probes_and_replies_survive_encoding() {
-        let probe = Probe { election: "a:1".into(), incarnation: Incarnation::new(7) };
-        let mut bytes = Vec::new();
-        encode(&probe, &mut bytes);
-        assert_eq!(decode(&parse(&bytes)), Some(probe));
-        assert_eq!(decode_reply(&parse(&bytes)), None);
-        for sender in [SenderRecord::Unknown, SenderRecord::SameDisk, SenderRecord::OtherDisk] {
-            let reply = ProbeReply {
-                cluster: Some(ClusterId::new(0)),
-                membership: Txid::first(Epoch::new(2)),
-                revision: Revision::new(5),
-                serving: true,
-                sender,
-            };
-            bytes.clear();
-            encode_reply(&reply, &mut bytes);
-            assert_eq!(decode_reply(&parse(&bytes)), Some(reply));
-        }
-    }
-}

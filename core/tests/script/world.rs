@@ -15,7 +15,7 @@ use zabkeeper_core::words::{
 };
 use zabkeeper_core::zab::{
     Action, Base, Body, Change, Config, Entry, Event, Identity, Image, Item, Member, Membership,
-    Message, Position, Record, RoleStatus, Vote,
+    Message, Position, Record, Rejection, RoleStatus, Vote,
 };
 
 #[derive(Default)]
@@ -483,6 +483,8 @@ impl World {
     fn act(&mut self, node: NodeId, action: Action) {
         match action {
             Action::Notify { to, vote } => self.queue.push_back(Packet::Vote(to, vote)),
+            // The scripts never change the members, so invitations tell no node anything new.
+            Action::NotifyRejected { why: Rejection::Redirect { .. }, .. } => {}
             Action::NotifyRejected { to, why } => {
                 let _ = writeln!(self.printed, "{node} rejects {to}: {why:?}");
                 self.queue.push_back(Packet::Denied(to, node));

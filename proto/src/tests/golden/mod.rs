@@ -13,7 +13,7 @@ mod values;
 
 use super::{framed, parsed};
 use crate::frame::{self, Kind};
-use crate::{DecodeError, client, decode_datagram, encode_datagram, peer, pieces, record};
+use crate::{DecodeError, client, decode_datagram, encode_datagram, peer, pieces, probe, record};
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::fs;
@@ -67,6 +67,13 @@ fn the_bytes_of_every_message_and_record_are_frozen() {
         |value, out| peer::encode(value, Version::FIRST, out),
         |bytes| peer::decode(&parsed(bytes, Kind::Peer), VERSIONS),
     );
+    let invalid = DecodeError::Invalid("probe");
+    compare("probes.txt", &nodes::probes(), probe::encode, |bytes| {
+        probe::decode(&parsed(bytes, Kind::Peer)).ok_or(invalid.clone())
+    });
+    compare("probe_replies.txt", &nodes::probe_replies(), probe::encode_reply, |bytes| {
+        probe::decode_reply(&parsed(bytes, Kind::Peer)).ok_or(invalid.clone())
+    });
     compare("requests.txt", &clients::requests(), client::encode_request, |bytes| {
         client::decode_request(&parsed(bytes, Kind::Request))
     });
@@ -104,11 +111,17 @@ fn every_kind_of_message_between_nodes_has_frozen_bytes() {
     let (_, rest) = proto.split_once("oneof message {").unwrap();
     let (kinds, _) = rest.split_once('}').unwrap();
     let declared = kinds.lines().filter(|line| line.ends_with(';')).count();
-    let frozen: BTreeSet<u64> = nodes::messages()
+    let mut frames = Vec::new();
+    for message in nodes::messages() {
+        frames.push(framed(|out| peer::encode(&message, Version::FIRST, out)));
+    }
+    frames.extend(nodes::probes().iter().map(|it| framed(|out| probe::encode(it, out))));
+    frames
+        .extend(nodes::probe_replies().iter().map(|it| framed(|out| probe::encode_reply(it, out))));
+    let frozen: BTreeSet<u64> = frames
         .iter()
-        .map(|message| {
-            let bytes = framed(|out| peer::encode(message, Version::FIRST, out));
-            let mut body = parsed(&bytes, Kind::Peer).body();
+        .map(|bytes| {
+            let mut body = parsed(bytes, Kind::Peer).body();
             prost::encoding::decode_varint(&mut body).unwrap() >> 3
         })
         .collect();

@@ -9,8 +9,9 @@ use zabkeeper_core::words::{
     Digest, Epoch, Incarnation, Micros, NodeId, RefuseReason, Round, Txid, Version, Versions,
 };
 use zabkeeper_core::zab::{
-    Base, Candidate, EpochAck, FollowerInfo, Forwarded, Identity, Message, Origin, Position,
-    Promise, Record, Rejection, SnapshotHead, Staged, Stamp, Stance, Vote,
+    Base, Candidate, EpochAck, FollowerInfo, Forwarded, Identity, Message, Origin, Position, Probe,
+    ProbeReply, Promise, Record, Rejection, SenderRecord, SnapshotHead, Staged, Stamp, Stance,
+    Vote,
 };
 
 fn rejections() -> [Rejection; 6] {
@@ -173,4 +174,19 @@ pub(super) fn head() -> SegmentHead {
         lives: lives(),
         entered: true,
     }
+}
+
+pub(super) fn probes() -> Vec<Probe> {
+    vec![Probe { election: "a:1".into(), incarnation: Incarnation::new(7) }]
+}
+
+pub(super) fn probe_replies() -> Vec<ProbeReply> {
+    let reply = |sender| ProbeReply {
+        cluster: Some(CLUSTER),
+        membership: Txid::first(Epoch::new(2)),
+        revision: Revision::new(5),
+        serving: true,
+        sender,
+    };
+    [SenderRecord::Unknown, SenderRecord::SameDisk, SenderRecord::OtherDisk].map(reply).into()
 }
