@@ -6,7 +6,8 @@ use super::values::{
 use crate::Datagram;
 use crate::record::SegmentHead;
 use zabkeeper_core::words::{
-    Digest, Epoch, Incarnation, Micros, NodeId, RefuseReason, Round, Txid, Version, Versions,
+    Digest, Epoch, Incarnation, Micros, NodeId, RefuseReason, Revision, Round, Txid, Version,
+    Versions,
 };
 use zabkeeper_core::zab::{
     Base, Candidate, EpochAck, FollowerInfo, Forwarded, Identity, Message, Origin, Position, Probe,
