@@ -163,7 +163,13 @@ impl State {
     /// True if this node has taken the place of a member of the foreign ensemble of `reply`.
     fn is_twin(&self, reply: &ProbeReply) -> bool {
         planted!(EmptyTwinServes => return false);
-        if reply.sender != SenderRecord::OtherDisk {
+        let is_listed = match reply.sender {
+            SenderRecord::Unknown => false,
+            SenderRecord::OtherDisk => true,
+            // A copy from before the formation has formed an ensemble of its own.
+            SenderRecord::SameDisk => self.recorded_cluster().is_some(),
+        };
+        if !is_listed {
             return false;
         }
         let is_sole_voter =

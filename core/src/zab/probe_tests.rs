@@ -63,6 +63,13 @@ fn a_sole_voter_yields_to_an_ensemble_that_lists_its_address() {
 }
 
 #[test]
+fn a_copy_from_before_the_formation_yields_although_its_disk_is_known() {
+    let result = foreign(ProbeOrigin::Invitation, SenderRecord::SameDisk, true);
+    let reason = state(membership(1), 1).ensemble_conflict(&[result]);
+    assert!(matches!(reason, Some(HaltReason::TwinOfMember { .. })));
+}
+
+#[test]
 fn a_restored_node_yields_only_if_the_old_ensemble_serves() {
     let restored = state(membership(1), RESTORED_REVISION);
     assert!(is_twin(&restored, true));
