@@ -7,14 +7,14 @@ use std::process::Command;
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-env-changed=ZABKEEPER_COMMIT");
-    let given = env::var("ZABKEEPER_COMMIT").ok().filter(|commit| !commit.is_empty());
-    if let Some(commit) = &given {
+    let env_commit = env::var("ZABKEEPER_COMMIT").ok().filter(|commit| !commit.is_empty());
+    if let Some(commit) = &env_commit {
         let is_hash = commit.bytes().all(|byte| byte.is_ascii_hexdigit());
         assert!(is_hash, "ZABKEEPER_COMMIT must be the hash of a commit, but is {commit:?}");
     }
     // Do not ask git in development builds. Otherwise, every new commit would cause a rebuild.
     let is_release = env::var("PROFILE").is_ok_and(|profile| profile == "release");
-    let commit = if given.is_none() && is_release { commit() } else { given };
+    let commit = if env_commit.is_none() && is_release { git_commit() } else { env_commit };
 
     let suffix = commit.as_ref().map_or_else(String::new, |commit| format!(" (commit {commit})"));
     println!("cargo::rustc-env=ZABKEEPER_LONG_VERSION={}{suffix}", env!("CARGO_PKG_VERSION"));
@@ -23,10 +23,10 @@ fn main() {
 
 /// The short hash of the current commit. `None` if the workspace is not the root of a git
 /// repository.
-fn commit() -> Option<String> {
+fn git_commit() -> Option<String> {
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent()?.canonicalize().ok()?;
-    let top = Path::new(&git(&["rev-parse", "--show-toplevel"])?).canonicalize().ok()?;
-    if top != workspace {
+    let repo_root = Path::new(&git(&["rev-parse", "--show-toplevel"])?).canonicalize().ok()?;
+    if repo_root != workspace {
         return None;
     }
     println!("cargo::rerun-if-changed={}", git(&["rev-parse", "--git-path", "logs/HEAD"])?);

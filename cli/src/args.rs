@@ -3,13 +3,13 @@
 
 use super::backup::{BackupArgs, RestoreArgs};
 use super::bench::args::BenchArgs;
-pub(crate) use super::connect::Connect;
-use super::dev::setting::{Setting, setting};
+pub(crate) use super::connect::ConnectOptions;
+use super::dev::setting::{Setting, parse_setting};
 use super::duration;
 use super::export::ExportArgs;
-use super::hold::args::{HoldArgs, RegisterArgs};
 use super::import::ImportArgs;
 use super::inspect::InspectArgs;
+use super::lock::args::{LockArgs, RegisterArgs};
 use super::member::args::{LeaderArgs, MemberArgs, UpgradeArgs};
 use super::recover::RecoverArgs;
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -18,20 +18,20 @@ use std::path::PathBuf;
 use std::time::Duration;
 use zabkeeper_core::client::Position;
 use zabkeeper_runtime_mio::build_info::LONG_VERSION;
-use zabkeeper_runtime_mio::config::listening_address;
+use zabkeeper_runtime_mio::config::parse_listen_address;
 use zabkeeper_runtime_mio::exit_code;
 
 /// A small, durable, strongly ordered tree of keys, replicated by Zab.
 #[derive(Debug, Parser)]
 #[command(name = "zabkeeper", version, long_version = LONG_VERSION)]
-#[command(max_term_width = 100, after_help = after())]
+#[command(max_term_width = 100, after_help = top_level_help())]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,
 }
 
-fn after() -> String {
-    let clients = exit_code::help(|row| row.1);
+fn top_level_help() -> String {
+    let client_exit_codes = exit_code::help_text(|row| row.1);
     format!(
         "\
 Start here, in two terminals:
@@ -41,7 +41,7 @@ Start here, in two terminals:
   zabkeeper status                 # the leader, and the progress of all nodes
 
 Exit codes of get, set, add, cas, txn, delete, list, watch, session, status and client:
-{clients}
+{client_exit_codes}
 
 Exit codes of server: see `zabkeeper server --help`."
     )
@@ -76,9 +76,9 @@ pub(crate) enum Command {
     /// Print changes to keys as they happen
     Watch(WatchArgs),
     /// Run a command while holding a lock
-    Lock(HoldArgs),
+    Lock(LockArgs),
     /// Run a command on one machine at a time; if that machine fails, another one takes over
-    Elect(HoldArgs),
+    Elect(LockArgs),
     /// Run a service, and register it under a key while it runs
     Register(RegisterArgs),
     /// Measure throughput and latency of a new ensemble or a running one
@@ -134,7 +134,7 @@ pub(crate) struct ManPagesArgs {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Output {
+pub(crate) enum OutputFormat {
     /// Human-readable text
     Text,
     /// One JSON object per line, with stable fields
@@ -163,14 +163,14 @@ pub(crate) struct DevArgs {
     pub(crate) base_port: Option<u16>,
     /// A setting for all nodes, named as in the configuration file, such as Timeouts.PingMs=50. May
     /// be repeated
-    #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_setting)]
     pub(crate) set: Vec<Setting>,
     /// Stop when stdin ends or receives a line
     #[arg(long)]
     pub(crate) watch_stdin: bool,
     /// How to print events
-    #[arg(long, short, value_enum, default_value_t = Output::Text)]
-    pub(crate) output: Output,
+    #[arg(long, short, value_enum, default_value_t = OutputFormat::Text)]
+    pub(crate) output: OutputFormat,
 }
 
 #[derive(Args, Debug)]
@@ -225,7 +225,7 @@ pub(crate) struct ServerArgs {
     pub(crate) data_dir: Option<PathBuf>,
     /// Where to serve metrics, health checks, the status page and the API for cluster managers.
     /// Without a host, only this machine can connect. Overrides AdminAddr in the file
-    #[arg(long, value_name = "[HOST:]PORT", value_parser = listening_address)]
+    #[arg(long, value_name = "[HOST:]PORT", value_parser = parse_listen_address)]
     pub(crate) admin_addr: Option<String>,
     /// The file with the token that clients need for changes through the admin port. Overrides
     /// AdminTokenFile in the configuration file
@@ -264,7 +264,7 @@ pub(crate) struct ClientArgs {
     #[arg(long, hide = true)]
     pub(crate) prompts: bool,
     #[command(flatten)]
-    pub(crate) connect: Connect,
+    pub(crate) connect: ConnectOptions,
 }
 
 #[derive(Args, Debug)]
@@ -282,13 +282,13 @@ pub(crate) struct GetArgs {
     #[arg(long)]
     pub(crate) local: bool,
     /// Read from one node if its data is known to be at most TIME old; otherwise ask a majority
-    #[arg(long, value_name = "TIME", value_parser = duration::lifetime, conflicts_with = "local")]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_lifetime, conflicts_with = "local")]
     pub(crate) max_age: Option<Duration>,
     /// Print the value without a newline after it
     #[arg(long, short)]
     pub(crate) no_newline: bool,
     #[command(flatten)]
-    pub(crate) connect: Connect,
+    pub(crate) connect: ConnectOptions,
 }
 
 #[derive(Args, Debug)]
@@ -308,7 +308,7 @@ pub(crate) struct SetArgs {
     /// Delete the key if its value is not set again within TIME, such as 30s, 12h or 7d. An
     /// existing key with another time to live, or without one, is deleted and created again; the
     /// command fails if that key has children
-    #[arg(long, value_name = "TIME", value_parser = duration::lifetime)]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_lifetime)]
     pub(crate) ttl: Option<Duration>,
 }
 
@@ -324,7 +324,7 @@ pub(crate) struct WriteArgs {
     #[arg(long, value_name = "FILE", conflicts_with = "value")]
     pub(crate) file: Option<PathBuf>,
     #[command(flatten)]
-    pub(crate) connect: Connect,
+    pub(crate) connect: ConnectOptions,
 }
 
 #[derive(Args, Debug)]
@@ -344,7 +344,7 @@ pub(crate) struct AddArgs {
     pub(crate) numbered: bool,
     /// Delete the key if its value is not set again within TIME, such as 30s, 12h or 7d. A key with
     /// children is not deleted. `set --ttl` renews the key
-    #[arg(long, value_name = "TIME", value_parser = duration::lifetime,
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_lifetime,
           conflicts_with = "container")]
     pub(crate) ttl: Option<Duration>,
     /// Delete the key when its last child is deleted
@@ -387,7 +387,7 @@ pub(crate) struct WatchArgs {
     #[arg(long, value_name = "N")]
     pub(crate) count: Option<u64>,
     #[command(flatten)]
-    pub(crate) connect: Connect,
+    pub(crate) connect: ConnectOptions,
 }
 
 /// The arguments of `session`.
@@ -407,21 +407,21 @@ pub(crate) enum SessionCommand {
     /// List all sessions, the oldest first
     List {
         #[command(flatten)]
-        connect: Connect,
+        connect: ConnectOptions,
     },
     /// Show a session and its temporary keys
     Show {
         /// The number of the session: the revision at which it was opened
         id: u64,
         #[command(flatten)]
-        connect: Connect,
+        connect: ConnectOptions,
     },
     /// End a session, and delete its temporary keys
     Kill {
         /// The number of the session: the revision at which it was opened
         id: u64,
         #[command(flatten)]
-        connect: Connect,
+        connect: ConnectOptions,
     },
 }
 
@@ -444,10 +444,10 @@ pub(crate) struct CasArgs {
     #[command(flatten)]
     pub(crate) expected: ExpectedArgs,
     /// Delete the key if its value is not set again within TIME; see `set --ttl`
-    #[arg(long, value_name = "TIME", value_parser = duration::lifetime)]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_lifetime)]
     pub(crate) ttl: Option<Duration>,
     #[command(flatten)]
-    pub(crate) connect: Connect,
+    pub(crate) connect: ConnectOptions,
 }
 
 /// The expected state of a key.
@@ -498,7 +498,7 @@ pub(crate) struct TxnArgs {
     #[arg(default_value = "-")]
     pub(crate) file: PathBuf,
     #[command(flatten)]
-    pub(crate) connect: Connect,
+    pub(crate) connect: ConnectOptions,
 }
 
 #[derive(Args, Debug)]
@@ -517,7 +517,7 @@ pub(crate) struct DeleteArgs {
     #[arg(long, value_name = "N", conflicts_with = "recursive")]
     pub(crate) version: Option<u64>,
     #[command(flatten)]
-    pub(crate) connect: Connect,
+    pub(crate) connect: ConnectOptions,
 }
 
 #[derive(Args, Debug)]
@@ -549,10 +549,10 @@ pub(crate) struct ListArgs {
     #[arg(long)]
     pub(crate) local: bool,
     /// Read from one node if its data is known to be at most TIME old; otherwise ask a majority
-    #[arg(long, value_name = "TIME", value_parser = duration::lifetime, conflicts_with = "local")]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_lifetime, conflicts_with = "local")]
     pub(crate) max_age: Option<Duration>,
     #[command(flatten)]
-    pub(crate) connect: Connect,
+    pub(crate) connect: ConnectOptions,
 }
 
 #[derive(Args, Debug)]
@@ -570,7 +570,7 @@ Columns: epoch  the epoch whose history the node holds     last       the end of
          same   yes if its data equals that of the others at the same entry")]
 pub(crate) struct StatusArgs {
     #[command(flatten)]
-    pub(crate) connect: Connect,
+    pub(crate) connect: ConnectOptions,
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! A file that gets its name only when it is complete.
 
-use super::exec::end_by;
-use super::stop::heeded;
+use super::exec::exit_by_signal;
+use super::signals::stop_signals;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat};
 use signal_hook::iterator::Signals;
 use std::fs::{self, File};
@@ -20,7 +20,7 @@ pub(super) struct AtomicFile {
     file: File,
     target: PathBuf,
     /// The name that the file needs on a file system without unnamed files, such as NFS.
-    temporary: Option<TempPath>,
+    temp_path: Option<TempPath>,
 }
 
 impl AtomicFile {
@@ -28,13 +28,13 @@ impl AtomicFile {
         if target.is_dir() {
             return Err(ErrorKind::IsADirectory.into());
         }
-        let dir = directory(&target);
+        let dir = parent_dir(&target);
         if let Some(file) = create_unnamed(dir) {
-            return Ok(Self { file, target, temporary: None });
+            return Ok(Self { file, target, temp_path: None });
         }
         let (file, path) = Builder::new().prefix(TEMPORARY_PREFIX).tempfile_in(dir)?.into_parts();
         remove_on_signal(path.to_path_buf())?;
-        Ok(Self { file, target, temporary: Some(path) })
+        Ok(Self { file, target, temp_path: Some(path) })
     }
 
     pub(super) const fn file(&self) -> &File {
@@ -43,7 +43,7 @@ impl AtomicFile {
 
     /// Flushes the file, and gives it its name.
     pub(super) fn commit(self) -> io::Result<()> {
-        let Self { file, target, temporary } = self;
+        let Self { file, target, temp_path } = self;
         if let Ok(old) = fs::metadata(&target) {
             // Give the same users access to the new file as to the old one. Only root can change
             // the owner, so ignore errors.
@@ -51,24 +51,25 @@ impl AtomicFile {
             let _ = file.set_permissions(old.permissions());
         }
         file.sync_all()?;
-        let dir = directory(&target);
-        let temporary = match temporary {
+        let dir = parent_dir(&target);
+        let temp_path = match temp_path {
             Some(path) => path,
-            None => link_temporarily(&file, dir)?,
+            None => link_to_temp_path(&file, dir)?,
         };
-        temporary.persist(&target)?;
+        temp_path.persist(&target)?;
         // The file is complete. So ignore errors that only mean that the directory cannot be
         // flushed: some file systems do not support this, and the user may lack the permission to
         // open the directory.
-        let unable = [ErrorKind::PermissionDenied, ErrorKind::InvalidInput, ErrorKind::Unsupported];
+        let ignored_errors =
+            [ErrorKind::PermissionDenied, ErrorKind::InvalidInput, ErrorKind::Unsupported];
         match File::open(dir).and_then(|dir| dir.sync_all()) {
-            Err(error) if !unable.contains(&error.kind()) => Err(error),
+            Err(error) if !ignored_errors.contains(&error.kind()) => Err(error),
             _ => Ok(()),
         }
     }
 }
 
-fn directory(file: &Path) -> &Path {
+fn parent_dir(file: &Path) -> &Path {
     file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
@@ -80,7 +81,7 @@ fn create_unnamed(dir: &Path) -> Option<File> {
 }
 
 /// Gives an unnamed file a temporary name, because only a rename can replace the target.
-fn link_temporarily(file: &File, dir: &Path) -> io::Result<TempPath> {
+fn link_to_temp_path(file: &File, dir: &Path) -> io::Result<TempPath> {
     let link = |path: &Path| Ok(linkat(CWD, proc_path(file), CWD, path, AtFlags::SYMLINK_FOLLOW)?);
     Ok(Builder::new().prefix(TEMPORARY_PREFIX).make_in(dir, link)?.into_temp_path())
 }
@@ -91,12 +92,12 @@ fn proc_path(file: &File) -> PathBuf {
 
 /// Removes the temporary file when a signal ends this process.
 fn remove_on_signal(file: PathBuf) -> io::Result<()> {
-    let mut signals = Signals::new(heeded())?;
+    let mut signals = Signals::new(stop_signals())?;
     let remove = move || {
         if let Some(signal) = signals.forever().next() {
             // Removing the file fails if it is complete and already has its final name.
             let _ = fs::remove_file(&file);
-            end_by(signal);
+            exit_by_signal(signal);
         }
     };
     thread::Builder::new().name("signals".to_owned()).spawn(remove).map(drop)

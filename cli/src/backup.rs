@@ -1,20 +1,22 @@
 //! The commands `zabkeeper backup` and `zabkeeper restore`.
 
 use super::atomic_file::AtomicFile;
-use super::download::{Source, SourceArgs};
-use super::exit::{Failure, NOT_DONE, OTHER, OUTPUT};
-use super::output::{self, count};
+use super::download::{BackupSource, BackupSourceArgs};
+use super::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE, OUTPUT_FAILED};
+use super::output::{self, pluralize};
 use clap::Args;
 use std::cell::Cell;
 use std::fs::{self, File};
 use std::io::{self, BufReader, ErrorKind, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use zabkeeper_runtime_mio::backup::{BackupError, Reader, RestoreFailure, Restored, restore};
+use zabkeeper_runtime_mio::backup::{
+    BackupError, BackupReader, RestoreFailure, RestoredEnsemble, restore,
+};
 use zabkeeper_runtime_mio::config::JoinConfig;
 
 /// Interval between progress reports.
-pub(super) const TELL: Duration = Duration::from_secs(2);
+pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -32,7 +34,7 @@ pub(crate) struct BackupArgs {
     /// The file to write; - for stdout
     file: PathBuf,
     #[command(flatten)]
-    source: SourceArgs,
+    source: BackupSourceArgs,
 }
 
 #[derive(Args, Debug)]
@@ -55,63 +57,62 @@ pub(crate) struct RestoreArgs {
 }
 
 /// A reader that copies everything it reads to a writer.
-struct Tee<'a, R, W> {
-    from: R,
-    to: W,
-    /// True if `from` has no more data.
-    ended: &'a Cell<bool>,
+struct TeeReader<'a, R, W> {
+    reader: R,
+    writer: W,
+    at_eof: &'a Cell<bool>,
     /// The error of the writer. It is kept separately, so that it is not mistaken for an error of
     /// the reader.
-    unwritten: &'a Cell<Option<io::Error>>,
+    write_error: &'a Cell<Option<io::Error>>,
 }
 
-impl<R: Read, W: Write> Read for Tee<'_, R, W> {
+impl<R: Read, W: Write> Read for TeeReader<'_, R, W> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = match self.from.read(buffer) {
+        let count = match self.reader.read(buffer) {
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => 0,
             read => read?,
         };
-        self.ended.set(count == 0);
-        self.to.write_all(buffer.get(..count).unwrap_or_default()).map_err(|error| {
-            self.unwritten.set(Some(error));
+        self.at_eof.set(count == 0);
+        self.writer.write_all(buffer.get(..count).unwrap_or_default()).map_err(|error| {
+            self.write_error.set(Some(error));
             ErrorKind::Other
         })?;
         Ok(count)
     }
 }
 
-pub(super) fn backup(args: &BackupArgs) -> Result<(), Failure> {
-    let source = Source::new(&args.source)?;
-    let cannot = |error: io::Error| {
-        Failure::new(OTHER, format_args!("cannot write {}: {error}", args.file.display()))
+pub(super) fn run_backup(args: &BackupArgs) -> Result<(), Failure> {
+    let source = BackupSource::new(&args.source)?;
+    let to_failure = |error: io::Error| {
+        Failure::new(OTHER_FAILURE, format_args!("cannot write {}: {error}", args.file.display()))
     };
-    let saved = if args.file == Path::new("-") {
+    let summary = if args.file == Path::new("-") {
         // Unlike in other commands, a closed pipe is an error, because the backup is incomplete.
-        let cannot = |error: io::Error| {
-            Failure::new(OUTPUT, format_args!("cannot write the result: {error}"))
+        let to_failure = |error: io::Error| {
+            Failure::new(OUTPUT_FAILED, format_args!("cannot write the result: {error}"))
         };
         refuse_terminal(&io::stdout())?;
-        save(source.open()?, &mut io::stdout().lock(), cannot)?
+        copy_and_verify(source.open()?, &mut io::stdout().lock(), to_failure)?
     } else if is_stream(&args.file) {
         // Open a named pipe before the request. Otherwise, if the request failed, the program that
         // reads the pipe would wait forever.
-        let mut stream = File::options().write(true).open(&args.file).map_err(cannot)?;
+        let mut stream = File::options().write(true).open(&args.file).map_err(to_failure)?;
         refuse_terminal(&stream)?;
-        let saved = save(source.open()?, &mut stream, cannot)?;
+        let summary = copy_and_verify(source.open()?, &mut stream, to_failure)?;
         // Only devices that store data can be flushed. Pipes return one of these errors.
-        let unable = [ErrorKind::InvalidInput, ErrorKind::Unsupported];
+        let ignored_errors = [ErrorKind::InvalidInput, ErrorKind::Unsupported];
         match stream.sync_all() {
-            Err(error) if !unable.contains(&error.kind()) => return Err(cannot(error)),
-            _ => saved,
+            Err(error) if !ignored_errors.contains(&error.kind()) => return Err(to_failure(error)),
+            _ => summary,
         }
     } else {
         // An interrupted backup must neither look complete nor replace an older one.
-        let file = behind_links(&args.file).and_then(AtomicFile::create).map_err(cannot)?;
-        let saved = save(source.open()?, &mut file.file(), cannot)?;
-        file.commit().map_err(cannot)?;
-        saved
+        let file = resolve_symlinks(&args.file).and_then(AtomicFile::create).map_err(to_failure)?;
+        let summary = copy_and_verify(source.open()?, &mut file.file(), to_failure)?;
+        file.commit().map_err(to_failure)?;
+        summary
     };
-    output::say(format_args!("zabkeeper: saved {saved}"));
+    output::print_stderr(format_args!("zabkeeper: saved {summary}"));
     Ok(())
 }
 
@@ -127,11 +128,11 @@ fn refuse_terminal(stream: &impl IsTerminal) -> Result<(), Failure> {
 
 /// True for devices and named pipes, which can neither be replaced nor read twice.
 fn is_stream(file: &Path) -> bool {
-    fs::metadata(file).is_ok_and(|found| !found.is_file() && !found.is_dir())
+    fs::metadata(file).is_ok_and(|metadata| !metadata.is_file() && !metadata.is_dir())
 }
 
 /// Follows symbolic links, and returns the path of their target. The target need not exist yet.
-fn behind_links(file: &Path) -> io::Result<PathBuf> {
+fn resolve_symlinks(file: &Path) -> io::Result<PathBuf> {
     // Links that form a loop cause an error here. The code below would follow them forever.
     if let Err(error) = fs::metadata(file)
         && error.kind() != ErrorKind::NotFound
@@ -147,45 +148,56 @@ fn behind_links(file: &Path) -> io::Result<PathBuf> {
     Ok(file)
 }
 
-/// Copies a backup to `to`, and checks it at the same time. Returns a description of what was
-/// saved. `cannot` converts errors that occur while writing to `to`.
-fn save(
-    from: impl Read,
-    to: &mut impl Write,
-    cannot: impl Fn(io::Error) -> Failure,
+/// Copies a backup to `writer`, and checks it at the same time. Returns a description of what was
+/// saved. `to_failure` converts errors that occur while writing to `writer`.
+fn copy_and_verify(
+    input: impl Read,
+    writer: &mut impl Write,
+    to_failure: impl Fn(io::Error) -> Failure,
 ) -> Result<String, Failure> {
-    let (ended, unwritten) = (Cell::new(false), Cell::new(None::<io::Error>));
-    let interrupted = |error: BackupError| match (unwritten.take(), error) {
-        (Some(error), _) => cannot(error),
-        _ if ended.get() => Failure::new(NOT_DONE, "the node ended the transfer early; try again"),
-        (None, BackupError::Io(error)) => {
-            Failure::new(NOT_DONE, format_args!("the backup was interrupted: {error}; try again"))
+    let (at_eof, write_error) = (Cell::new(false), Cell::new(None::<io::Error>));
+    let transfer_failure = |error: BackupError| match (write_error.take(), error) {
+        (Some(error), _) => to_failure(error),
+        _ if at_eof.get() => {
+            Failure::new(NOT_EXECUTED, "the node ended the transfer early; try again")
         }
+        (None, BackupError::Io(error)) => Failure::new(
+            NOT_EXECUTED,
+            format_args!("the backup was interrupted: {error}; try again"),
+        ),
         (None, error) => {
-            Failure::new(NOT_DONE, format_args!("the backup was interrupted: {error}"))
+            Failure::new(NOT_EXECUTED, format_args!("the backup was interrupted: {error}"))
         }
     };
-    let (mut told, mut keys) = (Instant::now(), 0);
-    let tee = Tee { from, to: &mut *to, ended: &ended, unwritten: &unwritten };
-    let mut reader = Reader::new(tee).map_err(interrupted)?;
-    while let Some(items) = reader.next_part().map_err(interrupted)? {
+    let (mut last_report_at, mut keys) = (Instant::now(), 0);
+    let tee = TeeReader {
+        reader: input,
+        writer: &mut *writer,
+        at_eof: &at_eof,
+        write_error: &write_error,
+    };
+    let mut reader = BackupReader::new(tee).map_err(transfer_failure)?;
+    while let Some(items) = reader.next_part().map_err(transfer_failure)? {
         // Count all keys except the root, as `list` does. In a backup, the element of a key begins
         // with the byte 1 and the key's path, which is empty for the root. Other elements, such as
         // sessions, begin with other bytes.
         keys += items.iter().filter(|item| matches!(item.key.as_slice(), [1, _, ..])).count();
-        if told.elapsed() >= TELL {
-            told = Instant::now();
+        if last_report_at.elapsed() >= PROGRESS_INTERVAL {
+            last_report_at = Instant::now();
             let megabytes = reader.offset() / 1_000_000;
-            output::say(format_args!("zabkeeper: {}, {megabytes} MB", count(keys, "key")));
+            output::print_stderr(format_args!(
+                "zabkeeper: {}, {megabytes} MB",
+                pluralize(keys, "key")
+            ));
         }
     }
-    let (revision, bytes) = (reader.head().revision, reader.offset());
-    to.flush().map_err(cannot)?;
-    Ok(format!("revision {revision}: {}, {bytes} bytes", count(keys, "key")))
+    let (revision, bytes) = (reader.header().revision, reader.offset());
+    writer.flush().map_err(to_failure)?;
+    Ok(format!("revision {revision}: {}, {bytes} bytes", pluralize(keys, "key")))
 }
 
-pub(super) fn open(file: &Path) -> Result<Reader<BufReader<File>>, BackupError> {
-    Reader::new(BufReader::new(File::open(file).map_err(BackupError::Io)?))
+pub(super) fn open_backup(file: &Path) -> Result<BackupReader<BufReader<File>>, BackupError> {
+    BackupReader::new(BufReader::new(File::open(file).map_err(BackupError::Io)?))
 }
 
 pub(super) fn run_restore(args: &RestoreArgs) -> Result<(), Failure> {
@@ -198,27 +210,27 @@ pub(super) fn run_restore(args: &RestoreArgs) -> Result<(), Failure> {
             args.file.display()
         )));
     }
-    let restored = restore(|| open(&args.file), &config).map_err(|error| match error {
+    let restored = restore(|| open_backup(&args.file), &config).map_err(|error| match error {
         RestoreFailure::Used(_) => Failure::usage(error),
-        RestoreFailure::Open(_) | RestoreFailure::Write(_) => Failure::new(OTHER, error),
-        error => unreadable(&args.file, error),
+        RestoreFailure::Open(_) | RestoreFailure::Write(_) => Failure::new(OTHER_FAILURE, error),
+        error => unreadable_file_error(&args.file, error),
     })?;
-    tell_created(&restored, &config.data_dir, &args.config, args.data_dir.as_deref());
+    report_ensemble_created(&restored, &config.data_dir, &args.config, args.data_dir.as_deref());
     Ok(())
 }
 
-/// Reports that a new ensemble was created, and tells the user how to continue. `chosen` is the
+/// Reports that a new ensemble was created, and tells the user how to continue. `data_dir_arg` is the
 /// data directory from the command line. The user must also pass it to the node.
-pub(super) fn tell_created(
-    restored: &Restored,
+pub(super) fn report_ensemble_created(
+    restored: &RestoredEnsemble,
     data_dir: &Path,
     config: &Path,
-    chosen: Option<&Path>,
+    data_dir_arg: Option<&Path>,
 ) {
-    let option = chosen.map_or(String::new(), |dir| format!(" --data-dir {}", dir.display()));
+    let option = data_dir_arg.map_or(String::new(), |dir| format!(" --data-dir {}", dir.display()));
     // Exclude the root from the number of keys, as `list` does.
-    let keys = count(restored.keys.saturating_sub(1), "key");
-    output::say(format_args!(
+    let keys = pluralize(restored.keys.saturating_sub(1), "key");
+    output::print_stderr(format_args!(
         "zabkeeper: {} has {keys}, and is the only member of the new ensemble {}. Start it \
          with `zabkeeper server --config {}{option}`, and let other nodes join it with empty \
          data directories. Do not restore the data on them too",
@@ -228,6 +240,6 @@ pub(super) fn tell_created(
     ));
 }
 
-pub(super) fn unreadable(file: &Path, error: impl std::fmt::Display) -> Failure {
+pub(super) fn unreadable_file_error(file: &Path, error: impl std::fmt::Display) -> Failure {
     Failure::usage(format_args!("{}: {error}", file.display()))
 }

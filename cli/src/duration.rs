@@ -4,49 +4,54 @@ use std::time::Duration;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-const LONGEST: Duration = Duration::from_millis(u64::MAX);
+const MAX_DURATION: Duration = Duration::from_millis(u64::MAX);
 
 /// Parses a time limit, or the duration of a measurement.
-pub(crate) fn timeout(text: &str) -> Result<Duration, String> {
-    within(text, MILLISECOND, DAY, "between 1ms and 1d")
+pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
+    parse_in_range(text, MILLISECOND, DAY, "between 1ms and 1d")
 }
 
-/// Like [`timeout`], but also accepts 0.
-pub(crate) fn timeout_or_zero(text: &str) -> Result<Duration, String> {
-    within(text, Duration::ZERO, DAY, "at most 1d")
+/// Like [`parse_timeout`], but also accepts 0.
+pub(crate) fn parse_timeout_or_zero(text: &str) -> Result<Duration, String> {
+    parse_in_range(text, Duration::ZERO, DAY, "at most 1d")
 }
 
 /// Parses a time to live, or a maximum age.
-pub(crate) fn lifetime(text: &str) -> Result<Duration, String> {
-    within(text, MILLISECOND, LONGEST, "at least 1ms")
+pub(crate) fn parse_lifetime(text: &str) -> Result<Duration, String> {
+    parse_in_range(text, MILLISECOND, MAX_DURATION, "at least 1ms")
 }
 
 /// Parses the timeout of a session.
-pub(crate) fn session(text: &str) -> Result<Duration, String> {
-    within(text, Duration::from_secs(1), Duration::from_secs(86_400), "from 1s to 1d")
+pub(crate) fn parse_session_timeout(text: &str) -> Result<Duration, String> {
+    parse_in_range(text, Duration::from_secs(1), Duration::from_secs(86_400), "from 1s to 1d")
 }
 
 /// Parses the time to live of a key that a transaction creates. Returns it in milliseconds.
-pub(crate) fn millis(text: &str) -> Result<u64, String> {
-    let span = within(text, Duration::ZERO, LONGEST, "not negative")?;
-    u64::try_from(span.as_millis()).map_err(|_| too_long(text))
+pub(crate) fn parse_ttl_millis(text: &str) -> Result<u64, String> {
+    let duration = parse_in_range(text, Duration::ZERO, MAX_DURATION, "not negative")?;
+    u64::try_from(duration.as_millis()).map_err(|_| too_long_error(text))
 }
 
-fn within(text: &str, least: Duration, most: Duration, range: &str) -> Result<Duration, String> {
+fn parse_in_range(
+    text: &str,
+    min: Duration,
+    max: Duration,
+    range: &str,
+) -> Result<Duration, String> {
     let duration = parse(text)?;
-    match (least..=most).contains(&duration) {
+    match (min..=max).contains(&duration) {
         true => Ok(duration),
-        false if most == LONGEST && duration > most => Err(too_long(text)),
+        false if max == MAX_DURATION && duration > max => Err(too_long_error(text)),
         false => Err(format!("'{text}' must be {range}")),
     }
 }
 
-fn too_long(text: &str) -> String {
+fn too_long_error(text: &str) -> String {
     format!("'{text}' is longer than can be stored")
 }
 
 fn parse(text: &str) -> Result<Duration, String> {
-    let wrong = || {
+    let syntax_error = || {
         format!(
             "'{text}' is not a duration; write it like 500ms, 10s, 5m, 2h, 7d or 1w, or in seconds \
              without a unit"
@@ -54,7 +59,7 @@ fn parse(text: &str) -> Result<Duration, String> {
     };
     let mut rest = text.trim();
     if rest.is_empty() {
-        return Err(wrong());
+        return Err(syntax_error());
     }
     let mut nanos = 0_u128;
     while !rest.is_empty() {
@@ -63,7 +68,7 @@ fn parse(text: &str) -> Result<Duration, String> {
         let after = after.trim_start();
         let letters = after.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(after.len());
         let (name, after) = after.split_at(letters);
-        let unit = match name {
+        let unit_nanos = match name {
             "ms" => 1_000_000,
             "s" => 1_000_000_000,
             "m" => 60_000_000_000,
@@ -72,34 +77,34 @@ fn parse(text: &str) -> Result<Duration, String> {
             "w" => 604_800_000_000_000,
             // A number without a unit means seconds. It must be the whole text: `90`, not `1m 30`.
             "" if number.len() == text.trim().len() => 1_000_000_000,
-            _ => return Err(wrong()),
+            _ => return Err(syntax_error()),
         };
-        let part = scaled(number, unit).ok_or_else(wrong)?;
-        nanos = nanos.checked_add(part).ok_or_else(|| too_long(text))?;
+        let part = scale_decimal(number, unit_nanos).ok_or_else(syntax_error)?;
+        nanos = nanos.checked_add(part).ok_or_else(|| too_long_error(text))?;
         rest = after.trim_start();
     }
-    let seconds = u64::try_from(nanos / 1_000_000_000).map_err(|_| too_long(text))?;
-    let below = u32::try_from(nanos % 1_000_000_000).unwrap_or_default();
-    Ok(Duration::new(seconds, below))
+    let seconds = u64::try_from(nanos / 1_000_000_000).map_err(|_| too_long_error(text))?;
+    let subsec_nanos = u32::try_from(nanos % 1_000_000_000).unwrap_or_default();
+    Ok(Duration::new(seconds, subsec_nanos))
 }
 
 /// Multiplies a decimal number by a unit. Uses integers, because floating point is not exact for
 /// long times.
-fn scaled(number: &str, unit: u128) -> Option<u128> {
+fn scale_decimal(number: &str, unit_nanos: u128) -> Option<u128> {
     /// Maximum number of decimal places. Further digits change the result by less than a
     /// nanosecond.
-    const DIGITS: usize = 18;
+    const MAX_FRACTION_DIGITS: usize = 18;
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     if whole.len() + fraction.len() == 0 || fraction.contains('.') {
         return None;
     }
-    let digits = |text: &str| if text.is_empty() { Ok(0) } else { text.parse::<u128>() };
+    let parse_digits = |text: &str| if text.is_empty() { Ok(0) } else { text.parse::<u128>() };
     // A number that does not fit into a `u128` becomes the maximum, which the caller rejects as too
     // long.
-    let whole = digits(whole).unwrap_or(u128::MAX).saturating_mul(unit);
-    let fraction = fraction.get(..DIGITS).unwrap_or(fraction);
+    let whole = parse_digits(whole).unwrap_or(u128::MAX).saturating_mul(unit_nanos);
+    let fraction = fraction.get(..MAX_FRACTION_DIGITS).unwrap_or(fraction);
     let scale = 10_u128.pow(fraction.len() as u32);
-    Some(whole.saturating_add(digits(fraction).ok()? * unit / scale))
+    Some(whole.saturating_add(parse_digits(fraction).ok()? * unit_nanos / scale))
 }
 
 #[cfg(test)]
@@ -124,7 +129,7 @@ mod tests {
             ("0.1s", 100),
             ("18446744073709551", 18_446_744_073_709_551_000),
         ] {
-            assert_eq!(lifetime(text), Ok(Duration::from_millis(millis)), "{text}");
+            assert_eq!(parse_lifetime(text), Ok(Duration::from_millis(millis)), "{text}");
         }
     }
 
@@ -132,20 +137,20 @@ mod tests {
     fn an_invalid_duration_is_refused_with_examples() {
         for text in ["", " ", "s", "-1", "1e9", ".", "1.2.3", "10 parsecs", "soon", "1m30", "５s"]
         {
-            let error = lifetime(text).unwrap_err();
+            let error = parse_lifetime(text).unwrap_err();
             assert!(error.contains("write it like 500ms"), "{text}: {error}");
         }
     }
 
     #[test]
-    fn each_kind_has_its_own_limits() {
-        assert!(timeout("24h").is_ok() && timeout("25h").is_err());
-        assert!(timeout("0").is_err() && timeout_or_zero("0").is_ok());
-        assert!(lifetime("0").is_err() && millis("0") == Ok(0));
+    fn each_parser_enforces_its_own_range() {
+        assert!(parse_timeout("24h").is_ok() && parse_timeout("25h").is_err());
+        assert!(parse_timeout("0").is_err() && parse_timeout_or_zero("0").is_ok());
+        assert!(parse_lifetime("0").is_err() && parse_ttl_millis("0") == Ok(0));
         for text in ["18446744073709552", "18446744073709551615", "9".repeat(60).as_str()] {
-            let error = lifetime(text).unwrap_err();
+            let error = parse_lifetime(text).unwrap_err();
             assert!(error.contains("longer than can be stored"), "{text}: {error}");
-            assert!(millis(text).is_err());
+            assert!(parse_ttl_millis(text).is_err());
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Runs the commands of `watch --exec`. Signals that stop the watch also stop the running command,
 //! so that it does not outlive the watch.
 
-use super::exit::{Failure, OTHER};
-use super::stop::forward;
+use super::exit::{Failure, OTHER_FAILURE};
+use super::signals::spawn_forwarder;
 use rustix::io::Errno;
 use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, WaitOptions, kill_process, kill_process_group,
@@ -20,41 +20,41 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Processes that a stopped command leaves behind are killed after this time.
-const GRACE: Duration = Duration::from_secs(5);
+const LEFTOVER_KILL_DELAY: Duration = Duration::from_secs(5);
 
 /// Runs shell commands, one at a time.
 #[derive(Debug)]
-pub(super) struct Runner {
-    state: Arc<Mutex<State>>,
+pub(super) struct CommandRunner {
+    state: Arc<Mutex<RunnerState>>,
     /// True if each command gets its own process group. False at a terminal.
-    grouped: bool,
+    own_group: bool,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct RunnerState {
     /// The shell that executes the running command. `None` if no command is running.
-    first: Option<Pid>,
+    shell_pid: Option<Pid>,
     /// The signal that stopped the watch while the command was running.
-    stop: Option<i32>,
+    stop_signal: Option<i32>,
 }
 
-impl Runner {
+impl CommandRunner {
     /// Starts to forward signals to the running command. If no command is running, signals end this
     /// process as usual.
     pub(super) fn start() -> Result<Self, Failure> {
-        keep_exit_statuses().map_err(failed)?;
+        install_sigchld_handler().map_err(exec_failure)?;
         // At a terminal, commands stay in the process group of `zabkeeper watch`. So they are in
         // the foreground, and can ask the user for a password, for example. `/dev/tty` can only be
         // opened if this process has a controlling terminal.
-        let grouped = File::open("/dev/tty").is_err();
-        let state = Arc::new(Mutex::new(State::default()));
+        let own_group = File::open("/dev/tty").is_err();
+        let state = Arc::new(Mutex::new(RunnerState::default()));
         let shared = Arc::clone(&state);
-        let handle = move |signal, by_terminal| match signal {
+        let handle = move |signal, from_terminal| match signal {
             SIGCHLD => reap_orphans(&lock(&shared)),
-            _ => stop(&shared, grouped, signal, by_terminal),
+            _ => forward_signal(&shared, own_group, signal, from_terminal),
         };
-        forward(&[SIGCHLD], handle).map_err(failed)?;
-        Ok(Self { state, grouped })
+        spawn_forwarder(&[SIGCHLD], handle).map_err(exec_failure)?;
+        Ok(Self { state, own_group })
     }
 
     /// Runs a command with these environment variables and this input.
@@ -71,12 +71,12 @@ impl Runner {
         let mut shell = Command::new("sh");
         shell.args(["-c", command]).stdin(Stdio::piped());
         shell.envs(variables.iter().map(|(name, value)| (name, value)));
-        if self.grouped {
+        if self.own_group {
             shell.process_group(0);
         }
-        let mut child = shell.spawn().map_err(failed)?;
-        let first = Pid::from_child(&child);
-        state.first = Some(first);
+        let mut child = shell.spawn().map_err(exec_failure)?;
+        let shell_pid = Pid::from_child(&child);
+        state.shell_pid = Some(shell_pid);
         drop(state);
         if let Some(mut stdin) = child.stdin.take() {
             // An error means that the command did not read all its input.
@@ -84,19 +84,19 @@ impl Runner {
         }
         // Do not reap the process yet: its id could then be reused, and a forwarded signal could
         // reach an unrelated process.
-        let ended = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-        while matches!(waitid(WaitId::Pid(first), ended), Err(Errno::INTR)) {}
+        let wait_options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        while matches!(waitid(WaitId::Pid(shell_pid), wait_options), Err(Errno::INTR)) {}
         let mut state = lock(&self.state);
-        state.first = None;
-        let status = child.wait().map_err(failed)?;
+        state.shell_pid = None;
+        let status = child.wait().map_err(exec_failure)?;
         reap_orphans(&state);
-        let stopped = state.stop;
+        let stop_signal = state.stop_signal;
         drop(state);
-        if let Some(signal) = stopped {
-            if self.grouped {
-                end_group(first, Instant::now() + GRACE);
+        if let Some(signal) = stop_signal {
+            if self.own_group {
+                await_or_kill_group(shell_pid, Instant::now() + LEFTOVER_KILL_DELAY);
             }
-            end_by(signal);
+            exit_by_signal(signal);
         }
         Ok(status)
     }
@@ -104,48 +104,48 @@ impl Runner {
 
 /// Removes zombies. As process 1 of a container, this process adopts the background processes of
 /// its commands. Does nothing while a command runs, because that could take its exit status.
-fn reap_orphans(state: &State) {
-    if state.first.is_none() {
+fn reap_orphans(state: &RunnerState) {
+    if state.shell_pid.is_none() {
         while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
     }
 }
 
 /// Installs a handler for SIGCHLD. If this process ignored the signal, the system would discard the
 /// exit statuses of commands.
-pub(super) fn keep_exit_statuses() -> io::Result<()> {
+pub(super) fn install_sigchld_handler() -> io::Result<()> {
     signal_hook::flag::register(SIGCHLD, Arc::new(AtomicBool::new(false)))?;
     Ok(())
 }
 
 /// Forwards a signal to the running command. If none is running, the signal ends this process.
-fn stop(state: &Mutex<State>, grouped: bool, number: i32, by_terminal: bool) {
+fn forward_signal(state: &Mutex<RunnerState>, own_group: bool, number: i32, from_terminal: bool) {
     // Keep the state locked until the signal is forwarded or this process ends, so that no command
     // can start in between.
     let mut state = lock(state);
-    let repeated = state.stop.replace(number).is_some();
-    if repeated && state.first.is_none() {
-        // The command has ended after an earlier signal. `Runner::run` waits for its remaining
+    let repeated = state.stop_signal.replace(number).is_some();
+    if repeated && state.shell_pid.is_none() {
+        // The command has ended after an earlier signal. `CommandRunner::run` waits for its remaining
         // processes, and then ends this process.
         return;
     }
-    let (Some(first), Some(signal)) = (state.first, Signal::from_named_raw(number)) else {
-        end_by(number);
+    let (Some(shell_pid), Some(signal)) = (state.shell_pid, Signal::from_named_raw(number)) else {
+        exit_by_signal(number);
     };
-    let send = if grouped { kill_process_group } else { kill_process };
+    let send = if own_group { kill_process_group } else { kill_process };
     // A command in this process's group has already received the terminal's signals. Do not repeat
     // them, because many programs stop without cleaning up if they get a signal twice.
-    if grouped || !by_terminal {
+    if own_group || !from_terminal {
         // An error means that the command has just ended.
-        let _ = send(first, signal);
+        let _ = send(shell_pid, signal);
         // Resume the command if it is suspended, so that it can handle the signal.
-        let _ = send(first, Signal::CONT);
+        let _ = send(shell_pid, Signal::CONT);
     }
 }
 
-/// Waits for the remaining processes of a command, and kills those that still run at `until`.
-fn end_group(group: Pid, until: Instant) {
+/// Waits for the remaining processes of a command, and kills those that still run at `deadline`.
+fn await_or_kill_group(group: Pid, deadline: Instant) {
     while test_kill_process_group(group).is_ok() {
-        if Instant::now() >= until {
+        if Instant::now() >= deadline {
             let _ = kill_process_group(group, Signal::KILL);
             return;
         }
@@ -154,7 +154,7 @@ fn end_group(group: Pid, until: Instant) {
 }
 
 /// Ends this process by the signal's default action, so that the parent process sees the reason.
-pub(super) fn end_by(signal: i32) -> ! {
+pub(super) fn exit_by_signal(signal: i32) -> ! {
     // In a container, this process may have the id 1. The kernel then ignores default actions, and
     // `emulate_default_handler` would abort the process.
     if std::process::id() != 1 {
@@ -163,10 +163,10 @@ pub(super) fn end_by(signal: i32) -> ! {
     std::process::exit(128 + signal)
 }
 
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+fn lock(state: &Mutex<RunnerState>) -> MutexGuard<'_, RunnerState> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn failed(error: io::Error) -> Failure {
-    Failure::new(OTHER, format_args!("cannot run the command of --exec: {error}"))
+fn exec_failure(error: io::Error) -> Failure {
+    Failure::new(OTHER_FAILURE, format_args!("cannot run the command of --exec: {error}"))
 }

@@ -3,12 +3,12 @@
 use super::output;
 use std::process::ExitCode;
 use std::{fmt, io};
-use zabkeeper_core::words::RefuseReason;
+use zabkeeper_core::types::RefuseReason;
 use zabkeeper_runtime_mio::client::ClientError;
 pub(crate) use zabkeeper_runtime_mio::exit_code::{
-    INVALID, NOT_DONE, OTHER, OUTPUT, REFUSED, UNKNOWN, USAGE,
+    INCOMPATIBLE, NOT_EXECUTED, OTHER_FAILURE, OUTCOME_UNKNOWN, OUTPUT_FAILED, REFUSED, USAGE_ERROR,
 };
-use zabkeeper_runtime_mio::text::hint;
+use zabkeeper_runtime_mio::text::confusable_hint;
 
 /// Errors of parsers may quote input of any length.
 const MAX_MESSAGE_BYTES: usize = 8 << 10;
@@ -20,25 +20,25 @@ pub(crate) struct Failure {
     pub(crate) code: u8,
     /// The error message: what went wrong, and what the user can do. Empty if everything was
     /// already reported.
-    pub(crate) text: String,
+    pub(crate) message: String,
 }
 
 impl Failure {
     pub(crate) fn new(code: u8, text: impl fmt::Display) -> Self {
         let text = text.to_string();
-        Self { code, text }
+        Self { code, message: text }
     }
 
     /// Creates an error for invalid input on the command line, in a file or in a key.
     pub(crate) fn usage(text: impl fmt::Display) -> Self {
-        Self::new(USAGE, text)
+        Self::new(USAGE_ERROR, text)
     }
 
     /// Adds a hint to an error for invalid input, if `text` contains a character that is easily
     /// confused with another one.
     pub(super) fn with_hint(self, text: &str) -> Self {
         match self.code {
-            USAGE => Self::usage(format_args!("{}{}", self.text, hint(text))),
+            USAGE_ERROR => Self::usage(format_args!("{}{}", self.message, confusable_hint(text))),
             _ => self,
         }
     }
@@ -52,9 +52,9 @@ impl Failure {
     /// Like [`Failure::report`], but returns the exit code as a number, for callers that do not
     /// exit yet.
     pub(crate) fn report_code(&self) -> u8 {
-        if !self.text.is_empty() {
-            let text = output::shorten(&self.text, MAX_MESSAGE_BYTES);
-            output::say(format_args!("zabkeeper: {}", output::tame(&text)));
+        if !self.message.is_empty() {
+            let text = output::shorten(&self.message, MAX_MESSAGE_BYTES);
+            output::print_stderr(format_args!("zabkeeper: {}", output::escape_controls(&text)));
         }
         self.code
     }
@@ -66,14 +66,14 @@ impl From<ClientError> for Failure {
             ClientError::Rejected(_) | ClientError::Session(_) => REFUSED,
             ClientError::Options(_)
             | ClientError::TooLarge { .. }
-            | ClientError::Refused(RefuseReason::TooLarge) => USAGE,
+            | ClientError::Refused(RefuseReason::TooLarge) => USAGE_ERROR,
             ClientError::Unreachable(_) | ClientError::Refused(_) | ClientError::Timeout(..) => {
-                NOT_DONE
+                NOT_EXECUTED
             }
-            ClientError::Unknown => UNKNOWN,
+            ClientError::Unknown => OUTCOME_UNKNOWN,
             // Later versions of the library may add variants to `ClientError`. These variants get
             // the exit code for an incompatible node.
-            ClientError::Invalid(_) | ClientError::MixedEnsembles(_) | _ => INVALID,
+            ClientError::Invalid(_) | ClientError::MixedEnsembles(_) | _ => INCOMPATIBLE,
         };
         if let ClientError::Unreachable(_) = error {
             let hint = "with --endpoints; `zabkeeper dev` starts nodes for a trial";
@@ -84,7 +84,7 @@ impl From<ClientError> for Failure {
 }
 
 /// Ignores the error of a closed pipe, so that the exit code still shows the result of the command.
-pub(super) fn printed(written: Result<(), Failure>) -> Result<(), Failure> {
+pub(super) fn ignore_broken_pipe(written: Result<(), Failure>) -> Result<(), Failure> {
     written.or_else(|failure| if failure.code == 0 { Ok(()) } else { Err(failure) })
 }
 
@@ -94,7 +94,7 @@ impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::BrokenPipe => Self::new(0, ""),
-            _ => Self::new(OUTPUT, format_args!("cannot write the result: {error}")),
+            _ => Self::new(OUTPUT_FAILED, format_args!("cannot write the result: {error}")),
         }
     }
 }

@@ -1,14 +1,14 @@
 //! `export`: prints keys and values as lines of JSON.
 
-use super::connect::Connect;
+use super::connect::ConnectOptions;
 use super::exit::Failure;
-use super::{output, tree};
+use super::{keys, output};
 use clap::Args;
 use serde_json::{Map, Value, json};
 use std::io::{self, BufWriter, Write};
-use zabkeeper_core::store::{Found, Owner};
-use zabkeeper_core::words::ReadLevel;
-use zabkeeper_runtime_mio::client::{Calls, Listing};
+use zabkeeper_core::store::{KeyValue, Owner};
+use zabkeeper_core::types::ReadLevel;
+use zabkeeper_runtime_mio::client::{Listing, Operations};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -23,27 +23,27 @@ pub(crate) struct ExportArgs {
     #[arg(default_value = "/")]
     key: String,
     #[command(flatten)]
-    connect: Connect,
+    connect: ConnectOptions,
 }
 
-pub(super) fn export(args: &ExportArgs) -> Result<(), Failure> {
-    let mut listing = Listing::below(tree::directory(&args.key)?);
+pub(super) fn run(args: &ExportArgs) -> Result<(), Failure> {
+    let mut listing = Listing::below(keys::parse_list_path(&args.key)?);
     (listing.recursive, listing.values, listing.limit) = (true, true, u32::MAX);
     let mut client = args.connect.client()?;
     let mut out = BufWriter::new(io::stdout().lock());
-    let mut ephemeral = 0_u64;
-    let mut print = |found: &Found| {
-        let owner = match found.stat.owner {
+    let mut ephemeral_count = 0_u64;
+    let mut print = |entry: &KeyValue| {
+        let owner = match entry.stat.owner {
             Owner::Session(_) => {
-                ephemeral += 1;
+                ephemeral_count += 1;
                 return Ok(());
             }
             Owner::None => None,
             Owner::Container { .. } => Some(json!({"container": true})),
             Owner::TimeToLive(millis) => Some(json!({"time_to_live_ms": millis})),
         };
-        let mut fields = Map::from_iter([("key".to_owned(), found.path.to_string().into())]);
-        output::value(&mut fields, found.value.as_deref().unwrap_or_default());
+        let mut fields = Map::from_iter([("key".to_owned(), entry.path.to_string().into())]);
+        output::insert_value(&mut fields, entry.value.as_deref().unwrap_or_default());
         fields.extend(owner.map(|owner| ("owner".to_owned(), owner)));
         writeln!(out, "{}", Value::Object(fields))
     };
@@ -52,13 +52,13 @@ pub(super) fn export(args: &ExportArgs) -> Result<(), Failure> {
     if let Some(top) = top.filter(|top| !is_implied(top)) {
         print(&top)?;
     }
-    let parts = tree::each(&mut client, listing, ReadLevel::Linearizable, print)?;
+    let revisions = keys::for_each_key(&mut client, listing, ReadLevel::Linearizable, print)?;
     out.flush()?;
-    parts.tell();
-    if ephemeral > 0 {
-        output::say(format_args!(
+    revisions.warn_if_inconsistent();
+    if ephemeral_count > 0 {
+        output::print_stderr(format_args!(
             "zabkeeper: left out {}",
-            output::count(ephemeral, "ephemeral key")
+            output::pluralize(ephemeral_count, "ephemeral key")
         ));
     }
     Ok(())
@@ -66,7 +66,7 @@ pub(super) fn export(args: &ExportArgs) -> Result<(), Failure> {
 
 /// True if the top key of an export needs no line, because an import creates it anyway. A line
 /// would erase the value that the key may have in the other ensemble.
-fn is_implied(top: &Found) -> bool {
+fn is_implied(top: &KeyValue) -> bool {
     let is_empty = top.value.as_ref().is_none_or(|value| value.is_empty());
     is_empty && top.stat.owner == Owner::None && (top.path.is_root() || top.stat.children > 0)
 }

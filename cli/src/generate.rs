@@ -8,13 +8,13 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 
-pub(super) fn completions(args: &CompletionsArgs) -> Result<(), Failure> {
+pub(super) fn print_completions(args: &CompletionsArgs) -> Result<(), Failure> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::command(), "zabkeeper", &mut script);
     Ok(io::stdout().write_all(&script)?)
 }
 
-pub(super) fn man_pages(args: &ManPagesArgs) -> Result<(), Failure> {
+pub(super) fn write_man_pages(args: &ManPagesArgs) -> Result<(), Failure> {
     let dir = &args.dir;
     let mut program = Cli::command().disable_help_subcommand(true);
     program.build();

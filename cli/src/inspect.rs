@@ -1,15 +1,15 @@
 //! `inspect`: prints the contents of a backup, or of the data directory of a stopped node.
 
-use super::args::Output;
-use super::backup::{open, unreadable};
-use super::exit::{Failure, OTHER, USAGE};
+use super::args::OutputFormat;
+use super::backup::{open_backup, unreadable_file_error};
+use super::exit::{Failure, OTHER_FAILURE, USAGE_ERROR};
 use super::output::{self, printable};
 use clap::Args;
 use serde_json::{Value, json};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
-use zabkeeper_core::store::Found;
-use zabkeeper_runtime_mio::backup::{Head, StoppedNode, StoppedNodeError, keys};
+use zabkeeper_core::store::KeyValue;
+use zabkeeper_runtime_mio::backup::{BackupHeader, StoppedNode, StoppedNodeError, read_keys};
 use zabkeeper_runtime_mio::storage::OpenError;
 
 #[derive(Args, Debug)]
@@ -28,58 +28,61 @@ pub(crate) struct InspectArgs {
     #[arg(long)]
     values: bool,
     /// The output format
-    #[arg(long, short, value_enum, default_value_t = Output::Text)]
-    output: Output,
+    #[arg(long, short, value_enum, default_value_t = OutputFormat::Text)]
+    output: OutputFormat,
 }
 
 pub(super) fn run(args: &InspectArgs) -> Result<(), Failure> {
-    let (head, found) = match args.file.is_dir() {
-        true => of_directory(&args.file)?,
-        false => of_backup(&args.file)?,
+    let (head, entries) = match args.file.is_dir() {
+        true => read_data_dir(&args.file)?,
+        false => read_backup(&args.file)?,
     };
-    let keys = found.iter().filter(|found| !found.path.is_root()).count();
+    let keys = entries.iter().filter(|entry| !entry.path.is_root()).count();
     let mut out = BufWriter::new(io::stdout().lock());
     match args.output {
-        Output::Text => {
-            writeln!(out, "revision {}, {}", head.revision, output::count(keys, "key"))?;
+        OutputFormat::Text => {
+            writeln!(out, "revision {}, {}", head.revision, output::pluralize(keys, "key"))?;
             writeln!(out, "saved by {} of {}", head.node, head.cluster.as_deref().unwrap_or("-"))?;
             for (node, addresses) in &head.members {
-                let addresses = addresses.iter().map(|(purpose, at)| format!("{purpose} {at}"));
+                let addresses =
+                    addresses.iter().map(|(purpose, address)| format!("{purpose} {address}"));
                 writeln!(out, "{node}: {}", addresses.collect::<Vec<_>>().join(", "))?;
             }
         }
-        Output::Json if !args.values => writeln!(out, "{}", json!({"head": head, "keys": keys}))?,
-        Output::Json => {}
+        OutputFormat::Json if !args.values => {
+            writeln!(out, "{}", json!({"head": head, "keys": keys}))?
+        }
+        OutputFormat::Json => {}
     }
-    for found in found.iter().filter(|_| args.values) {
+    for entry in entries.iter().filter(|_| args.values) {
         match args.output {
-            Output::Json => writeln!(out, "{}", Value::Object(output::found(found)))?,
-            Output::Text => {
-                let value = printable(found.value.as_deref().unwrap_or_default());
-                writeln!(out, "{}\t{value}", printable(found.path.to_string().as_bytes()))?;
+            OutputFormat::Json => writeln!(out, "{}", Value::Object(output::key_json(entry)))?,
+            OutputFormat::Text => {
+                let value = printable(entry.value.as_deref().unwrap_or_default());
+                writeln!(out, "{}\t{value}", printable(entry.path.to_string().as_bytes()))?;
             }
         }
     }
     Ok(out.flush()?)
 }
 
-fn of_backup(file: &Path) -> Result<(Head, Vec<Found>), Failure> {
-    let mut reader = open(file).map_err(|error| unreadable(file, error))?;
-    let found = keys(&mut reader).map_err(|error| unreadable(file, error))?;
-    Ok((reader.head().clone(), found))
+fn read_backup(file: &Path) -> Result<(BackupHeader, Vec<KeyValue>), Failure> {
+    let mut reader = open_backup(file).map_err(|error| unreadable_file_error(file, error))?;
+    let entries = read_keys(&mut reader).map_err(|error| unreadable_file_error(file, error))?;
+    Ok((reader.header().clone(), entries))
 }
 
-fn of_directory(dir: &Path) -> Result<(Head, Vec<Found>), Failure> {
-    let node = StoppedNode::open(dir).map_err(failure)?;
-    let stored = node.keys().map_err(failure)?;
-    Ok((Head::of_stopped(&node, stored.digest), stored.keys))
+fn read_data_dir(dir: &Path) -> Result<(BackupHeader, Vec<KeyValue>), Failure> {
+    let node = StoppedNode::open(dir).map_err(stopped_node_failure)?;
+    let stored = node.read_keys().map_err(stopped_node_failure)?;
+    Ok((BackupHeader::for_stopped_node(&node, stored.digest), stored.keys))
 }
 
 /// The message and the exit code for a data directory that cannot be read.
-pub(super) fn failure(error: StoppedNodeError) -> Failure {
+pub(super) fn stopped_node_failure(error: StoppedNodeError) -> Failure {
     let code = match &error {
-        StoppedNodeError::Open(_, OpenError::InUse { .. } | OpenError::Io { .. }) => OTHER,
-        _ => USAGE,
+        StoppedNodeError::Open(_, OpenError::InUse { .. } | OpenError::Io { .. }) => OTHER_FAILURE,
+        _ => USAGE_ERROR,
     };
     Failure::new(code, error)
 }

@@ -9,86 +9,87 @@ mod atomic_file;
 mod backup;
 mod bench;
 mod cas;
-mod complete;
+mod completion;
 mod connect;
 mod dev;
 mod download;
 mod duration;
+mod env;
 mod exec;
 mod exit;
 mod export;
 mod generate;
-mod hold;
+mod gometa_flags;
 mod import;
+mod input;
 mod inspect;
-mod interactive;
-mod lines;
+mod keys;
+mod lock;
 mod member;
-mod notify;
+mod nonblocking_writer;
 mod output;
+mod parse;
 mod recover;
+mod repl;
 mod server;
 mod session;
-mod sink;
-mod spelling;
+mod signals;
+mod split;
 mod status;
-mod steps;
-mod stop;
-mod tree;
+mod systemd;
 mod txn;
 mod value;
-mod variable;
 mod watch;
-mod words;
 
 use args::Command;
-use exit::{Failure, USAGE};
+use exit::{Failure, USAGE_ERROR};
+use signals::StopSignals;
 use std::io::{self, Write};
 use std::process::ExitCode;
-use stop::Held;
 
 fn main() -> ExitCode {
-    if std::env::args_os().next().is_some_and(|name| name == hold::guard::NAME) {
-        return hold::guard::main(&std::env::args_os().skip(1).collect::<Vec<_>>());
+    if std::env::args_os().next().is_some_and(|name| name == lock::guard::PROCESS_NAME) {
+        return lock::guard::main(&std::env::args_os().skip(1).collect::<Vec<_>>());
     }
     // Long-running commands collect signals from the start, because a request to stop may arrive
     // before the command line is parsed.
-    let long = std::env::args_os().nth(1).is_some_and(|word| word == "server" || word == "dev");
-    let held = long.then(Held::now);
-    let held = move || held.unwrap_or_else(Held::now);
-    let cli = match spelling::parse(std::env::args_os()) {
+    let is_long_running =
+        std::env::args_os().nth(1).is_some_and(|word| word == "server" || word == "dev");
+    let signals = is_long_running.then(StopSignals::install);
+    let signals = move || signals.unwrap_or_else(StopSignals::install);
+    let cli = match gometa_flags::parse(std::env::args_os()) {
         Ok(cli) => cli,
-        Err(error) => return explain(&error),
+        Err(error) => return print_clap_error(&error),
     };
     let result = match cli.command {
-        Command::Server(args) => return server::run(&args, held()),
-        Command::Dev(args) => dev::run(&args, held()),
-        Command::Client(args) => interactive::run(&args),
-        Command::Get(args) => tree::get(&args),
-        Command::Set(args) => tree::set(&args),
-        Command::Add(args) => tree::add(&args),
+        Command::Server(args) => return server::run(&args, signals()),
+        Command::Dev(args) => dev::run(&args, signals()),
+        Command::Client(args) => repl::run(&args),
+        Command::Get(args) => keys::get(&args),
+        Command::Set(args) => keys::set(&args),
+        Command::Add(args) => keys::add(&args),
         Command::Cas(args) => cas::run(&args),
         Command::Txn(args) => txn::run(&args),
-        Command::Delete(args) => tree::delete(&args),
-        Command::List(args) => tree::list(&args),
+        Command::Delete(args) => keys::delete(&args),
+        Command::List(args) => keys::list(&args),
         Command::Bench(args) => bench::run(&args),
         Command::Watch(args) => watch::run(&args),
-        Command::Lock(args) => hold::lock(&args),
-        Command::Elect(args) => hold::elect(&args),
-        Command::Register(args) => hold::register(&args),
+        Command::Lock(args) => lock::run_lock(&args),
+        Command::Elect(args) => lock::run_elect(&args),
+        Command::Register(args) => lock::run_register(&args),
         Command::Session(args) => session::run(&args),
         Command::Status(args) => status::run(&args),
         Command::Member(args) => member::run(&args),
-        Command::Leader(args) => member::leader(&args),
-        Command::Upgrade(args) => member::upgrade(&args),
-        Command::Backup(args) => backup::backup(&args),
+        Command::Leader(args) => member::run_leader(&args),
+        Command::Upgrade(args) => member::run_upgrade(&args),
+        Command::Backup(args) => backup::run_backup(&args),
         Command::Restore(args) => backup::run_restore(&args),
         Command::Recover(args) => recover::run(&args),
         Command::Inspect(args) => inspect::run(&args),
-        Command::Export(args) => export::export(&args),
-        Command::Import(args) => import::import(&args),
-        Command::Completions(args) => generate::completions(&args),
-        Command::ManPages(args) => generate::man_pages(&args),
+        Command::Export(args) => export::run(&args),
+        Command::Import(args) => import::run(&args),
+        Command::Completions(args) => generate::print_completions(&args),
+        Command::ManPages(args) => generate::write_man_pages(&args),
     };
     // Flush the output here, so that an error is reported, for example if the disk is full.
     match result.and_then(|()| Ok(io::stdout().flush()?)) {
@@ -98,11 +99,11 @@ fn main() -> ExitCode {
 }
 
 /// Prints the help text or an error in the command line, and returns the exit code.
-fn explain(error: &clap::Error) -> ExitCode {
-    let said = error.print().and_then(|()| io::stdout().flush());
-    match said {
+fn print_clap_error(error: &clap::Error) -> ExitCode {
+    let printed = error.print().and_then(|()| io::stdout().flush());
+    match printed {
         // An invalid command line leads to this exit code even if the message cannot be printed.
-        _ if error.use_stderr() => ExitCode::from(USAGE),
+        _ if error.use_stderr() => ExitCode::from(USAGE_ERROR),
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => Failure::from(error).report(),
     }

@@ -1,33 +1,33 @@
 //! Output formats: text for people, or one JSON object per line.
 
-use super::args::Output;
+use super::args::OutputFormat;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 use std::fmt;
 use std::io::{self, Write};
-use zabkeeper_core::store::{Found, Owner, Stat};
-use zabkeeper_core::words::Revision;
+use zabkeeper_core::store::{KeyValue, Owner, Stat};
+use zabkeeper_core::types::Revision;
 
 /// The JSON fields of a key: its name, its metadata, and `value` or `value_base64`.
-pub(crate) fn found(found: &Found) -> Map<String, Value> {
-    let mut fields = stat(&found.stat);
+pub(crate) fn key_json(found: &KeyValue) -> Map<String, Value> {
+    let mut fields = stat_json(&found.stat);
     fields.insert("key".to_owned(), found.path.to_string().into());
     if let Some(bytes) = &found.value {
-        value(&mut fields, bytes);
+        insert_value(&mut fields, bytes);
     }
     fields
 }
 
 /// Adds the JSON field of a value: `value`, or `value_base64` if the value is not UTF-8.
-pub(crate) fn value(fields: &mut Map<String, Value>, bytes: &[u8]) {
+pub(crate) fn insert_value(fields: &mut Map<String, Value>, bytes: &[u8]) {
     match std::str::from_utf8(bytes) {
         Ok(text) => fields.insert("value".to_owned(), text.into()),
         Err(_) => fields.insert("value_base64".to_owned(), STANDARD.encode(bytes).into()),
     };
 }
 
-pub(crate) fn stat(stat: &Stat) -> Map<String, Value> {
+pub(crate) fn stat_json(stat: &Stat) -> Map<String, Value> {
     let owner = match stat.owner {
         Owner::None => Value::Null,
         Owner::Session(id) => json!({"session": id.get()}),
@@ -49,18 +49,18 @@ pub(crate) fn stat(stat: &Stat) -> Map<String, Value> {
 }
 
 /// Prints the result of a write.
-pub(crate) fn written(
-    output: Output,
+pub(crate) fn print_write_result(
+    output: OutputFormat,
     path: &zabkeeper_core::store::Path,
     revision: Revision,
-    after: &Stat,
+    new_stat: &Stat,
 ) -> io::Result<()> {
     let mut out = io::stdout().lock();
     match output {
         // In the text format, a successful write prints nothing.
-        Output::Text => Ok(()),
-        Output::Json => {
-            let mut fields = stat(after);
+        OutputFormat::Text => Ok(()),
+        OutputFormat::Json => {
+            let mut fields = stat_json(new_stat);
             fields.insert("key".to_owned(), path.to_string().into());
             fields.insert("revision".to_owned(), revision.get().into());
             writeln!(out, "{}", Value::Object(fields))
@@ -69,16 +69,16 @@ pub(crate) fn written(
 }
 
 /// Prints a line on stderr. Ignores errors, because the exit code also shows the result.
-pub(crate) fn say(line: fmt::Arguments<'_>) {
+pub(crate) fn print_stderr(line: fmt::Arguments<'_>) {
     // The line is written by a single call, so that the lines of several processes do not mix.
     let _ = io::stderr().lock().write_all(format!("{line}\n").as_bytes());
 }
 
 /// A number with a noun whose plural ends in "s": `1 key`, `2 keys`.
-pub(crate) fn count(number: impl fmt::Display, noun: &str) -> String {
+pub(crate) fn pluralize(number: impl fmt::Display, noun: &str) -> String {
     let number = number.to_string();
-    let ending = if number == "1" { "" } else { "s" };
-    format!("{number} {noun}{ending}")
+    let suffix = if number == "1" { "" } else { "s" };
+    format!("{number} {noun}{suffix}")
 }
 
 /// The printable form of input that an error message quotes. Long input is shortened.
@@ -105,7 +105,7 @@ pub(crate) fn printable(bytes: &[u8]) -> String {
         for c in chunk.valid().chars() {
             match c {
                 '\\' => out.push_str("\\\\"),
-                c => push_tame(&mut out, c, false),
+                c => push_escaped(&mut out, c, false),
             }
         }
         for byte in chunk.invalid() {
@@ -117,17 +117,17 @@ pub(crate) fn printable(bytes: &[u8]) -> String {
 
 /// Escapes only the characters that could move the cursor or hide text. The result fits on one
 /// line.
-pub(crate) fn tame(text: &str) -> String {
+pub(crate) fn escape_controls(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
-    text.chars().for_each(|c| push_tame(&mut out, c, false));
+    text.chars().for_each(|c| push_escaped(&mut out, c, false));
     out
 }
 
 /// Escapes a value for a terminal, except its line breaks and tabs.
-pub(crate) fn tame_value(bytes: &[u8]) -> String {
+pub(crate) fn escape_for_terminal(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
-        chunk.valid().chars().for_each(|c| push_tame(&mut out, c, true));
+        chunk.valid().chars().for_each(|c| push_escaped(&mut out, c, true));
         for byte in chunk.invalid() {
             out.push_str(&format!("\\x{byte:02x}"));
         }
@@ -135,9 +135,9 @@ pub(crate) fn tame_value(bytes: &[u8]) -> String {
     out
 }
 
-fn push_tame(out: &mut String, c: char, lines: bool) {
+fn push_escaped(out: &mut String, c: char, keep_newlines: bool) {
     match c {
-        '\n' | '\t' if lines => out.push(c),
+        '\n' | '\t' if keep_newlines => out.push(c),
         '\n' => out.push_str("\\n"),
         '\r' => out.push_str("\\r"),
         '\t' => out.push_str("\\t"),
@@ -154,9 +154,9 @@ fn push_tame(out: &mut String, c: char, lines: bool) {
 
 /// Prints a table with left-aligned columns. Cells are escaped, because they may contain text from
 /// users or other machines.
-pub(crate) fn table(out: &mut impl Write, rows: &[Vec<String>]) -> io::Result<()> {
-    let tame_row = |row: &Vec<String>| row.iter().map(|cell| tame(cell)).collect();
-    let rows: Vec<Vec<String>> = rows.iter().map(tame_row).collect();
+pub(crate) fn print_table(out: &mut impl Write, rows: &[Vec<String>]) -> io::Result<()> {
+    let escape_row = |row: &Vec<String>| row.iter().map(|cell| escape_controls(cell)).collect();
+    let rows: Vec<Vec<String>> = rows.iter().map(escape_row).collect();
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {
         // The last cell of a row may extend over the remaining columns.
@@ -178,9 +178,9 @@ mod tests {
     use zabkeeper_core::store::Path;
 
     #[test]
-    fn a_value_that_is_no_text_is_given_in_base64() {
+    fn non_utf8_value_is_encoded_as_base64() {
         let node = |bytes: &[u8]| {
-            found(&Found {
+            key_json(&KeyValue {
                 path: Path::parse("a/b").unwrap(),
                 value: Some(bytes.to_vec().into()),
                 stat: Stat::default(),
@@ -193,12 +193,15 @@ mod tests {
     }
 
     #[test]
-    fn only_one_has_a_singular() {
-        assert_eq!([0, 1, 11].map(|number| count(number, "key")), ["0 keys", "1 key", "11 keys"]);
+    fn pluralize_uses_singular_only_for_one() {
+        assert_eq!(
+            [0, 1, 11].map(|number| pluralize(number, "key")),
+            ["0 keys", "1 key", "11 keys"]
+        );
     }
 
     #[test]
-    fn long_text_loses_its_middle_but_no_half_character() {
+    fn shorten_cuts_the_middle_at_char_boundaries() {
         assert_eq!(shorten("abcdef", 6), "abcdef");
         assert_eq!(shorten("aäääz", 4), "a...z");
     }
@@ -207,7 +210,7 @@ mod tests {
     fn columns_are_as_wide_as_their_widest_cell() {
         let row = |cells: [&str; 3]| cells.map(str::to_owned).to_vec();
         let mut out = Vec::new();
-        table(&mut out, &[row(["a", "bb", ""]), row(["ccc", "d", "e"])]).unwrap();
+        print_table(&mut out, &[row(["a", "bb", ""]), row(["ccc", "d", "e"])]).unwrap();
         assert_eq!(String::from_utf8(out).unwrap(), "a    bb\nccc  d   e\n");
     }
 
@@ -220,9 +223,9 @@ mod tests {
         // The typed text `\n` must not look like an escaped newline, nor `\xff` like an escaped
         // byte.
         assert_eq!(printable(br"a\nb\xff"), r"a\\nb\\xff");
-        for odd in ['\u{85}', '\u{9b}', '\u{2028}', '\u{202e}', '\u{7f}'] {
-            let shown = printable(odd.to_string().as_bytes());
-            assert_eq!(shown, format!("\\u{{{:x}}}", u32::from(odd)));
+        for special in ['\u{85}', '\u{9b}', '\u{2028}', '\u{202e}', '\u{7f}'] {
+            let escaped = printable(special.to_string().as_bytes());
+            assert_eq!(escaped, format!("\\u{{{:x}}}", u32::from(special)));
         }
     }
 
@@ -230,15 +233,18 @@ mod tests {
         /// Different values have different printable forms, which contain no control characters.
         #[test]
         fn printed_text_identifies_the_exact_bytes(a: Vec<u8>, b: Vec<u8>) {
-            let shown = printable(&a);
-            proptest::prop_assert!(!shown.chars().any(char::is_control));
-            proptest::prop_assert_eq!(shown == printable(&b), a == b);
+            let escaped = printable(&a);
+            proptest::prop_assert!(!escaped.chars().any(char::is_control));
+            proptest::prop_assert_eq!(escaped == printable(&b), a == b);
         }
     }
 
     #[test]
     fn a_value_on_a_terminal_keeps_only_line_breaks() {
-        assert_eq!(tame_value(b"a\\b\n\tc\x1b[2J\r\n"), "a\\b\n\tc\\u{1b}[2J\\r\n");
-        assert_eq!(tame("no such key 'a\x1b]0;x\x07\n'"), "no such key 'a\\u{1b}]0;x\\u{7}\\n'");
+        assert_eq!(escape_for_terminal(b"a\\b\n\tc\x1b[2J\r\n"), "a\\b\n\tc\\u{1b}[2J\\r\n");
+        assert_eq!(
+            escape_controls("no such key 'a\x1b]0;x\x07\n'"),
+            "no such key 'a\\u{1b}]0;x\\u{7}\\n'"
+        );
     }
 }

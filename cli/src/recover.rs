@@ -1,15 +1,15 @@
 //! `recover`: creates a new ensemble from the remaining nodes after a majority was lost for good.
 
-use super::args::Output;
-use super::backup::tell_created;
-use super::exit::{Failure, NOT_DONE, OTHER, USAGE, printed};
+use super::args::OutputFormat;
+use super::backup::report_ensemble_created;
+use super::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE, USAGE_ERROR, ignore_broken_pipe};
 use super::inspect;
 use clap::Args;
 use jiff::Timestamp;
 use serde_json::json;
 use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
-use zabkeeper_runtime_mio::backup::{Recovery, RecoveryError, RestoreFailure, StoppedNode};
+use zabkeeper_runtime_mio::backup::{EnsembleRecovery, RecoveryError, RestoreFailure, StoppedNode};
 use zabkeeper_runtime_mio::config::JoinConfig;
 
 #[derive(Args, Debug)]
@@ -48,74 +48,79 @@ pub(crate) struct RecoverArgs {
     #[arg(long, requires = "config")]
     yes: bool,
     /// The output format
-    #[arg(long, short, value_enum, default_value_t = Output::Text)]
-    output: Output,
+    #[arg(long, short, value_enum, default_value_t = OutputFormat::Text)]
+    output: OutputFormat,
 }
 
 pub(super) fn run(args: &RecoverArgs) -> Result<(), Failure> {
-    let mut recovery = Recovery::compare(&args.data_dir).map_err(failure)?;
+    let mut recovery = EnsembleRecovery::from_dirs(&args.data_dir).map_err(recovery_failure)?;
     if args.new_addresses {
         recovery = recovery.allow_majority();
     }
-    printed(report(&recovery, args))?;
+    ignore_broken_pipe(print_comparison(&recovery, args))?;
     let Some(file) = &args.config else { return Ok(()) };
     let config = JoinConfig::load(file, None).map_err(Failure::usage)?.server;
-    recovery.check(&config).map_err(failure)?;
+    recovery.check_preconditions(&config).map_err(recovery_failure)?;
     if !args.yes {
         confirm()?;
     }
-    let created = recovery.create(&config).map_err(failure)?;
-    tell_created(&created, &config.data_dir, file, None);
+    let created = recovery.create_data_dir(&config).map_err(recovery_failure)?;
+    report_ensemble_created(&created, &config.data_dir, file, None);
     Ok(())
 }
 
-fn failure(error: RecoveryError) -> Failure {
+fn recovery_failure(error: RecoveryError) -> Failure {
     let code = match error {
-        RecoveryError::Node(error) => return inspect::failure(error),
+        RecoveryError::Node(error) => return inspect::stopped_node_failure(error),
         RecoveryError::Create(RestoreFailure::Used(dir)) => {
             let dir = dir.display();
             return Failure::usage(format_args!(
                 "{dir} contains the data of a node: move it away, or set another DataDir"
             ));
         }
-        RecoveryError::Create(_) => OTHER,
-        RecoveryError::Majority(_) => NOT_DONE,
-        _ => USAGE,
+        RecoveryError::Create(_) => OTHER_FAILURE,
+        RecoveryError::Majority(_) => NOT_EXECUTED,
+        _ => USAGE_ERROR,
     };
     Failure::new(code, error)
 }
 
 /// Prints the state of the remaining nodes, and which writes may be lost.
-fn report(recovery: &Recovery, args: &RecoverArgs) -> Result<(), Failure> {
+fn print_comparison(recovery: &EnsembleRecovery, args: &RecoverArgs) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
-    let (last, committed) = (recovery.newest().last(), recovery.committed());
-    let missing: Vec<String> = recovery.missing().iter().map(ToString::to_string).collect();
-    let (is_majority, may_lack) = (recovery.is_majority(), recovery.may_lack_writes());
-    if args.output == Output::Json {
-        let node = |node: &StoppedNode| {
+    let (last, committed) = (recovery.newest_node().last_position(), recovery.committed_revision());
+    let missing: Vec<String> = recovery.missing_nodes().iter().map(ToString::to_string).collect();
+    let (is_majority, may_lack_writes) = (recovery.is_majority(), recovery.may_lack_writes());
+    if args.output == OutputFormat::Json {
+        let node_json = |node_json: &StoppedNode| {
             json!({
-                "node": node.node().to_string(),
-                "dir": node.dir().display().to_string(),
-                "revision": node.last().revision.get(),
-                "time_ms": node.last().time.as_millis(),
+                "node": node_json.node().to_string(),
+                "dir": node_json.dir().display().to_string(),
+                "revision": node_json.last_position().revision.get(),
+                "time_ms": node_json.last_position().time.as_millis(),
             })
         };
         let report = json!({
-            "nodes": recovery.nodes().map(node).collect::<Vec<_>>(),
+            "nodes": recovery.nodes().map(node_json).collect::<Vec<_>>(),
             "missing": missing,
             "committed": committed.get(),
             "majority": is_majority,
-            "may_lack_writes": may_lack,
+            "may_lack_writes": may_lack_writes,
         });
         writeln!(out, "{report}")?;
         return Ok(());
     }
     for node in recovery.nodes() {
-        let (at, dir) = (node.last(), node.dir().display());
-        let time = i64::try_from(at.time.as_millis()).ok();
+        let (last_entry, dir) = (node.last_position(), node.dir().display());
+        let time = i64::try_from(last_entry.time.as_millis()).ok();
         let time = time.and_then(|time| Timestamp::from_millisecond(time).ok());
         let time = time.map_or(String::new(), |time| format!(", written at {time}"));
-        writeln!(out, "{} in {dir}: the last revision is {}{time}", node.node(), at.revision)?;
+        writeln!(
+            out,
+            "{} in {dir}: the last revision is {}{time}",
+            node.node(),
+            last_entry.revision
+        )?;
     }
     if !missing.is_empty() {
         writeln!(out, "missing nodes: {}", missing.join(", "))?;
@@ -139,7 +144,7 @@ fn report(recovery: &Recovery, args: &RecoverArgs) -> Result<(), Failure> {
             last.revision
         )?;
     }
-    match may_lack {
+    match may_lack_writes {
         // A later leader may have used the revisions of uncommitted entries for other writes.
         true => {
             writeln!(out, "Writes after {committed} may be lost, even if they were acknowledged.")?
@@ -156,16 +161,19 @@ fn confirm() -> Result<(), Failure> {
     }
     // A closed pipe is an error here: if the question cannot be printed, the user cannot confirm,
     // and no ensemble is created.
-    let cannot = |error: io::Error| {
-        Failure::new(NOT_DONE, format_args!("cannot ask for a confirmation: {error}; add --yes"))
+    let prompt_failure = |error: io::Error| {
+        Failure::new(
+            NOT_EXECUTED,
+            format_args!("cannot ask for a confirmation: {error}; add --yes"),
+        )
     };
     let question =
         "Create a new ensemble with this state? The old one must never start again. [y/N] ";
-    io::stderr().write_all(question.as_bytes()).map_err(cannot)?;
+    io::stderr().write_all(question.as_bytes()).map_err(prompt_failure)?;
     let mut answer = String::new();
-    io::stdin().read_line(&mut answer).map_err(cannot)?;
+    io::stdin().read_line(&mut answer).map_err(prompt_failure)?;
     match answer.trim().to_lowercase().as_str() {
         "y" | "yes" => Ok(()),
-        _ => Err(Failure::new(NOT_DONE, "nothing was changed")),
+        _ => Err(Failure::new(NOT_EXECUTED, "nothing was changed")),
     }
 }

@@ -4,11 +4,11 @@ mod check;
 
 use super::allocator::with_large_buffers_apart;
 use super::args::ServerArgs;
-use super::exit::{OTHER, USAGE};
-use super::notify::{notify, start_watchdog};
-use super::sink::Sink;
-use super::stop::Held;
-use super::variable;
+use super::env;
+use super::exit::{OTHER_FAILURE, USAGE_ERROR};
+use super::nonblocking_writer::NonblockingWriter;
+use super::signals::StopSignals;
+use super::systemd::{notify, start_watchdog};
 use log::{error, info, warn};
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt;
@@ -24,32 +24,33 @@ use zabkeeper_core::zab::Addresses;
 use zabkeeper_runtime_mio::admin_port::AdminPort;
 use zabkeeper_runtime_mio::client::endpoint_list;
 use zabkeeper_runtime_mio::config::{AdminConfig, JoinConfig, ServerConfig};
-use zabkeeper_runtime_mio::server::{Handle, Joining, Server, Sockets, StartError};
+use zabkeeper_runtime_mio::server::{Handle, JoiningNode, Server, Sockets, StartError};
 
 /// Time limit for writing the remaining log lines before the process ends.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum time to wait until the node can listen on its addresses. The network may not be ready
 /// right after a boot.
-const ADDRESS_WAIT: Duration = Duration::from_secs(60);
+const BIND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between attempts to listen on the node's addresses.
-const ADDRESS_RETRY: Duration = Duration::from_millis(500);
+const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The default log level.
-const LEVEL: &str = "info";
+const DEFAULT_LOG_LEVEL: &str = "info";
 
-/// Runs the node until it stops, and returns the documented exit code. `held` contains the signals
+/// Runs the node until it stops, and returns the documented exit code. `signals` contains the signals
 /// that arrived since the process started.
-pub(super) fn run(args: &ServerArgs, held: Held) -> ExitCode {
-    let streams = Sink::new("log", io::stderr())
-        .and_then(|err| Ok(Streams { err, out: Sink::new("out", io::stdout())? }));
+pub(super) fn run(args: &ServerArgs, signals: StopSignals) -> ExitCode {
+    let streams = NonblockingWriter::new("log", io::stderr()).and_then(|err| {
+        Ok(OutputStreams { err, out: NonblockingWriter::new("out", io::stdout())? })
+    });
     // Each output stream needs a thread. If the system cannot start these threads, exit without a
     // message, because there is no stream to print it.
     let Ok(streams) = streams else {
-        return ExitCode::from(OTHER);
+        return ExitCode::from(OTHER_FAILURE);
     };
-    let code = match live(args, held, &streams) {
+    let code = match run_node(args, signals, &streams) {
         Ok(code) => code,
         Err((code, text)) => {
-            streams.err.put(format!("zabkeeper server: {text}\n").as_bytes());
+            streams.err.write_lines(format!("zabkeeper server: {text}\n").as_bytes());
             code
         }
     };
@@ -59,69 +60,76 @@ pub(super) fn run(args: &ServerArgs, held: Held) -> ExitCode {
 
 /// The output streams of the node. They never block the node, even if nobody reads them.
 #[derive(Clone)]
-struct Streams {
-    err: Sink,
-    out: Sink,
+struct OutputStreams {
+    err: NonblockingWriter,
+    out: NonblockingWriter,
 }
 
-impl Streams {
+impl OutputStreams {
     fn flush(&self) {
-        let end = Instant::now() + LAST_WORDS;
+        let deadline = Instant::now() + FINAL_FLUSH_TIMEOUT;
         for stream in [&self.out, &self.err] {
-            stream.flush(end.saturating_duration_since(Instant::now()));
+            stream.flush(deadline.saturating_duration_since(Instant::now()));
         }
     }
 }
 
 /// An exit code with its error message.
-type Failed = (u8, String);
+type ExitError = (u8, String);
 
-fn failed(code: u8, text: impl fmt::Display) -> Failed {
+fn exit_error(code: u8, text: impl fmt::Display) -> ExitError {
     (code, text.to_string())
 }
 
-fn live(args: &ServerArgs, held: Held, streams: &Streams) -> Result<u8, Failed> {
-    begin_log(args, &streams.err).map_err(|text| failed(USAGE, text))?;
+fn run_node(
+    args: &ServerArgs,
+    signals: StopSignals,
+    streams: &OutputStreams,
+) -> Result<u8, ExitError> {
+    init_logging(args, &streams.err).map_err(|text| exit_error(USAGE_ERROR, text))?;
     if args.check {
-        let report = check::report(args).map_err(|error| failed(USAGE, error))?;
-        streams.out.put(report.as_bytes());
+        let report = check::check_config(args).map_err(|error| exit_error(USAGE_ERROR, error))?;
+        streams.out.write_lines(report.as_bytes());
         return Ok(0);
     }
     // Only the node's user may access the files that this process creates, including those that
     // libraries create.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
-    let life = Arc::new(Mutex::new(Life::Starting));
-    let watching = {
-        let (life, streams) = (Arc::clone(&life), streams.clone());
-        held.watch(args.watch_stdin, move |why| stop(&life, &streams, why))
+    let phase = Arc::new(Mutex::new(ProcessPhase::Starting));
+    let watch_result = {
+        let (phase, streams) = (Arc::clone(&phase), streams.clone());
+        signals.spawn_handler(args.watch_stdin, move |why| on_stop_request(&phase, &streams, why))
     };
-    watching.map_err(|error| failed(OTHER, format_args!("cannot watch for signals: {error}")))?;
+    watch_result.map_err(|error| {
+        exit_error(OTHER_FAILURE, format_args!("cannot watch for signals: {error}"))
+    })?;
 
-    let watched = Arc::clone(&life);
-    start_watchdog(move || await_event_loop(&watched))
-        .map_err(|error| failed(OTHER, format_args!("cannot start the watchdog: {error}")))?;
+    let watchdog_phase = Arc::clone(&phase);
+    start_watchdog(move || await_event_loop(&watchdog_phase)).map_err(|error| {
+        exit_error(OTHER_FAILURE, format_args!("cannot start the watchdog: {error}"))
+    })?;
 
-    let JoinConfig { server: config, endpoints } = load(args, ADDRESS_WAIT)?;
-    for warning in check::warnings(&config) {
+    let JoinConfig { server: config, endpoints } = load_config(args, BIND_TIMEOUT)?;
+    for warning in check::config_warnings(&config) {
         warn!("{warning}");
     }
-    let admin_port = admin_port(args, &config)?;
+    let admin_port = start_admin_port(args, &config)?;
     let request_addr = config.request_addr.clone();
-    let mut addresses = addresses(&config);
+    let mut addresses = format_addresses(&config);
     if let Some(port) = &admin_port {
         info!("admin port: http://{}/", port.addr());
         addresses += &format!(" admin={}", port.addr());
     }
-    let server = with_large_buffers_apart(|| start(config, &endpoints, args.learner));
-    let server = server.map_err(|error| failed(error.exit_code(), error))?;
-    streams.err.count_in(server.handle().metrics());
-    *life.lock().unwrap_or_else(PoisonError::into_inner) = Life::Running(server.handle());
+    let server = with_large_buffers_apart(|| start_server(config, &endpoints, args.learner));
+    let server = server.map_err(|error| exit_error(error.exit_code(), error))?;
+    streams.err.set_metrics(server.handle().metrics());
+    *phase.lock().unwrap_or_else(PoisonError::into_inner) = ProcessPhase::Running(server.handle());
     if let Some(port) = &admin_port {
         port.attach(server.handle(), request_addr);
     }
     // The ready line is the only line that the node writes to stdout.
     let ready = format!("ready node={} {addresses}\n", server.handle().node());
-    streams.out.put(ready.as_bytes());
+    streams.out.write_lines(ready.as_bytes());
     notify("READY=1\nSTATUS=running");
 
     let reason = server.wait();
@@ -130,15 +138,18 @@ fn live(args: &ServerArgs, held: Held, streams: &Streams) -> Result<u8, Failed> 
             info!("{reason}");
             Ok(0)
         }
-        code => Err(failed(code, reason)),
+        code => Err(exit_error(code, reason)),
     }
 }
 
 /// Opens the admin port, if one is configured.
-fn admin_port(args: &ServerArgs, server: &ServerConfig) -> Result<Option<AdminPort>, Failed> {
-    let config = admin_config(args, server).map_err(|it| failed(USAGE, it))?;
+fn start_admin_port(
+    args: &ServerArgs,
+    server: &ServerConfig,
+) -> Result<Option<AdminPort>, ExitError> {
+    let config = admin_config(args, server).map_err(|error| exit_error(USAGE_ERROR, error))?;
     let Some(config) = config else { return Ok(None) };
-    let (begin, mut told) = (Instant::now(), false);
+    let (started_at, mut has_warned) = (Instant::now(), false);
     loop {
         let error = match AdminPort::start(&config) {
             Ok(port) => return Ok(Some(port)),
@@ -147,21 +158,21 @@ fn admin_port(args: &ServerArgs, server: &ServerConfig) -> Result<Option<AdminPo
         let text = format!("cannot listen on {} (AdminAddr): {error}", config.addr);
         // Only try again if the address is not available or its host name does not resolve. Both
         // can happen right after a boot.
-        let may_pass = error.kind() == io::ErrorKind::AddrNotAvailable
+        let is_transient = error.kind() == io::ErrorKind::AddrNotAvailable
             || config.addr.to_socket_addrs().is_err();
-        if !may_pass || begin.elapsed() >= ADDRESS_WAIT {
-            return Err(failed(OTHER, text));
+        if !is_transient || started_at.elapsed() >= BIND_TIMEOUT {
+            return Err(exit_error(OTHER_FAILURE, text));
         }
-        if !std::mem::replace(&mut told, true) {
-            warn!("{text}; trying again for up to {} s", ADDRESS_WAIT.as_secs());
+        if !std::mem::replace(&mut has_warned, true) {
+            warn!("{text}; trying again for up to {} s", BIND_TIMEOUT.as_secs());
         }
-        thread::sleep(ADDRESS_RETRY);
+        thread::sleep(BIND_RETRY_INTERVAL);
     }
 }
 
 fn admin_config(args: &ServerArgs, server: &ServerConfig) -> Result<Option<AdminConfig>, String> {
     let mut config = match &args.config {
-        Some(file) => AdminConfig::load_with(file, args.admin_addr.as_deref())
+        Some(file) => AdminConfig::load_with_default_addr(file, args.admin_addr.as_deref())
             .map_err(|error| error.to_string())?,
         None => None,
     };
@@ -172,10 +183,14 @@ fn admin_config(args: &ServerArgs, server: &ServerConfig) -> Result<Option<Admin
         let config = config.as_mut().ok_or("--admin-token-file needs --admin-addr or AdminAddr")?;
         config.token_file = Some(file.clone());
     }
-    let own = server.membership.members().get(&server.node).map_or("", |own| own.message());
-    let taken = [("RequestAddr", server.request_addr.as_str()), ("MessageAddr", own)];
+    let message_addr = server
+        .membership
+        .members()
+        .get(&server.node)
+        .map_or("", |message_addr| message_addr.message_addr());
+    let used_addrs = [("RequestAddr", server.request_addr.as_str()), ("MessageAddr", message_addr)];
     let addr = config.as_ref().map_or("", |config| &config.addr);
-    match taken.iter().find(|(_, other)| !addr.is_empty() && *other == addr) {
+    match used_addrs.iter().find(|(_, other)| !addr.is_empty() && *other == addr) {
         Some((name, _)) => {
             Err(format!("AdminAddr and {name} are both {addr}: choose another port"))
         }
@@ -184,17 +199,17 @@ fn admin_config(args: &ServerArgs, server: &ServerConfig) -> Result<Option<Admin
 }
 
 /// The state of the process, which determines how a request to stop is handled.
-enum Life {
+enum ProcessPhase {
     Starting,
     Running(Handle),
 }
 
 /// Returns when the node's event loop has answered. Starting and stopping may take minutes, so it
 /// does not wait during these phases.
-fn await_event_loop(life: &Mutex<Life>) {
-    let handle = match &*life.lock().unwrap_or_else(PoisonError::into_inner) {
-        Life::Running(handle) => handle.clone(),
-        Life::Starting => return,
+fn await_event_loop(phase: &Mutex<ProcessPhase>) {
+    let handle = match &*phase.lock().unwrap_or_else(PoisonError::into_inner) {
+        ProcessPhase::Running(handle) => handle.clone(),
+        ProcessPhase::Starting => return,
     };
     // An error means that the event loop has ended.
     let _ = handle.status();
@@ -202,15 +217,15 @@ fn await_event_loop(life: &Mutex<Life>) {
 
 /// Stops the process. A running node stops cleanly. During the start, the process exits
 /// immediately. This is safe, because the stored data survives a crash at any time.
-fn stop(life: &Mutex<Life>, streams: &Streams, why: &str) {
-    let life = life.lock().unwrap_or_else(PoisonError::into_inner);
-    match &*life {
-        Life::Running(handle) => {
+fn on_stop_request(phase: &Mutex<ProcessPhase>, streams: &OutputStreams, why: &str) {
+    let phase = phase.lock().unwrap_or_else(PoisonError::into_inner);
+    match &*phase {
+        ProcessPhase::Running(handle) => {
             handle.stop();
             notify("STOPPING=1");
             info!("stopping: {why}");
         }
-        Life::Starting => {
+        ProcessPhase::Starting => {
             info!("stopping before the start was complete: {why}");
             streams.flush();
             process::exit(0);
@@ -219,18 +234,19 @@ fn stop(life: &Mutex<Life>, streams: &Streams, why: &str) {
 }
 
 /// Writes the log to `err`, including panics.
-fn begin_log(args: &ServerArgs, err: &Sink) -> Result<(), String> {
-    let (filter, unreadable) = match &args.log {
-        Some(typed) => {
-            let filter = filter(typed).map_err(|error| format!("--log {typed}: {error}"))?;
+fn init_logging(args: &ServerArgs, err: &NonblockingWriter) -> Result<(), String> {
+    let (filter, env_error) = match &args.log {
+        Some(arg) => {
+            let filter =
+                validate_log_filter(arg).map_err(|error| format!("--log {arg}: {error}"))?;
             (Some(filter), None)
         }
         // An invalid `RUST_LOG` is not an error, because the variable may be meant for other
         // programs.
-        None => variable::parsed("RUST_LOG", filter)
+        None => env::parse_var("RUST_LOG", validate_log_filter)
             .map_or_else(|why| (None, Some(why)), |it| (it, None)),
     };
-    let filter = filter.unwrap_or_else(|| LEVEL.to_owned());
+    let filter = filter.unwrap_or_else(|| DEFAULT_LOG_LEVEL.to_owned());
     let no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     let color = io::stderr().is_terminal() && !no_color;
     env_logger::Builder::new()
@@ -246,28 +262,28 @@ fn begin_log(args: &ServerArgs, err: &Sink) -> Result<(), String> {
         .init();
     std::panic::set_hook(Box::new(|panic| {
         let trace = Backtrace::capture();
-        let shown = trace.status() == BacktraceStatus::Captured;
-        let trace = if shown { format!("\n{trace}") } else { String::new() };
+        let is_captured = trace.status() == BacktraceStatus::Captured;
+        let trace = if is_captured { format!("\n{trace}") } else { String::new() };
         let thread = thread::current();
         error!("thread '{}': {panic}{trace}", thread.name().unwrap_or("unnamed"));
     }));
-    if let Some(why) = unreadable {
-        warn!("{why}; logging by --log {LEVEL} instead");
+    if let Some(why) = env_error {
+        warn!("{why}; logging by --log {DEFAULT_LOG_LEVEL} instead");
     }
     Ok(())
 }
 
 /// Checks that a log filter is valid and contains no misspelled level.
-fn filter(text: &str) -> Result<String, String> {
-    const WORDS: [&str; 9] =
+fn validate_log_filter(text: &str) -> Result<String, String> {
+    const KNOWN_NAMES: [&str; 9] =
         ["off", "error", "warn", "info", "debug", "trace", "zabkeeper", "mio", "sled"];
     // The logger treats a misspelled level as the name of a module. Without this check, it would
     // log nothing.
-    let known = |word: &str| {
+    let is_known = |word: &str| {
         let word = word.trim();
-        word.contains(['=', '_', ':', '/']) || WORDS.contains(&word.to_lowercase().as_str())
+        word.contains(['=', '_', ':', '/']) || KNOWN_NAMES.contains(&word.to_lowercase().as_str())
     };
-    if let Some(word) = text.split(',').find(|word| !known(word)) {
+    if let Some(word) = text.split(',').find(|word| !is_known(word)) {
         return Err(format!("'{word}' is not a log level; use error, warn, info, debug or trace"));
     }
     match env_filter::Builder::new().try_parse(text) {
@@ -276,34 +292,39 @@ fn filter(text: &str) -> Result<String, String> {
     }
 }
 
-/// Loads the configuration. `wait` is the maximum time to find this machine's address, if the
+/// Loads the configuration. `timeout` is the maximum time to find this machine's address, if the
 /// command line does not contain it.
-fn load(args: &ServerArgs, wait: Duration) -> Result<JoinConfig, Failed> {
+fn load_config(args: &ServerArgs, timeout: Duration) -> Result<JoinConfig, ExitError> {
     let dir = args.data_dir.as_deref();
     if let Some(file) = &args.config {
         let config = match args.learner {
             true => JoinConfig::load_learner(file, dir),
             false => JoinConfig::load(file, dir),
         };
-        return config.map_err(|error| failed(USAGE, error));
+        return config.map_err(|error| exit_error(USAGE_ERROR, error));
     }
     let join = args.join.as_deref().unwrap_or_default();
     let endpoints = endpoint_list(join)
-        .map_err(|error| failed(USAGE, format_args!("--join {join}: {error}")))?;
+        .map_err(|error| exit_error(USAGE_ERROR, format_args!("--join {join}: {error}")))?;
     let dir = dir.unwrap_or(Path::new("zabkeeper-data"));
     let address = match &args.address {
         Some(address) => address.clone(),
-        None => find_address(&endpoints, dir, wait).map_err(|text| failed(OTHER, text))?,
+        None => find_address(&endpoints, dir, timeout)
+            .map_err(|text| exit_error(OTHER_FAILURE, text))?,
     };
-    without_file(&endpoints, &address, dir).map_err(|text| failed(USAGE, text))
+    config_from_flags(&endpoints, &address, dir).map_err(|text| exit_error(USAGE_ERROR, text))
 }
 
 /// The configuration of a node that joins an ensemble and has no configuration file.
-fn without_file(endpoints: &[String], address: &str, dir: &Path) -> Result<JoinConfig, String> {
+fn config_from_flags(
+    endpoints: &[String],
+    address: &str,
+    dir: &Path,
+) -> Result<JoinConfig, String> {
     let (host, port) = address.rsplit_once(':').ok_or("--address is HOST:PORT")?;
     let port: u16 = port.parse().map_err(|_| "--address is HOST:PORT")?;
-    let below = |count| port.checked_sub(count).filter(|port| *port > 0);
-    let (Some(election), Some(message)) = (below(2), below(1)) else {
+    let port_below = |count| port.checked_sub(count).filter(|port| *port > 0);
+    let (Some(election), Some(message)) = (port_below(2), port_below(1)) else {
         return Err("--address needs a port of at least 3".to_owned());
     };
     let text = serde_json::json!({
@@ -322,32 +343,32 @@ fn without_file(endpoints: &[String], address: &str, dir: &Path) -> Result<JoinC
 
 /// Finds the client address of a node that was started without `--address`: the address at its last
 /// start, or else this machine's address in the network of `--join`. After a boot, the network may
-/// not be ready, so this function waits for up to `wait`.
-fn find_address(endpoints: &[String], dir: &Path, wait: Duration) -> Result<String, String> {
-    let lost = "this machine no longer has the address at which the node last ran";
-    let unknown = "cannot find this machine's address in the network of --join";
-    let (begin, mut told) = (Instant::now(), false);
+/// not be ready, so this function waits for up to `timeout`.
+fn find_address(endpoints: &[String], dir: &Path, timeout: Duration) -> Result<String, String> {
+    let lost_message = "this machine no longer has the address at which the node last ran";
+    let unknown_message = "cannot find this machine's address in the network of --join";
+    let (started_at, mut has_warned) = (Instant::now(), false);
     loop {
         if let Some(address) = last_address(dir) {
             return Ok(address);
         }
         // If the node has run before, this machine has lost the node's old address. Perhaps a VPN
-        // is not connected yet, and `own_address` returns an address in the wrong network. So use
-        // that address only after a third of `wait` has passed.
-        let is_first = !dir.join("addresses").exists();
-        if let Some(address) = own_address(endpoints)
-            && (is_first || begin.elapsed() >= wait / 3)
+        // is not connected yet, and `detect_local_address` returns an address in the wrong network. So use
+        // that address only after a third of `timeout` has passed.
+        let is_first_start = !dir.join("addresses").exists();
+        if let Some(address) = detect_local_address(endpoints)
+            && (is_first_start || started_at.elapsed() >= timeout / 3)
         {
             return Ok(address);
         }
-        let problem = if is_first { unknown } else { lost };
-        if begin.elapsed() >= wait {
+        let problem = if is_first_start { unknown_message } else { lost_message };
+        if started_at.elapsed() >= timeout {
             return Err(format!("{problem}; use --address"));
         }
-        if !std::mem::replace(&mut told, true) {
-            warn!("{problem}; trying again for up to {} s", wait.as_secs());
+        if !std::mem::replace(&mut has_warned, true) {
+            warn!("{problem}; trying again for up to {} s", timeout.as_secs());
         }
-        thread::sleep(ADDRESS_RETRY);
+        thread::sleep(BIND_RETRY_INTERVAL);
     }
 }
 
@@ -357,16 +378,16 @@ fn last_address(dir: &Path) -> Option<String> {
     let text = fs::read_to_string(dir.join("addresses")).ok()?;
     let mut lines = text.lines().filter_map(|line| line.split_once(' '));
     let (_, address) = lines.find(|(purpose, _)| *purpose == Addresses::REQUEST)?;
-    let mut own = address.to_socket_addrs().ok()?.next()?;
-    own.set_port(0);
-    UdpSocket::bind(own).ok()?;
+    let mut probe_addr = address.to_socket_addrs().ok()?.next()?;
+    probe_addr.set_port(0);
+    UdpSocket::bind(probe_addr).ok()?;
     Some(address.to_owned())
 }
 
 /// This machine's address in the network of the ensemble. Connecting a UDP socket to a node reveals
 /// this address without sending any data.
-fn own_address(endpoints: &[String]) -> Option<String> {
-    const PORT: u16 = 5003;
+fn detect_local_address(endpoints: &[String]) -> Option<String> {
+    const DEFAULT_CLIENT_PORT: u16 = 5003;
     let ip = endpoints.iter().find_map(|endpoint| {
         let to = endpoint.to_socket_addrs().ok()?.next()?;
         let any: IpAddr = match to {
@@ -377,21 +398,25 @@ fn own_address(endpoints: &[String]) -> Option<String> {
         socket.connect(to).ok()?;
         Some(socket.local_addr().ok()?.ip())
     })?;
-    Some(SocketAddr::new(ip, PORT).to_string())
+    Some(SocketAddr::new(ip, DEFAULT_CLIENT_PORT).to_string())
 }
 
-/// Starts the node. Waits up to [`ADDRESS_WAIT`] until it can listen on its addresses. A node that
+/// Starts the node. Waits up to [`BIND_TIMEOUT`] until it can listen on its addresses. A node that
 /// joins an ensemble also waits, without a time limit, until the ensemble has added it.
-fn start(config: ServerConfig, endpoints: &[String], learner: bool) -> Result<Server, StartError> {
-    let begin = Instant::now();
-    let mut told = false;
+fn start_server(
+    config: ServerConfig,
+    endpoints: &[String],
+    learner: bool,
+) -> Result<Server, StartError> {
+    let started_at = Instant::now();
+    let mut has_warned = false;
     loop {
-        match prepare(&config, endpoints) {
-            Ok(Prepared::Member(server, sockets)) => {
+        match bind_node(&config, endpoints) {
+            Ok(BoundNode::Member(server, sockets)) => {
                 let config = JoinConfig { server, endpoints: endpoints.to_vec() };
                 return Server::start_member(config, sockets);
             }
-            Ok(Prepared::Joining(joining)) => {
+            Ok(BoundNode::Joining(joining)) => {
                 let joining = match learner {
                     true => joining.as_learner(),
                     false => joining,
@@ -410,12 +435,12 @@ fn start(config: ServerConfig, endpoints: &[String], learner: bool) -> Result<Se
                 let config = JoinConfig { server: config, endpoints: endpoints.to_vec() };
                 return Server::start_member(config, sockets);
             }
-            Err(error) if error.may_pass() && begin.elapsed() < ADDRESS_WAIT => {
-                if !told {
-                    warn!("{error}; trying again for up to {} s", ADDRESS_WAIT.as_secs());
+            Err(error) if error.is_transient() && started_at.elapsed() < BIND_TIMEOUT => {
+                if !has_warned {
+                    warn!("{error}; trying again for up to {} s", BIND_TIMEOUT.as_secs());
                 }
-                told = true;
-                thread::sleep(ADDRESS_RETRY);
+                has_warned = true;
+                thread::sleep(BIND_RETRY_INTERVAL);
             }
             Err(error) => return Err(error),
         }
@@ -423,23 +448,24 @@ fn start(config: ServerConfig, endpoints: &[String], learner: bool) -> Result<Se
 }
 
 /// A node whose sockets are already bound.
-enum Prepared {
+enum BoundNode {
     Member(ServerConfig, Sockets),
-    Joining(Joining),
+    Joining(JoiningNode),
 }
 
-fn prepare(config: &ServerConfig, endpoints: &[String]) -> Result<Prepared, StartError> {
+fn bind_node(config: &ServerConfig, endpoints: &[String]) -> Result<BoundNode, StartError> {
     if !endpoints.is_empty()
-        && let Ok(joining) = Joining::prepare(config.clone(), endpoints.to_vec())?
+        && let Ok(joining) = JoiningNode::prepare(config.clone(), endpoints.to_vec())?
     {
-        return Ok(Prepared::Joining(joining));
+        return Ok(BoundNode::Joining(joining));
     }
-    Ok(Prepared::Member(config.clone(), Sockets::bind(config)?))
+    Ok(BoundNode::Member(config.clone(), Sockets::bind(config)?))
 }
 
 /// The addresses of the node, for the ready line.
-fn addresses(config: &ServerConfig) -> String {
-    let own = config.membership.members().get(&config.node);
-    let (election, message) = own.map_or(("", ""), |own| (own.election(), own.message()));
+fn format_addresses(config: &ServerConfig) -> String {
+    let member = config.membership.members().get(&config.node);
+    let (election, message) =
+        member.map_or(("", ""), |member| (member.election_addr(), member.message_addr()));
     format!("election={election} message={message} request={}", config.request_addr)
 }

@@ -1,21 +1,21 @@
 //! `session`: lists the sessions of clients, and ends them.
 
-use super::args::{Connect, Output, SessionArgs, SessionCommand as Command};
-use super::exit::{Failure, REFUSED, UNKNOWN};
+use super::args::{ConnectOptions, OutputFormat, SessionArgs, SessionCommand as Command};
+use super::exit::{Failure, OUTCOME_UNKNOWN, REFUSED};
+use super::keys::printable_path;
 use super::output;
-use super::tree::shown;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use zabkeeper_core::store::{
     Answer, Command as StoreCommand, Op, Owner, Path, SessionCommand, SessionError, SessionInfo,
 };
-use zabkeeper_core::words::{ReadLevel, SessionId};
-use zabkeeper_runtime_mio::client::{Calls, Client, ClientError, Listing};
+use zabkeeper_core::types::{ReadLevel, SessionId};
+use zabkeeper_runtime_mio::client::{Client, ClientError, Listing, Operations};
 
 /// Maximum number of attempts to end a session. An attempt fails if another client takes over the
 /// session at the same time.
-const ATTEMPTS: u32 = 5;
+const MAX_KILL_ATTEMPTS: u32 = 5;
 
 pub(super) fn run(args: &SessionArgs) -> Result<(), Failure> {
     match &args.command {
@@ -25,7 +25,7 @@ pub(super) fn run(args: &SessionArgs) -> Result<(), Failure> {
     }
 }
 
-fn list(connect: &Connect) -> Result<(), Failure> {
+fn list(connect: &ConnectOptions) -> Result<(), Failure> {
     let mut client = connect.client()?;
     let mut rows = Vec::new();
     let mut after = None;
@@ -33,10 +33,10 @@ fn list(connect: &Connect) -> Result<(), Failure> {
         let (sessions, more) = client.sessions(after)?;
         after = sessions.last().map(|info| info.attachment.session);
         match connect.output {
-            Output::Text => rows.extend(sessions.iter().map(row)),
-            Output::Json => {
+            OutputFormat::Text => rows.extend(sessions.iter().map(table_row)),
+            OutputFormat::Json => {
                 let mut out = io::stdout().lock();
-                sessions.iter().try_for_each(|info| writeln!(out, "{}", fields(info)))?;
+                sessions.iter().try_for_each(|info| writeln!(out, "{}", session_json(info)))?;
             }
         }
         if !more {
@@ -45,12 +45,12 @@ fn list(connect: &Connect) -> Result<(), Failure> {
     }
     if !rows.is_empty() {
         rows.insert(0, ["id", "timeout", "keys", "commands", "age"].map(str::to_owned).to_vec());
-        output::table(&mut io::stdout().lock(), &rows)?;
+        output::print_table(&mut io::stdout().lock(), &rows)?;
     }
     Ok(())
 }
 
-fn row(info: &SessionInfo) -> Vec<String> {
+fn table_row(info: &SessionInfo) -> Vec<String> {
     // The age of a session is approximate, because the ensemble's clock and this machine's clock
     // may differ.
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -64,7 +64,7 @@ fn row(info: &SessionInfo) -> Vec<String> {
     ]
 }
 
-fn fields(info: &SessionInfo) -> Value {
+fn session_json(info: &SessionInfo) -> Value {
     json!({
         "session": info.attachment.session.get(),
         "attached": info.attachment.since.get(),
@@ -75,50 +75,50 @@ fn fields(info: &SessionInfo) -> Value {
     })
 }
 
-fn find(client: &mut Client, id: u64) -> Result<Option<SessionInfo>, Failure> {
+fn find_session(client: &mut Client, id: u64) -> Result<Option<SessionInfo>, Failure> {
     let before = SessionId::new(id.saturating_sub(1));
     let (sessions, _) = client.sessions((id > 1).then_some(before))?;
     Ok(sessions.into_iter().find(|info| info.attachment.session.get() == id))
 }
 
-fn missing(id: u64) -> Failure {
+fn no_such_session(id: u64) -> Failure {
     Failure::new(REFUSED, format_args!("there is no session {id}"))
 }
 
-fn show(connect: &Connect, id: u64) -> Result<(), Failure> {
+fn show(connect: &ConnectOptions, id: u64) -> Result<(), Failure> {
     let mut client = connect.client()?;
-    let info = find(&mut client, id)?.ok_or_else(|| missing(id))?;
-    let keys = keys_of(&mut client, info.attachment.session)?;
+    let info = find_session(&mut client, id)?.ok_or_else(|| no_such_session(id))?;
+    let keys = ephemeral_keys(&mut client, info.attachment.session)?;
     let mut out = io::stdout().lock();
-    if connect.output == Output::Json {
-        let mut fields = fields(&info);
+    if connect.output == OutputFormat::Json {
+        let mut fields = session_json(&info);
         fields["owned"] = keys.iter().map(|path| Value::from(path.to_string())).collect();
         return Ok(writeln!(out, "{fields}")?);
     }
-    let heads = ["id", "timeout", "keys", "commands", "age"].map(str::to_owned).to_vec();
-    output::table(&mut out, &[heads, row(&info)])?;
-    keys.iter().try_for_each(|path| writeln!(out, "{}", shown(path)))?;
+    let header = ["id", "timeout", "keys", "commands", "age"].map(str::to_owned).to_vec();
+    output::print_table(&mut out, &[header, table_row(&info)])?;
+    keys.iter().try_for_each(|path| writeln!(out, "{}", printable_path(path)))?;
     Ok(())
 }
 
 /// The keys that are deleted when a session ends.
-fn keys_of(client: &mut Client, session: SessionId) -> Result<Vec<Path>, Failure> {
+fn ephemeral_keys(client: &mut Client, session: SessionId) -> Result<Vec<Path>, Failure> {
     let listing = Listing { recursive: true, ..Listing::below(Path::root()) };
     let mut keys = Vec::new();
-    for found in client.walk(listing, ReadLevel::Linearizable) {
-        let found = found?;
-        if found.stat.owner == Owner::Session(session) {
-            keys.push(found.path);
+    for entry in client.walk(listing, ReadLevel::Linearizable) {
+        let entry = entry?;
+        if entry.stat.owner == Owner::Session(session) {
+            keys.push(entry.path);
         }
     }
     Ok(keys)
 }
 
 /// Ends a session. Tries again if another client takes over the session at the same time.
-fn kill(connect: &Connect, id: u64) -> Result<(), Failure> {
+fn kill(connect: &ConnectOptions, id: u64) -> Result<(), Failure> {
     let mut client = connect.client()?;
-    let mut info = find(&mut client, id)?.ok_or_else(|| missing(id))?;
-    for _ in 0..ATTEMPTS {
+    let mut info = find_session(&mut client, id)?.ok_or_else(|| no_such_session(id))?;
+    for _ in 0..MAX_KILL_ATTEMPTS {
         let end = StoreCommand::Session(SessionCommand::End(info.attachment));
         let answer = client.call(Op::Write(end)).map(|done| done.answer);
         match answer {
@@ -130,17 +130,20 @@ fn kill(connect: &Connect, id: u64) -> Result<(), Failure> {
                 return Err(Failure::new(REFUSED, format_args!("session {id}: {why}")));
             }
             Ok(_) | Err(ClientError::Unknown) => {
-                let what = "no answer came, so the session may have ended, or may end later";
-                let then = "check with `zabkeeper session show`, or repeat the command";
-                return Err(Failure::new(UNKNOWN, format_args!("unknown: {what}; {then}")));
+                let message = "no answer came, so the session may have ended, or may end later";
+                let remedy = "check with `zabkeeper session show`, or repeat the command";
+                return Err(Failure::new(
+                    OUTCOME_UNKNOWN,
+                    format_args!("unknown: {message}; {remedy}"),
+                ));
             }
             Err(error) => return Err(error.into()),
         }
-        match find(&mut client, id)? {
+        match find_session(&mut client, id)? {
             Some(attached) => info = attached,
             None => return Ok(()),
         }
     }
-    let what = "its client keeps reconnecting to it; stop the client first";
-    Err(Failure::new(REFUSED, format_args!("session {id} has not ended: {what}")))
+    let message = "its client keeps reconnecting to it; stop the client first";
+    Err(Failure::new(REFUSED, format_args!("session {id} has not ended: {message}")))
 }

@@ -10,33 +10,33 @@ use std::error::Error;
 use std::time::Duration;
 use zabkeeper_client::kv::{self, Client, Event, Options};
 use zabkeeper_client::store::{Command, Op, Path};
-use zabkeeper_client::words::ReadLevel;
+use zabkeeper_client::types::ReadLevel;
 use zabkeeper_client::{
-    AsyncClient, ClientOptions, Hook, SessionOptions, Shared, Traced, endpoint_list,
+    AsyncClient, ClientOptions, Hook, SessionOptions, SharedClient, TraceEvent, endpoint_list,
 };
 
-type Outcome = Result<(), Box<dyn Error>>;
+type ExampleResult = Result<(), Box<dyn Error>>;
 
-fn main() -> Outcome {
-    let known = std::env::var("ZABKEEPER_ENDPOINTS");
-    run(known.as_deref().unwrap_or("127.0.0.1:4213,127.0.0.1:4223,127.0.0.1:4233"))
+fn main() -> ExampleResult {
+    let configured = std::env::var("ZABKEEPER_ENDPOINTS");
+    run(configured.as_deref().unwrap_or("127.0.0.1:4213,127.0.0.1:4223,127.0.0.1:4233"))
 }
 
 /// Runs the complete tour on the nodes with these endpoints.
-pub(crate) fn run(nodes: &str) -> Outcome {
+pub(crate) fn run(nodes: &str) -> ExampleResult {
     let client = Client::connect(nodes)?;
-    values(&client)?;
-    transaction(&client)?;
-    lock(&client)?;
-    watch(&client)?;
-    deadline(&client)?;
-    options(nodes)?;
-    pipeline(&client)?;
-    session(nodes)?;
-    asynchronous(nodes)
+    show_values(&client)?;
+    show_transaction(&client)?;
+    show_lock(&client)?;
+    show_watch(&client)?;
+    show_deadline(&client)?;
+    show_options(nodes)?;
+    show_pipeline(&client)?;
+    show_session(nodes)?;
+    show_async_client(nodes)
 }
 
-fn values(client: &Client) -> Outcome {
+fn show_values(client: &Client) -> ExampleResult {
     client.set("app/color", "red")?;
     let color = client.get("app/color")?.ok_or("there is no such key")?;
     assert_eq!(color.text(), Some("red"));
@@ -58,16 +58,16 @@ fn values(client: &Client) -> Outcome {
     Ok(())
 }
 
-fn transaction(client: &Client) -> Outcome {
+fn show_transaction(client: &Client) -> ExampleResult {
     client.set("jobs/new/17", "resize image")?;
 
-    let taken = client
+    let claim_result = client
         .transaction()
         .if_exists("jobs/new/17")
         .delete("jobs/new/17")
         .set("jobs/taken/17", "worker 3")
         .commit();
-    match taken {
+    match claim_result {
         Ok(revision) => println!("the job is ours since revision {revision}"),
         Err(kv::Error::Changed) => println!("somebody else has taken it"),
         Err(error) => return Err(error.into()),
@@ -75,7 +75,7 @@ fn transaction(client: &Client) -> Outcome {
     Ok(())
 }
 
-fn lock(client: &Client) -> Outcome {
+fn show_lock(client: &Client) -> ExampleResult {
     let mut lock = client.lock("locks/reindex")?;
     let mut parts = 0..10;
     while lock.is_held(Duration::ZERO)
@@ -91,28 +91,28 @@ fn lock(client: &Client) -> Outcome {
     Ok(())
 }
 
-fn watch(client: &Client) -> Outcome {
+fn show_watch(client: &Client) -> ExampleResult {
     client.set("app/color", "green")?;
 
-    let mut copy = BTreeMap::new();
+    let mut mirror = BTreeMap::new();
     for event in client.watch("app")? {
         match event? {
-            Event::Set(entry) => drop(copy.insert(entry.key().to_owned(), entry)),
-            Event::Deleted(key) => drop(copy.remove(&key)),
-            Event::Restarted => copy.clear(),
+            Event::Set(entry) => drop(mirror.insert(entry.key().to_owned(), entry)),
+            Event::Deleted(key) => drop(mirror.remove(&key)),
+            Event::Restarted => mirror.clear(),
             // The tour stops watching here. A real program can keep watching.
             Event::Complete => break,
             _ => {}
         }
     }
 
-    assert_eq!(copy.get("app/color").and_then(|entry| entry.text()), Some("green"));
+    assert_eq!(mirror.get("app/color").and_then(|entry| entry.text()), Some("green"));
     Ok(())
 }
 
-fn deadline(client: &Client) -> Outcome {
-    let hasty = client.with_timeout(Duration::from_millis(500));
-    match hasty.set("app/color", "black") {
+fn show_deadline(client: &Client) -> ExampleResult {
+    let short_timeout_client = client.with_timeout(Duration::from_millis(500));
+    match short_timeout_client.set("app/color", "black") {
         Ok(revision) => println!("done, at revision {revision}"),
         Err(kv::Error::Unknown) => println!("done, or not, or later: read the key"),
         Err(error) => println!("certainly not done: {error}"),
@@ -120,10 +120,10 @@ fn deadline(client: &Client) -> Outcome {
     Ok(())
 }
 
-fn options(nodes: &str) -> Outcome {
+fn show_options(nodes: &str) -> ExampleResult {
     let hook = Hook::new(|step| match step {
-        Traced::Ended { took, outcome: Err(error), .. } => eprintln!("{error}, after {took:?}"),
-        Traced::Trouble { endpoint, why } => eprintln!("{endpoint}: {why}"),
+        TraceEvent::Ended { took, outcome: Err(error), .. } => eprintln!("{error}, after {took:?}"),
+        TraceEvent::Trouble { endpoint, why } => eprintln!("{endpoint}: {why}"),
         _ => {}
     });
     let options = Options::new(nodes)?.prefix("teams/search")?.hook(hook);
@@ -134,35 +134,35 @@ fn options(nodes: &str) -> Outcome {
     Ok(())
 }
 
-fn pipeline(client: &Client) -> Outcome {
+fn show_pipeline(client: &Client) -> ExampleResult {
     let set = |number: u32| {
         let path = Path::parse(&format!("numbers/{number}"))?;
         let value = number.to_string().into_bytes().into();
         Ok::<_, Box<dyn Error>>(client.shared().begin(Op::Write(Command::Set { path, value })))
     };
-    let asked = (0..100).map(set).collect::<Result<Vec<_>, _>>()?;
-    for asked in asked {
-        asked.wait()?;
+    let replies = (0..100).map(set).collect::<Result<Vec<_>, _>>()?;
+    for reply in replies {
+        reply.wait()?;
     }
     Ok(())
 }
 
 /// The example of `docs/sessions.md`.
-fn session(nodes: &str) -> Outcome {
+fn show_session(nodes: &str) -> ExampleResult {
     let mut options = ClientOptions::new(endpoint_list(nodes)?);
     options.session = Some(SessionOptions::new(Duration::from_secs(10)));
-    let mut worker = Shared::start(options)?;
+    let mut worker = SharedClient::start(options)?;
 
     worker.end_session()?;
     Ok(())
 }
 
-fn asynchronous(nodes: &str) -> Outcome {
+fn show_async_client(nodes: &str) -> ExampleResult {
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
-    runtime.block_on(paint(nodes))
+    runtime.block_on(set_color_async(nodes))
 }
 
-async fn paint(nodes: &str) -> Outcome {
+async fn set_color_async(nodes: &str) -> ExampleResult {
     let client = AsyncClient::start(ClientOptions::new(endpoint_list(nodes)?))?;
     let color = Path::parse("app/color")?;
     client.set(&color, b"black".to_vec().into()).await?;

@@ -1,5 +1,5 @@
 //! A non-blocking TCP connection with a receive buffer and a send buffer. The send buffer can grow
-//! without limit, so callers must check its size with [`Conn::backlog`].
+//! without limit, so callers must check its size with [`Conn::unsent_len`].
 
 use mio::event::Event;
 use mio::net::TcpStream;
@@ -27,62 +27,62 @@ use std::time::Duration;
 compile_error!("Zabkeeper needs mio with epoll or kqueue: build it without mio's poll backend");
 
 /// Buffer space for the first read of a connection, in bytes. It doubles whenever a read fills it.
-const READ_MIN: usize = 1 << 10;
+const MIN_READ_BYTES: usize = 1 << 10;
 /// Maximum buffer space for one read, in bytes.
-const READ_MAX: usize = 64 << 10;
+const MAX_READ_BYTES: usize = 64 << 10;
 /// Capacity in bytes above which an empty buffer is freed.
-const KEEP: usize = 1 << 20;
+const MAX_IDLE_BUFFER_BYTES: usize = 1 << 20;
 /// If a connection is idle for this time, the kernel checks whether the other side still exists: it
-/// sends up to `PROBES` probes at intervals of `PROBE`.
-const KEEPALIVE: Duration = Duration::from_secs(30);
-const PROBE: Duration = Duration::from_secs(10);
-const PROBES: u32 = 3;
+/// sends up to `KEEPALIVE_RETRIES` probes at intervals of `KEEPALIVE_INTERVAL`.
+const KEEPALIVE_IDLE_TIME: Duration = Duration::from_secs(30);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+const KEEPALIVE_RETRIES: u32 = 3;
 /// The connection ends if sent data is not acknowledged within this time.
 #[cfg(any(target_os = "linux", target_os = "android"))]
-const UNACKNOWLEDGED: Duration = Duration::from_secs(60);
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A non-blocking TCP connection with a receive buffer and a send buffer.
 #[derive(Debug)]
 pub struct Conn {
     stream: TcpStream,
     peer: SocketAddr,
-    input: Input,
-    output: Output,
+    input: ReceiveBuffer,
+    output: SendBuffer,
 }
 
 /// The result of reading from a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Drained {
+pub enum ReadStatus {
     /// All available data was read. An event will report new data.
-    Dry,
+    Drained,
     /// The limit of this call was reached, or an expected large message is complete. The socket may
     /// have more data.
-    More,
+    MaybeMore,
     /// The other side has closed its sending direction, and all its data was read.
-    Ended,
+    Eof,
 }
 
 #[derive(Debug)]
-struct Input {
+struct ReceiveBuffer {
     bytes: Vec<u8>,
     /// The unread bytes are at `start..end` in `bytes`.
     start: usize,
     end: usize,
     /// Buffer space to provide for the next read, in bytes.
-    offer: usize,
+    read_size: usize,
     /// Size in bytes of the next message, if it is known to be large. Zero otherwise.
-    expected: usize,
+    expected_len: usize,
     /// True if reads must continue until the socket reports that it is empty. See
-    /// [`Conn::reported`].
-    exhaust: bool,
+    /// [`Conn::on_event`].
+    read_until_would_block: bool,
 }
 
 #[derive(Debug)]
-struct Output {
+struct SendBuffer {
     bytes: Vec<u8>,
     start: usize,
     /// Number of bytes that the socket has accepted for sending since the connection began.
-    taken: u64,
+    total_written: u64,
 }
 
 impl Conn {
@@ -101,43 +101,43 @@ impl Conn {
         Ok(Self {
             stream,
             peer,
-            input: Input {
+            input: ReceiveBuffer {
                 bytes: Vec::new(),
                 start: 0,
                 end: 0,
-                offer: READ_MIN,
-                expected: 0,
-                exhaust: false,
+                read_size: MIN_READ_BYTES,
+                expected_len: 0,
+                read_until_would_block: false,
             },
-            output: Output { bytes: Vec::new(), start: 0, taken: 0 },
+            output: SendBuffer { bytes: Vec::new(), start: 0, total_written: 0 },
         })
     }
 
-    /// Starts to connect to an address. [`Conn::connected`] returns the result.
+    /// Starts to connect to an address. [`Conn::poll_connect`] returns the result.
     pub fn dial(addr: SocketAddr, token: Token, registry: &Registry) -> io::Result<Self> {
         Self::new(TcpStream::connect(addr)?, addr, token, registry)
     }
 
     /// Sets the options that only a connected socket accepts.
-    pub fn tune(&self) -> io::Result<()> {
+    pub fn set_socket_options(&self) -> io::Result<()> {
         self.stream.set_nodelay(true)?;
         let keepalive = socket2::TcpKeepalive::new()
-            .with_time(KEEPALIVE)
-            .with_interval(PROBE)
-            .with_retries(PROBES);
+            .with_time(KEEPALIVE_IDLE_TIME)
+            .with_interval(KEEPALIVE_INTERVAL)
+            .with_retries(KEEPALIVE_RETRIES);
         let socket = socket2::SockRef::from(&self.stream);
         // The protocol does not use urgent data. If a peer sends some, it is read like any other
         // data.
         socket.set_out_of_band_inline(true)?;
         #[cfg(any(target_os = "linux", target_os = "android"))]
-        socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED))?;
+        socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))?;
         socket.set_tcp_keepalive(&keepalive)
     }
 
     /// Limits the unsent data in the kernel's send buffer to about `bytes` bytes. This data delays
     /// all later messages, even those with a higher priority.
     #[cfg(any(target_os = "linux", target_os = "android"))]
-    pub fn hold_back(&self, bytes: usize) -> io::Result<()> {
+    pub fn limit_kernel_backlog(&self, bytes: usize) -> io::Result<()> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         socket2::SockRef::from(&self.stream).set_tcp_notsent_lowat(bytes)
     }
@@ -154,7 +154,7 @@ impl Conn {
     }
 
     /// The result of an attempt to connect. `None` while the attempt is in progress.
-    pub fn connected(&self) -> io::Result<Option<()>> {
+    pub fn poll_connect(&self) -> io::Result<Option<()>> {
         if let Some(error) = self.stream.take_error()? {
             return Err(error);
         }
@@ -168,38 +168,42 @@ impl Conn {
     /// Processes an event of the socket. Normally, a short read means that the socket is empty.
     /// This is not certain after an error, after urgent data, or when the peer has stopped sending.
     /// Later reads then continue until the socket reports that it is empty.
-    pub fn reported(&mut self, event: &Event) {
-        self.input.exhaust |= event.is_read_closed() || event.is_error() || event.is_priority();
+    pub fn on_event(&mut self, event: &Event) {
+        self.input.read_until_would_block |=
+            event.is_read_closed() || event.is_error() || event.is_priority();
     }
 
-    /// Reads until the socket is empty, about `share` bytes were read, or an expected large message
+    /// Reads until the socket is empty, about `budget` bytes were read, or an expected large message
     /// is complete.
-    pub fn read(&mut self, share: usize) -> io::Result<Drained> {
-        let mut taken = 0;
+    pub fn read(&mut self, budget: usize) -> io::Result<ReadStatus> {
+        let mut bytes_read = 0;
         loop {
-            let room = self.input.room(share.saturating_sub(taken).max(READ_MIN));
-            let offered = room.len();
-            match self.stream.read(room) {
-                Ok(0) => return Ok(Drained::Ended),
+            let space =
+                self.input.spare_space(budget.saturating_sub(bytes_read).max(MIN_READ_BYTES));
+            let space_len = space.len();
+            match self.stream.read(space) {
+                Ok(0) => return Ok(ReadStatus::Eof),
                 Ok(count) => {
                     self.input.end += count;
-                    taken += count;
-                    if self.input.is_expected() {
-                        return Ok(Drained::More);
+                    bytes_read += count;
+                    if self.input.has_expected_message() {
+                        return Ok(ReadStatus::MaybeMore);
                     }
-                    if count == offered {
-                        self.input.offer = (self.input.offer * 2).min(READ_MAX);
-                    } else if !self.input.exhaust {
+                    if count == space_len {
+                        self.input.read_size = (self.input.read_size * 2).min(MAX_READ_BYTES);
+                    } else if !self.input.read_until_would_block {
                         // A short read means that the socket is empty. When new data arrives or the
                         // peer stops sending, the socket reports another event (see epoll(7) about
                         // edge-triggered streams).
-                        return Ok(Drained::Dry);
+                        return Ok(ReadStatus::Drained);
                     }
-                    if taken >= share {
-                        return Ok(Drained::More);
+                    if bytes_read >= budget {
+                        return Ok(ReadStatus::MaybeMore);
                     }
                 }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(Drained::Dry),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    return Ok(ReadStatus::Drained);
+                }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
@@ -214,11 +218,11 @@ impl Conn {
     /// Removes the first `count` unread bytes.
     pub fn consume(&mut self, count: usize) {
         self.input.start = self.input.start.saturating_add(count).min(self.input.end);
-        self.input.expected = 0;
+        self.input.expected_len = 0;
         if self.input.start == self.input.end {
             self.input.start = 0;
             self.input.end = 0;
-            if self.input.bytes.len() > KEEP {
+            if self.input.bytes.len() > MAX_IDLE_BUFFER_BYTES {
                 self.input.bytes = Vec::new();
             }
         }
@@ -230,33 +234,33 @@ impl Conn {
     }
 
     /// Number of bytes in the send buffer that the socket has not accepted yet.
-    pub fn backlog(&self) -> usize {
+    pub fn unsent_len(&self) -> usize {
         self.output.bytes.len() - self.output.start
     }
 
     /// Number of bytes that the socket has accepted for sending since the connection began.
-    pub fn taken(&self) -> u64 {
-        self.output.taken
+    pub fn total_written(&self) -> u64 {
+        self.output.total_written
     }
 
     /// Memory that both buffers occupy, in bytes.
-    pub fn memory(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         self.input.bytes.len() + self.output.bytes.capacity()
     }
 
     /// Sets the size of the next message to receive, in bytes. The receive buffer then grows to
     /// exactly this size.
-    pub fn expect(&mut self, bytes: usize) {
-        self.input.expected = bytes;
+    pub fn expect_message(&mut self, bytes: usize) {
+        self.input.expected_len = bytes;
     }
 
     /// Frees the memory of empty buffers.
-    pub fn trim(&mut self) {
-        self.input.offer = READ_MIN;
+    pub fn free_empty_buffers(&mut self) {
+        self.input.read_size = MIN_READ_BYTES;
         if self.input.start == self.input.end {
             self.input.bytes = Vec::new();
         }
-        if self.backlog() == 0 {
+        if self.unsent_len() == 0 {
             self.output.bytes = Vec::new();
         }
     }
@@ -264,12 +268,12 @@ impl Conn {
     /// Writes as much of the send buffer as the socket accepts.
     pub fn write(&mut self) -> io::Result<()> {
         let output = &mut self.output;
-        while let Some(waiting) = output.bytes.get(output.start..).filter(|w| !w.is_empty()) {
-            match self.stream.write(waiting) {
+        while let Some(unsent) = output.bytes.get(output.start..).filter(|rest| !rest.is_empty()) {
+            match self.stream.write(unsent) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(count) => {
                     output.start += count;
-                    output.taken += count as u64;
+                    output.total_written += count as u64;
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     output.compact();
@@ -281,7 +285,7 @@ impl Conn {
         }
         output.start = 0;
         output.bytes.clear();
-        if output.bytes.capacity() > KEEP {
+        if output.bytes.capacity() > MAX_IDLE_BUFFER_BYTES {
             output.bytes = Vec::new();
         }
         Ok(())
@@ -299,37 +303,41 @@ impl Conn {
     }
 }
 
-impl Input {
-    /// True if the message whose size was set with `Conn::expect` has arrived completely.
-    fn is_expected(&self) -> bool {
-        self.expected > 0 && self.end - self.start >= self.expected
+impl ReceiveBuffer {
+    /// True if the message whose size was set with `Conn::expect_message` has arrived completely.
+    fn has_expected_message(&self) -> bool {
+        self.expected_len > 0 && self.end - self.start >= self.expected_len
     }
 
-    /// Returns free buffer space for the next read. Its size is at most `most` bytes, unless a
+    /// Returns free buffer space for the next read. Its size is at most `max_len` bytes, unless a
     /// large message is expected.
-    fn room(&mut self, most: usize) -> &mut [u8] {
-        let lacks = self.expected.saturating_sub(self.end - self.start);
-        let offer = if lacks > 0 { self.offer.min(lacks) } else { self.offer.min(most) };
-        if self.bytes.len() - self.end < offer {
+    fn spare_space(&mut self, max_len: usize) -> &mut [u8] {
+        let missing_len = self.expected_len.saturating_sub(self.end - self.start);
+        let read_size = if missing_len > 0 {
+            self.read_size.min(missing_len)
+        } else {
+            self.read_size.min(max_len)
+        };
+        if self.bytes.len() - self.end < read_size {
             self.bytes.copy_within(self.start..self.end, 0);
             self.end -= self.start;
             self.start = 0;
-            if self.bytes.len() - self.end < offer {
-                let wanted = match lacks {
-                    0 => (self.end + offer).next_power_of_two(),
-                    _ => self.expected,
+            if self.bytes.len() - self.end < read_size {
+                let new_len = match missing_len {
+                    0 => (self.end + read_size).next_power_of_two(),
+                    _ => self.expected_len,
                 };
-                self.bytes.reserve_exact(wanted - self.bytes.len());
-                self.bytes.resize(wanted, 0);
+                self.bytes.reserve_exact(new_len - self.bytes.len());
+                self.bytes.resize(new_len, 0);
             }
         }
         let free = self.bytes.get_mut(self.end..).unwrap_or_default();
-        let most = if lacks > 0 { free.len() } else { free.len().min(most) };
-        free.get_mut(..most).unwrap_or_default()
+        let max_len = if missing_len > 0 { free.len() } else { free.len().min(max_len) };
+        free.get_mut(..max_len).unwrap_or_default()
     }
 }
 
-impl Output {
+impl SendBuffer {
     /// Removes the sent data from the buffer if this data occupies more than half of the buffer.
     fn compact(&mut self) {
         if self.start > self.bytes.len() / 2 {
@@ -354,18 +362,18 @@ mod tests {
         let poll = Poll::new().unwrap();
         let stream = TcpStream::from_std(stream);
         let conn = Conn::new(stream, addr, Token(1), poll.registry()).unwrap();
-        conn.tune().unwrap();
+        conn.set_socket_options().unwrap();
         (conn, poll, peer)
     }
 
     /// Reads like the event loop of a node, until `count` bytes have arrived.
-    fn read(conn: &mut Conn, poll: &mut Poll, count: usize) -> Vec<u8> {
+    fn read_until_len(conn: &mut Conn, poll: &mut Poll, count: usize) -> Vec<u8> {
         let mut events = Events::with_capacity(8);
         while conn.unread().len() < count {
             poll.poll(&mut events, Some(Duration::from_secs(5))).unwrap();
             assert!(!events.is_empty(), "only {:?} was read", conn.unread());
-            events.iter().for_each(|event| conn.reported(event));
-            while conn.read(KEEP).unwrap() == Drained::More {}
+            events.iter().for_each(|event| conn.on_event(event));
+            while conn.read(MAX_IDLE_BUFFER_BYTES).unwrap() == ReadStatus::MaybeMore {}
         }
         conn.unread().to_vec()
     }
@@ -376,7 +384,7 @@ mod tests {
         peer.write_all(b"before").unwrap();
         socket2::SockRef::from(&peer).send_out_of_band(b"!").unwrap();
         peer.write_all(b"after").unwrap();
-        assert_eq!(read(&mut conn, &mut poll, 12), b"before!after");
+        assert_eq!(read_until_len(&mut conn, &mut poll, 12), b"before!after");
     }
 
     #[test]
@@ -385,30 +393,32 @@ mod tests {
         let (conn, _poll, _peer) = connection();
         let socket = socket2::SockRef::from(&conn.stream);
         assert!(socket.keepalive().unwrap());
-        let probes =
+        let probe_time =
             socket.tcp_keepalive_interval().unwrap() * socket.tcp_keepalive_retries().unwrap();
-        let silent = socket.tcp_keepalive_time().unwrap() + probes;
-        let unacknowledged = socket.tcp_user_timeout().unwrap().unwrap();
-        assert!(silent.max(unacknowledged) < Duration::from_secs(120));
+        let keepalive_timeout = socket.tcp_keepalive_time().unwrap() + probe_time;
+        let user_timeout = socket.tcp_user_timeout().unwrap().unwrap();
+        assert!(keepalive_timeout.max(user_timeout) < Duration::from_secs(120));
         // The connection must survive a short time in which the peer does not respond.
-        assert!(silent.min(unacknowledged) >= Duration::from_secs(30));
+        assert!(keepalive_timeout.min(user_timeout) >= Duration::from_secs(30));
     }
 
     #[test]
     fn the_buffer_grows_to_the_size_of_an_expected_message() {
         let (mut conn, mut poll, mut peer) = connection();
         let bytes = vec![7; 300_000];
-        conn.expect(bytes.len());
+        conn.expect_message(bytes.len());
         let writer = std::thread::spawn(move || peer.write_all(&bytes).map(|()| peer));
         let mut events = Events::with_capacity(8);
         while conn.unread().len() < 300_000 {
             poll.poll(&mut events, Some(Duration::from_secs(5))).unwrap();
-            while conn.unread().len() < 300_000 && conn.read(KEEP).unwrap() == Drained::More {}
+            while conn.unread().len() < 300_000
+                && conn.read(MAX_IDLE_BUFFER_BYTES).unwrap() == ReadStatus::MaybeMore
+            {}
         }
-        assert_eq!(conn.memory(), 300_000);
+        assert_eq!(conn.memory_bytes(), 300_000);
         conn.consume(300_000);
-        conn.trim();
-        assert_eq!(conn.memory(), 0);
+        conn.free_empty_buffers();
+        assert_eq!(conn.memory_bytes(), 0);
         drop(writer.join().unwrap().unwrap());
     }
 }

@@ -7,7 +7,7 @@ use std::net::Ipv6Addr;
 /// comma at the end are allowed.
 pub fn endpoint_list(text: &str) -> Result<Vec<String>, ClientError> {
     let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
-    let list = names.map(endpoint).collect::<Result<Vec<_>, _>>()?;
+    let list = names.map(parse_endpoint).collect::<Result<Vec<_>, _>>()?;
     match list.is_empty() {
         true => Err(ClientError::Options("there is no endpoint; write host:port".to_owned())),
         false => Ok(list),
@@ -15,31 +15,31 @@ pub fn endpoint_list(text: &str) -> Result<Vec<String>, ClientError> {
 }
 
 /// Checks that an endpoint has the form `host:port`, and returns it without surrounding spaces.
-pub(super) fn endpoint(text: &str) -> Result<String, ClientError> {
+pub(super) fn parse_endpoint(text: &str) -> Result<String, ClientError> {
     let name = text.trim();
-    let wrong = |why: &str| {
-        Err(ClientError::Options(format!("the endpoint '{text}' is not like host:port: {why}")))
+    let invalid = |reason: &str| {
+        Err(ClientError::Options(format!("the endpoint '{text}' is not like host:port: {reason}")))
     };
     if let Some((_, rest)) = name.split_once("://") {
         let bare = rest.trim_end_matches('/');
-        return wrong(&format!("remove the scheme, and write {bare}"));
+        return invalid(&format!("remove the scheme, and write {bare}"));
     }
-    if let Some(odd) = name.chars().find(|c| c.is_whitespace() || "/\\;@?#\"'".contains(*c)) {
-        return wrong(&format!("no host name has {odd:?}; commas separate endpoints"));
+    if let Some(bad_char) = name.chars().find(|c| c.is_whitespace() || "/\\;@?#\"'".contains(*c)) {
+        return invalid(&format!("no host name has {bad_char:?}; commas separate endpoints"));
     }
     let Some((host, port)) = name.rsplit_once(':') else {
-        return wrong("the port is missing");
+        return invalid("the port is missing");
     };
     let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     match (bracketed, host) {
-        (_, "") => return wrong("the host is missing"),
+        (_, "") => return invalid("the host is missing"),
         (Some(address), _) if address.parse::<Ipv6Addr>().is_ok() => {}
         (None, host) if !host.contains([':', '[', ']']) => {}
-        _ => return wrong("brackets are for an IPv6 address, which needs them: [::1]:4213"),
+        _ => return invalid("brackets are for an IPv6 address, which needs them: [::1]:4213"),
     }
     match port.parse::<u16>() {
         Ok(1..) => Ok(name.to_owned()),
-        _ => wrong("the port must be a number from 1 to 65535"),
+        _ => invalid("the port must be a number from 1 to 65535"),
     }
 }
 
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_of_endpoints_is_taken_as_people_write_it() {
+    fn endpoint_list_ignores_whitespace_and_extra_commas() {
         for text in ["a:1,b:2", "a:1, b:2", " a:1 ,b:2,", "a:1,\n b:2\n", ",a:1,,b:2"] {
             assert_eq!(endpoint_list(text).unwrap(), ["a:1", "b:2"], "{text}");
         }
@@ -57,7 +57,7 @@ mod tests {
 
     #[test]
     fn an_invalid_endpoint_is_refused_with_the_reason() {
-        for (text, says) in [
+        for (text, expected) in [
             ("", "no endpoint"),
             (" , ", "no endpoint"),
             ("http://a:1", "remove the scheme, and write a:1"),
@@ -76,7 +76,7 @@ mod tests {
             ("[a:1", "brackets"),
         ] {
             let error = endpoint_list(text).unwrap_err().to_string();
-            assert!(error.contains(says), "{text}: {error}");
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 }

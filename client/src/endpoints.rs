@@ -1,7 +1,7 @@
 //! The endpoints of a client with their recent failures, and the current members of the ensemble.
 
 use super::member_cache::MemberCache;
-use super::{ClientError, Tried, random};
+use super::{ClientError, FailedEndpoints, random};
 use rand::RngExt;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Maximum number of tried addresses to remember for each endpoint.
-const TRIED: usize = 64;
+const MAX_TRIED_ADDRESSES: usize = 64;
 
 /// All endpoints of a client.
 ///
@@ -19,48 +19,48 @@ const TRIED: usize = 64;
 #[derive(Debug)]
 pub(super) struct Endpoints {
     list: Vec<Endpoint>,
-    others: Others,
+    other_members: OtherMembers,
     /// A random index of the first other member to try, so that successive clients do not all begin
     /// with the same one.
-    first_other: usize,
+    first_member_index: usize,
 }
 
 /// The current members that are not among the endpoints of a client. All threads of the program can
 /// read them.
 #[derive(Clone, Debug)]
-pub(super) struct Others {
+pub(super) struct OtherMembers {
     cache: MemberCache,
     endpoints: Arc<[String]>,
     /// True if the client may also connect to members that are not among its endpoints.
-    follows: bool,
+    follows_members: bool,
 }
 
-impl Others {
-    pub(super) fn get(&self) -> Vec<String> {
-        if self.follows { self.cache.new_members(&self.endpoints) } else { Vec::new() }
+impl OtherMembers {
+    pub(super) fn replacements(&self) -> Vec<String> {
+        if self.follows_members { self.cache.new_members(&self.endpoints) } else { Vec::new() }
     }
 
-    /// Like [`Others::get`], but even if no member has been replaced.
-    pub(super) fn all(&self) -> Vec<String> {
-        if self.follows { self.cache.unlisted_members(&self.endpoints) } else { Vec::new() }
+    /// Like [`OtherMembers::replacements`], but even if no member has been replaced.
+    pub(super) fn all_unlisted(&self) -> Vec<String> {
+        if self.follows_members { self.cache.unlisted_members(&self.endpoints) } else { Vec::new() }
     }
 }
 
 #[derive(Debug)]
 struct Endpoint {
     name: String,
-    trouble: Option<Trouble>,
+    last_failure: Option<EndpointFailure>,
     /// The address to which the client last tried to connect: the endpoint itself, or another
     /// member.
-    used: String,
-    failures: usize,
+    last_target: String,
+    failure_count: usize,
     /// The addresses that the client has tried. The most recently tried one is the last.
-    tried: Vec<SocketAddr>,
+    tried_addrs: Vec<SocketAddr>,
 }
 
 /// The reason why an endpoint failed recently.
 #[derive(Debug)]
-pub(super) enum Trouble {
+pub(super) enum EndpointFailure {
     /// The endpoint could not be reached.
     Connect(String),
     /// The node closed or rejected the connection.
@@ -69,158 +69,174 @@ pub(super) enum Trouble {
     Invalid(String),
 }
 
-impl Trouble {
-    pub(super) fn text(&self) -> &str {
-        let (Self::Connect(why) | Self::Lost(why) | Self::Invalid(why)) = self;
-        why
+impl EndpointFailure {
+    pub(super) fn reason(&self) -> &str {
+        let (Self::Connect(reason) | Self::Lost(reason) | Self::Invalid(reason)) = self;
+        reason
     }
 }
 
 impl Endpoints {
-    /// Creates the list of endpoints. If `follows` is true, the client may also connect to other
+    /// Creates the list of endpoints. If `follows_members` is true, the client may also connect to other
     /// members of the ensemble.
-    pub(super) fn new(names: Vec<String>, follows: bool, cache: MemberCache) -> Self {
+    pub(super) fn new(names: Vec<String>, follows_members: bool, cache: MemberCache) -> Self {
         let endpoint = |name: &String| {
             // An endpoint whose node is known to be removed counts as having failed once.
-            let failures = usize::from(cache.is_removed(name));
-            let (name, used) = (name.clone(), name.clone());
-            Endpoint { name, trouble: None, used, failures, tried: Vec::new() }
+            let failure_count = usize::from(cache.is_removed(name));
+            let (name, last_target) = (name.clone(), name.clone());
+            Endpoint {
+                name,
+                last_failure: None,
+                last_target,
+                failure_count,
+                tried_addrs: Vec::new(),
+            }
         };
         let list = names.iter().map(endpoint).collect();
-        let first_other = random::generator().random::<u16>().into();
-        Self { list, others: Others { cache, endpoints: names.into(), follows }, first_other }
+        let first_member_index = random::new_rng().random::<u16>().into();
+        Self {
+            list,
+            other_members: OtherMembers { cache, endpoints: names.into(), follows_members },
+            first_member_index,
+        }
     }
 
     pub(super) fn names(&self) -> &[String] {
-        &self.others.endpoints
+        &self.other_members.endpoints
     }
 
-    pub(super) const fn others(&self) -> &Others {
-        &self.others
+    pub(super) const fn other_members(&self) -> &OtherMembers {
+        &self.other_members
     }
 
     /// The address to try next for an endpoint. If the members have changed, the node at the
     /// endpoint may have been removed. So after a failure, the attempts alternate between another
     /// member and the endpoint.
-    pub(super) fn next(&mut self, index: usize) -> Option<String> {
-        let others = self.others.get();
+    pub(super) fn next_target(&mut self, index: usize) -> Option<String> {
+        let other_members = self.other_members.replacements();
         let endpoint = self.list.get_mut(index)?;
-        let other = match endpoint.failures % 2 {
-            1 => {
-                others.get((self.first_other + endpoint.failures / 2 + index) % others.len().max(1))
-            }
+        let other = match endpoint.failure_count % 2 {
+            1 => other_members.get(
+                (self.first_member_index + endpoint.failure_count / 2 + index)
+                    % other_members.len().max(1),
+            ),
             _ => None,
         };
-        endpoint.used.clone_from(other.unwrap_or(&endpoint.name));
-        Some(endpoint.used.clone())
+        endpoint.last_target.clone_from(other.unwrap_or(&endpoint.name));
+        Some(endpoint.last_target.clone())
     }
 
     /// Sorts the addresses of an endpoint's name: untried addresses come first, and the most
     /// recently tried one comes last. So if the name resolves to several nodes, the client does not
     /// immediately return to a node that has no leader.
-    pub(super) fn sort(&mut self, index: usize, addrs: &mut VecDeque<SocketAddr>) {
-        let Some(Endpoint { tried, .. }) = self.list.get(index) else { return };
-        let rank = |addr: &SocketAddr| tried.iter().position(|it| it == addr).map(|at| at + 1);
+    pub(super) fn sort_by_least_recently_tried(
+        &mut self,
+        index: usize,
+        addrs: &mut VecDeque<SocketAddr>,
+    ) {
+        let Some(Endpoint { tried_addrs, .. }) = self.list.get(index) else { return };
+        let rank =
+            |addr: &SocketAddr| tried_addrs.iter().position(|it| it == addr).map(|at| at + 1);
         addrs.make_contiguous().sort_by_key(rank);
         if let Some(first) = addrs.front() {
-            self.tried(index, *first);
+            self.record_attempt(index, *first);
         }
     }
 
     /// Records that the client has tried an address of an endpoint's name.
-    pub(super) fn tried(&mut self, index: usize, addr: SocketAddr) {
-        let Some(Endpoint { tried, .. }) = self.list.get_mut(index) else { return };
-        tried.retain(|it| *it != addr);
-        tried.push(addr);
-        tried.drain(..tried.len().saturating_sub(TRIED));
+    pub(super) fn record_attempt(&mut self, index: usize, addr: SocketAddr) {
+        let Some(Endpoint { tried_addrs, .. }) = self.list.get_mut(index) else { return };
+        tried_addrs.retain(|it| *it != addr);
+        tried_addrs.push(addr);
+        tried_addrs.drain(..tried_addrs.len().saturating_sub(MAX_TRIED_ADDRESSES));
     }
 
     /// The address of the last attempt.
-    pub(super) fn used(&self, index: usize) -> &str {
-        self.list.get(index).map_or("", |endpoint| &endpoint.used)
+    pub(super) fn last_target(&self, index: usize) -> &str {
+        self.list.get(index).map_or("", |endpoint| &endpoint.last_target)
     }
 
-    pub(super) fn forget_failures(&mut self) {
-        self.list.iter_mut().for_each(|endpoint| endpoint.trouble = None);
+    pub(super) fn clear_failures(&mut self) {
+        self.list.iter_mut().for_each(|endpoint| endpoint.last_failure = None);
     }
 
-    pub(super) fn works(&mut self, index: usize) {
+    pub(super) fn record_success(&mut self, index: usize) {
         if let Some(endpoint) = self.list.get_mut(index) {
-            endpoint.trouble = None;
+            endpoint.last_failure = None;
         }
     }
 
     /// Makes the next attempt use another address, because the node answers but cannot serve.
-    pub(super) fn rotate(&mut self, index: usize) {
+    pub(super) fn rotate_target(&mut self, index: usize) {
         if let Some(endpoint) = self.list.get_mut(index) {
-            endpoint.failures += 1;
+            endpoint.failure_count += 1;
         }
     }
 
-    pub(super) fn failed(&mut self, index: usize, why: Trouble) {
+    pub(super) fn record_failure(&mut self, index: usize, failure: EndpointFailure) {
         if let Some(endpoint) = self.list.get_mut(index) {
-            endpoint.failures += 1;
+            endpoint.failure_count += 1;
             // Keep the endpoint's own error rather than the error of another member, because the
             // user has configured only the endpoint.
-            if endpoint.used == endpoint.name || endpoint.trouble.is_none() {
-                endpoint.trouble = Some(why);
+            if endpoint.last_target == endpoint.name || endpoint.last_failure.is_none() {
+                endpoint.last_failure = Some(failure);
             }
         }
     }
 
     /// If the last attempt at every endpoint has failed, returns the error to report without
     /// waiting for the time limit. Otherwise, returns `None`.
-    pub(super) fn early_failure(&self) -> Option<ClientError> {
-        let all_failed = self.list.iter().all(|e| e.trouble.is_some());
-        all_failed.then(|| match self.failure(Duration::ZERO) {
-            ClientError::Timeout(_, tried) => ClientError::Unreachable(tried),
-            why => why,
+    pub(super) fn fail_fast_error(&self) -> Option<ClientError> {
+        let all_failed = self.list.iter().all(|endpoint| endpoint.last_failure.is_some());
+        all_failed.then(|| match self.timeout_error(Duration::ZERO) {
+            ClientError::Timeout(_, failed) => ClientError::Unreachable(failed),
+            error => error,
         })
     }
 
     /// Describes what a request is waiting for. `timeout` is its time limit.
-    pub(super) fn waits_for(&self, timeout: Duration) -> String {
-        let troubles = self.list.iter().filter_map(|Endpoint { name, trouble, .. }| {
-            Some((name.clone(), trouble.as_ref()?.text().to_owned()))
+    pub(super) fn describe_wait(&self, timeout: Duration) -> String {
+        let failures = self.list.iter().filter_map(|Endpoint { name, last_failure, .. }| {
+            Some((name.clone(), last_failure.as_ref()?.reason().to_owned()))
         });
-        let tried = Tried(troubles.collect());
-        match tried.0.is_empty() {
+        let failed = FailedEndpoints(failures.collect());
+        match failed.0.is_empty() {
             true => format!("waiting for an answer for up to {timeout:?}"),
-            false => format!("no answer yet ({tried}); retrying for up to {timeout:?}"),
+            false => format!("no answer yet ({failed}); retrying for up to {timeout:?}"),
         }
     }
 
     /// The error of a request that was not answered in time.
-    pub(super) fn failure(&self, timeout: Duration) -> ClientError {
-        let mut tried = Vec::new();
-        let mut reached = false;
+    pub(super) fn timeout_error(&self, timeout: Duration) -> ClientError {
+        let mut failed = Vec::new();
+        let mut any_reached = false;
         let mut invalid = None;
         let mut all_invalid = true;
-        for Endpoint { name, trouble, .. } in self.list.iter() {
-            all_invalid &= matches!(trouble, Some(Trouble::Invalid(_)));
-            let why = match trouble {
-                Some(Trouble::Invalid(why)) => {
-                    invalid = Some(why);
-                    why
+        for Endpoint { name, last_failure, .. } in self.list.iter() {
+            all_invalid &= matches!(last_failure, Some(EndpointFailure::Invalid(_)));
+            let reason = match last_failure {
+                Some(EndpointFailure::Invalid(reason)) => {
+                    invalid = Some(reason);
+                    reason
                 }
-                Some(Trouble::Connect(why)) => why,
-                Some(Trouble::Lost(why)) => {
-                    reached = true;
-                    why
+                Some(EndpointFailure::Connect(reason)) => reason,
+                Some(EndpointFailure::Lost(reason)) => {
+                    any_reached = true;
+                    reason
                 }
                 None => {
-                    reached = true;
+                    any_reached = true;
                     continue;
                 }
             };
-            tried.push((name.clone(), why.clone()));
+            failed.push((name.clone(), reason.clone()));
         }
-        match (invalid, reached) {
+        match (invalid, any_reached) {
             // Report invalid data only if all endpoints sent it: a single endpoint may belong to
             // another program.
-            (Some(why), _) if all_invalid => ClientError::Invalid(why.clone()),
-            (_, true) => ClientError::Timeout(timeout, Tried(tried)),
-            (_, false) => ClientError::Unreachable(Tried(tried)),
+            (Some(reason), _) if all_invalid => ClientError::Invalid(reason.clone()),
+            (_, true) => ClientError::Timeout(timeout, FailedEndpoints(failed)),
+            (_, false) => ClientError::Unreachable(FailedEndpoints(failed)),
         }
     }
 }
@@ -229,13 +245,17 @@ impl Endpoints {
 mod tests {
     use super::*;
     use crate::member_cache::NodeReport;
-    use zabkeeper_core::words::{ClusterId, Txid};
+    use zabkeeper_core::types::{ClusterId, Txid};
 
-    fn endpoints(names: &[&str], follows: bool, cache: &MemberCache) -> Endpoints {
-        Endpoints::new(names.iter().map(ToString::to_string).collect(), follows, cache.clone())
+    fn endpoints(names: &[&str], follows_members: bool, cache: &MemberCache) -> Endpoints {
+        Endpoints::new(
+            names.iter().map(ToString::to_string).collect(),
+            follows_members,
+            cache.clone(),
+        )
     }
 
-    fn learn(cache: &MemberCache, addresses: &[&str]) {
+    fn report_members(cache: &MemberCache, addresses: &[&str]) {
         let report = NodeReport {
             endpoint: String::new(),
             cluster: ClusterId::new(1),
@@ -243,15 +263,15 @@ mod tests {
             is_serving: true,
             addresses: addresses.iter().map(ToString::to_string).collect(),
         };
-        cache.adopt(&report);
+        cache.adopt_ensemble(&report);
         cache.update(&report);
     }
 
     /// Makes five attempts that all fail. Returns the addresses that were tried.
-    fn tried(endpoints: &mut Endpoints) -> Vec<String> {
+    fn failing_attempts(endpoints: &mut Endpoints) -> Vec<String> {
         let attempt = |_| {
-            let next = endpoints.next(0).unwrap();
-            endpoints.failed(0, Trouble::Connect(String::new()));
+            let next = endpoints.next_target(0).unwrap();
+            endpoints.record_failure(0, EndpointFailure::Connect(String::new()));
             next
         };
         (0..5).map(attempt).collect()
@@ -261,24 +281,25 @@ mod tests {
     fn new_members_and_failing_endpoints_are_tried_in_turn() {
         let cache = MemberCache::new();
         let mut endpoints = endpoints(&["a:1"], true, &cache);
-        learn(&cache, &["a:1", "b:1"]);
-        assert_eq!(tried(&mut endpoints), ["a:1"; 5], "nothing has changed");
-        let published = endpoints.others().clone();
-        assert!(published.get().is_empty());
-        learn(&cache, &["b:1", "c:1"]);
-        assert_eq!(published.get(), ["b:1", "c:1"]);
-        let tried = tried(&mut endpoints);
-        assert!(["a:1", "b:1", "c:1"].iter().all(|it| tried.iter().any(|name| name == it)));
+        report_members(&cache, &["a:1", "b:1"]);
+        assert_eq!(failing_attempts(&mut endpoints), ["a:1"; 5], "nothing has changed");
+        let published = endpoints.other_members().clone();
+        assert!(published.replacements().is_empty());
+        report_members(&cache, &["b:1", "c:1"]);
+        assert_eq!(published.replacements(), ["b:1", "c:1"]);
+        let targets = failing_attempts(&mut endpoints);
+        assert!(["a:1", "b:1", "c:1"].iter().all(|it| targets.iter().any(|name| name == it)));
     }
 
     #[test]
-    fn each_attempt_begins_with_the_address_not_tried_for_longest() {
+    fn attempts_begin_with_least_recently_tried_address() {
         let cache = MemberCache::new();
         let mut endpoints = endpoints(&["a:1"], true, &cache);
-        let all: Vec<SocketAddr> = (1..=3).map(|port| ([127, 0, 0, 1], port).into()).collect();
+        let all_addrs: Vec<SocketAddr> =
+            (1..=3).map(|port| ([127, 0, 0, 1], port).into()).collect();
         let mut attempt = |addrs: &[usize]| {
-            let mut addrs = addrs.iter().map(|index| all[*index]).collect();
-            endpoints.sort(0, &mut addrs);
+            let mut addrs = addrs.iter().map(|index| all_addrs[*index]).collect();
+            endpoints.sort_by_least_recently_tried(0, &mut addrs);
             addrs[0].port()
         };
         assert_eq!([attempt(&[0, 1, 2]), attempt(&[0, 1, 2]), attempt(&[0, 1, 2])], [1, 2, 3]);
@@ -287,32 +308,32 @@ mod tests {
 
     #[test]
     fn members_that_replaced_an_endpoint_before_the_start_are_tried() {
-        let tried = |now: &[&str]| {
+        let targets_for = |members: &[&str]| {
             let cache = MemberCache::new();
             let mut endpoints = endpoints(&["a:1", "b:1"], true, &cache);
-            learn(&cache, now);
-            tried(&mut endpoints)
+            report_members(&cache, members);
+            failing_attempts(&mut endpoints)
         };
-        assert_eq!(tried(&["b:1", "c:1"]), ["a:1", "c:1", "a:1", "c:1", "a:1"]);
-        assert_eq!(tried(&["a:1", "b:1", "c:1"]), ["a:1"; 5], "no endpoint was replaced");
-        assert_eq!(tried(&["c:1", "d:1"]), ["a:1"; 5], "the endpoints may be load balancers");
+        assert_eq!(targets_for(&["b:1", "c:1"]), ["a:1", "c:1", "a:1", "c:1", "a:1"]);
+        assert_eq!(targets_for(&["a:1", "b:1", "c:1"]), ["a:1"; 5], "no endpoint was replaced");
+        assert_eq!(targets_for(&["c:1", "d:1"]), ["a:1"; 5], "the endpoints may be load balancers");
     }
 
     #[test]
     fn a_later_client_begins_with_the_member_that_has_replaced_its_endpoint() {
         let cache = MemberCache::new();
-        learn(&cache, &["a:1"]);
-        learn(&cache, &["b:1"]);
+        report_members(&cache, &["a:1"]);
+        report_members(&cache, &["b:1"]);
         let mut endpoints = endpoints(&["a:1"], true, &cache);
-        assert_eq!(tried(&mut endpoints), ["b:1", "a:1", "b:1", "a:1", "b:1"]);
+        assert_eq!(failing_attempts(&mut endpoints), ["b:1", "a:1", "b:1", "a:1", "b:1"]);
     }
 
     #[test]
-    fn a_client_that_asks_about_one_node_stays_with_it() {
+    fn client_that_does_not_follow_members_keeps_its_endpoint() {
         let cache = MemberCache::new();
         let mut endpoints = endpoints(&["a:1"], false, &cache);
-        learn(&cache, &["a:1"]);
-        learn(&cache, &["b:1"]);
-        assert_eq!(tried(&mut endpoints), ["a:1"; 5]);
+        report_members(&cache, &["a:1"]);
+        report_members(&cache, &["b:1"]);
+        assert_eq!(failing_attempts(&mut endpoints), ["a:1"; 5]);
     }
 }

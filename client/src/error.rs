@@ -4,7 +4,7 @@ use std::fmt;
 use std::io;
 use std::time::Duration;
 use zabkeeper_core::store::{CommandError, MAX_VALUE_BYTES, SessionError};
-use zabkeeper_core::words::RefuseReason;
+use zabkeeper_core::types::RefuseReason;
 
 /// The reason why a request failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -27,10 +27,10 @@ pub enum ClientError {
     /// the same reason.
     Refused(RefuseReason),
     /// The request was not executed, because no node could be reached.
-    Unreachable(Tried),
+    Unreachable(FailedEndpoints),
     /// Within the time limit, no node answered the read or accepted the write. The write was not
     /// executed.
-    Timeout(Duration, Tried),
+    Timeout(Duration, FailedEndpoints),
     /// The request was sent, but its result is unknown. It may have been executed, or may still be
     /// executed later. The client does not repeat it.
     Unknown,
@@ -38,7 +38,7 @@ pub enum ClientError {
     Invalid(String),
     /// The request was not executed, because the endpoints belong to different ensembles. Contains
     /// the ensemble of each node that has answered.
-    MixedEnsembles(Tried),
+    MixedEnsembles(FailedEndpoints),
     /// The request was not executed, because it contains a revision or a session of an ensemble
     /// that has since been set up again.
     EnsembleReplaced,
@@ -46,20 +46,20 @@ pub enum ClientError {
 
 impl ClientError {
     /// Creates the error for a failure to poll the sockets.
-    pub(super) fn sockets(error: io::Error) -> Self {
+    pub(super) fn from_poll_error(error: io::Error) -> Self {
         Self::Options(format!("cannot wait for sockets: {error}"))
     }
 }
 
 /// Endpoints that failed, each with the reason of its last failure.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Tried(pub Vec<(String, String)>);
+pub struct FailedEndpoints(pub Vec<(String, String)>);
 
-impl fmt::Display for Tried {
+impl fmt::Display for FailedEndpoints {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, (endpoint, why)) in self.0.iter().enumerate() {
-            let between = if index == 0 { "" } else { "; " };
-            write!(f, "{between}{endpoint}: {why}")?;
+        for (index, (endpoint, reason)) in self.0.iter().enumerate() {
+            let separator = if index == 0 { "" } else { "; " };
+            write!(f, "{separator}{endpoint}: {reason}")?;
         }
         Ok(())
     }
@@ -68,24 +68,24 @@ impl fmt::Display for Tried {
 impl fmt::Display for ClientError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Options(what) => f.write_str(what),
+            Self::Options(message) => f.write_str(message),
             Self::TooLarge { bytes } => write!(
                 f,
                 "value too large: {bytes} bytes, limit {MAX_VALUE_BYTES}; store large values \
                  elsewhere, and only their location here"
             ),
-            Self::Rejected(why) => write!(f, "{why}"),
-            Self::Session(why) => write!(f, "certainly not done: {why}"),
-            Self::Refused(why) => write!(f, "certainly not done: {}", refused(*why)),
-            Self::Unreachable(tried) => write!(
+            Self::Rejected(reason) => write!(f, "{reason}"),
+            Self::Session(reason) => write!(f, "certainly not done: {reason}"),
+            Self::Refused(reason) => write!(f, "certainly not done: {}", describe_refusal(*reason)),
+            Self::Unreachable(failed) => write!(
                 f,
-                "certainly not done: no node could be reached ({tried}); start the nodes, or \
+                "certainly not done: no node could be reached ({failed}); start the nodes, or \
                  correct the endpoints"
             ),
-            Self::Timeout(after, tried) => {
-                write!(f, "certainly not done: no answer within {after:?}")?;
-                if !tried.0.is_empty() {
-                    write!(f, " ({tried})")?;
+            Self::Timeout(timeout, failed) => {
+                write!(f, "certainly not done: no answer within {timeout:?}")?;
+                if !failed.0.is_empty() {
+                    write!(f, " ({failed})")?;
                 }
                 write!(f, "; see `zabkeeper status`, or allow more time")
             }
@@ -94,9 +94,9 @@ impl fmt::Display for ClientError {
                 "unknown: the request was sent, but not answered; it may have been executed, or may \
                  still be; read the key before you try again"
             ),
-            Self::Invalid(why) => write!(
+            Self::Invalid(reason) => write!(
                 f,
-                "the node and this client are incompatible: {why}; check that the \
+                "the node and this client are incompatible: {reason}; check that the \
                  address is that of a node's RequestAddr, and the versions of both"
             ),
             Self::MixedEnsembles(nodes) => write!(
@@ -114,8 +114,8 @@ impl fmt::Display for ClientError {
     }
 }
 
-pub(super) fn refused(why: RefuseReason) -> &'static str {
-    match why {
+pub(super) fn describe_refusal(reason: RefuseReason) -> &'static str {
+    match reason {
         RefuseReason::NoLeader => {
             "there is no leader with a majority; `zabkeeper status` shows which nodes are missing: \
              start them, or correct their addresses"

@@ -18,7 +18,7 @@
 //! The other clients of this crate offer sessions, transactions that read, and the metadata of
 //! keys:
 //!
-//! - [`Shared`] is for any number of threads, and [`AsyncClient`] for async programs.
+//! - [`SharedClient`] is for any number of threads, and [`AsyncClient`] for async programs.
 //! - [`Client`] belongs to one thread, and starts other threads only to look up host names and to
 //!   compare its endpoints. With [`Client::submit`] and [`Client::collect`], it can have many
 //!   requests in progress at the same time.
@@ -26,83 +26,91 @@
 //!
 
 mod async_client;
-mod calls;
 mod clock;
 mod conn;
 mod endpoint;
 mod endpoints;
 mod error;
 pub mod kv;
+mod list_iter;
 mod lock;
 mod member_cache;
-mod names;
+mod operations;
 mod options;
 mod prefix;
 mod random;
-mod renewal;
-mod shared;
-mod slot;
+mod reply_slot;
+mod resolver;
+mod shared_client;
 mod socket;
 mod sockets;
 mod trace;
-mod typed;
-mod walk;
-mod watching;
+mod ttl;
+mod typed_op;
+mod v0_1;
+mod watch_stream;
 
-pub use async_client::{AsyncClient, AsyncWatching, Reply};
-pub use calls::{Calls, Compared, Deleted, Listing, Read, Written};
+pub use async_client::{AsyncClient, AsyncWatchStream, Reply};
 pub use endpoint::endpoint_list;
-pub use error::{ClientError, Tried};
-pub use lock::{Blocked, Lock};
+pub use error::{ClientError, FailedEndpoints};
+pub use list_iter::ListIter;
+pub use lock::{BlockReason, Lock};
 pub use member_cache::MemberCache;
-pub use options::{ClientOptions, Notice, SessionOptions};
-pub use shared::Shared;
-pub use slot::Asked;
-pub use trace::{Count, Counters, Hook, Traced};
-pub use walk::Walk;
-pub use watching::{Canceller, Watching};
-pub use zabkeeper_core::client::{Heard, Position, PositionError, SessionState};
-pub use zabkeeper_core::zab::{FollowerStatus, Membership, Obstacle, RoleStatus, Status, Stray};
-pub use zabkeeper_core::{store, words};
+pub use operations::{CasResult, Deleted, Listing, Operations, Read, Written};
+pub use options::{ClientOptions, SessionOptions, SlowCallNotice};
+pub use reply_slot::PendingReply;
+pub use shared_client::SharedClient;
+pub use trace::{Counter, Counters, Hook, TraceEvent};
+pub use watch_stream::{Canceller, WatchStream};
+pub use zabkeeper_core::client::{Position, PositionError, SessionState, WatchEvent};
+pub use zabkeeper_core::zab::{
+    FollowerStatus, HealthIssue, Membership, MisaddressedVotes, RoleStatus, Status,
+};
+pub use zabkeeper_core::{store, types};
 
 use clock::Clock;
-use options::{config, micros};
+use options::{state_machine_config, to_micros};
 use prefix::Prefix;
 use rand::RngExt;
-use sockets::{News, Sockets};
+use sockets::{SocketEvent, SocketSet};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant as StdInstant};
-use zabkeeper_core::client::{Action, Caller, ENSEMBLE_REPLACED, Event, NodeEnsemble};
+use zabkeeper_core::client::{Action, AnyClient, ENSEMBLE_REPLACED, Event, NodeEnsemble};
 use zabkeeper_core::store::{
     Answer, Attachment, Command, MAX_VALUE_BYTES, Op, SessionCommand, Step,
 };
-use zabkeeper_core::words::{End, Instant, Micros, RefuseReason, Revision, SessionId, Ticket};
+use zabkeeper_core::types::{
+    Instant, Micros, RefuseReason, RequestId, RequestResult, Revision, SessionId,
+};
 use zabkeeper_proto::client::ClientRequest;
+
+#[doc(hidden)]
+pub use crate::v0_1::aliases::root::*;
 
 /// Modules that the nodes also use. They are not part of the stable API.
 #[doc(hidden)]
 pub mod parts {
     pub use crate::clock::Clock;
-    pub use crate::conn::{Conn, Drained};
+    pub use crate::conn::{Conn, ReadStatus};
 }
 
 /// Maximum time to wait for events while a timer is running. While the machine is suspended, the
 /// clock of the timers continues, but the timeout of the wait stands still. So without this limit,
 /// a keepalive could be late.
-const LONGEST_WAIT: Duration = Duration::from_secs(1);
+const MAX_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum time for which [`Client::submit`] may queue requests without sending them.
-const TURN: Duration = Duration::from_millis(10);
-/// Time limit of [`Client::look_for_members`].
-const LOOK: Micros = Micros::millis(10_000);
+const MAX_SEND_DELAY: Duration = Duration::from_millis(10);
+/// Time limit of [`Client::refresh_members`].
+const MEMBER_REFRESH_TIMEOUT: Micros = Micros::millis(10_000);
 
-fn has_wrong_prefix(step: &Step) -> bool {
+fn has_invalid_name_prefix(step: &Step) -> bool {
     matches!(step, Step::Next { prefix, .. } if prefix.contains(['/', '\0']))
 }
 
 /// The result of an operation that was executed.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Done {
+pub struct Completion {
     /// For a write, the revision of its log entry. For a read, the revision of the state that was
     /// read.
     pub revision: Revision,
@@ -112,36 +120,36 @@ pub struct Done {
 }
 
 /// The ticket of a submitted operation, and its result.
-pub type Completed = (Ticket, Result<Done, ClientError>);
+pub type CompletedRequest = (RequestId, Result<Completion, ClientError>);
 
 /// A client of an ensemble. The [crate documentation](self) has an example.
 #[derive(Debug)]
 pub struct Client {
-    machine: Caller,
-    sockets: Sockets,
+    state_machine: AnyClient,
+    sockets: SocketSet,
     prefix: Prefix,
     options: ClientOptions,
     clock: Clock,
-    next: u64,
-    asked: BTreeMap<Ticket, Asking>,
-    results: BTreeMap<Ticket, Result<Done, ClientError>>,
+    last_request_id: u64,
+    in_flight: BTreeMap<RequestId, InFlightRequest>,
+    results: BTreeMap<RequestId, Result<Completion, ClientError>>,
     actions: Vec<Action<Op, Answer>>,
-    /// The time of the last call of [`Sockets::wait`], which sends requests and receives answers.
-    waited: StdInstant,
+    /// The time of the last call of [`SocketSet::wait`], which sends requests and receives answers.
+    last_poll_at: StdInstant,
 }
 
 /// A request in progress.
 #[derive(Debug)]
-struct Asking {
-    begun: StdInstant,
+struct InFlightRequest {
+    started_at: StdInstant,
     timeout: Duration,
     /// Number of times that the request was sent.
-    sent: u32,
+    send_count: u32,
 }
 
-impl Calls for Client {
-    fn call(&mut self, op: Op) -> Result<Done, ClientError> {
-        self.wait_for(op)
+impl Operations for Client {
+    fn call(&mut self, op: Op) -> Result<Completion, ClientError> {
+        self.submit_and_wait(op)
     }
 }
 
@@ -153,30 +161,31 @@ impl Client {
 
     /// Like [`Client::connect`], but shares what it learns about the ensemble with other clients.
     pub fn connect_with(options: ClientOptions, cache: &MemberCache) -> Result<Self, ClientError> {
-        let sockets = Sockets::open(&options, cache)?;
+        let sockets = SocketSet::open(&options, cache)?;
         let (seed, config, now) =
-            (random::generator().random(), config(&options), Instant::default());
-        let session = options.session.as_ref().map(|session| session.config()).transpose()?;
-        let machine = Caller::new(config, session, seed, now);
+            (random::new_rng().random(), state_machine_config(&options), Instant::default());
+        let session =
+            options.session.as_ref().map(|session| session.to_session_config()).transpose()?;
+        let state_machine = AnyClient::new(config, session, seed, now);
         Ok(Self {
-            machine,
+            state_machine,
             sockets,
             prefix: Prefix::new(options.prefix.clone()),
             options,
             clock: Clock::start(),
-            next: 0,
-            asked: BTreeMap::new(),
+            last_request_id: 0,
+            in_flight: BTreeMap::new(),
             results: BTreeMap::new(),
             actions: Vec::new(),
-            waited: StdInstant::now(),
+            last_poll_at: StdInstant::now(),
         })
     }
 
     /// The state of the session. `None` if the client has no session.
     pub fn session(&self) -> Option<SessionState> {
-        match &self.machine {
-            Caller::Plain(_) => None,
-            Caller::Session(session) => Some(session.state()),
+        match &self.state_machine {
+            AnyClient::Sessionless(_) => None,
+            AnyClient::Session(session) => Some(session.state()),
         }
     }
 
@@ -187,55 +196,68 @@ impl Client {
 
     /// The counters of this client, which any thread can read.
     pub fn counters(&self) -> Arc<Counters> {
-        Arc::clone(&self.sockets.trace().counters)
+        Arc::clone(&self.sockets.tracer().counters)
     }
 
-    fn wait_for(&mut self, op: Op) -> Result<Done, ClientError> {
-        let writes = matches!(op, Op::Write(_));
+    fn submit_and_wait(&mut self, op: Op) -> Result<Completion, ClientError> {
+        let is_write = matches!(op, Op::Write(_));
         if self.options.fail_fast {
             // Forget the failures of earlier calls, because the nodes may work again. First process
             // the pending events: they may report that a connection was closed since the last call.
-            self.take_events(Some(Duration::ZERO))?;
-            self.sockets.forget_failures();
+            self.handle_socket_events(Some(Duration::ZERO))?;
+            self.sockets.clear_failures();
         }
-        let ticket = self.submit(op)?;
-        let result = self.wait_for_ticket(ticket, writes);
-        // If the call has failed before its time limit, the node may still answer. `ended` removes
+        let request_id = self.submit(op)?;
+        let result = self.wait_for_result(request_id, is_write);
+        // If the call has failed before its time limit, the node may still answer. `record_completion` removes
         // the request, so that the client ignores this answer.
-        self.ended(ticket, &result);
+        self.record_completion(request_id, &result);
         result
     }
 
     /// Reports to the hook and the counters that a request has ended. Returns false if this was
     /// already reported.
-    fn ended(&mut self, request: Ticket, outcome: &Result<Done, ClientError>) -> bool {
-        let Some(asking) = self.asked.remove(&request) else { return false };
-        let took = asking.begun.elapsed();
-        self.sockets.trace().tell(Traced::Ended { request, took, outcome });
+    fn record_completion(
+        &mut self,
+        request_id: RequestId,
+        result: &Result<Completion, ClientError>,
+    ) -> bool {
+        let Some(in_flight) = self.in_flight.remove(&request_id) else { return false };
+        let elapsed = in_flight.started_at.elapsed();
+        self.sockets.tracer().emit(TraceEvent::Ended {
+            request: request_id,
+            took: elapsed,
+            outcome: result,
+        });
         true
     }
 
-    fn wait_for_ticket(&mut self, ticket: Ticket, writes: bool) -> Result<Done, ClientError> {
-        let mut notice = self.options.notice.map(|n| (self.now().after(micros(n.after)), n.tell));
+    fn wait_for_result(
+        &mut self,
+        request_id: RequestId,
+        is_write: bool,
+    ) -> Result<Completion, ClientError> {
+        let mut notice =
+            self.options.notice.map(|it| (self.now().after(to_micros(it.after)), it.tell));
         loop {
-            if let Some(result) = self.results.remove(&ticket) {
+            if let Some(result) = self.results.remove(&request_id) {
                 return result;
             }
-            if let Some((_, tell)) = notice.take_if(|(at, _)| *at <= self.now()) {
-                tell(&self.sockets.endpoints().waits_for(self.options.timeout));
+            if let Some((_, notify)) = notice.take_if(|(at, _)| *at <= self.now()) {
+                notify(&self.sockets.endpoints().describe_wait(self.options.timeout));
             }
             // If waiting fails, the result of a write is unknown, because the write may already
             // have been sent.
-            let turned = self.turn(notice.map(|(at, _)| at));
-            turned.map_err(|why| if writes { ClientError::Unknown } else { why })?;
+            let polled = self.poll_once(notice.map(|(at, _)| at));
+            polled.map_err(|error| if is_write { ClientError::Unknown } else { error })?;
             // Only reads can be given up early: a queued write cannot be cancelled, and might still
             // be executed.
-            let may_leave = !writes && !self.results.contains_key(&ticket);
-            if may_leave
+            let may_fail_early = !is_write && !self.results.contains_key(&request_id);
+            if may_fail_early
                 && self.options.fail_fast
-                && let Some(why) = self.sockets.endpoints().early_failure()
+                && let Some(error) = self.sockets.endpoints().fail_fast_error()
             {
-                return Err(why);
+                return Err(error);
             }
         }
     }
@@ -243,112 +265,122 @@ impl Client {
     /// Submits an operation without waiting for its result, which [`Client::collect`] returns. With
     /// a session, writes take effect in the order in which they were submitted. A read may see
     /// writes that were submitted after it.
-    pub fn submit(&mut self, op: Op) -> Result<Ticket, ClientError> {
+    pub fn submit(&mut self, op: Op) -> Result<RequestId, ClientError> {
         self.submit_within(self.options.timeout, op)
     }
 
-    fn submit_within(&mut self, timeout: Duration, mut op: Op) -> Result<Ticket, ClientError> {
+    fn submit_within(&mut self, timeout: Duration, mut op: Op) -> Result<RequestId, ClientError> {
         if let Op::Write(command) = &op
-            && command.value_bytes() > MAX_VALUE_BYTES
+            && command.max_value_bytes() > MAX_VALUE_BYTES
         {
-            return Err(ClientError::TooLarge { bytes: command.value_bytes() as u64 });
+            return Err(ClientError::TooLarge { bytes: command.max_value_bytes() as u64 });
         }
         if let Op::Write(Command::Transact(txn)) = &op
-            && txn.steps().any(has_wrong_prefix)
+            && txn.steps().any(has_invalid_name_prefix)
         {
-            let why = "the beginning of a numbered key's name must not contain `/` or NUL";
-            return Err(ClientError::Options(why.to_owned()));
+            let reason = "the beginning of a numbered key's name must not contain `/` or NUL";
+            return Err(ClientError::Options(reason.to_owned()));
         }
         // If no request is in progress, check whether the node has closed the connection. If the
         // caller submits many requests in quick succession, regularly send them and receive the
         // answers.
-        if self.asked.is_empty() || self.waited.elapsed() >= TURN {
-            self.take_events(Some(Duration::ZERO))?;
+        if self.in_flight.is_empty() || self.last_poll_at.elapsed() >= MAX_SEND_DELAY {
+            self.handle_socket_events(Some(Duration::ZERO))?;
         }
-        let shown = self.options.hook.is_some().then(|| op.clone());
-        self.prefix.enter(&mut op)?;
-        let (id, deadline) = self.begin(timeout, shown.as_ref().unwrap_or(&op));
+        let traced_op = self.options.hook.is_some().then(|| op.clone());
+        self.prefix.add_to_op(&mut op)?;
+        let (id, deadline) = self.register_request(timeout, traced_op.as_ref().unwrap_or(&op));
         self.handle(Event::Submit { id, op, deadline });
         Ok(id)
     }
 
     /// Submits the request to end the client's session. Does not wait for the result.
-    fn submit_end(&mut self, timeout: Duration) -> Ticket {
-        let none = Attachment { session: SessionId::new(0), since: Revision::ZERO };
-        let attached = match self.session() {
+    fn submit_end_session(&mut self, timeout: Duration) -> RequestId {
+        let no_attachment = Attachment { session: SessionId::new(0), since: Revision::ZERO };
+        let attachment = match self.session() {
             Some(SessionState::Open(info, _)) => info.attachment,
-            _ => none,
+            _ => no_attachment,
         };
-        let op = Op::Write(Command::Session(SessionCommand::End(attached)));
-        let (id, deadline) = self.begin(timeout, &op);
-        self.drive(|machine, now, out| machine.end_session(now, id, deadline, out));
+        let op = Op::Write(Command::Session(SessionCommand::End(attachment)));
+        let (id, deadline) = self.register_request(timeout, &op);
+        self.run_state_machine(|state_machine, now, out| {
+            state_machine.end_session(now, id, deadline, out)
+        });
         id
     }
 
     /// Assigns a ticket and a deadline to a request, and reports its start to the hook.
-    fn begin(&mut self, timeout: Duration, op: &Op) -> (Ticket, Instant) {
-        self.next += 1;
-        self.sockets.quiet = false;
-        let request = Ticket::new(self.next);
-        self.asked.insert(request, Asking { begun: StdInstant::now(), timeout, sent: 0 });
-        self.sockets.trace().tell(Traced::Begun { request, op });
-        (request, self.now().after(micros(timeout)))
+    fn register_request(&mut self, timeout: Duration, op: &Op) -> (RequestId, Instant) {
+        self.last_request_id += 1;
+        self.sockets.suppress_failures = false;
+        let request_id = RequestId::new(self.last_request_id);
+        self.in_flight.insert(
+            request_id,
+            InFlightRequest { started_at: StdInstant::now(), timeout, send_count: 0 },
+        );
+        self.sockets.tracer().emit(TraceEvent::Begun { request: request_id, op });
+        (request_id, self.now().after(to_micros(timeout)))
     }
 
     /// Asks a node for its status if no request is in progress, so that an idle client learns the
     /// current members. No caller has submitted this request, so it is not reported to the hook.
     /// Connection failures during this request are reported only if a session is open.
-    fn look_for_members(&mut self) {
-        if self.machine.pending() > 0 {
+    fn refresh_members(&mut self) {
+        if self.state_machine.pending_count() > 0 {
             return;
         }
-        self.next += 1;
-        let (id, deadline) = (Ticket::new(self.next), self.now().after(LOOK));
+        self.last_request_id += 1;
+        let (id, deadline) =
+            (RequestId::new(self.last_request_id), self.now().after(MEMBER_REFRESH_TIMEOUT));
         // An open session needs a connection, so report connection failures even if no caller
         // waits.
-        self.sockets.quiet = !matches!(self.session(), Some(SessionState::Open(..)));
+        self.sockets.suppress_failures = !matches!(self.session(), Some(SessionState::Open(..)));
         self.handle(Event::Submit { id, op: Op::Status, deadline });
     }
 
     /// Waits until one of the submitted operations has ended, and returns its result. Returns
     /// `None` if all results were collected.
-    pub fn collect(&mut self) -> Result<Option<Completed>, ClientError> {
+    pub fn collect(&mut self) -> Result<Option<CompletedRequest>, ClientError> {
         loop {
             if let Some(result) = self.results.pop_first() {
                 return Ok(Some(result));
             }
-            if self.asked.is_empty() {
+            if self.in_flight.is_empty() {
                 return Ok(None);
             }
-            self.turn(None)?;
+            self.poll_once(None)?;
         }
     }
 
-    /// Waits for the sockets or the next timer, but not longer than `until`. Then handles all
+    /// Waits for the sockets or the next timer, but not longer than `deadline`. Then handles all
     /// events.
-    fn turn(&mut self, until: Option<Instant>) -> Result<(), ClientError> {
+    fn poll_once(&mut self, deadline: Option<Instant>) -> Result<(), ClientError> {
         let now = self.now();
-        let left = |at: Instant| Duration::from_micros(at.since(now).get());
-        let timer = self.machine.deadline().map(|at| left(at).min(LONGEST_WAIT));
-        self.take_events(timer.into_iter().chain(until.map(left)).min())?;
+        let time_until = |at: Instant| Duration::from_micros(at.since(now).get());
+        let timer = self.state_machine.deadline().map(|at| time_until(at).min(MAX_POLL_TIMEOUT));
+        self.handle_socket_events(timer.into_iter().chain(deadline.map(time_until)).min())?;
         self.handle(Event::Tick);
         Ok(())
     }
 
-    fn take_events(&mut self, longest: Option<Duration>) -> Result<(), ClientError> {
-        let events = self.sockets.wait(longest);
-        self.waited = StdInstant::now();
-        for news in events.map_err(ClientError::sockets)? {
-            match news {
-                News::Event(event) => self.handle(event),
-                News::Progress(conn) => self.machine.progressed(self.now(), conn),
-                News::Connected(conn, ensemble) => {
-                    let ensemble = self.accepted(ensemble);
-                    self.drive(|machine, now, out| {
-                        machine.connected_to(now, conn, ensemble, out);
+    fn handle_socket_events(&mut self, timeout: Option<Duration>) -> Result<(), ClientError> {
+        let events = self.sockets.wait(timeout);
+        self.last_poll_at = StdInstant::now();
+        for socket_event in events.map_err(ClientError::from_poll_error)? {
+            match socket_event {
+                SocketEvent::Event(event) => self.handle(event),
+                SocketEvent::Progress(conn) => {
+                    self.state_machine.on_transfer_progress(self.now(), conn)
+                }
+                SocketEvent::Connected(conn, ensemble) => {
+                    let ensemble = self.ensemble_to_report(ensemble);
+                    self.run_state_machine(|state_machine, now, out| {
+                        state_machine.on_connected(now, conn, ensemble, out);
                     });
                 }
-                News::MixedEnsembles(nodes) => self.fail_all(&ClientError::MixedEnsembles(nodes)),
+                SocketEvent::MixedEnsembles(nodes) => {
+                    self.fail_all(&ClientError::MixedEnsembles(nodes))
+                }
             }
         }
         Ok(())
@@ -357,11 +389,13 @@ impl Client {
     /// Ends all requests with this error, unless they may have been executed.
     fn fail_all(&mut self, error: &ClientError) {
         let mut actions = Vec::new();
-        self.machine.expire_all(&mut actions);
+        self.state_machine.expire_all(&mut actions);
         for action in actions {
             match action {
-                Action::Done { id, end: End::Refused(_) } => self.finish(id, Err(error.clone())),
-                action => self.execute(action),
+                Action::Done { id, result: RequestResult::Refused(_) } => {
+                    self.store_result(id, Err(error.clone()))
+                }
+                action => self.execute_action(action),
             }
         }
     }
@@ -371,13 +405,15 @@ impl Client {
     /// [`NodeEnsemble::Unformed`]. The client then switches to the new ensemble only after the next
     /// request has begun. So it can detect whether that request contains a revision of the old
     /// ensemble.
-    fn accepted(&self, ensemble: NodeEnsemble) -> NodeEnsemble {
-        let known = match &self.machine {
-            Caller::Plain(client) if self.asked.is_empty() => client.ensemble(),
+    fn ensemble_to_report(&self, ensemble: NodeEnsemble) -> NodeEnsemble {
+        let known = match &self.state_machine {
+            AnyClient::Sessionless(client) if self.in_flight.is_empty() => client.ensemble(),
             _ => None,
         };
         match ensemble {
-            NodeEnsemble::Of(its) if known.is_some_and(|known| known != its) => {
+            NodeEnsemble::Serving(node_cluster)
+                if known.is_some_and(|known| known != node_cluster) =>
+            {
                 NodeEnsemble::Unformed
             }
             _ => ensemble,
@@ -385,75 +421,89 @@ impl Client {
     }
 
     fn handle(&mut self, event: Event<Op, Answer>) {
-        self.drive(|machine, now, out| machine.handle(now, event, out));
+        self.run_state_machine(|state_machine, now, out| state_machine.handle(now, event, out));
     }
 
-    fn drive(&mut self, step: impl FnOnce(&mut Caller, Instant, &mut Vec<Action<Op, Answer>>)) {
+    fn run_state_machine(
+        &mut self,
+        step: impl FnOnce(&mut AnyClient, Instant, &mut Vec<Action<Op, Answer>>),
+    ) {
         let now = self.now();
         let mut actions = std::mem::take(&mut self.actions);
-        step(&mut self.machine, now, &mut actions);
+        step(&mut self.state_machine, now, &mut actions);
         for action in actions.drain(..) {
-            self.execute(action);
+            self.execute_action(action);
         }
         self.actions = actions;
     }
 
-    fn execute(&mut self, action: Action<Op, Answer>) {
+    fn execute_action(&mut self, action: Action<Op, Answer>) {
         match action {
             Action::Connect { conn, endpoint } => self.sockets.connect(conn, endpoint),
             Action::Close(conn) => self.sockets.close(conn),
-            Action::Send { conn, id, op, wait } => {
-                self.sent(id);
-                let timeout_ms = u32::try_from(wait.get() / 1000).unwrap_or(u32::MAX);
+            Action::Send { conn, id, op, timeout: node_timeout } => {
+                self.record_send(id);
+                let timeout_ms = u32::try_from(node_timeout.get() / 1000).unwrap_or(u32::MAX);
                 self.sockets.send(conn, &ClientRequest { id: id.get(), timeout_ms, op });
             }
-            Action::Done { id, end } => {
-                let Some(timeout) = self.asked.get(&id).map(|asking| asking.timeout) else {
-                    // This may be the request of `look_for_members`. Once a node has answered it,
+            Action::Done { id, result } => {
+                let Some(timeout) = self.in_flight.get(&id).map(|in_flight| in_flight.timeout)
+                else {
+                    // This may be the request of `refresh_members`. Once a node has answered it,
                     // report connection failures again.
-                    self.sockets.quiet &= !matches!(end, End::Done { .. });
+                    self.sockets.suppress_failures &= !matches!(result, RequestResult::Done { .. });
                     return;
                 };
-                let outcome = self.conclude(end, timeout);
-                self.finish(id, outcome);
+                let result = self.to_client_result(result, timeout);
+                self.store_result(id, result);
             }
         }
     }
 
-    fn finish(&mut self, id: Ticket, outcome: Result<Done, ClientError>) {
-        if self.ended(id, &outcome) {
-            self.results.insert(id, outcome);
+    fn store_result(&mut self, id: RequestId, result: Result<Completion, ClientError>) {
+        if self.record_completion(id, &result) {
+            self.results.insert(id, result);
         }
     }
 
     /// Counts how often a request was sent, and reports each repetition to the hook.
-    fn sent(&mut self, id: Ticket) {
+    fn record_send(&mut self, id: RequestId) {
         // Do not count requests that only open the session or keep it alive, because no caller has
         // submitted them.
-        let Some(request) = self.machine.caller_of(id) else { return };
-        if let Some(asking) = self.asked.get_mut(&request) {
-            asking.sent += 1;
-            if asking.sent > 1 {
-                self.sockets.trace().tell(Traced::Retried { request, sent: asking.sent });
+        let Some(request_id) = self.state_machine.caller_request_id(id) else { return };
+        if let Some(in_flight) = self.in_flight.get_mut(&request_id) {
+            in_flight.send_count += 1;
+            if in_flight.send_count > 1 {
+                self.sockets
+                    .tracer()
+                    .emit(TraceEvent::Retried { request: request_id, sent: in_flight.send_count });
             }
         }
     }
 
-    fn conclude(&self, end: End<Answer>, timeout: Duration) -> Result<Done, ClientError> {
-        match end {
-            End::Done { revision, mut answer } => {
-                self.prefix.leave(&mut answer);
-                Ok(Done { revision, answer })
+    fn to_client_result(
+        &self,
+        result: RequestResult<Answer>,
+        timeout: Duration,
+    ) -> Result<Completion, ClientError> {
+        match result {
+            RequestResult::Done { revision, mut answer } => {
+                self.prefix.strip_from_answer(&mut answer);
+                Ok(Completion { revision, answer })
             }
-            End::Refused(RefuseReason::TimedOut) => Err(self.sockets.endpoints().failure(timeout)),
-            End::Refused(why) => Err(ClientError::Refused(why)),
-            End::Invalid(why) if why == ENSEMBLE_REPLACED => Err(ClientError::EnsembleReplaced),
-            End::Invalid(why) => Err(ClientError::Invalid(why)),
-            End::Unknown => Err(ClientError::Unknown),
+            RequestResult::Refused(RefuseReason::TimedOut) => {
+                Err(self.sockets.endpoints().timeout_error(timeout))
+            }
+            RequestResult::Refused(reason) => Err(ClientError::Refused(reason)),
+            RequestResult::Invalid(reason) if reason == ENSEMBLE_REPLACED => {
+                Err(ClientError::EnsembleReplaced)
+            }
+            RequestResult::Invalid(reason) => Err(ClientError::Invalid(reason)),
+            RequestResult::Unknown => Err(ClientError::Unknown),
         }
     }
 
     fn now(&self) -> Instant {
-        self.clock.at()
+        self.clock.monotonic()
     }
 }

@@ -1,7 +1,7 @@
 //! What the clients of one program have learned about their ensemble.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use zabkeeper_core::words::{ClusterId, Txid};
+use zabkeeper_core::types::{ClusterId, Txid};
 use zabkeeper_core::zab::Status;
 
 /// What clients have learned about their ensemble: its id, and the addresses of its current
@@ -20,7 +20,7 @@ pub struct MemberCache(Arc<Mutex<CacheState>>);
 #[derive(Debug, Default)]
 struct CacheState {
     /// The report with the newest membership of the ensemble that the clients use.
-    newest: Option<NodeReport>,
+    newest_report: Option<NodeReport>,
     /// The members' addresses in the first report.
     first_addresses: Vec<String>,
     /// True if the last comparison of the endpoints has found different ensembles.
@@ -44,7 +44,7 @@ impl NodeReport {
     /// `None` if the node does not belong to an ensemble yet.
     pub(crate) fn new(endpoint: String, status: &Status) -> Option<Self> {
         let membership = &status.membership;
-        let addresses = membership.members().values().map(|member| member.request());
+        let addresses = membership.members().values().map(|member| member.client_addr());
         Some(Self {
             endpoint,
             cluster: membership.cluster()?,
@@ -67,40 +67,41 @@ impl MemberCache {
 
     /// The ensemble that the clients use. `None` until a node has been accepted.
     pub(crate) fn cluster(&self) -> Option<ClusterId> {
-        self.state().newest.as_ref().map(|newest| newest.cluster)
+        self.state().newest_report.as_ref().map(|newest_report| newest_report.cluster)
     }
 
     /// Makes the ensemble of this node the one that the clients use.
-    pub(crate) fn adopt(&self, report: &NodeReport) {
+    pub(crate) fn adopt_ensemble(&self, report: &NodeReport) {
         let mut state = self.state();
         state.has_conflict = false;
-        match &state.newest {
+        match &state.newest_report {
             None => state.first_addresses.clone_from(&report.addresses),
             // Another client may have learned a newer membership in the meantime.
-            Some(newest) if newest.cluster == report.cluster => return,
+            Some(newest_report) if newest_report.cluster == report.cluster => return,
             Some(_) => {}
         }
-        state.newest = Some(report.clone());
+        state.newest_report = Some(report.clone());
     }
 
     /// Records the members that a node has reported, unless they are outdated or belong to another
     /// ensemble.
     pub(crate) fn update(&self, report: &NodeReport) {
-        if let Some(newest) = &mut self.state().newest
-            && newest.cluster == report.cluster
-            && newest.version <= report.version
+        if let Some(newest_report) = &mut self.state().newest_report
+            && newest_report.cluster == report.cluster
+            && newest_report.version <= report.version
         {
-            newest.clone_from(report);
+            newest_report.clone_from(report);
         }
     }
 
     /// The endpoint of a node that has reported a newer membership of the same ensemble, if there
     /// is one.
-    pub(crate) fn newer_than(&self, report: &NodeReport) -> Option<String> {
+    pub(crate) fn endpoint_with_newer_membership(&self, report: &NodeReport) -> Option<String> {
         let state = self.state();
-        let newest = state.newest.as_ref()?;
-        let is_newer = newest.cluster == report.cluster && newest.version > report.version;
-        is_newer.then(|| newest.endpoint.clone())
+        let newest_report = state.newest_report.as_ref()?;
+        let is_newer =
+            newest_report.cluster == report.cluster && newest_report.version > report.version;
+        is_newer.then(|| newest_report.endpoint.clone())
     }
 
     pub(crate) fn record_conflict(&self) {
@@ -114,13 +115,15 @@ impl MemberCache {
     /// True if this address belonged to a member at first, and no longer does.
     pub(crate) fn is_removed(&self, address: &String) -> bool {
         let state = self.state();
-        let is_member = state.newest.as_ref().is_some_and(|it| it.addresses.contains(address));
+        let is_member =
+            state.newest_report.as_ref().is_some_and(|it| it.addresses.contains(address));
         state.first_addresses.contains(address) && !is_member
     }
 
     pub(crate) fn unlisted_members(&self, endpoints: &[String]) -> Vec<String> {
         let state = self.state();
-        let addresses = state.newest.iter().flat_map(|newest| &newest.addresses);
+        let addresses =
+            state.newest_report.iter().flat_map(|newest_report| &newest_report.addresses);
         addresses.filter(|address| !endpoints.contains(address)).cloned().collect()
     }
 
@@ -128,7 +131,7 @@ impl MemberCache {
     /// addresses that nodes report. So the list is empty unless members seem to have been replaced.
     pub fn new_members(&self, endpoints: &[String]) -> Vec<String> {
         let state = self.state();
-        let Some(NodeReport { addresses, .. }) = &state.newest else { return Vec::new() };
+        let Some(NodeReport { addresses, .. }) = &state.newest_report else { return Vec::new() };
         // If no endpoint is a member, all of them may belong to a load balancer. But if some
         // endpoints are members, the others were probably replaced before the client started.
         let is_member = |endpoint: &String| addresses.contains(endpoint);

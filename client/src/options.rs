@@ -5,7 +5,7 @@ use rand::RngExt;
 use std::time::Duration;
 use zabkeeper_core::client::{Config, SessionConfig};
 use zabkeeper_core::store::{MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Path, Secret};
-use zabkeeper_core::words::{Micros, SessionId};
+use zabkeeper_core::types::{Micros, SessionId};
 
 /// The options of a client.
 #[derive(Clone, Debug)]
@@ -29,7 +29,7 @@ pub struct ClientOptions {
     pub fail_fast: bool,
     /// Reports calls that take a long time. [`Shared`](super::Shared) and
     /// [`AsyncClient`](super::AsyncClient) ignore this option.
-    pub notice: Option<Notice>,
+    pub notice: Option<SlowCallNotice>,
     /// A function that is called for each step of the client, for logs and traces.
     pub hook: Option<Hook>,
     /// Options of the client's session. With a session, no write is executed twice, even if the
@@ -54,7 +54,7 @@ pub struct SessionOptions {
 
 /// Reports a call that takes a long time.
 #[derive(Clone, Copy, Debug)]
-pub struct Notice {
+pub struct SlowCallNotice {
     /// Time after which a call in progress is reported.
     pub after: Duration,
     /// Function that is called once, with a sentence that says what the call is waiting for.
@@ -82,14 +82,14 @@ impl SessionOptions {
     /// Creates options for a new session that ends after this time without contact between the
     /// client and the ensemble.
     pub fn new(timeout: Duration) -> Self {
-        Self { timeout, secret: Secret::new(random::generator().random()), resume: None }
+        Self { timeout, secret: Secret::new(random::new_rng().random()), resume: None }
     }
 
-    pub(super) fn config(&self) -> Result<SessionConfig, ClientError> {
+    pub(super) fn to_session_config(&self) -> Result<SessionConfig, ClientError> {
         let millis = u64::try_from(self.timeout.as_millis()).unwrap_or(u64::MAX);
         if !(MIN_SESSION_MILLIS..=MAX_SESSION_MILLIS).contains(&millis) {
-            let what = "a session's timeout is between a second and a day";
-            return Err(ClientError::Options(what.to_owned()));
+            let message = "a session's timeout is between a second and a day";
+            return Err(ClientError::Options(message.to_owned()));
         }
         let timeout = Micros::millis(millis);
         Ok(SessionConfig { timeout, secret: self.secret, resume: self.resume })
@@ -98,18 +98,18 @@ impl SessionOptions {
 
 /// The configuration of the state machine. An attempt to connect to an endpoint may take only a
 /// share of the request's time limit, so that a few unresponsive nodes cannot use up all of it.
-pub(super) fn config(options: &ClientOptions) -> Config {
+pub(super) fn state_machine_config(options: &ClientOptions) -> Config {
     let endpoints = options.endpoints.len();
-    let share = micros(options.timeout).get() / (endpoints as u64 + 1);
-    let longest = Micros::millis(if endpoints == 1 { 2000 } else { 1000 });
-    let shortest = Micros::millis(50);
+    let timeout_share = to_micros(options.timeout).get() / (endpoints as u64 + 1);
+    let max_timeout = Micros::millis(if endpoints == 1 { 2000 } else { 1000 });
+    let min_timeout = Micros::millis(50);
     Config {
-        connect_timeout: Micros::new(share).clamp(shortest, longest),
+        connect_timeout: Micros::new(timeout_share).clamp(min_timeout, max_timeout),
         ..Config::new(endpoints)
     }
 }
 
 /// Converts a duration to the type that the core uses.
-pub(super) fn micros(span: Duration) -> Micros {
-    Micros::new(u64::try_from(span.as_micros()).unwrap_or(u64::MAX))
+pub(super) fn to_micros(duration: Duration) -> Micros {
+    Micros::new(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX))
 }

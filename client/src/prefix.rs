@@ -3,9 +3,9 @@
 
 use super::ClientError;
 use std::sync::Arc;
-use zabkeeper_core::client::Heard;
+use zabkeeper_core::client::WatchEvent;
 use zabkeeper_core::store::{
-    Answer, Command, Effect, Found, Op, Path, Query, Step, Stepped, Told, Txn,
+    Answer, Command, Effect, KeyValue, Op, Path, Query, RevisionChanges, Step, StepResult, Txn,
 };
 
 /// The key that a client uses as its root.
@@ -18,77 +18,80 @@ impl Prefix {
     }
 
     /// Adds the prefix to all keys of a request. Fails if a key becomes too long.
-    pub(super) fn enter(&self, op: &mut Op) -> Result<(), ClientError> {
+    pub(super) fn add_to_op(&self, op: &mut Op) -> Result<(), ClientError> {
         match op {
             _ if self.0.is_root() => Ok(()),
-            Op::Write(command) => self.enter_command(command),
+            Op::Write(command) => self.add_to_command(command),
             Op::Read { query, .. } => match query {
-                Query::Get { path } => self.lead(path),
+                Query::Get { path } => self.add_to_path(path),
                 Query::List { path, after, .. } => {
-                    self.lead(path)?;
-                    after.iter_mut().try_for_each(|after| self.lead(after))
+                    self.add_to_path(path)?;
+                    after.iter_mut().try_for_each(|after| self.add_to_path(after))
                 }
-                Query::Watch { watch, .. } => self.lead(&mut watch.path),
+                Query::Watch { watch, .. } => self.add_to_path(&mut watch.path),
                 Query::Session(_) | Query::Sessions { .. } => Ok(()),
             },
             Op::Status => Ok(()),
         }
     }
 
-    fn enter_command(&self, command: &mut Command) -> Result<(), ClientError> {
+    fn add_to_command(&self, command: &mut Command) -> Result<(), ClientError> {
         match command {
             Command::Add { path, .. }
             | Command::Set { path, .. }
             | Command::Delete { path, .. }
             | Command::Clear { path }
-            | Command::Reap { path, .. } => self.lead(path),
+            | Command::Reap { path, .. } => self.add_to_path(path),
             Command::Transact(Txn { checks, then, otherwise }) => {
-                checks.iter_mut().try_for_each(|check| self.lead(&mut check.path))?;
-                then.iter_mut().chain(otherwise).try_for_each(|step| self.enter_step(step))
+                checks.iter_mut().try_for_each(|check| self.add_to_path(&mut check.path))?;
+                then.iter_mut().chain(otherwise).try_for_each(|step| self.add_to_step(step))
             }
-            Command::Numbered(_, command) => self.enter_command(command),
+            Command::Numbered(_, command) => self.add_to_command(command),
             Command::Session(_) => Ok(()),
         }
     }
 
-    fn enter_step(&self, step: &mut Step) -> Result<(), ClientError> {
+    fn add_to_step(&self, step: &mut Step) -> Result<(), ClientError> {
         match step {
-            Step::Check(check) => self.lead(&mut check.path),
+            Step::Check(check) => self.add_to_path(&mut check.path),
             Step::Get(path)
             | Step::Add { path, .. }
             | Step::Next { above: path, .. }
             | Step::Set { path, .. }
-            | Step::Delete { path, .. } => self.lead(path),
+            | Step::Delete { path, .. } => self.add_to_path(path),
         }
     }
 
     /// Adds the prefix to a key.
-    pub(super) fn lead(&self, path: &mut Path) -> Result<(), ClientError> {
+    pub(super) fn add_to_path(&self, path: &mut Path) -> Result<(), ClientError> {
         if path.is_root() {
             *path = self.0.clone();
         } else if !self.0.is_root() {
-            let whole = Path::parse(&format!("{}/{}", self.0.as_str(), path.as_str()));
-            *path =
-                whole.map_err(|why| ClientError::Options(format!("below {}: {why}", self.0)))?;
+            let full_path = Path::parse(&format!("{}/{}", self.0.as_str(), path.as_str()));
+            *path = full_path
+                .map_err(|reason| ClientError::Options(format!("below {}: {reason}", self.0)))?;
         }
         Ok(())
     }
 
     /// Removes the prefix from all keys of an answer.
-    pub(super) fn leave(&self, answer: &mut Answer) {
+    pub(super) fn strip_from_answer(&self, answer: &mut Answer) {
         match answer {
             _ if self.0.is_root() => {}
-            Answer::Node(found) => found.iter_mut().for_each(|found| self.strip(&mut found.path)),
-            Answer::List(page) => {
-                page.iter_mut().for_each(|page| self.leave_nodes(&mut page.nodes));
+            Answer::Node(key_value) => {
+                key_value.iter_mut().for_each(|key_value| self.strip_from_path(&mut key_value.path))
             }
-            Answer::Transacted(done) => {
-                for step in done.steps.iter_mut().flatten() {
+            Answer::List(page) => {
+                page.iter_mut().for_each(|page| self.strip_from_nodes(&mut page.nodes));
+            }
+            Answer::Transacted(txn_result) => {
+                for step in txn_result.steps.iter_mut().flatten() {
                     match step {
-                        Stepped::Got(Some(Found { path, .. })) | Stepped::Named(path, _) => {
-                            self.strip(path);
+                        StepResult::Got(Some(KeyValue { path, .. }))
+                        | StepResult::Named(path, _) => {
+                            self.strip_from_path(path);
                         }
-                        Stepped::Got(None) | Stepped::Held | Stepped::Written(_) => {}
+                        StepResult::Got(None) | StepResult::Held | StepResult::Written(_) => {}
                     }
                 }
             }
@@ -97,42 +100,42 @@ impl Prefix {
             | Answer::Session(_)
             | Answer::Sessions { .. } => {}
             Answer::Changes(changes) => {
-                changes.told.iter_mut().for_each(|told| self.leave_told(told));
+                changes.told.iter_mut().for_each(|changes| self.strip_from_changes(changes));
             }
         }
     }
 
     /// Removes the prefix from all keys that a watch reports.
-    pub(super) fn leave_heard(&self, heard: &mut Heard) {
-        match heard {
+    pub(super) fn strip_from_watch_event(&self, event: &mut WatchEvent) {
+        match event {
             _ if self.0.is_root() => {}
-            Heard::Changes(told) => self.leave_told(told),
-            Heard::State(nodes) => self.leave_nodes(nodes),
-            Heard::Upto(_) | Heard::Lost(_) | Heard::Whole => {}
+            WatchEvent::Changes(changes) => self.strip_from_changes(changes),
+            WatchEvent::State(nodes) => self.strip_from_nodes(nodes),
+            WatchEvent::Upto(_) | WatchEvent::Lost(_) | WatchEvent::Whole => {}
         }
     }
 
-    fn leave_told(&self, told: &mut Told) {
-        let effects = told.effects.iter().map(|effect| self.leave_effect(effect));
-        told.effects = effects.collect::<Arc<[Effect]>>();
+    fn strip_from_changes(&self, changes: &mut RevisionChanges) {
+        let effects = changes.effects.iter().map(|effect| self.strip_from_effect(effect));
+        changes.effects = effects.collect::<Arc<[Effect]>>();
     }
 
-    fn leave_effect(&self, effect: &Effect) -> Effect {
+    fn strip_from_effect(&self, effect: &Effect) -> Effect {
         let mut path = effect.path();
-        self.strip(&mut path);
+        self.strip_from_path(&mut path);
         let change = (effect.before, effect.after);
-        let mut told = Effect::new(&path, change, effect.value.clone());
-        told.access = effect.access;
-        told
+        let mut stripped = Effect::new(&path, change, effect.value.clone());
+        stripped.access = effect.access;
+        stripped
     }
 
-    fn leave_nodes(&self, nodes: &mut [Found]) {
-        nodes.iter_mut().for_each(|found| self.strip(&mut found.path));
+    fn strip_from_nodes(&self, nodes: &mut [KeyValue]) {
+        nodes.iter_mut().for_each(|key_value| self.strip_from_path(&mut key_value.path));
     }
 
     /// Removes the prefix from a key. Every key in an answer has the prefix, because the client
     /// only requests such keys.
-    fn strip(&self, path: &mut Path) {
+    fn strip_from_path(&self, path: &mut Path) {
         let rest = path.as_str().strip_prefix(self.0.as_str());
         if let Some(Ok(rest)) = rest.map(Path::parse) {
             *path = rest;
@@ -150,18 +153,21 @@ mod tests {
     }
 
     #[test]
-    fn a_key_comes_back_as_it_went() {
+    fn adding_and_stripping_prefix_round_trips() {
         for root in ["", "app", "app/one"] {
             let prefix = Prefix::new(path(root));
             for key in ["", "a", "a/b", "app", "app/one"] {
-                let mut there = path(key);
-                prefix.lead(&mut there).unwrap();
-                assert!(there.starts_with(&path(root)), "{root}, {key}: {there}");
-                let mut answer =
-                    Answer::Node(Some(Found { path: there, value: None, stat: Stat::default() }));
-                prefix.leave(&mut answer);
-                let Answer::Node(Some(found)) = answer else { panic!("{answer:?}") };
-                assert_eq!(found.path, path(key), "below {root}");
+                let mut prefixed = path(key);
+                prefix.add_to_path(&mut prefixed).unwrap();
+                assert!(prefixed.starts_with(&path(root)), "{root}, {key}: {prefixed}");
+                let mut answer = Answer::Node(Some(KeyValue {
+                    path: prefixed,
+                    value: None,
+                    stat: Stat::default(),
+                }));
+                prefix.strip_from_answer(&mut answer);
+                let Answer::Node(Some(key_value)) = answer else { panic!("{answer:?}") };
+                assert_eq!(key_value.path, path(key), "below {root}");
             }
         }
     }
@@ -170,7 +176,7 @@ mod tests {
     fn a_key_that_is_too_long_below_the_prefix_is_not_sent() {
         let prefix = Prefix::new(path("app"));
         let mut op = Op::Write(Command::Clear { path: path(&"x".repeat(MAX_PATH_BYTES)) });
-        let error = prefix.enter(&mut op).unwrap_err().to_string();
+        let error = prefix.add_to_op(&mut op).unwrap_err().to_string();
         assert!(error.starts_with("below /app: the key has 4100 bytes"), "{error}");
     }
 }

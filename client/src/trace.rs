@@ -1,67 +1,67 @@
 //! Reports the work of a client, with counters that any thread can read, and with a hook that is
 //! called for each step.
 
-use super::{ClientError, Done};
+use super::{ClientError, Completion};
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use zabkeeper_core::store::Op;
-use zabkeeper_core::words::Ticket;
+use zabkeeper_core::types::RequestId;
 
 /// A counter that never decreases.
 #[derive(Default)]
-pub struct Count(AtomicU64);
+pub struct Counter(AtomicU64);
 
 /// The counters of a client since its creation. They are updated one by one, so values that are
 /// read together may not match exactly.
 #[derive(Debug, Default)]
 pub struct Counters {
     /// Number of requests that have begun.
-    pub begun: Count,
+    pub begun: Counter,
     /// Number of requests that have ended, with any result.
-    pub ended: Count,
+    pub ended: Counter,
     /// Number of requests that have ended with an error.
-    pub failed: Count,
+    pub failed: Counter,
     /// Number of times that a request was sent again, because the connection was lost, or the node
     /// refused the request or took too long.
-    pub retries: Count,
+    pub retries: Counter,
     /// Number of new connections on which a node has answered. It also grows without failures:
     /// before a write, the client replaces a connection that was idle for two seconds.
-    pub connections: Count,
+    pub connections: Counter,
     /// Number of failed attempts to reach an endpoint, and of lost connections.
-    pub troubles: Count,
+    pub troubles: Counter,
     /// Number of bytes in all requests.
-    pub bytes_sent: Count,
+    pub bytes_sent: Counter,
     /// Number of bytes in all answers.
-    pub bytes_received: Count,
+    pub bytes_received: Counter,
 }
 
 /// A step of a client's work.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 #[allow(missing_docs, reason = "the names describe the fields")]
-pub enum Traced<'a> {
+pub enum TraceEvent<'a> {
     /// A request has begun.
     Begun {
         /// Identifies the request in later steps.
-        request: Ticket,
+        request: RequestId,
         op: &'a Op,
     },
     /// A request was sent again.
     Retried {
-        request: Ticket,
+        request: RequestId,
         /// Number of times that the request was sent, which is at least 2.
         sent: u32,
     },
     /// A request has ended.
     Ended {
-        request: Ticket,
+        request: RequestId,
         took: Duration,
         /// The result. If a command was rejected, for example because its key already exists, this
         /// is `Ok`, and the answer contains the reason.
-        outcome: &'a Result<Done, ClientError>,
+        outcome: &'a Result<Completion, ClientError>,
     },
     /// A node has answered on a new connection.
     Connected { endpoint: &'a str },
@@ -74,42 +74,42 @@ pub enum Traced<'a> {
 ///
 /// If the client has its own thread, it ignores panics of the function.
 #[derive(Clone)]
-pub struct Hook(Arc<dyn Fn(Traced<'_>) + Send + Sync>);
+pub struct Hook(Arc<dyn Fn(TraceEvent<'_>) + Send + Sync>);
 
 /// The hook and the counters that all parts of a client share.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Trace {
+pub(super) struct Tracer {
     pub(super) hook: Option<Hook>,
     pub(super) counters: Arc<Counters>,
 }
 
-impl Count {
+impl Counter {
     /// The current value of the counter. Other threads may increase it at any time.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 
-    pub(super) fn add(&self, by: usize) {
-        self.0.fetch_add(by as u64, Ordering::Relaxed);
+    pub(super) fn add(&self, amount: usize) {
+        self.0.fetch_add(amount as u64, Ordering::Relaxed);
     }
 }
 
-impl fmt::Debug for Count {
+impl fmt::Debug for Counter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.get().fmt(f)
     }
 }
 
 impl Hook {
-    /// Creates a hook that calls `hear` for each step.
-    pub fn new(hear: impl Fn(Traced<'_>) + Send + Sync + 'static) -> Self {
-        Self(Arc::new(hear))
+    /// Creates a hook that calls `callback` for each step.
+    pub fn new(callback: impl Fn(TraceEvent<'_>) + Send + Sync + 'static) -> Self {
+        Self(Arc::new(callback))
     }
 
     pub(super) fn ignoring_panics(self) -> Self {
-        Self::new(move |step| {
+        Self::new(move |event| {
             // The panic was already reported on stderr, so ignore it here.
-            let _ = catch_unwind(AssertUnwindSafe(|| (self.0)(step)));
+            let _ = catch_unwind(AssertUnwindSafe(|| (self.0)(event)));
         })
     }
 }
@@ -120,27 +120,27 @@ impl fmt::Debug for Hook {
     }
 }
 
-impl Trace {
+impl Tracer {
     /// Makes the client ignore panics of the hook, which would otherwise end the client's thread.
     pub(super) fn catch_panics(&mut self) {
         self.hook = self.hook.take().map(Hook::ignoring_panics);
     }
 
     /// Counts a step, and calls the hook.
-    pub(super) fn tell(&self, step: Traced<'_>) {
+    pub(super) fn emit(&self, event: TraceEvent<'_>) {
         let counters = &self.counters;
-        match step {
-            Traced::Begun { .. } => counters.begun.add(1),
-            Traced::Retried { .. } => counters.retries.add(1),
-            Traced::Ended { outcome, .. } => {
+        match event {
+            TraceEvent::Begun { .. } => counters.begun.add(1),
+            TraceEvent::Retried { .. } => counters.retries.add(1),
+            TraceEvent::Ended { outcome, .. } => {
                 counters.ended.add(1);
                 counters.failed.add(outcome.is_err().into());
             }
-            Traced::Connected { .. } => counters.connections.add(1),
-            Traced::Trouble { .. } => counters.troubles.add(1),
+            TraceEvent::Connected { .. } => counters.connections.add(1),
+            TraceEvent::Trouble { .. } => counters.troubles.add(1),
         }
-        if let Some(Hook(hear)) = &self.hook {
-            hear(step);
+        if let Some(Hook(callback)) = &self.hook {
+            callback(event);
         }
     }
 }

@@ -4,13 +4,13 @@
 use divan::{Bencher, black_box};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use zabkeeper_core::replica::{ClientRequest, Input, News, Outputs, Replica, Request};
+use zabkeeper_core::replica::{ClientOutput, ClientRequest, Input, Outputs, Replica, Request};
 use zabkeeper_core::store::{Answer, Command, Path, Query, Tree};
-use zabkeeper_core::words::{
-    ConnId, End, Incarnation, Instant, NodeId, Now, ReadLevel, Ticket, WallTime,
+use zabkeeper_core::types::{
+    ConnId, Incarnation, Instant, NodeId, Now, ReadLevel, RequestId, RequestResult, WallTime,
 };
 use zabkeeper_core::zab::{
-    Action, Config, Event, Identity, Member, Membership, Message, Recovered, RoleStatus,
+    Action, Config, Event, Identity, Member, Membership, Message, RecoveredState, RoleStatus,
 };
 
 fn main() {
@@ -18,19 +18,19 @@ fn main() {
 }
 
 /// An event in the queue, with the index of the replica that must handle it.
-type Due = (usize, Event);
+type QueuedEvent = (usize, Event);
 
 /// Replicas whose network and disks have no delay.
 struct Ensemble {
     replicas: Vec<Replica<Tree>>,
-    due: VecDeque<Due>,
+    events: VecDeque<QueuedEvent>,
     /// A connection has a different id at each of its two replicas. Maps each id to the index of
     /// the other replica, and to the id that the other replica uses. The replica that opened the
     /// connection uses an even id.
     conns: BTreeMap<ConnId, (usize, ConnId)>,
-    now: u64,
-    ticket: u64,
-    replies: Vec<End<Answer>>,
+    now_micros: u64,
+    last_request_id: u64,
+    replies: Vec<RequestResult<Answer>>,
 }
 
 impl Ensemble {
@@ -46,10 +46,10 @@ impl Ensemble {
         let membership = Arc::new(membership);
         let mut ensemble = Self {
             replicas: Vec::new(),
-            due: VecDeque::new(),
+            events: VecDeque::new(),
             conns: BTreeMap::new(),
-            now: 1,
-            ticket: 0,
+            now_micros: 1,
+            last_request_id: 0,
             replies: Vec::new(),
         };
         for id in 1..=nodes {
@@ -58,23 +58,24 @@ impl Ensemble {
                 node: NodeId::new(id),
                 incarnation: Incarnation::new(u64::from(id)),
             };
-            let disk = Recovered::fresh(identity, membership.clone());
+            let recovered = RecoveredState::fresh(identity, membership.clone());
             let config = Config::new(NodeId::new(id));
             let seed = u64::from(id);
-            let restored = Replica::restore(config, disk, Tree::default(), seed, ensemble.clock());
+            let restored =
+                Replica::restore(config, recovered, Tree::default(), seed, ensemble.clock());
             let (replica, out) = restored.expect("a fresh disk");
             ensemble.replicas.push(replica);
-            ensemble.take(id as usize - 1, out);
+            ensemble.handle_outputs(id as usize - 1, out);
         }
         let leader = loop {
-            ensemble.run();
-            let leads =
+            ensemble.drain_events();
+            let is_leader =
                 |r: &Replica<Tree>| r.status().role == RoleStatus::Leading { established: true };
-            let serves = |r: &Replica<Tree>| {
+            let is_serving = |r: &Replica<Tree>| {
                 matches!(r.status().role, RoleStatus::Following { serving: true, .. })
             };
-            if ensemble.replicas.iter().all(|r| leads(r) || serves(r)) {
-                break ensemble.replicas.iter().position(leads).expect("a leader");
+            if ensemble.replicas.iter().all(|r| is_leader(r) || is_serving(r)) {
+                break ensemble.replicas.iter().position(is_leader).expect("a leader");
             }
             ensemble.tick();
         };
@@ -82,21 +83,21 @@ impl Ensemble {
     }
 
     fn clock(&self) -> Now {
-        Now { at: Instant::from_micros(self.now), wall: WallTime::from_millis(1) }
+        Now { at: Instant::from_micros(self.now_micros), wall: WallTime::from_millis(1) }
     }
 
     /// Advances the clock to the next deadline, and queues a tick for each replica.
     fn tick(&mut self) {
         let deadlines = self.replicas.iter().filter_map(|replica| replica.deadline());
         let next = deadlines.min().expect("a timer");
-        self.now = self.now.max(next.as_micros());
+        self.now_micros = self.now_micros.max(next.as_micros());
         for node in 0..self.replicas.len() {
-            self.due.push_back((node, Event::Tick));
+            self.events.push_back((node, Event::Tick));
         }
     }
 
-    fn run(&mut self) {
-        while let Some((node, event)) = self.due.pop_front() {
+    fn drain_events(&mut self) {
+        while let Some((node, event)) = self.events.pop_front() {
             self.step(node, event);
         }
     }
@@ -104,67 +105,76 @@ impl Ensemble {
     fn step(&mut self, node: usize, event: Event) {
         let (now, mut out) = (self.clock(), Outputs::new());
         self.replicas[node].handle(now, Input::Event(event), &mut out);
-        self.take(node, out);
+        self.handle_outputs(node, out);
     }
 
-    fn take(&mut self, node: usize, out: Outputs<Tree>) {
+    fn handle_outputs(&mut self, node: usize, out: Outputs<Tree>) {
         for action in out.actions {
             match action {
                 Action::Notify { to, vote } => {
-                    self.due.push_back((to.get() as usize - 1, Event::Notified(vote)));
+                    self.events.push_back((to.get() as usize - 1, Event::Notified(vote)));
                 }
                 Action::Connect(to) => self.connect(node, to),
                 Action::Send { to, msg } => self.send(to, &msg),
                 Action::Close { conn, .. } => {
-                    if let Some((peer, other)) = self.conns.remove(&conn) {
-                        self.conns.remove(&other);
-                        self.due.push_back((peer, Event::Closed(other)));
+                    if let Some((peer, peer_conn)) = self.conns.remove(&conn) {
+                        self.conns.remove(&peer_conn);
+                        self.events.push_back((peer, Event::Closed(peer_conn)));
                     }
                 }
-                Action::Persist { id, .. } => self.due.push_back((node, Event::Persisted(id))),
+                Action::Persist { id, .. } => self.events.push_back((node, Event::Persisted(id))),
                 Action::Checkpoint(checkpoint) => {
                     let at = checkpoint.at.txid;
-                    self.due.push_back((node, Event::Checkpointed(at)));
+                    self.events.push_back((node, Event::Checkpointed(at)));
                 }
                 _ => {}
             }
         }
-        self.replies
-            .extend(out.news.into_iter().filter_map(News::into_reply).map(|(_, reply)| reply));
+        self.replies.extend(
+            out.news.into_iter().filter_map(ClientOutput::into_reply).map(|(_, reply)| reply),
+        );
     }
 
     fn connect(&mut self, from: usize, to: NodeId) {
         let peer = to.get() as usize - 1;
-        let conn = ConnId::new(2 * self.now + self.conns.len() as u64 * 2);
-        let other = ConnId::new(conn.get() + 1);
-        self.now += 1;
-        self.conns.insert(conn, (peer, other));
-        self.conns.insert(other, (from, conn));
-        self.due.push_back((peer, Event::Accepted(other)));
-        self.due.push_back((from, Event::Connected { conn, to }));
+        let conn = ConnId::new(2 * self.now_micros + self.conns.len() as u64 * 2);
+        let peer_conn = ConnId::new(conn.get() + 1);
+        self.now_micros += 1;
+        self.conns.insert(conn, (peer, peer_conn));
+        self.conns.insert(peer_conn, (from, conn));
+        self.events.push_back((peer, Event::Accepted(peer_conn)));
+        self.events.push_back((from, Event::Connected { conn, to }));
     }
 
     fn send(&mut self, to: Vec<ConnId>, msg: &Message) {
         for conn in to {
-            if let Some((peer, other)) = self.conns.get(&conn) {
-                let event = Event::Received { conn: *other, msg: msg.clone() };
-                self.due.push_back((*peer, event));
+            if let Some((peer, peer_conn)) = self.conns.get(&conn) {
+                let event = Event::Received { conn: *peer_conn, msg: msg.clone() };
+                self.events.push_back((*peer, event));
             }
         }
     }
 
     /// Sends requests to a replica, and returns the replies.
-    fn ask(&mut self, node: usize, requests: &[Request<Query>]) -> Vec<End<Answer>> {
+    fn send_requests(
+        &mut self,
+        node: usize,
+        requests: &[Request<Query>],
+    ) -> Vec<RequestResult<Answer>> {
         let deadline = Instant::from_micros(u64::MAX);
         let requests = requests.iter().map(|request| {
-            self.ticket += 1;
-            ClientRequest { ticket: Ticket::new(self.ticket), deadline, request: request.clone() }
+            self.last_request_id += 1;
+            ClientRequest {
+                ticket: RequestId::new(self.last_request_id),
+                deadline,
+                request: request.clone(),
+            }
         });
         let requests = requests.collect();
         let (now, mut out) = (self.clock(), Outputs::new());
         self.replicas[node].handle(now, Input::Requests(requests), &mut out);
-        self.take(node, out);
-        self.run();
+        self.handle_outputs(node, out);
+        self.drain_events();
         std::mem::take(&mut self.replies)
     }
 }
@@ -180,9 +190,9 @@ fn writes(count: usize) -> Vec<Request<Query>> {
 
 fn measure(bencher: Bencher<'_, '_>, nodes: u32, requests: &[Request<Query>]) {
     let (mut ensemble, leader) = Ensemble::new(nodes);
-    assert_eq!(ensemble.ask(leader, &writes(1)).len(), 1);
+    assert_eq!(ensemble.send_requests(leader, &writes(1)).len(), 1);
     bencher.counter(divan::counter::ItemsCount::new(requests.len())).bench_local(|| {
-        let replies = ensemble.ask(leader, requests);
+        let replies = ensemble.send_requests(leader, requests);
         assert_eq!(replies.len(), requests.len());
         black_box(replies)
     });

@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
 use std::sync::Arc;
-use zabkeeper_core::replica::{ClientRequest, LoadError, News, Request};
-use zabkeeper_core::words::{
-    ConnId, Digest, Digester, End, Incarnation, Instant, Moment, NodeId, Now, Payload, ReadLevel,
-    Revision, Ticket,
+use zabkeeper_core::replica::{ClientOutput, ClientRequest, LoadError, Request};
+use zabkeeper_core::types::{
+    ConnId, Digest, Digester, EntryMeta, Incarnation, Instant, NodeId, Now, Payload, ReadLevel,
+    RequestId, RequestResult, Revision,
 };
-use zabkeeper_core::zab::{Change, Identity, Item, Member, Membership, Recovered};
+use zabkeeper_core::zab::{Identity, ItemChange, Member, Membership, RecoveredState, SnapshotItem};
 use zabkeeper_core::{Action, App, Config, Event, Input, Outputs, Replica};
 
 /// A counter. Each command contains a number to add, as eight bytes.
@@ -20,9 +20,9 @@ struct Counter {
     count: u64,
     /// The count that the checkpoint in progress must contain. `None` once `read_changes` has
     /// returned it.
-    changed: Option<u64>,
+    checkpoint_count: Option<u64>,
     /// The count in each snapshot that is being sent. The key is the connection to the receiver.
-    held: BTreeMap<ConnId, u64>,
+    snapshots: BTreeMap<ConnId, u64>,
 }
 
 impl App for Counter {
@@ -43,9 +43,9 @@ impl App for Counter {
         command.len() == size_of::<u64>()
     }
 
-    fn apply(&mut self, _: Moment, command: &Payload) -> Option<u64> {
-        let more = u64::from_be_bytes(command.as_slice().try_into().ok()?);
-        self.count = self.count.wrapping_add(more);
+    fn apply(&mut self, _: EntryMeta, command: &Payload) -> Option<u64> {
+        let increment = u64::from_be_bytes(command.as_slice().try_into().ok()?);
+        self.count = self.count.wrapping_add(increment);
         Some(self.count)
     }
 
@@ -64,31 +64,31 @@ impl App for Counter {
     // The whole state is a single element, so every checkpoint writes all of it.
 
     fn begin_changes(&mut self) {
-        self.changed = Some(self.count);
+        self.checkpoint_count = Some(self.count);
     }
 
-    fn read_changes(&mut self, _: usize) -> (Vec<Change>, bool) {
-        let change = |count: u64| Change {
+    fn read_changes(&mut self, _: usize) -> (Vec<ItemChange>, bool) {
+        let change = |count: u64| ItemChange {
             key: b"count".as_slice().into(),
             value: Some(count.to_be_bytes().as_slice().into()),
         };
-        (self.changed.take().map(change).into_iter().collect(), true)
+        (self.checkpoint_count.take().map(change).into_iter().collect(), true)
     }
 
     fn open_snapshot(&mut self, id: ConnId) {
-        self.held.insert(id, self.count);
+        self.snapshots.insert(id, self.count);
     }
 
-    fn read_snapshot(&mut self, id: ConnId, _: usize) -> (Vec<Item>, bool) {
-        let item = |count: u64| Item {
+    fn read_snapshot(&mut self, id: ConnId, _: usize) -> (Vec<SnapshotItem>, bool) {
+        let item = |count: u64| SnapshotItem {
             key: b"count".as_slice().into(),
             value: count.to_be_bytes().as_slice().into(),
         };
-        (self.held.remove(&id).map(item).into_iter().collect(), true)
+        (self.snapshots.remove(&id).map(item).into_iter().collect(), true)
     }
 
     fn close_snapshot(&mut self, id: ConnId) {
-        self.held.remove(&id);
+        self.snapshots.remove(&id);
     }
 
     fn load(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
@@ -106,13 +106,13 @@ impl App for Counter {
 }
 
 /// A single node with a disk that completes writes immediately.
-struct Alone {
+struct SingleNode {
     replica: Replica<Counter>,
     out: Outputs<Counter>,
-    tickets: u64,
+    last_request_id: u64,
 }
 
-impl Alone {
+impl SingleNode {
     fn start() -> Result<Self, Box<dyn Error>> {
         let node = NodeId::new(1);
         let member = Member::initial("host1:5001", "host1:5002");
@@ -120,18 +120,18 @@ impl Alone {
         let membership = Arc::new(Membership::initial(members));
         let identity =
             Identity { list: membership.list_digest(), node, incarnation: Incarnation::new(7) };
-        let disk = Recovered::fresh(identity, membership);
+        let recovered = RecoveredState::fresh(identity, membership);
         let (config, app) = (Config::new(node), Counter::empty());
-        let (replica, out) = Replica::restore(config, disk, app, 1, Now::default())?;
-        Ok(Self { replica, out, tickets: 0 })
+        let (replica, out) = Replica::restore(config, recovered, app, 1, Now::default())?;
+        Ok(Self { replica, out, last_request_id: 0 })
     }
 
     /// Sends a request, and handles events until the replica has nothing left to do.
-    fn ask(&mut self, request: Request<()>) -> Option<End<Option<u64>>> {
-        self.tickets += 1;
-        let ticket = Ticket::new(self.tickets);
+    fn execute(&mut self, request: Request<()>) -> Option<RequestResult<Option<u64>>> {
+        self.last_request_id += 1;
+        let request_id = RequestId::new(self.last_request_id);
         let deadline = Instant::from_micros(1_000_000);
-        let request = ClientRequest { ticket, deadline, request };
+        let request = ClientRequest { ticket: request_id, deadline, request };
         let mut inputs = VecDeque::from([Input::Requests(vec![request])]);
         loop {
             for action in std::mem::take(&mut self.out.actions) {
@@ -142,23 +142,28 @@ impl Alone {
             let Some(input) = inputs.pop_front() else { break };
             self.replica.handle(Now::default(), input, &mut self.out);
         }
-        self.out.news.drain(..).filter_map(News::into_reply).next_back().map(|(_, end)| end)
+        self.out
+            .news
+            .drain(..)
+            .filter_map(ClientOutput::into_reply)
+            .next_back()
+            .map(|(_, result)| result)
     }
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let mut alone = Alone::start()?;
-    for more in [40_u64, 2] {
-        let end = alone.ask(Request::Write(more.to_be_bytes().as_slice().into()));
-        let Some(End::Done { revision, answer }) = end else {
-            return Err(format!("not written: {end:?}").into());
+    let mut node = SingleNode::start()?;
+    for increment in [40_u64, 2] {
+        let result = node.execute(Request::Write(increment.to_be_bytes().as_slice().into()));
+        let Some(RequestResult::Done { revision, answer }) = result else {
+            return Err(format!("not written: {result:?}").into());
         };
-        println!("{more} added at revision {revision}: {answer:?}");
+        println!("{increment} added at revision {revision}: {answer:?}");
     }
-    let end = alone.ask(Request::Read { query: (), level: ReadLevel::Linearizable });
-    println!("read: {end:?}");
-    match end {
-        Some(End::Done { answer: Some(42), .. }) => Ok(()),
+    let result = node.execute(Request::Read { query: (), level: ReadLevel::Linearizable });
+    println!("read: {result:?}");
+    match result {
+        Some(RequestResult::Done { answer: Some(42), .. }) => Ok(()),
         _ => Err("the sum is not 42".into()),
     }
 }

@@ -28,7 +28,7 @@
 //!
 //! | layer | content |
 //! | --- | --- |
-//! | [`words`] | basic types: ids, time, digests, bytes |
+//! | [`types`] | basic types: ids, time, digests, bytes |
 //! | [`zab`] | the consensus protocol: [`zab::Node`], its events, actions, messages and records |
 //! | [`replica`] | a node together with its application |
 //! | [`store`] | the metadata tree: commands, queries, snapshots |
@@ -43,7 +43,7 @@
 //!   given. Messages need not wait for the disk: the core emits a message that relies on a disk
 //!   write only after [`Event::Persisted`] has confirmed that write.
 //! * Store records according to the rules of [`zab::Record`].
-//! * Give each connection a new [`words::ConnId`].
+//! * Give each connection a new [`types::ConnId`].
 //! * Send [`Event::Tick`] at [`Replica::deadline`], or earlier.
 //! * Use a different seed at each start.
 //!
@@ -105,7 +105,7 @@ extern crate alloc;
 extern crate std;
 
 #[macro_use]
-mod planted;
+mod mutant;
 
 pub mod client;
 #[cfg(feature = "mutants")]
@@ -113,8 +113,12 @@ pub mod mutants;
 pub mod replica;
 pub mod service;
 pub mod store;
-pub mod words;
+pub mod types;
+mod v0_1;
 pub mod zab;
 
 pub use replica::{App, Input, Outputs, Replica};
 pub use zab::{Action, Config, Event};
+
+#[doc(hidden)]
+pub use crate::v0_1::aliases::root::*;

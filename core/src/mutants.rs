@@ -1,4 +1,4 @@
-//! Names of the planted bugs (see `planted.rs`). The simulator must find each of them. Also counts
+//! Names of the planted bugs (see `mutant.rs`). The simulator must find each of them. Also counts
 //! work that the simulator cannot observe from outside.
 //!
 //! This file is compiled only with the feature `mutants`, which no release enables.
@@ -6,8 +6,7 @@
 use core::cell::Cell;
 
 std::thread_local! {
-    /// The planted bug that is enabled in this thread, if any.
-    static PLANTED: Cell<Option<Mutant>> = const { Cell::new(None) };
+    static ENABLED_MUTANT: Cell<Option<Mutant>> = const { Cell::new(None) };
     /// Number of searches in indexes of watches that this thread has made.
     static WATCH_SEARCHES: Cell<usize> = const { Cell::new(0) };
 }
@@ -15,32 +14,32 @@ std::thread_local! {
 /// Runs `action` with the planted bug `mutant` enabled in the current thread. `None` enables no
 /// bug.
 pub fn with<T>(mutant: Option<Mutant>, action: impl FnOnce() -> T) -> T {
-    struct Back(Option<Mutant>);
-    impl Drop for Back {
+    struct RestoreGuard(Option<Mutant>);
+    impl Drop for RestoreGuard {
         fn drop(&mut self) {
-            PLANTED.set(self.0);
+            ENABLED_MUTANT.set(self.0);
         }
     }
-    let _back = Back(PLANTED.replace(mutant));
+    let _guard = RestoreGuard(ENABLED_MUTANT.replace(mutant));
     action()
 }
 
 /// True if this planted bug is enabled in the current thread.
 #[inline]
-pub fn is_planted(mutant: Mutant) -> bool {
-    PLANTED.get() == Some(mutant)
+pub fn is_enabled(mutant: Mutant) -> bool {
+    ENABLED_MUTANT.get() == Some(mutant)
 }
 
 /// Runs `action`, and returns how many times it has searched an index of watches. Unlike the time
 /// that the searches take, their number is the same in every run.
-pub fn watch_searches(action: impl FnOnce()) -> usize {
+pub fn count_watch_searches(action: impl FnOnce()) -> usize {
     let before = WATCH_SEARCHES.get();
     action();
     WATCH_SEARCHES.get().wrapping_sub(before)
 }
 
 /// Records one search in an index of watches.
-pub(crate) fn count_watch_search() {
+pub(crate) fn record_watch_search() {
     WATCH_SEARCHES.set(WATCH_SEARCHES.get().wrapping_add(1));
 }
 

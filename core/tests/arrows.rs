@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 
 /// The layers that each layer may use in addition to itself.
 const LAYERS: &[(&str, &[&str])] = &[
-    ("words", &[]),
-    ("zab", &["words"]),
-    ("replica", &["words", "zab"]),
-    ("store", &["words", "zab", "replica"]),
-    ("service", &["words", "zab", "replica", "store"]),
-    ("client", &["words", "store"]),
+    ("types", &[]),
+    ("zab", &["types"]),
+    ("replica", &["types", "zab"]),
+    ("store", &["types", "zab", "replica"]),
+    ("service", &["types", "zab", "replica", "store"]),
+    ("client", &["types", "store"]),
 ];
 /// The module of planted bugs, which every layer may use. Only test builds contain it.
 const SHARED: &str = "mutants";

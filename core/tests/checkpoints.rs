@@ -4,26 +4,28 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use zabkeeper_core::replica::{App, ClientRequest, Input, Request};
 use zabkeeper_core::store::{Command, Path, Query, Tree};
-use zabkeeper_core::words::{Incarnation, Micros, NodeId, Now, Ticket};
-use zabkeeper_core::zab::{Identity, Member, Membership, Recovered};
+use zabkeeper_core::types::{Incarnation, Micros, NodeId, Now, RequestId};
+use zabkeeper_core::zab::{Identity, Member, Membership, RecoveredState};
 use zabkeeper_core::{Action, Config, Event, Outputs, Replica};
 
 /// Handles an input and all resulting disk writes. Returns the number of changes that the replica
 /// has read for a checkpoint, and true if the checkpoint is complete.
-fn give(replica: &mut Replica<Tree>, now: Now, input: Input<Query>) -> (usize, bool) {
+fn handle_input(replica: &mut Replica<Tree>, now: Now, input: Input<Query>) -> (usize, bool) {
     let mut out = Outputs::new();
     replica.handle(now, input, &mut out);
-    settle(replica, now, out)
+    complete_writes(replica, now, out)
 }
 
-fn settle(replica: &mut Replica<Tree>, now: Now, out: Outputs<Tree>) -> (usize, bool) {
-    let done = out.actions.into_iter().map(|action| match action {
-        Action::Persist { id, .. } => give(replica, now, Input::Event(Event::Persisted(id))),
+fn complete_writes(replica: &mut Replica<Tree>, now: Now, out: Outputs<Tree>) -> (usize, bool) {
+    let results = out.actions.into_iter().map(|action| match action {
+        Action::Persist { id, .. } => {
+            handle_input(replica, now, Input::Event(Event::Persisted(id)))
+        }
         Action::CheckpointPart { changes, .. } => (changes.len(), false),
         Action::Checkpoint(checkpoint) => (checkpoint.changes.len(), true),
         _ => (0, false),
     });
-    done.fold((0, false), |all, one| (all.0 + one.0, all.1 || one.1))
+    results.fold((0, false), |total, result| (total.0 + result.0, total.1 || result.1))
 }
 
 #[test]
@@ -35,12 +37,12 @@ fn a_paused_checkpoint_continues_after_the_pause() {
         Identity { list: membership.list_digest(), node, incarnation: Incarnation::new(7) };
     let mut config = Config::new(node);
     (config.limits.checkpoint_entries, config.limits.checkpoint_part) = (20, 2);
-    let (disk, mut now) = (Recovered::fresh(identity, membership), Now::default());
+    let (disk, mut now) = (RecoveredState::fresh(identity, membership), Now::default());
     let (mut replica, out) = Replica::restore(config, disk, Tree::empty(), 1, now).unwrap();
-    settle(&mut replica, now, out);
+    complete_writes(&mut replica, now, out);
     while !replica.node().is_serving() {
         now.at = replica.deadline().unwrap().max(now.at);
-        give(&mut replica, now, Input::Event(Event::Tick));
+        handle_input(&mut replica, now, Input::Event(Event::Tick));
     }
 
     replica.pause_checkpoints(true);
@@ -48,8 +50,8 @@ fn a_paused_checkpoint_continues_after_the_pause() {
         let path = Path::parse(&key.to_string()).unwrap();
         let request = Request::Write(Command::Set { path, value: vec![1].into() }.encode());
         let deadline = now.at.after(Micros::millis(1_000));
-        let requests = vec![ClientRequest { ticket: Ticket::new(key), deadline, request }];
-        assert_eq!(give(&mut replica, now, Input::Requests(requests)), (0, false));
+        let requests = vec![ClientRequest { ticket: RequestId::new(key), deadline, request }];
+        assert_eq!(handle_input(&mut replica, now, Input::Requests(requests)), (0, false));
     }
     assert!(replica.deadline().is_none_or(|at| at > now.at), "the runtime can sleep");
 
@@ -57,8 +59,8 @@ fn a_paused_checkpoint_continues_after_the_pause() {
     let (mut changes, mut complete) = (0, false);
     while !complete {
         assert!(replica.deadline().is_some_and(|at| at <= now.at));
-        let (more, last) = give(&mut replica, now, Input::Event(Event::Tick));
-        (changes, complete) = (changes + more, last);
+        let (new_changes, is_last) = handle_input(&mut replica, now, Input::Event(Event::Tick));
+        (changes, complete) = (changes + new_changes, is_last);
     }
     assert!(changes >= 10, "{changes}");
 }

@@ -2,26 +2,28 @@
 //! while its node leads, and the core reports a change before it answers any read that shows this
 //! change.
 
-mod rejoining;
+mod keepalive_rejoin;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use zabkeeper_core::replica::{App, ClientRequest, Input, LoadError, News, Request};
-use zabkeeper_core::words::{
-    ConnId, Digest, End, Incarnation, Instant, Micros, Moment, NodeId, Now, Payload, ReadLevel,
-    Revision, Ticket,
+use zabkeeper_core::replica::{App, ClientOutput, ClientRequest, Input, LoadError, Request};
+use zabkeeper_core::types::{
+    ConnId, Digest, EntryMeta, Incarnation, Instant, Micros, NodeId, Now, Payload, ReadLevel,
+    RequestId, RequestResult, Revision,
 };
-use zabkeeper_core::zab::{Change, Hearing, Identity, Item, Member, Membership, Recovered};
+use zabkeeper_core::zab::{
+    Identity, ItemChange, KeepaliveGrace, Member, Membership, RecoveredState, SnapshotItem,
+};
 use zabkeeper_core::{Action, Config, Event, Outputs, Replica};
 
 /// Interval at which the application proposes commands while its node leads.
-const BEAT: Micros = Micros::millis(1_000);
+const PROPOSAL_INTERVAL: Micros = Micros::millis(1_000);
 
 /// An application whose state is the list of all executed commands.
 #[derive(Clone, Debug, Default, PartialEq)]
-struct Beats(Vec<Payload>);
+struct HeartbeatApp(Vec<Payload>);
 
-impl App for Beats {
+impl App for HeartbeatApp {
     type Query = ();
     type Answer = usize;
     type Effect = usize;
@@ -38,7 +40,7 @@ impl App for Beats {
         true
     }
 
-    fn apply(&mut self, _: Moment, command: &Payload) -> usize {
+    fn apply(&mut self, _: EntryMeta, command: &Payload) -> usize {
         self.0.push(command.clone());
         self.0.len()
     }
@@ -49,17 +51,17 @@ impl App for Beats {
 
     fn reign(
         &self,
-        due: &mut Option<Instant>,
+        next_proposal_at: &mut Option<Instant>,
         (): &mut (),
         now: Now,
-        _: Hearing,
+        _: KeepaliveGrace,
     ) -> (Vec<Payload>, Option<Instant>) {
-        let at = *due.get_or_insert(now.at.after(BEAT));
+        let at = *next_proposal_at.get_or_insert(now.at.after(PROPOSAL_INTERVAL));
         if now.at < at {
             return (Vec::new(), Some(at));
         }
-        *due = Some(now.at.after(BEAT));
-        (vec![b"beat".as_slice().into()], *due)
+        *next_proposal_at = Some(now.at.after(PROPOSAL_INTERVAL));
+        (vec![b"beat".as_slice().into()], *next_proposal_at)
     }
 
     fn delays_reads(&self, command: &[u8]) -> bool {
@@ -80,13 +82,13 @@ impl App for Beats {
 
     fn begin_changes(&mut self) {}
 
-    fn read_changes(&mut self, _: usize) -> (Vec<Change>, bool) {
+    fn read_changes(&mut self, _: usize) -> (Vec<ItemChange>, bool) {
         (Vec::new(), true)
     }
 
     fn open_snapshot(&mut self, _: ConnId) {}
 
-    fn read_snapshot(&mut self, _: ConnId, _: usize) -> (Vec<Item>, bool) {
+    fn read_snapshot(&mut self, _: ConnId, _: usize) -> (Vec<SnapshotItem>, bool) {
         (Vec::new(), true)
     }
 
@@ -102,13 +104,13 @@ impl App for Beats {
 }
 
 /// The only running node of an ensemble. Its disk completes writes immediately.
-struct Alone {
-    replica: Replica<Beats>,
-    out: Outputs<Beats>,
+struct SingleNode {
+    replica: Replica<HeartbeatApp>,
+    out: Outputs<HeartbeatApp>,
     now: Now,
 }
 
-impl Alone {
+impl SingleNode {
     fn start(nodes: u32) -> Self {
         let member = |id| {
             let addr = format!("host{id}:1");
@@ -117,41 +119,41 @@ impl Alone {
         };
         let members: BTreeMap<_, _> = (1..=nodes).map(member).collect();
         let membership = Arc::new(Membership::initial(members));
-        let (list, node) = (membership.list_digest(), NodeId::new(1));
-        let identity = Identity { list, node, incarnation: Incarnation::new(7) };
-        let disk = Recovered::fresh(identity, membership);
+        let (list_digest, node) = (membership.list_digest(), NodeId::new(1));
+        let identity = Identity { list: list_digest, node, incarnation: Incarnation::new(7) };
+        let disk = RecoveredState::fresh(identity, membership);
         let now = Now::default();
         let (replica, out) =
-            Replica::restore(Config::new(node), disk, Beats::empty(), 1, now).unwrap();
-        let mut alone = Self { replica, out, now };
-        alone.settle();
-        alone
+            Replica::restore(Config::new(node), disk, HeartbeatApp::empty(), 1, now).unwrap();
+        let mut harness = Self { replica, out, now };
+        harness.complete_writes();
+        harness
     }
 
-    fn give(&mut self, input: Input<()>) {
+    fn handle_input(&mut self, input: Input<()>) {
         self.replica.handle(self.now, input, &mut self.out);
-        self.settle();
+        self.complete_writes();
     }
 
-    fn settle(&mut self) {
-        let mut done = VecDeque::new();
+    fn complete_writes(&mut self) {
+        let mut pending_writes = VecDeque::new();
         loop {
             for action in std::mem::take(&mut self.out.actions) {
                 if let Action::Persist { id, .. } = action {
-                    done.push_back(id);
+                    pending_writes.push_back(id);
                 }
             }
-            let Some(id) = done.pop_front() else { return };
+            let Some(id) = pending_writes.pop_front() else { return };
             self.replica.handle(self.now, Input::Event(Event::Persisted(id)), &mut self.out);
         }
     }
 
-    /// Advances the clock by `span`, and sends the node a tick at each of its deadlines.
-    fn pass(&mut self, span: Micros) {
-        let end = self.now.at.after(span);
+    /// Advances the clock by `duration`, and sends the node a tick at each of its deadlines.
+    fn advance(&mut self, duration: Micros) {
+        let end = self.now.at.after(duration);
         while let Some(at) = self.replica.deadline().filter(|at| *at <= end) {
             self.now.at = self.now.at.max(at);
-            self.give(Input::Event(Event::Tick));
+            self.handle_input(Input::Event(Event::Tick));
         }
         self.now.at = end;
     }
@@ -159,57 +161,60 @@ impl Alone {
 
 #[test]
 fn the_application_can_propose_commands_while_its_node_leads() {
-    let mut alone = Alone::start(1);
-    alone.pass(Micros::millis(3_500));
-    assert_eq!(alone.replica.app().0.len(), 3);
+    let mut node = SingleNode::start(1);
+    node.advance(Micros::millis(3_500));
+    assert_eq!(node.replica.app().0.len(), 3);
 }
 
 #[test]
-fn an_application_whose_node_does_not_lead_is_not_asked() {
-    let mut alone = Alone::start(3);
-    alone.pass(Micros::millis(3_500));
-    assert_eq!(alone.replica.app().0.len(), 0);
+fn leader_hook_does_not_run_on_a_non_leader() {
+    let mut node = SingleNode::start(3);
+    node.advance(Micros::millis(3_500));
+    assert_eq!(node.replica.app().0.len(), 0);
 }
 
 #[test]
 fn a_read_waits_for_a_command_that_the_application_has_proposed() {
-    let mut alone = Alone::start(1);
-    alone.pass(Micros::millis(900));
-    alone.out.news.clear();
-    alone.now.at = alone.now.at.after(Micros::millis(200));
+    let mut node = SingleNode::start(1);
+    node.advance(Micros::millis(900));
+    node.out.news.clear();
+    node.now.at = node.now.at.after(Micros::millis(200));
     // The disk does not complete the write of the proposed command yet.
-    alone.replica.handle(alone.now, Input::Event(Event::Tick), &mut alone.out);
+    node.replica.handle(node.now, Input::Event(Event::Tick), &mut node.out);
     let request = Request::Read { query: (), level: ReadLevel::Linearizable };
-    let deadline = alone.now.at.after(Micros::millis(1_000));
-    let read = ClientRequest { ticket: Ticket::new(1), deadline, request };
-    alone.replica.handle(alone.now, Input::Requests(vec![read]), &mut alone.out);
-    assert_eq!(alone.out.news, []);
-    alone.settle();
-    let revision = alone.replica.status().revision;
-    let done = News::Reply(Ticket::new(1), End::Done { revision, answer: 1 });
-    assert_eq!(alone.out.news.last(), Some(&done));
+    let deadline = node.now.at.after(Micros::millis(1_000));
+    let read = ClientRequest { ticket: RequestId::new(1), deadline, request };
+    node.replica.handle(node.now, Input::Requests(vec![read]), &mut node.out);
+    assert_eq!(node.out.news, []);
+    node.complete_writes();
+    let revision = node.replica.status().revision;
+    let done = ClientOutput::Reply(RequestId::new(1), RequestResult::Done { revision, answer: 1 });
+    assert_eq!(node.out.news.last(), Some(&done));
 }
 
 #[test]
 fn changes_are_reported_before_reads_that_show_them() {
-    let mut alone = Alone::start(1);
-    alone.out.news.clear();
-    let request = |ticket, request| ClientRequest {
-        ticket: Ticket::new(ticket),
+    let mut node = SingleNode::start(1);
+    node.out.news.clear();
+    let request = |request_id, request| ClientRequest {
+        ticket: RequestId::new(request_id),
         deadline: Instant::from_micros(1_000_000),
         request,
     };
     let read = || Request::Read { query: (), level: ReadLevel::Linearizable };
-    alone.give(Input::Requests(vec![request(1, Request::Write(b"a".as_slice().into()))]));
-    alone.give(Input::Requests(vec![request(2, read())]));
-    alone.give(Input::Requests(vec![request(3, Request::Write(b"b".as_slice().into()))]));
-    let done = |ticket, revision, answer| {
-        News::Reply(Ticket::new(ticket), End::Done { revision: Revision::new(revision), answer })
+    node.handle_input(Input::Requests(vec![request(1, Request::Write(b"a".as_slice().into()))]));
+    node.handle_input(Input::Requests(vec![request(2, read())]));
+    node.handle_input(Input::Requests(vec![request(3, Request::Write(b"b".as_slice().into()))]));
+    let done = |request_id, revision, answer| {
+        ClientOutput::Reply(
+            RequestId::new(request_id),
+            RequestResult::Done { revision: Revision::new(revision), answer },
+        )
     };
-    let applied = |revision, at| News::Applied(Revision::new(revision), at..at + 1);
-    let first = alone.replica.status().revision.get() - 1;
+    let applied = |revision, at| ClientOutput::Applied(Revision::new(revision), at..at + 1);
+    let first = node.replica.status().revision.get() - 1;
     assert_eq!(
-        alone.out.news,
+        node.out.news,
         [
             applied(first, 0),
             done(1, first, 1),
@@ -218,5 +223,5 @@ fn changes_are_reported_before_reads_that_show_them() {
             done(3, first + 1, 2),
         ]
     );
-    assert_eq!(alone.out.effects, [1, 2]);
+    assert_eq!(node.out.effects, [1, 2]);
 }

@@ -22,7 +22,7 @@ const PHRASES: [&str; 10] = [
 const LEFT: [(&str, usize); 12] = [
     ("cli/src", 0),
     ("client/src", 0),
-    ("core/src/words", 0),
+    ("core/src/types", 0),
     ("core/src/zab", 0),
     ("core/src/replica", 0),
     ("core/src/store", 0),

@@ -3,15 +3,15 @@
 
 /// Remaining bytes of the input.
 #[derive(Clone, Debug)]
-pub(crate) struct Input<'a>(pub(crate) &'a [u8]);
+pub(crate) struct FuzzInput<'a>(pub(crate) &'a [u8]);
 
-impl Input<'_> {
+impl FuzzInput<'_> {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Returns the next byte, or 0 at the end of the input.
-    pub(crate) fn byte(&mut self) -> u8 {
+    pub(crate) fn next_byte(&mut self) -> u8 {
         match self.0.split_first() {
             Some((first, rest)) => {
                 self.0 = rest;
@@ -22,26 +22,26 @@ impl Input<'_> {
     }
 
     /// Returns a number below `bound`, which must be from 1 to 256.
-    pub(crate) fn below(&mut self, bound: usize) -> usize {
-        usize::from(self.byte()) % bound
+    pub(crate) fn next_below(&mut self, bound: usize) -> usize {
+        usize::from(self.next_byte()) % bound
     }
 
     /// Returns a number that is usually small, but can have any size.
-    pub(crate) fn number(&mut self) -> u64 {
-        match self.byte() {
-            255 => u64::MAX - u64::from(self.byte()),
-            254 => u64::from_le_bytes(std::array::from_fn(|_| self.byte())),
+    pub(crate) fn next_number(&mut self) -> u64 {
+        match self.next_byte() {
+            255 => u64::MAX - u64::from(self.next_byte()),
+            254 => u64::from_le_bytes(std::array::from_fn(|_| self.next_byte())),
             small => u64::from(small),
         }
     }
 
-    pub(crate) fn flag(&mut self) -> bool {
-        self.byte() % 2 == 1
+    pub(crate) fn next_bool(&mut self) -> bool {
+        self.next_byte() % 2 == 1
     }
 
     /// Returns the next bytes of the input. Their number, from 0 to 15, also comes from the input.
-    pub(crate) fn bytes(&mut self) -> Vec<u8> {
-        let length = self.below(16);
-        (0..length).map(|_| self.byte()).collect()
+    pub(crate) fn next_bytes(&mut self) -> Vec<u8> {
+        let length = self.next_below(16);
+        (0..length).map(|_| self.next_byte()).collect()
     }
 }

@@ -4,8 +4,8 @@
 //! Randomly changed inputs rarely have a valid checksum. So for many targets, the first byte
 //! decides whether the target adds a correct checksum to the other bytes.
 
-pub mod change;
 pub mod corpus;
 mod events;
 mod input;
+pub mod mutation;
 pub mod targets;

@@ -8,26 +8,26 @@ use std::fs;
 use std::sync::Arc;
 use zabkeeper_core::replica::App;
 use zabkeeper_core::store::{Command, Op, Path, Query, Tree};
-use zabkeeper_core::words::{
-    ClusterId, ConnId, Digest, End, Epoch, Incarnation, Life, Micros, NodeId, ReadLevel, Revision,
-    Rng, Round, Txid, Version, WallTime,
+use zabkeeper_core::types::{
+    BootToken, ClusterId, ConnId, Digest, Epoch, Incarnation, Micros, NodeId, ReadLevel,
+    RequestResult, Revision, Rng, Round, Txid, Version, WallTime,
 };
 use zabkeeper_core::zab::{
-    Base, Body, Candidate, Entry, EpochAck, Forwarded, Identity, Lives, Member, MemberKind,
-    Membership, Message, Origin, Position, Promise, Record, Rejection, SnapshotHead, Stamp, Stance,
-    Vote,
+    BootTokens, Candidate, Entry, EntryBody, EpochAck, EpochPromise, ForwardedWrite, Identity,
+    LogBase, Member, MemberKind, Membership, Message, PeerState, Position, Record, Rejection,
+    ReplayStamp, RequestOrigin, SnapshotHeader, Vote,
 };
-use zabkeeper_fuzz::change::mutated;
-use zabkeeper_fuzz::corpus::{folder, inputs};
+use zabkeeper_fuzz::corpus::{corpus_dir, load_inputs};
+use zabkeeper_fuzz::mutation::mutate_random_input;
 use zabkeeper_fuzz::targets::TARGETS;
 use zabkeeper_proto::client::{self, ClientReply, ClientRequest};
 use zabkeeper_proto::{Datagram, encode_datagram, peer, record};
-use zabkeeper_runtime_mio::storage::{self, Bootstrap, JournalOptions, Options};
+use zabkeeper_runtime_mio::storage::{self, BootstrapConfig, JournalOptions, Options};
 
 #[test]
-fn every_target_takes_its_whole_corpus() {
+fn every_target_passes_its_corpus() {
     for (name, target) in TARGETS {
-        let inputs = inputs(name);
+        let inputs = load_inputs(name);
         assert!(inputs.len() > 1, "{name} has a corpus");
         for (file, bytes) in inputs {
             println!("{name}/{file}");
@@ -37,52 +37,57 @@ fn every_target_takes_its_whole_corpus() {
 }
 
 #[test]
-fn what_the_encoders_make_is_in_the_corpus() {
-    for (target, made) in made() {
-        for (name, bytes) in made {
-            let file = folder(target).join(name);
+fn corpus_contains_current_encoder_output() {
+    for (target, seeds) in seed_corpus() {
+        for (name, bytes) in seeds {
+            let file = corpus_dir(target).join(name);
             if std::env::var_os("UPDATE").is_some() {
-                fs::create_dir_all(folder(target)).unwrap();
+                fs::create_dir_all(corpus_dir(target)).unwrap();
                 fs::write(&file, &bytes).unwrap();
             }
-            let kept = fs::read(&file).unwrap_or_default();
-            assert!(kept == bytes, "{} is not what the encoder makes: UPDATE=1", file.display());
+            let committed = fs::read(&file).unwrap_or_default();
+            assert!(
+                committed == bytes,
+                "{} is not what the encoder makes: UPDATE=1",
+                file.display()
+            );
         }
     }
 }
 
 #[test]
-fn event_sequences_reach_every_role_and_get_through_synchronisations() {
-    let inputs: Vec<Vec<u8>> = inputs("node_events").into_iter().map(|(_, bytes)| bytes).collect();
+fn event_fuzzing_reaches_every_role_and_completes_sync() {
+    let inputs: Vec<Vec<u8>> =
+        load_inputs("node_events").into_iter().map(|(_, bytes)| bytes).collect();
     let wanted = ["Elected", "EpochProposed", "Established", "Serving", "Halt"];
     let mut reached = BTreeMap::<String, usize>::new();
-    let often = |reached: &BTreeMap<String, usize>, name: &str| {
+    let is_frequent = |reached: &BTreeMap<String, usize>, name: &str| {
         reached.get(name).is_some_and(|count| *count > 20)
     };
     for seed in 0..30_000 {
-        if wanted.iter().all(|name| often(&reached, name)) {
+        if wanted.iter().all(|name| is_frequent(&reached, name)) {
             break;
         }
-        let input = mutated(&inputs, &mut SmallRng::seed_from_u64(seed));
-        for name in zabkeeper_fuzz::targets::reached(&input) {
+        let input = mutate_random_input(&inputs, &mut SmallRng::seed_from_u64(seed));
+        for name in zabkeeper_fuzz::targets::reached_transitions(&input) {
             *reached.entry(name).or_default() += 1;
         }
     }
     for name in wanted {
-        assert!(often(&reached, name), "{name}: {reached:?}");
+        assert!(is_frequent(&reached, name), "{name}: {reached:?}");
     }
 }
 
 #[test]
 fn the_corpus_is_small() {
-    let all = TARGETS.iter().flat_map(|(name, _)| inputs(name));
+    let all = TARGETS.iter().flat_map(|(name, _)| load_inputs(name));
     let size: usize = all.map(|(_, bytes)| bytes.len()).sum();
     assert!(size < 300_000, "{size} bytes");
 }
 
-type Made = Vec<(String, Vec<u8>)>;
+type SeedFiles = Vec<(String, Vec<u8>)>;
 
-fn made() -> BTreeMap<&'static str, Made> {
+fn seed_corpus() -> BTreeMap<&'static str, SeedFiles> {
     BTreeMap::from([
         ("datagrams", datagrams()),
         ("peer_frames", peer_frames()),
@@ -116,9 +121,9 @@ fn entries() -> Vec<Entry> {
     let mut entries: Vec<Entry> = Vec::new();
     for (counter, command) in (1..).zip(commands()) {
         let after = entries.last().map_or(Position::ZERO, Entry::position);
-        let origin = (counter % 2 == 0).then_some(Origin { boot: 3, seq: counter });
+        let origin = (counter % 2 == 0).then_some(RequestOrigin { boot: 3, seq: counter });
         let time = WallTime::from_millis(1_700_000_000_000 + counter);
-        let body = Body::Command(command.encode());
+        let body = EntryBody::Command(command.encode());
         entries.push(Entry::new(after, txid(1, counter), time, origin, body));
     }
     entries
@@ -139,56 +144,56 @@ fn commands() -> Vec<Command> {
 fn tree() -> Tree {
     let mut tree = Tree::empty();
     for entry in entries() {
-        let Body::Command(command) = &entry.body else { continue };
-        let _ = tree.apply(entry.position().moment(), command);
+        let EntryBody::Command(command) = &entry.body else { continue };
+        let _ = tree.apply(entry.position().meta(), command);
     }
     tree
 }
 
-fn named(kind: &str, all: Vec<Vec<u8>>) -> Made {
+fn number_files(kind: &str, all: Vec<Vec<u8>>) -> SeedFiles {
     let name = |number| format!("{kind}-{number:02}");
     all.into_iter().enumerate().map(|(number, bytes)| (name(number), bytes)).collect()
 }
 
-fn datagrams() -> Made {
-    let vote = |stance| Vote {
+fn datagrams() -> SeedFiles {
+    let vote = |peer_state| Vote {
         from: NodeId::new(2),
         cluster: Some(ClusterId::new(6)),
         list: membership().list_digest(),
         incarnation: Incarnation::new(77),
-        stance,
+        stance: peer_state,
         round: Round::new(3),
         candidate: Candidate { epoch: Epoch::new(4), txid: txid(4, 9), node: NodeId::new(2) },
         own: Candidate { epoch: Epoch::new(4), txid: txid(4, 9), node: NodeId::new(2) },
         abstains: false,
         hears: true,
         membership: txid(1, 1),
-        lives: Lives::first(Life::new(7)),
-        stamp: Stamp { boot: 7, seq: 1, asks: 8, answers: 9 },
+        lives: BootTokens::first(BootToken::new(7)),
+        stamp: ReplayStamp { boot: 7, seq: 1, asks: 8, answers: 9 },
     };
-    let reject = |why| Datagram::Rejected { from: NodeId::new(1), why, omitted: 0 };
+    let reject = |reason| Datagram::Rejected { from: NodeId::new(1), reason, omitted_members: 0 };
     let all = [
-        Datagram::Vote(vote(Stance::Looking)),
-        Datagram::Vote(vote(Stance::Following(Some(Epoch::new(4))))),
-        Datagram::Vote(vote(Stance::Leading(None))),
+        Datagram::Vote(vote(PeerState::Looking)),
+        Datagram::Vote(vote(PeerState::Following(Some(Epoch::new(4))))),
+        Datagram::Vote(vote(PeerState::Leading(None))),
         reject(Rejection::WrongCluster { members: membership() }),
         reject(Rejection::NotMember { version: txid(1, 1) }),
     ];
     let raw = all.iter().map(|datagram| [&[0][..], &encode_datagram(datagram)].concat());
     let bodies = all.iter().map(|datagram| [&[1][..], &encode_datagram(datagram)[10..]].concat());
-    [named("raw", raw.collect()), named("body", bodies.collect())].concat()
+    [number_files("raw", raw.collect()), number_files("body", bodies.collect())].concat()
 }
 
-fn peer_frames() -> Made {
+fn peer_frames() -> SeedFiles {
     let (epoch, end) = (Epoch::new(1), entries().last().unwrap().position());
     let at = entries()[2].position();
     let mut tree = tree();
     tree.open_snapshot(ConnId::new(1));
     let (items, last) = tree.read_snapshot(ConnId::new(1), 1000);
     let mut stream = Vec::new();
-    items.iter().for_each(|item| zabkeeper_core::zab::parts::put(item, &mut stream));
+    items.iter().for_each(|item| zabkeeper_core::zab::stream::encode_item(item, &mut stream));
     let digest = tree.digest();
-    let head = SnapshotHead { at, membership: membership(), digest, bytes: 700 };
+    let head = SnapshotHeader { at, membership: membership(), digest, bytes: 700 };
     let body = commands()[0].encode();
     let all = [
         Message::LeaderInfo {
@@ -217,7 +222,9 @@ fn peer_frames() -> Made {
         Message::Propose { epoch, entries: entries() },
         Message::Ack { epoch, upto: end.txid },
         Message::Ping { epoch, nonce: 300, commit: end.txid, full: true },
-        Message::Forward { requests: vec![Forwarded { origin: Origin { boot: 1, seq: 2 }, body }] },
+        Message::Forward {
+            requests: vec![ForwardedWrite { origin: RequestOrigin { boot: 1, seq: 2 }, body }],
+        },
         Message::ReadIndexAck { id: 7, index: end.txid },
     ];
     let mut raw = vec![Vec::new()];
@@ -230,10 +237,10 @@ fn peer_frames() -> Made {
         raw.push([&[0][..], &bytes].concat());
     }
     raw[0].insert(0, 0);
-    [named("raw", raw), named("body", bodies)].concat()
+    [number_files("raw", raw), number_files("body", bodies)].concat()
 }
 
-fn client_frames() -> Made {
+fn client_frames() -> SeedFiles {
     let path = Path::parse("a/b").unwrap();
     let list = Query::List {
         path: Path::root(),
@@ -253,48 +260,49 @@ fn client_frames() -> Made {
         bytes
     });
     let tree = tree();
-    let read = |query| End::Done { revision: Revision::new(6), answer: tree.query(&query) };
+    let read =
+        |query| RequestResult::Done { revision: Revision::new(6), answer: tree.query(&query) };
     let results = [
-        End::Unknown,
-        End::Invalid("the key is empty".into()),
+        RequestResult::Unknown,
+        RequestResult::Invalid("the key is empty".into()),
         read(Query::Get { path }),
         read(list),
     ];
-    let replies = results.into_iter().zip(1..).map(|(end, id)| {
+    let replies = results.into_iter().zip(1..).map(|(result, id)| {
         let mut bytes = Vec::new();
-        client::encode_reply(&ClientReply { id, end }, &mut bytes);
+        client::encode_reply(&ClientReply { id, result }, &mut bytes);
         bytes
     });
-    let both = |which: u8, frames: Vec<Vec<u8>>| -> Vec<Vec<u8>> {
-        let raw = frames.iter().map(|bytes| [&[which, 0][..], bytes].concat());
-        raw.chain(frames.iter().map(|b| [&[which, 1][..], &b[10..]].concat())).collect()
+    let raw_and_body_inputs = |mode: u8, frames: Vec<Vec<u8>>| -> Vec<Vec<u8>> {
+        let raw = frames.iter().map(|bytes| [&[mode, 0][..], bytes].concat());
+        raw.chain(frames.iter().map(|b| [&[mode, 1][..], &b[10..]].concat())).collect()
     };
-    let requests = named("request", both(0, requests.collect()));
-    [requests, named("reply", both(1, replies.collect()))].concat()
+    let requests = number_files("request", raw_and_body_inputs(0, requests.collect()));
+    [requests, number_files("reply", raw_and_body_inputs(1, replies.collect()))].concat()
 }
 
 fn records() -> Vec<Record> {
     let entries = entries();
-    let base = Base { at: entries[0].position(), membership: membership() };
+    let base = LogBase { at: entries[0].position(), membership: membership() };
     vec![
-        Record::Promise(Promise { epoch: Epoch::new(1), leader: NodeId::new(2) }),
+        Record::Promise(EpochPromise { epoch: Epoch::new(1), leader: NodeId::new(2) }),
         Record::Append { entries: entries.clone(), commit: txid(1, 1) },
         Record::Enter(Epoch::new(1)),
         Record::Truncate(entries[2].position()),
         Record::Prune(base.clone()),
         Record::Install { base, stage: 3, digest: Digest::new(9) },
         Record::Commit(txid(1, 1)),
-        Record::Begin(Lives::first(Life::new(7))),
+        Record::Begin(BootTokens::first(BootToken::new(7))),
     ]
 }
 
-fn journal_records() -> Made {
+fn journal_records() -> SeedFiles {
     let bytes = |record: &Record| {
         let mut bytes = Vec::new();
         record::encode(record, &mut bytes);
         bytes
     };
-    let framed = |bytes: &[u8]| {
+    let with_length = |bytes: &[u8]| {
         let length = u16::try_from(bytes.len()).unwrap().to_le_bytes();
         [&length[..], bytes].concat()
     };
@@ -304,36 +312,41 @@ fn journal_records() -> Made {
             node: NodeId::new(1),
             incarnation: Incarnation::new(5),
         },
-        initial: membership(),
+        initial_membership: membership(),
         promise: None,
-        current: Epoch::ZERO,
+        current_epoch: Epoch::ZERO,
         committed: Txid::ZERO,
-        lives: Lives::first(Life::new(7)),
-        entered: false,
-        base: Base { at: Position::ZERO, membership: membership() },
+        boot_tokens: BootTokens::first(BootToken::new(7)),
+        has_entered_epoch: false,
+        base: LogBase { at: Position::ZERO, membership: membership() },
         last: Position::ZERO,
     };
-    let mut start = Vec::new();
-    record::encode_head(&head, &mut start);
-    let start = framed(&start);
-    let all: Vec<u8> = records().iter().flat_map(|record| framed(&bytes(record))).collect();
-    let each = records();
-    let each = each.iter().map(|record| [&start[..], &framed(&bytes(record))].concat());
-    [named("all", vec![[&start[..], &all].concat()]), named("one", each.collect())].concat()
+    let mut head_bytes = Vec::new();
+    record::encode_head(&head, &mut head_bytes);
+    let head_bytes = with_length(&head_bytes);
+    let all: Vec<u8> = records().iter().flat_map(|record| with_length(&bytes(record))).collect();
+    let singles = records();
+    let singles =
+        singles.iter().map(|record| [&head_bytes[..], &with_length(&bytes(record))].concat());
+    [
+        number_files("all", vec![[&head_bytes[..], &all].concat()]),
+        number_files("one", singles.collect()),
+    ]
+    .concat()
 }
 
-fn journal_files() -> Made {
+fn journal_files() -> SeedFiles {
     let dir = tempfile::tempdir().unwrap();
     let options = Options { journal: JournalOptions { segment_bytes: 16 << 10 }, free_bytes: 0 };
-    let bootstrap = Bootstrap {
+    let bootstrap = BootstrapConfig {
         node: NodeId::new(1),
         membership: membership(),
         incarnation: Incarnation::new(5),
         secret: 6,
-        life: Life::new(7),
+        life: BootToken::new(7),
     };
     let mut files = Vec::new();
-    let newest = || {
+    let read_newest_segment = || {
         let files = fs::read_dir(dir.path()).unwrap().flatten();
         let names = files.filter_map(|file| file.file_name().into_string().ok());
         let last = names.filter(|name| name.starts_with("journal-")).max().unwrap();
@@ -342,18 +355,18 @@ fn journal_files() -> Made {
         bytes
     };
     let mut store = storage::open(dir.path(), &options, &bootstrap).unwrap().store;
-    files.push(newest());
+    files.push(read_newest_segment());
     for record in records().iter().take(5) {
         store.append(record).unwrap();
         store.flush().unwrap();
     }
-    files.push(newest());
+    files.push(read_newest_segment());
     store.close().unwrap();
-    files.push(newest());
-    named("file", files)
+    files.push(read_newest_segment());
+    number_files("file", files)
 }
 
-fn configuration() -> Made {
+fn configuration() -> SeedFiles {
     let server = |peers: &str| {
         format!(
             r#"{{"Host": {{"ElectionAddr": "localhost:5001", "MessageAddr": "localhost:5002",
@@ -368,37 +381,40 @@ fn configuration() -> Made {
         r#"{"Peer": [{"RequestAddr": "localhost:5003"}, {"RequestAddr": "[::1]:6003"}]}"#.into(),
         r#"{"Host": 7, "Peer": {}, "x": [null, true, 1e400, "\ud800"]}"#.into(),
     ];
-    named("file", texts.into_iter().map(String::into_bytes).collect())
+    number_files("file", texts.into_iter().map(String::into_bytes).collect())
 }
 
-fn part(bytes: &[u8]) -> Vec<u8> {
+fn length_prefixed(bytes: &[u8]) -> Vec<u8> {
     [&[u8::try_from(bytes.len()).unwrap()][..], bytes].concat()
 }
 
-fn snapshots() -> Made {
+fn snapshots() -> SeedFiles {
     let mut tree = tree();
     tree.open_snapshot(ConnId::new(1));
     let (items, _) = tree.read_snapshot(ConnId::new(1), 10_000);
-    let all: Vec<Vec<u8>> =
-        items.iter().map(|item| [part(&item.key), part(&item.value)].concat()).collect();
+    let all: Vec<Vec<u8>> = items
+        .iter()
+        .map(|item| [length_prefixed(&item.key), length_prefixed(&item.value)].concat())
+        .collect();
     let mut backwards = all.clone();
     backwards.reverse();
-    named("tree", vec![all.concat(), backwards.concat(), all[1..].concat()])
+    number_files("tree", vec![all.concat(), backwards.concat(), all[1..].concat()])
 }
 
-fn tree_commands() -> Made {
-    let all: Vec<Vec<u8>> = commands().iter().map(|command| part(&command.encode())).collect();
+fn tree_commands() -> SeedFiles {
+    let all: Vec<Vec<u8>> =
+        commands().iter().map(|command| length_prefixed(&command.encode())).collect();
     let mut inputs = all.clone();
     inputs.push(all.concat());
-    named("commands", inputs)
+    number_files("commands", inputs)
 }
 
 /// Creates random inputs for the target `node_events`, which derives its events from the input.
-fn node_events() -> Made {
+fn node_events() -> SeedFiles {
     let mut rng = Rng::new(1);
     let inputs = (0..24).map(|number| {
         let length = 100 << (number % 5);
         (0..length).map(|_| rng.next_u64() as u8).collect()
     });
-    named("random", inputs.collect())
+    number_files("random", inputs.collect())
 }

@@ -1,28 +1,28 @@
 //! One connection of the load generator.
 
-use crate::driver::{Broken, Driver, Fate, Op, Said};
+use crate::driver::{ConnError, Driver, Op, RequestOutcome, ServerMessage};
 use mio::net::TcpStream;
 use std::io::{self, ErrorKind, Read, Write};
 
 /// An unanswered request. Times are in microseconds since the start of the generator.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sent {
+pub(crate) struct InFlightRequest {
     pub(crate) op: Op,
     pub(crate) key: u32,
     /// The time at which the request was due. The latency is measured from this time.
-    pub(crate) due: u64,
+    pub(crate) scheduled_at: u64,
     /// The time at which the request was sent.
-    pub(crate) at: u64,
+    pub(crate) sent_at: u64,
 }
 
 /// The phase that a connection has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum State {
+pub(crate) enum ConnState {
     Closed,
     /// The socket is connecting.
-    Opening,
+    Connecting,
     /// TCP is connected, but the server is not ready for requests yet.
-    Greeting,
+    Handshaking,
     /// The server accepts requests.
     Open,
 }
@@ -33,75 +33,75 @@ pub(crate) struct Conn<D> {
     /// Index of the server's address in the list of endpoints.
     pub(crate) endpoint: usize,
     stream: Option<TcpStream>,
-    pub(crate) state: State,
+    pub(crate) state: ConnState,
     driver: D,
     /// The time at which the connection was last opened, in microseconds since the start of the
     /// generator.
     opened_at: u64,
     /// One slot for each simultaneous request. A slot contains its request until the answer
     /// arrives.
-    asked: Vec<Option<Sent>>,
+    in_flight: Vec<Option<InFlightRequest>>,
     /// Slots without a request.
-    free: Vec<u32>,
+    free_slots: Vec<u32>,
     /// Number of free slots that cannot be used until the server's flow control allows more
     /// requests.
-    pub(crate) held: usize,
-    /// Encoded data to send. The socket has already accepted the first `written` bytes.
+    pub(crate) blocked_slots: usize,
+    /// Encoded data to send. The socket has already accepted the first `written_len` bytes.
     outgoing: Vec<u8>,
-    written: usize,
+    written_len: usize,
     /// The first part of an answer that has not arrived completely.
     incoming: Vec<u8>,
     /// True if the connection is in the engine's list of connections with data to write.
-    pub(crate) dirty: bool,
+    pub(crate) is_dirty: bool,
 }
 
 impl<D: Driver> Conn<D> {
-    /// Creates a closed connection for up to `outstanding` simultaneous requests.
-    pub(crate) fn new(endpoint: usize, outstanding: u32, driver: D) -> Self {
-        let slots = usize::try_from(outstanding).unwrap_or(usize::MAX);
+    /// Creates a closed connection for up to `max_in_flight` simultaneous requests.
+    pub(crate) fn received(endpoint: usize, max_in_flight: u32, driver: D) -> Self {
+        let slot_count = usize::try_from(max_in_flight).unwrap_or(usize::MAX);
         Self {
             endpoint,
             stream: None,
-            state: State::Closed,
+            state: ConnState::Closed,
             driver,
             opened_at: 0,
-            asked: vec![None; slots],
-            free: (0..outstanding).rev().collect(),
-            held: 0,
+            in_flight: vec![None; slot_count],
+            free_slots: (0..max_in_flight).rev().collect(),
+            blocked_slots: 0,
             outgoing: Vec::new(),
-            written: 0,
+            written_len: 0,
             incoming: Vec::new(),
-            dirty: false,
+            is_dirty: false,
         }
     }
 
     /// Starts to use a socket that is still connecting.
     pub(crate) fn open(&mut self, stream: TcpStream, driver: D, now: u64) {
         self.stream = Some(stream);
-        self.state = State::Opening;
+        self.state = ConnState::Connecting;
         self.driver = driver;
         self.opened_at = now;
     }
 
-    /// Closes the connection. Calls `lost` for each request without an answer.
-    pub(crate) fn close(&mut self, mut lost: impl FnMut(Sent)) {
+    /// Closes the connection. Calls `on_lost` for each request without an answer.
+    pub(crate) fn close(&mut self, mut on_lost: impl FnMut(InFlightRequest)) {
         self.stream = None;
-        self.state = State::Closed;
-        self.held = 0;
+        self.state = ConnState::Closed;
+        self.blocked_slots = 0;
         self.outgoing.clear();
-        self.written = 0;
+        self.written_len = 0;
         self.incoming.clear();
-        for (slot, asked) in (0..).zip(&mut self.asked) {
-            if let Some(sent) = asked.take() {
-                self.free.push(slot);
-                lost(sent);
+        for (slot, entry) in (0..).zip(&mut self.in_flight) {
+            if let Some(request) = entry.take() {
+                self.free_slots.push(slot);
+                on_lost(request);
             }
         }
     }
 
     /// Handles an event of a connecting socket. Returns true if the socket is connected, and false
     /// if it is still connecting.
-    pub(crate) fn opened(&mut self) -> io::Result<bool> {
+    pub(crate) fn finish_connect(&mut self) -> io::Result<bool> {
         let Some(stream) = &self.stream else {
             return Ok(false);
         };
@@ -111,8 +111,8 @@ impl<D: Driver> Conn<D> {
         match stream.peer_addr() {
             Ok(_) => {
                 stream.set_nodelay(true)?;
-                let ready = self.driver.hello(&mut self.outgoing);
-                self.state = if ready { State::Open } else { State::Greeting };
+                let is_ready = self.driver.start_handshake(&mut self.outgoing);
+                self.state = if is_ready { ConnState::Open } else { ConnState::Handshaking };
                 Ok(true)
             }
             Err(error) if error.kind() == ErrorKind::NotConnected => Ok(false),
@@ -121,46 +121,46 @@ impl<D: Driver> Conn<D> {
     }
 
     /// True if the server accepts requests and there is a free slot.
-    pub(crate) fn has_slot(&self) -> bool {
-        self.state == State::Open && !self.free.is_empty()
+    pub(crate) fn has_free_slot(&self) -> bool {
+        self.state == ConnState::Open && !self.free_slots.is_empty()
     }
 
     /// True if the server's flow control allows a request.
-    pub(crate) fn has_room(&self) -> bool {
-        self.driver.has_room()
+    pub(crate) fn has_send_window(&self) -> bool {
+        self.driver.has_send_window()
     }
 
     /// True if there is data to write.
-    pub(crate) fn has_more(&self) -> bool {
+    pub(crate) fn has_outgoing_data(&self) -> bool {
         !self.outgoing.is_empty()
     }
 
     /// Encodes a request, if there is a free slot for it.
-    pub(crate) fn ask(&mut self, sent: Sent) {
-        if let Some(slot) = self.free.pop()
-            && let Some(place) = self.asked.get_mut(usize::try_from(slot).unwrap_or(usize::MAX))
+    pub(crate) fn queue_request(&mut self, request: InFlightRequest) {
+        if let Some(slot) = self.free_slots.pop()
+            && let Some(entry) = self.in_flight.get_mut(usize::try_from(slot).unwrap_or(usize::MAX))
         {
-            self.driver.request(slot, sent.op, sent.key, &mut self.outgoing);
-            *place = Some(sent);
+            self.driver.encode_request(slot, request.op, request.key, &mut self.outgoing);
+            *entry = Some(request);
         }
     }
 
     /// The time since which the client has been waiting for the server. If the connection is not
     /// ready for requests, this is the time at which it was opened. Otherwise, it is the time at
     /// which the oldest unanswered request was sent.
-    pub(crate) fn owes_since(&self) -> Option<u64> {
+    pub(crate) fn waiting_since(&self) -> Option<u64> {
         match self.state {
-            State::Closed => None,
-            State::Opening | State::Greeting => Some(self.opened_at),
-            State::Open => self.asked.iter().flatten().map(|sent| sent.at).min(),
+            ConnState::Closed => None,
+            ConnState::Connecting | ConnState::Handshaking => Some(self.opened_at),
+            ConnState::Open => self.in_flight.iter().flatten().map(|request| request.sent_at).min(),
         }
     }
 
     /// Asks the server to discard the state that it keeps for this client. The request is lost if
     /// the socket does not accept it immediately.
-    pub(crate) fn bye(&mut self) {
-        if self.state == State::Open {
-            self.driver.bye(&mut self.outgoing);
+    pub(crate) fn send_goodbye(&mut self) {
+        if self.state == ConnState::Open {
+            self.driver.encode_goodbye(&mut self.outgoing);
             // Ignore errors: if the connection is lost, the server discards the state after a
             // timeout.
             let _ = self.flush();
@@ -172,66 +172,70 @@ impl<D: Driver> Conn<D> {
         let Some(stream) = &mut self.stream else {
             return Ok(());
         };
-        while let Some(rest) = self.outgoing.get(self.written..)
+        while let Some(rest) = self.outgoing.get(self.written_len..)
             && !rest.is_empty()
         {
             match stream.write(rest) {
-                Ok(n) => self.written += n,
+                Ok(n) => self.written_len += n,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
         }
         self.outgoing.clear();
-        self.written = 0;
+        self.written_len = 0;
         Ok(())
     }
 
-    /// Reads everything that is available, and calls `answer` for each answer. The content of
+    /// Reads everything that is available, and calls `on_reply` for each answer. The content of
     /// `scratch` is overwritten.
     pub(crate) fn read(
         &mut self,
         scratch: &mut [u8],
-        mut answer: impl FnMut(Sent, Fate),
-    ) -> Result<(), Broken> {
+        mut on_reply: impl FnMut(InFlightRequest, RequestOutcome),
+    ) -> Result<(), ConnError> {
         loop {
             let Some(stream) = &mut self.stream else {
                 return Ok(());
             };
-            let got = match stream.read(scratch) {
+            let len = match stream.read(scratch) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-                Ok(0) | Err(_) => return Err(Broken::Ended),
-                Ok(got) => got,
+                Ok(0) | Err(_) => return Err(ConnError::Closed),
+                Ok(len) => len,
             };
-            let new = scratch.get(..got).unwrap_or_default();
+            let received = scratch.get(..len).unwrap_or_default();
             if self.incoming.is_empty() {
-                let used = self.take(new, &mut answer)?;
-                self.incoming.extend_from_slice(new.get(used..).unwrap_or_default());
+                let consumed = self.process_messages(received, &mut on_reply)?;
+                self.incoming.extend_from_slice(received.get(consumed..).unwrap_or_default());
             } else {
                 let mut incoming = std::mem::take(&mut self.incoming);
-                incoming.extend_from_slice(new);
-                let used = self.take(&incoming, &mut answer)?;
-                incoming.drain(..used);
+                incoming.extend_from_slice(received);
+                let consumed = self.process_messages(&incoming, &mut on_reply)?;
+                incoming.drain(..consumed);
                 self.incoming = incoming;
             }
             // A short read means that the socket is empty, as epoll(7) guarantees for streams.
-            if got < scratch.len() {
+            if len < scratch.len() {
                 return Ok(());
             }
         }
     }
 
     /// Processes the complete messages at the start of `bytes`. Returns their total size in bytes.
-    fn take(&mut self, bytes: &[u8], answer: &mut impl FnMut(Sent, Fate)) -> Result<usize, Broken> {
-        let Self { driver, outgoing, asked, free, state, .. } = self;
-        driver.receive(bytes, outgoing, &mut |said| match said {
-            Said::Ready => *state = State::Open,
-            Said::Answer(slot, fate) => {
-                let place = asked.get_mut(usize::try_from(slot).unwrap_or(usize::MAX));
-                if let Some(sent) = place.and_then(Option::take) {
-                    free.push(slot);
-                    answer(sent, fate);
+    fn process_messages(
+        &mut self,
+        bytes: &[u8],
+        on_reply: &mut impl FnMut(InFlightRequest, RequestOutcome),
+    ) -> Result<usize, ConnError> {
+        let Self { driver, outgoing, in_flight, free_slots, state, .. } = self;
+        driver.receive(bytes, outgoing, &mut |message| match message {
+            ServerMessage::Ready => *state = ConnState::Open,
+            ServerMessage::Reply(slot, outcome) => {
+                let entry = in_flight.get_mut(usize::try_from(slot).unwrap_or(usize::MAX));
+                if let Some(request) = entry.and_then(Option::take) {
+                    free_slots.push(slot);
+                    on_reply(request, outcome);
                 }
             }
         })

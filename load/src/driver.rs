@@ -13,9 +13,9 @@ pub enum Op {
 
 /// The result of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum RequestOutcome {
     /// The request succeeded. If it was a read, it returned the value.
-    Good,
+    Success,
     /// The request was not executed: there is no leader, or the node is busy or stopping.
     Refused,
     /// The node does not know whether the request was executed.
@@ -32,78 +32,78 @@ pub enum Fate {
 
 /// A message from the server, as the driver has understood it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum ServerMessage {
     /// The server is ready for requests on this connection.
     Ready,
     /// The request in this slot was answered.
-    Answer(u32, Fate),
+    Reply(u32, RequestOutcome),
 }
 
 /// The reason why a connection can no longer be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Broken {
+pub enum ConnError {
     /// The server closed or rejected the connection. The engine then connects to the next server.
-    Ended,
+    Closed,
     /// The server has sent data that does not match the driver's protocol. The text describes the
     /// problem. The load then ends with an error.
-    Nonsense(String),
+    ProtocolViolation(String),
 }
 
 /// The client's side of the protocol on one connection, without the socket. Its methods append
 /// outgoing data to `out`. Each connection has its own clone of the driver.
 pub trait Driver: Clone {
     /// Sends the first data on a connection. Returns true if requests can follow immediately, and
-    /// false if they must wait for [`Said::Ready`].
-    fn hello(&mut self, _out: &mut Vec<u8>) -> bool {
+    /// false if they must wait for [`ServerMessage::Ready`].
+    fn start_handshake(&mut self, _out: &mut Vec<u8>) -> bool {
         true
     }
 
     /// Sends a request. `slot` identifies the request until its answer arrives. Slots are numbered
     /// from 0, and no two unanswered requests have the same slot.
-    fn request(&mut self, slot: u32, op: Op, key: u32, out: &mut Vec<u8>);
+    fn encode_request(&mut self, slot: u32, op: Op, key: u32, out: &mut Vec<u8>);
 
-    /// Processes the complete messages at the start of `input`. Reports their meaning to `say`, and
+    /// Processes the complete messages at the start of `input`. Reports their meaning to `on_message`, and
     /// returns their total size in bytes.
     fn receive(
         &mut self,
         input: &[u8],
         out: &mut Vec<u8>,
-        say: &mut impl FnMut(Said),
-    ) -> Result<usize, Broken>;
+        on_message: &mut impl FnMut(ServerMessage),
+    ) -> Result<usize, ConnError>;
 
     /// True if the server's flow control allows another request now. If not, the engine calls this
     /// method again after it has received data.
-    fn has_room(&self) -> bool {
+    fn has_send_window(&self) -> bool {
         true
     }
 
     /// Asks the server to discard the state that it keeps for this client, such as a session.
-    fn bye(&mut self, _out: &mut Vec<u8>) {}
+    fn encode_goodbye(&mut self, _out: &mut Vec<u8>) {}
 }
 
 /// Creates a value of `len` bytes for the keys of a load. The value is incompressible, and the same
 /// in each run.
-pub fn value(len: u32) -> Vec<u8> {
-    let mut random = Random::new();
-    (0..len).map(|_| random.below(256).to_le_bytes()[0]).collect()
+pub fn generate_value(len: u32) -> Vec<u8> {
+    let mut rng = XorShiftRng::new();
+    (0..len).map(|_| rng.below(256).to_le_bytes()[0]).collect()
 }
 
 /// Generates the same random numbers in every run (xorshift*).
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Random(u64);
+pub(crate) struct XorShiftRng(u64);
 
-impl Random {
+impl XorShiftRng {
     pub(crate) fn new() -> Self {
         Self(0x9e37_79b9_7f4a_7c15)
     }
 
-    /// Returns a number below `end`, or 0 if `end` is 0.
-    pub(crate) fn below(&mut self, end: u32) -> u32 {
+    /// Returns a number below `bound`, or 0 if `bound` is 0.
+    pub(crate) fn below(&mut self, bound: u32) -> u32 {
         self.0 ^= self.0 >> 12;
         self.0 ^= self.0 << 25;
         self.0 ^= self.0 >> 27;
         let number = self.0.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 32;
-        // The result is below `end`, so it has at most 32 bits.
-        u32::try_from((number * u64::from(end)) >> 32).unwrap_or(0)
+        // The result is below `bound`, so it has at most 32 bits.
+        u32::try_from((number * u64::from(bound)) >> 32).unwrap_or(0)
     }
 }

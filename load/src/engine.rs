@@ -2,11 +2,11 @@
 //! to send a request.
 
 use crate::Error;
-use crate::conn::{Conn, Sent, State};
-use crate::driver::{Broken, Driver, Fate, Op, Random};
-use crate::pace::{Alarm, Pace};
-use crate::source::{Mix, Source};
-use crate::tally::Tally;
+use crate::conn::{Conn, ConnState, InFlightRequest};
+use crate::driver::{ConnError, Driver, Op, RequestOutcome, XorShiftRng};
+use crate::schedule::{PrecisionTimer, Schedule};
+use crate::stats::RequestStats;
+use crate::workload::{RequestMix, Workload};
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 use std::collections::VecDeque;
@@ -19,32 +19,32 @@ use std::time::{Duration, Instant};
 
 /// Pause in microseconds after a failed connection attempt, and after a request that was refused or
 /// has an unknown result.
-const PAUSE: u64 = 5_000;
+const RETRY_DELAY_MICROS: u64 = 5_000;
 /// Maximum interval at which the engine checks for missing answers and for a requested stop, in
 /// microseconds. The interval is shorter if the time limit for answers is short.
-const HEARTBEAT: u64 = 100_000;
+const MAX_CHECK_INTERVAL_MICROS: u64 = 100_000;
 /// Maximum number of bytes per read.
-const READ: usize = 256 << 10;
+const READ_CHUNK_BYTES: usize = 256 << 10;
 /// The token of the timer. The token of a connection is its index.
-const ALARM: Token = Token(usize::MAX);
+const TIMER_TOKEN: Token = Token(usize::MAX);
 
 /// The parameters of a workload.
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "the names describe the fields")]
-pub struct Plan {
+pub struct LoadPlan {
     /// The addresses of the nodes. The connections are distributed evenly among them.
     pub endpoints: Vec<SocketAddr>,
     pub connections: u32,
     /// Maximum number of unanswered requests on each connection.
-    pub outstanding: u32,
+    pub max_in_flight: u32,
     pub keys: u32,
     /// The share of writes, from 0 to 1. The rest are reads.
     pub write_share: f64,
     /// Time after which an unanswered request is treated as lost. Its connection is then closed,
     /// and the next endpoint is tried.
-    pub patience: Duration,
+    pub request_timeout: Duration,
     /// A flag that stops the load early when it is set to true.
-    pub stop: Arc<AtomicBool>,
+    pub stop_flag: Arc<AtomicBool>,
 }
 
 /// The load generator. Times are in microseconds since its start.
@@ -52,66 +52,71 @@ pub struct Plan {
 pub struct Engine<D: Driver> {
     poll: Poll,
     events: Events,
-    alarm: Alarm,
-    plan: Plan,
+    timer: PrecisionTimer,
+    plan: LoadPlan,
     /// The driver that each new connection clones.
     driver: D,
     conns: Vec<Conn<D>>,
-    mix: Mix,
-    source: Source,
-    pace: Pace,
+    request_mix: RequestMix,
+    workload: Workload,
+    schedule: Schedule,
     /// One entry for each free slot: the index of its connection. An entry may be outdated: skip it
     /// if the connection is closed or has no free slot.
-    free: VecDeque<usize>,
-    /// Like `free`, but for slots that pause because their last request was refused or has an
+    free_slots: VecDeque<usize>,
+    /// Like `free_slots`, but for slots that pause because their last request was refused or has an
     /// unknown result. Each entry also contains the time at which the pause ends.
-    later: VecDeque<(u64, usize)>,
+    paused_slots: VecDeque<(u64, usize)>,
     /// Connections to reopen, each with the time at which to do so.
-    redial: VecDeque<(u64, usize)>,
+    pending_reconnects: VecDeque<(u64, usize)>,
     /// Connections with data to write.
-    dirty: Vec<usize>,
+    dirty_conns: Vec<usize>,
     scratch: Box<[u8]>,
-    epoch: Instant,
-    patience: u64,
-    pub(crate) tally: Tally,
+    started_at: Instant,
+    request_timeout_micros: u64,
+    pub(crate) stats: RequestStats,
     /// True while latencies are measured. Errors are always counted.
-    pub(crate) measuring: bool,
+    pub(crate) is_measuring: bool,
     /// If this is set, the engine waits for the first acknowledgement of a write that was sent
     /// after this time.
-    watch_from: Option<u64>,
-    /// Arrival time of the first acknowledgement of a write that was sent after `watch_from`.
-    seen_at: Option<u64>,
+    failure_at: Option<u64>,
+    /// Arrival time of the first acknowledgement of a write that was sent after `failure_at`.
+    recovered_at: Option<u64>,
 }
 
 impl<D: Driver> Engine<D> {
     /// Creates a generator whose connections use `driver`.
-    pub fn new(plan: Plan, driver: D) -> Result<Self, Error> {
-        let poll = Poll::new().map_err(Error::Wait)?;
-        let alarm = Alarm::new(poll.registry(), ALARM).map_err(Error::Wait)?;
-        let turn = plan.endpoints.len().max(1);
+    pub fn new(plan: LoadPlan, driver: D) -> Result<Self, Error> {
+        let poll = Poll::new().map_err(Error::Poll)?;
+        let timer = PrecisionTimer::new(poll.registry(), TIMER_TOKEN).map_err(Error::Poll)?;
+        let endpoint_count = plan.endpoints.len().max(1);
         let count = usize::try_from(plan.connections).unwrap_or(usize::MAX);
-        let conn = |index| Conn::new(index % turn, plan.outstanding, driver.clone());
+        let conn =
+            |index| Conn::received(index % endpoint_count, plan.max_in_flight, driver.clone());
         let mut engine = Self {
             poll,
             events: Events::with_capacity(1024),
-            alarm,
+            timer,
             conns: (0..count).map(conn).collect(),
             driver,
-            mix: Mix { keys: plan.keys, write_share: plan.write_share, random: Random::new() },
-            source: Source::Nothing,
-            pace: Pace::Closed,
-            free: VecDeque::new(),
-            later: VecDeque::new(),
-            redial: VecDeque::new(),
-            dirty: Vec::new(),
-            scratch: vec![0; READ].into(),
-            epoch: Instant::now(),
-            patience: micros(plan.patience),
+            request_mix: RequestMix {
+                keys: plan.keys,
+                write_share: plan.write_share,
+                rng: XorShiftRng::new(),
+            },
+            workload: Workload::Idle,
+            schedule: Schedule::ClosedLoop,
+            free_slots: VecDeque::new(),
+            paused_slots: VecDeque::new(),
+            pending_reconnects: VecDeque::new(),
+            dirty_conns: Vec::new(),
+            scratch: vec![0; READ_CHUNK_BYTES].into(),
+            started_at: Instant::now(),
+            request_timeout_micros: to_micros(plan.request_timeout),
             plan,
-            tally: Tally::default(),
-            measuring: false,
-            watch_from: None,
-            seen_at: None,
+            stats: RequestStats::default(),
+            is_measuring: false,
+            failure_at: None,
+            recovered_at: None,
         };
         for index in 0..count {
             engine.dial(index);
@@ -121,7 +126,7 @@ impl<D: Driver> Engine<D> {
 
     /// Microseconds since the start of the generator.
     pub(crate) fn now(&self) -> u64 {
-        micros(self.epoch.elapsed())
+        to_micros(self.started_at.elapsed())
     }
 
     pub(crate) fn connections(&self) -> u32 {
@@ -129,102 +134,105 @@ impl<D: Driver> Engine<D> {
     }
 
     /// True if a stop was requested.
-    pub fn stopped(&self) -> bool {
-        self.plan.stop.load(Ordering::Relaxed)
+    pub fn is_stopped(&self) -> bool {
+        self.plan.stop_flag.load(Ordering::Relaxed)
     }
 
     /// Starts to send random requests. With a rate, sends this number of requests per second,
     /// regardless of the answers. Without a rate, sends the next request after each answer.
     pub fn start(&mut self, rate: Option<u32>) {
-        self.source = Source::Load;
-        self.pace = rate.map_or(Pace::Closed, |rate| Pace::open(self.now(), rate));
+        self.workload = Workload::Random;
+        self.schedule =
+            rate.map_or(Schedule::ClosedLoop, |rate| Schedule::open_loop(self.now(), rate));
     }
 
     /// Number of requests of an open loop that were due before `now`, but were not sent.
     pub(crate) fn backlog(&self, now: u64) -> u64 {
-        self.pace.backlog(now)
+        self.schedule.backlog(now)
     }
 
     /// Writes every key once.
-    pub fn fill(&mut self) -> Result<(), Error> {
-        self.source = Source::fill();
-        self.pace = Pace::Closed;
-        let (mut before, mut since) = (0, self.now());
-        while self.source.made() != Some(self.mix.keys) {
-            self.run_until(self.now() + HEARTBEAT)?;
-            let (now, made) = (self.now(), self.source.made().unwrap_or(0));
-            if made > before {
-                (before, since) = (made, now);
-            } else if self.stopped() {
+    pub fn create_keys(&mut self) -> Result<(), Error> {
+        self.workload = Workload::create_keys();
+        self.schedule = Schedule::ClosedLoop;
+        let (mut last_created, mut last_progress_at) = (0, self.now());
+        while self.workload.created_count() != Some(self.request_mix.keys) {
+            self.run_until(self.now() + MAX_CHECK_INTERVAL_MICROS)?;
+            let (now, created) = (self.now(), self.workload.created_count().unwrap_or(0));
+            if created > last_created {
+                (last_created, last_progress_at) = (created, now);
+            } else if self.is_stopped() {
                 return Err(Error::Stopped);
-            } else if now - since > self.patience {
-                let span = Duration::from_micros(now - since);
-                return Err(Error::Stuck(span, self.tally.errors));
+            } else if now - last_progress_at > self.request_timeout_micros {
+                let duration = Duration::from_micros(now - last_progress_at);
+                return Err(Error::NoProgress(duration, self.stats.errors));
             }
         }
         // Errors do not matter here, because failed requests were repeated until they succeeded.
-        self.tally.reset();
-        self.source = Source::Nothing;
+        self.stats.reset();
+        self.workload = Workload::Idle;
         Ok(())
     }
 
     /// Stops sending requests, and waits for the answers to all that were sent.
     pub(crate) fn drain(&mut self) -> Result<(), Error> {
-        self.source = Source::Nothing;
-        let waits = |conn: &Conn<D>| conn.state == State::Open && conn.owes_since().is_some();
-        while self.conns.iter().any(waits) && !self.stopped() {
+        self.workload = Workload::Idle;
+        let awaits_reply =
+            |conn: &Conn<D>| conn.state == ConnState::Open && conn.waiting_since().is_some();
+        while self.conns.iter().any(awaits_reply) && !self.is_stopped() {
             self.run_until(self.now() + 1_000)?;
         }
         Ok(())
     }
 
     /// Runs the load for this time.
-    pub fn run_for(&mut self, span: Duration) -> Result<(), Error> {
-        self.run_until(self.now() + micros(span))
+    pub fn run_for(&mut self, duration: Duration) -> Result<(), Error> {
+        self.run_until(self.now() + to_micros(duration))
     }
 
-    /// Calls `take_away` to cause a failure, and measures how long writes are interrupted. The
+    /// Calls `inject_failure` to cause a failure, and measures how long writes are interrupted. The
     /// interruption ends with the first acknowledgement of a write that was sent after the failure.
-    /// Returns `None` if no such acknowledgement arrives within `longest`, or if a stop is
+    /// Returns `None` if no such acknowledgement arrives within `timeout`, or if a stop is
     /// requested.
-    pub fn gap<E: From<Error>>(
+    pub fn measure_write_outage<E: From<Error>>(
         &mut self,
-        longest: Duration,
-        take_away: impl FnOnce() -> Result<(), E>,
+        timeout: Duration,
+        inject_failure: impl FnOnce() -> Result<(), E>,
     ) -> Result<Option<Duration>, E> {
-        self.seen_at = None;
-        let from = self.now();
-        take_away()?;
-        self.watch_from = Some(from);
-        let ran = self.run_until(from + micros(longest));
-        self.watch_from = None;
-        ran?;
-        Ok(self.seen_at.map(|seen| Duration::from_micros(seen - from)))
+        self.recovered_at = None;
+        let failure_at = self.now();
+        inject_failure()?;
+        self.failure_at = Some(failure_at);
+        let run_result = self.run_until(failure_at + to_micros(timeout));
+        self.failure_at = None;
+        run_result?;
+        Ok(self.recovered_at.map(|recovered_at| Duration::from_micros(recovered_at - failure_at)))
     }
 
-    /// Sends and receives until the given time. Returns earlier if `fill` has written all keys, if
-    /// the acknowledgement that `gap` waits for arrives, or if a stop is requested.
-    pub(crate) fn run_until(&mut self, until: u64) -> Result<(), Error> {
-        let mut heartbeat = 0;
+    /// Sends and receives until the given time. Returns earlier if `create_keys` has written all keys, if
+    /// the acknowledgement that `measure_write_outage` waits for arrives, or if a stop is requested.
+    pub(crate) fn run_until(&mut self, deadline: u64) -> Result<(), Error> {
+        let mut next_check_at = 0;
         loop {
             let now = self.now();
-            if now >= heartbeat {
-                heartbeat = now + HEARTBEAT.min(self.patience / 10);
-                self.look_for_lost(now);
+            if now >= next_check_at {
+                next_check_at =
+                    now + MAX_CHECK_INTERVAL_MICROS.min(self.request_timeout_micros / 10);
+                self.close_timed_out_conns(now);
             }
-            self.send(now);
+            self.queue_due_requests(now);
             self.flush()?;
-            let seen = self.watch_from.is_some() && self.seen_at.is_some();
-            let filled = self.source.made() == Some(self.mix.keys);
-            if now >= until || seen || filled || self.stopped() {
+            let has_recovered = self.failure_at.is_some() && self.recovered_at.is_some();
+            let has_all_keys = self.workload.created_count() == Some(self.request_mix.keys);
+            if now >= deadline || has_recovered || has_all_keys || self.is_stopped() {
                 return Ok(());
             }
-            self.wait(now, until.min(heartbeat)).map_err(Error::Wait)?;
+            self.wait_for_events(now, deadline.min(next_check_at)).map_err(Error::Poll)?;
             let events = std::mem::replace(&mut self.events, Events::with_capacity(0));
             for event in &events {
                 match event.token() {
-                    ALARM => self.alarm.rang(),
-                    Token(index) => self.progress(index)?,
+                    TIMER_TOKEN => self.timer.clear_expiration(),
+                    Token(index) => self.on_conn_event(index)?,
                 }
             }
             self.events = events;
@@ -232,19 +240,21 @@ impl<D: Driver> Engine<D> {
     }
 
     /// Waits until a socket has an event, or until a request or a reconnection is due. Returns at
-    /// `until` at the latest.
-    fn wait(&mut self, now: u64, until: u64) -> io::Result<()> {
-        let mut next = until;
-        for at in [self.later.front(), self.redial.front()].into_iter().flatten() {
-            next = next.min(at.0);
-        }
-        if let (Source::Load, Some(due), false) =
-            (&self.source, self.pace.next_due(), self.free.is_empty())
+    /// `deadline` at the latest.
+    fn wait_for_events(&mut self, now: u64, deadline: u64) -> io::Result<()> {
+        let mut wake_at = deadline;
+        for entry in
+            [self.paused_slots.front(), self.pending_reconnects.front()].into_iter().flatten()
         {
-            next = next.min(due);
-            self.alarm.set(due.saturating_sub(now))?;
+            wake_at = wake_at.min(entry.0);
         }
-        let timeout = Duration::from_micros(next.saturating_sub(now));
+        if let (Workload::Random, Some(scheduled_at), false) =
+            (&self.workload, self.schedule.next_due_at(), self.free_slots.is_empty())
+        {
+            wake_at = wake_at.min(scheduled_at);
+            self.timer.set(scheduled_at.saturating_sub(now))?;
+        }
+        let timeout = Duration::from_micros(wake_at.saturating_sub(now));
         match self.poll.poll(&mut self.events, Some(timeout)) {
             Err(error) if error.kind() == ErrorKind::Interrupted => Ok(()),
             result => result,
@@ -252,35 +262,35 @@ impl<D: Driver> Engine<D> {
     }
 
     /// Encodes all requests that are due, as long as there are free slots.
-    fn send(&mut self, now: u64) {
-        while let Some((_, index)) = self.redial.pop_front_if(|(at, _)| *at <= now) {
+    fn queue_due_requests(&mut self, now: u64) {
+        while let Some((_, index)) = self.pending_reconnects.pop_front_if(|(at, _)| *at <= now) {
             self.dial(index);
         }
-        while let Some((_, index)) = self.later.pop_front_if(|(at, _)| *at <= now) {
-            self.free.push_back(index);
+        while let Some((_, index)) = self.paused_slots.pop_front_if(|(at, _)| *at <= now) {
+            self.free_slots.push_back(index);
         }
-        while let Some(&index) = self.free.front() {
-            let Some(conn) = self.conns.get_mut(index).filter(|conn| conn.has_slot()) else {
-                self.free.pop_front();
+        while let Some(&index) = self.free_slots.front() {
+            let Some(conn) = self.conns.get_mut(index).filter(|conn| conn.has_free_slot()) else {
+                self.free_slots.pop_front();
                 continue;
             };
-            if !conn.has_room() {
-                conn.held += 1;
-                self.free.pop_front();
+            if !conn.has_send_window() {
+                conn.blocked_slots += 1;
+                self.free_slots.pop_front();
                 continue;
             }
-            let due = match self.source {
-                Source::Load => self.pace.take(now),
-                Source::Fill { .. } | Source::Nothing => Some(now),
+            let scheduled_at = match self.workload {
+                Workload::Random => self.schedule.take_due(now),
+                Workload::CreateKeys { .. } | Workload::Idle => Some(now),
             };
-            let Some(due) = due else {
+            let Some(scheduled_at) = scheduled_at else {
                 return;
             };
-            let Some((op, key)) = self.source.next(&mut self.mix) else {
+            let Some((op, key)) = self.workload.next_request(&mut self.request_mix) else {
                 return;
             };
-            self.free.pop_front();
-            conn.ask(Sent { op, key, due, at: now });
+            self.free_slots.pop_front();
+            conn.queue_request(InFlightRequest { op, key, scheduled_at, sent_at: now });
             self.mark_dirty(index);
         }
     }
@@ -288,20 +298,20 @@ impl<D: Driver> Engine<D> {
     /// Adds a connection to the list of connections with data to write.
     fn mark_dirty(&mut self, index: usize) {
         if let Some(conn) = self.conns.get_mut(index)
-            && !conn.dirty
+            && !conn.is_dirty
         {
-            conn.dirty = true;
-            self.dirty.push(index);
+            conn.is_dirty = true;
+            self.dirty_conns.push(index);
         }
     }
 
     /// Writes all encoded data, with one write per connection.
     fn flush(&mut self) -> Result<(), Error> {
-        while let Some(index) = self.dirty.pop() {
+        while let Some(index) = self.dirty_conns.pop() {
             if let Some(conn) = self.conns.get_mut(index) {
-                conn.dirty = false;
+                conn.is_dirty = false;
                 if conn.flush().is_err() {
-                    self.broken(index, Broken::Ended)?;
+                    self.on_conn_error(index, ConnError::Closed)?;
                 }
             }
         }
@@ -309,53 +319,57 @@ impl<D: Driver> Engine<D> {
     }
 
     /// Handles an event of a connection.
-    fn progress(&mut self, index: usize) -> Result<(), Error> {
+    fn on_conn_event(&mut self, index: usize) -> Result<(), Error> {
         let Some(conn) = self.conns.get_mut(index) else {
             return Ok(());
         };
-        let before = conn.state;
-        if before == State::Opening {
-            match conn.opened() {
+        let state_before = conn.state;
+        if state_before == ConnState::Connecting {
+            match conn.finish_connect() {
                 Ok(true) => {}
                 Ok(false) => return Ok(()),
-                Err(_) => return self.broken(index, Broken::Ended),
+                Err(_) => return self.on_conn_error(index, ConnError::Closed),
             }
         }
-        let written = conn.flush();
-        let now = micros(self.epoch.elapsed());
-        let mut refused = false;
-        let read = conn.read(&mut self.scratch, |sent, fate| {
-            refused |= fate == Fate::Refused;
-            match fate {
-                Fate::Refused | Fate::Unknown => self.later.push_back((now + PAUSE, index)),
-                _ => self.free.push_back(index),
-            }
-            if fate == Fate::Good {
-                if self.measuring {
-                    self.tally.good(sent.op, now.saturating_sub(sent.due));
+        let flush_result = conn.flush();
+        let now = to_micros(self.started_at.elapsed());
+        let mut was_refused = false;
+        let read_result = conn.read(&mut self.scratch, |request, outcome| {
+            was_refused |= outcome == RequestOutcome::Refused;
+            match outcome {
+                RequestOutcome::Refused | RequestOutcome::Unknown => {
+                    self.paused_slots.push_back((now + RETRY_DELAY_MICROS, index))
                 }
-                if sent.op != Op::Read && self.watch_from.is_some_and(|from| sent.at > from) {
-                    self.seen_at.get_or_insert(now);
+                _ => self.free_slots.push_back(index),
+            }
+            if outcome == RequestOutcome::Success {
+                if self.is_measuring {
+                    self.stats.record_success(request.op, now.saturating_sub(request.scheduled_at));
+                }
+                if request.op != Op::Read
+                    && self.failure_at.is_some_and(|failure_at| request.sent_at > failure_at)
+                {
+                    self.recovered_at.get_or_insert(now);
                 }
             }
-            self.tally.errors.count(fate);
-            self.source.ended(sent.key, fate);
+            self.stats.errors.record(outcome);
+            self.workload.record_outcome(request.key, outcome);
         });
-        if let Err(why) = written.map_err(|_| Broken::Ended).and(read) {
-            return self.broken(index, why);
+        if let Err(error) = flush_result.map_err(|_| ConnError::Closed).and(read_result) {
+            return self.on_conn_error(index, error);
         }
-        if refused && conn.owes_since().is_none() && self.plan.endpoints.len() > 1 {
-            self.try_next(index);
+        if was_refused && conn.waiting_since().is_none() && self.plan.endpoints.len() > 1 {
+            self.switch_endpoint(index);
             return Ok(());
         }
-        if before != State::Open && conn.state == State::Open {
-            let outstanding = usize::try_from(self.plan.outstanding).unwrap_or(usize::MAX);
-            self.free.extend(repeat_n(index, outstanding));
+        if state_before != ConnState::Open && conn.state == ConnState::Open {
+            let max_in_flight = usize::try_from(self.plan.max_in_flight).unwrap_or(usize::MAX);
+            self.free_slots.extend(repeat_n(index, max_in_flight));
         }
-        if conn.held > 0 && conn.has_room() {
-            self.free.extend(repeat_n(index, std::mem::take(&mut conn.held)));
+        if conn.blocked_slots > 0 && conn.has_send_window() {
+            self.free_slots.extend(repeat_n(index, std::mem::take(&mut conn.blocked_slots)));
         }
-        if conn.has_more() {
+        if conn.has_outgoing_data() {
             self.mark_dirty(index);
         }
         Ok(())
@@ -363,45 +377,47 @@ impl<D: Driver> Engine<D> {
 
     /// Handles a broken connection: counts its unanswered requests as lost, closes it, and connects
     /// to the next endpoint. Returns an error if the server has sent an invalid answer.
-    fn broken(&mut self, index: usize, why: Broken) -> Result<(), Error> {
-        if let Broken::Nonsense(why) = why {
-            return Err(Error::Nonsense(why));
+    fn on_conn_error(&mut self, index: usize, error: ConnError) -> Result<(), Error> {
+        if let ConnError::ProtocolViolation(error) = error {
+            return Err(Error::ProtocolViolation(error));
         }
         let Some(conn) = self.conns.get_mut(index) else {
             return Ok(());
         };
-        let served = conn.state == State::Open;
-        conn.close(|sent| {
-            self.tally.errors.count(Fate::Lost);
-            self.source.ended(sent.key, Fate::Lost);
+        let was_open = conn.state == ConnState::Open;
+        conn.close(|request| {
+            self.stats.errors.record(RequestOutcome::Lost);
+            self.workload.record_outcome(request.key, RequestOutcome::Lost);
         });
         conn.endpoint = (conn.endpoint + 1) % self.plan.endpoints.len().max(1);
-        if served {
+        if was_open {
             self.dial(index);
         } else {
-            self.redial.push_back((self.now() + PAUSE, index));
+            self.pending_reconnects.push_back((self.now() + RETRY_DELAY_MICROS, index));
         }
         Ok(())
     }
 
     /// Moves a connection to the next endpoint because the node refuses requests. Real clients do
     /// the same.
-    fn try_next(&mut self, index: usize) {
-        let at = self.now() + PAUSE;
+    fn switch_endpoint(&mut self, index: usize) {
+        let reconnect_at = self.now() + RETRY_DELAY_MICROS;
         if let Some(conn) = self.conns.get_mut(index) {
             conn.close(|_| {});
             conn.endpoint = (conn.endpoint + 1) % self.plan.endpoints.len().max(1);
-            self.redial.push_back((at, index));
+            self.pending_reconnects.push_back((reconnect_at, index));
         }
     }
 
     /// Closes connections whose server has exceeded the time limit for an answer.
-    fn look_for_lost(&mut self, now: u64) {
+    fn close_timed_out_conns(&mut self, now: u64) {
         for index in 0..self.conns.len() {
-            let since = self.conns.get(index).and_then(Conn::owes_since);
-            if since.is_some_and(|since| now.saturating_sub(since) > self.patience) {
-                // Ignore the result: `broken` returns an error only for invalid answers.
-                let _ = self.broken(index, Broken::Ended);
+            let waiting_since = self.conns.get(index).and_then(Conn::waiting_since);
+            if waiting_since.is_some_and(|waiting_since| {
+                now.saturating_sub(waiting_since) > self.request_timeout_micros
+            }) {
+                // Ignore the result: `on_conn_error` returns an error only for invalid answers.
+                let _ = self.on_conn_error(index, ConnError::Closed);
             }
         }
     }
@@ -423,7 +439,7 @@ impl<D: Driver> Engine<D> {
             Ok(stream) => conn.open(stream, self.driver.clone(), now),
             Err(_) => {
                 conn.endpoint = (conn.endpoint + 1) % self.plan.endpoints.len().max(1);
-                self.redial.push_back((now + PAUSE, index));
+                self.pending_reconnects.push_back((now + RETRY_DELAY_MICROS, index));
             }
         }
     }
@@ -431,10 +447,10 @@ impl<D: Driver> Engine<D> {
 
 impl<D: Driver> Drop for Engine<D> {
     fn drop(&mut self) {
-        self.conns.iter_mut().for_each(Conn::bye);
+        self.conns.iter_mut().for_each(Conn::send_goodbye);
     }
 }
 
-pub(crate) fn micros(span: Duration) -> u64 {
-    u64::try_from(span.as_micros()).unwrap_or(u64::MAX / 2)
+pub(crate) fn to_micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX / 2)
 }

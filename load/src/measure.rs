@@ -1,8 +1,8 @@
 //! Runs a measurement, and determines the CPU time and the memory that the nodes used during it.
 
 use crate::driver::Driver;
-use crate::engine::{Engine, micros};
-use crate::tally::Tally;
+use crate::engine::{Engine, to_micros};
+use crate::stats::RequestStats;
 use crate::{Error, usage};
 use serde_json::{Map, Value, json};
 use std::fmt;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// The duration and the rate of a measurement.
 #[derive(Clone, Copy, Debug)]
-pub struct Timing {
+pub struct MeasurementTiming {
     /// Requests per second in an open loop. `None` for a closed loop.
     pub rate: Option<u32>,
     /// Time for which the load runs before the measurement.
@@ -22,7 +22,7 @@ pub struct Timing {
 /// The process of a node.
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "the names describe the fields")]
-pub struct Node {
+pub struct NodeProcess {
     pub name: String,
     pub pid: u32,
 }
@@ -30,25 +30,25 @@ pub struct Node {
 /// The result of a measurement.
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "the names describe the fields")]
-pub struct Outcome {
+pub struct Measurement {
     pub connections: u32,
     /// Requests per second in an open loop. `None` for a closed loop.
     pub rate: Option<u32>,
     /// Duration of the measurement in microseconds.
-    pub micros: u64,
-    pub tally: Tally,
+    pub duration_micros: u64,
+    pub stats: RequestStats,
     /// Number of requests of an open loop that were due, but not yet sent at the end.
     pub backlog: u64,
     /// CPU time of the generator.
-    pub own_cpu: Duration,
+    pub generator_cpu: Duration,
     /// Resources that the nodes used. Nodes whose processes cannot be inspected are omitted.
-    pub nodes: Vec<Usage>,
+    pub nodes: Vec<NodeUsage>,
 }
 
 /// Resources that a node used.
 #[derive(Clone, Debug)]
-pub struct Usage {
-    /// The name of the node, as in [`Node::name`].
+pub struct NodeUsage {
+    /// The name of the node, as in [`NodeProcess::name`].
     pub name: String,
     /// CPU time, in user and kernel mode.
     pub cpu: Duration,
@@ -60,134 +60,144 @@ pub struct Usage {
 }
 
 impl<D: Driver> Engine<D> {
-    /// Runs the load on existing keys. `say` receives a progress line every second.
+    /// Runs the load on existing keys. `print_progress` receives a progress line every second.
     pub fn measure(
         &mut self,
-        timing: &Timing,
-        nodes: &[Node],
-        say: &dyn Fn(fmt::Arguments<'_>),
-    ) -> Result<Outcome, Error> {
+        timing: &MeasurementTiming,
+        nodes: &[NodeProcess],
+        print_progress: &dyn Fn(fmt::Arguments<'_>),
+    ) -> Result<Measurement, Error> {
         self.start(timing.rate);
         self.run_for(timing.warmup)?;
-        let mut tally = Tally::default();
-        tally.add(&self.tally);
-        self.tally.reset();
-        let (before, own) = (cpu_times(nodes), usage::own_cpu());
+        let mut stats = RequestStats::default();
+        stats.merge(&self.stats);
+        self.stats.reset();
+        let (cpu_before, generator_cpu_before) = (cpu_times(nodes), usage::own_cpu_time());
         let begin = self.now();
-        self.count(begin, begin + micros(timing.duration), &mut tally, say)?;
+        self.run_measured_phase(
+            begin,
+            begin + to_micros(timing.duration),
+            &mut stats,
+            print_progress,
+        )?;
         let end = self.now();
         let backlog = self.backlog(end);
-        let own_cpu = usage::own_cpu().saturating_sub(own);
-        let nodes = usage_since(nodes, &before);
+        let generator_cpu = usage::own_cpu_time().saturating_sub(generator_cpu_before);
+        let nodes = usage_since(nodes, &cpu_before);
         // In an open loop, also record the latencies of requests that are answered after the end of
         // the measurement, so that a stall at the end is included.
-        self.measuring = timing.rate.is_some();
+        self.is_measuring = timing.rate.is_some();
         self.drain()?;
-        tally.add(&self.tally);
-        self.tally.reset();
-        self.measuring = false;
-        Ok(Outcome {
+        stats.merge(&self.stats);
+        self.stats.reset();
+        self.is_measuring = false;
+        Ok(Measurement {
             connections: self.connections(),
             rate: timing.rate,
-            micros: end - begin,
-            tally,
+            duration_micros: end - begin,
+            stats,
             backlog,
-            own_cpu,
+            generator_cpu,
             nodes,
         })
     }
 
     /// Runs the measured part of the load, and reports the progress every second.
-    fn count(
+    fn run_measured_phase(
         &mut self,
         begin: u64,
         end: u64,
-        total: &mut Tally,
-        say: &dyn Fn(fmt::Arguments<'_>),
+        total: &mut RequestStats,
+        print_progress: &dyn Fn(fmt::Arguments<'_>),
     ) -> Result<(), Error> {
-        self.measuring = true;
-        let mut from = begin;
-        while from < end && !self.stopped() {
-            self.run_until(end.min(from + 1_000_000))?;
+        self.is_measuring = true;
+        let mut interval_start = begin;
+        while interval_start < end && !self.is_stopped() {
+            self.run_until(end.min(interval_start + 1_000_000))?;
             let now = self.now();
-            progress(&self.tally, now - begin, now - from, say);
-            total.add(&self.tally);
-            self.tally.reset();
-            from = now;
+            report_progress(&self.stats, now - begin, now - interval_start, print_progress);
+            total.merge(&self.stats);
+            self.stats.reset();
+            interval_start = now;
         }
-        self.measuring = false;
+        self.is_measuring = false;
         Ok(())
     }
 }
 
-/// Reports the results of the last `span` microseconds in one line. `since` is the time since the
+/// Reports the results of the last `interval_micros` microseconds in one line. `elapsed_micros` is the time since the
 /// start of the measurement, in microseconds.
 #[allow(clippy::cast_precision_loss, reason = "for people")]
-fn progress(tally: &Tally, since: u64, span: u64, say: &dyn Fn(fmt::Arguments<'_>)) {
-    let all = tally.all();
-    let ms = |percentile| all.value_at_percentile(percentile) as f64 / 1e3;
-    say(format_args!(
+fn report_progress(
+    stats: &RequestStats,
+    elapsed_micros: u64,
+    interval_micros: u64,
+    print_progress: &dyn Fn(fmt::Arguments<'_>),
+) {
+    let histogram = stats.combined_histogram();
+    let ms = |percentile| histogram.value_at_percentile(percentile) as f64 / 1e3;
+    print_progress(format_args!(
         "{:>6.1} s {:>9.0}/s   p50 {:.2} ms   p99 {:.2} ms   errors: {}",
-        since as f64 / 1e6,
-        all.len() as f64 * 1e6 / span.max(1) as f64,
+        elapsed_micros as f64 / 1e6,
+        histogram.len() as f64 * 1e6 / interval_micros.max(1) as f64,
         ms(50.0),
         ms(99.0),
-        tally.errors.words(),
+        stats.errors.summary(),
     ));
 }
 
-fn cpu_times(nodes: &[Node]) -> Vec<Option<Duration>> {
-    nodes.iter().map(|node| usage::process_cpu(node.pid)).collect()
+fn cpu_times(nodes: &[NodeProcess]) -> Vec<Option<Duration>> {
+    nodes.iter().map(|node| usage::process_cpu_time(node.pid)).collect()
 }
 
-/// Resources that each node used. `before` contains the CPU times at the start of the measurement.
+/// Resources that each node used. `cpu_before` contains the CPU times at the start of the measurement.
 /// Nodes whose processes cannot be inspected are omitted.
-fn usage_since(nodes: &[Node], before: &[Option<Duration>]) -> Vec<Usage> {
-    let one = |(node, before): (&Node, &Option<Duration>)| {
-        let cpu = usage::process_cpu(node.pid)?.saturating_sub((*before)?);
-        let (rss, pss) = usage::memory(node.pid)?;
-        Some(Usage { name: node.name.clone(), cpu, rss, pss })
+fn usage_since(nodes: &[NodeProcess], cpu_before: &[Option<Duration>]) -> Vec<NodeUsage> {
+    let node_usage = |(node, cpu_before): (&NodeProcess, &Option<Duration>)| {
+        let cpu = usage::process_cpu_time(node.pid)?.saturating_sub((*cpu_before)?);
+        let (rss, pss) = usage::memory_usage(node.pid)?;
+        Some(NodeUsage { name: node.name.clone(), cpu, rss, pss })
     };
-    nodes.iter().zip(before).filter_map(one).collect()
+    nodes.iter().zip(cpu_before).filter_map(node_usage).collect()
 }
 
-impl Outcome {
+impl Measurement {
     /// Successful requests per second.
     #[allow(clippy::cast_precision_loss, reason = "for people")]
-    pub fn per_second(&self) -> f64 {
-        self.tally.ops() as f64 * 1e6 / self.micros.max(1) as f64
+    pub fn ops_per_second(&self) -> f64 {
+        self.stats.success_count() as f64 * 1e6 / self.duration_micros.max(1) as f64
     }
 
     /// Divides `spent` by the number of successful requests. The result is in microseconds.
     #[allow(clippy::cast_precision_loss, reason = "for people")]
-    pub fn per_op(&self, spent: Duration) -> f64 {
-        spent.as_secs_f64() * 1e6 / self.tally.ops().max(1) as f64
+    pub fn micros_per_op(&self, spent: Duration) -> f64 {
+        spent.as_secs_f64() * 1e6 / self.stats.success_count().max(1) as f64
     }
 
     /// CPU time of all nodes.
-    pub fn nodes_cpu(&self) -> Duration {
+    pub fn total_node_cpu(&self) -> Duration {
         self.nodes.iter().map(|node| node.cpu).sum()
     }
 
     /// The complete result as JSON. Times are in microseconds, and memory is in bytes.
-    pub fn json(&self) -> Map<String, Value> {
+    pub fn to_json(&self) -> Map<String, Value> {
         let mut fields = Map::new();
         let mut put = |name: &str, value: Value| fields.insert(name.to_owned(), value);
         put("connections", self.connections.into());
         put("rate", self.rate.into());
-        put("micros", self.micros.into());
-        put("ops", self.tally.ops().into());
-        put("per_second", rounded(self.per_second()));
-        put("errors", self.tally.errors.json());
+        put("micros", self.duration_micros.into());
+        put("ops", self.stats.success_count().into());
+        put("per_second", round_to_hundredths(self.ops_per_second()));
+        put("errors", self.stats.errors.to_json());
         put("backlog", self.backlog.into());
-        put("latency", self.tally.json());
-        put("generator_cpu_per_op", rounded(self.per_op(self.own_cpu)));
+        put("latency", self.stats.to_json());
+        put("generator_cpu_per_op", round_to_hundredths(self.micros_per_op(self.generator_cpu)));
         if !self.nodes.is_empty() {
-            put("nodes_cpu_per_op", rounded(self.per_op(self.nodes_cpu())));
-            let node = |node: &Usage| {
+            put("nodes_cpu_per_op", round_to_hundredths(self.micros_per_op(self.total_node_cpu())));
+            let node = |node: &NodeUsage| {
                 json!({
                     "node": node.name,
-                    "cpu_micros": micros(node.cpu),
+                    "cpu_micros": to_micros(node.cpu),
                     "rss": node.rss,
                     "pss": node.pss,
                 })
@@ -198,6 +208,6 @@ impl Outcome {
     }
 }
 
-fn rounded(number: f64) -> Value {
+fn round_to_hundredths(number: f64) -> Value {
     json!((number * 100.0).round() / 100.0)
 }

@@ -6,14 +6,14 @@ use std::fs;
 use std::time::Duration;
 
 /// CPU time that a process has used, in user and kernel mode.
-pub fn process_cpu(pid: u32) -> Option<Duration> {
+pub fn process_cpu_time(pid: u32) -> Option<Duration> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    let ticks = ticks(&stat)?;
+    let ticks = parse_cpu_ticks(&stat)?;
     Some(Duration::from_micros(ticks.saturating_mul(1_000_000) / clock_ticks_per_second().max(1)))
 }
 
 /// CPU time that this process has used.
-pub fn own_cpu() -> Duration {
+pub fn own_cpu_time() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     Duration::new(seconds, u32::try_from(time.tv_nsec).unwrap_or(0))
@@ -21,16 +21,19 @@ pub fn own_cpu() -> Duration {
 
 /// The resident memory (RSS) of a process in bytes. Also its proportional set size (PSS), if the
 /// kernel reports it.
-pub(crate) fn memory(pid: u32) -> Option<(u64, Option<u64>)> {
+pub(crate) fn memory_usage(pid: u32) -> Option<(u64, Option<u64>)> {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let rollup = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok();
-    Some((kilobytes(&status, "VmRSS:")?, rollup.and_then(|text| kilobytes(&text, "Pss:"))))
+    Some((
+        parse_kb_field(&status, "VmRSS:")?,
+        rollup.and_then(|text| parse_kb_field(&text, "Pss:")),
+    ))
 }
 
 /// The clock ticks that a process has used in user and kernel mode, from fields 14 and 15 of its
 /// `stat` file. The search starts after the process name, because the name may contain spaces and
 /// parentheses.
-fn ticks(stat: &str) -> Option<u64> {
+fn parse_cpu_ticks(stat: &str) -> Option<u64> {
     let (_, fields) = stat.rsplit_once(')')?;
     let mut fields = fields.split_whitespace().skip(11);
     let user: u64 = fields.next()?.parse().ok()?;
@@ -39,7 +42,7 @@ fn ticks(stat: &str) -> Option<u64> {
 }
 
 /// Finds a line such as `VmRSS: 1234 kB`, and returns its value in bytes.
-fn kilobytes(text: &str, field: &str) -> Option<u64> {
+fn parse_kb_field(text: &str, field: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(field))?;
     let number: u64 = line.split_whitespace().next()?.parse().ok()?;
     Some(number * 1024)
@@ -50,20 +53,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_name_of_a_process_does_not_confuse_its_times() {
+    fn cpu_ticks_are_parsed_despite_parentheses_in_process_name() {
         let stat = "7 (a) b) S 1 7 7 0 -1 4194560 100 0 0 0 25 17 0 0 20 0 1 0 100 0 0";
-        assert_eq!(ticks(stat), Some(42));
-        assert_eq!(ticks("7 (a"), None);
+        assert_eq!(parse_cpu_ticks(stat), Some(42));
+        assert_eq!(parse_cpu_ticks("7 (a"), None);
     }
 
     #[test]
-    fn this_process_uses_time_and_memory() {
+    fn own_cpu_time_and_memory_are_reported() {
         let pid = std::process::id();
-        assert!(process_cpu(pid).is_some());
-        assert!(own_cpu() > Duration::ZERO);
-        let (resident, shared) = memory(pid).unwrap();
+        assert!(process_cpu_time(pid).is_some());
+        assert!(own_cpu_time() > Duration::ZERO);
+        let (resident, proportional) = memory_usage(pid).unwrap();
         assert!(resident > 1 << 20);
-        assert!(shared.is_none_or(|pss| pss <= resident + (1 << 20)));
-        assert_eq!(kilobytes("Pss:    12 kB\n", "Pss:"), Some(12 << 10));
+        assert!(proportional.is_none_or(|pss| pss <= resident + (1 << 20)));
+        assert_eq!(parse_kb_field("Pss:    12 kB\n", "Pss:"), Some(12 << 10));
     }
 }

@@ -6,27 +6,30 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
-use zabkeeper_load::{Broken, Driver, Engine, Errors, Fate, Op, Plan, Said, Timing};
+use zabkeeper_load::{
+    ConnError, Driver, Engine, ErrorCounts, LoadPlan, MeasurementTiming, Op, RequestOutcome,
+    ServerMessage,
+};
 
 /// Maximum number of unanswered requests that the servers accept.
-const ROOM: u8 = 4;
+const MAX_IN_FLIGHT: u8 = 4;
 
 /// A protocol of byte pairs. A request contains its slot and its key. An answer contains the slot,
 /// and then 1 if the request was executed or 0 if it was refused. Before the first answer, the
 /// server sends a zero byte to show that it is ready.
 #[derive(Clone, Debug, Default)]
-struct Pairs {
-    greeted: bool,
-    under_way: u8,
+struct BytePairDriver {
+    is_ready: bool,
+    in_flight: u8,
 }
 
-impl Driver for Pairs {
-    fn hello(&mut self, _out: &mut Vec<u8>) -> bool {
+impl Driver for BytePairDriver {
+    fn start_handshake(&mut self, _out: &mut Vec<u8>) -> bool {
         false
     }
 
-    fn request(&mut self, slot: u32, _op: Op, key: u32, out: &mut Vec<u8>) {
-        self.under_way += 1;
+    fn encode_request(&mut self, slot: u32, _op: Op, key: u32, out: &mut Vec<u8>) {
+        self.in_flight += 1;
         out.extend([slot, key].map(|number| u8::try_from(number).unwrap()));
     }
 
@@ -34,86 +37,87 @@ impl Driver for Pairs {
         &mut self,
         input: &[u8],
         _out: &mut Vec<u8>,
-        say: &mut impl FnMut(Said),
-    ) -> Result<usize, Broken> {
-        let greeting = usize::from(!self.greeted);
-        if greeting == 1 {
-            self.greeted = true;
-            say(Said::Ready);
+        on_message: &mut impl FnMut(ServerMessage),
+    ) -> Result<usize, ConnError> {
+        let handshake_len = usize::from(!self.is_ready);
+        if handshake_len == 1 {
+            self.is_ready = true;
+            on_message(ServerMessage::Ready);
         }
-        let answers = input[greeting..].chunks_exact(2);
-        let used = input.len() - answers.remainder().len();
+        let answers = input[handshake_len..].chunks_exact(2);
+        let consumed = input.len() - answers.remainder().len();
         for answer in answers {
-            self.under_way -= 1;
-            let fate = if answer[1] == 1 { Fate::Good } else { Fate::Refused };
-            say(Said::Answer(answer[0].into(), fate));
+            self.in_flight -= 1;
+            let outcome =
+                if answer[1] == 1 { RequestOutcome::Success } else { RequestOutcome::Refused };
+            on_message(ServerMessage::Reply(answer[0].into(), outcome));
         }
-        Ok(used)
+        Ok(consumed)
     }
 
-    fn has_room(&self) -> bool {
-        self.under_way < ROOM
+    fn has_send_window(&self) -> bool {
+        self.in_flight < MAX_IN_FLIGHT
     }
 }
 
 /// Starts a server for one connection. Returns its address and its thread.
-fn server<T: Send + 'static>(
+fn start_server<T: Send + 'static>(
     serve: impl FnOnce(TcpStream) -> T + Send + 'static,
 ) -> (SocketAddr, JoinHandle<T>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = listener.local_addr().unwrap();
-    let served = thread::spawn(move || {
+    let server_thread = thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
         stream.write_all(&[0]).unwrap();
         serve(stream)
     });
-    (addr, served)
+    (addr, server_thread)
 }
 
-fn engine(endpoints: Vec<SocketAddr>, outstanding: u32) -> Engine<Pairs> {
-    let plan = Plan {
+fn engine(endpoints: Vec<SocketAddr>, outstanding: u32) -> Engine<BytePairDriver> {
+    let plan = LoadPlan {
         endpoints,
         connections: 1,
-        outstanding,
+        max_in_flight: outstanding,
         keys: 100,
         write_share: 1.0,
-        patience: Duration::from_secs(10),
-        stop: std::sync::Arc::default(),
+        request_timeout: Duration::from_secs(10),
+        stop_flag: std::sync::Arc::default(),
     };
-    Engine::new(plan, Pairs::default()).unwrap()
+    Engine::new(plan, BytePairDriver::default()).unwrap()
 }
 
 #[test]
-fn every_key_is_made_though_answers_swap_and_some_are_refused() {
-    let (addr, served) = server(|mut stream| {
-        let (mut made, mut most, mut asked) = (BTreeSet::new(), 0, 0);
+fn all_keys_are_created_despite_reordered_and_refused_replies() {
+    let (addr, server_thread) = start_server(|mut stream| {
+        let (mut created_keys, mut max_batch, mut request_count) = (BTreeSet::new(), 0, 0);
         let mut buffer = [0; 64];
         while let Ok(len @ 1..) = stream.read(&mut buffer) {
             assert_eq!(len % 2, 0, "small writes over loopback come whole");
-            most = most.max(len / 2);
+            max_batch = max_batch.max(len / 2);
             for request in buffer[..len].chunks(2).rev() {
-                asked += 1;
-                let done = asked % 3 != 0;
-                if done {
-                    made.insert(request[1]);
+                request_count += 1;
+                let is_executed = request_count % 3 != 0;
+                if is_executed {
+                    created_keys.insert(request[1]);
                 }
-                stream.write_all(&[request[0], done.into()]).unwrap();
+                stream.write_all(&[request[0], is_executed.into()]).unwrap();
             }
         }
-        (made, most)
+        (created_keys, max_batch)
     });
     let mut engine = engine(vec![addr], 8);
-    engine.fill().unwrap();
+    engine.create_keys().unwrap();
     drop(engine);
-    let (made, most) = served.join().unwrap();
-    assert_eq!(made, (0..100).collect());
-    assert_eq!(most, usize::from(ROOM), "flow control sets how many are under way");
+    let (created_keys, max_batch) = server_thread.join().unwrap();
+    assert_eq!(created_keys, (0..100).collect());
+    assert_eq!(max_batch, usize::from(MAX_IN_FLIGHT), "flow control sets how many are under way");
 }
 
-/// Answers `times` requests, reads one more, and closes the connection without answering it.
-fn answer(mut stream: TcpStream, times: u64) {
+/// Answers `reply_count` requests, reads one more, and closes the connection without answering it.
+fn answer_then_close(mut stream: TcpStream, reply_count: u64) {
     let mut request = [0; 2];
-    for _ in 0..times {
+    for _ in 0..reply_count {
         if stream.read_exact(&mut request).is_err() {
             return;
         }
@@ -124,16 +128,19 @@ fn answer(mut stream: TcpStream, times: u64) {
 }
 
 #[test]
-fn a_server_that_hangs_up_costs_the_requests_that_it_had() {
-    let (first, left) = server(|stream| answer(stream, 10));
-    let (second, stayed) = server(|stream| answer(stream, u64::MAX));
+fn closed_connection_counts_in_flight_requests_as_lost() {
+    let (first, first_thread) = start_server(|stream| answer_then_close(stream, 10));
+    let (second, second_thread) = start_server(|stream| answer_then_close(stream, u64::MAX));
     let mut engine = engine(vec![first, second], 1);
-    let timing =
-        Timing { rate: None, warmup: Duration::ZERO, duration: Duration::from_millis(100) };
-    let outcome = engine.measure(&timing, &[], &|_| ()).unwrap();
+    let timing = MeasurementTiming {
+        rate: None,
+        warmup: Duration::ZERO,
+        duration: Duration::from_millis(100),
+    };
+    let measurement = engine.measure(&timing, &[], &|_| ()).unwrap();
     drop(engine);
-    left.join().unwrap();
-    stayed.join().unwrap();
-    assert_eq!(outcome.tally.errors, Errors { lost: 1, ..Errors::default() });
-    assert!(outcome.tally.ops() > 10, "the next server goes on");
+    first_thread.join().unwrap();
+    second_thread.join().unwrap();
+    assert_eq!(measurement.stats.errors, ErrorCounts { lost: 1, ..ErrorCounts::default() });
+    assert!(measurement.stats.success_count() > 10, "the next server goes on");
 }

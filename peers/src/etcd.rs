@@ -1,9 +1,9 @@
 //! Client for etcd's KV service: gRPC calls over HTTP/2 without TLS. It must use little CPU time,
 //! because the measured servers run on the same machine.
 
-use crate::{int, key};
+use crate::{key_name, read_i32};
 use std::collections::HashMap;
-use zabkeeper_load::{Broken, Driver, Fate, Op, Said};
+use zabkeeper_load::{ConnError, Driver, Op, RequestOutcome, ServerMessage};
 
 // Types and flags of HTTP/2 frames (RFC 9113).
 const DATA: u8 = 0;
@@ -18,20 +18,20 @@ const END_STREAM: u8 = 1;
 const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
 const INITIAL_WINDOW_SIZE: [u8; 2] = [0, 4];
-const FRAME_HEADER: usize = 9;
+const FRAME_HEADER_BYTES: usize = 9;
 /// Largest frame that every server accepts, in bytes.
-const MAX_FRAME: usize = 16_384;
+const MAX_FRAME_BYTES: usize = 16_384;
 /// Initial flow-control window of a connection, in bytes.
-const FIRST_WINDOW: u32 = 65_535;
-const LARGEST_WINDOW: u32 = (1 << 31) - 1;
+const DEFAULT_WINDOW_BYTES: u32 = 65_535;
+const MAX_WINDOW_BYTES: u32 = (1 << 31) - 1;
 /// Size of the header of a gRPC message in bytes: a flag for compression, and the length.
-const MESSAGE_HEADER: usize = 5;
+const GRPC_HEADER_BYTES: usize = 5;
 /// Upper bound on the size of a put request without its value, in bytes.
-const PUT_OVERHEAD: usize = 64;
+const PUT_OVERHEAD_BYTES: usize = 64;
 
 /// Client side of a connection. Each request has its own stream.
 #[derive(Clone, Debug)]
-pub(crate) struct Etcd {
+pub(crate) struct EtcdDriver {
     /// True if reads are serializable: the contacted node answers them without the leader.
     serializable: bool,
     /// Value that all writes use.
@@ -39,16 +39,16 @@ pub(crate) struct Etcd {
     next_stream: u32,
     /// Unanswered requests by HTTP/2 stream: the slot in the load generator, the operation, and the
     /// number of bytes received so far.
-    waiting: HashMap<u32, (u32, Op, usize)>,
+    in_flight: HashMap<u32, (u32, Op, usize)>,
     /// Number of bytes that the server's flow control still allows the client to send.
-    window: i64,
+    send_window: i64,
     /// Number of bytes received since the last window update.
-    received: u32,
+    bytes_since_window_update: u32,
     /// Buffer for the message of a request.
     message: Vec<u8>,
 }
 
-impl Etcd {
+impl EtcdDriver {
     /// Creates a client that writes this value. With `serializable`, the contacted node answers
     /// reads without the leader.
     pub(crate) fn new(value: Vec<u8>, serializable: bool) -> Self {
@@ -56,97 +56,111 @@ impl Etcd {
             serializable,
             value,
             next_stream: 1,
-            waiting: HashMap::new(),
-            window: i64::from(FIRST_WINDOW),
-            received: 0,
+            in_flight: HashMap::new(),
+            send_window: i64::from(DEFAULT_WINDOW_BYTES),
+            bytes_since_window_update: 0,
             message: Vec::new(),
         }
     }
 
     /// Handles a frame from the server. When the last frame of an answer has arrived, passes the
-    /// answer to `say`.
-    fn frame(
+    /// answer to `on_message`.
+    fn on_frame(
         &mut self,
-        head: FrameHead,
+        header: FrameHeader,
         body: &[u8],
         out: &mut Vec<u8>,
-        say: &mut impl FnMut(Said),
-    ) -> Result<(), Broken> {
-        let first = head.flags & ACK == 0;
-        match head.kind {
+        on_message: &mut impl FnMut(ServerMessage),
+    ) -> Result<(), ConnError> {
+        let needs_ack = header.flags & ACK == 0;
+        match header.kind {
             DATA => {
-                self.received = self.received.saturating_add(body.len() as u32);
-                if let Some((.., bytes)) = self.waiting.get_mut(&head.stream) {
+                self.bytes_since_window_update =
+                    self.bytes_since_window_update.saturating_add(body.len() as u32);
+                if let Some((.., bytes)) = self.in_flight.get_mut(&header.stream) {
                     *bytes += body.len();
                 }
             }
-            SETTINGS if first => {
+            SETTINGS if needs_ack => {
                 put_frame(out, SETTINGS, ACK, 0, &[]);
-                say(Said::Ready);
+                on_message(ServerMessage::Ready);
             }
-            PING if first => put_frame(out, PING, ACK, 0, body),
-            WINDOW_UPDATE if head.stream == 0 => {
-                self.window += i64::from(
-                    int(body, 0).ok_or_else(|| Broken::Nonsense("a short frame".to_owned()))?,
+            PING if needs_ack => put_frame(out, PING, ACK, 0, body),
+            WINDOW_UPDATE if header.stream == 0 => {
+                self.send_window += i64::from(
+                    read_i32(body, 0)
+                        .ok_or_else(|| ConnError::ProtocolViolation("a short frame".to_owned()))?,
                 );
             }
             // The server accepts no more requests.
-            GOAWAY => return Err(Broken::Ended),
+            GOAWAY => return Err(ConnError::Closed),
             _ => {}
         }
-        let ends = matches!(head.kind, DATA | HEADERS) && head.flags & END_STREAM != 0;
-        if (ends || head.kind == RST_STREAM)
-            && let Some((slot, op, bytes)) = self.waiting.remove(&head.stream)
+        let ends_stream = matches!(header.kind, DATA | HEADERS) && header.flags & END_STREAM != 0;
+        if (ends_stream || header.kind == RST_STREAM)
+            && let Some((slot, op, bytes)) = self.in_flight.remove(&header.stream)
         {
-            let fate = match bytes.checked_sub(MESSAGE_HEADER).filter(|bytes| ends && *bytes > 0) {
+            let outcome = match bytes
+                .checked_sub(GRPC_HEADER_BYTES)
+                .filter(|bytes| ends_stream && *bytes > 0)
+            {
                 // A failed call has no message, only a status in its trailers. The server may still
                 // have executed the request.
-                None => Fate::Unknown,
-                Some(bytes) if op == Op::Read && bytes < self.value.len() => Fate::Missing,
-                Some(_) => Fate::Good,
+                None => RequestOutcome::Unknown,
+                Some(bytes) if op == Op::Read && bytes < self.value.len() => {
+                    RequestOutcome::Missing
+                }
+                Some(_) => RequestOutcome::Success,
             };
-            say(Said::Answer(slot, fate));
+            on_message(ServerMessage::Reply(slot, outcome));
         }
         Ok(())
     }
 }
 
-impl Driver for Etcd {
-    fn hello(&mut self, out: &mut Vec<u8>) -> bool {
+impl Driver for EtcdDriver {
+    fn start_handshake(&mut self, out: &mut Vec<u8>) -> bool {
         out.extend_from_slice(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
         let mut settings = INITIAL_WINDOW_SIZE.to_vec();
-        settings.extend_from_slice(&LARGEST_WINDOW.to_be_bytes());
+        settings.extend_from_slice(&MAX_WINDOW_BYTES.to_be_bytes());
         put_frame(out, SETTINGS, 0, 0, &settings);
-        put_frame(out, WINDOW_UPDATE, 0, 0, &(LARGEST_WINDOW - FIRST_WINDOW).to_be_bytes());
+        put_frame(
+            out,
+            WINDOW_UPDATE,
+            0,
+            0,
+            &(MAX_WINDOW_BYTES - DEFAULT_WINDOW_BYTES).to_be_bytes(),
+        );
         false
     }
 
-    fn has_room(&self) -> bool {
-        usize::try_from(self.window).is_ok_and(|window| window >= self.value.len() + PUT_OVERHEAD)
+    fn has_send_window(&self) -> bool {
+        usize::try_from(self.send_window)
+            .is_ok_and(|send_window| send_window >= self.value.len() + PUT_OVERHEAD_BYTES)
     }
 
-    fn request(&mut self, slot: u32, op: Op, number: u32, out: &mut Vec<u8>) {
+    fn encode_request(&mut self, slot: u32, op: Op, key_index: u32, out: &mut Vec<u8>) {
         let stream = self.next_stream;
         self.next_stream += 2;
-        self.waiting.insert(stream, (slot, op, 0));
+        self.in_flight.insert(stream, (slot, op, 0));
         let path: &[u8] = match op {
             Op::Read => b"/etcdserverpb.KV/Range",
             Op::Create | Op::Write => b"/etcdserverpb.KV/Put",
         };
-        put_frame(out, HEADERS, END_HEADERS, stream, &headers(path, stream == 1));
+        put_frame(out, HEADERS, END_HEADERS, stream, &encode_headers(path, stream == 1));
         let message = &mut self.message;
         message.clear();
-        message.extend_from_slice(&[0; MESSAGE_HEADER]);
-        put_field(message, 1, key(number).as_bytes());
+        message.extend_from_slice(&[0; GRPC_HEADER_BYTES]);
+        put_field(message, 1, key_name(key_index).as_bytes());
         match op {
             Op::Create | Op::Write => put_field(message, 2, &self.value),
             Op::Read if self.serializable => message.extend_from_slice(&[7 << 3, 1]),
             Op::Read => {}
         }
-        let len = (message.len() - MESSAGE_HEADER) as u32;
-        message[1..MESSAGE_HEADER].copy_from_slice(&len.to_be_bytes());
-        self.window -= message.len() as i64;
-        let mut parts = message.chunks(MAX_FRAME).peekable();
+        let len = (message.len() - GRPC_HEADER_BYTES) as u32;
+        message[1..GRPC_HEADER_BYTES].copy_from_slice(&len.to_be_bytes());
+        self.send_window -= message.len() as i64;
+        let mut parts = message.chunks(MAX_FRAME_BYTES).peekable();
         while let Some(part) = parts.next() {
             let flags = if parts.peek().is_none() { END_STREAM } else { 0 };
             put_frame(out, DATA, flags, stream, part);
@@ -157,39 +171,40 @@ impl Driver for Etcd {
         &mut self,
         input: &[u8],
         out: &mut Vec<u8>,
-        say: &mut impl FnMut(Said),
-    ) -> Result<usize, Broken> {
-        let mut used = 0;
-        while let Some(head) = FrameHead::parse(&input[used..]) {
-            let start = used + FRAME_HEADER;
-            let Some(body) = input.get(start..start + head.len) else { break };
-            used = start + head.len;
-            self.frame(head, body, out, say)?;
+        on_message: &mut impl FnMut(ServerMessage),
+    ) -> Result<usize, ConnError> {
+        let mut consumed = 0;
+        while let Some(header) = FrameHeader::parse(&input[consumed..]) {
+            let start = consumed + FRAME_HEADER_BYTES;
+            let Some(body) = input.get(start..start + header.len) else { break };
+            consumed = start + header.len;
+            self.on_frame(header, body, out, on_message)?;
         }
-        if self.received > LARGEST_WINDOW / 4 {
-            put_frame(out, WINDOW_UPDATE, 0, 0, &self.received.to_be_bytes());
-            self.received = 0;
+        if self.bytes_since_window_update > MAX_WINDOW_BYTES / 4 {
+            put_frame(out, WINDOW_UPDATE, 0, 0, &self.bytes_since_window_update.to_be_bytes());
+            self.bytes_since_window_update = 0;
         }
-        Ok(used)
+        Ok(consumed)
     }
 }
 
 #[derive(Clone, Copy, Debug)]
-struct FrameHead {
+struct FrameHeader {
     len: usize,
     kind: u8,
     flags: u8,
     stream: u32,
 }
 
-impl FrameHead {
+impl FrameHeader {
     fn parse(input: &[u8]) -> Option<Self> {
-        let &[l0, l1, l2, kind, flags, s0, s1, s2, s3] = input.first_chunk::<FRAME_HEADER>()?;
+        let &[l0, l1, l2, kind, flags, s0, s1, s2, s3] =
+            input.first_chunk::<FRAME_HEADER_BYTES>()?;
         Some(Self {
             len: u32::from_be_bytes([0, l0, l1, l2]) as usize,
             kind,
             flags,
-            stream: u32::from_be_bytes([s0, s1, s2, s3]) & LARGEST_WINDOW,
+            stream: u32::from_be_bytes([s0, s1, s2, s3]) & MAX_WINDOW_BYTES,
         })
     }
 }
@@ -201,21 +216,21 @@ fn put_frame(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, body: &[u8]) {
     out.extend_from_slice(body);
 }
 
-/// Headers of a request (RFC 7541). The `first` request of a connection adds the constant headers
+/// Headers of a request (RFC 7541). The `is_first` request of a connection adds the constant headers
 /// to the header table. Later requests refer to them by index.
-fn headers(path: &[u8], first: bool) -> Vec<u8> {
+fn encode_headers(path: &[u8], is_first: bool) -> Vec<u8> {
     let mut block = vec![0x83, 0x86, 0x04, path.len() as u8]; // POST, http, and this path
     block.extend_from_slice(path);
-    if !first {
+    if !is_first {
         block.extend_from_slice(&[0x80 | 64, 0x80 | 63, 0x80 | 62]);
         return block;
     }
-    let kept: [(&[u8], &[u8]); 3] = [
+    let indexed_headers: [(&[u8], &[u8]); 3] = [
         (b"\x41", b"127.0.0.1"),        // :authority
         (b"\x5f", b"application/grpc"), // content-type
         (b"\x40\x02te", b"trailers"),
     ];
-    for (name, value) in kept {
+    for (name, value) in indexed_headers {
         block.extend_from_slice(name);
         block.push(value.len() as u8);
         block.extend_from_slice(value);
@@ -224,8 +239,8 @@ fn headers(path: &[u8], first: bool) -> Vec<u8> {
 }
 
 /// Appends a field of type `bytes` in the format of protocol buffers.
-fn put_field(out: &mut Vec<u8>, number: u8, bytes: &[u8]) {
-    out.push(number << 3 | 2);
+fn put_field(out: &mut Vec<u8>, field_number: u8, bytes: &[u8]) {
+    out.push(field_number << 3 | 2);
     let mut len = bytes.len();
     while len >= 0x80 {
         out.push(len as u8 | 0x80);
@@ -240,11 +255,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_find_their_requests_however_the_bytes_arrive() {
-        let mut etcd = Etcd::new(vec![1; 256], false);
+    fn replies_match_requests_when_received_byte_by_byte() {
+        let mut etcd = EtcdDriver::new(vec![1; 256], false);
         let mut sent = Vec::new();
         for slot in 0..3 {
-            etcd.request(slot, Op::Read, 7, &mut sent);
+            etcd.encode_request(slot, Op::Read, 7, &mut sent);
         }
 
         let mut received = Vec::new();
@@ -259,16 +274,20 @@ mod tests {
         put_frame(&mut received, DATA, 0, 5, &[0; 105]);
         put_frame(&mut received, RST_STREAM, 0, 5, &[0; 4]);
 
-        let (mut said, mut waiting, mut out) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut messages, mut buffer, mut out) = (Vec::new(), Vec::new(), Vec::new());
         for byte in received {
-            waiting.push(byte);
-            let used = etcd.receive(&waiting, &mut out, &mut |it| said.push(it)).unwrap();
-            waiting.drain(..used);
+            buffer.push(byte);
+            let consumed = etcd.receive(&buffer, &mut out, &mut |it| messages.push(it)).unwrap();
+            buffer.drain(..consumed);
         }
-        let answer = Said::Answer;
-        let fates = [answer(0, Fate::Unknown), answer(1, Fate::Good), answer(2, Fate::Unknown)];
-        assert_eq!(said[0], Said::Ready);
-        assert_eq!(said[1..], fates);
+        let answer = ServerMessage::Reply;
+        let expected = [
+            answer(0, RequestOutcome::Unknown),
+            answer(1, RequestOutcome::Success),
+            answer(2, RequestOutcome::Unknown),
+        ];
+        assert_eq!(messages[0], ServerMessage::Ready);
+        assert_eq!(messages[1..], expected);
         let mut answers = Vec::new();
         put_frame(&mut answers, SETTINGS, ACK, 0, &[]);
         put_frame(&mut answers, PING, ACK, 0, b"12345678");
@@ -276,17 +295,17 @@ mod tests {
     }
 
     #[test]
-    fn no_request_is_sent_beyond_what_the_server_takes() {
-        let mut etcd = Etcd::new(vec![0; 10_000], false);
+    fn requests_respect_flow_control_window() {
+        let mut etcd = EtcdDriver::new(vec![0; 10_000], false);
         let mut sent = 0;
-        while etcd.has_room() {
-            etcd.request(0, Op::Write, 7, &mut Vec::new());
+        while etcd.has_send_window() {
+            etcd.encode_request(0, Op::Write, 7, &mut Vec::new());
             sent += 1;
         }
         assert_eq!(sent, 6);
         let mut update = Vec::new();
         put_frame(&mut update, WINDOW_UPDATE, 0, 0, &20_000u32.to_be_bytes());
         etcd.receive(&update, &mut Vec::new(), &mut |_| ()).unwrap();
-        assert!(etcd.has_room());
+        assert!(etcd.has_send_window());
     }
 }

@@ -6,7 +6,7 @@ mod limits;
 mod zookeeper;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use etcd::Etcd;
+use etcd::EtcdDriver;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::error::Error;
@@ -15,11 +15,11 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
-use zabkeeper_load::{Driver, Engine, Node, Plan, Timing, value};
-use zookeeper::ZooKeeper;
+use zabkeeper_load::{Driver, Engine, LoadPlan, MeasurementTiming, NodeProcess, generate_value};
+use zookeeper::ZooKeeperDriver;
 
 /// Result whose error is a message for the user.
-type Fallible<T> = Result<T, Box<dyn Error + Send + Sync>>;
+type AnyResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// Generate load on ZooKeeper or etcd in a closed loop, as `zabkeeper bench` does for Zabkeeper
 ///
@@ -38,19 +38,19 @@ enum Command {
     /// Create the keys that the other commands use
     Fill {
         #[command(flatten)]
-        subject: SubjectArgs,
+        target: TargetArgs,
     },
     /// Read and write keys, and measure throughput and latency
     Load {
         #[command(flatten)]
-        subject: SubjectArgs,
+        target: TargetArgs,
         #[command(flatten)]
         load: LoadArgs,
     },
     /// Kill the leader during writes, and measure the time until the next write is acknowledged
     Failover {
         #[command(flatten)]
-        subject: SubjectArgs,
+        target: TargetArgs,
         #[command(flatten)]
         failover: FailoverArgs,
     },
@@ -83,7 +83,7 @@ enum Command {
 
 /// Options for the ensemble and its keys.
 #[derive(Args, Debug)]
-struct SubjectArgs {
+struct TargetArgs {
     /// Protocol of the nodes
     #[arg(long, value_enum)]
     protocol: Protocol,
@@ -157,35 +157,35 @@ enum Action {
     Failover(FailoverArgs),
 }
 
-impl SubjectArgs {
-    fn run(&self, action: &Action) -> Fallible<Value> {
-        let value = value(self.value_size);
+impl TargetArgs {
+    fn run(&self, action: &Action) -> AnyResult<Value> {
+        let value = generate_value(self.value_size);
         match self.protocol {
-            Protocol::Zookeeper => self.drive(ZooKeeper::new(value), action),
-            Protocol::Etcd => self.drive(Etcd::new(value, false), action),
-            Protocol::EtcdLocal => self.drive(Etcd::new(value, true), action),
+            Protocol::Zookeeper => self.run_with_driver(ZooKeeperDriver::new(value), action),
+            Protocol::Etcd => self.run_with_driver(EtcdDriver::new(value, false), action),
+            Protocol::EtcdLocal => self.run_with_driver(EtcdDriver::new(value, true), action),
         }
     }
 
-    fn drive<D: Driver>(&self, driver: D, action: &Action) -> Fallible<Value> {
-        let (write_share, patience) = match action {
-            Action::Fill => (1.0, PATIENCE),
-            Action::Load(load) => (load.write_share, PATIENCE),
-            Action::Failover(_) => (1.0, SHORT_PATIENCE),
+    fn run_with_driver<D: Driver>(&self, driver: D, action: &Action) -> AnyResult<Value> {
+        let (write_share, request_timeout) = match action {
+            Action::Fill => (1.0, REQUEST_TIMEOUT),
+            Action::Load(load) => (load.write_share, REQUEST_TIMEOUT),
+            Action::Failover(_) => (1.0, FAILOVER_REQUEST_TIMEOUT),
         };
-        let plan = Plan {
+        let plan = LoadPlan {
             endpoints: self.nodes.clone(),
             connections: self.connections,
-            outstanding: self.outstanding,
+            max_in_flight: self.outstanding,
             keys: self.keys,
             write_share,
-            patience,
-            stop: Arc::default(),
+            request_timeout,
+            stop_flag: Arc::default(),
         };
         let mut engine = Engine::new(plan, driver)?;
         match action {
             Action::Fill => {
-                engine.fill()?;
+                engine.create_keys()?;
                 Ok(json!({ "keys": self.keys }))
             }
             Action::Load(load) => load.measure(&mut engine),
@@ -195,56 +195,59 @@ impl SubjectArgs {
 }
 
 impl LoadArgs {
-    fn measure<D: Driver>(&self, engine: &mut Engine<D>) -> Fallible<Value> {
-        let timing = Timing {
+    fn measure<D: Driver>(&self, engine: &mut Engine<D>) -> AnyResult<Value> {
+        let timing = MeasurementTiming {
             rate: None,
             warmup: Duration::try_from_secs_f64(self.warmup)?,
             duration: Duration::try_from_secs_f64(self.seconds)?,
         };
-        let nodes = self.pids.iter().map(|&pid| Node { name: pid.to_string(), pid });
-        let outcome = engine.measure(&timing, &nodes.collect::<Vec<_>>(), &|_| ())?;
-        Ok(outcome.json().into())
+        let nodes = self.pids.iter().map(|&pid| NodeProcess { name: pid.to_string(), pid });
+        let measurement = engine.measure(&timing, &nodes.collect::<Vec<_>>(), &|_| ())?;
+        Ok(measurement.to_json().into())
     }
 }
 
 impl FailoverArgs {
-    fn measure<D: Driver>(&self, engine: &mut Engine<D>) -> Fallible<Value> {
+    fn measure<D: Driver>(&self, engine: &mut Engine<D>) -> AnyResult<Value> {
         let leader = Pid::from_raw(self.leader).ok_or("0 is no process")?;
         let timeout = Duration::try_from_secs_f64(self.timeout)?;
         engine.start(None);
         engine.run_for(Duration::try_from_secs_f64(self.calm)?)?;
-        let gap =
-            engine.gap(timeout, || -> Fallible<()> { Ok(kill_process(leader, Signal::KILL)?) })?;
-        let gap = gap.ok_or_else(|| format!("no write was acknowledged for {timeout:?}"))?;
-        Ok(json!({ "next_write": u64::try_from(gap.as_micros())? }))
+        let outage = engine.measure_write_outage(timeout, || -> AnyResult<()> {
+            Ok(kill_process(leader, Signal::KILL)?)
+        })?;
+        let outage = outage.ok_or_else(|| format!("no write was acknowledged for {timeout:?}"))?;
+        Ok(json!({ "next_write": u64::try_from(outage.as_micros())? }))
     }
 }
 
 /// Time limit for an answer, as in `zabkeeper bench`.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for an answer during the failover measurement. If an etcd node has forwarded a
 /// request to the lost leader, it does not answer for several seconds. After this short limit, the
 /// client tries another node.
-const SHORT_PATIENCE: Duration = Duration::from_millis(100);
+const FAILOVER_REQUEST_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Name of a key. Its parent always exists, as ZooKeeper requires.
-fn key(number: u32) -> String {
+fn key_name(number: u32) -> String {
     format!("/bench-{number:08}")
 }
 
-/// Reads the big-endian number at `at`, if `bytes` is long enough.
-fn int(bytes: &[u8], at: usize) -> Option<i32> {
-    let end = at.checked_add(4)?;
-    Some(i32::from_be_bytes(bytes.get(at..end)?.try_into().ok()?))
+/// Reads the big-endian number at `offset`, if `bytes` is long enough.
+fn read_i32(bytes: &[u8], offset: usize) -> Option<i32> {
+    let end = offset.checked_add(4)?;
+    Some(i32::from_be_bytes(bytes.get(offset..end)?.try_into().ok()?))
 }
 
-fn run(command: Command) -> Fallible<Value> {
+fn run(command: Command) -> AnyResult<Value> {
     match command {
-        Command::Fill { subject } => subject.run(&Action::Fill),
-        Command::Load { subject, load } => subject.run(&Action::Load(load)),
-        Command::Failover { subject, failover } => subject.run(&Action::Failover(failover)),
-        Command::Disk { dir, files, seconds } => limits::disk(&dir, files, seconds),
-        Command::Echo { servers, connections, load } => limits::echo(servers, connections, &load),
+        Command::Fill { target } => target.run(&Action::Fill),
+        Command::Load { target, load } => target.run(&Action::Load(load)),
+        Command::Failover { target, failover } => target.run(&Action::Failover(failover)),
+        Command::Disk { dir, files, seconds } => limits::measure_disk(&dir, files, seconds),
+        Command::Echo { servers, connections, load } => {
+            limits::measure_echo(servers, connections, &load)
+        }
     }
 }
 

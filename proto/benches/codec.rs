@@ -3,8 +3,10 @@
 
 use divan::{Bencher, black_box};
 use zabkeeper_core::store::{Answer, Command, Op, Path, Stat};
-use zabkeeper_core::words::{End, Epoch, Revision, Txid, Version, WallTime};
-use zabkeeper_core::zab::{Body, Entry, Forwarded, Message, Origin, Position, Record, VERSIONS};
+use zabkeeper_core::types::{Epoch, RequestResult, Revision, Txid, Version, WallTime};
+use zabkeeper_core::zab::{
+    Entry, EntryBody, ForwardedWrite, Message, Position, Record, RequestOrigin, SUPPORTED_VERSIONS,
+};
 use zabkeeper_proto::client::{self, ClientReply, ClientRequest};
 use zabkeeper_proto::frame::{self, Kind};
 use zabkeeper_proto::{peer, record};
@@ -23,13 +25,13 @@ fn txid(counter: u64) -> Txid {
 }
 
 fn entries(count: u64) -> Vec<Entry> {
-    let mut after = Position::ZERO;
+    let mut prev_position = Position::ZERO;
     let entries = (1..=count).map(|counter| {
-        let origin = Some(Origin { boot: 0x1234_5678_9abc_def0, seq: counter });
+        let origin = Some(RequestOrigin { boot: 0x1234_5678_9abc_def0, seq: counter });
         let time = WallTime::from_millis(1_800_000_000_000);
-        let body = Body::Command(command().encode());
-        let entry = Entry::new(after, txid(counter), time, origin, body);
-        after = entry.position();
+        let body = EntryBody::Command(command().encode());
+        let entry = Entry::new(prev_position, txid(counter), time, origin, body);
+        prev_position = entry.position();
         entry
     });
     entries.collect()
@@ -38,7 +40,8 @@ fn entries(count: u64) -> Vec<Entry> {
 /// The messages that a leader and a follower exchange for writes. Each contains `count` writes.
 fn messages(count: u64) -> [(&'static str, Message); 2] {
     let epoch = Epoch::new(3);
-    let forwarded = |seq| Forwarded { origin: Origin { boot: 1, seq }, body: command().encode() };
+    let forwarded =
+        |seq| ForwardedWrite { origin: RequestOrigin { boot: 1, seq }, body: command().encode() };
     [
         ("propose", Message::Propose { epoch, entries: entries(count) }),
         ("forward", Message::Forward { requests: (1..=count).map(forwarded).collect() }),
@@ -46,17 +49,17 @@ fn messages(count: u64) -> [(&'static str, Message); 2] {
 }
 
 fn message(name: &str, count: u64) -> Message {
-    let found = messages(count).into_iter().find(|(known, _)| *known == name);
+    let found = messages(count).into_iter().find(|(message_name, _)| *message_name == name);
     found.expect("one of the messages").1
 }
 
-const COUNT: u64 = 64;
+const BATCH_ENTRIES: u64 = 64;
 
 #[divan::bench(args = ["propose", "forward"])]
 fn encode_64(bencher: Bencher<'_, '_>, name: &str) {
-    let message = message(name, COUNT);
+    let message = message(name, BATCH_ENTRIES);
     let mut out = Vec::new();
-    bencher.counter(divan::counter::ItemsCount::new(COUNT)).bench_local(|| {
+    bencher.counter(divan::counter::ItemsCount::new(BATCH_ENTRIES)).bench_local(|| {
         out.clear();
         peer::encode(black_box(&message), Version::FIRST, &mut out);
     });
@@ -65,18 +68,18 @@ fn encode_64(bencher: Bencher<'_, '_>, name: &str) {
 #[divan::bench(args = ["propose", "forward"])]
 fn decode_64(bencher: Bencher<'_, '_>, name: &str) {
     let mut bytes = Vec::new();
-    peer::encode(&message(name, COUNT), Version::FIRST, &mut bytes);
-    bencher.counter(divan::counter::ItemsCount::new(COUNT)).bench_local(|| {
+    peer::encode(&message(name, BATCH_ENTRIES), Version::FIRST, &mut bytes);
+    bencher.counter(divan::counter::ItemsCount::new(BATCH_ENTRIES)).bench_local(|| {
         let frame = frame::parse(black_box(&bytes), Kind::Peer, frame::MAX_PEER_BODY);
-        peer::decode(&frame.expect("a good frame").expect("a whole one"), VERSIONS)
+        peer::decode(&frame.expect("a good frame").expect("a whole one"), SUPPORTED_VERSIONS)
     });
 }
 
 #[divan::bench]
 fn encode_a_journal_record_of_64(bencher: Bencher<'_, '_>) {
-    let record = Record::append(entries(COUNT));
+    let record = Record::append(entries(BATCH_ENTRIES));
     let mut out = Vec::new();
-    bencher.counter(divan::counter::ItemsCount::new(COUNT)).bench_local(|| {
+    bencher.counter(divan::counter::ItemsCount::new(BATCH_ENTRIES)).bench_local(|| {
         out.clear();
         record::encode(black_box(&record), &mut out);
     });
@@ -85,9 +88,9 @@ fn encode_a_journal_record_of_64(bencher: Bencher<'_, '_>) {
 #[divan::bench]
 fn decode_a_journal_record_of_64(bencher: Bencher<'_, '_>) {
     let mut bytes = Vec::new();
-    record::encode(&Record::append(entries(COUNT)), &mut bytes);
+    record::encode(&Record::append(entries(BATCH_ENTRIES)), &mut bytes);
     bencher
-        .counter(divan::counter::ItemsCount::new(COUNT))
+        .counter(divan::counter::ItemsCount::new(BATCH_ENTRIES))
         .bench_local(|| record::decode(black_box(&bytes)).expect("a good record"));
 }
 
@@ -110,8 +113,9 @@ fn encode_a_reply(bencher: Bencher<'_, '_>) {
         version: 8,
         ..Stat::default()
     };
-    let end = End::Done { revision: Revision::new(9), answer: Answer::Written(Ok(stat)) };
-    let reply = ClientReply { id: 9, end };
+    let result =
+        RequestResult::Done { revision: Revision::new(9), answer: Answer::Written(Ok(stat)) };
+    let reply = ClientReply { id: 9, result };
     let mut out = Vec::new();
     bencher.bench_local(|| {
         out.clear();

@@ -1,25 +1,31 @@
 //! Requests from clients and replies from nodes.
 
-use crate::convert::{all, need, payload, refuse_reason, share, to_refuse_reason};
+use crate::convert::{
+    decode_repeated, decode_required, payload_from_wire, payload_to_wire, refuse_reason_from_wire,
+    refuse_reason_to_wire,
+};
 use crate::error::DecodeError;
+use crate::fast_path::{replies, requests};
 use crate::frame::{self, Frame, Kind};
-use crate::hot::{replies, requests};
-use crate::txn::transacted;
-use crate::{outline, sessions, watches, wire};
+use crate::txn::txn_result_to_wire;
+use crate::{reply_kind, sessions, watches, wire};
 use bytes::Bytes;
 use prost::Message as _;
 use zabkeeper_core::store::{
-    Answer, Command, CommandError, Found, Op, Outcome, Owner, Page, Path, Query, SessionCommand,
-    Stat,
+    Answer, Command, CommandError, KeyValue, Op, Owner, Page, Path, Query, SessionCommand, Stat,
+    WriteResult,
 };
-use zabkeeper_core::words::{
-    End, Micros, ReadLevel, Revision, SessionId, Version, Versions, WallTime,
+use zabkeeper_core::types::{
+    Micros, ReadLevel, RequestResult, Revision, SessionId, Version, VersionRange, WallTime,
 };
 use zabkeeper_core::zab::Status;
 
+#[doc(hidden)]
+pub use crate::v0_1::aliases::client::*;
+
 /// The versions of requests and replies that this release supports. A node answers a request of any
-/// other version with a list of the supported ones: see [`frame::put_versions`].
-pub const VERSIONS: Versions = Versions::upto(Version::FIRST);
+/// other version with a list of the supported ones: see [`frame::write_supported_versions`].
+pub const VERSIONS: VersionRange = VersionRange::upto(Version::FIRST);
 
 /// A client's request.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -38,7 +44,7 @@ pub struct ClientRequest {
 #[allow(missing_docs, reason = "the names describe the fields")]
 pub struct ClientReply {
     pub id: u64,
-    pub end: End<Answer>,
+    pub result: RequestResult<Answer>,
 }
 
 /// Appends the request to `out` as a complete frame.
@@ -52,8 +58,8 @@ pub fn encode_subscription(request: &ClientRequest, members_id: u64, out: &mut V
     frame::write(out, Kind::Request, &wire::ClientRequest { members_id, ..request.into() });
 }
 
-/// The `members_id` of a request, if it has one. See [`encode_subscription`].
-pub fn members_id(frame: &Frame<'_>) -> Option<u64> {
+/// The `subscription_id` of a request, if it has one. See [`encode_subscription`].
+pub fn subscription_id(frame: &Frame<'_>) -> Option<u64> {
     let request = wire::ClientRequest::decode(frame.body()).ok()?;
     (request.members_id != 0).then_some(request.members_id)
 }
@@ -63,21 +69,21 @@ pub fn members_id(frame: &Frame<'_>) -> Option<u64> {
 /// If this fails, [`request_id`] may still return the request's id. The node can then reply with
 /// [`End::Invalid`].
 pub fn decode_request(frame: &Frame<'_>) -> Result<ClientRequest, DecodeError> {
-    frame.is_of(VERSIONS)?;
-    match requests::read(frame.body()) {
+    frame.check_version(VERSIONS)?;
+    match requests::try_decode(frame.body()) {
         Some(request) => Ok(request),
         None => wire::ClientRequest::decode(frame.body())?.try_into(),
     }
 }
 
 /// Counts the checks and steps in a request's transaction without decoding them.
-pub fn elements(frame: &Frame<'_>) -> usize {
-    elements_up_to(frame, usize::MAX)
+pub fn count_txn_elements(frame: &Frame<'_>) -> usize {
+    count_txn_elements_up_to(frame, usize::MAX)
 }
 
-/// Like [`elements`], but stops counting at `most`.
-pub fn elements_up_to(frame: &Frame<'_>, most: usize) -> usize {
-    crate::hot::elements::count(frame.body(), most)
+/// Like [`elements`], but stops counting at `limit`.
+pub fn count_txn_elements_up_to(frame: &Frame<'_>, limit: usize) -> usize {
+    crate::fast_path::txn_size::count_elements(frame.body(), limit)
 }
 
 /// Returns the id of a request, even if [`decode_request`] rejects it. Returns `None` if the
@@ -88,40 +94,40 @@ pub fn request_id(frame: &Frame<'_>) -> Option<u64> {
 
 /// Reads the id of an encoded request. The first 11 bytes of the request are enough. Returns 0 if
 /// the request does not begin with its id.
-pub fn id_at_start(body: &[u8]) -> u64 {
-    crate::hot::fields::Fields(body).number(1).unwrap_or_default()
+pub fn peek_request_id(body: &[u8]) -> u64 {
+    crate::fast_path::fields::FieldReader(body).read_uint64(1).unwrap_or_default()
 }
 
 /// Appends the reply to `out` as a complete frame.
 pub fn encode_reply(reply: &ClientReply, out: &mut Vec<u8>) {
-    encode_end(reply.id, &reply.end, out);
+    encode_result(reply.id, &reply.result, out);
 }
 
 /// Encodes the reply to the request with this id, and appends it to `out` as a complete frame.
-pub fn encode_end(id: u64, end: &End<Answer>, out: &mut Vec<u8>) {
-    let begun = frame::begin(out, Kind::Reply, VERSIONS.newest());
-    match end {
-        End::Done { revision, answer: Answer::Written(Ok(stat)) } => {
-            replies::put_written(id, *revision, stat, out);
+pub fn encode_result(id: u64, result: &RequestResult<Answer>, out: &mut Vec<u8>) {
+    let frame_start = frame::begin(out, Kind::Reply, VERSIONS.newest());
+    match result {
+        RequestResult::Done { revision, answer: Answer::Written(Ok(stat)) } => {
+            replies::encode_write_reply(id, *revision, stat, out);
         }
-        End::Done { revision, answer: Answer::Node(Some(found)) } => {
-            replies::put_found(id, *revision, found, out);
+        RequestResult::Done { revision, answer: Answer::Node(Some(key_value)) } => {
+            replies::encode_get_reply(id, *revision, key_value, out);
         }
-        _ => wire::put(&reply_with(id, end), out),
+        _ => wire::append_message(&reply_to_wire(id, result), out),
     }
-    frame::finish(out, begun);
+    frame::finish(out, frame_start);
 }
 
 /// Decodes the reply in a frame.
 pub fn decode_reply(frame: &Frame<'_>) -> Result<ClientReply, DecodeError> {
-    frame.is_of(VERSIONS)?;
+    frame.check_version(VERSIONS)?;
     wire::ClientReply::decode(Bytes::copy_from_slice(frame.body()))?.try_into()
 }
 
 /// The kind of a reply, for programs that only count replies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
-pub enum Outline {
+pub enum ReplyKind {
     /// A command was executed.
     Written,
     /// A command was committed to the log, but failed, for example because its key already exists.
@@ -139,9 +145,9 @@ pub enum Outline {
 }
 
 /// Decodes the id and the kind of a reply. Only checks that the other fields are valid protobuf.
-pub fn decode_outline(frame: &Frame<'_>) -> Result<(u64, Outline), DecodeError> {
-    frame.is_of(VERSIONS)?;
-    outline::read(frame.body())
+pub fn decode_reply_kind(frame: &Frame<'_>) -> Result<(u64, ReplyKind), DecodeError> {
+    frame.check_version(VERSIONS)?;
+    reply_kind::decode(frame.body())
 }
 
 impl From<&ClientRequest> for wire::ClientRequest {
@@ -171,8 +177,8 @@ impl TryFrom<wire::ClientRequest> for ClientRequest {
         let op = match wire.op.ok_or(DecodeError::Missing("request.op"))? {
             Wire::Write(write) => Op::Write(write.try_into()?),
             Wire::Read(read) => Op::Read {
-                query: need(read.query, "read.query")?,
-                level: need(read.level, "read.level")?,
+                query: decode_required(read.query, "read.query")?,
+                level: decode_required(read.level, "read.level")?,
             },
             Wire::Status(wire::Empty {}) => Op::Status,
             // Reject operators' requests, because only `decode_admin` decodes them.
@@ -187,12 +193,14 @@ impl From<&Command> for wire::Write {
         use wire::write::Command as Wire;
         Self {
             command: Some(match command {
-                Command::Add { path, value } => {
-                    Wire::Add(wire::Add { path: path.as_str().to_owned(), value: share(value) })
-                }
-                Command::Set { path, value } => {
-                    Wire::Set(wire::Set { path: path.as_str().to_owned(), value: share(value) })
-                }
+                Command::Add { path, value } => Wire::Add(wire::Add {
+                    path: path.as_str().to_owned(),
+                    value: payload_to_wire(value),
+                }),
+                Command::Set { path, value } => Wire::Set(wire::Set {
+                    path: path.as_str().to_owned(),
+                    value: payload_to_wire(value),
+                }),
                 Command::Delete { path, recursive } => Wire::Delete(wire::Delete {
                     path: path.as_str().to_owned(),
                     recursive: *recursive,
@@ -205,10 +213,10 @@ impl From<&Command> for wire::Write {
                     path: path.as_str().to_owned(),
                     created: created.get(),
                 }),
-                Command::Session(session) => sessions::command(*session),
-                Command::Numbered(number, command) => {
+                Command::Session(session) => sessions::command_to_wire(*session),
+                Command::Numbered(seq, command) => {
                     let command = Self::from(&**command).command;
-                    return Self { command, number: Some((*number).into()) };
+                    return Self { command, number: Some((*seq).into()) };
                 }
             }),
             number: None,
@@ -223,10 +231,10 @@ impl TryFrom<wire::Write> for Command {
         use wire::write::Command as Wire;
         let command = match wire.command.ok_or(DecodeError::Missing("write.command"))? {
             Wire::Add(add) => {
-                Self::Add { path: Path::parse(&add.path)?, value: payload(&add.value) }
+                Self::Add { path: Path::parse(&add.path)?, value: payload_from_wire(&add.value) }
             }
             Wire::Set(set) => {
-                Self::Set { path: Path::parse(&set.path)?, value: payload(&set.value) }
+                Self::Set { path: Path::parse(&set.path)?, value: payload_from_wire(&set.value) }
             }
             Wire::Delete(delete) => {
                 Self::Delete { path: Path::parse(&delete.path)?, recursive: delete.recursive }
@@ -237,12 +245,14 @@ impl TryFrom<wire::Write> for Command {
             Wire::Reap(_) => return Err(DecodeError::Invalid("write.reap")),
             Wire::OpenSession(open) => Self::Session(open.try_into()?),
             Wire::AttachSession(attach) => Self::Session(attach.try_into()?),
-            Wire::EndSession(by) => Self::Session(SessionCommand::End(by.try_into()?)),
+            Wire::EndSession(attachment) => {
+                Self::Session(SessionCommand::End(attachment.try_into()?))
+            }
         };
         match (wire.number, command) {
             (None, command) => Ok(command),
             (Some(_), Self::Session(_)) => Err(DecodeError::Invalid("write.number")),
-            (Some(number), command) => Ok(Self::Numbered(number.try_into()?, Box::new(command))),
+            (Some(seq), command) => Ok(Self::Numbered(seq.try_into()?, Box::new(command))),
         }
     }
 }
@@ -251,9 +261,9 @@ impl From<ReadLevel> for wire::read::Level {
     fn from(level: ReadLevel) -> Self {
         match level {
             ReadLevel::Linearizable => Self::Linearizable(wire::Empty {}),
-            ReadLevel::Local(seen) => Self::Local(seen.get()),
-            ReadLevel::Recent { within, seen } => {
-                Self::Recent(wire::Recent { within_us: within.get(), seen: seen.get() })
+            ReadLevel::Local(min_revision) => Self::Local(min_revision.get()),
+            ReadLevel::Recent { within, seen: min_revision } => {
+                Self::Recent(wire::Recent { within_us: within.get(), seen: min_revision.get() })
             }
         }
     }
@@ -265,9 +275,9 @@ impl TryFrom<wire::read::Level> for ReadLevel {
     fn try_from(wire: wire::read::Level) -> Result<Self, DecodeError> {
         Ok(match wire {
             wire::read::Level::Linearizable(wire::Empty {}) => Self::Linearizable,
-            wire::read::Level::Local(seen) => Self::Local(Revision::new(seen)),
-            wire::read::Level::Recent(wire::Recent { within_us, seen }) => {
-                Self::Recent { within: Micros::new(within_us), seen: Revision::new(seen) }
+            wire::read::Level::Local(min_revision) => Self::Local(Revision::new(min_revision)),
+            wire::read::Level::Recent(wire::Recent { within_us, seen: min_revision }) => {
+                Self::Recent { within: Micros::new(within_us), seen: Revision::new(min_revision) }
             }
         })
     }
@@ -284,8 +294,8 @@ impl From<&Query> for wire::read::Query {
                 limit: *limit,
                 values: *values,
             }),
-            Query::Watch { watch, after } => Self::Watch(watches::query(watch, *after)),
-            Query::Session(by) => Self::Session((*by).into()),
+            Query::Watch { watch, after } => Self::Watch(watches::watch_to_wire(watch, *after)),
+            Query::Session(attachment) => Self::Session((*attachment).into()),
             Query::Sessions { after, limit } => Self::Sessions(wire::Sessions {
                 after: after.map_or(0, SessionId::get),
                 limit: *limit,
@@ -308,7 +318,7 @@ impl TryFrom<wire::read::Query> for Query {
                 values: list.values,
             },
             wire::read::Query::Watch(watch) => watch.try_into()?,
-            wire::read::Query::Session(by) => Self::Session(by.try_into()?),
+            wire::read::Query::Session(attachment) => Self::Session(attachment.try_into()?),
             wire::read::Query::Sessions(wire::Sessions { after, limit }) => {
                 Self::Sessions { after: (after != 0).then(|| SessionId::new(after)), limit }
             }
@@ -318,35 +328,45 @@ impl TryFrom<wire::read::Query> for Query {
 
 impl From<&ClientReply> for wire::ClientReply {
     fn from(reply: &ClientReply) -> Self {
-        reply_with(reply.id, &reply.end)
+        reply_to_wire(reply.id, &reply.result)
     }
 }
 
-fn reply_with(id: u64, end: &End<Answer>) -> wire::ClientReply {
+fn reply_to_wire(id: u64, result: &RequestResult<Answer>) -> wire::ClientReply {
     use wire::client_reply::Result as Wire;
     wire::ClientReply {
         id,
-        result: Some(match end {
-            End::Done { revision, answer } => match answer {
+        result: Some(match result {
+            RequestResult::Done { revision, answer } => match answer {
                 Answer::Written(outcome) => Wire::Written(wire::Written {
                     revision: revision.get(),
                     outcome: Some(outcome.into()),
                 }),
-                Answer::Transacted(done) => Wire::Transacted(transacted(*revision, done)),
-                Answer::Node(found) => Wire::Read(read_result(*revision, found_or_not(found))),
-                Answer::List(page) => Wire::Read(read_result(*revision, page_or_not(page))),
+                Answer::Transacted(txn_result) => {
+                    Wire::Transacted(txn_result_to_wire(*revision, txn_result))
+                }
+                Answer::Node(key_value) => {
+                    Wire::Read(read_result_to_wire(*revision, get_answer_to_wire(key_value)))
+                }
+                Answer::List(page) => {
+                    Wire::Read(read_result_to_wire(*revision, list_answer_to_wire(page)))
+                }
                 Answer::Status(status) => Wire::Status((&**status).into()),
-                Answer::Changes(changes) => Wire::Changes(watches::changes(*revision, changes)),
-                Answer::Session(result) => Wire::Session(sessions::result(*revision, result)),
+                Answer::Changes(changes) => {
+                    Wire::Changes(watches::changes_to_wire(*revision, changes))
+                }
+                Answer::Session(session) => {
+                    Wire::Session(sessions::result_to_wire(*revision, session))
+                }
                 Answer::Sessions { sessions, more } => Wire::Sessions(wire::SessionPage {
                     revision: revision.get(),
                     sessions: sessions.iter().map(wire::Session::from).collect(),
                     more: *more,
                 }),
             },
-            End::Refused(why) => Wire::Refused(refuse_reason(*why)),
-            End::Unknown => Wire::Unknown(wire::Empty {}),
-            End::Invalid(why) => Wire::Invalid(why.clone()),
+            RequestResult::Refused(reason) => Wire::Refused(refuse_reason_to_wire(*reason)),
+            RequestResult::Unknown => Wire::Unknown(wire::Empty {}),
+            RequestResult::Invalid(reason) => Wire::Invalid(reason.clone()),
         }),
     }
 }
@@ -356,71 +376,71 @@ impl TryFrom<wire::ClientReply> for ClientReply {
 
     fn try_from(wire: wire::ClientReply) -> Result<Self, DecodeError> {
         use wire::client_reply::Result as Wire;
-        let end = match wire.result.ok_or(DecodeError::Missing("reply.result"))? {
-            Wire::Written(written) => End::Done {
-                revision: written_at(written.revision, "written.revision")?,
-                answer: Answer::Written(to_outcome(written.outcome)?),
+        let result = match wire.result.ok_or(DecodeError::Missing("reply.result"))? {
+            Wire::Written(written) => RequestResult::Done {
+                revision: nonzero_revision(written.revision, "written.revision")?,
+                answer: Answer::Written(outcome_from_wire(written.outcome)?),
             },
-            Wire::Transacted(done) => End::Done {
-                revision: written_at(done.revision, "transacted.revision")?,
-                answer: Answer::Transacted(done.try_into()?),
+            Wire::Transacted(txn_result) => RequestResult::Done {
+                revision: nonzero_revision(txn_result.revision, "transacted.revision")?,
+                answer: Answer::Transacted(txn_result.try_into()?),
             },
-            Wire::Read(read) => End::Done {
+            Wire::Read(read) => RequestResult::Done {
                 revision: Revision::new(read.revision),
-                answer: need(read.answer, "read.answer")?,
+                answer: decode_required(read.answer, "read.answer")?,
             },
             Wire::Status(status) => {
                 let status: Status = status.try_into()?;
                 let revision = status.revision;
-                End::Done { revision, answer: Answer::Status(Box::new(status)) }
+                RequestResult::Done { revision, answer: Answer::Status(Box::new(status)) }
             }
-            Wire::Session(result) => End::Done {
-                revision: Revision::new(result.revision),
-                answer: Answer::Session(sessions::to_result(result.result)?),
+            Wire::Session(session) => RequestResult::Done {
+                revision: Revision::new(session.revision),
+                answer: Answer::Session(sessions::result_from_wire(session.result)?),
             },
-            Wire::Changes(changes) => End::Done {
+            Wire::Changes(changes) => RequestResult::Done {
                 revision: Revision::new(changes.revision),
                 answer: Answer::Changes(changes.try_into()?),
             },
-            Wire::Sessions(wire::SessionPage { revision, sessions, more }) => End::Done {
+            Wire::Sessions(wire::SessionPage { revision, sessions, more }) => RequestResult::Done {
                 revision: Revision::new(revision),
-                answer: Answer::Sessions { sessions: all(sessions)?, more },
+                answer: Answer::Sessions { sessions: decode_repeated(sessions)?, more },
             },
-            Wire::Refused(why) => End::Refused(to_refuse_reason(why)?),
-            Wire::Unknown(wire::Empty {}) => End::Unknown,
-            Wire::Invalid(why) => End::Invalid(why),
+            Wire::Refused(reason) => RequestResult::Refused(refuse_reason_from_wire(reason)?),
+            Wire::Unknown(wire::Empty {}) => RequestResult::Unknown,
+            Wire::Invalid(reason) => RequestResult::Invalid(reason),
         };
-        Ok(Self { id: wire.id, end })
+        Ok(Self { id: wire.id, result })
     }
 }
 
 /// Decodes the revision at which a command was executed. Fails if it is 0.
-fn written_at(raw: u64, name: &'static str) -> Result<Revision, DecodeError> {
+fn nonzero_revision(raw: u64, name: &'static str) -> Result<Revision, DecodeError> {
     match raw {
         0 => Err(DecodeError::Invalid(name)),
         raw => Ok(Revision::new(raw)),
     }
 }
 
-impl From<&Outcome> for wire::written::Outcome {
-    fn from(outcome: &Outcome) -> Self {
+impl From<&WriteResult> for wire::written::Outcome {
+    fn from(outcome: &WriteResult) -> Self {
         match outcome {
             Ok(stat) => Self::Stat((*stat).into()),
-            Err(error) => Self::Error(command_error(*error)),
+            Err(error) => Self::Error(command_error_to_wire(*error)),
         }
     }
 }
 
-fn to_outcome(wire: Option<wire::written::Outcome>) -> Result<Outcome, DecodeError> {
+fn outcome_from_wire(wire: Option<wire::written::Outcome>) -> Result<WriteResult, DecodeError> {
     Ok(match wire.ok_or(DecodeError::Missing("written.outcome"))? {
         wire::written::Outcome::Stat(stat) => Ok(stat.try_into()?),
-        wire::written::Outcome::Error(value) => Err(to_command_error(value)?),
+        wire::written::Outcome::Error(value) => Err(command_error_from_wire(value)?),
     })
 }
 
 /// The protobuf value of an error. The match has no default case, so that the compiler reports
 /// every error that has no protobuf value.
-pub(crate) fn command_error(error: CommandError) -> i32 {
+pub(crate) fn command_error_to_wire(error: CommandError) -> i32 {
     use wire::CommandError as Wire;
     i32::from(match error {
         CommandError::Exists => Wire::Exists,
@@ -440,7 +460,7 @@ pub(crate) fn command_error(error: CommandError) -> i32 {
     })
 }
 
-pub(crate) fn to_command_error(value: i32) -> Result<CommandError, DecodeError> {
+pub(crate) fn command_error_from_wire(value: i32) -> Result<CommandError, DecodeError> {
     use wire::CommandError as Wire;
     match Wire::try_from(value) {
         Ok(Wire::Exists) => Ok(CommandError::Exists),
@@ -472,7 +492,7 @@ impl From<Stat> for wire::Stat {
             children_version: stat.children_version,
             children_changed: stat.children_changed.get(),
             children: stat.children,
-            owner: owner(stat.owner),
+            owner: owner_to_wire(stat.owner),
         }
     }
 }
@@ -490,14 +510,14 @@ impl TryFrom<wire::Stat> for Stat {
             children_version: wire.children_version,
             children_changed: Revision::new(wire.children_changed),
             children: wire.children,
-            owner: to_owner(wire.owner)?,
+            owner: owner_from_wire(wire.owner)?,
             // Replies contain only those fields of a stat that clients need.
             ..Self::default()
         })
     }
 }
 
-fn owner(owner: Owner) -> Option<wire::Owner> {
+fn owner_to_wire(owner: Owner) -> Option<wire::Owner> {
     use wire::owner::Owner as Wire;
     let owner = match owner {
         Owner::None => return None,
@@ -511,7 +531,7 @@ fn owner(owner: Owner) -> Option<wire::Owner> {
 /// Decodes the condition under which a key is deleted automatically. If this release does not know
 /// the condition, returns a time to live of 0, because the client must expect the key to disappear
 /// at any time.
-fn to_owner(wire: Option<wire::Owner>) -> Result<Owner, DecodeError> {
+fn owner_from_wire(wire: Option<wire::Owner>) -> Result<Owner, DecodeError> {
     use wire::owner::Owner as Wire;
     let Some(wire) = wire else { return Ok(Owner::None) };
     Ok(match wire.owner {
@@ -523,16 +543,18 @@ fn to_owner(wire: Option<wire::Owner>) -> Result<Owner, DecodeError> {
     })
 }
 
-fn read_result(revision: Revision, answer: wire::read_result::Answer) -> wire::ReadResult {
+fn read_result_to_wire(revision: Revision, answer: wire::read_result::Answer) -> wire::ReadResult {
     wire::ReadResult { revision: revision.get(), answer: Some(answer) }
 }
 
-fn found_or_not(found: &Option<Found>) -> wire::read_result::Answer {
+fn get_answer_to_wire(key_value: &Option<KeyValue>) -> wire::read_result::Answer {
     use wire::read_result::Answer as Wire;
-    found.as_ref().map_or(Wire::NoNode(wire::Empty {}), |found| Wire::Node(found.into()))
+    key_value
+        .as_ref()
+        .map_or(Wire::NoNode(wire::Empty {}), |key_value| Wire::Node(key_value.into()))
 }
 
-fn page_or_not(page: &Option<Page>) -> wire::read_result::Answer {
+fn list_answer_to_wire(page: &Option<Page>) -> wire::read_result::Answer {
     use wire::read_result::Answer as Wire;
     page.as_ref().map_or(Wire::NoParent(wire::Empty {}), |page| {
         let nodes = page.nodes.iter().map(wire::Node::from).collect();
@@ -546,32 +568,34 @@ impl TryFrom<wire::read_result::Answer> for Answer {
     fn try_from(wire: wire::read_result::Answer) -> Result<Self, DecodeError> {
         use wire::read_result::Answer as Wire;
         Ok(match wire {
-            Wire::Node(found) => Self::Node(Some(found.try_into()?)),
+            Wire::Node(key_value) => Self::Node(Some(key_value.try_into()?)),
             Wire::NoNode(wire::Empty {}) => Self::Node(None),
-            Wire::Page(page) => Self::List(Some(Page { nodes: all(page.nodes)?, more: page.more })),
+            Wire::Page(page) => {
+                Self::List(Some(Page { nodes: decode_repeated(page.nodes)?, more: page.more }))
+            }
             Wire::NoParent(wire::Empty {}) => Self::List(None),
         })
     }
 }
 
-impl From<&Found> for wire::Node {
-    fn from(found: &Found) -> Self {
+impl From<&KeyValue> for wire::Node {
+    fn from(key_value: &KeyValue) -> Self {
         Self {
-            path: found.path.as_str().to_owned(),
-            value: found.value.as_ref().map(share),
-            stat: Some(found.stat.into()),
+            path: key_value.path.as_str().to_owned(),
+            value: key_value.value.as_ref().map(payload_to_wire),
+            stat: Some(key_value.stat.into()),
         }
     }
 }
 
-impl TryFrom<wire::Node> for Found {
+impl TryFrom<wire::Node> for KeyValue {
     type Error = DecodeError;
 
     fn try_from(wire: wire::Node) -> Result<Self, DecodeError> {
         Ok(Self {
             path: Path::parse(&wire.path)?,
-            value: wire.value.as_ref().map(payload),
-            stat: need(wire.stat, "node.stat")?,
+            value: wire.value.as_ref().map(payload_from_wire),
+            stat: decode_required(wire.stat, "node.stat")?,
         })
     }
 }

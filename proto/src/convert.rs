@@ -2,23 +2,23 @@
 //! several messages. Decoding also validates the values.
 
 use crate::error::DecodeError;
-use crate::hot::payloads;
-use crate::members::{target_role, to_target_role};
+use crate::fast_path::payloads;
+use crate::members::{target_role_from_wire, target_role_to_wire};
 use crate::wire;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use zabkeeper_core::words::{
-    ClusterId, Digest, Epoch, Incarnation, Life, NodeId, Payload, RefuseReason, Revision, Txid,
-    Version, Versions, WallTime,
+use zabkeeper_core::types::{
+    BootToken, ClusterId, Digest, Epoch, Incarnation, NodeId, Payload, RefuseReason, Revision,
+    Txid, Version, VersionRange, WallTime,
 };
 use zabkeeper_core::zab::{
-    Addresses, Body, ChangeStatus, Entry, Lives, Member, MemberChanges, MemberKind, Membership,
-    Origin, Position, Recorded,
+    Addresses, BootTokens, ChangeStatus, Entry, EntryBody, Member, MemberChanges, MemberKind,
+    Membership, Position, RecordedToken, RequestOrigin,
 };
 
 /// Converts a required field from its protobuf form. If it is missing, the error contains `name`.
-pub(crate) fn need<W, D>(field: Option<W>, name: &'static str) -> Result<D, DecodeError>
+pub(crate) fn decode_required<W, D>(field: Option<W>, name: &'static str) -> Result<D, DecodeError>
 where
     D: TryFrom<W, Error = DecodeError>,
 {
@@ -26,7 +26,7 @@ where
 }
 
 /// Converts a repeated field from its protobuf form.
-pub(crate) fn all<W, D>(list: Vec<W>) -> Result<Vec<D>, DecodeError>
+pub(crate) fn decode_repeated<W, D>(list: Vec<W>) -> Result<Vec<D>, DecodeError>
 where
     D: TryFrom<W, Error = DecodeError>,
 {
@@ -34,7 +34,7 @@ where
 }
 
 /// Decodes a node's id. Fails if it is 0.
-pub(crate) fn node(raw: u32, name: &'static str) -> Result<NodeId, DecodeError> {
+pub(crate) fn decode_node_id(raw: u32, name: &'static str) -> Result<NodeId, DecodeError> {
     match raw {
         0 => Err(DecodeError::Invalid(name)),
         raw => Ok(NodeId::new(raw)),
@@ -42,7 +42,7 @@ pub(crate) fn node(raw: u32, name: &'static str) -> Result<NodeId, DecodeError> 
 }
 
 /// Decodes the epoch of a leader. Fails if it is 0.
-pub(crate) fn epoch(raw: u64, name: &'static str) -> Result<Epoch, DecodeError> {
+pub(crate) fn decode_epoch(raw: u64, name: &'static str) -> Result<Epoch, DecodeError> {
     match raw {
         0 => Err(DecodeError::Invalid(name)),
         raw => Ok(Epoch::new(raw)),
@@ -50,8 +50,11 @@ pub(crate) fn epoch(raw: u64, name: &'static str) -> Result<Epoch, DecodeError> 
 }
 
 /// Decodes the txid of an entry. Fails if it is zero.
-pub(crate) fn entry_id(field: Option<wire::Txid>, name: &'static str) -> Result<Txid, DecodeError> {
-    let txid: Txid = need(field, name)?;
+pub(crate) fn decode_entry_txid(
+    field: Option<wire::Txid>,
+    name: &'static str,
+) -> Result<Txid, DecodeError> {
+    let txid: Txid = decode_required(field, name)?;
     if txid.is_zero() {
         return Err(DecodeError::Invalid(name));
     }
@@ -60,24 +63,24 @@ pub(crate) fn entry_id(field: Option<wire::Txid>, name: &'static str) -> Result<
 
 /// Converts a revision from its protobuf value. Returns `None` for impossibly high revisions, so
 /// that later calculations cannot overflow.
-pub(crate) fn revision(raw: u64) -> Option<Revision> {
-    const END: u64 = 1 << 62;
-    (raw < END).then_some(Revision::new(raw))
+pub(crate) fn decode_revision(raw: u64) -> Option<Revision> {
+    const REVISION_LIMIT: u64 = 1 << 62;
+    (raw < REVISION_LIMIT).then_some(Revision::new(raw))
 }
 
 /// Converts a payload to the type that prost encodes, without copying the bytes.
-pub(crate) fn share(payload: &Payload) -> Bytes {
-    struct Shared(Payload);
-    impl AsRef<[u8]> for Shared {
+pub(crate) fn payload_to_wire(payload: &Payload) -> Bytes {
+    struct PayloadOwner(Payload);
+    impl AsRef<[u8]> for PayloadOwner {
         fn as_ref(&self) -> &[u8] {
             &self.0
         }
     }
-    Bytes::from_owner(Shared(payload.clone()))
+    Bytes::from_owner(PayloadOwner(payload.clone()))
 }
 
 /// Copies decoded bytes into a payload.
-pub(crate) fn payload(bytes: &Bytes) -> Payload {
+pub(crate) fn payload_from_wire(bytes: &Bytes) -> Payload {
     Payload::from(&**bytes)
 }
 
@@ -110,11 +113,11 @@ impl TryFrom<wire::Position> for Position {
     type Error = DecodeError;
 
     fn try_from(wire: wire::Position) -> Result<Self, DecodeError> {
-        let txid: Txid = need(wire.txid, "position.txid")?;
+        let txid: Txid = decode_required(wire.txid, "position.txid")?;
         if txid.is_zero() && wire.chain != 0 {
             return Err(DecodeError::Invalid("position.chain"));
         }
-        let revision = revision(wire.revision)
+        let revision = decode_revision(wire.revision)
             .filter(|revision| txid.is_zero() == (*revision == Revision::ZERO))
             .ok_or(DecodeError::Invalid("position.revision"))?;
         let time = WallTime::from_millis(wire.time_ms);
@@ -122,43 +125,43 @@ impl TryFrom<wire::Position> for Position {
     }
 }
 
-impl From<Versions> for wire::Versions {
-    fn from(versions: Versions) -> Self {
-        let [oldest, newest] = [versions.oldest(), versions.newest()].map(wire_version);
+impl From<VersionRange> for wire::Versions {
+    fn from(versions: VersionRange) -> Self {
+        let [oldest, newest] = [versions.oldest(), versions.newest()].map(version_to_wire);
         Self { oldest, newest }
     }
 }
 
 /// Converts a version to the integer type of protobuf fields.
-pub(crate) fn wire_version(version: Version) -> u32 {
+pub(crate) fn version_to_wire(version: Version) -> u32 {
     u32::from(version.get())
 }
 
-pub(crate) fn version(raw: u32, field: &'static str) -> Result<Version, DecodeError> {
+pub(crate) fn decode_version(raw: u32, field: &'static str) -> Result<Version, DecodeError> {
     match u8::try_from(raw) {
         Ok(raw @ 1..) => Ok(Version::new(raw)),
         _ => Err(DecodeError::Invalid(field)),
     }
 }
 
-impl TryFrom<wire::Versions> for Versions {
+impl TryFrom<wire::Versions> for VersionRange {
     type Error = DecodeError;
 
     fn try_from(wire: wire::Versions) -> Result<Self, DecodeError> {
-        let oldest = version(wire.oldest, "versions.oldest")?;
-        let newest = version(wire.newest, "versions.newest")?;
+        let oldest = decode_version(wire.oldest, "versions.oldest")?;
+        let newest = decode_version(wire.newest, "versions.newest")?;
         Self::new(oldest, newest).ok_or(DecodeError::Invalid("versions"))
     }
 }
 
-pub(crate) fn member_kind(kind: MemberKind) -> i32 {
+pub(crate) fn member_kind_to_wire(kind: MemberKind) -> i32 {
     i32::from(match kind {
         MemberKind::Voter => wire::MemberKind::Voter,
         MemberKind::Learner => wire::MemberKind::Learner,
     })
 }
 
-pub(crate) fn to_member_kind(value: i32) -> Result<MemberKind, DecodeError> {
+pub(crate) fn member_kind_from_wire(value: i32) -> Result<MemberKind, DecodeError> {
     match wire::MemberKind::try_from(value) {
         Ok(wire::MemberKind::Voter) => Ok(MemberKind::Voter),
         Ok(wire::MemberKind::Learner) => Ok(MemberKind::Learner),
@@ -174,7 +177,7 @@ impl From<(&str, &str)> for wire::Address {
     }
 }
 
-pub(crate) fn addresses(list: Vec<wire::Address>) -> Result<Addresses, DecodeError> {
+pub(crate) fn addresses_from_wire(list: Vec<wire::Address>) -> Result<Addresses, DecodeError> {
     if !list.is_sorted_by(|a, b| a.purpose < b.purpose) {
         return Err(DecodeError::Invalid("member.addresses: their order"));
     }
@@ -192,7 +195,8 @@ impl From<&Membership> for wire::Membership {
     fn from(membership: &Membership) -> Self {
         let members = membership.members().iter();
         let changes = membership.changes();
-        let target = |id| changes.targets.get(id).map_or(0, |role| target_role(*role));
+        let target_role_of =
+            |id| changes.targets.get(id).map_or(0, |role| target_role_to_wire(*role));
         Self {
             version: Some(membership.version().into()),
             cluster: membership.cluster().map(ClusterId::get),
@@ -206,11 +210,11 @@ impl From<&Membership> for wire::Membership {
             members: members
                 .map(|(id, member)| wire::Member {
                     node: id.get(),
-                    kind: member_kind(member.kind),
+                    kind: member_kind_to_wire(member.kind),
                     incarnation: member.incarnation.map(Incarnation::get),
                     addresses: member.addresses.iter().map(wire::Address::from).collect(),
                     life: member.life.map(wire::Recorded::from),
-                    target_role: target(id),
+                    target_role: target_role_of(id),
                 })
                 .collect(),
         }
@@ -226,22 +230,22 @@ impl TryFrom<wire::Membership> for Membership {
         }
         let (mut members, mut targets) = (BTreeMap::new(), BTreeMap::new());
         for member in wire.members {
-            let id = node(member.node, "member.node")?;
+            let id = decode_node_id(member.node, "member.node")?;
             if members.last_key_value().is_some_and(|(last, _)| *last >= id) {
                 return Err(DecodeError::Invalid("membership.members: their order"));
             }
-            if let Some(role) = to_target_role(member.target_role)? {
+            if let Some(role) = target_role_from_wire(member.target_role)? {
                 targets.insert(id, role);
             }
             let member = Member {
-                kind: to_member_kind(member.kind)?,
-                addresses: addresses(member.addresses)?,
+                kind: member_kind_from_wire(member.kind)?,
+                addresses: addresses_from_wire(member.addresses)?,
                 incarnation: member.incarnation.map(Incarnation::new),
-                life: member.life.map(Recorded::try_from).transpose()?,
+                life: member.life.map(RecordedToken::try_from).transpose()?,
             };
             members.insert(id, member);
         }
-        let version: Txid = need(wire.version, "membership.version")?;
+        let version: Txid = decode_required(wire.version, "membership.version")?;
         let level = match wire.feature_level {
             0 => Version::FIRST,
             1 => return Err(DecodeError::Invalid("membership.feature_level")),
@@ -251,7 +255,7 @@ impl TryFrom<wire::Membership> for Membership {
         };
         let last_id = NodeId::new(wire.max_node_id);
         let status = wire.change_status.map(ChangeStatus::try_from).transpose()?;
-        let recent = all(wire.recent_changes)?;
+        let recent = decode_repeated(wire.recent_changes)?;
         let changes = MemberChanges { targets, last_id, recent, status };
         match wire.cluster.map(ClusterId::new) {
             None if version.is_zero() && level == Version::FIRST && changes.is_empty() => {
@@ -273,69 +277,72 @@ impl TryFrom<wire::Membership> for Arc<Membership> {
     }
 }
 
-impl From<Recorded> for wire::Recorded {
-    fn from(recorded: Recorded) -> Self {
+impl From<RecordedToken> for wire::Recorded {
+    fn from(recorded: RecordedToken) -> Self {
         Self { at: Some(recorded.at.into()), life: recorded.life.get() }
     }
 }
 
-impl TryFrom<wire::Recorded> for Recorded {
+impl TryFrom<wire::Recorded> for RecordedToken {
     type Error = DecodeError;
 
     fn try_from(wire: wire::Recorded) -> Result<Self, DecodeError> {
-        Ok(Self { at: entry_id(wire.at, "recorded.at")?, life: Life::new(wire.life) })
+        Ok(Self { at: decode_entry_txid(wire.at, "recorded.at")?, life: BootToken::new(wire.life) })
     }
 }
 
-impl From<&Lives> for wire::Lives {
-    fn from(lives: &Lives) -> Self {
+impl From<&BootTokens> for wire::Lives {
+    fn from(boot_tokens: &BootTokens) -> Self {
         Self {
-            recorded: lives.recorded.map(wire::Recorded::from),
-            drawn: lives.drawn.iter().map(|life| life.get()).collect(),
+            recorded: boot_tokens.recorded.map(wire::Recorded::from),
+            drawn: boot_tokens.drawn.iter().map(|boot_token| boot_token.get()).collect(),
         }
     }
 }
 
-impl TryFrom<wire::Lives> for Lives {
+impl TryFrom<wire::Lives> for BootTokens {
     type Error = DecodeError;
 
     fn try_from(wire: wire::Lives) -> Result<Self, DecodeError> {
-        if wire.drawn.len() > Self::KEPT {
+        if wire.drawn.len() > Self::MAX_RECENT {
             return Err(DecodeError::Invalid("lives.drawn: too many"));
         }
         Ok(Self {
-            recorded: wire.recorded.map(Recorded::try_from).transpose()?,
-            drawn: wire.drawn.into_iter().map(Life::new).collect(),
+            recorded: wire.recorded.map(RecordedToken::try_from).transpose()?,
+            drawn: wire.drawn.into_iter().map(BootToken::new).collect(),
         })
     }
 }
 
 /// Converts nodes and their current lives to the protobuf message that a log entry contains. A life
 /// is a random number that a node chooses at each start.
-pub(crate) fn node_lives(lives: &[(NodeId, Life)]) -> wire::NodeLives {
-    let one = |(node, life): &(NodeId, Life)| wire::NodeLife { node: node.get(), life: life.get() };
-    wire::NodeLives { lives: lives.iter().map(one).collect() }
+pub(crate) fn boot_tokens_to_wire(boot_tokens: &[(NodeId, BootToken)]) -> wire::NodeLives {
+    let to_wire = |(node, boot_token): &(NodeId, BootToken)| wire::NodeLife {
+        node: node.get(),
+        life: boot_token.get(),
+    };
+    wire::NodeLives { lives: boot_tokens.iter().map(to_wire).collect() }
 }
 
-fn to_node_lives(wire: wire::NodeLives) -> Result<Vec<(NodeId, Life)>, DecodeError> {
-    let mut lives: Vec<(NodeId, Life)> = Vec::with_capacity(wire.lives.len());
-    for one in wire.lives {
-        let id = node(one.node, "entry.lives.node")?;
-        if lives.last().is_some_and(|(last, _)| *last >= id) {
+fn boot_tokens_from_wire(wire: wire::NodeLives) -> Result<Vec<(NodeId, BootToken)>, DecodeError> {
+    let mut boot_tokens: Vec<(NodeId, BootToken)> = Vec::with_capacity(wire.lives.len());
+    for node_token in wire.lives {
+        let id = decode_node_id(node_token.node, "entry.lives.node")?;
+        if boot_tokens.last().is_some_and(|(last, _)| *last >= id) {
             return Err(DecodeError::Invalid("entry.lives: their order"));
         }
-        lives.push((id, Life::new(one.life)));
+        boot_tokens.push((id, BootToken::new(node_token.life)));
     }
-    if lives.is_empty() { Err(DecodeError::Missing("entry.lives")) } else { Ok(lives) }
+    if boot_tokens.is_empty() { Err(DecodeError::Missing("entry.lives")) } else { Ok(boot_tokens) }
 }
 
-impl From<Origin> for wire::Origin {
-    fn from(origin: Origin) -> Self {
+impl From<RequestOrigin> for wire::Origin {
+    fn from(origin: RequestOrigin) -> Self {
         Self { boot: origin.boot, seq: origin.seq }
     }
 }
 
-impl TryFrom<wire::Origin> for Origin {
+impl TryFrom<wire::Origin> for RequestOrigin {
     type Error = DecodeError;
 
     fn try_from(wire: wire::Origin) -> Result<Self, DecodeError> {
@@ -348,24 +355,24 @@ impl TryFrom<payloads::Entry> for Entry {
 
     fn try_from(wire: payloads::Entry) -> Result<Self, DecodeError> {
         use payloads::Body as Kind;
-        let txid = entry_id(wire.txid, "entry.txid")?;
+        let txid = decode_entry_txid(wire.txid, "entry.txid")?;
         let body = match wire.body.ok_or(DecodeError::Missing("entry.body"))? {
-            Kind::Command(command) => Body::Command(command),
-            Kind::Membership(membership) => Body::Membership(membership.try_into()?),
-            Kind::Lives(lives) => Body::Lives(to_node_lives(lives)?),
+            Kind::Command(command) => EntryBody::Command(command),
+            Kind::Membership(membership) => EntryBody::Membership(membership.try_into()?),
+            Kind::BootTokens(boot_tokens) => EntryBody::Lives(boot_tokens_from_wire(boot_tokens)?),
         };
-        if matches!(&body, Body::Membership(membership) if membership.version() != txid) {
+        if matches!(&body, EntryBody::Membership(membership) if membership.version() != txid) {
             return Err(DecodeError::Invalid("entry.membership.version"));
         }
-        let revision = revision(wire.revision)
+        let revision = decode_revision(wire.revision)
             .filter(|revision| *revision != Revision::ZERO)
             .ok_or(DecodeError::Invalid("entry.revision"))?;
         Ok(Self {
             txid,
-            prev: need(wire.prev, "entry.prev")?,
+            prev: decode_required(wire.prev, "entry.prev")?,
             revision,
             time: WallTime::from_millis(wire.time_ms),
-            origin: wire.origin.map(Origin::try_from).transpose()?,
+            origin: wire.origin.map(RequestOrigin::try_from).transpose()?,
             body,
             chain: Digest::new(wire.chain),
         })
@@ -374,9 +381,9 @@ impl TryFrom<payloads::Entry> for Entry {
 
 /// The protobuf value of the reason for a refusal. The match has no default case, so that the
 /// compiler reports every reason that has no protobuf value.
-pub(crate) fn refuse_reason(why: RefuseReason) -> i32 {
+pub(crate) fn refuse_reason_to_wire(reason: RefuseReason) -> i32 {
     use wire::RefuseReason as Wire;
-    i32::from(match why {
+    i32::from(match reason {
         RefuseReason::NoLeader => Wire::NoLeader,
         RefuseReason::Busy => Wire::Busy,
         RefuseReason::TooLarge => Wire::TooLarge,
@@ -390,7 +397,7 @@ pub(crate) fn refuse_reason(why: RefuseReason) -> i32 {
 }
 
 /// Converts the reason for a refusal from its protobuf value.
-pub(crate) fn to_refuse_reason(value: i32) -> Result<RefuseReason, DecodeError> {
+pub(crate) fn refuse_reason_from_wire(value: i32) -> Result<RefuseReason, DecodeError> {
     use wire::RefuseReason as Wire;
     match Wire::try_from(value) {
         Ok(Wire::NoLeader) => Ok(RefuseReason::NoLeader),

@@ -1,10 +1,10 @@
 //! Encodes and decodes requests to test the ports of a member, or the disk of a node.
 
-use crate::convert::{addresses, node};
+use crate::convert::{addresses_from_wire, decode_node_id};
 use crate::frame::{self, Frame, Kind};
 use crate::wire;
 use prost::Message as _;
-use zabkeeper_core::words::NodeId;
+use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::Addresses;
 
 /// Asks a node to run a test. The client repeats the request until the node has the result.
@@ -69,12 +69,12 @@ pub fn decode_diagnostic(frame: &Frame<'_>) -> Option<(u64, DiagnosticRequest)> 
     let wire::admin_request::Request::Diagnostic(diagnostic) = admin.request? else { return None };
     let target = match diagnostic.target? {
         wire::diagnostic::Target::Ports(member) => DiagnosticTarget::Ports(
-            node(member.node, "diagnostic.ports.node").ok()?,
-            addresses(member.addresses).ok()?,
+            decode_node_id(member.node, "diagnostic.ports.node").ok()?,
+            addresses_from_wire(member.addresses).ok()?,
         ),
         wire::diagnostic::Target::Disk(wire::Empty {}) => DiagnosticTarget::Disk,
         wire::diagnostic::Target::RunningChange(wire::Empty {}) => DiagnosticTarget::RunningChange,
     };
-    let source = node(diagnostic.source, "diagnostic.source").ok()?;
+    let source = decode_node_id(diagnostic.source, "diagnostic.source").ok()?;
     Some((request.id, DiagnosticRequest::new(diagnostic.id, source, target)))
 }

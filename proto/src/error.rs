@@ -3,14 +3,14 @@
 use crate::frame::Kind;
 use std::fmt;
 use zabkeeper_core::store::PathError;
-use zabkeeper_core::words::{Version, Versions};
+use zabkeeper_core::types::{Version, VersionRange};
 
 /// The reason why data cannot be decoded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum DecodeError {
     /// A datagram is too short for its header. Contains the size of the datagram in bytes.
-    Short(usize),
+    TooShort(usize),
     /// The data is too long.
     TooLong {
         /// The size of the data in bytes.
@@ -19,18 +19,18 @@ pub enum DecodeError {
         limit: usize,
     },
     /// The datagram belongs to another protocol.
-    Magic,
+    BadMagic,
     /// The data has an unsupported version.
     Version {
         /// The version of the data. For a datagram, this is the newest version that its header
         /// lists.
         got: Version,
         /// The versions that this release supports.
-        speaks: Versions,
+        supported: VersionRange,
     },
     /// The other side has rejected a message because it does not support the message's version.
     /// Contains the versions that the other side supports.
-    Speaks(Versions),
+    VersionRejected(VersionRange),
     /// The checksum of a datagram does not match its content.
     Checksum,
     /// The data is not valid protobuf for this message.
@@ -43,7 +43,7 @@ pub enum DecodeError {
     /// A field has an impossible value, or contradicts another field.
     Invalid(&'static str),
     /// The data has fields that only a newer release knows.
-    Newer,
+    UnknownFields,
     /// A text is not a valid key.
     Path(PathError),
 }
@@ -51,18 +51,18 @@ pub enum DecodeError {
 impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Short(len) => write!(f, "a datagram of only {len} bytes"),
+            Self::TooShort(len) => write!(f, "a datagram of only {len} bytes"),
             Self::TooLong { len, limit } => {
                 write!(f, "{len} bytes, more than the {limit} allowed")
             }
-            Self::Magic => f.write_str("a datagram of some other protocol"),
-            Self::Version { got, speaks } => write!(
+            Self::BadMagic => f.write_str("a datagram of some other protocol"),
+            Self::Version { got, supported } => write!(
                 f,
-                "version {got} of the protocol, but only {speaks} is spoken here: another release"
+                "version {got} of the protocol, but only {supported} is spoken here: another release"
             ),
-            Self::Speaks(theirs) => write!(
+            Self::VersionRejected(peer_versions) => write!(
                 f,
-                "the other side speaks version {theirs} of the protocol, and this program does not: \
+                "the other side speaks version {peer_versions} of the protocol, and this program does not: \
                  use the same release"
             ),
             Self::Checksum => f.write_str("the checksum does not match: damaged on the way"),
@@ -70,7 +70,7 @@ impl fmt::Display for DecodeError {
             Self::Missing(field) => write!(f, "{field} is missing"),
             Self::Unknown { field, value } => write!(f, "{field} has the unknown value {value}"),
             Self::Invalid(field) => write!(f, "{field} has a value that it cannot have"),
-            Self::Newer => f.write_str("it has fields that only a newer release knows"),
+            Self::UnknownFields => f.write_str("it has fields that only a newer release knows"),
             Self::Path(error) => write!(f, "{error}"),
         }
     }

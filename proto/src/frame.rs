@@ -11,17 +11,20 @@
 //! everything after the checksum.
 //!
 //! The header is the same in every version, and `version` is the version of the body. A frame of
-//! version 0 lists the versions that its sender supports: see [`put_versions`].
+//! version 0 lists the versions that its sender supports: see [`write_supported_versions`].
 
 use crate::error::{DecodeError, FrameError};
 use crate::wire;
 use std::fmt;
-use zabkeeper_core::words::{Version, Versions};
+use zabkeeper_core::types::{Version, VersionRange};
+
+#[doc(hidden)]
+pub use crate::v0_1::aliases::frame::*;
 
 /// Size of the header in bytes.
-pub const HEADER: usize = 10;
+pub const HEADER_BYTES: usize = 10;
 /// Position of the first byte that the checksum covers.
-const CHECKED: usize = 8;
+const CHECKSUMMED_FROM: usize = 8;
 
 /// Maximum size of the body of a message between nodes, in bytes. Large enough for the largest log
 /// entry, and for one message that refuses all unanswered requests of a node.
@@ -44,8 +47,8 @@ pub enum Kind {
     Request = 2,
     /// A reply to a client.
     Reply = 3,
-    /// A piece of a long message between nodes; see [`pieces`](crate::pieces).
-    Piece = 4,
+    /// A piece of a long message between nodes; see [`pieces`](crate::fragments).
+    Fragment = 4,
 }
 
 impl fmt::Display for Kind {
@@ -54,7 +57,7 @@ impl fmt::Display for Kind {
             Self::Peer => "message between nodes",
             Self::Request => "client's request",
             Self::Reply => "reply to a client",
-            Self::Piece => "piece of a message between nodes",
+            Self::Fragment => "piece of a message between nodes",
         })
     }
 }
@@ -79,14 +82,16 @@ impl<'a> Frame<'a> {
     }
 
     /// Returns an error unless the body has one of these versions.
-    pub(crate) fn is_of(&self, speaks: Versions) -> Result<(), DecodeError> {
+    pub(crate) fn check_version(&self, supported: VersionRange) -> Result<(), DecodeError> {
         match (self.version.get(), self.body) {
-            _ if speaks.contains(self.version) => Ok(()),
+            _ if supported.contains(self.version) => Ok(()),
             (0, [oldest, newest, ..]) => {
-                let theirs = Versions::new(Version::new(*oldest), Version::new(*newest));
-                Err(DecodeError::Speaks(theirs.ok_or(DecodeError::Invalid("versions"))?))
+                let peer_versions = VersionRange::new(Version::new(*oldest), Version::new(*newest));
+                Err(DecodeError::VersionRejected(
+                    peer_versions.ok_or(DecodeError::Invalid("versions"))?,
+                ))
             }
-            _ => Err(DecodeError::Version { got: self.version, speaks }),
+            _ => Err(DecodeError::Version { got: self.version, supported }),
         }
     }
 
@@ -96,8 +101,8 @@ impl<'a> Frame<'a> {
     }
 
     /// Size of the frame in the buffer in bytes, including the header.
-    pub fn consumed(&self) -> usize {
-        HEADER + self.body.len()
+    pub fn encoded_len(&self) -> usize {
+        HEADER_BYTES + self.body.len()
     }
 }
 
@@ -107,8 +112,8 @@ pub fn parse(buf: &[u8], kind: Kind, limit: usize) -> Result<Option<Frame<'_>>, 
     let Some((header, rest)) = split_header(buf) else {
         return Ok(None);
     };
-    let len = header.check(kind, limit)?;
-    let (Some(body), Some(frame)) = (rest.get(..len), buf.get(..HEADER + len)) else {
+    let len = header.validate(kind, limit)?;
+    let (Some(body), Some(frame)) = (rest.get(..len), buf.get(..HEADER_BYTES + len)) else {
         return Ok(None);
     };
     if checksum(frame) != header.checksum {
@@ -120,33 +125,33 @@ pub fn parse(buf: &[u8], kind: Kind, limit: usize) -> Result<Option<Frame<'_>>, 
 /// Returns the number of bytes that are missing at the end of `buf`. If the header is incomplete,
 /// this is the rest of the header. Otherwise, it is the rest of the frame. The errors are the same
 /// as for [`parse`], but the checksum is not checked.
-pub fn missing(buf: &[u8], kind: Kind, limit: usize) -> Result<usize, FrameError> {
+pub fn missing_bytes(buf: &[u8], kind: Kind, limit: usize) -> Result<usize, FrameError> {
     match split_header(buf) {
-        None => Ok(HEADER - buf.len()),
-        Some((header, rest)) => Ok(header.check(kind, limit)?.saturating_sub(rest.len())),
+        None => Ok(HEADER_BYTES - buf.len()),
+        Some((header, rest)) => Ok(header.validate(kind, limit)?.saturating_sub(rest.len())),
     }
 }
 
 /// Position of an unfinished frame in its buffer.
 #[derive(Debug)]
 #[must_use = "a frame that is not finished has no valid header"]
-pub struct Begun(usize);
+pub struct FrameStart(usize);
 
 /// Begins a frame at the end of `out`. The caller must then append the body, encoded in `version`,
 /// and call [`finish`].
-pub fn begin(out: &mut Vec<u8>, kind: Kind, version: Version) -> Begun {
+pub fn begin(out: &mut Vec<u8>, kind: Kind, version: Version) -> FrameStart {
     let start = out.len();
     out.extend_from_slice(&[0, 0, 0, 0, 0, 0, 0, 0, version.get(), kind as u8]);
-    Begun(start)
+    FrameStart(start)
 }
 
 /// Completes the header of a frame after its body was appended to `out`.
 ///
 /// A body of 4 GiB or more gets a length that every reader rejects.
-pub fn finish(out: &mut [u8], begun: Begun) {
-    let frame = out.get_mut(begun.0..).unwrap_or_default();
+pub fn finish(out: &mut [u8], frame_start: FrameStart) {
+    let frame = out.get_mut(frame_start.0..).unwrap_or_default();
     let checksum = checksum(frame);
-    let Some((header, body)) = frame.split_first_chunk_mut::<HEADER>() else {
+    let Some((header, body)) = frame.split_first_chunk_mut::<HEADER_BYTES>() else {
         unreachable!("the buffer was cut while a frame was being written to it");
     };
     let len = u32::try_from(body.len()).unwrap_or(u32::MAX);
@@ -158,17 +163,17 @@ pub fn finish(out: &mut [u8], begun: Begun) {
 
 /// Appends a frame that lists the supported versions. Its body contains the oldest and the newest
 /// version, in one byte each. Every release replies with such a frame to an unsupported version.
-pub fn put_versions(versions: Versions, kind: Kind, out: &mut Vec<u8>) {
-    let begun = begin(out, kind, Version::new(0));
+pub fn write_supported_versions(versions: VersionRange, kind: Kind, out: &mut Vec<u8>) {
+    let frame_start = begin(out, kind, Version::new(0));
     out.extend_from_slice(&[versions.oldest().get(), versions.newest().get()]);
-    finish(out, begun);
+    finish(out, frame_start);
 }
 
 /// Appends a protobuf message to `out` as a complete frame, without an intermediate buffer.
 pub(crate) fn write(out: &mut Vec<u8>, kind: Kind, message: &impl prost::Message) {
-    let begun = begin(out, kind, Version::FIRST);
-    wire::put(message, out);
-    finish(out, begun);
+    let frame_start = begin(out, kind, Version::FIRST);
+    wire::append_message(message, out);
+    finish(out, frame_start);
 }
 
 struct Header {
@@ -180,7 +185,7 @@ struct Header {
 
 impl Header {
     /// Checks the kind and the length in a frame's header. Returns the length of the body.
-    fn check(&self, kind: Kind, limit: usize) -> Result<usize, FrameError> {
+    fn validate(&self, kind: Kind, limit: usize) -> Result<usize, FrameError> {
         if self.kind != kind as u8 {
             return Err(FrameError::Kind { got: self.kind, expected: kind });
         }
@@ -193,11 +198,11 @@ impl Header {
 
 /// The CRC32C of all bytes of a frame after its checksum field.
 fn checksum(frame: &[u8]) -> u32 {
-    crc32c::crc32c(frame.get(CHECKED..).unwrap_or_default())
+    crc32c::crc32c(frame.get(CHECKSUMMED_FROM..).unwrap_or_default())
 }
 
 fn split_header(buf: &[u8]) -> Option<(Header, &[u8])> {
-    let (header, rest) = buf.split_first_chunk::<HEADER>()?;
+    let (header, rest) = buf.split_first_chunk::<HEADER_BYTES>()?;
     let [l0, l1, l2, l3, c0, c1, c2, c3, version, kind] = *header;
     let header = Header {
         len: u32::from_be_bytes([l0, l1, l2, l3]) as usize,

@@ -14,7 +14,7 @@
 //! | probe | [`probe::encode`] | [`probe::decode`] |
 //! | client request | [`client::encode_request`] | [`client::decode_request`] |
 //! | operator's request | [`encode_admin`] | [`decode_admin`] |
-//! | client reply | [`client::encode_reply`], [`Replies`] | [`client::decode_reply`] |
+//! | client reply | [`client::encode_reply`], [`ReplyEncoder`] | [`client::decode_reply`] |
 //! | journal record | [`record::encode`] | [`record::decode`] |
 //!
 //! Decoders check the length of the data before they allocate memory. No input makes them panic.
@@ -40,14 +40,14 @@ mod convert;
 mod datagram;
 mod diagnostic;
 mod error;
+mod fast_path;
+pub mod fragments;
 pub mod frame;
-mod hot;
 mod members;
-mod outline;
 pub mod peer;
-pub mod pieces;
 pub mod probe;
 pub mod record;
+mod reply_kind;
 mod sessions;
 mod status;
 #[cfg(any(test, feature = "test-util"))]
@@ -55,14 +55,19 @@ pub mod strategies;
 #[cfg(test)]
 mod tests;
 mod txn;
+mod v0_1;
 mod watches;
 mod wire;
 
 pub use datagram::{
-    DATAGRAM_VERSIONS, Datagram, MAX_DATAGRAM, MAX_VOTE, decode_datagram, encode_datagram,
+    DATAGRAM_VERSIONS, Datagram, MAX_DATAGRAM_BYTES, MAX_VOTE_BYTES, decode_datagram,
+    encode_datagram,
 };
 pub use diagnostic::{DiagnosticRequest, DiagnosticTarget, decode_diagnostic, encode_diagnostic};
 pub use error::{DecodeError, FrameError};
-pub use hot::told::Replies;
+pub use fast_path::watch_events::ReplyEncoder;
 pub use members::{AdminCall, decode_admin, encode_admin};
 pub use status::{decode_release, encode_status};
+
+#[doc(hidden)]
+pub use crate::v0_1::aliases::root::*;

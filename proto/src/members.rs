@@ -1,11 +1,14 @@
 //! Encodes and decodes membership changes and operators' requests.
 
-use crate::convert::{addresses, all, entry_id, member_kind, need, node, to_member_kind, version};
+use crate::convert::{
+    addresses_from_wire, decode_entry_txid, decode_node_id, decode_repeated, decode_required,
+    decode_version, member_kind_from_wire, member_kind_to_wire,
+};
 use crate::error::DecodeError;
 use crate::frame::{self, Frame, Kind};
 use crate::wire;
 use prost::Message as _;
-use zabkeeper_core::words::{ChangeId, Incarnation, NodeId, Txid};
+use zabkeeper_core::types::{ChangeId, Incarnation, NodeId, Txid};
 use zabkeeper_core::zab::{
     AdminRequest, ChangeOutcome, ChangeRecord, ChangeRequest, ChangeStage, ChangeStatus,
     ChangeStep, TargetRole,
@@ -69,11 +72,13 @@ impl TryFrom<wire::AdminRequest> for AdminCall {
             Wire::MoveLeader(to) => AdminRequest::MoveLeader((to != 0).then_some(NodeId::new(to))),
             Wire::Change(change) => AdminRequest::Change(ChangeRequest {
                 id: ChangeId::new(change.id),
-                base: need(change.base, "change.base")?,
-                steps: all(change.steps)?,
+                base: decode_required(change.base, "change.base")?,
+                steps: decode_repeated(change.steps)?,
             }),
             Wire::Cancel(id) => AdminRequest::Cancel(ChangeId::new(id)),
-            Wire::RaiseLevel(level) => AdminRequest::RaiseLevel(version(level, "admin.level")?),
+            Wire::RaiseLevel(level) => {
+                AdminRequest::RaiseLevel(decode_version(level, "admin.level")?)
+            }
         };
         Ok(Self::Execute(request))
     }
@@ -85,14 +90,14 @@ impl From<&ChangeStep> for wire::ChangeStep {
         Self {
             step: Some(match step {
                 ChangeStep::Add { directory, addresses, kind } => Wire::Add(wire::Member {
-                    kind: member_kind(*kind),
+                    kind: member_kind_to_wire(*kind),
                     incarnation: Some(directory.get()),
                     addresses: addresses.iter().map(wire::Address::from).collect(),
                     ..wire::Member::default()
                 }),
                 ChangeStep::SetRole { node, role } => Wire::SetRole(wire::Member {
                     node: node.get(),
-                    target_role: target_role(*role),
+                    target_role: target_role_to_wire(*role),
                     ..wire::Member::default()
                 }),
                 ChangeStep::SetAddresses { node, addresses } => Wire::SetAddresses(wire::Member {
@@ -115,23 +120,23 @@ impl TryFrom<wire::ChangeStep> for ChangeStep {
                 directory: Incarnation::new(
                     member.incarnation.ok_or(DecodeError::Missing("add.incarnation"))?,
                 ),
-                addresses: addresses(member.addresses)?,
-                kind: to_member_kind(member.kind)?,
+                addresses: addresses_from_wire(member.addresses)?,
+                kind: member_kind_from_wire(member.kind)?,
             },
             Wire::SetRole(member) => Self::SetRole {
-                node: node(member.node, "set_role.node")?,
-                role: to_target_role(member.target_role)?
+                node: decode_node_id(member.node, "set_role.node")?,
+                role: target_role_from_wire(member.target_role)?
                     .ok_or(DecodeError::Missing("set_role.target_role"))?,
             },
             Wire::SetAddresses(member) => Self::SetAddresses {
-                node: node(member.node, "set_addresses.node")?,
-                addresses: addresses(member.addresses)?,
+                node: decode_node_id(member.node, "set_addresses.node")?,
+                addresses: addresses_from_wire(member.addresses)?,
             },
         })
     }
 }
 
-pub(crate) fn target_role(role: TargetRole) -> i32 {
+pub(crate) fn target_role_to_wire(role: TargetRole) -> i32 {
     i32::from(match role {
         TargetRole::Voter => wire::TargetRole::Voter,
         TargetRole::Learner => wire::TargetRole::Learner,
@@ -140,7 +145,7 @@ pub(crate) fn target_role(role: TargetRole) -> i32 {
 }
 
 /// Converts a member's future role from its protobuf value. `None` if the member keeps its role.
-pub(crate) fn to_target_role(value: i32) -> Result<Option<TargetRole>, DecodeError> {
+pub(crate) fn target_role_from_wire(value: i32) -> Result<Option<TargetRole>, DecodeError> {
     match wire::TargetRole::try_from(value) {
         Ok(wire::TargetRole::Unspecified) => Ok(None),
         Ok(wire::TargetRole::Voter) => Ok(Some(TargetRole::Voter)),
@@ -176,7 +181,7 @@ impl TryFrom<wire::MemberChange> for ChangeRecord {
             outcome: match wire.outcome {
                 None => ChangeOutcome::Running,
                 Some(Wire::Applied(version)) => {
-                    ChangeOutcome::Applied(entry_id(Some(version), "change.applied")?)
+                    ChangeOutcome::Applied(decode_entry_txid(Some(version), "change.applied")?)
                 }
                 Some(Wire::Cancelled(wire::Empty {})) => ChangeOutcome::Cancelled,
             },
@@ -209,14 +214,14 @@ impl TryFrom<wire::ChangeStatus> for ChangeStatus {
                 _ => ChangeStage::Committing,
             },
             waiting_for: waiting
-                .map(|id| node(id, "change.waiting_for"))
+                .map(|id| decode_node_id(id, "change.waiting_for"))
                 .collect::<Result<_, _>>()?,
         })
     }
 }
 
-/// Converts the field `activated` of `Message::Pong` to its protobuf form. Returns `None` if
+/// Converts the field `activated_version_to_wire` of `Message::Pong` to its protobuf form. Returns `None` if
 /// `version` is zero.
-pub(crate) fn activated(version: Txid) -> Option<wire::Txid> {
+pub(crate) fn activated_version_to_wire(version: Txid) -> Option<wire::Txid> {
     (!version.is_zero()).then(|| version.into())
 }

@@ -1,45 +1,51 @@
 //! Messages between nodes.
 
 use crate::convert::{
-    all, epoch, need, node, payload, refuse_reason, share, to_refuse_reason, version, wire_version,
+    decode_epoch, decode_node_id, decode_repeated, decode_required, decode_version,
+    payload_from_wire, payload_to_wire, refuse_reason_from_wire, refuse_reason_to_wire,
+    version_to_wire,
 };
 use crate::error::DecodeError;
+use crate::fast_path::entries::{EntriesField, encode_entries_message};
+use crate::fast_path::{batches, payloads};
 use crate::frame::{self, Frame, Kind};
-use crate::hot::entries::{Entries, put_message};
-use crate::hot::{batches, payloads};
-use crate::members::activated;
+use crate::members::activated_version_to_wire;
 use crate::wire;
 use crate::wire::peer_message::Message as Wire;
 use prost::Message as _;
-use zabkeeper_core::words::{
-    ClusterId, Digest, Epoch, Incarnation, ListDigest, Micros, Payload, Txid, Version, Versions,
+use zabkeeper_core::types::{
+    ClusterId, Digest, Epoch, Incarnation, MemberListDigest, Micros, Payload, Txid, Version,
+    VersionRange,
 };
 use zabkeeper_core::zab::{
-    EpochAck, FollowerInfo, Forwarded, Message, Origin, SnapshotHead, Staged,
+    EpochAck, FollowerInfo, ForwardedWrite, Message, RequestOrigin, SnapshotHeader,
+    SnapshotResumePoint,
 };
 
 /// Appends the message to `out` as a complete frame of the given version. So far, all versions
 /// encode messages in the same way.
 pub fn encode(message: &Message, version: Version, out: &mut Vec<u8>) {
-    let begun = frame::begin(out, Kind::Peer, version);
+    let frame_start = frame::begin(out, Kind::Peer, version);
     match message {
-        Message::LogEntries { entries } => put_message(10, 0, Entries { tag: 1, entries }, out),
+        Message::LogEntries { entries } => {
+            encode_entries_message(10, 0, EntriesField { tag: 1, entries }, out)
+        }
         Message::Propose { epoch, entries } => {
-            put_message(15, epoch.get(), Entries { tag: 2, entries }, out);
+            encode_entries_message(15, epoch.get(), EntriesField { tag: 2, entries }, out);
         }
         other => wire::PeerMessage { message: Some(other.into()) }.encode_raw(out),
     }
-    frame::finish(out, begun);
+    frame::finish(out, frame_start);
 }
 
-/// Decodes the message in a frame. `speaks` contains the versions that the node supports.
-pub fn decode(frame: &Frame<'_>, speaks: Versions) -> Result<Message, DecodeError> {
+/// Decodes the message in a frame. `supported` contains the versions that the node supports.
+pub fn decode(frame: &Frame<'_>, supported: VersionRange) -> Result<Message, DecodeError> {
     // Always accept the first version, because two nodes use it until they have agreed on a
     // version.
     if frame.version() != Version::FIRST {
-        frame.is_of(speaks)?;
+        frame.check_version(supported)?;
     }
-    if let Some(message) = batches::read(frame.body()) {
+    if let Some(message) = batches::try_decode(frame.body()) {
         return Ok(message);
     }
     let message = wire::PeerMessage::decode(frame.body())?;
@@ -51,11 +57,11 @@ impl From<&Message> for Wire {
     fn from(message: &Message) -> Self {
         match message {
             Message::FollowerInfo(info) => Self::FollowerInfo(info.into()),
-            Message::Rejected(why) => Self::Rejected(why.into()),
+            Message::Rejected(reason) => Self::Rejected(reason.into()),
             Message::LeaderInfo { epoch, version, commit, client_addr, ping, sync } => {
                 Self::LeaderInfo(wire::LeaderInfo {
                     epoch: epoch.get(),
-                    version: wire_version(*version),
+                    version: version_to_wire(*version),
                     commit: Some((*commit).into()),
                     client_addr: client_addr.clone(),
                     ping: ping.get(),
@@ -74,7 +80,7 @@ impl From<&Message> for Wire {
             Message::SnapshotChunk { from, bytes, last } => {
                 Self::SnapshotChunk(wire::SnapshotChunk {
                     from: *from,
-                    bytes: share(bytes),
+                    bytes: payload_to_wire(bytes),
                     last: *last,
                 })
             }
@@ -98,21 +104,21 @@ impl From<&Message> for Wire {
             Message::LogEntries { .. } | Message::Propose { .. } => {
                 unreachable!("entries are encoded as they are")
             }
-            Message::Ack { epoch, upto } => Self::Ack(pair(*epoch, *upto)),
-            Message::Commit { epoch, upto } => Self::Commit(pair(*epoch, *upto)),
+            Message::Ack { epoch, upto } => Self::Ack(epoch_txid_to_wire(*epoch, *upto)),
+            Message::Commit { epoch, upto } => Self::Commit(epoch_txid_to_wire(*epoch, *upto)),
             Message::Ping { epoch, nonce, commit, full } => Self::Ping(wire::Ping {
                 epoch: epoch.get(),
                 nonce: *nonce,
                 commit: Some((*commit).into()),
                 full: *full,
             }),
-            Message::Pong { epoch, nonce, room, full, activated: version } => {
+            Message::Pong { epoch, nonce, room: write_budget, full, activated: version } => {
                 Self::Pong(wire::Pong {
                     epoch: epoch.get(),
                     nonce: *nonce,
-                    room: *room,
+                    room: *write_budget,
                     full: *full,
-                    activated_membership: activated(*version),
+                    activated_membership: activated_version_to_wire(*version),
                 })
             }
             Message::Alive { epoch, work } => {
@@ -121,11 +127,13 @@ impl From<&Message> for Wire {
             Message::Forward { requests } => Self::Forward(wire::Forward {
                 requests: requests.iter().map(payloads::Forwarded::from).collect(),
             }),
-            Message::ForwardRefused { seqs, why } => Self::ForwardRefused(wire::ForwardRefused {
-                origins: seqs.iter().copied().map(wire::Origin::from).collect(),
-                why: refuse_reason(*why),
-            }),
-            Message::Report { report } => Self::Report(share(report)),
+            Message::ForwardRefused { seqs: origins, why: reason } => {
+                Self::ForwardRefused(wire::ForwardRefused {
+                    origins: origins.iter().copied().map(wire::Origin::from).collect(),
+                    why: refuse_reason_to_wire(*reason),
+                })
+            }
+            Message::Report { report } => Self::Report(payload_to_wire(report)),
             Message::LeaderTransfer { epoch, successor } => {
                 let (epoch, successor) = (epoch.get(), successor.get());
                 Self::LeaderTransfer(wire::LeaderTransfer { epoch, successor })
@@ -144,100 +152,104 @@ impl TryFrom<Wire> for Message {
     fn try_from(wire: Wire) -> Result<Self, DecodeError> {
         Ok(match wire {
             Wire::FollowerInfo(info) => Self::FollowerInfo(info.try_into()?),
-            Wire::Rejected(why) => Self::Rejected(why.try_into()?),
+            Wire::Rejected(reason) => Self::Rejected(reason.try_into()?),
             Wire::LeaderInfo(info) => Self::LeaderInfo {
-                epoch: epoch(info.epoch, "leader_info.epoch")?,
-                version: version(info.version, "leader_info.version")?,
-                commit: need(info.commit, "leader_info.commit")?,
+                epoch: decode_epoch(info.epoch, "leader_info.epoch")?,
+                version: decode_version(info.version, "leader_info.version")?,
+                commit: decode_required(info.commit, "leader_info.commit")?,
                 client_addr: info.client_addr,
                 ping: Micros::new(info.ping),
                 sync: Micros::new(info.sync),
             },
             Wire::EpochAck(ack) => Self::EpochAck(ack.try_into()?),
             Wire::EpochNack(nack) => {
-                Self::EpochNack { accepted: epoch(nack.accepted, "epoch_nack.accepted")? }
+                Self::EpochNack { accepted: decode_epoch(nack.accepted, "epoch_nack.accepted")? }
             }
             Wire::Truncate(to) => Self::Truncate { to: to.try_into()? },
             Wire::Snapshot(head) => Self::Snapshot(head.try_into()?),
             Wire::SnapshotResume(resume) => Self::SnapshotResume {
-                at: need(resume.at, "snapshot_resume.at")?,
+                at: decode_required(resume.at, "snapshot_resume.at")?,
                 from: resume.from,
             },
             Wire::SnapshotChunk(chunk) => Self::SnapshotChunk {
                 from: chunk.from,
-                bytes: payload(&chunk.bytes),
+                bytes: payload_from_wire(&chunk.bytes),
                 last: chunk.last,
             },
             Wire::SnapshotChunkAck(ack) => {
                 Self::SnapshotChunkAck { upto: ack.upto, done: ack.done }
             }
-            Wire::LogEntries(log) => Self::LogEntries { entries: all(log.entries)? },
+            Wire::LogEntries(log) => Self::LogEntries { entries: decode_repeated(log.entries)? },
             Wire::LogEntriesAck(upto) => Self::LogEntriesAck { upto: upto.try_into()? },
             Wire::NewLeader(new) => Self::NewLeader {
-                epoch: epoch(new.epoch, "new_leader.epoch")?,
-                end: need(new.end, "new_leader.end")?,
+                epoch: decode_epoch(new.epoch, "new_leader.epoch")?,
+                end: decode_required(new.end, "new_leader.end")?,
             },
             Wire::NewLeaderAck(ack) => Self::NewLeaderAck {
-                epoch: epoch(ack.epoch, "new_leader_ack.epoch")?,
-                end: need(ack.end, "new_leader_ack.end")?,
+                epoch: decode_epoch(ack.epoch, "new_leader_ack.epoch")?,
+                end: decode_required(ack.end, "new_leader_ack.end")?,
                 full: ack.full,
             },
-            Wire::UpToDate(it) => Self::UpToDate {
-                epoch: epoch(it.epoch, "up_to_date.epoch")?,
-                commit: need(it.commit, "up_to_date.commit")?,
-                full: it.full,
+            Wire::UpToDate(up_to_date) => Self::UpToDate {
+                epoch: decode_epoch(up_to_date.epoch, "up_to_date.epoch")?,
+                commit: decode_required(up_to_date.commit, "up_to_date.commit")?,
+                full: up_to_date.full,
             },
             Wire::Propose(propose) => Self::Propose {
-                epoch: epoch(propose.epoch, "propose.epoch")?,
-                entries: all(propose.entries)?,
+                epoch: decode_epoch(propose.epoch, "propose.epoch")?,
+                entries: decode_repeated(propose.entries)?,
             },
-            Wire::Ack(it) => unpair(it, |epoch, upto| Self::Ack { epoch, upto })?,
-            Wire::Commit(it) => unpair(it, |epoch, upto| Self::Commit { epoch, upto })?,
+            Wire::Ack(ack) => epoch_txid_from_wire(ack, |epoch, upto| Self::Ack { epoch, upto })?,
+            Wire::Commit(commit) => {
+                epoch_txid_from_wire(commit, |epoch, upto| Self::Commit { epoch, upto })?
+            }
             Wire::Ping(ping) => Self::Ping {
-                epoch: epoch(ping.epoch, "ping.epoch")?,
+                epoch: decode_epoch(ping.epoch, "ping.epoch")?,
                 nonce: ping.nonce,
-                commit: need(ping.commit, "ping.commit")?,
+                commit: decode_required(ping.commit, "ping.commit")?,
                 full: ping.full,
             },
             Wire::Alive(alive) => {
-                Self::Alive { epoch: epoch(alive.epoch, "alive.epoch")?, work: alive.work }
+                Self::Alive { epoch: decode_epoch(alive.epoch, "alive.epoch")?, work: alive.work }
             }
-            Wire::Report(report) => Self::Report { report: payload(&report) },
+            Wire::Report(report) => Self::Report { report: payload_from_wire(&report) },
             Wire::Pong(pong) => Self::Pong {
-                epoch: epoch(pong.epoch, "pong.epoch")?,
+                epoch: decode_epoch(pong.epoch, "pong.epoch")?,
                 nonce: pong.nonce,
                 room: pong.room,
                 full: pong.full,
                 activated: pong.activated_membership.map_or(Ok(Txid::ZERO), Txid::try_from)?,
             },
-            Wire::Forward(forward) => Self::Forward { requests: all(forward.requests)? },
+            Wire::Forward(forward) => {
+                Self::Forward { requests: decode_repeated(forward.requests)? }
+            }
             Wire::ForwardRefused(refused) => Self::ForwardRefused {
-                seqs: all(refused.origins)?,
-                why: to_refuse_reason(refused.why)?,
+                seqs: decode_repeated(refused.origins)?,
+                why: refuse_reason_from_wire(refused.why)?,
             },
             Wire::LeaderTransfer(transfer) => Self::LeaderTransfer {
-                epoch: epoch(transfer.epoch, "leader_transfer.epoch")?,
-                successor: node(transfer.successor, "leader_transfer.successor")?,
+                epoch: decode_epoch(transfer.epoch, "leader_transfer.epoch")?,
+                successor: decode_node_id(transfer.successor, "leader_transfer.successor")?,
             },
             Wire::Probe(_) | Wire::ProbeReply(_) => return Err(DecodeError::Invalid("message")),
-            Wire::ReadIndex(question) => Self::ReadIndex { id: question.id },
-            Wire::ReadIndexAck(answer) => Self::ReadIndexAck {
-                id: answer.id,
-                index: need(answer.index, "read_index_ack.index")?,
+            Wire::ReadIndex(request) => Self::ReadIndex { id: request.id },
+            Wire::ReadIndexAck(ack) => Self::ReadIndexAck {
+                id: ack.id,
+                index: decode_required(ack.index, "read_index_ack.index")?,
             },
         })
     }
 }
 
-fn pair(epoch: Epoch, txid: Txid) -> wire::EpochTxid {
+fn epoch_txid_to_wire(epoch: Epoch, txid: Txid) -> wire::EpochTxid {
     wire::EpochTxid { epoch: epoch.get(), txid: Some(txid.into()) }
 }
 
-fn unpair(
+fn epoch_txid_from_wire(
     wire: wire::EpochTxid,
-    message: impl FnOnce(Epoch, Txid) -> Message,
+    make_message: impl FnOnce(Epoch, Txid) -> Message,
 ) -> Result<Message, DecodeError> {
-    Ok(message(epoch(wire.epoch, "epoch")?, need(wire.txid, "txid")?))
+    Ok(make_message(decode_epoch(wire.epoch, "epoch")?, decode_required(wire.txid, "txid")?))
 }
 
 impl From<&FollowerInfo> for wire::FollowerInfo {
@@ -261,15 +273,15 @@ impl TryFrom<wire::FollowerInfo> for FollowerInfo {
 
     fn try_from(wire: wire::FollowerInfo) -> Result<Self, DecodeError> {
         Ok(Self {
-            node: node(wire.node, "follower_info.node")?,
+            node: decode_node_id(wire.node, "follower_info.node")?,
             cluster: wire.cluster.map(ClusterId::new),
-            list: ListDigest::new(wire.list),
+            list: MemberListDigest::new(wire.list),
             incarnation: Incarnation::new(wire.incarnation),
             accepted: Epoch::new(wire.accepted),
-            membership: need(wire.membership, "follower_info.membership")?,
-            versions: need(wire.versions, "follower_info.versions")?,
+            membership: decode_required(wire.membership, "follower_info.membership")?,
+            versions: decode_required(wire.versions, "follower_info.versions")?,
             client_addr: wire.client_addr,
-            lives: need(wire.lives, "follower_info.lives")?,
+            lives: decode_required(wire.lives, "follower_info.lives")?,
         })
     }
 }
@@ -297,28 +309,28 @@ impl TryFrom<wire::EpochAck> for EpochAck {
 
     fn try_from(wire: wire::EpochAck) -> Result<Self, DecodeError> {
         Ok(Self {
-            epoch: epoch(wire.epoch, "epoch_ack.epoch")?,
+            epoch: decode_epoch(wire.epoch, "epoch_ack.epoch")?,
             counted: wire.counted,
             current: Epoch::new(wire.current),
-            last: need(wire.last, "epoch_ack.last")?,
-            base: need(wire.base, "epoch_ack.base")?,
-            commit: need(wire.commit, "epoch_ack.commit")?,
-            staged: wire.staged.map(Staged::try_from).transpose()?,
+            last: decode_required(wire.last, "epoch_ack.last")?,
+            base: decode_required(wire.base, "epoch_ack.base")?,
+            commit: decode_required(wire.commit, "epoch_ack.commit")?,
+            staged: wire.staged.map(SnapshotResumePoint::try_from).transpose()?,
         })
     }
 }
 
-impl TryFrom<wire::Staged> for Staged {
+impl TryFrom<wire::Staged> for SnapshotResumePoint {
     type Error = DecodeError;
 
     fn try_from(wire: wire::Staged) -> Result<Self, DecodeError> {
-        let at = need(wire.at, "staged.at")?;
+        let at = decode_required(wire.at, "staged.at")?;
         Ok(Self { at, received: wire.received, whole: wire.whole })
     }
 }
 
-impl From<&SnapshotHead> for wire::SnapshotHead {
-    fn from(head: &SnapshotHead) -> Self {
+impl From<&SnapshotHeader> for wire::SnapshotHead {
+    fn from(head: &SnapshotHeader) -> Self {
         Self {
             at: Some(head.at.into()),
             membership: Some((&*head.membership).into()),
@@ -328,31 +340,31 @@ impl From<&SnapshotHead> for wire::SnapshotHead {
     }
 }
 
-impl TryFrom<wire::SnapshotHead> for SnapshotHead {
+impl TryFrom<wire::SnapshotHead> for SnapshotHeader {
     type Error = DecodeError;
 
     fn try_from(wire: wire::SnapshotHead) -> Result<Self, DecodeError> {
         Ok(Self {
-            at: need(wire.at, "snapshot.at")?,
-            membership: need(wire.membership, "snapshot.membership")?,
+            at: decode_required(wire.at, "snapshot.at")?,
+            membership: decode_required(wire.membership, "snapshot.membership")?,
             digest: Digest::new(wire.digest),
             bytes: wire.bytes,
         })
     }
 }
 
-impl From<&Forwarded> for payloads::Forwarded {
-    fn from(forwarded: &Forwarded) -> Self {
+impl From<&ForwardedWrite> for payloads::Forwarded {
+    fn from(forwarded: &ForwardedWrite) -> Self {
         Self { origin: Some(forwarded.origin.into()), body: Some(forwarded.body.clone()) }
     }
 }
 
-impl TryFrom<payloads::Forwarded> for Forwarded {
+impl TryFrom<payloads::Forwarded> for ForwardedWrite {
     type Error = DecodeError;
 
     fn try_from(wire: payloads::Forwarded) -> Result<Self, DecodeError> {
         Ok(Self {
-            origin: need::<_, Origin>(wire.origin, "forwarded.origin")?,
+            origin: decode_required::<_, RequestOrigin>(wire.origin, "forwarded.origin")?,
             body: wire.body.unwrap_or_else(|| Payload::from(Vec::new())),
         })
     }

@@ -1,31 +1,34 @@
 //! Probes, with which a node finds out to which ensemble another node belongs. A probe and its
 //! reply are the only messages on their connection.
 
-use crate::convert::need;
+use crate::convert::decode_required;
 use crate::frame::{self, Frame, Kind};
 use crate::wire;
 use crate::wire::peer_message::Message as Wire;
 use prost::Message as _;
-use zabkeeper_core::words::{ClusterId, Incarnation, Revision, Version};
+use zabkeeper_core::types::{ClusterId, Incarnation, Revision, Version};
 use zabkeeper_core::zab::{Probe, ProbeReply, SenderRecord};
 
 /// Appends the probe to `out` as a complete frame.
 pub fn encode(probe: &Probe, out: &mut Vec<u8>) {
-    let election = probe.election.clone();
-    put(Wire::Probe(wire::Probe { election, incarnation: probe.incarnation.get() }), out);
+    let election = probe.election_addr.clone();
+    write_peer_message(
+        Wire::Probe(wire::Probe { election, incarnation: probe.incarnation.get() }),
+        out,
+    );
 }
 
 /// The probe in a frame. `None` if the frame contains anything else.
 pub fn decode(frame: &Frame<'_>) -> Option<Probe> {
-    let Wire::Probe(probe) = message(frame)? else { return None };
-    Some(Probe { election: probe.election, incarnation: Incarnation::new(probe.incarnation) })
+    let Wire::Probe(probe) = decode_peer_message(frame)? else { return None };
+    Some(Probe { election_addr: probe.election, incarnation: Incarnation::new(probe.incarnation) })
 }
 
 /// Appends the reply to `out` as a complete frame.
 pub fn encode_reply(reply: &ProbeReply, out: &mut Vec<u8>) {
     let reply = wire::ProbeReply {
         cluster: reply.cluster.map(ClusterId::get),
-        membership: Some(reply.membership.into()),
+        membership: Some(reply.membership_version.into()),
         revision: reply.revision.get(),
         serving: reply.serving,
         same_disk: match reply.sender {
@@ -34,15 +37,15 @@ pub fn encode_reply(reply: &ProbeReply, out: &mut Vec<u8>) {
             SenderRecord::OtherDisk => Some(false),
         },
     };
-    put(Wire::ProbeReply(reply), out);
+    write_peer_message(Wire::ProbeReply(reply), out);
 }
 
 /// The reply in a frame. `None` if the frame contains anything else.
 pub fn decode_reply(frame: &Frame<'_>) -> Option<ProbeReply> {
-    let Wire::ProbeReply(reply) = message(frame)? else { return None };
+    let Wire::ProbeReply(reply) = decode_peer_message(frame)? else { return None };
     Some(ProbeReply {
         cluster: reply.cluster.map(ClusterId::new),
-        membership: need(reply.membership, "probe_reply.membership").ok()?,
+        membership_version: decode_required(reply.membership, "probe_reply.membership").ok()?,
         revision: Revision::new(reply.revision),
         serving: reply.serving,
         sender: match reply.same_disk {
@@ -53,12 +56,12 @@ pub fn decode_reply(frame: &Frame<'_>) -> Option<ProbeReply> {
     })
 }
 
-fn put(message: Wire, out: &mut Vec<u8>) {
-    let begun = frame::begin(out, Kind::Peer, Version::FIRST);
+fn write_peer_message(message: Wire, out: &mut Vec<u8>) {
+    let frame_start = frame::begin(out, Kind::Peer, Version::FIRST);
     wire::PeerMessage { message: Some(message) }.encode_raw(out);
-    frame::finish(out, begun);
+    frame::finish(out, frame_start);
 }
 
-fn message(frame: &Frame<'_>) -> Option<Wire> {
+fn decode_peer_message(frame: &Frame<'_>) -> Option<Wire> {
     wire::PeerMessage::decode(frame.body()).ok()?.message
 }

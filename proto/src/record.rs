@@ -1,12 +1,16 @@
 //! The records in a node's journal. The storage adds frames, sequence numbers and checksums.
 
-use crate::convert::{all, entry_id, epoch, need, node};
+use crate::convert::{
+    decode_entry_txid, decode_epoch, decode_node_id, decode_repeated, decode_required,
+};
 use crate::error::DecodeError;
-use crate::hot::entries::put_append;
+use crate::fast_path::entries::encode_append;
 use crate::wire;
 use std::sync::Arc;
-use zabkeeper_core::words::{Digest, Epoch, Incarnation, ListDigest, Txid};
-use zabkeeper_core::zab::{Base, Identity, Lives, Membership, Position, Promise, Record};
+use zabkeeper_core::types::{Digest, Epoch, Incarnation, MemberListDigest, Txid};
+use zabkeeper_core::zab::{
+    BootTokens, EpochPromise, Identity, LogBase, Membership, Position, Record,
+};
 
 /// The head of a journal segment. It summarises the records of all earlier segments, but contains
 /// no log entries.
@@ -15,64 +19,64 @@ pub struct SegmentHead {
     /// The node and the disk to which the journal belongs.
     pub identity: Identity,
     /// The list of members with which the directory was initialised.
-    pub initial: Arc<Membership>,
+    pub initial_membership: Arc<Membership>,
     /// The highest epoch that the node has promised, and the leader to which the node promised it.
-    pub promise: Option<Promise>,
+    pub promise: Option<EpochPromise>,
     /// The epoch that the node entered last (`current_epoch`).
-    pub current: Epoch,
+    pub current_epoch: Epoch,
     /// The last entry that is known to be committed.
     pub committed: Txid,
     /// The last entry before the start of the log, and the membership at that point.
-    pub base: Base,
+    pub base: LogBase,
     /// The position of the last log entry.
     pub last: Position,
     /// The node's lives that other nodes may have recorded in their logs. A life is a random number
     /// that the node chooses at each start.
-    pub lives: Lives,
+    pub boot_tokens: BootTokens,
     /// True if the node has entered an epoch since its last start.
-    pub entered: bool,
+    pub has_entered_epoch: bool,
 }
 
 /// Appends the encoded record to `out`.
 pub fn encode(record: &Record, out: &mut Vec<u8>) {
     match record {
-        Record::Append { entries, commit } => put_append(2, entries, *commit, out),
-        other => wire::put(&wire::Record::from(other), out),
+        Record::Append { entries, commit } => encode_append(2, entries, *commit, out),
+        other => wire::append_message(&wire::Record::from(other), out),
     }
 }
 
 /// Decodes a record that [`encode`] has written.
 pub fn decode(bytes: &[u8]) -> Result<Record, DecodeError> {
-    whole::<wire::Record>(bytes)?.try_into()
+    decode_exact::<wire::Record>(bytes)?.try_into()
 }
 
 /// Appends the encoded identity to `out`.
 pub fn encode_identity(identity: Identity, out: &mut Vec<u8>) {
-    wire::put(&wire::Identity::from(identity), out);
+    wire::append_message(&wire::Identity::from(identity), out);
 }
 
 /// Decodes an identity that [`encode_identity`] has written.
 pub fn decode_identity(bytes: &[u8]) -> Result<Identity, DecodeError> {
-    whole::<wire::Identity>(bytes)?.try_into()
+    decode_exact::<wire::Identity>(bytes)?.try_into()
 }
 
 /// Appends the encoded head to `out`.
 pub fn encode_head(head: &SegmentHead, out: &mut Vec<u8>) {
-    wire::put(&wire::SegmentHead::from(head), out);
+    wire::append_message(&wire::SegmentHead::from(head), out);
 }
 
 /// Decodes a head that [`encode_head`] has written.
 pub fn decode_head(bytes: &[u8]) -> Result<SegmentHead, DecodeError> {
-    whole::<wire::SegmentHead>(bytes)?.try_into()
+    decode_exact::<wire::SegmentHead>(bytes)?.try_into()
 }
 
 /// Decodes a message from the node's own files. Rejects a message with unknown fields of a newer
 /// release, because this release would lose these fields when it writes the message again.
-fn whole<M: prost::Message + Default>(bytes: &[u8]) -> Result<M, DecodeError> {
+fn decode_exact<M: prost::Message + Default>(bytes: &[u8]) -> Result<M, DecodeError> {
     let message = M::decode(bytes)?;
     match message.encoded_len() == bytes.len() {
         true => Ok(message),
-        false => Err(DecodeError::Newer),
+        false => Err(DecodeError::UnknownFields),
     }
 }
 
@@ -92,7 +96,7 @@ impl From<&Record> for wire::Record {
                 }),
                 Record::Prune(base) => Wire::Prune(base.into()),
                 Record::Commit(txid) => Wire::Commit((*txid).into()),
-                Record::Begin(lives) => Wire::Begin(lives.into()),
+                Record::Begin(boot_tokens) => Wire::Begin(boot_tokens.into()),
             }),
         }
     }
@@ -106,53 +110,53 @@ impl TryFrom<wire::Record> for Record {
         Ok(match wire.record.ok_or(DecodeError::Missing("record"))? {
             Wire::Promise(promise) => Self::Promise(promise.try_into()?),
             Wire::Append(append) => Self::Append {
-                entries: all(append.entries)?,
+                entries: decode_repeated(append.entries)?,
                 commit: append.commit.map_or(Ok(Txid::ZERO), Txid::try_from)?,
             },
             Wire::Truncate(to) => Self::Truncate(to.try_into()?),
-            Wire::Enter(raw) => Self::Enter(epoch(raw, "enter")?),
+            Wire::Enter(raw) => Self::Enter(decode_epoch(raw, "enter")?),
             Wire::Install(install) => Self::Install {
-                base: need(install.base, "install.base")?,
+                base: decode_required(install.base, "install.base")?,
                 stage: install.stage,
                 digest: Digest::new(install.digest),
             },
             Wire::Prune(base) => Self::Prune(base.try_into()?),
-            Wire::Commit(txid) => Self::Commit(entry_id(Some(txid), "commit")?),
-            Wire::Begin(lives) => Self::Begin(lives.try_into()?),
+            Wire::Commit(txid) => Self::Commit(decode_entry_txid(Some(txid), "commit")?),
+            Wire::Begin(boot_tokens) => Self::Begin(boot_tokens.try_into()?),
         })
     }
 }
 
-impl From<Promise> for wire::Promise {
-    fn from(promise: Promise) -> Self {
+impl From<EpochPromise> for wire::Promise {
+    fn from(promise: EpochPromise) -> Self {
         Self { epoch: promise.epoch.get(), leader: promise.leader.get() }
     }
 }
 
-impl TryFrom<wire::Promise> for Promise {
+impl TryFrom<wire::Promise> for EpochPromise {
     type Error = DecodeError;
 
     fn try_from(wire: wire::Promise) -> Result<Self, DecodeError> {
         Ok(Self {
-            epoch: epoch(wire.epoch, "promise.epoch")?,
-            leader: node(wire.leader, "promise.leader")?,
+            epoch: decode_epoch(wire.epoch, "promise.epoch")?,
+            leader: decode_node_id(wire.leader, "promise.leader")?,
         })
     }
 }
 
-impl From<&Base> for wire::Base {
-    fn from(base: &Base) -> Self {
+impl From<&LogBase> for wire::Base {
+    fn from(base: &LogBase) -> Self {
         Self { at: Some(base.at.into()), membership: Some((&*base.membership).into()) }
     }
 }
 
-impl TryFrom<wire::Base> for Base {
+impl TryFrom<wire::Base> for LogBase {
     type Error = DecodeError;
 
     fn try_from(wire: wire::Base) -> Result<Self, DecodeError> {
         Ok(Self {
-            at: need(wire.at, "base.at")?,
-            membership: need(wire.membership, "base.membership")?,
+            at: decode_required(wire.at, "base.at")?,
+            membership: decode_required(wire.membership, "base.membership")?,
         })
     }
 }
@@ -172,8 +176,8 @@ impl TryFrom<wire::Identity> for Identity {
 
     fn try_from(wire: wire::Identity) -> Result<Self, DecodeError> {
         Ok(Self {
-            list: ListDigest::new(wire.list),
-            node: node(wire.node, "identity.node")?,
+            list: MemberListDigest::new(wire.list),
+            node: decode_node_id(wire.node, "identity.node")?,
             incarnation: Incarnation::new(wire.incarnation),
         })
     }
@@ -183,14 +187,14 @@ impl From<&SegmentHead> for wire::SegmentHead {
     fn from(head: &SegmentHead) -> Self {
         Self {
             identity: Some(head.identity.into()),
-            initial: Some((&*head.initial).into()),
+            initial: Some((&*head.initial_membership).into()),
             promise: head.promise.map(wire::Promise::from),
-            current_epoch: head.current.get(),
+            current_epoch: head.current_epoch.get(),
             committed: Some(head.committed.into()),
             base: Some((&head.base).into()),
             last: Some(head.last.into()),
-            lives: Some((&head.lives).into()),
-            entered: head.entered,
+            lives: Some((&head.boot_tokens).into()),
+            entered: head.has_entered_epoch,
         }
     }
 }
@@ -200,15 +204,15 @@ impl TryFrom<wire::SegmentHead> for SegmentHead {
 
     fn try_from(wire: wire::SegmentHead) -> Result<Self, DecodeError> {
         Ok(Self {
-            identity: need(wire.identity, "head.identity")?,
-            initial: need(wire.initial, "head.initial")?,
-            promise: wire.promise.map(Promise::try_from).transpose()?,
-            current: Epoch::new(wire.current_epoch),
-            committed: need(wire.committed, "head.committed")?,
-            base: need(wire.base, "head.base")?,
-            last: need(wire.last, "head.last")?,
-            lives: need(wire.lives, "head.lives")?,
-            entered: wire.entered,
+            identity: decode_required(wire.identity, "head.identity")?,
+            initial_membership: decode_required(wire.initial, "head.initial")?,
+            promise: wire.promise.map(EpochPromise::try_from).transpose()?,
+            current_epoch: Epoch::new(wire.current_epoch),
+            committed: decode_required(wire.committed, "head.committed")?,
+            base: decode_required(wire.base, "head.base")?,
+            last: decode_required(wire.last, "head.last")?,
+            boot_tokens: decode_required(wire.lives, "head.lives")?,
+            has_entered_epoch: wire.entered,
         })
     }
 }

@@ -1,47 +1,49 @@
 //! Converts sessions between the core's types and the wire types.
 
-use crate::convert::need;
+use crate::convert::decode_required;
 use crate::error::DecodeError;
 use crate::wire;
 use zabkeeper_core::store::{
-    Attachment, MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Number, Secret, SessionCommand,
-    SessionError, SessionInfo,
+    Attachment, MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Secret, SessionCommand, SessionError,
+    SessionInfo, SessionSeq,
 };
-use zabkeeper_core::words::{Revision, SessionId, WallTime};
+use zabkeeper_core::types::{Revision, SessionId, WallTime};
 
 /// Converts a session command to its protobuf form, which is part of a write request.
-pub(crate) fn command(command: SessionCommand) -> wire::write::Command {
+pub(crate) fn command_to_wire(command: SessionCommand) -> wire::write::Command {
     use wire::write::Command as Wire;
-    let bytes = |secret: Secret| secret.reveal().to_vec().into();
+    let secret_bytes = |secret: Secret| secret.reveal().to_vec().into();
     match command {
-        SessionCommand::Open { secret, timeout, keeps } => Wire::OpenSession(wire::OpenSession {
-            secret: bytes(secret),
-            timeout_ms: timeout,
-            forgets: !keeps,
-        }),
+        SessionCommand::Open { secret, timeout, keeps: keeps_results } => {
+            Wire::OpenSession(wire::OpenSession {
+                secret: secret_bytes(secret),
+                timeout_ms: timeout,
+                forgets: !keeps_results,
+            })
+        }
         SessionCommand::Attach { session, secret, timeout, upto } => {
             Wire::AttachSession(wire::AttachSession {
                 session: session.get(),
-                secret: bytes(secret),
+                secret: secret_bytes(secret),
                 timeout_ms: timeout,
                 upto: upto.get(),
             })
         }
-        SessionCommand::End(by) => Wire::EndSession(by.into()),
+        SessionCommand::End(attachment) => Wire::EndSession(attachment.into()),
     }
 }
 
-fn secret(bytes: &[u8]) -> Result<Secret, DecodeError> {
+fn secret_from_wire(bytes: &[u8]) -> Result<Secret, DecodeError> {
     bytes.try_into().map(Secret::new).map_err(|_| DecodeError::Invalid("session.secret"))
 }
 
-fn session(id: u64) -> Result<SessionId, DecodeError> {
+fn session_id_from_wire(id: u64) -> Result<SessionId, DecodeError> {
     (id != 0).then(|| SessionId::new(id)).ok_or(DecodeError::Invalid("session"))
 }
 
-fn timeout(millis: u64) -> Result<u64, DecodeError> {
-    let good = (MIN_SESSION_MILLIS..=MAX_SESSION_MILLIS).contains(&millis);
-    good.then_some(millis).ok_or(DecodeError::Invalid("session.timeout_ms"))
+fn timeout_from_wire(millis: u64) -> Result<u64, DecodeError> {
+    let is_valid = (MIN_SESSION_MILLIS..=MAX_SESSION_MILLIS).contains(&millis);
+    is_valid.then_some(millis).ok_or(DecodeError::Invalid("session.timeout_ms"))
 }
 
 impl TryFrom<wire::OpenSession> for SessionCommand {
@@ -49,8 +51,8 @@ impl TryFrom<wire::OpenSession> for SessionCommand {
 
     fn try_from(wire: wire::OpenSession) -> Result<Self, DecodeError> {
         Ok(Self::Open {
-            secret: secret(&wire.secret)?,
-            timeout: timeout(wire.timeout_ms)?,
+            secret: secret_from_wire(&wire.secret)?,
+            timeout: timeout_from_wire(wire.timeout_ms)?,
             keeps: !wire.forgets,
         })
     }
@@ -61,17 +63,17 @@ impl TryFrom<wire::AttachSession> for SessionCommand {
 
     fn try_from(wire: wire::AttachSession) -> Result<Self, DecodeError> {
         Ok(Self::Attach {
-            session: session(wire.session)?,
-            secret: secret(&wire.secret)?,
-            timeout: timeout(wire.timeout_ms)?,
+            session: session_id_from_wire(wire.session)?,
+            secret: secret_from_wire(&wire.secret)?,
+            timeout: timeout_from_wire(wire.timeout_ms)?,
             upto: Revision::new(wire.upto),
         })
     }
 }
 
 impl From<Attachment> for wire::Attachment {
-    fn from(by: Attachment) -> Self {
-        Self { session: by.session.get(), since: by.since.get() }
+    fn from(attachment: Attachment) -> Self {
+        Self { session: attachment.session.get(), since: attachment.since.get() }
     }
 }
 
@@ -79,25 +81,25 @@ impl TryFrom<wire::Attachment> for Attachment {
     type Error = DecodeError;
 
     fn try_from(wire: wire::Attachment) -> Result<Self, DecodeError> {
-        Ok(Self { session: session(wire.session)?, since: Revision::new(wire.since) })
+        Ok(Self { session: session_id_from_wire(wire.session)?, since: Revision::new(wire.since) })
     }
 }
 
-impl From<Number> for wire::Number {
-    fn from(number: Number) -> Self {
-        Self { by: Some(number.by.into()), sequence: number.sequence, awaits: number.awaits }
+impl From<SessionSeq> for wire::Number {
+    fn from(seq: SessionSeq) -> Self {
+        Self { by: Some(seq.by.into()), sequence: seq.sequence, awaits: seq.awaits }
     }
 }
 
-impl TryFrom<wire::Number> for Number {
+impl TryFrom<wire::Number> for SessionSeq {
     type Error = DecodeError;
 
     fn try_from(wire: wire::Number) -> Result<Self, DecodeError> {
-        let wire::Number { by, sequence, awaits } = wire;
+        let wire::Number { by: attachment, sequence, awaits } = wire;
         if awaits == 0 || awaits > sequence {
             return Err(DecodeError::Invalid("number.awaits"));
         }
-        Ok(Self { by: need(by, "number.by")?, sequence, awaits })
+        Ok(Self { by: decode_required(attachment, "number.by")?, sequence, awaits })
     }
 }
 
@@ -118,7 +120,7 @@ impl TryFrom<wire::Session> for SessionInfo {
 
     fn try_from(wire: wire::Session) -> Result<Self, DecodeError> {
         Ok(Self {
-            attachment: need(wire.attachment, "session.attachment")?,
+            attachment: decode_required(wire.attachment, "session.attachment")?,
             opened_at: WallTime::from_millis(wire.opened_ms),
             timeout: wire.timeout_ms,
             last: wire.last,
@@ -128,30 +130,30 @@ impl TryFrom<wire::Session> for SessionInfo {
 }
 
 /// Converts the result of a command or query about a session to its protobuf form.
-pub(crate) fn result(
+pub(crate) fn result_to_wire(
     revision: Revision,
     result: &Result<SessionInfo, SessionError>,
 ) -> wire::SessionResult {
     use wire::session_result::Result as Wire;
     let result = match result {
         Ok(info) => Wire::Session(info.into()),
-        Err(error) => Wire::Error(i32::from(self::error(*error))),
+        Err(error) => Wire::Error(i32::from(error_to_wire(*error))),
     };
     wire::SessionResult { revision: revision.get(), result: Some(result) }
 }
 
 /// Converts the result of a command or query about a session from its protobuf form.
-pub(crate) fn to_result(
+pub(crate) fn result_from_wire(
     wire: Option<wire::session_result::Result>,
 ) -> Result<Result<SessionInfo, SessionError>, DecodeError> {
     use wire::session_result::Result as Wire;
     Ok(match wire.ok_or(DecodeError::Missing("session.result"))? {
         Wire::Session(info) => Ok(info.try_into()?),
-        Wire::Error(value) => Err(to_error(value)?),
+        Wire::Error(value) => Err(error_from_wire(value)?),
     })
 }
 
-fn error(error: SessionError) -> wire::SessionError {
+fn error_to_wire(error: SessionError) -> wire::SessionError {
     match error {
         SessionError::Gone => wire::SessionError::Gone,
         SessionError::Moved => wire::SessionError::Moved,
@@ -165,7 +167,7 @@ fn error(error: SessionError) -> wire::SessionError {
 /// Converts an error from its protobuf value. An unknown error becomes [`SessionError::Answered`],
 /// because clients then regard the result of the command as unknown, and do not assume that the
 /// session has ended.
-fn to_error(value: i32) -> Result<SessionError, DecodeError> {
+fn error_from_wire(value: i32) -> Result<SessionError, DecodeError> {
     use wire::SessionError as Wire;
     match Wire::try_from(value) {
         Ok(Wire::Gone) => Ok(SessionError::Gone),

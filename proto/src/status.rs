@@ -6,13 +6,13 @@
 //! Clients of 0.1.0 reject a status with an unknown role, obstacle or kind of member. So a release
 //! may add fields to the status, but no roles, obstacles or kinds of members.
 
-use crate::convert::{all, need, node};
+use crate::convert::{decode_node_id, decode_repeated, decode_required};
 use crate::error::DecodeError;
 use crate::frame::{self, Frame, Kind};
 use crate::wire;
 use prost::Message as _;
-use zabkeeper_core::words::{Digest, Epoch, Incarnation, Micros, NodeId, Revision, Round};
-use zabkeeper_core::zab::{FollowerStatus, Obstacle, RoleStatus, Status, Stray};
+use zabkeeper_core::types::{Digest, Epoch, Incarnation, Micros, NodeId, Revision, Round};
+use zabkeeper_core::zab::{FollowerStatus, HealthIssue, MisaddressedVotes, RoleStatus, Status};
 
 /// Appends the reply to the status request `id` to `out`, with the release of the node.
 pub fn encode_status(id: u64, status: &Status, release: &str, out: &mut Vec<u8>) {
@@ -67,7 +67,7 @@ impl TryFrom<wire::Status> for Status {
 
     fn try_from(wire: wire::Status) -> Result<Self, DecodeError> {
         Ok(Self {
-            node: node(wire.node, "status.node")?,
+            node: decode_node_id(wire.node, "status.node")?,
             incarnation: Incarnation::new(wire.incarnation),
             // Prost decodes an unknown role of a later release as `None`. Replace it with
             // `Looking`, because clients expect no service from a node with this role.
@@ -76,21 +76,24 @@ impl TryFrom<wire::Status> for Status {
             accepted: Epoch::new(wire.accepted_epoch),
             current: Epoch::new(wire.current_epoch),
             round: Round::new(wire.round),
-            base: need(wire.base, "status.base")?,
-            last: need(wire.last, "status.last")?,
-            durable: need(wire.durable, "status.durable")?,
-            committed: need(wire.committed, "status.committed")?,
-            applied: need(wire.applied, "status.applied")?,
+            base: decode_required(wire.base, "status.base")?,
+            last: decode_required(wire.last, "status.last")?,
+            durable: decode_required(wire.durable, "status.durable")?,
+            committed: decode_required(wire.committed, "status.committed")?,
+            applied: decode_required(wire.applied, "status.applied")?,
             revision: Revision::new(wire.revision),
             digest: Digest::new(wire.digest),
-            membership: need(wire.membership.map(with_known_kinds), "status.membership")?,
-            log_bytes: size(wire.log_bytes, "status.log_bytes")?,
-            waiting: size(wire.waiting, "status.waiting")?,
+            membership: decode_required(
+                wire.membership.map(with_known_kinds),
+                "status.membership",
+            )?,
+            log_bytes: decode_usize(wire.log_bytes, "status.log_bytes")?,
+            waiting: decode_usize(wire.waiting, "status.waiting")?,
             led: wire.led_us.map(Micros::new),
             longest_turn: Micros::new(wire.longest_turn_us),
-            strays: all(wire.strays)?,
-            followers: all(wire.followers)?,
-            obstacles: known_obstacles(wire.obstacles)?,
+            strays: decode_repeated(wire.strays)?,
+            followers: decode_repeated(wire.followers)?,
+            obstacles: known_health_issues(wire.obstacles)?,
         })
     }
 }
@@ -110,8 +113,8 @@ fn with_known_kinds(mut membership: wire::Membership) -> wire::Membership {
 
 /// Converts the obstacles (the reasons why a node is slow or does not serve clients) from their
 /// protobuf form. Skips kinds that only newer releases know.
-fn known_obstacles(list: Vec<wire::Obstacle>) -> Result<Vec<Obstacle>, DecodeError> {
-    list.into_iter().filter_map(|obstacle| obstacle.kind).map(Obstacle::try_from).collect()
+fn known_health_issues(list: Vec<wire::Obstacle>) -> Result<Vec<HealthIssue>, DecodeError> {
+    list.into_iter().filter_map(|issue| issue.kind).map(HealthIssue::try_from).collect()
 }
 
 impl From<RoleStatus> for wire::status::Role {
@@ -135,7 +138,7 @@ impl TryFrom<wire::status::Role> for RoleStatus {
         Ok(match wire {
             Wire::Looking(wire::Empty {}) => Self::Looking,
             Wire::Following(role) => Self::Following {
-                leader: node(role.leader, "status.following.leader")?,
+                leader: decode_node_id(role.leader, "status.following.leader")?,
                 serving: role.serving,
             },
             Wire::Leading(role) => Self::Leading { established: role.established },
@@ -162,9 +165,9 @@ impl TryFrom<wire::FollowerStatus> for FollowerStatus {
 
     fn try_from(wire: wire::FollowerStatus) -> Result<Self, DecodeError> {
         Ok(Self {
-            node: node(wire.node, "follower.node")?,
+            node: decode_node_id(wire.node, "follower.node")?,
             client_addr: wire.client_addr,
-            matched: need(wire.matched, "follower.matched")?,
+            matched: decode_required(wire.matched, "follower.matched")?,
             lag: wire.lag,
             heard: Micros::new(wire.heard_us),
             ready: wire.ready,
@@ -172,32 +175,36 @@ impl TryFrom<wire::FollowerStatus> for FollowerStatus {
     }
 }
 
-impl From<&Stray> for wire::Stray {
-    fn from(stray: &Stray) -> Self {
-        Self { node: stray.node.get(), from: stray.from.clone(), votes: stray.votes }
+impl From<&MisaddressedVotes> for wire::Stray {
+    fn from(votes: &MisaddressedVotes) -> Self {
+        Self { node: votes.node.get(), from: votes.from.clone(), votes: votes.votes }
     }
 }
 
-impl TryFrom<wire::Stray> for Stray {
+impl TryFrom<wire::Stray> for MisaddressedVotes {
     type Error = DecodeError;
 
     fn try_from(wire: wire::Stray) -> Result<Self, DecodeError> {
-        Ok(Self { node: node(wire.node, "stray.node")?, from: wire.from, votes: wire.votes })
+        Ok(Self {
+            node: decode_node_id(wire.node, "stray.node")?,
+            from: wire.from,
+            votes: wire.votes,
+        })
     }
 }
 
-impl From<&Obstacle> for wire::Obstacle {
-    fn from(obstacle: &Obstacle) -> Self {
+impl From<&HealthIssue> for wire::Obstacle {
+    fn from(issue: &HealthIssue) -> Self {
         use wire::obstacle::Kind;
         let nodes = |missing: &[NodeId]| wire::Nodes {
             nodes: missing.iter().map(|node| node.get()).collect(),
         };
         Self {
-            kind: Some(match obstacle {
-                Obstacle::Forming { missing } => Kind::Forming(nodes(missing)),
-                Obstacle::NoLeader { missing } => Kind::NoLeader(nodes(missing)),
-                Obstacle::CatchingUp { leader } => Kind::CatchingUp(leader.get()),
-                Obstacle::Installing { leader, bytes, total, sealing } => {
+            kind: Some(match issue {
+                HealthIssue::Forming { missing } => Kind::Forming(nodes(missing)),
+                HealthIssue::NoLeader { missing } => Kind::NoLeader(nodes(missing)),
+                HealthIssue::CatchingUp { leader } => Kind::CatchingUp(leader.get()),
+                HealthIssue::Installing { leader, bytes, total, sealing } => {
                     Kind::Installing(wire::Installing {
                         leader: leader.get(),
                         bytes: *bytes,
@@ -205,33 +212,33 @@ impl From<&Obstacle> for wire::Obstacle {
                         sealing: *sealing,
                     })
                 }
-                Obstacle::TakingOver { missing } => Kind::TakingOver(nodes(missing)),
-                Obstacle::Disk { unflushed } => Kind::DiskUs(unflushed.get()),
-                Obstacle::Halted => Kind::Halted(wire::Empty {}),
-                Obstacle::DiskFull => Kind::DiskFull(wire::Empty {}),
-                Obstacle::StateFull => Kind::StateFull(wire::Empty {}),
-                Obstacle::EnsembleFull => Kind::EnsembleFull(wire::Empty {}),
+                HealthIssue::TakingOver { missing } => Kind::TakingOver(nodes(missing)),
+                HealthIssue::Disk { unflushed } => Kind::DiskUs(unflushed.get()),
+                HealthIssue::Halted => Kind::Halted(wire::Empty {}),
+                HealthIssue::DiskFull => Kind::DiskFull(wire::Empty {}),
+                HealthIssue::StateFull => Kind::StateFull(wire::Empty {}),
+                HealthIssue::EnsembleFull => Kind::EnsembleFull(wire::Empty {}),
             }),
         }
     }
 }
 
-impl TryFrom<wire::obstacle::Kind> for Obstacle {
+impl TryFrom<wire::obstacle::Kind> for HealthIssue {
     type Error = DecodeError;
 
     fn try_from(wire: wire::obstacle::Kind) -> Result<Self, DecodeError> {
         use wire::obstacle::Kind;
         let nodes = |list: wire::Nodes| -> Result<Vec<NodeId>, DecodeError> {
-            list.nodes.into_iter().map(|id| node(id, "obstacle.nodes")).collect()
+            list.nodes.into_iter().map(|id| decode_node_id(id, "obstacle.nodes")).collect()
         };
         Ok(match wire {
             Kind::Forming(missing) => Self::Forming { missing: nodes(missing)? },
             Kind::NoLeader(missing) => Self::NoLeader { missing: nodes(missing)? },
             Kind::CatchingUp(leader) => {
-                Self::CatchingUp { leader: node(leader, "obstacle.catching_up")? }
+                Self::CatchingUp { leader: decode_node_id(leader, "obstacle.catching_up")? }
             }
             Kind::Installing(wire) => Self::Installing {
-                leader: node(wire.leader, "obstacle.installing")?,
+                leader: decode_node_id(wire.leader, "obstacle.installing")?,
                 bytes: wire.bytes,
                 total: Some(wire.total).filter(|total| *total > 0),
                 sealing: wire.sealing,
@@ -246,6 +253,6 @@ impl TryFrom<wire::obstacle::Kind> for Obstacle {
     }
 }
 
-fn size(value: u64, name: &'static str) -> Result<usize, DecodeError> {
+fn decode_usize(value: u64, name: &'static str) -> Result<usize, DecodeError> {
     usize::try_from(value).map_err(|_| DecodeError::Invalid(name))
 }

@@ -16,35 +16,37 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use zabkeeper_core::store::{
-    Answer, Attachment, Changes, Check, Command, CommandError, Effect, Expected, Failed, Found,
-    Lasts, MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Number, Op, Outcome, Owner, Page, Parents, Path,
-    Query, Reach, Secret, SessionCommand, SessionError, SessionInfo, Stat, Step, Stepped, Then,
-    Told, Transacted, Txn, Watch,
+    Answer, Attachment, Check, Command, CommandError, CreateMode, Effect, ExpectedState, KeyValue,
+    MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Op, Owner, Page, ParentPolicy, Path, Query,
+    RevisionChanges, Secret, SessionCommand, SessionError, SessionInfo, SessionSeq, Stat, Step,
+    StepResult, Txn, TxnFailure, TxnResult, Watch, WatchReport, WatchScope, WatchStatus,
+    WriteResult,
 };
-use zabkeeper_core::words::{
-    ChangeId, ClusterId, Digest, End, Epoch, Incarnation, Life, ListDigest, Micros, NodeId,
-    Payload, ReadLevel, RefuseReason, Revision, Round, SessionId, Txid, Version, Versions,
-    WallTime,
+use zabkeeper_core::types::{
+    BootToken, ChangeId, ClusterId, Digest, Epoch, Incarnation, MemberListDigest, Micros, NodeId,
+    Payload, ReadLevel, RefuseReason, RequestResult, Revision, Round, SessionId, Txid, Version,
+    VersionRange, WallTime,
 };
 use zabkeeper_core::zab::{
-    Addresses, AdminRequest, Base, Body, Candidate, ChangeOutcome, ChangeRecord, ChangeRequest,
-    ChangeStage, ChangeStatus, ChangeStep, Entry, EpochAck, FollowerInfo, FollowerStatus,
-    Forwarded, Identity, Lives, Member, MemberChanges, MemberKind, Membership, Message, Obstacle,
-    Origin, Position, Promise, Record, Recorded, Rejection, RoleStatus, SnapshotHead, Staged,
-    Stamp, Stance, Status, Stray, TargetRole, Vote,
+    Addresses, AdminRequest, BootTokens, Candidate, ChangeOutcome, ChangeRecord, ChangeRequest,
+    ChangeStage, ChangeStatus, ChangeStep, Entry, EntryBody, EpochAck, EpochPromise, FollowerInfo,
+    FollowerStatus, ForwardedWrite, HealthIssue, Identity, LogBase, Member, MemberChanges,
+    MemberKind, Membership, Message, MisaddressedVotes, PeerState, Position, Record, RecordedToken,
+    Rejection, ReplayStamp, RequestOrigin, RoleStatus, SnapshotHeader, SnapshotResumePoint, Status,
+    TargetRole, Vote,
 };
 
-/// Simulates damage during transmission: overwrites the bytes with `others`, starting at position
+/// Simulates damage during transmission: overwrites the bytes with `replacement`, starting at position
 /// `at`.
-pub fn damaged(mut bytes: Vec<u8>, at: prop::sample::Index, others: Vec<u8>) -> Vec<u8> {
+pub fn corrupt_bytes(mut bytes: Vec<u8>, at: prop::sample::Index, replacement: Vec<u8>) -> Vec<u8> {
     let at = at.index(bytes.len() + 1);
-    let end = (at + others.len()).min(bytes.len());
-    bytes.splice(at..end, others);
+    let end = (at + replacement.len()).min(bytes.len());
+    bytes.splice(at..end, replacement);
     bytes
 }
 
 /// Any number, often a small one or the maximum.
-pub fn number() -> impl Strategy<Value = u64> + Clone {
+pub fn any_u64() -> impl Strategy<Value = u64> + Clone {
     prop_oneof![Just(0), 1_u64..300, any::<u64>(), Just(u64::MAX)]
 }
 
@@ -53,51 +55,51 @@ pub fn node() -> impl Strategy<Value = NodeId> + Clone {
 }
 
 /// The epoch of a leader, which is never 0.
-pub fn reign() -> impl Strategy<Value = Epoch> + Clone {
-    number().prop_map(|raw| Epoch::new(raw.max(1)))
+pub fn leader_epoch() -> impl Strategy<Value = Epoch> + Clone {
+    any_u64().prop_map(|raw| Epoch::new(raw.max(1)))
 }
 
 /// Any epoch, including 0, which stands for no epoch.
 pub fn epoch() -> impl Strategy<Value = Epoch> + Clone {
-    number().prop_map(Epoch::new)
+    any_u64().prop_map(Epoch::new)
 }
 
-pub fn entry_id() -> impl Strategy<Value = Txid> + Clone {
-    (reign(), number()).prop_map(|(epoch, counter)| {
+pub fn entry_txid() -> impl Strategy<Value = Txid> + Clone {
+    (leader_epoch(), any_u64()).prop_map(|(epoch, counter)| {
         Txid::new(epoch, counter.max(1)).unwrap_or_else(|| Txid::first(epoch))
     })
 }
 
 /// The txid of an entry, or zero.
 pub fn txid() -> impl Strategy<Value = Txid> + Clone {
-    prop_oneof![1 => Just(Txid::ZERO), 4 => entry_id()]
+    prop_oneof![1 => Just(Txid::ZERO), 4 => entry_txid()]
 }
 
 pub fn revision() -> impl Strategy<Value = Revision> + Clone {
-    number().prop_map(|raw| Revision::new((raw >> 2).max(1)))
+    any_u64().prop_map(|raw| Revision::new((raw >> 2).max(1)))
 }
 
 /// The revision of an entry, or 0.
-fn seen() -> impl Strategy<Value = Revision> + Clone {
+fn revision_or_zero() -> impl Strategy<Value = Revision> + Clone {
     prop_oneof![1 => Just(Revision::ZERO), 4 => revision()]
 }
 
 fn wall_time() -> impl Strategy<Value = WallTime> + Clone {
-    number().prop_map(WallTime::from_millis)
+    any_u64().prop_map(WallTime::from_millis)
 }
 
 pub fn position() -> impl Strategy<Value = Position> + Clone {
-    let somewhere = (entry_id(), revision(), wall_time(), digest())
+    let nonzero = (entry_txid(), revision(), wall_time(), digest())
         .prop_map(|(txid, revision, time, chain)| Position { txid, revision, time, chain });
-    prop_oneof![1 => Just(Position::ZERO), 4 => somewhere]
+    prop_oneof![1 => Just(Position::ZERO), 4 => nonzero]
 }
 
 pub fn digest() -> impl Strategy<Value = Digest> + Clone {
-    number().prop_map(Digest::new)
+    any_u64().prop_map(Digest::new)
 }
 
 pub fn incarnation() -> impl Strategy<Value = Incarnation> + Clone {
-    number().prop_map(Incarnation::new)
+    any_u64().prop_map(Incarnation::new)
 }
 
 /// A payload that usually has fewer than 40 bytes, and sometimes between 100 and 400.
@@ -113,21 +115,21 @@ pub fn address() -> impl Strategy<Value = String> + Clone {
 
 /// The life of a node (a random number chosen at its start), with the id of the log entry that
 /// records it.
-pub fn recorded() -> impl Strategy<Value = Recorded> + Clone {
-    (entry_id(), life()).prop_map(|(at, life)| Recorded { at, life })
+pub fn recorded_boot_token() -> impl Strategy<Value = RecordedToken> + Clone {
+    (entry_txid(), boot_token()).prop_map(|(at, boot_token)| RecordedToken { at, life: boot_token })
 }
 
-fn life() -> impl Strategy<Value = Life> + Clone {
-    number().prop_map(Life::new)
+fn boot_token() -> impl Strategy<Value = BootToken> + Clone {
+    any_u64().prop_map(BootToken::new)
 }
 
-pub fn lives() -> impl Strategy<Value = Lives> + Clone {
-    (option::of(recorded()), vec(life(), 0..4))
-        .prop_map(|(recorded, drawn)| Lives { recorded, drawn })
+pub fn boot_tokens() -> impl Strategy<Value = BootTokens> + Clone {
+    (option::of(recorded_boot_token()), vec(boot_token(), 0..4))
+        .prop_map(|(recorded, pending)| BootTokens { recorded, drawn: pending })
 }
 
 fn change_id() -> impl Strategy<Value = ChangeId> + Clone {
-    number().prop_map(ChangeId::new)
+    any_u64().prop_map(ChangeId::new)
 }
 
 fn target_role() -> impl Strategy<Value = TargetRole> + Clone {
@@ -137,7 +139,7 @@ fn target_role() -> impl Strategy<Value = TargetRole> + Clone {
 fn member_changes() -> BoxedStrategy<MemberChanges> {
     let outcome = prop_oneof![
         Just(ChangeOutcome::Running),
-        entry_id().prop_map(ChangeOutcome::Applied),
+        entry_txid().prop_map(ChangeOutcome::Applied),
         Just(ChangeOutcome::Cancelled),
     ];
     let record = (change_id(), option::of(node()), outcome)
@@ -160,9 +162,9 @@ fn member_changes() -> BoxedStrategy<MemberChanges> {
 }
 
 pub fn admin_call() -> BoxedStrategy<AdminCall> {
-    let addresses = btree_map("[a-z]{1,9}", address(), 0..4).prop_map(|all| {
+    let addresses = btree_map("[a-z]{1,9}", address(), 0..4).prop_map(|address_map| {
         let mut addresses = Addresses::default();
-        all.into_iter().for_each(|(purpose, address)| addresses.set(purpose, address));
+        address_map.into_iter().for_each(|(purpose, address)| addresses.set(purpose, address));
         addresses
     });
     let kind = prop_oneof![Just(MemberKind::Voter), Just(MemberKind::Learner)];
@@ -187,17 +189,18 @@ pub fn admin_call() -> BoxedStrategy<AdminCall> {
 }
 
 /// A membership whose version is `version`.
-pub fn membership_of(version: Txid) -> BoxedStrategy<Arc<Membership>> {
-    let disk = (option::of(incarnation()), option::of(recorded()));
+pub fn membership_with_version(version: Txid) -> BoxedStrategy<Arc<Membership>> {
+    let disk = (option::of(incarnation()), option::of(recorded_boot_token()));
     let kind = prop_oneof![Just(MemberKind::Voter), Just(MemberKind::Learner)];
     let purpose = prop_oneof![Just("election".to_owned()), "[a-z]{1,9}"];
     let addresses = btree_map(purpose, address(), 0..4);
-    let member = (kind, disk, addresses).prop_map(|(kind, (incarnation, life), all)| {
-        let mut addresses = Addresses::default();
-        all.into_iter().for_each(|(purpose, address)| addresses.set(purpose, address));
-        Member { kind, addresses, incarnation, life }
-    });
-    (btree_map(node(), member, 1..8), number(), 1..=u8::MAX, member_changes())
+    let member =
+        (kind, disk, addresses).prop_map(|(kind, (incarnation, boot_token), address_map)| {
+            let mut addresses = Addresses::default();
+            address_map.into_iter().for_each(|(purpose, address)| addresses.set(purpose, address));
+            Member { kind, addresses, incarnation, life: boot_token }
+        });
+    (btree_map(node(), member, 1..8), any_u64(), 1..=u8::MAX, member_changes())
         .prop_map(move |(members, cluster, level, mut changes)| {
             changes.targets.retain(|node, _| members.contains_key(node));
             Arc::new(match version.is_zero() {
@@ -211,25 +214,25 @@ pub fn membership_of(version: Txid) -> BoxedStrategy<Arc<Membership>> {
 }
 
 pub fn membership() -> BoxedStrategy<Arc<Membership>> {
-    txid().prop_flat_map(membership_of).boxed()
+    txid().prop_flat_map(membership_with_version).boxed()
 }
 
-pub fn origin() -> impl Strategy<Value = Origin> + Clone {
-    (any::<u64>(), number()).prop_map(|(boot, seq)| Origin { boot, seq })
+pub fn origin() -> impl Strategy<Value = RequestOrigin> + Clone {
+    (any::<u64>(), any_u64()).prop_map(|(boot, seq)| RequestOrigin { boot, seq })
 }
 
 /// A log entry. Its digest is arbitrary, so consecutive entries do not form a valid log.
 pub fn entry() -> BoxedStrategy<Entry> {
     let body = |txid| {
         prop_oneof![
-            4 => payload().prop_map(Body::Command),
-            1 => membership_of(txid).prop_map(Body::Membership),
-            1 => btree_map(node(), life(), 1..4)
-                .prop_map(|lives| Body::Lives(lives.into_iter().collect())),
+            4 => payload().prop_map(EntryBody::Command),
+            1 => membership_with_version(txid).prop_map(EntryBody::Membership),
+            1 => btree_map(node(), boot_token(), 1..4)
+                .prop_map(|boot_tokens| EntryBody::Lives(boot_tokens.into_iter().collect())),
         ]
     };
-    let named = entry_id().prop_flat_map(move |txid| (Just(txid), body(txid)));
-    (named, txid(), (revision(), wall_time()), option::of(origin()), digest())
+    let txid_and_body = entry_txid().prop_flat_map(move |txid| (Just(txid), body(txid)));
+    (txid_and_body, txid(), (revision(), wall_time()), option::of(origin()), digest())
         .prop_map(|((txid, body), prev, (revision, time), origin, chain)| Entry {
             txid,
             prev,
@@ -253,10 +256,10 @@ pub fn rejection() -> BoxedStrategy<Rejection> {
         Just(Rejection::WrongCluster { members: Arc::new(Membership::initial(BTreeMap::new())) }),
         Just(Rejection::WrongDisk),
         txid().prop_map(|version| Rejection::NotMember { version }),
-        (reign(), micros()).prop_map(|(epoch, wait)| Rejection::NotBefore { epoch, wait }),
+        (leader_epoch(), micros()).prop_map(|(epoch, wait)| Rejection::NotBefore { epoch, wait }),
         Just(Rejection::OldDisk),
         membership().prop_map(|members| Rejection::Redirect { members }),
-        versions().prop_map(|speaks| Rejection::Version { speaks }),
+        versions().prop_map(|supported| Rejection::Version { speaks: supported }),
     ]
     .boxed()
 }
@@ -265,8 +268,9 @@ fn version() -> impl Strategy<Value = Version> + Clone {
     (1..=u8::MAX).prop_map(Version::new)
 }
 
-fn versions() -> impl Strategy<Value = Versions> + Clone {
-    (version(), version()).prop_filter_map("nothing", |(a, b)| Versions::new(a.min(b), a.max(b)))
+fn versions() -> impl Strategy<Value = VersionRange> + Clone {
+    (version(), version())
+        .prop_filter_map("nothing", |(a, b)| VersionRange::new(a.min(b), a.max(b)))
 }
 
 pub fn refuse_reason() -> impl Strategy<Value = RefuseReason> + Clone {
@@ -284,34 +288,36 @@ pub fn refuse_reason() -> impl Strategy<Value = RefuseReason> + Clone {
 }
 
 /// The id of the sender's ensemble, and the digest of the sender's initial member list.
-fn ensemble() -> impl Strategy<Value = (Option<ClusterId>, ListDigest)> + Clone {
-    (option::of(number().prop_map(ClusterId::new)), number().prop_map(ListDigest::new))
+fn cluster_identity() -> impl Strategy<Value = (Option<ClusterId>, MemberListDigest)> + Clone {
+    (option::of(any_u64().prop_map(ClusterId::new)), any_u64().prop_map(MemberListDigest::new))
 }
 
 pub fn vote() -> BoxedStrategy<Vote> {
-    let stance = prop_oneof![
-        Just(Stance::Looking),
-        option::of(reign()).prop_map(Stance::Following),
-        option::of(reign()).prop_map(Stance::Leading),
+    let peer_state = prop_oneof![
+        Just(PeerState::Looking),
+        option::of(leader_epoch()).prop_map(PeerState::Following),
+        option::of(leader_epoch()).prop_map(PeerState::Leading),
     ];
     let candidates = (candidate(), candidate());
-    let sender = (node(), ensemble(), incarnation(), any::<bool>(), any::<bool>(), lives());
-    (sender, stance, number(), candidates, txid(), stamp())
-        .prop_map(|(sender, stance, round, (candidate, own), membership, stamp)| {
-            let (from, (cluster, list), incarnation, abstains, hears, lives) = sender;
+    let sender =
+        (node(), cluster_identity(), incarnation(), any::<bool>(), any::<bool>(), boot_tokens());
+    (sender, peer_state, any_u64(), candidates, txid(), stamp())
+        .prop_map(|(sender, peer_state, round, (candidate, own_candidate), membership, stamp)| {
+            let (from, (cluster, list_digest), incarnation, abstains, sees_majority, boot_tokens) =
+                sender;
             Vote {
                 from,
                 cluster,
-                list,
+                list: list_digest,
                 incarnation,
-                stance,
+                stance: peer_state,
                 round: Round::new(round),
                 candidate,
-                own,
+                own: own_candidate,
                 abstains,
-                hears,
+                hears: sees_majority,
                 membership,
-                lives,
+                lives: boot_tokens,
                 stamp,
             }
         })
@@ -322,38 +328,34 @@ fn candidate() -> impl Strategy<Value = Candidate> {
     (epoch(), txid(), node()).prop_map(|(epoch, txid, node)| Candidate { epoch, txid, node })
 }
 
-fn stamp() -> impl Strategy<Value = Stamp> {
-    (1..u64::MAX, number(), number(), number()).prop_map(|(boot, seq, asks, answers)| Stamp {
-        boot,
-        seq,
-        asks,
-        answers,
-    })
+fn stamp() -> impl Strategy<Value = ReplayStamp> {
+    (1..u64::MAX, any_u64(), any_u64(), any_u64())
+        .prop_map(|(boot, seq, asks, answers)| ReplayStamp { boot, seq, asks, answers })
 }
 
 fn micros() -> impl Strategy<Value = Micros> + Clone {
-    number().prop_map(Micros::new)
+    any_u64().prop_map(Micros::new)
 }
 
-/// A datagram to encode. `omitted` is 0, because only the encoder omits members from a list.
+/// A datagram to encode. `omitted_members` is 0, because only the encoder omits members from a list.
 pub fn datagram() -> BoxedStrategy<Datagram> {
     let rejected = (node(), rejection());
     prop_oneof![
         vote().prop_map(Datagram::Vote),
-        rejected.prop_map(|(from, why)| Datagram::Rejected { from, why, omitted: 0 }),
+        rejected.prop_map(|(from, reason)| Datagram::Rejected { from, reason, omitted_members: 0 }),
     ]
     .boxed()
 }
 
 pub fn message() -> BoxedStrategy<Message> {
-    prop_oneof![3 => discovery(), 4 => synchronisation(), 7 => broadcast()].boxed()
+    prop_oneof![3 => discovery_message(), 4 => sync_message(), 7 => broadcast_message()].boxed()
 }
 
-fn discovery() -> BoxedStrategy<Message> {
-    let sender = (node(), ensemble(), incarnation(), lives(), epoch());
+fn discovery_message() -> BoxedStrategy<Message> {
+    let sender = (node(), cluster_identity(), incarnation(), boot_tokens(), epoch());
     let info = (sender, txid(), versions(), address()).prop_map(
         |(
-            (node, (cluster, list), incarnation, lives, accepted),
+            (node, (cluster, list_digest), incarnation, boot_tokens, accepted),
             membership,
             versions,
             client_addr,
@@ -361,9 +363,9 @@ fn discovery() -> BoxedStrategy<Message> {
             FollowerInfo {
                 node,
                 cluster,
-                list,
+                list: list_digest,
                 incarnation,
-                lives,
+                lives: boot_tokens,
                 accepted,
                 membership,
                 versions,
@@ -371,18 +373,16 @@ fn discovery() -> BoxedStrategy<Message> {
             }
         },
     );
-    let epochs = (reign(), any::<bool>(), epoch());
-    let staged = (position(), number(), any::<bool>()).prop_map(|(at, received, whole)| Staged {
-        at,
-        received,
-        whole,
+    let epochs = (leader_epoch(), any::<bool>(), epoch());
+    let staged = (position(), any_u64(), any::<bool>()).prop_map(|(at, received, is_complete)| {
+        SnapshotResumePoint { at, received, whole: is_complete }
     });
     let staged = option::of(staged);
     let ack = (epochs, position(), txid(), txid(), staged).prop_map(
-        |((epoch, counted, current), last, base, commit, staged)| EpochAck {
+        |((epoch, counted, current_epoch), last, base, commit, staged)| EpochAck {
             epoch,
             counted,
-            current,
+            current: current_epoch,
             last,
             base,
             commit,
@@ -392,67 +392,65 @@ fn discovery() -> BoxedStrategy<Message> {
     prop_oneof![
         info.prop_map(Message::FollowerInfo),
         rejection().prop_map(Message::Rejected),
-        (reign(), version(), txid(), address(), micros(), micros()).prop_map(
+        (leader_epoch(), version(), txid(), address(), micros(), micros()).prop_map(
             |(epoch, version, commit, client_addr, ping, sync)| {
                 Message::LeaderInfo { epoch, version, commit, client_addr, ping, sync }
             }
         ),
         ack.prop_map(Message::EpochAck),
-        reign().prop_map(|accepted| Message::EpochNack { accepted }),
+        leader_epoch().prop_map(|accepted| Message::EpochNack { accepted }),
     ]
     .boxed()
 }
 
-fn synchronisation() -> BoxedStrategy<Message> {
-    let head = (position(), membership(), digest(), number())
-        .prop_map(|(at, membership, digest, bytes)| SnapshotHead { at, membership, digest, bytes });
-    let chunk = (number(), payload(), any::<bool>());
+fn sync_message() -> BoxedStrategy<Message> {
+    let head = (position(), membership(), digest(), any_u64()).prop_map(
+        |(at, membership, digest, bytes)| SnapshotHeader { at, membership, digest, bytes },
+    );
+    let chunk = (any_u64(), payload(), any::<bool>());
     prop_oneof![
         position().prop_map(|to| Message::Truncate { to }),
         head.prop_map(Message::Snapshot),
-        (txid(), number()).prop_map(|(at, from)| Message::SnapshotResume { at, from }),
+        (txid(), any_u64()).prop_map(|(at, from)| Message::SnapshotResume { at, from }),
         chunk.prop_map(|(from, bytes, last)| Message::SnapshotChunk { from, bytes, last }),
-        (number(), any::<bool>()).prop_map(|(upto, done)| Message::SnapshotChunkAck { upto, done }),
+        (any_u64(), any::<bool>())
+            .prop_map(|(upto, done)| Message::SnapshotChunkAck { upto, done }),
         entries().prop_map(|entries| Message::LogEntries { entries }),
         txid().prop_map(|upto| Message::LogEntriesAck { upto }),
-        (reign(), position()).prop_map(|(epoch, end)| Message::NewLeader { epoch, end }),
-        (reign(), txid(), any::<bool>()).prop_map(|(epoch, end, full)| Message::NewLeaderAck {
-            epoch,
-            end,
-            full
-        }),
-        (reign(), txid(), any::<bool>()).prop_map(|(epoch, commit, full)| Message::UpToDate {
-            epoch,
-            commit,
-            full
-        }),
+        (leader_epoch(), position()).prop_map(|(epoch, end)| Message::NewLeader { epoch, end }),
+        (leader_epoch(), txid(), any::<bool>())
+            .prop_map(|(epoch, end, full)| Message::NewLeaderAck { epoch, end, full }),
+        (leader_epoch(), txid(), any::<bool>())
+            .prop_map(|(epoch, commit, full)| Message::UpToDate { epoch, commit, full }),
     ]
     .boxed()
 }
 
-fn broadcast() -> BoxedStrategy<Message> {
-    let forwarded = (origin(), payload()).prop_map(|(origin, body)| Forwarded { origin, body });
+fn broadcast_message() -> BoxedStrategy<Message> {
+    let forwarded =
+        (origin(), payload()).prop_map(|(origin, body)| ForwardedWrite { origin, body });
     prop_oneof![
-        (reign(), entries()).prop_map(|(epoch, entries)| Message::Propose { epoch, entries }),
-        (reign(), txid()).prop_map(|(epoch, upto)| Message::Ack { epoch, upto }),
-        (reign(), txid()).prop_map(|(epoch, upto)| Message::Commit { epoch, upto }),
-        (reign(), number(), txid(), any::<bool>()).prop_map(|(epoch, nonce, commit, full)| {
-            Message::Ping { epoch, nonce, commit, full }
-        }),
-        (reign(), number()).prop_map(|(epoch, work)| Message::Alive { epoch, work }),
-        (reign(), number(), option::of(number()), any::<bool>(), txid()).prop_map(
-            |(epoch, nonce, room, full, activated)| {
-                Message::Pong { epoch, nonce, room, full, activated }
+        (leader_epoch(), entries())
+            .prop_map(|(epoch, entries)| Message::Propose { epoch, entries }),
+        (leader_epoch(), txid()).prop_map(|(epoch, upto)| Message::Ack { epoch, upto }),
+        (leader_epoch(), txid()).prop_map(|(epoch, upto)| Message::Commit { epoch, upto }),
+        (leader_epoch(), any_u64(), txid(), any::<bool>()).prop_map(
+            |(epoch, nonce, commit, full)| { Message::Ping { epoch, nonce, commit, full } }
+        ),
+        (leader_epoch(), any_u64()).prop_map(|(epoch, work)| Message::Alive { epoch, work }),
+        (leader_epoch(), any_u64(), option::of(any_u64()), any::<bool>(), txid()).prop_map(
+            |(epoch, nonce, write_budget, full, activated)| {
+                Message::Pong { epoch, nonce, room: write_budget, full, activated }
             }
         ),
         payload().prop_map(|report| Message::Report { report }),
         vec(forwarded, 0..4).prop_map(|requests| Message::Forward { requests }),
         (vec(origin(), 0..4), refuse_reason())
-            .prop_map(|(seqs, why)| Message::ForwardRefused { seqs, why }),
-        (reign(), node())
+            .prop_map(|(origins, reason)| Message::ForwardRefused { seqs: origins, why: reason }),
+        (leader_epoch(), node())
             .prop_map(|(epoch, successor)| Message::LeaderTransfer { epoch, successor }),
-        number().prop_map(|id| Message::ReadIndex { id }),
-        (number(), txid()).prop_map(|(id, index)| Message::ReadIndexAck { id, index }),
+        any_u64().prop_map(|id| Message::ReadIndex { id }),
+        (any_u64(), txid()).prop_map(|(id, index)| Message::ReadIndexAck { id, index }),
     ]
     .boxed()
 }
@@ -472,23 +470,21 @@ pub fn command() -> BoxedStrategy<Command> {
         path().prop_map(|path| Command::Clear { path }),
         txn().prop_map(Command::Transact),
         session_command().prop_map(Command::Session),
-        (session_number(), path(), payload()).prop_map(|(number, path, value)| {
-            Command::Numbered(number, Box::new(Command::Set { path, value }))
+        (session_seq(), path(), payload()).prop_map(|(seq, path, value)| {
+            Command::Numbered(seq, Box::new(Command::Set { path, value }))
         }),
     ]
     .boxed()
 }
 
 fn attachment() -> impl Strategy<Value = Attachment> + Clone {
-    (1..u64::MAX, seen())
+    (1..u64::MAX, revision_or_zero())
         .prop_map(|(session, since)| Attachment { session: SessionId::new(session), since })
 }
 
-fn session_number() -> impl Strategy<Value = Number> + Clone {
-    (attachment(), 1..1_000_000u64, 0..9u64).prop_map(|(by, awaits, more)| Number {
-        by,
-        sequence: awaits + more,
-        awaits,
+fn session_seq() -> impl Strategy<Value = SessionSeq> + Clone {
+    (attachment(), 1..1_000_000u64, 0..9u64).prop_map(|(attachment, awaits, outstanding)| {
+        SessionSeq { by: attachment, sequence: awaits + outstanding, awaits }
     })
 }
 
@@ -496,10 +492,16 @@ fn session_command() -> BoxedStrategy<SessionCommand> {
     let secret = || any::<[u8; 16]>().prop_map(Secret::new);
     let timeout = || MIN_SESSION_MILLIS..MAX_SESSION_MILLIS;
     prop_oneof![
-        (secret(), timeout(), any::<bool>())
-            .prop_map(|(secret, timeout, keeps)| SessionCommand::Open { secret, timeout, keeps }),
-        (attachment(), secret(), timeout()).prop_map(|(by, secret, timeout)| {
-            SessionCommand::Attach { session: by.session, secret, timeout, upto: by.since }
+        (secret(), timeout(), any::<bool>()).prop_map(|(secret, timeout, keeps_results)| {
+            SessionCommand::Open { secret, timeout, keeps: keeps_results }
+        }),
+        (attachment(), secret(), timeout()).prop_map(|(attachment, secret, timeout)| {
+            SessionCommand::Attach {
+                session: attachment.session,
+                secret,
+                timeout,
+                upto: attachment.since,
+            }
         }),
         attachment().prop_map(SessionCommand::End),
     ]
@@ -507,7 +509,7 @@ fn session_command() -> BoxedStrategy<SessionCommand> {
 }
 
 fn session_info() -> impl Strategy<Value = SessionInfo> + Clone {
-    (attachment(), number(), number(), number(), number()).prop_map(
+    (attachment(), any_u64(), any_u64(), any_u64(), any_u64()).prop_map(
         |(attachment, opened, timeout, last, keys)| SessionInfo {
             attachment,
             opened_at: WallTime::from_millis(opened),
@@ -532,7 +534,7 @@ fn session_answer() -> BoxedStrategy<Answer> {
     prop_oneof![
         session_info().prop_map(|info| Answer::Session(Ok(info))),
         error.prop_map(|error| Answer::Session(Err(error))),
-        changes(),
+        changes_answer(),
         (vec(session_info(), 0..3), any::<bool>())
             .prop_map(|(sessions, more)| Answer::Sessions { sessions, more }),
     ]
@@ -541,34 +543,31 @@ fn session_answer() -> BoxedStrategy<Answer> {
 
 fn check() -> BoxedStrategy<Check> {
     let expected = prop_oneof![
-        Just(Expected::Absent),
-        Just(Expected::Present),
-        number().prop_map(Expected::Version),
-        seen().prop_map(Expected::Revision),
-        payload().prop_map(Expected::Value),
-        number().prop_map(Expected::Children),
+        Just(ExpectedState::Absent),
+        Just(ExpectedState::Present),
+        any_u64().prop_map(ExpectedState::Version),
+        revision_or_zero().prop_map(ExpectedState::Revision),
+        payload().prop_map(ExpectedState::Value),
+        any_u64().prop_map(ExpectedState::Children),
     ];
     (path(), expected).prop_map(|(path, expected)| Check { path, expected }).boxed()
 }
 
 pub fn txn() -> BoxedStrategy<Txn> {
-    let parents = prop_oneof![Just(Parents::Make), Just(Parents::Need)];
-    let new = (path(), payload(), parents).boxed();
+    let parents = prop_oneof![Just(ParentPolicy::Make), Just(ParentPolicy::Need)];
+    let put_args = (path(), payload(), parents).boxed();
     let step = prop_oneof![
         check().prop_map(Step::Check),
         path().prop_map(Step::Get),
-        (new.clone(), lasts()).prop_map(|((path, value, parents), lasts)| Step::Add {
-            path,
-            value,
-            parents,
-            lasts
+        (put_args.clone(), create_mode()).prop_map(|((path, value, parents), create_mode)| {
+            Step::Add { path, value, parents, lasts: create_mode }
         }),
-        (new.clone(), "[a-z]{0,5}", lasts()).prop_map(
-            |((above, value, parents), prefix, lasts)| {
-                Step::Next { above, prefix, value, parents, lasts }
+        (put_args.clone(), "[a-z]{0,5}", create_mode()).prop_map(
+            |((parent, value, parents), prefix, create_mode)| {
+                Step::Next { above: parent, prefix, value, parents, lasts: create_mode }
             }
         ),
-        new.prop_map(|(path, value, parents)| Step::Set { path, value, parents }),
+        put_args.prop_map(|(path, value, parents)| Step::Set { path, value, parents }),
         (path(), any::<bool>()).prop_map(|(path, recursive)| Step::Delete { path, recursive }),
     ]
     .boxed();
@@ -577,33 +576,46 @@ pub fn txn() -> BoxedStrategy<Txn> {
         .boxed()
 }
 
-pub fn transacted() -> BoxedStrategy<Transacted> {
-    let found = (path(), option::of(payload()), stat());
-    let found = found.prop_map(|(path, value, stat)| Found { path, value, stat });
-    let stepped = prop_oneof![
-        Just(Stepped::Held),
-        option::of(found).prop_map(Stepped::Got),
-        stat().prop_map(Stepped::Written),
-        (path(), stat()).prop_map(|(path, stat)| Stepped::Named(path, stat)),
+pub fn txn_result() -> BoxedStrategy<TxnResult> {
+    let key_value = (path(), option::of(payload()), stat());
+    let key_value = key_value.prop_map(|(path, value, stat)| KeyValue { path, value, stat });
+    let step_result = prop_oneof![
+        Just(StepResult::Held),
+        option::of(key_value).prop_map(StepResult::Got),
+        stat().prop_map(StepResult::Written),
+        (path(), stat()).prop_map(|(path, stat)| StepResult::Named(path, stat)),
     ];
-    let failed = (any::<u32>(), command_error()).prop_map(|(index, why)| Failed { index, why });
-    let steps = prop_oneof![vec(stepped, 0..4).prop_map(Ok), failed.prop_map(Err)];
-    (any::<bool>(), steps).prop_map(|(held, steps)| Transacted { held, steps }).boxed()
+    let failed = (any::<u32>(), command_error())
+        .prop_map(|(index, reason)| TxnFailure { index, why: reason });
+    let steps = prop_oneof![vec(step_result, 0..4).prop_map(Ok), failed.prop_map(Err)];
+    (any::<bool>(), steps)
+        .prop_map(|(checks_passed, steps)| TxnResult { held: checks_passed, steps })
+        .boxed()
 }
 
 fn watch() -> impl Strategy<Value = Watch> + Clone {
-    let reach = prop::sample::select(&[Reach::Node, Reach::Children, Reach::Subtree][..]);
-    (path(), reach, any::<bool>()).prop_map(|(path, reach, values)| Watch { path, reach, values })
+    let scope =
+        prop::sample::select(&[WatchScope::Node, WatchScope::Children, WatchScope::Subtree][..]);
+    (path(), scope, any::<bool>()).prop_map(|(path, scope, values)| Watch {
+        path,
+        reach: scope,
+        values,
+    })
 }
 
-fn changes() -> BoxedStrategy<Answer> {
+fn changes_answer() -> BoxedStrategy<Answer> {
     let versions = (option::of(any::<u64>()), option::of(any::<u64>()));
     let effect = (path(), versions, option::of(payload()))
         .prop_map(|(path, versions, value)| Effect::new(&path, versions, value));
-    let told = (1..u64::MAX, vec(effect, 0..4))
-        .prop_map(|(at, effects)| Told { revision: Revision::new(at), effects: effects.into() });
-    let then = prop::sample::select(&[Then::Live, Then::Ask, Then::Lost][..]);
-    (vec(told, 0..3), then).prop_map(|(told, then)| Answer::Changes(Changes { told, then })).boxed()
+    let changes = (1..u64::MAX, vec(effect, 0..4)).prop_map(|(at, effects)| RevisionChanges {
+        revision: Revision::new(at),
+        effects: effects.into(),
+    });
+    let status =
+        prop::sample::select(&[WatchStatus::Live, WatchStatus::Ask, WatchStatus::Lost][..]);
+    (vec(changes, 0..3), status)
+        .prop_map(|(changes, status)| Answer::Changes(WatchReport { told: changes, then: status }))
+        .boxed()
 }
 
 pub fn query() -> BoxedStrategy<Query> {
@@ -627,30 +639,34 @@ pub fn query() -> BoxedStrategy<Query> {
 }
 
 pub fn request() -> BoxedStrategy<ClientRequest> {
-    let recent = (number(), seen())
-        .prop_map(|(within, seen)| ReadLevel::Recent { within: Micros::new(within), seen });
-    let level =
-        prop_oneof![Just(ReadLevel::Linearizable), seen().prop_map(ReadLevel::Local), recent];
+    let recent = (any_u64(), revision_or_zero()).prop_map(|(within, min_revision)| {
+        ReadLevel::Recent { within: Micros::new(within), seen: min_revision }
+    });
+    let level = prop_oneof![
+        Just(ReadLevel::Linearizable),
+        revision_or_zero().prop_map(ReadLevel::Local),
+        recent
+    ];
     let op = prop_oneof![
         4 => command().prop_map(Op::Write),
         4 => (query(), level).prop_map(|(query, level)| Op::Read { query, level }),
         1 => Just(Op::Status),
     ];
-    (number(), any::<u32>(), op)
+    (any_u64(), any::<u32>(), op)
         .prop_map(|(id, timeout_ms, op)| ClientRequest { id, timeout_ms, op })
         .boxed()
 }
 
 pub fn stat() -> BoxedStrategy<Stat> {
-    let times = (number(), number());
-    let counts = (number(), number(), number());
+    let times = (any_u64(), any_u64());
+    let counts = (any_u64(), any_u64(), any_u64());
     let owner = prop_oneof![
         4 => Just(Owner::None),
         1 => revision().prop_map(|id| Owner::Session(SessionId::new(id.get()))),
         1 => any::<bool>().prop_map(|used| Owner::Container { used }),
-        1 => number().prop_map(Owner::TimeToLive),
+        1 => any_u64().prop_map(Owner::TimeToLive),
     ];
-    (seen(), seen(), seen(), (times, counts), owner)
+    (revision_or_zero(), revision_or_zero(), revision_or_zero(), (times, counts), owner)
         .prop_map(|(created, modified, children_changed, (times, counts), owner)| Stat {
             created,
             modified,
@@ -686,57 +702,57 @@ fn command_error() -> BoxedStrategy<CommandError> {
     .boxed()
 }
 
-pub fn outcome() -> BoxedStrategy<Outcome> {
+pub fn outcome() -> BoxedStrategy<WriteResult> {
     prop_oneof![stat().prop_map(Ok), command_error().prop_map(Err)].boxed()
 }
 
 pub fn answer() -> BoxedStrategy<Answer> {
-    let found = (path(), option::of(payload()), stat()).prop_map(|(path, value, stat)| Found {
-        path,
-        value,
-        stat,
-    });
-    let page =
-        (vec(found.clone(), 0..4), any::<bool>()).prop_map(|(nodes, more)| Page { nodes, more });
-    prop_oneof![option::of(found).prop_map(Answer::Node), option::of(page).prop_map(Answer::List),]
-        .boxed()
+    let key_value = (path(), option::of(payload()), stat())
+        .prop_map(|(path, value, stat)| KeyValue { path, value, stat });
+    let page = (vec(key_value.clone(), 0..4), any::<bool>())
+        .prop_map(|(nodes, more)| Page { nodes, more });
+    prop_oneof![
+        option::of(key_value).prop_map(Answer::Node),
+        option::of(page).prop_map(Answer::List),
+    ]
+    .boxed()
 }
 
-fn lasts() -> impl Strategy<Value = Lasts> + Clone {
+fn create_mode() -> impl Strategy<Value = CreateMode> + Clone {
     prop_oneof![
-        2 => Just(Lasts::Always),
-        1 => Just(Lasts::Session),
-        1 => Just(Lasts::Container),
-        1 => number().prop_map(Lasts::Millis),
+        2 => Just(CreateMode::Always),
+        1 => Just(CreateMode::Session),
+        1 => Just(CreateMode::Container),
+        1 => any_u64().prop_map(CreateMode::Millis),
     ]
 }
 
 pub fn reply() -> BoxedStrategy<ClientReply> {
-    let end = prop_oneof![
+    let result = prop_oneof![
         4 => (revision(), outcome())
-            .prop_map(|(revision, outcome)| End::Done { revision, answer: Answer::Written(outcome) }),
-        4 => (seen(), answer()).prop_map(|(revision, answer)| End::Done { revision, answer }),
-        1 => (seen(), session_answer())
-            .prop_map(|(revision, answer)| End::Done { revision, answer }),
-        1 => (revision(), transacted()).prop_map(|(revision, done)| {
-            End::Done { revision, answer: Answer::Transacted(done) }
+            .prop_map(|(revision, outcome)| RequestResult::Done { revision, answer: Answer::Written(outcome) }),
+        4 => (revision_or_zero(), answer()).prop_map(|(revision, answer)| RequestResult::Done { revision, answer }),
+        1 => (revision_or_zero(), session_answer())
+            .prop_map(|(revision, answer)| RequestResult::Done { revision, answer }),
+        1 => (revision(), txn_result()).prop_map(|(revision, txn_result)| {
+            RequestResult::Done { revision, answer: Answer::Transacted(txn_result) }
         }),
         1 => status().prop_map(|status| {
-            End::Done { revision: status.revision, answer: Answer::Status(Box::new(status)) }
+            RequestResult::Done { revision: status.revision, answer: Answer::Status(Box::new(status)) }
         }),
-        1 => refuse_reason().prop_map(End::Refused),
-        1 => Just(End::Unknown),
-        1 => "\\PC{0,60}".prop_map(End::Invalid),
+        1 => refuse_reason().prop_map(RequestResult::Refused),
+        1 => Just(RequestResult::Unknown),
+        1 => "\\PC{0,60}".prop_map(RequestResult::Invalid),
     ];
-    (number(), end).prop_map(|(id, end)| ClientReply { id, end }).boxed()
+    (any_u64(), result).prop_map(|(id, result)| ClientReply { id, result }).boxed()
 }
 
-fn promise() -> impl Strategy<Value = Promise> + Clone {
-    (reign(), node()).prop_map(|(epoch, leader)| Promise { epoch, leader })
+fn promise() -> impl Strategy<Value = EpochPromise> + Clone {
+    (leader_epoch(), node()).prop_map(|(epoch, leader)| EpochPromise { epoch, leader })
 }
 
-fn base() -> BoxedStrategy<Base> {
-    (position(), membership()).prop_map(|(at, membership)| Base { at, membership }).boxed()
+fn base() -> BoxedStrategy<LogBase> {
+    (position(), membership()).prop_map(|(at, membership)| LogBase { at, membership }).boxed()
 }
 
 pub fn record() -> BoxedStrategy<Record> {
@@ -744,41 +760,49 @@ pub fn record() -> BoxedStrategy<Record> {
         promise().prop_map(Record::Promise),
         (entries(), txid()).prop_map(|(entries, commit)| Record::Append { entries, commit }),
         position().prop_map(Record::Truncate),
-        reign().prop_map(Record::Enter),
-        (base(), number(), digest()).prop_map(|(base, stage, digest)| Record::Install {
+        leader_epoch().prop_map(Record::Enter),
+        (base(), any_u64(), digest()).prop_map(|(base, stage, digest)| Record::Install {
             base,
             stage,
             digest
         }),
         base().prop_map(Record::Prune),
-        entry_id().prop_map(Record::Commit),
-        lives().prop_map(Record::Begin),
+        entry_txid().prop_map(Record::Commit),
+        boot_tokens().prop_map(Record::Begin),
     ]
     .boxed()
 }
 
 pub fn identity() -> impl Strategy<Value = Identity> + Clone {
-    (number(), node(), incarnation()).prop_map(|(list, node, incarnation)| Identity {
-        list: ListDigest::new(list),
+    (any_u64(), node(), incarnation()).prop_map(|(list_digest, node, incarnation)| Identity {
+        list: MemberListDigest::new(list_digest),
         node,
         incarnation,
     })
 }
 
 pub fn segment_head() -> BoxedStrategy<SegmentHead> {
-    let names = (identity(), membership());
+    let identity_and_members = (identity(), membership());
     let log = (txid(), base(), position());
-    (names, option::of(promise()), epoch(), log, (lives(), any::<bool>()))
-        .prop_map(|(names, promise, current, log, (lives, entered))| SegmentHead {
-            identity: names.0,
-            initial: names.1,
-            promise,
-            current,
-            committed: log.0,
-            base: log.1,
-            last: log.2,
-            lives,
-            entered,
-        })
+    (identity_and_members, option::of(promise()), epoch(), log, (boot_tokens(), any::<bool>()))
+        .prop_map(
+            |(
+                identity_and_members,
+                promise,
+                current_epoch,
+                log,
+                (boot_tokens, has_entered_epoch),
+            )| SegmentHead {
+                identity: identity_and_members.0,
+                initial_membership: identity_and_members.1,
+                promise,
+                current_epoch,
+                committed: log.0,
+                base: log.1,
+                last: log.2,
+                boot_tokens,
+                has_entered_epoch,
+            },
+        )
         .boxed()
 }

@@ -1,14 +1,15 @@
 //! Converts transactions and their results between the core's types and the wire types.
 
-use crate::convert::{all, payload, share};
+use crate::convert::{decode_repeated, payload_from_wire, payload_to_wire};
 use crate::error::DecodeError;
 use crate::wire;
 use zabkeeper_core::store::{
-    Check, Expected, Failed, Found, Lasts, Parents, Path, Step, Stepped, Transacted, Txn,
+    Check, CreateMode, ExpectedState, KeyValue, ParentPolicy, Path, Step, StepResult, Txn,
+    TxnFailure, TxnResult,
 };
-use zabkeeper_core::words::Revision;
+use zabkeeper_core::types::Revision;
 
-fn text(path: &Path) -> String {
+fn path_to_wire(path: &Path) -> String {
     path.as_str().to_owned()
 }
 
@@ -27,9 +28,9 @@ impl TryFrom<wire::Txn> for Txn {
 
     fn try_from(wire: wire::Txn) -> Result<Self, DecodeError> {
         Ok(Self {
-            checks: all(wire.checks)?,
-            then: all(wire.then)?,
-            otherwise: all(wire.otherwise)?,
+            checks: decode_repeated(wire.checks)?,
+            then: decode_repeated(wire.then)?,
+            otherwise: decode_repeated(wire.otherwise)?,
         })
     }
 }
@@ -38,14 +39,14 @@ impl From<&Check> for wire::Check {
     fn from(check: &Check) -> Self {
         use wire::check::Expected as Wire;
         let expected = match &check.expected {
-            Expected::Absent => Wire::Absent(wire::Empty {}),
-            Expected::Present => Wire::Present(wire::Empty {}),
-            Expected::Version(version) => Wire::Version(*version),
-            Expected::Revision(revision) => Wire::Revision(revision.get()),
-            Expected::Value(value) => Wire::Value(share(value)),
-            Expected::Children(children) => Wire::Children(*children),
+            ExpectedState::Absent => Wire::Absent(wire::Empty {}),
+            ExpectedState::Present => Wire::Present(wire::Empty {}),
+            ExpectedState::Version(version) => Wire::Version(*version),
+            ExpectedState::Revision(revision) => Wire::Revision(revision.get()),
+            ExpectedState::Value(value) => Wire::Value(payload_to_wire(value)),
+            ExpectedState::Children(children) => Wire::Children(*children),
         };
-        Self { path: text(&check.path), expected: Some(expected) }
+        Self { path: path_to_wire(&check.path), expected: Some(expected) }
     }
 }
 
@@ -55,12 +56,12 @@ impl TryFrom<wire::Check> for Check {
     fn try_from(wire: wire::Check) -> Result<Self, DecodeError> {
         use wire::check::Expected as Wire;
         let expected = match wire.expected.ok_or(DecodeError::Missing("check.expected"))? {
-            Wire::Absent(wire::Empty {}) => Expected::Absent,
-            Wire::Present(wire::Empty {}) => Expected::Present,
-            Wire::Version(version) => Expected::Version(version),
-            Wire::Revision(revision) => Expected::Revision(Revision::new(revision)),
-            Wire::Value(value) => Expected::Value(payload(&value)),
-            Wire::Children(children) => Expected::Children(children),
+            Wire::Absent(wire::Empty {}) => ExpectedState::Absent,
+            Wire::Present(wire::Empty {}) => ExpectedState::Present,
+            Wire::Version(version) => ExpectedState::Version(version),
+            Wire::Revision(revision) => ExpectedState::Revision(Revision::new(revision)),
+            Wire::Value(value) => ExpectedState::Value(payload_from_wire(&value)),
+            Wire::Children(children) => ExpectedState::Children(children),
         };
         Ok(Self { path: Path::parse(&wire.path)?, expected })
     }
@@ -69,27 +70,29 @@ impl TryFrom<wire::Check> for Check {
 impl From<&Step> for wire::Step {
     fn from(step: &Step) -> Self {
         use wire::step::Step as Wire;
-        let put = |path, value, parents: &Parents, lasts: Lasts| wire::Put {
-            path: text(path),
-            value: share(value),
-            needs_parents: *parents == Parents::Need,
-            lasts: put_lasts(lasts),
+        let put_to_wire = |path, value, parents: &ParentPolicy, mode: CreateMode| wire::Put {
+            path: path_to_wire(path),
+            value: payload_to_wire(value),
+            needs_parents: *parents == ParentPolicy::Need,
+            lasts: create_mode_to_wire(mode),
         };
         let step = match step {
             Step::Check(check) => Wire::Check(check.into()),
-            Step::Get(path) => Wire::Get(wire::Get { path: text(path) }),
-            Step::Add { path, value, parents, lasts } => {
-                Wire::Add(put(path, value, parents, *lasts))
+            Step::Get(path) => Wire::Get(wire::Get { path: path_to_wire(path) }),
+            Step::Add { path, value, parents, lasts: mode } => {
+                Wire::Add(put_to_wire(path, value, parents, *mode))
             }
-            Step::Next { above, prefix, value, parents, lasts } => Wire::Next(wire::PutNext {
-                put: Some(put(above, value, parents, *lasts)),
-                prefix: prefix.clone(),
-            }),
+            Step::Next { above: parent, prefix, value, parents, lasts: mode } => {
+                Wire::Next(wire::PutNext {
+                    put: Some(put_to_wire(parent, value, parents, *mode)),
+                    prefix: prefix.clone(),
+                })
+            }
             Step::Set { path, value, parents } => {
-                Wire::Set(put(path, value, parents, Lasts::Always))
+                Wire::Set(put_to_wire(path, value, parents, CreateMode::Always))
             }
             Step::Delete { path, recursive } => {
-                Wire::Delete(wire::Delete { path: text(path), recursive: *recursive })
+                Wire::Delete(wire::Delete { path: path_to_wire(path), recursive: *recursive })
             }
         };
         Self { step: Some(step) }
@@ -102,28 +105,33 @@ impl TryFrom<wire::Step> for Step {
     fn try_from(wire: wire::Step) -> Result<Self, DecodeError> {
         use wire::step::Step as Wire;
         let put = |put: wire::Put| {
-            let parents = if put.needs_parents { Parents::Need } else { Parents::Make };
+            let parents = if put.needs_parents { ParentPolicy::Need } else { ParentPolicy::Make };
             let path = Path::parse(&put.path)?;
-            Ok::<_, DecodeError>((path, payload(&put.value), parents, read_lasts(put.lasts)?))
+            Ok::<_, DecodeError>((
+                path,
+                payload_from_wire(&put.value),
+                parents,
+                create_mode_from_wire(put.lasts)?,
+            ))
         };
         Ok(match wire.step.ok_or(DecodeError::Missing("step"))? {
             Wire::Check(check) => Self::Check(check.try_into()?),
             Wire::Get(get) => Self::Get(Path::parse(&get.path)?),
             Wire::Add(add) => {
-                let (path, value, parents, lasts) = put(add)?;
-                Self::Add { path, value, parents, lasts }
+                let (path, value, parents, mode) = put(add)?;
+                Self::Add { path, value, parents, lasts: mode }
             }
             Wire::Next(next) => {
-                let (above, value, parents, lasts) =
+                let (parent, value, parents, mode) =
                     put(next.put.ok_or(DecodeError::Missing("next.put"))?)?;
                 if next.prefix.contains(['/', '\0']) {
                     return Err(DecodeError::Invalid("next.prefix"));
                 }
-                Self::Next { above, prefix: next.prefix, value, parents, lasts }
+                Self::Next { above: parent, prefix: next.prefix, value, parents, lasts: mode }
             }
             Wire::Set(set) => {
-                let (path, value, parents, lasts) = put(set)?;
-                if lasts != Lasts::Always {
+                let (path, value, parents, mode) = put(set)?;
+                if mode != CreateMode::Always {
                     return Err(DecodeError::Invalid("set.lasts"));
                 }
                 Self::Set { path, value, parents }
@@ -135,78 +143,78 @@ impl TryFrom<wire::Step> for Step {
     }
 }
 
-fn put_lasts(lasts: Lasts) -> Option<wire::Lasts> {
+fn create_mode_to_wire(mode: CreateMode) -> Option<wire::Lasts> {
     use wire::lasts::Lasts as Wire;
-    let lasts = match lasts {
-        Lasts::Always => return None,
-        Lasts::Session => Wire::Session(wire::Empty {}),
-        Lasts::Container => Wire::Container(wire::Empty {}),
-        Lasts::Millis(millis) => Wire::TimeToLiveMs(millis),
+    let mode = match mode {
+        CreateMode::Always => return None,
+        CreateMode::Session => Wire::Session(wire::Empty {}),
+        CreateMode::Container => Wire::Container(wire::Empty {}),
+        CreateMode::Millis(millis) => Wire::TimeToLiveMs(millis),
     };
-    Some(wire::Lasts { lasts: Some(lasts) })
+    Some(wire::Lasts { lasts: Some(mode) })
 }
 
-fn read_lasts(wire: Option<wire::Lasts>) -> Result<Lasts, DecodeError> {
+fn create_mode_from_wire(wire: Option<wire::Lasts>) -> Result<CreateMode, DecodeError> {
     use wire::lasts::Lasts as Wire;
-    let Some(wire) = wire else { return Ok(Lasts::Always) };
+    let Some(wire) = wire else { return Ok(CreateMode::Always) };
     Ok(match wire.lasts.ok_or(DecodeError::Missing("lasts"))? {
-        Wire::Session(wire::Empty {}) => Lasts::Session,
-        Wire::Container(wire::Empty {}) => Lasts::Container,
-        Wire::TimeToLiveMs(millis) => Lasts::Millis(millis),
+        Wire::Session(wire::Empty {}) => CreateMode::Session,
+        Wire::Container(wire::Empty {}) => CreateMode::Container,
+        Wire::TimeToLiveMs(millis) => CreateMode::Millis(millis),
     })
 }
 
 /// Converts the result of a transaction to its protobuf form. `revision` is the revision at which
 /// the transaction was executed.
-pub(crate) fn transacted(revision: Revision, done: &Transacted) -> wire::Transacted {
+pub(crate) fn txn_result_to_wire(revision: Revision, txn_result: &TxnResult) -> wire::Transacted {
     use wire::transacted::End as Wire;
-    let end = match &done.steps {
+    let outcome = match &txn_result.steps {
         Ok(steps) => {
             Wire::Done(wire::Done { steps: steps.iter().map(wire::Stepped::from).collect() })
         }
         Err(failed) => Wire::Failed(wire::Failed {
             index: failed.index,
-            why: crate::client::command_error(failed.why),
+            why: crate::client::command_error_to_wire(failed.why),
         }),
     };
-    wire::Transacted { revision: revision.get(), held: done.held, end: Some(end) }
+    wire::Transacted { revision: revision.get(), held: txn_result.held, end: Some(outcome) }
 }
 
-impl TryFrom<wire::Transacted> for Transacted {
+impl TryFrom<wire::Transacted> for TxnResult {
     type Error = DecodeError;
 
     fn try_from(wire: wire::Transacted) -> Result<Self, DecodeError> {
         use wire::transacted::End as Wire;
         let steps = match wire.end.ok_or(DecodeError::Missing("transacted.end"))? {
-            Wire::Done(done) => Ok(all(done.steps)?),
-            Wire::Failed(failed) => Err(Failed {
+            Wire::Done(done) => Ok(decode_repeated(done.steps)?),
+            Wire::Failed(failed) => Err(TxnFailure {
                 index: failed.index,
-                why: crate::client::to_command_error(failed.why)?,
+                why: crate::client::command_error_from_wire(failed.why)?,
             }),
         };
         Ok(Self { held: wire.held, steps })
     }
 }
 
-impl From<&Stepped> for wire::Stepped {
-    fn from(stepped: &Stepped) -> Self {
+impl From<&StepResult> for wire::Stepped {
+    fn from(step_result: &StepResult) -> Self {
         use wire::stepped::Stepped as Wire;
-        let stepped = match stepped {
-            Stepped::Held => Wire::Held(wire::Empty {}),
-            Stepped::Got(None) => Wire::NoNode(wire::Empty {}),
-            Stepped::Got(Some(found)) => Wire::Node(found.into()),
-            Stepped::Written(stat) => Wire::Written((*stat).into()),
-            Stepped::Named(path, stat) => Wire::Named(wire::Node {
-                path: text(path),
+        let step_result = match step_result {
+            StepResult::Held => Wire::Held(wire::Empty {}),
+            StepResult::Got(None) => Wire::NoNode(wire::Empty {}),
+            StepResult::Got(Some(key_value)) => Wire::Node(key_value.into()),
+            StepResult::Written(stat) => Wire::Written((*stat).into()),
+            StepResult::Named(path, stat) => Wire::Named(wire::Node {
+                path: path_to_wire(path),
                 value: None,
                 stat: Some((*stat).into()),
             }),
         };
-        Self { stepped: Some(stepped) }
+        Self { stepped: Some(step_result) }
     }
 }
 
-impl TryFrom<wire::Stepped> for Stepped {
+impl TryFrom<wire::Stepped> for StepResult {
     type Error = DecodeError;
 
     fn try_from(wire: wire::Stepped) -> Result<Self, DecodeError> {
@@ -217,7 +225,7 @@ impl TryFrom<wire::Stepped> for Stepped {
             Wire::Node(node) => Self::Got(Some(node.try_into()?)),
             Wire::Written(stat) => Self::Written(stat.try_into()?),
             Wire::Named(node) => {
-                let Found { path, stat, .. } = node.try_into()?;
+                let KeyValue { path, stat, .. } = node.try_into()?;
                 Self::Named(path, stat)
             }
         })

@@ -1,21 +1,23 @@
 //! Converts watches and their reports between the core's types and the wire types.
 
-use crate::convert::{all, payload, share};
+use crate::convert::{decode_repeated, payload_from_wire, payload_to_wire};
 use crate::error::DecodeError;
 use crate::wire;
-use zabkeeper_core::store::{Changes, Effect, Path, Query, Reach, Then, Told, Watch};
-use zabkeeper_core::words::Revision;
+use zabkeeper_core::store::{
+    Effect, Path, Query, RevisionChanges, Watch, WatchReport, WatchScope, WatchStatus,
+};
+use zabkeeper_core::types::Revision;
 
 /// Converts a watch to its protobuf form, which is part of a read request.
-pub(crate) fn query(watch: &Watch, after: Option<Revision>) -> wire::Watch {
-    let reach = match watch.reach {
-        Reach::Node => wire::Reach::Node,
-        Reach::Children => wire::Reach::Children,
-        Reach::Subtree => wire::Reach::Subtree,
+pub(crate) fn watch_to_wire(watch: &Watch, after: Option<Revision>) -> wire::Watch {
+    let scope = match watch.reach {
+        WatchScope::Node => wire::Reach::Node,
+        WatchScope::Children => wire::Reach::Children,
+        WatchScope::Subtree => wire::Reach::Subtree,
     };
     wire::Watch {
         path: watch.path.as_str().to_owned(),
-        reach: i32::from(reach),
+        reach: i32::from(scope),
         values: watch.values,
         after: after.map(Revision::get),
     }
@@ -25,64 +27,67 @@ impl TryFrom<wire::Watch> for Query {
     type Error = DecodeError;
 
     fn try_from(wire: wire::Watch) -> Result<Self, DecodeError> {
-        let reach = match wire::Reach::try_from(wire.reach) {
-            Ok(wire::Reach::Node) => Reach::Node,
-            Ok(wire::Reach::Children) => Reach::Children,
-            Ok(wire::Reach::Subtree) => Reach::Subtree,
+        let scope = match wire::Reach::try_from(wire.reach) {
+            Ok(wire::Reach::Node) => WatchScope::Node,
+            Ok(wire::Reach::Children) => WatchScope::Children,
+            Ok(wire::Reach::Subtree) => WatchScope::Subtree,
             // Reject unknown values. Replacing them with a known value would change which keys the
             // watch covers.
             Ok(wire::Reach::Unspecified) | Err(_) => {
                 return Err(DecodeError::Unknown { field: "watch.reach", value: wire.reach });
             }
         };
-        let watch = Watch { path: Path::parse(&wire.path)?, reach, values: wire.values };
+        let watch = Watch { path: Path::parse(&wire.path)?, reach: scope, values: wire.values };
         Ok(Self::Watch { watch, after: wire.after.map(Revision::new) })
     }
 }
 
 /// Converts a report from a watch to its protobuf form, which is part of a reply.
-pub(crate) fn changes(revision: Revision, changes: &Changes) -> wire::Changes {
-    let then = match changes.then {
-        Then::Live => wire::Then::Live,
-        Then::Ask => wire::Then::Ask,
-        Then::Lost => wire::Then::Lost,
+pub(crate) fn changes_to_wire(revision: Revision, changes: &WatchReport) -> wire::Changes {
+    let status = match changes.then {
+        WatchStatus::Live => wire::Then::Live,
+        WatchStatus::Ask => wire::Then::Ask,
+        WatchStatus::Lost => wire::Then::Lost,
     };
     wire::Changes {
         revision: revision.get(),
         told: changes.told.iter().map(wire::Told::from).collect(),
-        then: i32::from(then),
+        then: i32::from(status),
     }
 }
 
-impl TryFrom<wire::Changes> for Changes {
+impl TryFrom<wire::Changes> for WatchReport {
     type Error = DecodeError;
 
     fn try_from(wire: wire::Changes) -> Result<Self, DecodeError> {
-        let then = match wire::Then::try_from(wire.then) {
-            Ok(wire::Then::Live) => Then::Live,
+        let status = match wire::Then::try_from(wire.then) {
+            Ok(wire::Then::Live) => WatchStatus::Live,
             // An unknown value comes from a later release, and may mean that the watch has ended.
             // Treat it as `Ask`, so that the client sets the watch again.
-            Ok(wire::Then::Ask) | Err(_) => Then::Ask,
-            Ok(wire::Then::Lost) => Then::Lost,
+            Ok(wire::Then::Ask) | Err(_) => WatchStatus::Ask,
+            Ok(wire::Then::Lost) => WatchStatus::Lost,
             Ok(wire::Then::Unspecified) => return Err(DecodeError::Missing("changes.then")),
         };
-        Ok(Self { told: all(wire.told)?, then })
+        Ok(Self { told: decode_repeated(wire.told)?, then: status })
     }
 }
 
-impl From<&Told> for wire::Told {
-    fn from(told: &Told) -> Self {
-        let change = |effect: &Effect| wire::Change {
+impl From<&RevisionChanges> for wire::Told {
+    fn from(revision_changes: &RevisionChanges) -> Self {
+        let effect_to_wire = |effect: &Effect| wire::Change {
             path: effect.path().as_str().to_owned(),
             before: effect.before,
             after: effect.after,
-            value: effect.value.as_ref().map(share),
+            value: effect.value.as_ref().map(payload_to_wire),
         };
-        Self { revision: told.revision.get(), changes: told.effects.iter().map(change).collect() }
+        Self {
+            revision: revision_changes.revision.get(),
+            changes: revision_changes.effects.iter().map(effect_to_wire).collect(),
+        }
     }
 }
 
-impl TryFrom<wire::Told> for Told {
+impl TryFrom<wire::Told> for RevisionChanges {
     type Error = DecodeError;
 
     fn try_from(wire: wire::Told) -> Result<Self, DecodeError> {
@@ -91,7 +96,7 @@ impl TryFrom<wire::Told> for Told {
         }
         let change = |change: wire::Change| {
             let path = Path::parse(&change.path)?;
-            let value = change.value.as_ref().map(payload);
+            let value = change.value.as_ref().map(payload_from_wire);
             Ok(Effect::new(&path, (change.before, change.after), value))
         };
         let effects: Result<Vec<Effect>, DecodeError> =

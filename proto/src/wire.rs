@@ -12,7 +12,7 @@
 include!("wire/zabkeeper.v1.rs");
 
 /// Appends a message to `out`.
-pub(crate) fn put(message: &impl prost::Message, out: &mut Vec<u8>) {
+pub(crate) fn append_message(message: &impl prost::Message, out: &mut Vec<u8>) {
     out.reserve(message.encoded_len());
     message.encode_raw(out);
 }

@@ -5,17 +5,17 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-const FILES: [&str; 5] = ["common", "election", "peer", "client", "journal"];
+const PROTO_FILES: [&str; 5] = ["common", "election", "peer", "client", "journal"];
 
 /// No release may add lines with these prefixes to `frozen.txt`, because clients of 0.1.0 reject a
 /// status that contains an unknown obstacle, role or kind of member.
-const CLOSED: [&str; 3] = ["MemberKind.", "Obstacle.", "Status(role)."];
+const NON_EXTENSIBLE_PREFIXES: [&str; 3] = ["MemberKind.", "Obstacle.", "Status(role)."];
 
 /// All fields and enum values of the `.proto` files, one per line, with everything that a decoder
 /// must know about them.
-fn declared() -> BTreeSet<String> {
+fn declared_fields() -> BTreeSet<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("proto");
-    let files = FILES.map(|name| format!("zabkeeper/v1/{name}.proto"));
+    let files = PROTO_FILES.map(|name| format!("zabkeeper/v1/{name}.proto"));
     let mut lines = BTreeSet::new();
     for file in protox::compile(files, [root]).expect("valid .proto files").file {
         for message in &file.message_type {
@@ -35,10 +35,10 @@ fn declared() -> BTreeSet<String> {
                 ));
             }
         }
-        for list in &file.enum_type {
-            let values = list.value.iter();
+        for enum_type in &file.enum_type {
+            let values = enum_type.value.iter();
             lines.extend(
-                values.map(|it| format!("{}.{} = {}", list.name(), it.name(), it.number())),
+                values.map(|it| format!("{}.{} = {}", enum_type.name(), it.name(), it.number())),
             );
         }
     }
@@ -46,18 +46,19 @@ fn declared() -> BTreeSet<String> {
 }
 
 #[test]
-fn every_field_of_the_releases_before_is_still_there() {
+fn released_fields_are_not_removed() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/frozen.txt");
     let mut text = std::fs::read_to_string(&file).unwrap_or_default();
-    let declared = declared();
+    let declared = declared_fields();
     let frozen: BTreeSet<String> = text.lines().map(str::to_owned).collect();
     for line in &frozen {
         assert!(declared.contains(line), "no longer in the .proto files: {line}");
     }
     let new: Vec<&String> = declared.difference(&frozen).collect();
     for line in &new {
-        let grown = !frozen.is_empty() && CLOSED.iter().any(|group| line.starts_with(group));
-        assert!(!grown, "clients of 0.1.0 give up a node that sends it: {line}");
+        let extends_closed_type = !frozen.is_empty()
+            && NON_EXTENSIBLE_PREFIXES.iter().any(|group| line.starts_with(group));
+        assert!(!extends_closed_type, "clients of 0.1.0 give up a node that sends it: {line}");
     }
     if std::env::var_os("UPDATE").is_some() {
         new.iter().for_each(|line| text += &format!("{line}\n"));

@@ -3,20 +3,20 @@
 
 use std::path::Path;
 
-const FILES: [&str; 5] = ["common", "election", "peer", "client", "journal"];
+const PROTO_FILES: [&str; 5] = ["common", "election", "peer", "client", "journal"];
 
 #[test]
-fn the_committed_structs_are_what_the_proto_files_say() {
+fn generated_code_is_up_to_date() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let files = FILES.map(|name| format!("zabkeeper/v1/{name}.proto"));
+    let files = PROTO_FILES.map(|name| format!("zabkeeper/v1/{name}.proto"));
     let descriptors = protox::compile(files, [root.join("proto")]).expect("valid .proto files");
     let out = Path::new(env!("CARGO_TARGET_TMPDIR")).join("wire");
     std::fs::create_dir_all(&out).unwrap();
     prost_build::Config::new()
         .bytes(["."])
         // Do not generate `Entry` and `Forwarded`, because these types are written by hand.
-        .extern_path(".zabkeeper.v1.Entry", "crate::hot::payloads::Entry")
-        .extern_path(".zabkeeper.v1.Forwarded", "crate::hot::payloads::Forwarded")
+        .extern_path(".zabkeeper.v1.Entry", "crate::fast_path::payloads::Entry")
+        .extern_path(".zabkeeper.v1.Forwarded", "crate::fast_path::payloads::Forwarded")
         .out_dir(&out)
         .compile_fds(descriptors)
         .expect("generated structs");
@@ -25,9 +25,9 @@ fn the_committed_structs_are_what_the_proto_files_say() {
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(&committed, &generated).unwrap();
     }
-    let held = std::fs::read_to_string(&committed).unwrap_or_default();
+    let existing = std::fs::read_to_string(&committed).unwrap_or_default();
     assert!(
-        held == generated,
+        existing == generated,
         "{} is not what the .proto files say: run this test with UPDATE=1",
         committed.display()
     );

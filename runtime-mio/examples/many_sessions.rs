@@ -11,118 +11,123 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use zabkeeper_core::store::{
-    Answer, Attachment, Command, Lasts, Op, Parents, Path, Query, Secret, SessionCommand, Step, Txn,
+    Answer, Attachment, Command, CreateMode, Op, ParentPolicy, Path, Query, Secret, SessionCommand,
+    Step, Txn,
 };
-use zabkeeper_core::words::ReadLevel;
+use zabkeeper_core::types::ReadLevel;
 use zabkeeper_runtime_mio::client::{
-    Calls, Client, ClientOptions, SessionOptions, Shared, endpoint_list,
+    Client, ClientOptions, Operations, SessionOptions, SharedClient, endpoint_list,
 };
 
-/// Number of keys created by one transaction.
-const AT_ONCE: usize = 1000;
+const KEYS_PER_TXN: usize = 1000;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let many: usize = std::env::args().nth(1).map_or(Ok(100_000), |text| text.parse())?;
-    let known = std::env::var("ZABKEEPER_ENDPOINTS");
-    let known = known.as_deref().unwrap_or("127.0.0.1:4213,127.0.0.1:4223,127.0.0.1:4233");
-    let endpoints = endpoint_list(known)?;
-    ephemerals(&endpoints, many)?;
-    sessions(&endpoints, many)
+    let count: usize = std::env::args().nth(1).map_or(Ok(100_000), |text| text.parse())?;
+    let addresses = std::env::var("ZABKEEPER_ENDPOINTS");
+    let addresses = addresses.as_deref().unwrap_or("127.0.0.1:4213,127.0.0.1:4223,127.0.0.1:4233");
+    let endpoints = endpoint_list(addresses)?;
+    measure_ephemerals(&endpoints, count)?;
+    measure_sessions(&endpoints, count)
 }
 
 /// Creates many ephemeral keys in one session. Then ends the session, which deletes the keys.
 /// Measures how long this takes, and how long another client's writes take at the same time.
-fn ephemerals(endpoints: &[String], many: usize) -> Result<(), Box<dyn Error>> {
+fn measure_ephemerals(endpoints: &[String], count: usize) -> Result<(), Box<dyn Error>> {
     let session = Some(SessionOptions::new(Duration::from_secs(60)));
     let options = ClientOptions { session, ..ClientOptions::new(endpoints.to_vec()) };
-    let mut owner = Shared::start(options)?;
-    let begin = Instant::now();
-    for first in (0..many).step_by(AT_ONCE) {
-        let add = |number| {
+    let mut owner = SharedClient::start(options)?;
+    let started_at = Instant::now();
+    for first in (0..count).step_by(KEYS_PER_TXN) {
+        let add_step = |number| {
             let path = Path::parse(&format!("owned/{number:08}"))?;
-            let (value, parents) = (b"".as_slice().into(), Parents::Make);
-            Ok(Step::Add { path, value, parents, lasts: Lasts::Session })
+            let (value, parents) = (b"".as_slice().into(), ParentPolicy::Make);
+            Ok(Step::Add { path, value, parents, lasts: CreateMode::Session })
         };
-        let then =
-            (first..many.min(first + AT_ONCE)).map(add).collect::<Result<_, Box<dyn Error>>>()?;
-        let done = owner.call(Op::Write(Command::Transact(Txn { then, ..Txn::default() })))?;
-        if !matches!(&done.answer, Answer::Transacted(done) if done.steps.is_ok()) {
-            return Err(format!("{:?}", done.answer).into());
+        let then = (first..count.min(first + KEYS_PER_TXN))
+            .map(add_step)
+            .collect::<Result<_, Box<dyn Error>>>()?;
+        let response = owner.call(Op::Write(Command::Transact(Txn { then, ..Txn::default() })))?;
+        if !matches!(&response.answer, Answer::Transacted(response) if response.steps.is_ok()) {
+            return Err(format!("{:?}", response.answer).into());
         }
     }
-    println!("{many} keys of one session created in {:.1?}", begin.elapsed());
+    println!("{count} keys of one session created in {:.1?}", started_at.elapsed());
     let stop = Arc::new(AtomicBool::new(false));
-    let (mut other, stops) =
+    let (mut other_client, writer_stop) =
         (Client::connect(ClientOptions::new(endpoints.to_vec()))?, stop.clone());
     let writer = std::thread::spawn(move || -> Result<Vec<Duration>, String> {
         let key = Path::parse("other").map_err(|error| error.to_string())?;
-        let mut took = Vec::new();
-        while !stops.load(Ordering::Relaxed) {
-            let begin = Instant::now();
-            other.set(&key, b"x".to_vec().into()).map_err(|error| error.to_string())?;
-            took.push(begin.elapsed());
+        let mut latencies = Vec::new();
+        while !writer_stop.load(Ordering::Relaxed) {
+            let started_at = Instant::now();
+            other_client.set(&key, b"x".to_vec().into()).map_err(|error| error.to_string())?;
+            latencies.push(started_at.elapsed());
         }
-        Ok(took)
+        Ok(latencies)
     });
     std::thread::sleep(Duration::from_secs(1));
-    let begin = Instant::now();
+    let started_at = Instant::now();
     owner.end_session()?;
-    let ended = begin.elapsed();
+    let end_duration = started_at.elapsed();
     std::thread::sleep(Duration::from_secs(1));
     stop.store(true, Ordering::Relaxed);
-    let mut took = writer.join().map_err(|_| "the writer failed")??;
-    took.sort_unstable();
-    let (median, longest) = (took[took.len() / 2], took[took.len() - 1]);
+    let mut latencies = writer.join().map_err(|_| "the writer failed")??;
+    latencies.sort_unstable();
+    let (median, longest) = (latencies[latencies.len() / 2], latencies[latencies.len() - 1]);
     println!(
-        "its end took {ended:.1?}; another client's writes: median {median:.1?}, longest {longest:.1?}"
+        "its end took {end_duration:.1?}; another client's writes: median {median:.1?}, longest {longest:.1?}"
     );
     Ok(())
 }
 
 /// Opens many sessions through one node, then looks them up through another node, and ends them.
-fn sessions(endpoints: &[String], many: usize) -> Result<(), Box<dyn Error>> {
+fn measure_sessions(endpoints: &[String], count: usize) -> Result<(), Box<dyn Error>> {
     let options = ClientOptions { shuffle: false, ..ClientOptions::new(endpoints.to_vec()) };
     let mut client = Client::connect(options)?;
     let secret = Secret::new([7; 16]);
     let open = SessionCommand::Open { secret, timeout: 60_000, keeps: true };
-    let begin = Instant::now();
-    let opened = all(&mut client, many, |_| Op::Write(Command::Session(open)))?;
-    println!("{many} sessions opened in {:.1?}", begin.elapsed());
+    let started_at = Instant::now();
+    let opened = submit_pipelined(&mut client, count, |_| Op::Write(Command::Session(open)))?;
+    println!("{count} sessions opened in {:.1?}", started_at.elapsed());
     let mut others = endpoints.to_vec();
     others.rotate_left(1);
     let options = ClientOptions { shuffle: false, ..ClientOptions::new(others) };
     let mut client = Client::connect(options)?;
-    let begin = Instant::now();
-    let ask =
-        |at: usize| Op::Read { query: Query::Session(opened[at]), level: ReadLevel::Linearizable };
-    all(&mut client, many, ask)?;
-    println!("all of them found at another node in {:.1?}", begin.elapsed());
-    let begin = Instant::now();
-    all(&mut client, many, |at| Op::Write(Command::Session(SessionCommand::End(opened[at]))))?;
-    println!("and ended in {:.1?}", begin.elapsed());
+    let started_at = Instant::now();
+    let lookup = |index: usize| Op::Read {
+        query: Query::Session(opened[index]),
+        level: ReadLevel::Linearizable,
+    };
+    submit_pipelined(&mut client, count, lookup)?;
+    println!("all of them found at another node in {:.1?}", started_at.elapsed());
+    let started_at = Instant::now();
+    submit_pipelined(&mut client, count, |index| {
+        Op::Write(Command::Session(SessionCommand::End(opened[index])))
+    })?;
+    println!("and ended in {:.1?}", started_at.elapsed());
     Ok(())
 }
 
-/// Sends `many` requests about sessions, with up to 500 of them unanswered at a time.
-fn all(
+/// Sends `count` requests about sessions, with up to 500 of them unanswered at a time.
+fn submit_pipelined(
     client: &mut Client,
-    many: usize,
-    op: impl Fn(usize) -> Op,
+    count: usize,
+    make_op: impl Fn(usize) -> Op,
 ) -> Result<Vec<Attachment>, Box<dyn Error>> {
-    let (mut asked, mut found) = (0, Vec::with_capacity(many));
-    while found.len() < many {
-        while asked < many && asked < found.len() + 500 {
-            client.submit(op(asked))?;
-            asked += 1;
+    let (mut submitted, mut attachments) = (0, Vec::with_capacity(count));
+    while attachments.len() < count {
+        while submitted < count && submitted < attachments.len() + 500 {
+            client.submit(make_op(submitted))?;
+            submitted += 1;
         }
         match client.collect()? {
-            Some((_, Ok(done))) => match done.answer {
-                Answer::Session(Ok(info)) => found.push(info.attachment),
+            Some((_, Ok(response))) => match response.answer {
+                Answer::Session(Ok(info)) => attachments.push(info.attachment),
                 other => return Err(format!("{other:?}").into()),
             },
             Some((_, Err(error))) => return Err(error.into()),
             None => return Err("an answer is missing".into()),
         }
     }
-    Ok(found)
+    Ok(attachments)
 }

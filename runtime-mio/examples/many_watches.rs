@@ -12,48 +12,49 @@ use std::net::TcpStream;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_core::store::{Answer, Command, Op, Path, Query, Reach, Watch};
-use zabkeeper_core::words::{End, ReadLevel};
+use zabkeeper_core::store::{Answer, Command, Op, Path, Query, Watch, WatchScope};
+use zabkeeper_core::types::{ReadLevel, RequestResult};
 use zabkeeper_proto::client::{ClientRequest, decode_reply, encode_request};
 use zabkeeper_proto::frame::{self, Kind};
-use zabkeeper_runtime_mio::client::{Calls, Client, ClientOptions};
+use zabkeeper_runtime_mio::client::{Client, ClientOptions, Operations};
 
-/// Number of watches per connection.
-const OF_ONE: usize = 1000;
+const WATCHES_PER_CONNECTION: usize = 1000;
 
-/// Maximum number of unanswered writes.
-const WINDOW: usize = 64;
+const MAX_WRITES_IN_FLIGHT: usize = 64;
 
-type Failure = Box<dyn Error + Send + Sync>;
+type BoxError = Box<dyn Error + Send + Sync>;
 
-fn main() -> Result<(), Failure> {
-    let many: usize = std::env::args().nth(1).map_or(Ok(10_000), |text| text.parse())?;
-    let node = std::env::var("ZABKEEPER_ENDPOINTS").unwrap_or("127.0.0.1:4213".to_owned());
-    let mut client = Client::connect(ClientOptions::new(vec![node.clone()]))?;
-    let (mut without, mut with) = (Vec::new(), Vec::new());
-    writes_a_second(&mut client)?;
+fn main() -> Result<(), BoxError> {
+    let watch_count: usize = std::env::args().nth(1).map_or(Ok(10_000), |text| text.parse())?;
+    let endpoint = std::env::var("ZABKEEPER_ENDPOINTS").unwrap_or("127.0.0.1:4213".to_owned());
+    let mut client = Client::connect(ClientOptions::new(vec![endpoint.clone()]))?;
+    let (mut baseline_rates, mut watched_rates) = (Vec::new(), Vec::new());
+    measure_write_rate(&mut client)?;
     for round in 0..7 {
-        without.push(writes_a_second(&mut client)?);
-        let watches = Watches::open(&node, many, |number| format!("elsewhere/{round}/{number}"))?;
-        with.push(writes_a_second(&mut client)?);
-        assert_eq!(watches.heard(Duration::ZERO), 0, "nobody watches what is written");
+        baseline_rates.push(measure_write_rate(&mut client)?);
+        let watches = WatchConnections::open(&endpoint, watch_count, |number| {
+            format!("elsewhere/{round}/{number}")
+        })?;
+        watched_rates.push(measure_write_rate(&mut client)?);
+        assert_eq!(watches.wait_for_changes(Duration::ZERO), 0, "nobody watches what is written");
     }
-    let of_each = without.iter().zip(&with).map(|(without, with)| with / without);
+    let ratios =
+        baseline_rates.iter().zip(&watched_rates).map(|(baseline, watched)| watched / baseline);
     println!(
-        "writes a second: {:.0}; with {many} watches on other keys {:.0}: {:.3} of it in the median of {} pairs",
-        median(without.iter().copied()),
-        median(with.iter().copied()),
-        median(of_each),
-        with.len()
+        "writes a second: {:.0}; with {watch_count} watches on other keys {:.0}: {:.3} of it in the median of {} pairs",
+        median(baseline_rates.iter().copied()),
+        median(watched_rates.iter().copied()),
+        median(ratios),
+        watched_rates.len()
     );
-    let watches = Watches::open(&node, many, |_| "one".to_owned())?;
-    let begin = Instant::now();
+    let watches = WatchConnections::open(&endpoint, watch_count, |_| "one".to_owned())?;
+    let started_at = Instant::now();
     client.set(&Path::parse("one")?, vec![b'x'; 100].into())?;
-    let acknowledged = begin.elapsed();
-    assert_eq!(watches.heard(Duration::from_secs(10)), many);
+    let ack_latency = started_at.elapsed();
+    assert_eq!(watches.wait_for_changes(Duration::from_secs(10)), watch_count);
     println!(
-        "one change that {many} watches hear of: acknowledged after {acknowledged:.1?}, all have it after {:.1?}",
-        begin.elapsed()
+        "one change that {watch_count} watches hear of: acknowledged after {ack_latency:.1?}, all have it after {:.1?}",
+        started_at.elapsed()
     );
     Ok(())
 }
@@ -65,43 +66,52 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
 }
 
 /// Writes for two seconds, and returns the number of writes per second.
-fn writes_a_second(client: &mut Client) -> Result<f64, Failure> {
+fn measure_write_rate(client: &mut Client) -> Result<f64, BoxError> {
     let path = Path::parse("written")?;
-    let (begin, mut done, mut asked) = (Instant::now(), 0, 0);
-    while begin.elapsed() < Duration::from_secs(2) || done < asked {
-        while asked < done + WINDOW && begin.elapsed() < Duration::from_secs(2) {
+    let (started_at, mut completed, mut submitted) = (Instant::now(), 0, 0);
+    while started_at.elapsed() < Duration::from_secs(2) || completed < submitted {
+        while submitted < completed + MAX_WRITES_IN_FLIGHT
+            && started_at.elapsed() < Duration::from_secs(2)
+        {
             let value = vec![b'x'; 100].into();
             client.submit(Op::Write(Command::Set { path: path.clone(), value }))?;
-            asked += 1;
+            submitted += 1;
         }
         match client.collect()? {
             Some((_, result)) => result?,
             None => break,
         };
-        done += 1;
+        completed += 1;
     }
-    Ok(done as f64 / begin.elapsed().as_secs_f64())
+    Ok(completed as f64 / started_at.elapsed().as_secs_f64())
 }
 
 /// Connections with watches. They are closed when this value is dropped.
-struct Watches {
-    heard: Receiver<()>,
+struct WatchConnections {
+    notifications: Receiver<()>,
     streams: Vec<TcpStream>,
     /// Number of watches.
     count: usize,
 }
 
-impl Watches {
-    /// Sets `many` watches, and waits until all of them are set.
-    fn open(node: &str, many: usize, key: impl Fn(usize) -> String) -> Result<Self, Failure> {
-        let (tell, heard) = channel();
+impl WatchConnections {
+    /// Sets `watch_count` watches, and waits until all of them are set.
+    fn open(
+        endpoint: &str,
+        watch_count: usize,
+        make_key: impl Fn(usize) -> String,
+    ) -> Result<Self, BoxError> {
+        let (notifier, notifications) = channel();
         let mut streams = Vec::new();
-        for first in (0..many).step_by(OF_ONE) {
-            let mut stream = TcpStream::connect(node)?;
+        for first in (0..watch_count).step_by(WATCHES_PER_CONNECTION) {
+            let mut stream = TcpStream::connect(endpoint)?;
             let mut bytes = Vec::new();
-            for id in first..many.min(first + OF_ONE) {
-                let watch =
-                    Watch { path: Path::parse(&key(id))?, reach: Reach::Node, values: true };
+            for id in first..watch_count.min(first + WATCHES_PER_CONNECTION) {
+                let watch = Watch {
+                    path: Path::parse(&make_key(id))?,
+                    reach: WatchScope::Node,
+                    values: true,
+                };
                 let query = Query::Watch { watch, after: None };
                 let op = Op::Read { query, level: ReadLevel::Linearizable };
                 encode_request(
@@ -110,26 +120,27 @@ impl Watches {
                 );
             }
             stream.write_all(&bytes)?;
-            let (input, tell) = (BufReader::new(stream.try_clone()?), tell.clone());
+            let (input, notifier) = (BufReader::new(stream.try_clone()?), notifier.clone());
             // The thread ends when the connection is closed.
-            thread::spawn(move || listen(input, &tell));
+            thread::spawn(move || read_watch_replies(input, &notifier));
             streams.push(stream);
         }
-        for _ in 0..many {
-            heard.recv_timeout(Duration::from_secs(10))?;
+        for _ in 0..watch_count {
+            notifications.recv_timeout(Duration::from_secs(10))?;
         }
-        Ok(Self { heard, streams, count: many })
+        Ok(Self { notifications, streams, count: watch_count })
     }
 
-    /// Waits up to `longest` for all watches to report a change. Returns the number of reports.
-    fn heard(&self, longest: Duration) -> usize {
-        let until = Instant::now() + longest;
-        let next = || self.heard.recv_timeout(until.saturating_duration_since(Instant::now()));
+    /// Waits up to `timeout` for all watches to report a change. Returns the number of reports.
+    fn wait_for_changes(&self, timeout: Duration) -> usize {
+        let deadline = Instant::now() + timeout;
+        let next =
+            || self.notifications.recv_timeout(deadline.saturating_duration_since(Instant::now()));
         std::iter::from_fn(|| next().ok()).take(self.count).count()
     }
 }
 
-impl Drop for Watches {
+impl Drop for WatchConnections {
     fn drop(&mut self) {
         for stream in &self.streams {
             let _ = stream.shutdown(std::net::Shutdown::Both);
@@ -137,26 +148,26 @@ impl Drop for Watches {
     }
 }
 
-/// Reads the replies to watches. Sends a message through the channel `tell` when a watch is set or
+/// Reads the replies to watches. Sends a message through the channel `notifier` when a watch is set or
 /// reports a change.
-fn listen(mut input: impl Read, tell: &Sender<()>) -> Result<(), Failure> {
-    let (mut bytes, mut set) = (Vec::new(), std::collections::BTreeSet::new());
-    let mut part = [0; 1 << 16];
+fn read_watch_replies(mut input: impl Read, notifier: &Sender<()>) -> Result<(), BoxError> {
+    let (mut bytes, mut registered) = (Vec::new(), std::collections::BTreeSet::new());
+    let mut chunk = [0; 1 << 16];
     loop {
-        while let Some(found) = frame::parse(&bytes, Kind::Reply, 1 << 24)? {
-            let reply = decode_reply(&found)?;
-            let used = found.consumed();
-            let End::Done { answer: Answer::Changes(changes), .. } = reply.end else {
-                return Err(format!("{:?} is no answer to a watch", reply.end).into());
+        while let Some(parsed) = frame::parse(&bytes, Kind::Reply, 1 << 24)? {
+            let reply = decode_reply(&parsed)?;
+            let consumed = parsed.encoded_len();
+            let RequestResult::Done { answer: Answer::Changes(changes), .. } = reply.result else {
+                return Err(format!("{:?} is no answer to a watch", reply.result).into());
             };
-            if set.insert(reply.id) || !changes.told.is_empty() {
-                tell.send(())?;
+            if registered.insert(reply.id) || !changes.told.is_empty() {
+                notifier.send(())?;
             }
-            bytes.drain(..used);
+            bytes.drain(..consumed);
         }
-        match input.read(&mut part)? {
+        match input.read(&mut chunk)? {
             0 => return Ok(()),
-            count => bytes.extend_from_slice(&part[..count]),
+            count => bytes.extend_from_slice(&chunk[..count]),
         }
     }
 }

@@ -11,10 +11,10 @@
 //! `Peer` lists the other nodes, and may also include this one. These fields are optional, and
 //! unknown to gometa:
 //!
-//! - `Id` in `Host` and in every `Peer`. Without ids, the nodes are numbered from 1, in the order
+//! - `Id` in `NodeEntry` and in every `Peer`. Without ids, the nodes are numbered from 1, in the order
 //!   of their election addresses.
 //! - `Host.ListenIp`: the IP address to listen on. By default, the node listens on the addresses in
-//!   `Host`.
+//!   `NodeEntry`.
 //! - `DataDir`: by default `zabkeeper-data/<id>`. A relative path is resolved from the directory
 //!   of the configuration file.
 //! - `AdminAddr` and `AdminTokenFile`: the [admin port](crate::admin_port).
@@ -32,23 +32,25 @@ mod json;
 mod settings;
 mod syntax;
 
-pub use admin::{AdminConfig, listening_address};
-pub use error::{ConfigError, Problem};
+pub use admin::{AdminConfig, parse_listen_address};
+pub use error::{ConfigError, ConfigErrorKind};
 
 use crate::storage;
-use address::{address, client_addresses, endpoint};
-use file::{beside, parse, read};
-use json::{Fields, Json};
-use settings::{limits, timeouts};
+use address::{client_addresses, parse_join_endpoint, take_address};
+use file::{parse_json, read_config, resolve_relative_to};
+use json::{JsonValue, ObjectFields};
+use settings::{parse_limits, parse_timeouts};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use zabkeeper_core::words::{Micros, NodeId};
+use zabkeeper_core::types::{Micros, NodeId};
 use zabkeeper_core::zab::{Config, MAX_MEMBERS, Member, Membership};
 
-/// Minimum value, in bytes, of the memory limit for all client connections.
-pub(crate) const CLIENTS_MEMORY_MIN: usize = 4 << 20;
+#[doc(hidden)]
+pub use crate::v0_1::aliases::config::*;
+
+pub(crate) const MIN_CLIENT_MEMORY_BYTES: usize = 4 << 20;
 
 /// The configuration of a node.
 #[derive(Clone, Debug)]
@@ -108,18 +110,18 @@ pub struct NetLimits {
 
 impl Default for NetLimits {
     fn default() -> Self {
-        let service = zabkeeper_core::service::Limits::default();
+        let service_limits = zabkeeper_core::service::Limits::default();
         Self {
-            value_bytes: service.value,
-            clients: service.clients,
-            clients_of_one: service.clients_of_one,
-            clients_memory: service.memory,
-            client_requests: service.requests,
-            client_buffer: service.buffer,
-            client_stall: service.stall,
-            client_rate: service.rate,
-            client_request: service.request,
-            client_idle: service.idle,
+            value_bytes: service_limits.value,
+            clients: service_limits.clients,
+            clients_of_one: service_limits.clients_of_one,
+            clients_memory: service_limits.memory,
+            client_requests: service_limits.requests,
+            client_buffer: service_limits.buffer,
+            client_stall: service_limits.stall,
+            client_rate: service_limits.rate,
+            client_request: service_limits.request,
+            client_idle: service_limits.idle,
             peer_buffer: 128 << 20,
         }
     }
@@ -140,9 +142,9 @@ impl ServerConfig {
     /// [`ServerConfig::parse`] describes the format.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         let file = path.display().to_string();
-        let mut config = Self::parse(&file, &read(path)?)?;
-        config.data_dir = beside(path, &config.data_dir).map_err(|why| {
-            ConfigError::new(&file, "DataDir", Problem::Contradiction(why.to_owned()))
+        let mut config = Self::parse(&file, &read_config(path)?)?;
+        config.data_dir = resolve_relative_to(path, &config.data_dir).map_err(|why| {
+            ConfigError::new(&file, "DataDir", ConfigErrorKind::Contradiction(why.to_owned()))
         })?;
         Ok(config)
     }
@@ -151,9 +153,9 @@ impl ServerConfig {
     /// resolved from the working directory.
     pub fn load_with_data_dir(path: &Path, data_dir: &Path) -> Result<Self, ConfigError> {
         let file = path.display().to_string();
-        let mut config = Self::parse(&file, &read(path)?)?;
+        let mut config = Self::parse(&file, &read_config(path)?)?;
         config.data_dir = std::path::absolute(data_dir).map_err(|error| {
-            ConfigError::new("--data-dir", "", Problem::Unreadable(error.to_string()))
+            ConfigError::new("--data-dir", "", ConfigErrorKind::Unreadable(error.to_string()))
         })?;
         Ok(config)
     }
@@ -180,9 +182,10 @@ impl ServerConfig {
         match endpoints.is_empty() {
             true => Ok(server),
             false => {
-                let what = "a node that joins a running ensemble must wait until it is added there";
-                let what = Problem::Contradiction(what.to_owned());
-                Err(ConfigError::new(file, "Join", what))
+                let message =
+                    "a node that joins a running ensemble must wait until it is added there";
+                let message = ConfigErrorKind::Contradiction(message.to_owned());
+                Err(ConfigError::new(file, "Join", message))
             }
         }
     }
@@ -225,18 +228,22 @@ impl JoinConfig {
     /// Reads a server's configuration file. `data_dir`, if set, takes precedence over the file's
     /// `DataDir`.
     pub fn load(path: &Path, data_dir: Option<&Path>) -> Result<Self, ConfigError> {
-        Self::load_as(path, data_dir, false)
+        Self::load_for_role(path, data_dir, false)
     }
 
-    fn load_as(path: &Path, data_dir: Option<&Path>, learner: bool) -> Result<Self, ConfigError> {
+    fn load_for_role(
+        path: &Path,
+        data_dir: Option<&Path>,
+        is_learner: bool,
+    ) -> Result<Self, ConfigError> {
         let file = path.display().to_string();
-        let mut config = Self::parse_as(&file, &read(path)?, learner)?;
+        let mut config = Self::parse_for_role(&file, &read_config(path)?, is_learner)?;
         config.server.data_dir = match data_dir {
-            None => beside(path, &config.server.data_dir).map_err(|why| {
-                ConfigError::new(&file, "DataDir", Problem::Contradiction(why.to_owned()))
+            None => resolve_relative_to(path, &config.server.data_dir).map_err(|why| {
+                ConfigError::new(&file, "DataDir", ConfigErrorKind::Contradiction(why.to_owned()))
             })?,
             Some(dir) => std::path::absolute(dir).map_err(|error| {
-                ConfigError::new("--data-dir", "", Problem::Unreadable(error.to_string()))
+                ConfigError::new("--data-dir", "", ConfigErrorKind::Unreadable(error.to_string()))
             })?,
         };
         Ok(config)
@@ -244,71 +251,77 @@ impl JoinConfig {
 
     /// Parses the text of a server's configuration file. `file` is its name in error messages.
     pub fn parse(file: &str, text: &str) -> Result<Self, ConfigError> {
-        Self::parse_as(file, text, false)
+        Self::parse_for_role(file, text, false)
     }
 
     /// Like [`JoinConfig::load`], for a learner. If the file has no `Join`, the learner joins the
     /// ensemble of the nodes in `Peer`, like a gometa watcher.
     pub fn load_learner(path: &Path, data_dir: Option<&Path>) -> Result<Self, ConfigError> {
-        Self::load_as(path, data_dir, true)
+        Self::load_for_role(path, data_dir, true)
     }
 
-    fn parse_as(file: &str, text: &str, learner: bool) -> Result<Self, ConfigError> {
-        let mut top = Fields::new(file, "", parse(file, text)?, &TOP_FIELDS)?;
-        let endpoints = match top.list("Join")? {
-            None if learner => {
-                let peers = top.list("Peer")?.unwrap_or_default();
+    fn parse_for_role(file: &str, text: &str, is_learner: bool) -> Result<Self, ConfigError> {
+        let mut root = ObjectFields::new(file, "", parse_json(file, text)?, &ROOT_FIELDS)?;
+        let endpoints = match root.take_list("Join")? {
+            None if is_learner => {
+                let peers = root.take_list("Peer")?.unwrap_or_default();
                 if peers.is_empty() {
-                    let what = "a learner joins a running ensemble: name one of its nodes, such as \
+                    let message = "a learner joins a running ensemble: name one of its nodes, such as \
                                 [\"10.0.0.1:5003\"]";
-                    return Err(top.error("Join", Problem::Missing(what)));
+                    return Err(root.error("Join", ConfigErrorKind::Missing(message)));
                 }
                 client_addresses(file, peers)?
             }
             None => Vec::new(),
             Some(list) if list.is_empty() => {
-                let what = "name at least one node of the ensemble, such as [\"10.0.0.1:5003\"]";
-                return Err(top.error("Join", Problem::Missing(what)));
+                let message = "name at least one node of the ensemble, such as [\"10.0.0.1:5003\"]";
+                return Err(root.error("Join", ConfigErrorKind::Missing(message)));
             }
             Some(list) => list
                 .into_iter()
                 .enumerate()
-                .map(|it| endpoint(file, it))
+                .map(|it| parse_join_endpoint(file, it))
                 .collect::<Result<_, _>>()?,
         };
-        let host = top.take("Host").ok_or_else(|| {
-            top.error(
+        let host = root.take("Host").ok_or_else(|| {
+            root.error(
                 "Host",
-                Problem::Missing("a server needs its own ElectionAddr, MessageAddr, RequestAddr"),
+                ConfigErrorKind::Missing(
+                    "a server needs its own ElectionAddr, MessageAddr, RequestAddr",
+                ),
             )
         })?;
-        let (host, listen_ip) = Host::parse(file, host)?;
-        let request_addr = host.request.clone().ok_or_else(|| {
-            let problem = Problem::Missing("it is where this node answers clients");
+        let (host, listen_ip) = NodeEntry::parse_host(file, host)?;
+        let request_addr = host.request_addr.clone().ok_or_else(|| {
+            let problem = ConfigErrorKind::Missing("it is where this node answers clients");
             ConfigError::new(file, "Host.RequestAddr", problem)
         })?;
-        let peers = match top.list("Peer")? {
+        let peers = match root.take_list("Peer")? {
             Some(_) if !endpoints.is_empty() => {
-                let what =
+                let message =
                     "a node either forms an ensemble with its Peers or joins one; remove Peer";
-                return Err(top.error("Peer", Problem::Contradiction(what.to_owned())));
+                return Err(root.error("Peer", ConfigErrorKind::Contradiction(message.to_owned())));
             }
             Some(peers) => peers,
             None if !endpoints.is_empty() => Vec::new(),
             None => {
-                let what = "list the other nodes, or write [] for an ensemble of one";
-                return Err(top.error("Peer", Problem::Missing(what)));
+                let message = "list the other nodes, or write [] for an ensemble of one";
+                return Err(root.error("Peer", ConfigErrorKind::Missing(message)));
             }
         };
-        let (node, membership) = ensemble(file, host, peers)?;
-        let data_dir = match top.text("DataDir")? {
+        let (node, membership) = build_membership(file, host, peers)?;
+        let data_dir = match root.take_string("DataDir")? {
             Some(dir) if dir.trim().is_empty() => {
-                let what = "it is empty; name a directory, or leave the field out";
-                return Err(top.error("DataDir", Problem::Contradiction(what.to_owned())));
+                let message = "it is empty; name a directory, or leave the field out";
+                return Err(
+                    root.error("DataDir", ConfigErrorKind::Contradiction(message.to_owned()))
+                );
             }
             Some(dir) if dir.contains('\0') => {
-                let what = "it contains a NUL character, which no path can have; remove it";
-                return Err(top.error("DataDir", Problem::Contradiction(what.to_owned())));
+                let message = "it contains a NUL character, which no path can have; remove it";
+                return Err(
+                    root.error("DataDir", ConfigErrorKind::Contradiction(message.to_owned()))
+                );
             }
             Some(dir) => PathBuf::from(dir),
             None if endpoints.is_empty() => PathBuf::from(format!("zabkeeper-data/{}", node.get())),
@@ -318,8 +331,8 @@ impl JoinConfig {
         };
         let mut core = Config::new(node);
         core.client_addr.clone_from(&request_addr);
-        core.timeouts = timeouts(file, top.take("Timeouts"))?;
-        let (limits, net, storage) = limits(file, top.take("Limits"))?;
+        core.timeouts = parse_timeouts(file, root.take("Timeouts"))?;
+        let (limits, net, storage) = parse_limits(file, root.take("Limits"))?;
         core.limits = limits;
         let membership = Arc::new(membership);
         let server = ServerConfig {
@@ -340,131 +353,142 @@ impl ClientConfig {
     /// Reads a client's configuration file: `{"Peer": [{"RequestAddr": "host:port"}, ...]}`. A
     /// server's file is accepted, too.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        Self::parse(&path.display().to_string(), &read(path)?)
+        Self::parse(&path.display().to_string(), &read_config(path)?)
     }
 
     /// Parses the text of a client's configuration file. `file` is its name in error messages. A
     /// server's configuration is accepted, too, even if some of its nodes have no client address.
     pub fn parse(file: &str, text: &str) -> Result<Self, ConfigError> {
-        let mut top = Fields::new(file, "", parse(file, text)?, &TOP_FIELDS)?;
-        let host = top.take("Host");
-        let of_server = host.is_some();
-        let peers = top.list("Peer")?.unwrap_or_default();
+        let mut root = ObjectFields::new(file, "", parse_json(file, text)?, &ROOT_FIELDS)?;
+        let host = root.take("Host");
+        let is_server_file = host.is_some();
+        let peers = root.take_list("Peer")?.unwrap_or_default();
         let peers = peers.into_iter().enumerate();
         let peers = peers.map(|(index, json)| (format!("Peer[{index}]"), json));
         let nodes = host.into_iter().map(|json| ("Host".to_owned(), json)).chain(peers);
-        let missing = "a client needs {\"Peer\": [{\"RequestAddr\": \"host:port\"}, ...]}";
-        let (mut endpoints, mut silent) = (Vec::new(), 0);
+        let missing_hint = "a client needs {\"Peer\": [{\"RequestAddr\": \"host:port\"}, ...]}";
+        let (mut endpoints, mut nodes_without_address) = (Vec::new(), 0);
         let mut listed = BTreeSet::new();
-        for (place, json) in nodes {
-            let mut node = Fields::new(file, &place, json, &HOST_FIELDS)?;
-            match address(&mut node, "RequestAddr")? {
+        for (json_path, json) in nodes {
+            let mut node = ObjectFields::new(file, &json_path, json, &HOST_FIELDS)?;
+            match take_address(&mut node, "RequestAddr")? {
                 Some(addr) if !listed.insert(addr.clone()) => {}
                 Some(addr) => endpoints.push(addr),
-                None if of_server => silent += 1,
-                None => return Err(node.error("RequestAddr", Problem::Missing(missing))),
+                None if is_server_file => nodes_without_address += 1,
+                None => {
+                    return Err(node.error("RequestAddr", ConfigErrorKind::Missing(missing_hint)));
+                }
             }
         }
         match endpoints.is_empty() {
-            true => Err(top.error("Peer", Problem::Missing(missing))),
-            false => Ok(Self { endpoints, silent }),
+            true => Err(root.error("Peer", ConfigErrorKind::Missing(missing_hint))),
+            false => Ok(Self { endpoints, silent: nodes_without_address }),
         }
     }
 }
 
-const TOP_FIELDS: [&str; 8] =
+const ROOT_FIELDS: [&str; 8] =
     ["Host", "Peer", "Join", "DataDir", "AdminAddr", "AdminTokenFile", "Timeouts", "Limits"];
 const HOST_FIELDS: [&str; 5] = ["Id", "ElectionAddr", "MessageAddr", "RequestAddr", "ListenIp"];
-const NODE_FIELDS: [&str; 4] = ["Id", "ElectionAddr", "MessageAddr", "RequestAddr"];
+const PEER_FIELDS: [&str; 4] = ["Id", "ElectionAddr", "MessageAddr", "RequestAddr"];
 
 /// A node in the configuration file.
-struct Host {
-    place: String,
+struct NodeEntry {
+    json_path: String,
     id: Option<u64>,
-    election: String,
-    message: String,
-    request: Option<String>,
+    election_addr: String,
+    message_addr: String,
+    request_addr: Option<String>,
 }
 
-impl Host {
-    fn parse(file: &str, json: Json) -> Result<(Self, Option<IpAddr>), ConfigError> {
-        let mut fields = Fields::new(file, "Host", json, &HOST_FIELDS)?;
-        let listen_ip = match fields.text("ListenIp")? {
+impl NodeEntry {
+    fn parse_host(file: &str, json: JsonValue) -> Result<(Self, Option<IpAddr>), ConfigError> {
+        let mut fields = ObjectFields::new(file, "Host", json, &HOST_FIELDS)?;
+        let listen_ip = match fields.take_string("ListenIp")? {
             None => None,
             Some(text) => Some(text.parse().map_err(|_| {
                 let why = "it must be an IP address, such as \"0.0.0.0\"";
-                fields.error("ListenIp", Problem::Address { text, why })
+                fields.error("ListenIp", ConfigErrorKind::Address { text, why })
             })?),
         };
-        Ok((Self::fields("Host", fields)?, listen_ip))
+        Ok((Self::from_fields("Host", fields)?, listen_ip))
     }
 
-    fn peer(file: &str, index: usize, json: Json) -> Result<Self, ConfigError> {
-        let place = format!("Peer[{index}]");
-        let fields = Fields::new(file, &place, json, &NODE_FIELDS)?;
-        Self::fields(&place, fields)
+    fn parse_peer(file: &str, index: usize, json: JsonValue) -> Result<Self, ConfigError> {
+        let json_path = format!("Peer[{index}]");
+        let fields = ObjectFields::new(file, &json_path, json, &PEER_FIELDS)?;
+        Self::from_fields(&json_path, fields)
     }
 
-    fn fields(place: &str, mut fields: Fields<'_>) -> Result<Self, ConfigError> {
-        let election = address(&mut fields, "ElectionAddr")?.ok_or_else(|| {
-            fields.error("ElectionAddr", Problem::Missing("it is the UDP address for elections"))
-        })?;
-        let message = address(&mut fields, "MessageAddr")?.ok_or_else(|| {
+    fn from_fields(json_path: &str, mut fields: ObjectFields<'_>) -> Result<Self, ConfigError> {
+        let election_addr = take_address(&mut fields, "ElectionAddr")?.ok_or_else(|| {
             fields.error(
-                "MessageAddr",
-                Problem::Missing("it is the TCP address for messages between nodes"),
+                "ElectionAddr",
+                ConfigErrorKind::Missing("it is the UDP address for elections"),
             )
         })?;
-        let request = address(&mut fields, "RequestAddr")?;
-        if request.as_ref() == Some(&message) {
-            let what = format!("{message} is the MessageAddr too; every port needs its own number");
-            return Err(fields.error("RequestAddr", Problem::Contradiction(what)));
+        let message_addr = take_address(&mut fields, "MessageAddr")?.ok_or_else(|| {
+            fields.error(
+                "MessageAddr",
+                ConfigErrorKind::Missing("it is the TCP address for messages between nodes"),
+            )
+        })?;
+        let request_addr = take_address(&mut fields, "RequestAddr")?;
+        if request_addr.as_ref() == Some(&message_addr) {
+            let message =
+                format!("{message_addr} is the MessageAddr too; every port needs its own number");
+            return Err(fields.error("RequestAddr", ConfigErrorKind::Contradiction(message)));
         }
         Ok(Self {
-            place: place.to_owned(),
-            id: fields.number("Id", 1..=u64::from(u32::MAX))?,
-            election,
-            message,
-            request,
+            json_path: json_path.to_owned(),
+            id: fields.take_number("Id", 1..=u64::from(u32::MAX))?,
+            election_addr,
+            message_addr,
+            request_addr,
         })
     }
 }
 
 /// Determines the members of the ensemble, and which of them is this node.
-fn ensemble(file: &str, host: Host, peers: Vec<Json>) -> Result<(NodeId, Membership), ConfigError> {
-    let own = host.election.clone();
+fn build_membership(
+    file: &str,
+    host: NodeEntry,
+    peers: Vec<JsonValue>,
+) -> Result<(NodeId, Membership), ConfigError> {
+    let own_election_addr = host.election_addr.clone();
     let mut nodes = vec![host];
     for (index, json) in peers.into_iter().enumerate() {
-        add_node(file, &mut nodes, Host::peer(file, index, json)?)?;
+        add_node(file, &mut nodes, NodeEntry::parse_peer(file, index, json)?)?;
         if nodes.len() > MAX_MEMBERS {
-            let what = format!("an ensemble has at most {MAX_MEMBERS} nodes; list 3 or 5");
-            return Err(ConfigError::new(file, "Peer", Problem::Contradiction(what)));
+            let message = format!("an ensemble has at most {MAX_MEMBERS} nodes; list 3 or 5");
+            return Err(ConfigError::new(file, "Peer", ConfigErrorKind::Contradiction(message)));
         }
     }
-    let with_id = nodes.iter().filter(|node| node.id.is_some()).count();
-    if with_id != 0 && with_id != nodes.len() {
-        let lacking = nodes.iter().find(|node| node.id.is_none());
-        let field = lacking.map_or_else(String::new, |node| format!("{}.Id", node.place));
-        let what = Problem::Missing("give an Id to Host and to every Peer, or to none of them");
-        return Err(ConfigError::new(file, &field, what));
+    let count_with_id = nodes.iter().filter(|node| node.id.is_some()).count();
+    if count_with_id != 0 && count_with_id != nodes.len() {
+        let without_id = nodes.iter().find(|node| node.id.is_none());
+        let field = without_id.map_or_else(String::new, |node| format!("{}.Id", node.json_path));
+        let message =
+            ConfigErrorKind::Missing("give an Id to Host and to every Peer, or to none of them");
+        return Err(ConfigError::new(file, &field, message));
     }
-    nodes.sort_by(|a, b| (a.id, &a.election).cmp(&(b.id, &b.election)));
+    nodes.sort_by(|a, b| (a.id, &a.election_addr).cmp(&(b.id, &b.election_addr)));
     let mut members = BTreeMap::new();
     let mut node = None;
     for (index, host) in nodes.into_iter().enumerate() {
-        let raw = match host.id {
+        let raw_id = match host.id {
             Some(id) => id,
             None => index as u64 + 1,
         };
-        let id = NodeId::new(u32::try_from(raw).unwrap_or(u32::MAX));
-        if host.election == own {
+        let id = NodeId::new(u32::try_from(raw_id).unwrap_or(u32::MAX));
+        if host.election_addr == own_election_addr {
             node = Some(id);
         }
-        let member = Member::initial(host.election, host.message);
+        let member = Member::initial(host.election_addr, host.message_addr);
         if members.insert(id, member).is_some() {
-            let what = format!("another node has the Id {id} too; every node needs its own");
-            let field = format!("{}.Id", host.place);
-            return Err(ConfigError::new(file, &field, Problem::Contradiction(what)));
+            let message = format!("another node has the Id {id} too; every node needs its own");
+            let field = format!("{}.Id", host.json_path);
+            return Err(ConfigError::new(file, &field, ConfigErrorKind::Contradiction(message)));
         }
     }
     // `node` is always set here, because `nodes` contains this node.
@@ -474,41 +498,43 @@ fn ensemble(file: &str, host: Host, peers: Vec<Json>) -> Result<(NodeId, Members
 
 /// Adds a node, unless the list already contains it. Fails if the node conflicts with one in the
 /// list, for example because both have the same id.
-fn add_node(file: &str, nodes: &mut Vec<Host>, peer: Host) -> Result<(), ConfigError> {
-    let clash = |field: &str, what: String| {
-        let field = format!("{}.{field}", peer.place);
-        Err(ConfigError::new(file, &field, Problem::Contradiction(what)))
+fn add_node(file: &str, nodes: &mut Vec<NodeEntry>, peer: NodeEntry) -> Result<(), ConfigError> {
+    let conflict = |field: &str, message: String| {
+        let field = format!("{}.{field}", peer.json_path);
+        Err(ConfigError::new(file, &field, ConfigErrorKind::Contradiction(message)))
     };
     for node in nodes.iter_mut() {
-        let same_election = node.election == peer.election;
-        let same_message = node.message == peer.message;
+        let same_election = node.election_addr == peer.election_addr;
+        let same_message = node.message_addr == peer.message_addr;
         if same_election && same_message {
             if node.id.is_some() && peer.id.is_some() && node.id != peer.id {
-                let what = format!("{} gives the same node another Id", node.place);
-                return clash("Id", what);
+                let message = format!("{} gives the same node another Id", node.json_path);
+                return conflict("Id", message);
             }
-            if let (Some(a), Some(b)) = (&node.request, &peer.request)
+            if let (Some(a), Some(b)) = (&node.request_addr, &peer.request_addr)
                 && a != b
             {
-                let what = format!("{} gives the same node the RequestAddr {a}", node.place);
-                return clash("RequestAddr", what);
+                let message = format!("{} gives the same node the RequestAddr {a}", node.json_path);
+                return conflict("RequestAddr", message);
             }
             node.id = node.id.or(peer.id);
             return Ok(());
         }
         if same_election {
-            let (place, addr) = (&node.place, &node.message);
-            let what = format!("{place} has the same ElectionAddr, but the MessageAddr {addr}");
-            return clash("MessageAddr", what);
+            let (json_path, addr) = (&node.json_path, &node.message_addr);
+            let message =
+                format!("{json_path} has the same ElectionAddr, but the MessageAddr {addr}");
+            return conflict("MessageAddr", message);
         }
         if same_message {
-            let (place, addr) = (&node.place, &node.election);
-            let what = format!("{place} has the same MessageAddr, but the ElectionAddr {addr}");
-            return clash("ElectionAddr", what);
+            let (json_path, addr) = (&node.json_path, &node.election_addr);
+            let message =
+                format!("{json_path} has the same MessageAddr, but the ElectionAddr {addr}");
+            return conflict("ElectionAddr", message);
         }
         if peer.id.is_some() && node.id == peer.id {
-            let what = format!("{} has the same Id; every node needs its own", node.place);
-            return clash("Id", what);
+            let message = format!("{} has the same Id; every node needs its own", node.json_path);
+            return conflict("Id", message);
         }
     }
     nodes.push(peer);

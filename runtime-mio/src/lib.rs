@@ -14,19 +14,23 @@
 // The print macros panic if the output is closed, so avoid them.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
-pub mod admin;
+pub mod admin_client;
 pub mod admin_port;
 pub mod backup;
 pub mod build_info;
+pub mod cluster_status;
 pub mod config;
+mod event_log;
 pub mod exit_code;
 pub mod metrics;
 mod net;
-mod notes;
 pub mod server;
 pub mod storage;
-pub mod survey;
 pub mod text;
+mod v0_1;
 
 #[doc(inline)]
 pub use zabkeeper_client as client;
+
+#[doc(hidden)]
+pub use crate::v0_1::aliases::root::*;

@@ -7,31 +7,34 @@
 //! # let server: zabkeeper_runtime_mio::server::Server = unreachable!();
 //! let metrics = server.handle().metrics();
 //! for (counter, count) in metrics.counters() {
-//!     println!("{} {count}", counter.meaning().name);
+//!     println!("{} {count}", counter.info().name);
 //! }
 //! ```
 
 mod table;
 
-pub use table::{Counter, Gauge, Span};
+pub use table::{Counter, Gauge, Timer};
 
 use histogram::{AtomicHistogram, Config, Histogram};
 use std::array;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use zabkeeper_core::words::Micros;
+use zabkeeper_core::types::Micros;
+
+#[doc(hidden)]
+pub use crate::v0_1::aliases::metrics::*;
 
 /// Histograms of durations have a relative error of at most 1/8, and reach up to 71 minutes.
-const SPANS: Config = match Config::new(3, 32) {
+const HISTOGRAM_CONFIG: Config = match Config::new(3, 32) {
     Ok(config) => config,
     Err(_) => panic!("no such histogram"),
 };
 /// Maximum duration in microseconds. Longer durations are recorded as this maximum.
-const LONGEST: u64 = u32::MAX as u64;
+const MAX_RECORDED_MICROS: u64 = u32::MAX as u64;
 
 /// The description of a counter or measured duration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Meaning {
+pub struct MetricInfo {
     /// The metric's name, in the form `area.thing`.
     pub name: &'static str,
     /// The metric's unit.
@@ -54,28 +57,32 @@ pub enum Unit {
 #[derive(Debug)]
 pub struct Metrics {
     counters: [AtomicU64; Counter::ALL.len()],
-    spans: [Measured; Span::ALL.len()],
+    histograms: [AtomicDurationHistogram; Timer::ALL.len()],
 }
 
 #[derive(Debug)]
-struct Measured {
+struct AtomicDurationHistogram {
     buckets: AtomicHistogram,
-    /// The sum of all durations in microseconds.
-    sum: AtomicU64,
+    sum_micros: AtomicU64,
 }
 
 /// The distribution of a measured duration.
 #[derive(Clone, Debug)]
-pub struct Spans {
+pub struct DurationHistogram {
     buckets: Histogram,
     sum: Duration,
 }
 
 impl Default for Metrics {
     fn default() -> Self {
-        let measured =
-            |_| Measured { buckets: AtomicHistogram::with_config(&SPANS), sum: AtomicU64::new(0) };
-        Self { counters: array::from_fn(|_| AtomicU64::new(0)), spans: array::from_fn(measured) }
+        let new_histogram = |_| AtomicDurationHistogram {
+            buckets: AtomicHistogram::with_config(&HISTOGRAM_CONFIG),
+            sum_micros: AtomicU64::new(0),
+        };
+        Self {
+            counters: array::from_fn(|_| AtomicU64::new(0)),
+            histograms: array::from_fn(new_histogram),
+        }
     }
 }
 
@@ -91,49 +98,52 @@ impl Metrics {
     }
 
     /// The distribution of all durations that were recorded for `span` since the node started.
-    pub fn spans(&self, span: Span) -> Spans {
-        let none = || Spans { buckets: Histogram::with_config(&SPANS), sum: Duration::ZERO };
-        self.spans.get(span as usize).map_or_else(none, |measured| Spans {
-            buckets: measured.buckets.load(),
-            sum: Duration::from_micros(measured.sum.load(Ordering::Relaxed)),
+    pub fn histogram(&self, span: Timer) -> DurationHistogram {
+        let empty = || DurationHistogram {
+            buckets: Histogram::with_config(&HISTOGRAM_CONFIG),
+            sum: Duration::ZERO,
+        };
+        self.histograms.get(span as usize).map_or_else(empty, |histogram| DurationHistogram {
+            buckets: histogram.buckets.load(),
+            sum: Duration::from_micros(histogram.sum_micros.load(Ordering::Relaxed)),
         })
     }
 
     /// Counts log lines that could not be written. Only one thread at a time may call this.
-    pub fn lost_lines(&self, lines: u64) {
+    pub fn record_dropped_log_lines(&self, lines: u64) {
         self.add(Counter::LogDropped, lines);
     }
 
     /// Adds 1 to a counter. No two threads may update the same counter at the same time.
-    pub(crate) fn tally(&self, counter: Counter) {
+    pub(crate) fn increment(&self, counter: Counter) {
         self.add(counter, 1);
     }
 
-    /// Adds `by` to a counter. No two threads may update the same counter at the same time.
-    pub(crate) fn add(&self, counter: Counter, by: u64) {
+    /// Adds `amount` to a counter. No two threads may update the same counter at the same time.
+    pub(crate) fn add(&self, counter: Counter, amount: u64) {
         if let Some(count) = self.counters.get(counter as usize) {
-            raise(count, by);
+            add_single_writer(count, amount);
         }
     }
 
     /// Records a duration for `span`. Only the thread that measures `span` may call this.
-    pub(crate) fn took(&self, span: Span, time: Micros) {
-        let micros = time.get().min(LONGEST);
-        if let Some(measured) = self.spans.get(span as usize) {
+    pub(crate) fn record_duration(&self, span: Timer, duration: Micros) {
+        let micros = duration.get().min(MAX_RECORDED_MICROS);
+        if let Some(histogram) = self.histograms.get(span as usize) {
             // The duration does not exceed the maximum, so there is a bucket for it, and this call
             // cannot fail.
-            let _ = measured.buckets.increment(micros);
-            raise(&measured.sum, micros);
+            let _ = histogram.buckets.increment(micros);
+            add_single_writer(&histogram.sum_micros, micros);
         }
     }
 }
 
-/// Adds `by` to a number. Needs no atomic addition, because there is only one writer.
-fn raise(count: &AtomicU64, by: u64) {
-    count.store(count.load(Ordering::Relaxed).wrapping_add(by), Ordering::Relaxed);
+/// Adds `amount` to a number. Needs no atomic addition, because there is only one writer.
+fn add_single_writer(count: &AtomicU64, amount: u64) {
+    count.store(count.load(Ordering::Relaxed).wrapping_add(amount), Ordering::Relaxed);
 }
 
-impl Spans {
+impl DurationHistogram {
     /// Number of durations recorded.
     pub fn count(&self) -> u64 {
         self.buckets.as_slice().iter().sum()
@@ -150,10 +160,10 @@ impl Spans {
         self.buckets.iter().map(|bucket| (Duration::from_micros(bucket.end()), bucket.count()))
     }
 
-    /// A quantile of the recorded durations. For example, a `share` of 0.99 returns the 99th
+    /// A quantile of the recorded durations. For example, a `fraction` of 0.99 returns the 99th
     /// percentile. `None` if no duration was recorded.
-    pub fn quantile(&self, share: f64) -> Option<Duration> {
-        let bucket = self.buckets.quantile_bucket(share).ok().flatten()?;
+    pub fn quantile(&self, fraction: f64) -> Option<Duration> {
+        let bucket = self.buckets.quantile_bucket(fraction).ok().flatten()?;
         Some(Duration::from_micros(bucket.end()))
     }
 }
@@ -165,13 +175,13 @@ mod tests {
 
     #[test]
     fn every_metric_has_a_unique_name_and_an_explanation() {
-        let counters = Counter::ALL.iter().map(|counter| counter.meaning());
-        let gauges = Gauge::ALL.iter().map(|gauge| gauge.meaning());
-        let spans = Span::ALL.iter().map(|span| span.meaning());
+        let counters = Counter::ALL.iter().map(|counter| counter.info());
+        let gauges = Gauge::ALL.iter().map(|gauge| gauge.info());
+        let spans = Timer::ALL.iter().map(|span| span.info());
         let all: Vec<_> = counters.chain(gauges).chain(spans).collect();
         let names: BTreeSet<_> = all.iter().map(|it| it.name).collect();
         assert_eq!(names.len(), all.len());
-        for Meaning { name, help, .. } in all {
+        for MetricInfo { name, help, .. } in all {
             let part = |part: &str| {
                 !part.is_empty() && part.chars().all(|c| c.is_ascii_lowercase() || c == '_')
             };
@@ -194,7 +204,7 @@ mod tests {
                 reads
             });
             for _ in 0..100_000 {
-                metrics.tally(Counter::NoteElected);
+                metrics.increment(Counter::NoteElected);
             }
             assert!(reader.join().unwrap() > 0);
         });
@@ -206,15 +216,18 @@ mod tests {
     fn durations_are_recorded_with_a_precision_of_an_eighth() {
         let metrics = Metrics::default();
         for millis in 1..=1000 {
-            metrics.took(Span::Turn, Micros::millis(millis));
+            metrics.record_duration(Timer::Turn, Micros::millis(millis));
         }
-        let spans = metrics.spans(Span::Turn);
-        assert_eq!((spans.count(), spans.sum()), (1000, Duration::from_micros(500_500_000)));
-        let median = spans.quantile(0.5).unwrap().as_millis();
+        let histogram = metrics.histogram(Timer::Turn);
+        assert_eq!(
+            (histogram.count(), histogram.sum()),
+            (1000, Duration::from_micros(500_500_000))
+        );
+        let median = histogram.quantile(0.5).unwrap().as_millis();
         assert!((500..=563).contains(&median), "{median}");
-        metrics.took(Span::Turn, Micros::new(u64::MAX));
-        let spans = metrics.spans(Span::Turn);
-        assert_eq!(spans.quantile(1.0), Some(Duration::from_micros(LONGEST)));
-        assert_eq!(spans.buckets().map(|(_, count)| count).sum::<u64>(), 1001);
+        metrics.record_duration(Timer::Turn, Micros::new(u64::MAX));
+        let histogram = metrics.histogram(Timer::Turn);
+        assert_eq!(histogram.quantile(1.0), Some(Duration::from_micros(MAX_RECORDED_MICROS)));
+        assert_eq!(histogram.buckets().map(|(_, count)| count).sum::<u64>(), 1001);
     }
 }

@@ -8,11 +8,14 @@
 use std::fmt;
 use std::io::{self, Read};
 
-const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
-const UTF16_LITTLE_MARK: &[u8] = b"\xff\xfe";
-const UTF16_BIG_MARK: &[u8] = b"\xfe\xff";
+#[doc(hidden)]
+pub use crate::v0_1::aliases::text::*;
+
+const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
+const UTF16_LE_BOM: &[u8] = b"\xff\xfe";
+const UTF16_BE_BOM: &[u8] = b"\xfe\xff";
 /// Number of bytes converted at a time.
-const CHUNK: u64 = 4096;
+const CHUNK_BYTES: u64 = 4096;
 
 /// The reason why bytes are not valid text.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -57,7 +60,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
 /// Decodes UTF-8, and refuses UTF-16. Use this function for files that other programs also read,
 /// because they may not support UTF-16.
 pub fn decode_utf8(bytes: &[u8]) -> Result<String, TextError> {
-    match bytes.starts_with(UTF16_LITTLE_MARK) || bytes.starts_with(UTF16_BIG_MARK) {
+    match bytes.starts_with(UTF16_LE_BOM) || bytes.starts_with(UTF16_BE_BOM) {
         true => Err(TextError::Utf16),
         false => decode(bytes),
     }
@@ -65,7 +68,7 @@ pub fn decode_utf8(bytes: &[u8]) -> Result<String, TextError> {
 
 /// Describes the first misleading character in `text`: one that is invisible, or that looks like
 /// another character.
-fn lookalike(text: &str) -> Option<String> {
+fn describe_confusable(text: &str) -> Option<String> {
     text.chars().find_map(|c| {
         let name = match c {
             '\0' => "a NUL character, as in UTF-16 without a byte order mark",
@@ -86,29 +89,29 @@ fn lookalike(text: &str) -> Option<String> {
 
 /// Returns a hint to append to an error message. The hint describes the first character in `text`
 /// that is invisible, or that looks like another character. Empty if there is no such character.
-pub fn hint(text: &str) -> String {
-    lookalike(text).map(|hint| format!("; {hint}")).unwrap_or_default()
+pub fn confusable_hint(text: &str) -> String {
+    describe_confusable(text).map(|hint| format!("; {hint}")).unwrap_or_default()
 }
 
-/// Like [`hint`], but only checks the character at which the JSON parser has failed.
-pub fn json_hint(text: &str, line: usize, column: usize) -> String {
+/// Like [`confusable_hint`], but only checks the character at which the JSON parser has failed.
+pub fn json_confusable_hint(text: &str, line: usize, column: usize) -> String {
     let line = text.split('\n').nth(line.saturating_sub(1)).unwrap_or_default();
     // The parser's column counts bytes, so it may point into the middle of a character.
-    let at = line.floor_char_boundary(column.saturating_sub(1));
-    let found = line.get(at..).and_then(|rest| rest.chars().next());
-    found.map(|c| hint(c.encode_utf8(&mut [0; 4]))).unwrap_or_default()
+    let offset = line.floor_char_boundary(column.saturating_sub(1));
+    let found = line.get(offset..).and_then(|rest| rest.chars().next());
+    found.map(|c| confusable_hint(c.encode_utf8(&mut [0; 4]))).unwrap_or_default()
 }
 
 /// Converts a text to UTF-8, and removes its byte order mark. Text without such a mark stays
 /// unchanged, even if it is not UTF-8.
 #[derive(Debug)]
 pub struct Utf8Reader<R> {
-    from: R,
+    reader: R,
     encoding: Option<Encoding>,
     /// Bytes that have been read but not yet converted.
-    raw: Vec<u8>,
+    undecoded: Vec<u8>,
     /// Converted text that the caller has not read yet.
-    ready: io::Cursor<Vec<u8>>,
+    decoded: io::Cursor<Vec<u8>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -118,81 +121,81 @@ enum Encoding {
 }
 
 impl<R: Read> Utf8Reader<R> {
-    /// Reads text from `from`. A byte order mark is only recognised at the beginning.
-    pub fn new(from: R) -> Self {
-        Self { from, encoding: None, raw: Vec::new(), ready: io::Cursor::default() }
+    /// Reads text from `reader`. A byte order mark is only recognised at the beginning.
+    pub fn new(reader: R) -> Self {
+        Self { reader, encoding: None, undecoded: Vec::new(), decoded: io::Cursor::default() }
     }
 
     /// Detects the encoding. Reads no more bytes than necessary, so that a line typed into a pipe
     /// is passed on immediately.
-    fn detect(&mut self) -> io::Result<Encoding> {
-        let marks = [
-            (UTF8_MARK, Encoding::Utf8),
-            (UTF16_LITTLE_MARK, Encoding::Utf16(u16::from_le_bytes)),
-            (UTF16_BIG_MARK, Encoding::Utf16(u16::from_be_bytes)),
+    fn detect_encoding(&mut self) -> io::Result<Encoding> {
+        let boms = [
+            (UTF8_BOM, Encoding::Utf8),
+            (UTF16_LE_BOM, Encoding::Utf16(u16::from_le_bytes)),
+            (UTF16_BE_BOM, Encoding::Utf16(u16::from_be_bytes)),
         ];
-        while !marks.iter().any(|(mark, _)| *mark == self.raw) {
-            let is_begin = marks.iter().any(|(mark, _)| mark.starts_with(&self.raw));
-            if !is_begin || (&mut self.from).take(1).read_to_end(&mut self.raw)? == 0 {
-                self.ready = io::Cursor::new(std::mem::take(&mut self.raw));
+        while !boms.iter().any(|(bom, _)| *bom == self.undecoded) {
+            let is_bom_prefix = boms.iter().any(|(bom, _)| bom.starts_with(&self.undecoded));
+            if !is_bom_prefix || (&mut self.reader).take(1).read_to_end(&mut self.undecoded)? == 0 {
+                self.decoded = io::Cursor::new(std::mem::take(&mut self.undecoded));
                 return Ok(Encoding::Utf8);
             }
         }
-        let mark = std::mem::take(&mut self.raw);
-        let found = marks.into_iter().find(|(of, _)| *of == mark);
+        let bom = std::mem::take(&mut self.undecoded);
+        let found = boms.into_iter().find(|(candidate, _)| *candidate == bom);
         Ok(found.map_or(Encoding::Utf8, |(_, encoding)| encoding))
     }
 
-    /// Converts the next part of the text and stores it in `ready`. Leaves `ready` empty at the end
+    /// Converts the next part of the text and stores it in `decoded`. Leaves `decoded` empty at the end
     /// of the text.
-    fn convert(&mut self, unit: fn([u8; 2]) -> u16) -> io::Result<()> {
+    fn convert_utf16_chunk(&mut self, to_code_unit: fn([u8; 2]) -> u16) -> io::Result<()> {
         let mut text = String::new();
         while text.is_empty() {
-            let mut chunk = [0; CHUNK as usize];
-            let count = self.from.read(&mut chunk)?;
-            self.raw.extend_from_slice(&chunk[..count]);
+            let mut chunk = [0; CHUNK_BYTES as usize];
+            let count = self.reader.read(&mut chunk)?;
+            self.undecoded.extend_from_slice(&chunk[..count]);
             let mut units: Vec<u16> =
-                self.raw.as_chunks().0.iter().map(|pair| unit(*pair)).collect();
+                self.undecoded.as_chunks().0.iter().map(|pair| to_code_unit(*pair)).collect();
             // Keep a high surrogate at the end for the next conversion, because its low surrogate
             // may still follow.
             if count > 0 && units.last().is_some_and(|unit| (0xd800..0xdc00).contains(unit)) {
                 units.pop();
             }
-            self.raw.drain(..units.len() * 2);
+            self.undecoded.drain(..units.len() * 2);
             text.extend(
                 char::decode_utf16(units).map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER)),
             );
             if count == 0 {
                 // Each unit of UTF-16 has two bytes, so a single byte at the end is invalid.
-                if !std::mem::take(&mut self.raw).is_empty() {
+                if !std::mem::take(&mut self.undecoded).is_empty() {
                     text.push(char::REPLACEMENT_CHARACTER);
                 }
                 break;
             }
         }
-        self.ready = io::Cursor::new(text.into_bytes());
+        self.decoded = io::Cursor::new(text.into_bytes());
         Ok(())
     }
 }
 
 impl<R: Read> Read for Utf8Reader<R> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let encoding = match self.encoding {
             Some(encoding) => encoding,
             None => {
-                let found = self.detect()?;
+                let found = self.detect_encoding()?;
                 *self.encoding.insert(found)
             }
         };
-        let count = self.ready.read(into)?;
-        if count > 0 || into.is_empty() {
+        let count = self.decoded.read(buffer)?;
+        if count > 0 || buffer.is_empty() {
             return Ok(count);
         }
         match encoding {
-            Encoding::Utf8 => self.from.read(into),
-            Encoding::Utf16(unit) => {
-                self.convert(unit)?;
-                self.ready.read(into)
+            Encoding::Utf8 => self.reader.read(buffer),
+            Encoding::Utf16(to_code_unit) => {
+                self.convert_utf16_chunk(to_code_unit)?;
+                self.decoded.read(buffer)
             }
         }
     }
@@ -202,46 +205,50 @@ impl<R: Read> Read for Utf8Reader<R> {
 mod tests {
     use super::*;
 
-    const TEXT: &str = "Set a 'zwei Wörter' 😀\r\n";
+    const SAMPLE_TEXT: &str = "Set a 'zwei Wörter' 😀\r\n";
 
-    fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
-        format!("\u{feff}{text}").encode_utf16().flat_map(bytes).collect()
+    fn encode_utf16(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        format!("\u{feff}{text}").encode_utf16().flat_map(to_bytes).collect()
     }
 
     /// A reader that returns one byte at a time, like a slow pipe.
-    struct Slow<'a>(&'a [u8]);
+    struct OneByteReader<'a>(&'a [u8]);
 
-    impl Read for Slow<'_> {
-        fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-            let len = into.len().min(1);
-            self.0.read(&mut into[..len])
+    impl Read for OneByteReader<'_> {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            let len = buffer.len().min(1);
+            self.0.read(&mut buffer[..len])
         }
     }
 
     #[test]
     fn a_byte_order_mark_decides_the_encoding() {
-        for text in [TEXT, "", "\n"] {
-            let marked = format!("\u{feff}{text}").into_bytes();
-            let (little, big) = (utf16(text, u16::to_le_bytes), utf16(text, u16::to_be_bytes));
-            for bytes in [text.as_bytes(), &marked, &little, &big] {
+        for text in [SAMPLE_TEXT, "", "\n"] {
+            let with_bom = format!("\u{feff}{text}").into_bytes();
+            let (little, big) =
+                (encode_utf16(text, u16::to_le_bytes), encode_utf16(text, u16::to_be_bytes));
+            for bytes in [text.as_bytes(), &with_bom, &little, &big] {
                 assert_eq!(decode(bytes).unwrap(), text, "{bytes:x?}");
-                let mut slowly = String::new();
-                Utf8Reader::new(Slow(bytes)).read_to_string(&mut slowly).unwrap();
-                assert_eq!(slowly, text, "{bytes:x?}");
+                let mut bytewise = String::new();
+                Utf8Reader::new(OneByteReader(bytes)).read_to_string(&mut bytewise).unwrap();
+                assert_eq!(bytewise, text, "{bytes:x?}");
             }
         }
-        assert_eq!(decode_utf8(&utf16(TEXT, u16::to_le_bytes)), Err(TextError::Utf16));
+        assert_eq!(
+            decode_utf8(&encode_utf16(SAMPLE_TEXT, u16::to_le_bytes)),
+            Err(TextError::Utf16)
+        );
         assert_eq!(decode(b"\xff\xfea\0b").unwrap(), "a\u{fffd}");
     }
 
     #[test]
-    fn a_large_text_keeps_characters_that_two_parts_share() {
+    fn surrogate_pairs_survive_chunk_boundaries() {
         let text = "a😀".repeat(5000);
-        assert_eq!(decode(&utf16(&text, u16::to_le_bytes)).unwrap(), text);
+        assert_eq!(decode(&encode_utf16(&text, u16::to_le_bytes)).unwrap(), text);
     }
 
     #[test]
-    fn other_encodings_are_refused_with_the_line() {
+    fn invalid_encoding_error_names_the_line() {
         for (bytes, line, byte) in
             [(&b"a\nb\nW\xf6rter"[..], 3, 0xf6), (b"\xff", 1, 0xff), (b"\xef\xbb", 1, 0xef)]
         {
@@ -250,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_in_a_pipe_is_given_before_the_next_one_comes() {
+    fn piped_line_is_returned_without_waiting_for_more() {
         let (reader, mut writer) = io::pipe().unwrap();
         io::Write::write_all(&mut writer, b"\n").unwrap();
         let mut byte = [0];
@@ -258,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn characters_that_look_like_others_are_named() {
+    fn confusable_characters_are_named() {
         for (text, name) in [
             ("then\u{a0}set a 1", "\\u{a0}, a no-break space"),
             ("S\0e\0t\0", "\\u{0}, a NUL"),
@@ -267,8 +274,8 @@ mod tests {
             ("−5", "\\u{2212}, a typographic dash"),
             ("a\u{3000}b", "\\u{3000}, a special space"),
         ] {
-            assert!(lookalike(text).is_some_and(|hint| hint.contains(name)), "{text:?}");
+            assert!(describe_confusable(text).is_some_and(|hint| hint.contains(name)), "{text:?}");
         }
-        assert_eq!(lookalike("then set a 'zwei Wörter'\t日本語\n"), None);
+        assert_eq!(describe_confusable("then set a 'zwei Wörter'\t日本語\n"), None);
     }
 }

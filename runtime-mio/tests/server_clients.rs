@@ -3,7 +3,8 @@
 mod server_support;
 
 use server_support::{
-    Ensemble, LONG, Wire, addrs, config, eventually, get_local, membership, request, set, value_of,
+    RawClient, STEP_TIMEOUT, TestEnsemble, addrs_of, encode_request, eventually, local_get_op,
+    membership_of, node_config, set_op, value_of,
 };
 use socket2::SockRef;
 use std::io::{Read, Write};
@@ -12,96 +13,104 @@ use std::time::{Duration, Instant};
 use zabkeeper_core::store::{
     Answer, Command, MIN_SESSION_MILLIS, Op, Path, Query, Secret, SessionCommand,
 };
-use zabkeeper_core::words::{End, Micros, ReadLevel, RefuseReason, Revision};
+use zabkeeper_core::types::{Micros, ReadLevel, RefuseReason, RequestResult, Revision};
 use zabkeeper_runtime_mio::server::{Server, Sockets};
-use zabkeeper_runtime_mio::storage::user_of;
+use zabkeeper_runtime_mio::storage::lock_holder_pid;
 
 #[test]
 fn pipelined_requests_are_answered_in_their_order() {
-    let ensemble = Ensemble::start(3, |_| {});
+    let ensemble = TestEnsemble::start(3, |_| {});
     ensemble.set(1, "warm", b"up");
-    let mut wire = Wire::connect(ensemble.addrs[1].request);
+    let mut conn = RawClient::connect(ensemble.addrs[1].request);
     // Writes take longer than status requests and local reads. The replies must still arrive in the
     // order of the requests.
     let mut bytes = Vec::new();
     for id in 0..300 {
         bytes.extend(match id % 3 {
-            0 => request(id, set("k", format!("{id}").as_bytes())),
-            1 => request(id, get_local("warm")),
-            _ => request(id, Op::Status),
+            0 => encode_request(id, set_op("k", format!("{id}").as_bytes())),
+            1 => encode_request(id, local_get_op("warm")),
+            _ => encode_request(id, Op::Status),
         });
     }
-    wire.stream.write_all(&bytes).unwrap();
+    conn.stream.write_all(&bytes).unwrap();
     for id in 0..300 {
-        let reply = wire.receive();
+        let reply = conn.receive();
         assert_eq!(reply.id, id);
-        let expected = match id % 3 {
-            0 => matches!(reply.end, End::Done { answer: Answer::Written(Ok(_)), .. }),
-            1 => matches!(reply.end, End::Done { .. }),
-            _ => matches!(reply.end, End::Done { answer: Answer::Status(_), .. }),
+        let is_expected = match id % 3 {
+            0 => matches!(reply.result, RequestResult::Done { answer: Answer::Written(Ok(_)), .. }),
+            1 => matches!(reply.result, RequestResult::Done { .. }),
+            _ => matches!(reply.result, RequestResult::Done { answer: Answer::Status(_), .. }),
         };
-        assert!(expected, "{reply:?}");
+        assert!(is_expected, "{reply:?}");
     }
     ensemble.stop();
 }
 
 #[test]
-fn more_requests_than_may_be_under_way_are_all_answered() {
-    let ensemble = Ensemble::start(1, |config| config.net.client_requests = 4);
-    let mut wire = Wire::connect(ensemble.addrs[0].request);
-    let bytes: Vec<u8> = (0..500).flat_map(|id| request(id, set("k", b"v"))).collect();
-    wire.stream.write_all(&bytes).unwrap();
+fn requests_beyond_in_flight_limit_are_all_answered() {
+    let ensemble = TestEnsemble::start(1, |config| config.net.client_requests = 4);
+    let mut conn = RawClient::connect(ensemble.addrs[0].request);
+    let bytes: Vec<u8> = (0..500).flat_map(|id| encode_request(id, set_op("k", b"v"))).collect();
+    conn.stream.write_all(&bytes).unwrap();
     for id in 0..500 {
-        assert_eq!(wire.receive().id, id);
+        assert_eq!(conn.receive().id, id);
     }
     ensemble.stop();
 }
 
 #[test]
 fn a_half_closed_client_still_gets_its_answers() {
-    let ensemble = Ensemble::start(1, |_| {});
-    let mut wire = Wire::connect(ensemble.addrs[0].request);
+    let ensemble = TestEnsemble::start(1, |_| {});
+    let mut conn = RawClient::connect(ensemble.addrs[0].request);
     ensemble.set(0, "k", b"v");
-    wire.send(1, set("other", b"w"));
-    wire.send(2, get_local("k"));
-    wire.stream.shutdown(std::net::Shutdown::Write).unwrap();
-    assert!(matches!(wire.receive().end, End::Done { answer: Answer::Written(_), .. }));
-    assert_eq!(value_of(wire.receive().end), Some(b"v".to_vec()));
+    conn.send(1, set_op("other", b"w"));
+    conn.send(2, local_get_op("k"));
+    conn.stream.shutdown(std::net::Shutdown::Write).unwrap();
+    assert!(matches!(
+        conn.receive().result,
+        RequestResult::Done { answer: Answer::Written(_), .. }
+    ));
+    assert_eq!(value_of(conn.receive().result), Some(b"v".to_vec()));
     let mut rest = Vec::new();
-    assert_eq!(wire.stream.read_to_end(&mut rest).unwrap(), 0);
+    assert_eq!(conn.stream.read_to_end(&mut rest).unwrap(), 0);
     ensemble.stop();
 }
 
 #[test]
-fn a_session_ends_although_connections_of_its_client_still_break() {
-    let ensemble = Ensemble::start(1, |_| {});
+fn closing_connections_does_not_keep_session_alive() {
+    let ensemble = TestEnsemble::start(1, |_| {});
     let handle = ensemble.servers[0].handle();
     let (secret, timeout) = (Secret::new([7; Secret::BYTES]), MIN_SESSION_MILLIS);
     let open = SessionCommand::Open { secret, timeout, keeps: false };
-    let opened = handle.request(Op::Write(Command::Session(open)), LONG);
-    let End::Done { answer: Answer::Session(Ok(session)), .. } = opened else {
+    let opened = handle.request(Op::Write(Command::Session(open)), STEP_TIMEOUT);
+    let RequestResult::Done { answer: Answer::Session(Ok(session)), .. } = opened else {
         panic!("opening a session ended as {opened:?}");
     };
     let read = |query| Op::Read { query, level: ReadLevel::Local(Revision::ZERO) };
     let connect = |id| {
-        let mut wire = Wire::connect(ensemble.addrs[0].request);
-        let alive = wire.ask(id, read(Query::Session(session.attachment)));
-        assert!(matches!(alive, End::Done { answer: Answer::Session(Ok(_)), .. }), "{alive:?}");
-        wire
+        let mut conn = RawClient::connect(ensemble.addrs[0].request);
+        let alive = conn.call(id, read(Query::Session(session.attachment)));
+        assert!(
+            matches!(alive, RequestResult::Done { answer: Answer::Session(Ok(_)), .. }),
+            "{alive:?}"
+        );
+        conn
     };
-    let wires: Vec<Wire> = (0..200).map(connect).collect();
+    let conns: Vec<RawClient> = (0..200).map(connect).collect();
     // The session should last for about two seconds. If closing a connection counted as a
     // keepalive, the session would last until all connections are closed, which takes 20 seconds.
-    let has_ended = (0..).zip(wires).any(|(index, wire)| {
+    let has_ended = (0..).zip(conns).any(|(index, conn)| {
         // Half of the connections are reset, as after a failure. The other connections are closed
         // normally.
         if index % 2 == 0 {
-            SockRef::from(&wire.stream).set_linger(Some(Duration::ZERO)).unwrap();
+            SockRef::from(&conn.stream).set_linger(Some(Duration::ZERO)).unwrap();
         }
-        drop(wire);
+        drop(conn);
         std::thread::sleep(Duration::from_millis(100));
-        match handle.request(read(Query::Sessions { after: None, limit: 1 }), LONG) {
-            End::Done { answer: Answer::Sessions { sessions, .. }, .. } => sessions.is_empty(),
+        match handle.request(read(Query::Sessions { after: None, limit: 1 }), STEP_TIMEOUT) {
+            RequestResult::Done { answer: Answer::Sessions { sessions, .. }, .. } => {
+                sessions.is_empty()
+            }
             other => panic!("listing the sessions ended as {other:?}"),
         }
     });
@@ -110,23 +119,26 @@ fn a_session_ends_although_connections_of_its_client_still_break() {
 }
 
 #[test]
-fn a_burst_of_clients_without_a_slot_gets_the_status() {
+fn burst_of_clients_over_limit_still_gets_status() {
     let (dir, sockets) = (tempfile::tempdir().unwrap(), Sockets::loopback().unwrap());
-    let own = addrs(&sockets);
-    let mut config = config(&dir, 1, &membership(&[own]), &sockets);
+    let node_addrs = addrs_of(&sockets);
+    let mut config = node_config(&dir, 1, &membership_of(&[node_addrs]), &sockets);
     config.net.clients = 1;
     // The clients connect before the node starts, so the node accepts all their connections in one
     // iteration of its event loop.
     let connect = |id| {
-        let mut wire = Wire::connect(own.request);
-        wire.send(id, Op::Status);
-        wire
+        let mut conn = RawClient::connect(node_addrs.request);
+        conn.send(id, Op::Status);
+        conn
     };
-    let mut wires: Vec<Wire> = (0..60).map(connect).collect();
+    let mut conns: Vec<RawClient> = (0..60).map(connect).collect();
     let server = Server::start_with_sockets(config, sockets).unwrap();
-    for wire in &mut wires {
-        let end = wire.receive().end;
-        assert!(matches!(end, End::Done { answer: Answer::Status(_), .. }), "{end:?}");
+    for conn in &mut conns {
+        let result = conn.receive().result;
+        assert!(
+            matches!(result, RequestResult::Done { answer: Answer::Status(_), .. }),
+            "{result:?}"
+        );
     }
     server.stop();
     assert_eq!(server.wait().exit_code(), 0);
@@ -134,83 +146,95 @@ fn a_burst_of_clients_without_a_slot_gets_the_status() {
 
 #[test]
 fn a_client_that_never_reads_is_dropped_and_delays_no_other() {
-    let ensemble = Ensemble::start(1, |config| config.net.client_stall = Micros::millis(200));
+    let ensemble = TestEnsemble::start(1, |config| config.net.client_stall = Micros::millis(200));
     ensemble.set(0, "big", &vec![7; 512 << 10]);
-    let mut stuck = Wire::connect(ensemble.addrs[0].request);
-    let asked: Vec<u8> = (0..500).flat_map(|id| request(id, get_local("big"))).collect();
-    stuck.stream.write_all(&asked).unwrap();
-    let mut other = Wire::connect(ensemble.addrs[0].request);
+    let mut stuck = RawClient::connect(ensemble.addrs[0].request);
+    let requests: Vec<u8> =
+        (0..500).flat_map(|id| encode_request(id, local_get_op("big"))).collect();
+    stuck.stream.write_all(&requests).unwrap();
+    let mut other = RawClient::connect(ensemble.addrs[0].request);
     let mut id = 0;
     eventually("the stuck client is dropped", || {
         id += 1;
         assert!(matches!(
-            other.ask(id, set("k", b"v")),
-            End::Done { answer: Answer::Written(_), .. }
+            other.call(id, set_op("k", b"v")),
+            RequestResult::Done { answer: Answer::Written(_), .. }
         ));
-        ensemble.count(0, "client.stuck") == 1
+        ensemble.counter_value(0, "client.stuck") == 1
     });
     ensemble.stop();
 }
 
 #[test]
 fn answers_larger_than_the_buffer_arrive_completely() {
-    let ensemble = Ensemble::start(1, |config| config.net.client_buffer = 1 << 16);
+    let ensemble = TestEnsemble::start(1, |config| config.net.client_buffer = 1 << 16);
     ensemble.set(0, "big", &vec![7; 1 << 20]);
-    let mut wire = Wire::connect(ensemble.addrs[0].request);
+    let mut conn = RawClient::connect(ensemble.addrs[0].request);
     // The node reads all these requests in one iteration of its event loop.
-    let asked: Vec<u8> = (0..100).flat_map(|id| request(id, get_local("big"))).collect();
-    wire.stream.write_all(&asked).unwrap();
+    let requests: Vec<u8> =
+        (0..100).flat_map(|id| encode_request(id, local_get_op("big"))).collect();
+    conn.stream.write_all(&requests).unwrap();
     for id in 0..100 {
-        let reply = wire.receive();
+        let reply = conn.receive();
         assert_eq!(reply.id, id);
-        assert_eq!(value_of(reply.end).unwrap().len(), 1 << 20);
+        assert_eq!(value_of(reply.result).unwrap().len(), 1 << 20);
     }
     ensemble.stop();
 }
 
 #[test]
-fn pages_are_made_as_clients_read_them_and_not_as_they_ask() {
-    let ensemble = Ensemble::start(1, |_| {});
-    let mut wire = Wire::connect(ensemble.addrs[0].request);
-    let fill = |id: u64| request(id, set(&format!("dir/{id:04}"), &[7; 1000]));
-    wire.stream.write_all(&(0..1000).flat_map(fill).collect::<Vec<u8>>()).unwrap();
-    (0..1000).for_each(|id| assert_eq!(wire.receive().id, id));
+fn list_pages_are_built_only_as_clients_read_replies() {
+    let ensemble = TestEnsemble::start(1, |_| {});
+    let mut conn = RawClient::connect(ensemble.addrs[0].request);
+    let set_request = |id: u64| encode_request(id, set_op(&format!("dir/{id:04}"), &[7; 1000]));
+    conn.stream.write_all(&(0..1000).flat_map(set_request).collect::<Vec<u8>>()).unwrap();
+    (0..1000).for_each(|id| assert_eq!(conn.receive().id, id));
 
     // Twenty clients request listings of 5 GB in total. Nineteen of them do not read the replies.
     let path = Path::parse("dir").unwrap();
     let list = Query::List { path, recursive: false, after: None, limit: 10_000, values: true };
     let list = Op::Read { query: list, level: ReadLevel::Local(Revision::ZERO) };
     let before = resident_bytes();
-    let mut greedy: Vec<Wire> = (0..20)
+    let mut non_readers: Vec<RawClient> = (0..20)
         .map(|_| {
-            let mut wire = Wire::connect(ensemble.addrs[0].request);
-            let ask =
-                |id: u64| [request(2 * id, list.clone()), request(2 * id + 1, get_local("k"))];
-            wire.stream.write_all(&(0..250).flat_map(ask).flatten().collect::<Vec<u8>>()).unwrap();
-            wire
+            let mut conn = RawClient::connect(ensemble.addrs[0].request);
+            let request_pair = |id: u64| {
+                [
+                    encode_request(2 * id, list.clone()),
+                    encode_request(2 * id + 1, local_get_op("k")),
+                ]
+            };
+            conn.stream
+                .write_all(&(0..250).flat_map(request_pair).flatten().collect::<Vec<u8>>())
+                .unwrap();
+            conn
         })
         .collect();
-    let begin = Instant::now();
+    let started_at = Instant::now();
     for id in 1000..1020 {
         assert!(matches!(
-            wire.ask(id, set("k", b"v")),
-            End::Done { answer: Answer::Written(_), .. }
+            conn.call(id, set_op("k", b"v")),
+            RequestResult::Done { answer: Answer::Written(_), .. }
         ));
     }
-    assert!(begin.elapsed() < Duration::from_secs(10), "others waited {:?}", begin.elapsed());
-    let reader = greedy.last_mut().unwrap();
+    assert!(
+        started_at.elapsed() < Duration::from_secs(10),
+        "others waited {:?}",
+        started_at.elapsed()
+    );
+    let reader = non_readers.last_mut().unwrap();
     for id in 0..20 {
         let page = reader.receive();
         assert_eq!(page.id, 2 * id);
-        let End::Done { answer: Answer::List(Some(page)), .. } = page.end else {
-            panic!("{:?} is no page", page.end);
+        let RequestResult::Done { answer: Answer::List(Some(page)), .. } = page.result else {
+            panic!("{:?} is no page", page.result);
         };
         assert_eq!(page.nodes.len(), 949, "as many as a page holds");
         assert_eq!(reader.receive().id, 2 * id + 1);
     }
-    let grown = resident_bytes().saturating_sub(before);
-    assert!(grown < 400 << 20, "{grown} bytes for pages that nobody reads");
-    drop(greedy);
+    let growth = resident_bytes().saturating_sub(before);
+    assert!(growth < 400 << 20, "{growth} bytes for pages that nobody reads");
+    drop(non_readers);
     ensemble.stop();
 }
 
@@ -223,39 +247,40 @@ fn resident_bytes() -> u64 {
 
 #[test]
 fn a_flood_on_one_connection_does_not_starve_another() {
-    let ensemble = Ensemble::start(1, |_| {});
+    let ensemble = TestEnsemble::start(1, |_| {});
     ensemble.set(0, "k", b"v");
     let addr = ensemble.addrs[0].request;
-    let (stop, answered) = (AtomicBool::new(false), AtomicU64::new(0));
+    let (stop, reply_bytes) = (AtomicBool::new(false), AtomicU64::new(0));
     std::thread::scope(|scope| {
         for _ in 0..2 {
-            let mut flood = Wire::connect(addr);
+            let mut flood = RawClient::connect(addr);
             let mut reader = flood.stream.try_clone().unwrap();
-            let (stop, answered) = (&stop, &answered);
+            let (stop, reply_bytes) = (&stop, &reply_bytes);
             scope.spawn(move || {
-                let chunk: Vec<u8> = (0..500).flat_map(|id| request(id, get_local("k"))).collect();
+                let chunk: Vec<u8> =
+                    (0..500).flat_map(|id| encode_request(id, local_get_op("k"))).collect();
                 while !stop.load(Ordering::Relaxed) {
                     flood.stream.write_all(&chunk).unwrap();
                 }
                 flood.stream.shutdown(std::net::Shutdown::Write).unwrap();
             });
             scope.spawn(move || {
-                let mut room = vec![0; 256 << 10];
+                let mut buffer = vec![0; 256 << 10];
                 loop {
-                    match reader.read(&mut room).unwrap() {
+                    match reader.read(&mut buffer).unwrap() {
                         0 => return,
-                        count => answered.fetch_add(count as u64, Ordering::Relaxed),
+                        count => reply_bytes.fetch_add(count as u64, Ordering::Relaxed),
                     };
                 }
             });
         }
-        eventually("the flood runs", || answered.load(Ordering::Relaxed) > 1 << 20);
-        let mut modest = Wire::connect(addr);
+        eventually("the flood runs", || reply_bytes.load(Ordering::Relaxed) > 1 << 20);
+        let mut light_client = RawClient::connect(addr);
         let mut slowest = Duration::ZERO;
         for id in 0..100 {
-            let begun = Instant::now();
-            assert!(matches!(modest.ask(id, get_local("k")), End::Done { .. }));
-            slowest = slowest.max(begun.elapsed());
+            let started_at = Instant::now();
+            assert!(matches!(light_client.call(id, local_get_op("k")), RequestResult::Done { .. }));
+            slowest = slowest.max(started_at.elapsed());
         }
         stop.store(true, Ordering::Relaxed);
         assert!(slowest < Duration::from_secs(1), "a request waited {slowest:?}");
@@ -264,22 +289,22 @@ fn a_flood_on_one_connection_does_not_starve_another() {
 }
 
 #[test]
-fn a_value_over_the_limit_is_refused_without_harm() {
-    let ensemble = Ensemble::start(1, |config| config.core.limits.command_bytes = 1 << 10);
-    let mut wire = Wire::connect(ensemble.addrs[0].request);
-    let refused = wire.ask(1, set("k", &[1; 2 << 10]));
-    assert_eq!(refused, End::Refused(RefuseReason::TooLarge));
+fn oversized_value_is_refused_and_connection_stays_usable() {
+    let ensemble = TestEnsemble::start(1, |config| config.core.limits.command_bytes = 1 << 10);
+    let mut conn = RawClient::connect(ensemble.addrs[0].request);
+    let refused = conn.call(1, set_op("k", &[1; 2 << 10]));
+    assert_eq!(refused, RequestResult::Refused(RefuseReason::TooLarge));
     assert!(matches!(
-        wire.ask(2, set("k", b"small")),
-        End::Done { answer: Answer::Written(_), .. }
+        conn.call(2, set_op("k", b"small")),
+        RequestResult::Done { answer: Answer::Written(_), .. }
     ));
     ensemble.stop();
 }
 
 #[test]
-fn listings_without_a_leader_are_refused_together() {
-    let hold = Micros::millis(500);
-    let mut ensemble = Ensemble::start(3, |config| config.core.timeouts.hold = hold);
+fn pipelined_listings_without_leader_time_out_concurrently() {
+    let leader_wait = Micros::millis(500);
+    let mut ensemble = TestEnsemble::start(3, |config| config.core.timeouts.hold = leader_wait);
     ensemble.set(0, "dir/k", b"v");
     for other in ensemble.servers.drain(1..) {
         other.stop();
@@ -288,43 +313,43 @@ fn listings_without_a_leader_are_refused_together() {
     let path = Path::parse("dir").unwrap();
     let list = Query::List { path, recursive: false, after: None, limit: 10, values: false };
     let list = Op::Read { query: list, level: ReadLevel::Linearizable };
-    let mut wire = Wire::connect(ensemble.addrs[0].request);
-    let mut bytes: Vec<u8> = (0..30).flat_map(|id| request(id, list.clone())).collect();
-    bytes.extend(request(30, set("k", b"w")));
-    let begin = Instant::now();
-    wire.stream.write_all(&bytes).unwrap();
+    let mut conn = RawClient::connect(ensemble.addrs[0].request);
+    let mut bytes: Vec<u8> = (0..30).flat_map(|id| encode_request(id, list.clone())).collect();
+    bytes.extend(encode_request(30, set_op("k", b"w")));
+    let started_at = Instant::now();
+    conn.stream.write_all(&bytes).unwrap();
     for id in 0..30 {
-        let reply = wire.receive();
-        assert_eq!((reply.id, reply.end), (id, End::Refused(RefuseReason::NoLeader)));
+        let reply = conn.receive();
+        assert_eq!((reply.id, reply.result), (id, RequestResult::Refused(RefuseReason::NoLeader)));
     }
-    assert_eq!(wire.receive().id, 30);
+    assert_eq!(conn.receive().id, 30);
     // Without a leader, the node refuses a listing after 500 ms. If the 30 listings waited one
     // after another, the test would take 15 seconds.
-    let took = begin.elapsed();
-    assert!(took < Duration::from_secs(8), "{took:?}");
+    let elapsed = started_at.elapsed();
+    assert!(elapsed < Duration::from_secs(8), "{elapsed:?}");
     ensemble.stop();
 }
 
 #[test]
 fn a_stopping_node_refuses_requests() {
-    let mut ensemble = Ensemble::start(1, |_| {});
+    let mut ensemble = TestEnsemble::start(1, |_| {});
     ensemble.set(0, "k", b"v");
     let server = ensemble.servers.remove(0);
     let handle = server.handle();
     server.stop();
     assert_eq!(server.wait().exit_code(), 0);
-    let result = handle.request(set("k", b"w"), LONG);
-    assert_eq!(result, End::Refused(RefuseReason::Stopping));
+    let result = handle.request(set_op("k", b"w"), STEP_TIMEOUT);
+    assert_eq!(result, RequestResult::Refused(RefuseReason::Stopping));
     assert!(handle.status().is_err());
-    assert_eq!(handle.exited().map(|reason| reason.exit_code()), Some(0));
+    assert_eq!(handle.exit_reason().map(|reason| reason.exit_code()), Some(0));
 }
 
 #[test]
 fn a_stopping_node_closes_its_connections_before_a_slow_disk_has_stopped() {
-    let mut ensemble = Ensemble::start(1, |_| {});
+    let mut ensemble = TestEnsemble::start(1, |_| {});
     ensemble.set(0, "k", b"v");
-    let mut wire = Wire::connect(ensemble.addrs[0].request);
-    assert_eq!(value_of(wire.ask(1, get_local("k"))), Some(b"v".to_vec()));
+    let mut conn = RawClient::connect(ensemble.addrs[0].request);
+    assert_eq!(value_of(conn.call(1, local_get_op("k"))), Some(b"v".to_vec()));
     // When a node stops, it refills its file of reserved disk space. Replace this file with a pipe,
     // so that the node cannot finish stopping before the test opens the pipe.
     let dir = ensemble.dir.path().join("1");
@@ -333,11 +358,15 @@ fn a_stopping_node_closes_its_connections_before_a_slow_disk_has_stopped() {
     std::fs::rename(&pipe, &reserve).unwrap();
     let server = ensemble.servers.remove(0);
     server.stop();
-    let closed = wire.stream.read(&mut [0]);
-    let (exited, user) = (server.handle().exited(), user_of(&dir));
+    let closed = conn.stream.read(&mut [0]);
+    let (exited, lock_owner) = (server.handle().exit_reason(), lock_holder_pid(&dir));
     let other_end = std::fs::File::options().read(true).write(true).open(&reserve).unwrap();
     assert_eq!(server.wait().exit_code(), 0);
     drop(other_end);
     assert_eq!(closed.unwrap(), 0, "the connection is closed");
-    assert_eq!((exited, user), (None, Some(std::process::id())), "the directory is still in use");
+    assert_eq!(
+        (exited, lock_owner),
+        (None, Some(std::process::id())),
+        "the directory is still in use"
+    );
 }

@@ -5,7 +5,7 @@
 mod embedded;
 
 #[test]
-fn an_ensemble_inside_one_program_serves_and_stops() {
+fn embedded_example_reads_back_its_write() {
     let dir = tempfile::tempdir().unwrap();
     assert_eq!(embedded::run(dir.path()).unwrap(), "hello, ensemble");
 }

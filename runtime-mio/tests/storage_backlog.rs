@@ -5,28 +5,28 @@ mod storage_common;
 use std::sync::Mutex;
 use std::sync::mpsc::{channel, sync_channel};
 use storage_common::*;
-use zabkeeper_core::words::{Epoch, Txid};
+use zabkeeper_core::types::{Epoch, Txid};
 use zabkeeper_core::zab::Position;
 use zabkeeper_runtime_mio::storage::{StorageCommand, StorageThread};
 
 #[test]
 fn the_end_of_a_checkpoint_backlog_is_notified() {
-    let dir = Scratch::new("backlog");
+    let dir = ScratchDir::new("backlog");
     // The threads stop in each notification until the test has examined the backlog.
-    let ((tell, told), (resume, resumed)) = (sync_channel(0), channel::<()>());
+    let ((notifier, notifications), (resume, resumed)) = (sync_channel(0), channel::<()>());
     let resumed = Mutex::new(resumed);
-    let notify = move || _ = (tell.send(()), resumed.lock().unwrap().recv());
+    let notify = move || _ = (notifier.send(()), resumed.lock().unwrap().recv());
     let handle = StorageThread::spawn(open_node(&dir).store, notify).unwrap();
     let at = Position { txid: Txid::new(Epoch::new(1), 1).unwrap(), ..Position::ZERO };
-    let changes = checkpoint(at, 1, &[("a", Some(vec![1; 1 << 20]))]).changes;
+    let changes = make_checkpoint(at, 1, &[("a", Some(vec![1; 1 << 20]))]).changes;
     handle.submit(vec![StorageCommand::CheckpointPart { at: at.txid, changes }]);
     let mut backlogs = Vec::new();
     while backlogs.last() != Some(&false) {
-        told.recv_timeout(std::time::Duration::from_secs(60)).expect("a notification");
+        notifications.recv_timeout(std::time::Duration::from_secs(60)).expect("a notification");
         backlogs.push(handle.has_checkpoint_backlog());
         resume.send(()).unwrap();
     }
     assert!(backlogs[0], "the first flush is reported before the part is finished");
-    drop((told, resume));
+    drop((notifications, resume));
     handle.stop();
 }

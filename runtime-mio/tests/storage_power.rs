@@ -14,83 +14,90 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 use std::{fs, thread};
 use storage_common::*;
-use zabkeeper_core::words::{Digest, Epoch, Txid, WallTime, WriteId};
-use zabkeeper_core::zab::{Base, Body, Change, Checkpoint, Entry, Keep, Position, Record};
+use zabkeeper_core::types::{Digest, Epoch, Txid, WallTime, WriteId};
+use zabkeeper_core::zab::{
+    Checkpoint, Entry, EntryBody, ItemChange, LogBase, Position, Record, Retention,
+};
 use zabkeeper_runtime_mio::storage::{
-    Completion, JournalOptions, Options, StorageCommand, StorageHandle, StorageThread, open,
+    JournalOptions, Options, StorageCommand, StorageCompletion, StorageHandle, StorageThread, open,
 };
 
-const CUTS: u64 = 45;
+const POWER_CUT_COUNT: u64 = 45;
 /// The number of power cuts before the writer begins to write large checkpoints.
-const LIGHT_CUTS: u64 = 41;
+const CUTS_BEFORE_LARGE_CHECKPOINTS: u64 = 41;
 /// The number of different keys. Successive entries write to these keys in turn.
-const KEYS: u64 = 300;
-/// Every `HEAVY`-th checkpoint is large: it also changes many large values, the ballast elements.
-const HEAVY: u64 = 4;
+const KEY_COUNT: u64 = 300;
+/// Every `LARGE_CHECKPOINT_PERIOD`-th checkpoint is large: it also changes many large values, the ballast elements.
+const LARGE_CHECKPOINT_PERIOD: u64 = 4;
 /// The number of ballast elements. They make a checkpoint so large that a power cut can interrupt
 /// it. Even then, a restart must find either all or none of its changes.
-const BALLAST: u64 = 170;
+const BALLAST_COUNT: u64 = 170;
 const BALLAST_BYTES: usize = 60_000;
 /// The number of changes in each `StorageCommand::CheckpointPart`.
-const PART: usize = 16;
+const CHANGES_PER_PART: usize = 16;
 /// Small segments make the journal start, delete and reuse segments often.
-const OPTIONS: Options =
+const STORAGE_OPTIONS: Options =
     Options { journal: JournalOptions { segment_bytes: 64 << 10 }, free_bytes: 0 };
 
 /// State that the writer and the test share. `entries` and `checkpoint` are the txid counters of
 /// the last durable entry and of the last durable checkpoint.
 #[derive(Default)]
-struct Acknowledged {
-    entries: AtomicU64,
-    checkpoint: AtomicU64,
-    failed: AtomicBool,
-    heavy: AtomicBool,
-    stop: AtomicBool,
+struct WriterProgress {
+    last_entry: AtomicU64,
+    last_checkpoint: AtomicU64,
+    has_failed: AtomicBool,
+    large_checkpoints: AtomicBool,
+    should_stop: AtomicBool,
 }
 
 #[test]
 #[ignore = "needs loop devices"]
-fn after_real_power_cuts_everything_acknowledged_is_there() {
-    let scratch = Scratch::new("power");
+fn acknowledged_writes_survive_real_power_cuts() {
+    let scratch = ScratchDir::new("power");
     let (outer, inner_image) =
-        nested(&scratch).expect("power cuts need root, loop devices and ext4 tools");
-    let inner = Mounted::image("power-inner", &inner_image).unwrap();
+        create_nested_image(&scratch).expect("power cuts need root, loop devices and ext4 tools");
+    let inner = TestMount::image("power-inner", &inner_image).unwrap();
     let dir = inner.dir.join("node");
-    let acknowledged = Acknowledged::default();
+    let progress = WriterProgress::default();
     let last = thread::scope(|scope| {
-        scope.spawn(|| write(&dir, &acknowledged));
+        scope.spawn(|| run_writer(&dir, &progress));
         // When this guard is dropped, it stops the writer, even if a check has failed.
-        let _stop = Stop(&acknowledged.stop);
-        (0..CUTS).map(|n| cut(n, &outer, &inner_image, &scratch, &acknowledged)).last()
+        let _stop = StopOnDrop(&progress.should_stop);
+        (0..POWER_CUT_COUNT)
+            .map(|n| simulate_power_cut(n, &outer, &inner_image, &scratch, &progress))
+            .last()
     });
-    assert!(!acknowledged.failed.load(Ordering::SeqCst));
+    assert!(!progress.has_failed.load(Ordering::SeqCst));
     let last = last.unwrap();
-    eprintln!("{CUTS} power cuts, the last one with {last:?}");
-    assert!(last.entries > 1000 && last.checkpoint > 1000 && last.ballast > 0, "{last:?}");
+    eprintln!("{POWER_CUT_COUNT} power cuts, the last one with {last:?}");
+    assert!(
+        last.last_entry > 1000 && last.last_checkpoint > 1000 && last.last_ballast > 0,
+        "{last:?}"
+    );
 }
 
 /// The content of a copied image. Each number is the counter of a txid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Found {
-    entries: u64,
-    checkpoint: u64,
+struct RecoveredCounters {
+    last_entry: u64,
+    last_checkpoint: u64,
     /// The newest checkpoint that changed the ballast elements.
-    ballast: u64,
+    last_ballast: u64,
 }
 
-struct Stop<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Stop<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::SeqCst);
     }
 }
 
 /// Creates a file system that contains the image of another file system.
-fn nested(scratch: &Path) -> Result<(Mounted, PathBuf), String> {
+fn create_nested_image(scratch: &Path) -> Result<(TestMount, PathBuf), String> {
     let outer_image = scratch.join("outer.img");
     make_image(&outer_image, 280 << 20)?;
-    let outer = Mounted::image("power-outer", &outer_image)?;
+    let outer = TestMount::image("power-outer", &outer_image)?;
     let inner_image = outer.dir.join("inner.img");
     make_image(&inner_image, 200 << 20)?;
     Ok((outer, inner_image))
@@ -99,87 +106,87 @@ fn nested(scratch: &Path) -> Result<(Mounted, PathBuf), String> {
 fn make_image(path: &Path, size: u64) -> Result<(), String> {
     let file = fs::File::create(path).map_err(|error| error.to_string())?;
     file.set_len(size).map_err(|error| error.to_string())?;
-    run("mkfs.ext4", &["-q", "-F", "-E", "lazy_itable_init=0", &text(path)])
+    run_program("mkfs.ext4", &["-q", "-F", "-E", "lazy_itable_init=0", &path_string(path)])
 }
 
 /// Simulates a power cut: copies the image, and checks that the copy contains everything that was
 /// acknowledged before.
-fn cut(
+fn simulate_power_cut(
     n: u64,
-    outer: &Mounted,
+    outer: &TestMount,
     image: &Path,
     scratch: &Path,
-    acknowledged: &Acknowledged,
-) -> Found {
-    acknowledged.heavy.store(n >= LIGHT_CUTS, Ordering::SeqCst);
+    progress: &WriterProgress,
+) -> RecoveredCounters {
+    progress.large_checkpoints.store(n >= CUTS_BEFORE_LARGE_CHECKPOINTS, Ordering::SeqCst);
     // Vary the time for which the writer continues before each power cut.
     thread::sleep(Duration::from_millis(20 + 17 * (n % 7)));
     let copy = scratch.join(format!("cut-{n}.img"));
-    let entries = acknowledged.entries.load(Ordering::SeqCst);
-    let checkpoint = acknowledged.checkpoint.load(Ordering::SeqCst);
-    run("fsfreeze", &["--freeze", &text(&outer.dir)]).unwrap();
-    let copied = run("cp", &["--sparse=always", &text(image), &text(&copy)]);
-    run("fsfreeze", &["--unfreeze", &text(&outer.dir)]).unwrap();
+    let last_entry = progress.last_entry.load(Ordering::SeqCst);
+    let last_checkpoint = progress.last_checkpoint.load(Ordering::SeqCst);
+    run_program("fsfreeze", &["--freeze", &path_string(&outer.dir)]).unwrap();
+    let copied = run_program("cp", &["--sparse=always", &path_string(image), &path_string(&copy)]);
+    run_program("fsfreeze", &["--unfreeze", &path_string(&outer.dir)]).unwrap();
     copied.unwrap();
-    let found = check(&copy, entries, checkpoint);
+    let recovered = check_image(&copy, last_entry, last_checkpoint);
     fs::remove_file(copy).unwrap();
-    found
+    recovered
 }
 
 /// Writes entries and checkpoints, and prunes the log, until the test ends.
-fn write(dir: &Path, acknowledged: &Acknowledged) {
-    let opened = open(dir, &OPTIONS, &bootstrap(1, 3, 11)).unwrap();
-    let (tell, told) = channel();
-    let handle = StorageThread::spawn(opened.store, move || _ = tell.send(())).unwrap();
+fn run_writer(dir: &Path, progress: &WriterProgress) {
+    let opened = open(dir, &STORAGE_OPTIONS, &bootstrap(1, 3, 11)).unwrap();
+    let (notifier, notifications) = channel();
+    let handle = StorageThread::spawn(opened.store, move || _ = notifier.send(())).unwrap();
     // Keep about 1 MiB of old entries for followers. Segments that contain only older entries are
     // deleted or reused.
-    let keep = Keep { after: None, most: 0, bytes: 1 << 20 };
-    handle.submit(vec![StorageCommand::KeepLog(keep)]);
-    let mut writer = Writer {
+    let retention = Retention { after: None, most: 0, bytes: 1 << 20 };
+    handle.submit(vec![StorageCommand::KeepLog(retention)]);
+    let mut writer = LoadWriter {
         handle,
-        told,
+        notifications,
         next_id: 0,
         last: Position::ZERO,
-        ids: BTreeMap::new(),
-        checkpointing: None,
-        checkpoints: 0,
+        pending_writes: BTreeMap::new(),
+        pending_checkpoint: None,
+        checkpoint_count: 0,
         positions: BTreeMap::new(),
     };
-    while !acknowledged.stop.load(Ordering::SeqCst) {
-        writer.round(acknowledged);
+    while !progress.should_stop.load(Ordering::SeqCst) {
+        writer.write_round(progress);
     }
-    assert!(!writer.handle.stop().iter().any(|c| matches!(c, Completion::Failed(_))));
+    assert!(!writer.handle.stop().iter().any(|c| matches!(c, StorageCompletion::Failed(_))));
 }
 
-struct Writer {
+struct LoadWriter {
     handle: StorageHandle,
-    told: Receiver<()>,
+    notifications: Receiver<()>,
     next_id: u64,
     last: Position,
     /// Maps the id of each unfinished journal write to the txid counter of its entry.
-    ids: BTreeMap<u64, u64>,
-    checkpointing: Option<Position>,
-    checkpoints: u64,
+    pending_writes: BTreeMap<u64, u64>,
+    pending_checkpoint: Option<Position>,
+    checkpoint_count: u64,
     /// Maps the txid counter of each entry after the newest checkpoint to the entry's position.
     positions: BTreeMap<u64, Position>,
 }
 
-impl Writer {
-    fn round(&mut self, acknowledged: &Acknowledged) {
+impl LoadWriter {
+    fn write_round(&mut self, progress: &WriterProgress) {
         for _ in 0..8 {
             let counter = self.last.txid.counter() + 1;
             let txid = Txid::new(Epoch::new(1), counter).unwrap();
-            let body = Body::Command(content(counter).into());
+            let body = EntryBody::Command(entry_content(counter).into());
             let entry = Entry::new(self.last, txid, WallTime::default(), None, body);
             self.last = entry.position();
             self.positions.insert(counter, self.last);
             let id = self.persist(Record::append(vec![entry]));
-            self.ids.insert(id, counter);
+            self.pending_writes.insert(id, counter);
         }
-        while self.ids.len() > 32 {
-            self.told.recv().unwrap();
-            for completion in self.handle.completions() {
-                self.completed(completion, acknowledged);
+        while self.pending_writes.len() > 32 {
+            self.notifications.recv().unwrap();
+            for completion in self.handle.take_completions() {
+                self.on_completion(completion, progress);
             }
         }
     }
@@ -191,62 +198,64 @@ impl Writer {
         self.next_id
     }
 
-    fn completed(&mut self, completion: Completion, acknowledged: &Acknowledged) {
+    fn on_completion(&mut self, completion: StorageCompletion, progress: &WriterProgress) {
         match completion {
-            Completion::Persisted(id) => {
-                let later = self.ids.split_off(&(id.get() + 1));
-                let done = std::mem::replace(&mut self.ids, later);
-                let Some(counter) = done.into_values().last() else {
+            StorageCompletion::Persisted(id) => {
+                let later = self.pending_writes.split_off(&(id.get() + 1));
+                let persisted = std::mem::replace(&mut self.pending_writes, later);
+                let Some(counter) = persisted.into_values().last() else {
                     return;
                 };
-                acknowledged.entries.store(counter, Ordering::SeqCst);
-                if self.checkpointing.is_none() {
-                    self.checkpoint(counter, acknowledged);
+                progress.last_entry.store(counter, Ordering::SeqCst);
+                if self.pending_checkpoint.is_none() {
+                    self.submit_checkpoint(counter, progress);
                 }
             }
-            Completion::Staged { .. } | Completion::Sealed(_) => {}
-            Completion::Checkpointed(at) => {
-                acknowledged.checkpoint.store(at.counter(), Ordering::SeqCst);
-                let at = self.checkpointing.take().unwrap();
+            StorageCompletion::Staged { .. } | StorageCompletion::Sealed(_) => {}
+            StorageCompletion::Checkpointed(at) => {
+                progress.last_checkpoint.store(at.counter(), Ordering::SeqCst);
+                let at = self.pending_checkpoint.take().unwrap();
                 let membership = bootstrap(1, 3, 11).membership;
-                self.persist(Record::Prune(Base { at, membership }));
+                self.persist(Record::Prune(LogBase { at, membership }));
             }
-            Completion::SpaceShort(_) | Completion::Progress(_) | Completion::LogRead { .. } => {}
-            Completion::Failed(why) => {
-                acknowledged.failed.store(true, Ordering::SeqCst);
-                panic!("{why}");
+            StorageCompletion::SpaceShort(_)
+            | StorageCompletion::Progress(_)
+            | StorageCompletion::LogRead { .. } => {}
+            StorageCompletion::Failed(failure) => {
+                progress.has_failed.store(true, Ordering::SeqCst);
+                panic!("{failure}");
             }
         }
     }
 
-    fn checkpoint(&mut self, counter: u64, acknowledged: &Acknowledged) {
+    fn submit_checkpoint(&mut self, counter: u64, progress: &WriterProgress) {
         let at = self.positions[&counter];
         self.positions = self.positions.split_off(&(counter + 1));
-        let from = acknowledged.checkpoint.load(Ordering::SeqCst);
-        let change = |counter: u64| Change {
+        let from = progress.last_checkpoint.load(Ordering::SeqCst);
+        let change = |counter: u64| ItemChange {
             key: key(counter).into_bytes().into(),
-            value: Some(content(counter).into()),
+            value: Some(entry_content(counter).into()),
         };
         let changes = (from + 1..=counter).map(change);
-        let mut newest: BTreeMap<_, _> =
+        let mut latest_changes: BTreeMap<_, _> =
             changes.map(|change| (change.key.clone(), change)).collect();
-        self.checkpoints += 1;
-        let heavy = acknowledged.heavy.load(Ordering::SeqCst);
-        if heavy && self.checkpoints.is_multiple_of(HEAVY) {
+        self.checkpoint_count += 1;
+        let large_checkpoints = progress.large_checkpoints.load(Ordering::SeqCst);
+        if large_checkpoints && self.checkpoint_count.is_multiple_of(LARGE_CHECKPOINT_PERIOD) {
             let mut value = counter.to_be_bytes().to_vec();
             value.resize(BALLAST_BYTES, 0);
-            for n in 0..BALLAST {
+            for n in 0..BALLAST_COUNT {
                 let (key, value) = (ballast_key(n).into_bytes().into(), Some(value.clone().into()));
-                let change = Change { key, value };
-                newest.insert(change.key.clone(), change);
+                let change = ItemChange { key, value };
+                latest_changes.insert(change.key.clone(), change);
             }
         }
-        self.checkpointing = Some(at);
+        self.pending_checkpoint = Some(at);
         // Submit the changes to the storage thread in parts, as a node does.
-        let changes: Vec<Change> = newest.into_values().collect();
-        let (parts, rest) = changes.split_at(changes.len() / PART * PART);
+        let changes: Vec<ItemChange> = latest_changes.into_values().collect();
+        let (parts, rest) = changes.split_at(changes.len() / CHANGES_PER_PART * CHANGES_PER_PART);
         let parts = parts
-            .chunks(PART)
+            .chunks(CHANGES_PER_PART)
             .map(|part| StorageCommand::CheckpointPart { at: at.txid, changes: part.to_vec() });
         let digest = Digest::new(counter);
         let checkpoint = Checkpoint { at, digest, changes: rest.to_vec() };
@@ -256,44 +265,44 @@ impl Writer {
 
 /// Checks that the data directory in a copied image contains everything that was acknowledged.
 /// Opens the directory twice, to check that a restart does not change its content.
-fn check(image: &Path, entries: u64, checkpoint: u64) -> Found {
-    let mounted = Mounted::image("power-cut", image).unwrap();
+fn check_image(image: &Path, last_entry: u64, last_checkpoint: u64) -> RecoveredCounters {
+    let mounted = TestMount::image("power-cut", image).unwrap();
     let dir = mounted.dir.join("node");
-    if entries == 0 && !dir.join("journal-0000000001.zkj").exists() {
+    if last_entry == 0 && !dir.join("journal-0000000001.zkj").exists() {
         // The power cut came before the directory was initialised.
         assert!(open_node(&dir).created);
     }
-    let first = check_once(&dir, entries, checkpoint);
-    assert_eq!(check_once(&dir, entries, checkpoint), first, "it changed by itself");
+    let first = check_data_dir(&dir, last_entry, last_checkpoint);
+    assert_eq!(check_data_dir(&dir, last_entry, last_checkpoint), first, "it changed by itself");
     first
 }
 
-fn check_once(dir: &Path, entries: u64, checkpoint: u64) -> Found {
+fn check_data_dir(dir: &Path, last_entry: u64, last_checkpoint: u64) -> RecoveredCounters {
     let opened =
-        open(dir, &OPTIONS, &bootstrap(1, 3, 12)).unwrap_or_else(|error| panic!("{error}"));
+        open(dir, &STORAGE_OPTIONS, &bootstrap(1, 3, 12)).unwrap_or_else(|error| panic!("{error}"));
     let recovered = opened.recovered;
     let last = recovered.entries.last().map_or(recovered.base.at, Entry::position);
     let (last, applied) = (last.txid.counter(), recovered.applied.txid.counter());
-    assert!(last >= entries, "{last} of {entries} entries are there");
-    assert!(applied >= checkpoint, "{applied} of {checkpoint} are checkpointed");
+    assert!(last >= last_entry, "{last} of {last_entry} entries are there");
+    assert!(applied >= last_checkpoint, "{applied} of {last_checkpoint} are checkpointed");
     assert_eq!(opened.digest, Digest::new(applied));
     for entry in &recovered.entries {
-        let expected = Body::Command(content(entry.txid.counter()).into());
+        let expected = EntryBody::Command(entry_content(entry.txid.counter()).into());
         assert_eq!(entry.body, expected);
     }
-    let mut state = load(opened.items);
+    let mut state = load_elements(opened.items);
     let ballast = state.split_off("l");
-    let first = (applied + 1).saturating_sub(KEYS).max(1);
-    let expected = (first..=applied).map(|counter| (key(counter), content(counter)));
+    let first = (applied + 1).saturating_sub(KEY_COUNT).max(1);
+    let expected = (first..=applied).map(|counter| (key(counter), entry_content(counter)));
     assert_eq!(state, expected.collect(), "the state at {applied}");
-    let written = ballast.values().next().map(|value| {
-        assert_eq!(ballast.len() as u64, BALLAST, "part of a checkpoint");
+    let ballast_counter = ballast.values().next().map(|value| {
+        assert_eq!(ballast.len() as u64, BALLAST_COUNT, "part of a checkpoint");
         assert!(ballast.values().all(|other| other == value), "parts of two checkpoints");
         u64::from_be_bytes(value[..8].try_into().unwrap())
     });
-    let ballast = written.unwrap_or(0);
-    assert!(ballast <= applied);
-    Found { entries: last, checkpoint: applied, ballast }
+    let last_ballast = ballast_counter.unwrap_or(0);
+    assert!(last_ballast <= applied);
+    RecoveredCounters { last_entry: last, last_checkpoint: applied, last_ballast }
 }
 
 fn ballast_key(n: u64) -> String {
@@ -301,10 +310,10 @@ fn ballast_key(n: u64) -> String {
 }
 
 fn key(counter: u64) -> String {
-    format!("key/{}", counter % KEYS)
+    format!("key/{}", counter % KEY_COUNT)
 }
 
-fn content(counter: u64) -> Vec<u8> {
+fn entry_content(counter: u64) -> Vec<u8> {
     let mut bytes = counter.to_be_bytes().to_vec();
     bytes.resize(8 + (counter as usize * 37) % 700, counter as u8);
     bytes

@@ -27,10 +27,10 @@ fn claim(cluster: &mut Cluster, worker: u8) -> Claim {
 
 /// Lets two workers claim the same job. The leader crashes during the first claim, at a moment that
 /// depends on the seed.
-fn story(seed: u64) -> (Claim, Claim, Option<Vec<u8>>) {
+fn run_scenario(seed: u64) -> (Claim, Claim, Option<Vec<u8>>) {
     let mut cluster = Cluster::new(3, seed);
     let leader = cluster.wait_for_leader(Duration::from_secs(10)).expect("an election");
-    cluster.set_patience(Duration::from_millis(200));
+    cluster.set_timeout(Duration::from_millis(200));
     let first = cluster.begin_add(leader, "jobs/1", &[1]);
     cluster.advance(Duration::from_micros(100 * (seed % 20)));
     cluster.crash(leader);
@@ -40,7 +40,7 @@ fn story(seed: u64) -> (Claim, Claim, Option<Vec<u8>>) {
         Some(Err(Failure::Rejected(_))) => Claim::Taken,
         _ => Claim::Unknown,
     };
-    cluster.set_patience(Duration::from_secs(20));
+    cluster.set_timeout(Duration::from_secs(20));
     let second = claim(&mut cluster, 2);
     (first, second, cluster.get(Via::Any, "jobs/1").expect("a quorum is up"))
 }
@@ -48,7 +48,7 @@ fn story(seed: u64) -> (Claim, Claim, Option<Vec<u8>>) {
 fn main() {
     let mut unknown = 0;
     for seed in 0..200 {
-        let (first, second, owner) = story(seed);
+        let (first, second, owner) = run_scenario(seed);
         let owner = owner.expect("somebody has claimed it");
         assert!(first != Claim::Mine || second == Claim::Taken, "seed {seed}: both have it");
         assert!(first != Claim::Mine || owner == [1], "seed {seed}: it was taken away");

@@ -1,15 +1,15 @@
 //! An ensemble for unit tests, in virtual time.
 
-use crate::run::options::Options;
-use crate::run::plan::{Op, OpKind, Plan};
-use crate::world::{Occur, World};
+use crate::run::options::SimOptions;
+use crate::run::plan::{OpKind, Plan, PlannedOp};
+use crate::world::{World, WorldEvent};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 use zabkeeper_core::store::{
-    Answer, Command, CommandError, Found, Path, Query, SessionError, Stat, Transacted, Txn,
+    Answer, Command, CommandError, KeyValue, Path, Query, SessionError, Stat, Txn, TxnResult,
 };
-use zabkeeper_core::words::{End, NodeId, ReadLevel, RefuseReason, Revision};
+use zabkeeper_core::types::{NodeId, ReadLevel, RefuseReason, RequestResult, Revision};
 use zabkeeper_core::zab::{RoleStatus, Status};
 
 /// An ensemble of nodes in virtual time, with clients. Nodes are numbered from 1.
@@ -82,7 +82,7 @@ use zabkeeper_core::zab::{RoleStatus, Status};
 #[derive(Debug)]
 pub struct Cluster {
     world: World,
-    patience: u64,
+    timeout: u64,
     cuts: BTreeSet<(NodeId, NodeId)>,
 }
 
@@ -135,36 +135,36 @@ impl std::error::Error for Failure {}
 
 /// Id of the client [`Via::Any`]. The id of a client that connects only to one node is the number
 /// of that node.
-const ANY: u32 = 0;
+const ANY_NODE_CLIENT_ID: u32 = 0;
 
 /// Time later than the end of any test, in microseconds.
-const NEVER: u64 = u64::MAX / 4;
+const FAR_FUTURE_MICROS: u64 = u64::MAX / 4;
 
 impl Cluster {
     /// Starts an ensemble of `nodes` voters on a fast network without random faults. The same seed
     /// gives the same run.
     pub fn new(nodes: u32, seed: u64) -> Self {
-        Self::with_options(Options::calm(nodes), seed)
+        Self::with_options(SimOptions::fault_free(nodes), seed)
     }
 
     /// Starts an ensemble with the given options. If `options.clients` is `None`, the clients use
     /// the default settings of the production client.
-    pub fn with_options(mut options: Options, seed: u64) -> Self {
-        options.duration = NEVER;
+    pub fn with_options(mut options: SimOptions, seed: u64) -> Self {
+        options.duration = FAR_FUTURE_MICROS;
         options.clients.get_or_insert_default();
         let plan = Plan { seed, mutant: None, options, faults: Vec::new(), ops: Vec::new() };
         let mut world = World::new(plan, false);
         let nodes: Vec<NodeId> = world.hosts.iter().map(|host| host.id).collect();
         for node in &nodes {
-            world.sessions.open(node.get(), vec![*node]);
+            world.clients.open_client(node.get(), vec![*node]);
         }
-        world.sessions.open(ANY, nodes);
-        Self { world, patience: 5_000_000, cuts: BTreeSet::new() }
+        world.clients.open_client(ANY_NODE_CLIENT_ID, nodes);
+        Self { world, timeout: 5_000_000, cuts: BTreeSet::new() }
     }
 
     /// Sets how long subsequent calls wait for an answer. The default is 5 s.
-    pub fn set_patience(&mut self, patience: Duration) {
-        self.patience = micros(patience);
+    pub fn set_timeout(&mut self, timeout: Duration) {
+        self.timeout = to_micros(timeout);
     }
 
     /// Virtual time since the start of the ensemble.
@@ -172,9 +172,9 @@ impl Cluster {
         Duration::from_micros(self.world.now)
     }
 
-    /// Advances virtual time by `span`.
-    pub fn advance(&mut self, span: Duration) {
-        let end = self.world.now + micros(span);
+    /// Advances virtual time by `duration`.
+    pub fn advance(&mut self, duration: Duration) {
+        let end = self.world.now + to_micros(duration);
         self.run_while(end, |_| true);
         self.world.now = end;
     }
@@ -182,7 +182,7 @@ impl Cluster {
     /// Advances virtual time until `done` holds, but at most by `limit`. Returns whether `done`
     /// holds at the end.
     pub fn run_until(&mut self, limit: Duration, done: impl Fn(&Self) -> bool) -> bool {
-        let end = self.world.now + micros(limit);
+        let end = self.world.now + to_micros(limit);
         self.run_while(end, |cluster| !done(cluster));
         done(self)
     }
@@ -197,22 +197,22 @@ impl Cluster {
     /// Returns the established leader, if a majority of the nodes (including itself) follows it.
     /// Returns `None` until the ensemble has formed.
     pub fn leader(&self) -> Option<u32> {
-        let serves = |leader: u32| {
+        let has_majority = |leader: u32| {
             let follows = |node: &u32| {
                 // Until the first membership is committed, a majority is not a quorum: every node
                 // is needed.
                 let formed = |status: &&Status| !status.membership.version().is_zero();
                 match self.status(*node).filter(formed).map(|status| status.role) {
                     Some(RoleStatus::Leading { established: true }) => *node == leader,
-                    Some(RoleStatus::Following { leader: whom, serving: true }) => {
-                        whom.get() == leader
+                    Some(RoleStatus::Following { leader: followed, serving: true }) => {
+                        followed.get() == leader
                     }
                     _ => false,
                 }
             };
             follows(&leader) && self.nodes().filter(follows).count() > self.world.hosts.len() / 2
         };
-        self.nodes().find(|node| serves(*node))
+        self.nodes().find(|node| has_majority(*node))
     }
 
     /// Status of a node; `None` if it is not running.
@@ -228,7 +228,7 @@ impl Cluster {
         value: &[u8],
     ) -> Result<Revision, Failure> {
         let call = self.begin_add(via, key, value);
-        self.written(call)
+        self.wait_for_outcome(call)
     }
 
     /// Sets a key and waits for the result.
@@ -239,19 +239,19 @@ impl Cluster {
         value: &[u8],
     ) -> Result<Revision, Failure> {
         let call = self.begin_set(via, key, value);
-        self.written(call)
+        self.wait_for_outcome(call)
     }
 
     /// Deletes a key without children and waits for the result.
     pub fn delete(&mut self, via: impl Into<Via>, key: &str) -> Result<Revision, Failure> {
         let call = self.begin_delete(via, key);
-        self.written(call)
+        self.wait_for_outcome(call)
     }
 
     /// Executes any command and waits for the result.
     pub fn write(&mut self, via: impl Into<Via>, command: Command) -> Result<Revision, Failure> {
         let call = self.begin_write(via, command);
-        self.written(call)
+        self.wait_for_outcome(call)
     }
 
     /// Executes all steps of a transaction at one revision, or none of them, and waits for the
@@ -268,9 +268,9 @@ impl Cluster {
     /// cluster.add(Via::Any, "lock", b"mine").expect("it is free");
     /// assert!(!cluster.transact(Via::Any, txn()).expect("a quorum is up").held);
     /// ```
-    pub fn transact(&mut self, via: impl Into<Via>, txn: Txn) -> Result<Transacted, Failure> {
+    pub fn transact(&mut self, via: impl Into<Via>, txn: Txn) -> Result<TxnResult, Failure> {
         let call = self.begin_write(via, Command::Transact(txn));
-        match self.answer(call)? {
+        match self.wait_for_answer(call)? {
             Answer::Transacted(done) => Ok(done),
             _ => Err(Failure::Unknown),
         }
@@ -278,7 +278,7 @@ impl Cluster {
 
     /// Reads a key linearizably.
     pub fn get(&mut self, via: impl Into<Via>, key: &str) -> Result<Option<Vec<u8>>, Failure> {
-        self.value(via.into(), key, ReadLevel::Linearizable)
+        self.read_value(via.into(), key, ReadLevel::Linearizable)
     }
 
     /// Reads a key from the local state of a node. The result may be stale, but is never older than
@@ -288,12 +288,12 @@ impl Cluster {
         via: impl Into<Via>,
         key: &str,
     ) -> Result<Option<Vec<u8>>, Failure> {
-        self.value(via.into(), key, ReadLevel::Local(Revision::ZERO))
+        self.read_value(via.into(), key, ReadLevel::Local(Revision::ZERO))
     }
 
     /// Reads the metadata of a key linearizably.
     pub fn stat(&mut self, via: impl Into<Via>, key: &str) -> Result<Option<Stat>, Failure> {
-        Ok(self.node(via.into(), key, ReadLevel::Linearizable)?.map(|found| found.stat))
+        Ok(self.read_key(via.into(), key, ReadLevel::Linearizable)?.map(|entry| entry.stat))
     }
 
     /// Lists the children of a key linearizably. Returns their complete paths in sorted order, or
@@ -302,13 +302,13 @@ impl Cluster {
     pub fn list(&mut self, via: impl Into<Via>, key: &str) -> Result<Option<Vec<String>>, Failure> {
         let (via, mut names, mut after) = (via.into(), Vec::new(), None);
         loop {
-            let (limit, path) = (u32::MAX, path(key));
+            let (limit, path) = (u32::MAX, parse_path(key));
             let query = Query::List { path, recursive: false, after, limit, values: false };
             let Answer::List(Some(page)) = self.read(via, query, ReadLevel::Linearizable)? else {
                 return Ok(None);
             };
-            names.extend(page.nodes.iter().map(|found| found.path.as_str().to_string()));
-            after = page.nodes.last().map(|found| found.path.clone());
+            names.extend(page.nodes.iter().map(|entry| entry.path.as_str().to_string()));
+            after = page.nodes.last().map(|entry| entry.path.clone());
             if !page.more || after.is_none() {
                 return Ok(Some(names));
             }
@@ -323,22 +323,22 @@ impl Cluster {
         level: ReadLevel,
     ) -> Result<Answer, Failure> {
         let call = self.begin_read(via, query, level);
-        self.answer(call)
+        self.wait_for_answer(call)
     }
 
     /// Starts creating a key. Does not wait for the result.
     pub fn begin_add(&mut self, via: impl Into<Via>, key: &str, value: &[u8]) -> CallId {
-        self.begin_write(via, Command::Add { path: path(key), value: value.into() })
+        self.begin_write(via, Command::Add { path: parse_path(key), value: value.into() })
     }
 
     /// Starts setting a key. Does not wait for the result.
     pub fn begin_set(&mut self, via: impl Into<Via>, key: &str, value: &[u8]) -> CallId {
-        self.begin_write(via, Command::Set { path: path(key), value: value.into() })
+        self.begin_write(via, Command::Set { path: parse_path(key), value: value.into() })
     }
 
     /// Starts deleting a key. Does not wait for the result.
     pub fn begin_delete(&mut self, via: impl Into<Via>, key: &str) -> CallId {
-        self.begin_write(via, Command::Delete { path: path(key), recursive: false })
+        self.begin_write(via, Command::Delete { path: parse_path(key), recursive: false })
     }
 
     /// Submits any command. Does not wait for the result.
@@ -354,32 +354,34 @@ impl Cluster {
         };
         let path = command.paths().first().map_or_else(Path::root, |path| (*path).clone());
         let query = Query::Get { path };
-        self.begin(via.into(), query, kind, Some(command))
+        self.begin_call(via.into(), query, kind, Some(command))
     }
 
     /// Submits any query. Does not wait for the answer.
     pub fn begin_read(&mut self, via: impl Into<Via>, query: Query, level: ReadLevel) -> CallId {
         let kind = match level {
             ReadLevel::Linearizable => OpKind::Get,
-            ReadLevel::Local(_) | ReadLevel::Recent { .. } => OpKind::Peek,
+            ReadLevel::Local(_) | ReadLevel::Recent { .. } => OpKind::LocalGet,
         };
-        let call = self.begin(via.into(), query, kind, None);
-        self.world.clients.calls[call.0].level = level;
+        let call = self.begin_call(via.into(), query, kind, None);
+        self.world.history.calls[call.0].level = level;
         call
     }
 
     /// Result of a call; `None` until the call ends.
     pub fn outcome(&self, call: CallId) -> Option<Result<Revision, Failure>> {
-        let (_, ending) = self.world.clients.calls[call.0].ended.as_ref()?;
-        Some(match ending {
-            End::Done { answer: Answer::Session(Err(why)), .. } => Err(Failure::Session(*why)),
-            End::Done { revision, answer } => match answer.rejected() {
+        let (_, result) = self.world.history.calls[call.0].outcome.as_ref()?;
+        Some(match result {
+            RequestResult::Done { answer: Answer::Session(Err(why)), .. } => {
+                Err(Failure::Session(*why))
+            }
+            RequestResult::Done { revision, answer } => match answer.command_error() {
                 Some(why) => Err(Failure::Rejected(why)),
                 None => Ok(*revision),
             },
-            End::Refused(why) => Err(Failure::Refused(*why)),
-            End::Invalid(why) => panic!("the request makes no sense: {why}"),
-            End::Unknown => Err(Failure::Unknown),
+            RequestResult::Refused(why) => Err(Failure::Refused(*why)),
+            RequestResult::Invalid(why) => panic!("the request makes no sense: {why}"),
+            RequestResult::Unknown => Err(Failure::Unknown),
         })
     }
 
@@ -388,16 +390,16 @@ impl Cluster {
         let host = self.world.host_mut(NodeId::new(node));
         if host.process.is_none() {
             // Cancel the planned start of the machine, if there is one.
-            host.boots += 1;
+            host.boot_count += 1;
         }
-        self.checked(|world| world.kill(NodeId::new(node)));
+        self.run_checked(|world| world.kill_process(NodeId::new(node)));
     }
 
     /// Starts a machine that is down.
     pub fn start(&mut self, node: u32) {
         let node = NodeId::new(node);
-        let boot = self.world.host(node).boots;
-        self.world.queue.push(self.world.now, Occur::Start { node, boot });
+        let boot = self.world.host(node).boot_count;
+        self.world.queue.push(self.world.now, WorldEvent::StartProcess { node, boot });
     }
 
     /// Cuts the power of all machines at the same time.
@@ -407,9 +409,9 @@ impl Cluster {
         }
     }
 
-    /// Pauses a node's process for `span`. Its timers and messages are delayed until it resumes.
-    pub fn pause(&mut self, node: u32, span: Duration) {
-        self.world.pause(NodeId::new(node), micros(span));
+    /// Pauses a node's process for `duration`. Its timers and messages are delayed until it resumes.
+    pub fn pause(&mut self, node: u32, duration: Duration) {
+        self.world.pause_process(NodeId::new(node), to_micros(duration));
     }
 
     /// Blocks all traffic between two groups of nodes, in both directions.
@@ -439,62 +441,78 @@ impl Cluster {
         1..=self.world.plan.options.nodes
     }
 
-    fn begin(&mut self, via: Via, query: Query, kind: OpKind, command: Option<Command>) -> CallId {
+    fn begin_call(
+        &mut self,
+        via: Via,
+        query: Query,
+        kind: OpKind,
+        command: Option<Command>,
+    ) -> CallId {
         let (client, node) = match via {
             Via::Node(node) if self.nodes().any(|known| known == node) => (node, node),
             Via::Node(node) => panic!("there is no node {node}"),
-            Via::Any => (ANY, 1),
+            Via::Any => (ANY_NODE_CLIENT_ID, 1),
         };
-        let (at, patience) = (self.world.now, self.patience);
-        let op = Op { at, client, node, kind, key: 0, size: 0, patience };
-        let call = self.world.clients.push(op, query, command);
-        self.world.queue.push(at, Occur::Ask(vec![call]));
+        let (at, timeout) = (self.world.now, self.timeout);
+        let op = PlannedOp { at, client, node, kind, key: 0, size: 0, timeout };
+        let call = self.world.history.add_custom(op, query, command);
+        self.world.queue.push(at, WorldEvent::StartCalls(vec![call]));
         CallId(call)
     }
 
-    fn written(&mut self, call: CallId) -> Result<Revision, Failure> {
-        self.run_while(NEVER, |cluster| cluster.outcome(call).is_none());
+    fn wait_for_outcome(&mut self, call: CallId) -> Result<Revision, Failure> {
+        self.run_while(FAR_FUTURE_MICROS, |cluster| cluster.outcome(call).is_none());
         self.outcome(call).unwrap_or(Err(Failure::Unknown))
     }
 
-    fn answer(&mut self, call: CallId) -> Result<Answer, Failure> {
-        self.written(call)?;
-        match &self.world.clients.calls[call.0].ended {
-            Some((_, End::Done { answer, .. })) => Ok(answer.clone()),
+    fn wait_for_answer(&mut self, call: CallId) -> Result<Answer, Failure> {
+        self.wait_for_outcome(call)?;
+        match &self.world.history.calls[call.0].outcome {
+            Some((_, RequestResult::Done { answer, .. })) => Ok(answer.clone()),
             _ => Err(Failure::Unknown),
         }
     }
 
-    fn node(&mut self, via: Via, key: &str, level: ReadLevel) -> Result<Option<Found>, Failure> {
-        match self.read(via, Query::Get { path: path(key) }, level)? {
-            Answer::Node(found) => Ok(found),
+    fn read_key(
+        &mut self,
+        via: Via,
+        key: &str,
+        level: ReadLevel,
+    ) -> Result<Option<KeyValue>, Failure> {
+        match self.read(via, Query::Get { path: parse_path(key) }, level)? {
+            Answer::Node(entry) => Ok(entry),
             _ => Err(Failure::Unknown),
         }
     }
 
-    fn value(&mut self, via: Via, key: &str, level: ReadLevel) -> Result<Option<Vec<u8>>, Failure> {
-        let found = self.node(via, key, level)?;
-        Ok(found.and_then(|found| found.value).map(|value| value.to_vec()))
+    fn read_value(
+        &mut self,
+        via: Via,
+        key: &str,
+        level: ReadLevel,
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        let entry = self.read_key(via, key, level)?;
+        Ok(entry.and_then(|entry| entry.value).map(|value| value.to_vec()))
     }
 
-    fn run_while(&mut self, end: u64, go_on: impl Fn(&Self) -> bool) {
-        while go_on(self) && self.world.next_at().is_some_and(|at| at <= end) {
-            self.checked(|world| world.advance().map(|_| ()));
+    fn run_while(&mut self, end: u64, should_continue: impl Fn(&Self) -> bool) {
+        while should_continue(self) && self.world.next_event_at().is_some_and(|at| at <= end) {
+            self.run_checked(|world| world.advance().map(|_| ()));
         }
     }
 
-    fn checked(&mut self, act: impl FnOnce(&mut World) -> crate::check::Check) {
-        if let Err(violation) = act(&mut self.world) {
+    fn run_checked(&mut self, action: impl FnOnce(&mut World) -> crate::check::CheckResult) {
+        if let Err(violation) = action(&mut self.world) {
             panic!("an invariant is broken at {:?}: {violation}", self.now());
         }
     }
 }
 
-fn micros(span: Duration) -> u64 {
-    u64::try_from(span.as_micros()).unwrap_or(NEVER).min(NEVER)
+fn to_micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(FAR_FUTURE_MICROS).min(FAR_FUTURE_MICROS)
 }
 
-fn path(key: &str) -> Path {
+fn parse_path(key: &str) -> Path {
     match Path::parse(key) {
         Ok(path) => path,
         Err(why) => panic!("{key:?} is not a key: {why}"),

@@ -25,14 +25,15 @@
 //! assert_eq!(cluster.get(other, "jobs/next").expect("served"), Some(b"42".to_vec()));
 //! ```
 
-pub mod callers;
 pub mod check;
+pub mod clients;
 pub mod cluster;
 pub mod explore;
 pub mod faults;
 pub mod faults_real;
 pub mod report;
 pub mod run;
+mod v0_1;
 pub mod world;
 
 pub use cluster::{CallId, Cluster, Failure, Via};

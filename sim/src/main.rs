@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
-use zabkeeper_sim::report::timeline::timeline;
-use zabkeeper_sim::report::view::{Window, page};
+use zabkeeper_sim::report::timeline::render_timeline;
+use zabkeeper_sim::report::view::{TimeWindow, render_page};
 use zabkeeper_sim::run::plan::Plan;
-use zabkeeper_sim::run::progress::Progress;
+use zabkeeper_sim::run::progress::ProgressBar;
 use zabkeeper_sim::run::shrink::shrink;
-use zabkeeper_sim::run::sweep::{Summary, Sweep, sweep};
-use zabkeeper_sim::run::{Report, catch_panics, hashes, mutants, run};
+use zabkeeper_sim::run::sweep::{SweepOptions, SweepSummary, sweep};
+use zabkeeper_sim::run::{RunReport, catch_panics, hashes, mutants, run};
 use zabkeeper_sim::{Cluster, explore, faults_real};
 
 /// A sweep over many seeds would spend a tenth of its time in the system's allocator. Mimalloc is
@@ -57,7 +57,7 @@ enum Command {
         #[arg(long)]
         mutant: Option<String>,
         #[command(flatten)]
-        draw: Draw,
+        diagram: DiagramArgs,
     },
     /// Run many seeds
     Sweep {
@@ -97,7 +97,7 @@ enum Command {
         #[arg(long, default_value_t = 40)]
         last: usize,
         #[command(flatten)]
-        draw: Draw,
+        diagram: DiagramArgs,
     },
     /// Reduce a failing plan to as few faults and requests as possible
     Shrink {
@@ -166,68 +166,80 @@ enum Command {
 
 /// For each planted bug, searches for a seed that reveals it, and prints the results. Returns true
 /// if all bugs are found.
-fn run_mutants(what: &Sweep, only: Option<&str>, known: &Known, save: Option<&Path>) -> bool {
-    let mut found = String::new();
-    let names = mutants::ALL.iter().map(|(mutant, _)| format!("{mutant:?}"));
-    let names = std::iter::once(mutants::CANARY.to_string()).chain(names);
+fn run_mutants(
+    options: &SweepOptions,
+    only: Option<&str>,
+    known_seeds: &KnownSeeds,
+    save: Option<&Path>,
+) -> bool {
+    let mut killing_seeds = String::new();
+    let names = mutants::ALL_MUTANTS.iter().map(|(mutant, _)| format!("{mutant:?}"));
+    let names = std::iter::once(mutants::CANARY_MUTANT.to_string()).chain(names);
     let mut survivors = Vec::new();
     for name in names.filter(|name| only.is_none_or(|only| only == name)) {
-        let first = known.get(&name).map(|seed| mutants::hunt(&name, *seed, 1, 1));
-        let first = first.filter(|fate| fate.death.is_some());
-        let fate = first.unwrap_or_else(|| mutants::hunt(&name, what.from, what.seeds, what.jobs));
-        match &fate.death {
+        let first =
+            known_seeds.get(&name).map(|seed| mutants::find_killing_seed(&name, *seed, 1, 1));
+        let first = first.filter(|result| result.detection.is_some());
+        let result = first.unwrap_or_else(|| {
+            mutants::find_killing_seed(&name, options.first_seed, options.seeds, options.jobs)
+        });
+        match &result.detection {
             Some((seed, violation)) => {
-                found.push_str(&format!("{name} {seed}\n"));
+                killing_seeds.push_str(&format!("{name} {seed}\n"));
                 println!(
                     "{name}: dies at seed {seed}, after {} seeds, of {}",
-                    fate.seeds, violation.invariant
+                    result.seeds_tried, violation.invariant
                 );
             }
             None => {
-                println!("{name}: SURVIVES {} seeds", fate.seeds);
+                println!("{name}: SURVIVES {} seeds", result.seeds_tried);
                 survivors.push(name);
             }
         }
     }
-    let saved = save.map_or(Ok(()), |file| std::fs::write(file, found));
-    saved.map_err(|why| complain(&why.to_string())).is_ok() && survivors.is_empty()
+    let saved = save.map_or(Ok(()), |file| std::fs::write(file, killing_seeds));
+    saved.map_err(|why| print_error(&why.to_string())).is_ok() && survivors.is_empty()
 }
 
 /// Maps the name of each planted bug to a seed that revealed it in an earlier run.
-type Known = BTreeMap<String, u64>;
+type KnownSeeds = BTreeMap<String, u64>;
 
-fn read_known(file: Option<&Path>) -> Result<Known, String> {
-    let Some(file) = file else { return Ok(Known::new()) };
-    let wrong = |why: &dyn std::fmt::Display| format!("{}: {why}", file.display());
-    let text = std::fs::read_to_string(file).map_err(|why| wrong(&why))?;
+fn read_known_seeds(file: Option<&Path>) -> Result<KnownSeeds, String> {
+    let Some(file) = file else { return Ok(KnownSeeds::new()) };
+    let file_error = |why: &dyn std::fmt::Display| format!("{}: {why}", file.display());
+    let text = std::fs::read_to_string(file).map_err(|why| file_error(&why))?;
     let seed = |line: &str| {
         let (name, seed) = line.split_once(' ')?;
         Some((name.to_owned(), seed.parse().ok()?))
     };
-    let all: Option<Known> = text.lines().map(seed).collect();
-    all.ok_or_else(|| wrong(&"a line is a bug's name and a seed"))
+    let all: Option<KnownSeeds> = text.lines().map(seed).collect();
+    all.ok_or_else(|| file_error(&"a line is a bug's name and a seed"))
 }
 
 fn main() -> ExitCode {
     catch_panics();
     let ok = match Cli::parse().command {
-        Command::Run { seed, trace, timeline, last, mutant, draw } => {
-            run_one(seed, &Show { trace, timeline, last, draw }, mutant)
+        Command::Run { seed, trace, timeline, last, mutant, diagram } => {
+            run_seed(seed, &OutputOptions { trace, timeline, last, diagram }, mutant)
         }
         Command::Sweep { seeds, from, jobs, stop_after, mutant, marks, expect_marks } => {
-            let sum = run_sweep(&Sweep { from, seeds, jobs, stop_after }, mutant.as_deref(), marks);
-            let unseen = if expect_marks { sum.unseen() } else { Vec::new() };
-            for mark in &unseen {
-                println!("never seen: {mark}: the seeds do not reach it any more");
+            let summary = run_sweep(
+                &SweepOptions { first_seed: from, seeds, jobs, max_failures: stop_after },
+                mutant.as_deref(),
+                marks,
+            );
+            let missing = if expect_marks { summary.missing_events() } else { Vec::new() };
+            for name in &missing {
+                println!("never seen: {name}: the seeds do not reach it any more");
             }
-            sum.failed == 0 && unseen.is_empty()
+            summary.failure_count == 0 && missing.is_empty()
         }
-        Command::Replay { plan: path, trace, timeline, last, draw } => match read_plan(&path) {
+        Command::Replay { plan: path, trace, timeline, last, diagram } => match read_plan(&path) {
             Ok(plan) => {
-                let again = format!("replay {}", path.display());
-                run_plan(&plan, &Show { trace, timeline, last, draw }, &again)
+                let repro_args = format!("replay {}", path.display());
+                run_plan(&plan, &OutputOptions { trace, timeline, last, diagram }, &repro_args)
             }
-            Err(why) => complain(&why),
+            Err(why) => print_error(&why),
         },
         Command::Shrink { seed, plan, mutant, budget, save } => {
             run_shrink(seed, plan.as_deref(), mutant, budget, save.as_deref())
@@ -237,11 +249,11 @@ fn main() -> ExitCode {
                 println!("{report}");
                 report.verdict.is_ok()
             }
-            Err(why) => complain(&why),
+            Err(why) => print_error(&why),
         },
         Command::Explore(args) => match explore::command::run(&args) {
             Ok(clean) => clean,
-            Err(why) => complain(&why),
+            Err(why) => print_error(&why),
         },
         Command::Hashes { file, jobs } => run_hashes(&file, jobs),
         Command::Bench { seeds, seconds } => {
@@ -249,10 +261,10 @@ fn main() -> ExitCode {
             true
         }
         Command::Mutants { budget, from, jobs, only, known, save } => {
-            let what = Sweep { from, seeds: budget, jobs, stop_after: 1 };
-            match read_known(known.as_deref()) {
-                Ok(known) => run_mutants(&what, only.as_deref(), &known, save.as_deref()),
-                Err(why) => complain(&why),
+            let options = SweepOptions { first_seed: from, seeds: budget, jobs, max_failures: 1 };
+            match read_known_seeds(known.as_deref()) {
+                Ok(known) => run_mutants(&options, only.as_deref(), &known, save.as_deref()),
+                Err(why) => print_error(&why),
             }
         }
     };
@@ -263,26 +275,26 @@ fn main() -> ExitCode {
 /// all hashes match.
 fn run_hashes(file: &Path, jobs: usize) -> bool {
     let text = std::fs::read_to_string(file).map_err(|why| why.to_string());
-    match text.and_then(|text| hashes::compare(&text, jobs)) {
+    match text.and_then(|text| hashes::verify(&text, jobs)) {
         Ok(seeds) => {
             println!("{seeds} seeds give the runs of {}", file.display());
             true
         }
-        Err(why) => complain(&format!("{}: {why}", file.display())),
+        Err(why) => print_error(&format!("{}: {why}", file.display())),
     }
 }
 
 /// Output options of a run.
-struct Show {
+struct OutputOptions {
     trace: bool,
     timeline: bool,
     last: usize,
-    draw: Draw,
+    diagram: DiagramArgs,
 }
 
 /// Options for an HTML page with a diagram of the run.
 #[derive(clap::Args)]
-struct Draw {
+struct DiagramArgs {
     /// Write an HTML page with a space-time diagram of the run
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
@@ -295,49 +307,49 @@ struct Draw {
     to: Option<f64>,
 }
 
-impl Draw {
+impl DiagramArgs {
     /// Writes the page, if one was requested. Returns false if writing fails.
-    fn write(&self, report: &Report, nodes: u32) -> bool {
+    fn write(&self, report: &RunReport, nodes: u32) -> bool {
         let Some(path) = &self.html else { return true };
         let micros = |seconds: f64| (seconds.max(0.0) * 1e6) as u64;
-        let window = Window::of(report, self.from.map(micros), self.to.map(micros));
-        match std::fs::write(path, page(report, nodes, window)) {
+        let window = TimeWindow::for_report(report, self.from.map(micros), self.to.map(micros));
+        match std::fs::write(path, render_page(report, nodes, window)) {
             Ok(()) => true,
-            Err(why) => complain(&format!("{}: {why}", path.display())),
+            Err(why) => print_error(&format!("{}: {why}", path.display())),
         }
     }
 }
 
-fn run_one(seed: u64, show: &Show, mutant: Option<String>) -> bool {
-    let mut plan = Plan::draw(seed);
-    let again = run_again(seed, mutant.as_deref());
+fn run_seed(seed: u64, output: &OutputOptions, mutant: Option<String>) -> bool {
+    let mut plan = Plan::generate(seed);
+    let repro_args = repro_args_for(seed, mutant.as_deref());
     plan.mutant = mutant;
     println!("{:#?}", plan.options);
     println!("{} faults, {} requests", plan.faults.len(), plan.ops.len());
-    run_plan(&plan, show, &again)
+    run_plan(&plan, output, &repro_args)
 }
 
 /// Command-line arguments that reproduce the run of this seed.
-fn run_again(seed: u64, mutant: Option<&str>) -> String {
+fn repro_args_for(seed: u64, mutant: Option<&str>) -> String {
     let mutant = mutant.map(|mutant| format!(" --mutant {mutant}")).unwrap_or_default();
     format!("run --seed {seed}{mutant}")
 }
 
-/// Runs a plan and prints the result. `again` contains the command-line arguments that reproduce
+/// Runs a plan and prints the result. `repro_args` contains the command-line arguments that reproduce
 /// the run.
-fn run_plan(plan: &Plan, show: &Show, again: &str) -> bool {
+fn run_plan(plan: &Plan, output: &OutputOptions, repro_args: &str) -> bool {
     let report = run(plan, true);
-    if show.timeline {
-        print!("{}", timeline(&report.moments, plan.options.nodes));
+    if output.timeline {
+        print!("{}", render_timeline(&report.trace, plan.options.nodes));
     }
-    let skip = if show.trace { 0 } else { report.moments.len().saturating_sub(show.last) };
-    if show.trace || report.violation.is_some() {
-        for moment in report.moments.iter().skip(skip) {
-            println!("{moment}");
+    let skip = if output.trace { 0 } else { report.trace.len().saturating_sub(output.last) };
+    if output.trace || report.violation.is_some() {
+        for event in report.trace.iter().skip(skip) {
+            println!("{event}");
         }
     }
-    print_report(&report, again);
-    show.draw.write(&report, plan.options.nodes) && report.violation.is_none()
+    print_report(&report, repro_args);
+    output.diagram.write(&report, plan.options.nodes) && report.violation.is_none()
 }
 
 fn read_plan(path: &Path) -> Result<Plan, String> {
@@ -345,7 +357,7 @@ fn read_plan(path: &Path) -> Result<Plan, String> {
     serde_json::from_str(&text).map_err(|why| format!("{} is not a plan: {why}", path.display()))
 }
 
-fn complain(why: &str) -> bool {
+fn print_error(why: &str) -> bool {
     eprintln!("{why}");
     false
 }
@@ -360,46 +372,46 @@ fn run_shrink(
     save: Option<&Path>,
 ) -> bool {
     let plan = match (seed, plan) {
-        (Some(seed), _) => Ok(Plan::draw(seed)),
+        (Some(seed), _) => Ok(Plan::generate(seed)),
         (None, Some(path)) => read_plan(path),
         (None, None) => Err("give a seed or a plan".to_string()),
     };
     let mut plan = match plan {
         Ok(plan) => plan,
-        Err(why) => return complain(&why),
+        Err(why) => return print_error(&why),
     };
     plan.mutant = mutant.or(plan.mutant);
-    let Some(small) = shrink(&plan, budget) else {
-        return complain("the plan does not fail: there is nothing to shrink");
+    let Some(shrunk) = shrink(&plan, budget) else {
+        return print_error("the plan does not fail: there is nothing to shrink");
     };
     let size = |plan: &Plan| format!("{} faults, {} requests", plan.faults.len(), plan.ops.len());
-    println!("{} -> {} after {} tries", size(&plan), size(&small.plan), small.tries);
-    let text = match serde_json::to_string_pretty(&small.plan) {
+    println!("{} -> {} after {} tries", size(&plan), size(&shrunk.plan), shrunk.tries);
+    let text = match serde_json::to_string_pretty(&shrunk.plan) {
         Ok(text) => text,
-        Err(why) => return complain(&why.to_string()),
+        Err(why) => return print_error(&why.to_string()),
     };
     if let Some(path) = save {
         if let Err(why) = std::fs::write(path, text + "\n") {
-            return complain(&format!("{}: {why}", path.display()));
+            return print_error(&format!("{}: {why}", path.display()));
         }
         println!("written to {}", path.display());
     } else {
         println!("{text}");
     }
-    if let Some(violation) = &small.report.violation {
+    if let Some(violation) = &shrunk.report.violation {
         println!("VIOLATION of {violation}");
     }
     true
 }
 
-/// Prints the result of a run. `again` contains the command-line arguments that reproduce the run.
-fn print_report(report: &Report, again: &str) {
+/// Prints the result of a run. `repro_args` contains the command-line arguments that reproduce the run.
+fn print_report(report: &RunReport, repro_args: &str) {
     println!(
         "seed {}: {} steps, {:.1} simulated seconds, {} leaders, {} entries committed, trace {:016x}",
         report.seed,
         report.steps,
-        report.time as f64 / 1e6,
-        report.reigns,
+        report.virtual_micros as f64 / 1e6,
+        report.leader_count,
         report.committed,
         report.hash
     );
@@ -407,18 +419,18 @@ fn print_report(report: &Report, again: &str) {
         None => println!("no violation"),
         Some(violation) => {
             println!("VIOLATION of {violation}");
-            println!("commit {}", commit());
-            println!("reproduce: cargo run --release -p zabkeeper-sim -- {again}");
+            println!("commit {}", git_commit());
+            println!("reproduce: cargo run --release -p zabkeeper-sim -- {repro_args}");
         }
     }
 }
 
-fn run_sweep(what: &Sweep, mutant: Option<&str>, marks: bool) -> Summary {
+fn run_sweep(options: &SweepOptions, mutant: Option<&str>, print_counts: bool) -> SweepSummary {
     #[expect(clippy::disallowed_methods, reason = "measures the wall time of the sweep")]
     let start = Instant::now();
-    let progress = Progress::new();
-    let one = |seed| {
-        let mut plan = Plan::draw(seed);
+    let progress = ProgressBar::new();
+    let run_with_mutant = |seed| {
+        let mut plan = Plan::generate(seed);
         plan.mutant = mutant.map(str::to_string);
         let report = run(&plan, false);
         if let Some(violation) = &report.violation {
@@ -426,10 +438,12 @@ fn run_sweep(what: &Sweep, mutant: Option<&str>, marks: bool) -> Summary {
         }
         report
     };
-    let sum = sweep(what, one, |sum| progress.show(sum.seeds, what.seeds, sum.failed));
-    progress.end();
-    print_summary(&sum, start.elapsed().as_secs_f64(), marks, mutant);
-    sum
+    let summary = sweep(options, run_with_mutant, |summary| {
+        progress.show(summary.run_count, options.seeds, summary.failure_count)
+    });
+    progress.finish();
+    print_summary(&summary, start.elapsed().as_secs_f64(), print_counts, mutant);
+    summary
 }
 
 /// Measures and prints the speed of random runs, and of a run with ten requests per second and no
@@ -437,10 +451,10 @@ fn run_sweep(what: &Sweep, mutant: Option<&str>, marks: bool) -> Summary {
 #[expect(clippy::disallowed_methods, reason = "measures wall time")]
 fn run_bench(seeds: u64, seconds: u64) {
     let start = Instant::now();
-    let what = Sweep { from: 1, seeds, jobs: 1, stop_after: 0 };
-    let sum = sweep(&what, |seed| run(&Plan::draw(seed), false), |_| {});
+    let options = SweepOptions { first_seed: 1, seeds, jobs: 1, max_failures: 0 };
+    let summary = sweep(&options, |seed| run(&Plan::generate(seed), false), |_| {});
     println!("random worlds, one core:");
-    print_summary(&sum, start.elapsed().as_secs_f64(), false, None);
+    print_summary(&summary, start.elapsed().as_secs_f64(), false, None);
 
     let start = Instant::now();
     let mut cluster = Cluster::new(3, 1);
@@ -452,46 +466,46 @@ fn run_bench(seeds: u64, seconds: u64) {
             cluster.advance(Duration::from_millis(100));
         }
     }
-    let wall = start.elapsed().as_secs_f64();
+    let wall_secs = start.elapsed().as_secs_f64();
     let simulated = cluster.now().as_secs_f64();
     println!(
         "three nodes, ten writes a second, one core: {simulated:.0} simulated seconds in \
-         {wall:.2} s ({:.0} s/s)",
-        simulated / wall
+         {wall_secs:.2} s ({:.0} s/s)",
+        simulated / wall_secs
     );
 }
 
-fn print_summary(sum: &Summary, wall: f64, marks: bool, mutant: Option<&str>) {
-    let simulated = sum.time as f64 / 1e6;
+fn print_summary(summary: &SweepSummary, wall_secs: f64, print_counts: bool, mutant: Option<&str>) {
+    let simulated = summary.virtual_micros as f64 / 1e6;
     println!(
-        "{} seeds in {wall:.1} s ({:.0} seeds/s): {:.2} simulated hours ({:.0} s/s), {} steps \
+        "{} seeds in {wall_secs:.1} s ({:.0} seeds/s): {:.2} simulated hours ({:.0} s/s), {} steps \
          ({:.0}/s), {} leaders, {} entries committed, {} failed",
-        sum.seeds,
-        sum.seeds as f64 / wall,
+        summary.run_count,
+        summary.run_count as f64 / wall_secs,
         simulated / 3600.0,
-        simulated / wall,
-        sum.steps,
-        sum.steps as f64 / wall,
-        sum.reigns,
-        sum.committed,
-        sum.failed
+        simulated / wall_secs,
+        summary.steps,
+        summary.steps as f64 / wall_secs,
+        summary.leader_count,
+        summary.committed,
+        summary.failure_count
     );
-    if marks {
-        for (mark, count) in &sum.marks {
-            println!("{count:>12} {mark}");
+    if print_counts {
+        for (name, count) in &summary.event_counts {
+            println!("{count:>12} {name}");
         }
         println!("the highest: the share of a bound, in percent, or what is named; the seed");
-        for (what, (value, seed)) in &sum.peaks {
-            println!("{value:>12} {what} ({seed})");
+        for (name, (value, seed)) in &summary.peaks {
+            println!("{value:>12} {name} ({seed})");
         }
     }
-    for report in sum.failures.values() {
-        print_report(report, &run_again(report.seed, mutant));
+    for report in summary.failures.values() {
+        print_report(report, &repro_args_for(report.seed, mutant));
     }
 }
 
 /// Commit of the working tree. Returns "unknown" if git fails.
-fn commit() -> String {
+fn git_commit() -> String {
     let output = std::process::Command::new("git").args(["rev-parse", "HEAD"]).output();
     let output = output.ok().filter(|output| output.status.success());
     let text = output.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_string());

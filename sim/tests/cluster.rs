@@ -3,24 +3,26 @@
 
 use proptest::prelude::*;
 use std::time::Duration;
-use zabkeeper_core::store::{Command, CommandError, Lasts, Parents, Path, Query, Step, Txn};
-use zabkeeper_core::words::{Micros, ReadLevel, RefuseReason, Revision};
-use zabkeeper_sim::run::plan::{Fault, Plan, Planned};
+use zabkeeper_core::store::{
+    Command, CommandError, CreateMode, ParentPolicy, Path, Query, Step, Txn,
+};
+use zabkeeper_core::types::{Micros, ReadLevel, RefuseReason, Revision};
+use zabkeeper_sim::run::plan::{Fault, Plan, PlannedFault};
 use zabkeeper_sim::run::run;
 use zabkeeper_sim::{Cluster, Failure, Via};
 
-const SOON: Duration = Duration::from_secs(5);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[test]
-fn an_acknowledged_write_survives_a_power_cut_of_all() {
+fn acknowledged_write_survives_cluster_power_cut() {
     let mut cluster = Cluster::new(3, 11);
-    let leader = cluster.wait_for_leader(SOON).expect("an election");
+    let leader = cluster.wait_for_leader(ELECTION_TIMEOUT).expect("an election");
     let revision = cluster.set(leader, "a", b"1").expect("all are up");
     cluster.power_cut();
     for node in 1..=3 {
         cluster.start(node);
     }
-    let leader = cluster.wait_for_leader(SOON).expect("another election");
+    let leader = cluster.wait_for_leader(ELECTION_TIMEOUT).expect("another election");
     assert_eq!(cluster.get(leader, "a"), Ok(Some(b"1".to_vec())));
     assert!(cluster.status(leader).expect("it runs").revision >= revision);
 }
@@ -28,26 +30,26 @@ fn an_acknowledged_write_survives_a_power_cut_of_all() {
 #[test]
 fn a_client_gets_the_reason_of_a_rejected_command() {
     let mut cluster = Cluster::new(1, 2);
-    cluster.wait_for_leader(SOON).expect("alone is enough");
+    cluster.wait_for_leader(ELECTION_TIMEOUT).expect("alone is enough");
     cluster.add(1, "a/b", b"x").expect("new");
     assert_eq!(cluster.add(1, "a/b", b"y"), Err(Failure::Rejected(CommandError::Exists)));
     assert_eq!(cluster.delete(1, "a"), Err(Failure::Rejected(CommandError::HasChildren)));
     let add = Step::Add {
         path: Path::parse("a/b").expect("a key"),
         value: b"z".as_slice().into(),
-        parents: Parents::Make,
-        lasts: Lasts::Always,
+        parents: ParentPolicy::Make,
+        lasts: CreateMode::Always,
     };
-    let undone = Command::Transact(Txn { then: vec![add], ..Txn::default() });
-    assert_eq!(cluster.write(1, undone), Err(Failure::Rejected(CommandError::Exists)));
+    let failing_txn = Command::Transact(Txn { then: vec![add], ..Txn::default() });
+    assert_eq!(cluster.write(1, failing_txn), Err(Failure::Rejected(CommandError::Exists)));
     cluster.delete(1, "a/b").expect("there");
     assert_eq!(cluster.get_local(1, "a/b"), Ok(None));
 }
 
 #[test]
-fn keys_above_and_below_a_changed_key_are_read_as_they_are() {
+fn parent_keys_keep_their_values_when_children_change() {
     let mut cluster = Cluster::new(1, 2);
-    cluster.wait_for_leader(SOON).expect("alone is enough");
+    cluster.wait_for_leader(ELECTION_TIMEOUT).expect("alone is enough");
     cluster.add(1, "a/b/c", b"x").expect("new");
     assert_eq!(cluster.get(1, "a/b"), Ok(Some(Vec::new())), "made for its child");
     cluster.set(1, "a", b"y").expect("there");
@@ -56,7 +58,7 @@ fn keys_above_and_below_a_changed_key_are_read_as_they_are() {
 }
 
 #[test]
-fn a_client_of_all_nodes_survives_each_of_them() {
+fn failover_client_survives_crash_of_each_node() {
     let mut cluster = Cluster::new(3, 9);
     cluster.set(Via::Any, "a", b"0").expect("it waits for the election");
     for node in 1..=3 {
@@ -103,29 +105,34 @@ fn an_isolated_node_only_answers_local_reads() {
     cluster.get(alone, "a").expect("a quorum confirms it");
     cluster.partition(&[alone], &others);
     cluster.set(leader, "a", b"2").expect("two are a quorum");
-    let mut ask = |within| {
+    let mut read_within = |within| {
         let level = ReadLevel::Recent { within: Micros::millis(within), seen: Revision::default() };
         cluster.read(Via::Node(alone), Query::Get { path: Path::parse("a").unwrap() }, level)
     };
-    assert!(ask(60_000).is_ok(), "it was up to date a moment ago");
-    assert!(matches!(ask(1), Err(Failure::Refused(_))), "nobody tells it how old its state is");
+    assert!(read_within(60_000).is_ok(), "it was up to date a moment ago");
+    assert!(
+        matches!(read_within(1), Err(Failure::Refused(_))),
+        "nobody tells it how old its state is"
+    );
 }
 
 #[test]
-fn a_woken_leader_serves_no_stale_read() {
+fn resumed_leader_serves_no_stale_read() {
     let mut cluster = Cluster::new(3, 5);
-    let old = cluster.wait_for_leader(SOON).expect("an election");
+    let old = cluster.wait_for_leader(ELECTION_TIMEOUT).expect("an election");
     cluster.set(old, "a", b"old").expect("all are up");
     cluster.pause(old, Duration::from_secs(20));
     let others: Vec<u32> = (1..=3).filter(|node| *node != old).collect();
-    assert!(cluster.run_until(SOON, |cluster| cluster.leader().is_some_and(|now| now != old)));
+    assert!(cluster.run_until(ELECTION_TIMEOUT, |cluster| {
+        cluster.leader().is_some_and(|leader| leader != old)
+    }));
     cluster.set(others[0], "a", b"new").expect("two are a quorum");
-    cluster.set_patience(Duration::from_secs(60));
+    cluster.set_timeout(Duration::from_secs(60));
     assert_ne!(cluster.get(old, "a"), Ok(Some(b"old".to_vec())));
 }
 
 #[test]
-fn thirty_seconds_pass_without_waiting() {
+fn advance_moves_virtual_time() {
     let mut cluster = Cluster::new(5, 3);
     cluster.advance(Duration::from_secs(30));
     assert_eq!(cluster.now(), Duration::from_secs(30));
@@ -134,17 +141,17 @@ fn thirty_seconds_pass_without_waiting() {
 
 fn any_fault() -> impl Strategy<Value = Fault> {
     let node = 0..4_u32;
-    let span = 1_000..2_000_000_u64;
+    let micros = 1_000..2_000_000_u64;
     prop_oneof![
-        (node.clone(), span.clone()).prop_map(|(node, down)| Fault::Crash { node, down }),
-        (node.clone(), 0..5_u32, span.clone())
-            .prop_map(|(node, actions, down)| Fault::CrashInStep { node, actions, down }),
-        span.clone().prop_map(|down| Fault::PowerCut { down }),
-        (node.clone(), span.clone()).prop_map(|(node, lasts)| Fault::Pause { node, lasts }),
-        (node.clone(), any::<bool>(), span.clone()).prop_map(|(node, inbound, lasts)| {
-            Fault::Isolate { node, inbound, outbound: !inbound, lasts }
+        (node.clone(), micros.clone()).prop_map(|(node, downtime)| Fault::Crash { node, downtime }),
+        (node.clone(), 0..5_u32, micros.clone())
+            .prop_map(|(node, actions, downtime)| Fault::CrashInStep { node, actions, downtime }),
+        micros.clone().prop_map(|downtime| Fault::PowerCut { downtime }),
+        (node.clone(), micros.clone()).prop_map(|(node, duration)| Fault::Pause { node, duration }),
+        (node.clone(), any::<bool>(), micros.clone()).prop_map(|(node, inbound, duration)| {
+            Fault::Isolate { node, inbound, outbound: !inbound, duration }
         }),
-        (node, span).prop_map(|(node, lasts)| Fault::DiskStall { node, lasts }),
+        (node, micros).prop_map(|(node, duration)| Fault::DiskStall { node, duration }),
     ]
 }
 
@@ -154,20 +161,20 @@ proptest! {
     /// Checks that no set of faults violates the simulator's invariants. For example, each epoch
     /// has at most one leader, and all nodes commit the same entries in the same order.
     #[test]
-    fn any_schedule_of_faults_keeps_the_order(
+    fn random_faults_violate_no_invariant(
         seed in any::<u64>(),
         faults in prop::collection::vec((0..3_000_000_u64, any_fault()), 0..12),
     ) {
-        let mut plan = Plan::draw(seed);
+        let mut plan = Plan::generate(seed);
         plan.options.nodes = 3;
         plan.options.duration = 3_000_000;
-        if let Some(wide) = &mut plan.options.wide {
+        if let Some(bandwidth) = &mut plan.options.wide {
             // Slowness is not the only fault in this run, so an established leader may lose its
             // leadership.
-            wide.fair = false;
+            bandwidth.fair = false;
         }
         plan.ops.retain(|op| op.node <= 3 && op.at < 3_000_000);
-        plan.faults = faults.into_iter().map(|(at, fault)| Planned { at, on: None, fault }).collect();
+        plan.faults = faults.into_iter().map(|(at, fault)| PlannedFault { at, trigger: None, fault }).collect();
         plan.faults.sort_by_key(|planned| planned.at);
         prop_assert_eq!(run(&plan, false).violation, None);
     }
@@ -176,23 +183,25 @@ proptest! {
 /// A node may crash during a planned stop, while it finishes its requests. The stop must not end
 /// the process that is started after the crash.
 #[test]
-fn a_stop_ends_only_the_process_that_was_asked() {
-    let crashes = |faults: Vec<(u64, Fault)>| {
-        let mut plan = Plan::draw(3);
+fn graceful_stop_spares_restarted_process() {
+    let count_crashes = |faults: Vec<(u64, Fault)>| {
+        let mut plan = Plan::generate(3);
         plan.options.nodes = 3;
         plan.options.wide = None;
         plan.options.duration = 6_000_000;
         plan.ops.retain(|op| op.node <= 3 && op.at < 3_000_000);
-        plan.faults =
-            faults.into_iter().map(|(at, fault)| Planned { at, on: None, fault }).collect();
+        plan.faults = faults
+            .into_iter()
+            .map(|(at, fault)| PlannedFault { at, trigger: None, fault })
+            .collect();
         let report = run(&plan, false);
-        (report.violation, report.marks.get("crash").copied().unwrap_or_default())
+        (report.violation, report.event_counts.get("crash").copied().unwrap_or_default())
     };
-    let crash = (2_100_000, Fault::Crash { node: 1, down: 100_000 });
-    let stop = (2_000_000, Fault::Stop { node: 1, drain: 1_000_000, down: 100_000 });
-    let (_, one) = crashes(vec![crash.clone()]);
-    let (_, both) = crashes(vec![stop, crash]);
-    assert_eq!(both, one, "the process that was asked to stop had crashed already");
+    let crash = (2_100_000, Fault::Crash { node: 1, downtime: 100_000 });
+    let stop = (2_000_000, Fault::GracefulStop { node: 1, drain: 1_000_000, downtime: 100_000 });
+    let (_, crash_only) = count_crashes(vec![crash.clone()]);
+    let (_, both) = count_crashes(vec![stop, crash]);
+    assert_eq!(both, crash_only, "the process that was asked to stop had crashed already");
 }
 
 #[allow(warnings, clippy::all, reason = "this file is never changed, whatever lints want by now")]

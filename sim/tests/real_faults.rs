@@ -11,23 +11,23 @@ fn args(binary: PathBuf, seed: u64) -> Args {
 }
 
 #[test]
-fn daemons_keep_their_word_under_real_faults() {
-    let binary = daemon::daemon();
+fn history_is_linearizable_under_real_faults() {
+    let binary = daemon::daemon_path();
     let report = run(&args(binary, 41)).expect("the program runs");
     println!("{report}");
     assert_eq!(report.verdict, Ok(()));
-    assert!(report.counts.done > 100, "hardly anything was asked");
+    assert!(report.counts.answered > 100, "hardly anything was asked");
     assert!(report.faults.contains_key("kill -9"), "nobody was killed");
 }
 
 #[test]
 fn lost_acknowledged_writes_are_detected() {
-    let binary = daemon::daemon();
+    let binary = daemon::daemon_path();
     let report = run(&Args { canary: true, ..args(binary, 42) }).expect("the program runs");
     println!("{report}");
-    let wrong = report.verdict.expect_err("all disks were put back to an earlier state");
-    assert!(wrong.contains("Linearizable (23)"), "{wrong}");
-    if let Some(kept) = report.kept {
-        std::fs::remove_dir_all(kept).expect("what the run left is removed");
+    let violation = report.verdict.expect_err("all disks were put back to an earlier state");
+    assert!(violation.contains("Linearizable (23)"), "{violation}");
+    if let Some(dir) = report.artifacts_dir {
+        std::fs::remove_dir_all(dir).expect("what the run left is removed");
     }
 }

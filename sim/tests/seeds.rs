@@ -4,7 +4,7 @@
 use std::path::Path;
 use zabkeeper_sim::run::plan::Plan;
 use zabkeeper_sim::run::shrink::shrink;
-use zabkeeper_sim::run::sweep::{Sweep, sweep};
+use zabkeeper_sim::run::sweep::{SweepOptions, sweep};
 use zabkeeper_sim::run::{catch_panics, hashes, mutants, run};
 
 const JOBS: usize = 2;
@@ -12,13 +12,13 @@ const JOBS: usize = 2;
 #[test]
 fn no_seed_breaks_an_invariant() {
     catch_panics();
-    let what = Sweep { from: 1, seeds: 60, jobs: JOBS, stop_after: 1 };
-    let sum = sweep(&what, |seed| run(&Plan::draw(seed), false), |_| {});
-    if let Some(report) = sum.failures.values().next() {
+    let options = SweepOptions { first_seed: 1, seeds: 60, jobs: JOBS, max_failures: 1 };
+    let summary = sweep(&options, |seed| run(&Plan::generate(seed), false), |_| {});
+    if let Some(report) = summary.failures.values().next() {
         panic!("seed {}: {}", report.seed, report.violation.as_ref().expect("it failed"));
     }
-    assert_eq!(sum.seeds, 60);
-    for mark in [
+    assert_eq!(summary.run_count, 60);
+    for name in [
         "Established",
         "SyncPlanned Diff",
         "SyncPlanned Snap",
@@ -26,7 +26,10 @@ fn no_seed_breaks_an_invariant() {
         "client: calls a node",
         "client: timed out",
     ] {
-        assert!(sum.marks.contains_key(mark), "{mark} never happened: the world is too tame");
+        assert!(
+            summary.event_counts.contains_key(name),
+            "{name} never happened: the world is too tame"
+        );
     }
 }
 
@@ -34,7 +37,7 @@ fn no_seed_breaks_an_invariant() {
 fn the_same_seed_gives_the_same_run() {
     catch_panics();
     for seed in [3, 14, 159, 2653] {
-        let plan = Plan::draw(seed);
+        let plan = Plan::generate(seed);
         let (first, second) = (run(&plan, false), run(&plan, true));
         assert_eq!(first.hash, second.hash, "seed {seed}");
         assert_eq!(first.steps, second.steps, "seed {seed}");
@@ -42,27 +45,27 @@ fn the_same_seed_gives_the_same_run() {
 }
 
 #[test]
-fn a_seed_gives_the_run_that_is_written_down() {
+fn trace_hashes_match_recorded_hashes() {
     catch_panics();
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("hashes.txt");
     if std::env::var_os("UPDATE").is_some() {
-        let text = hashes::write(&hashes::measure(20, JOBS));
+        let text = hashes::to_text(&hashes::compute(20, JOBS));
         std::fs::write(&file, text).expect("the file can be written");
     }
     let text = std::fs::read_to_string(&file).expect("the file can be read");
-    if let Err(why) = hashes::compare(&text, JOBS) {
+    if let Err(why) = hashes::verify(&text, JOBS) {
         panic!("{why}. If runs are meant to change, set UPDATE=1 and run this test again");
     }
 }
 
 #[test]
-fn bugs_found_once_stay_fixed() {
+fn regression_plans_pass() {
     catch_panics();
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("regressions");
     let mut files: Vec<_> = std::fs::read_dir(folder)
         .expect("the folder is there")
         .map(|entry| entry.expect("its entries can be read").path())
-        .filter(|path| path.extension().is_some_and(|end| end == "json"))
+        .filter(|path| path.extension().is_some_and(|extension| extension == "json"))
         .collect();
     files.sort();
     assert!(!files.is_empty());
@@ -75,13 +78,13 @@ fn bugs_found_once_stay_fixed() {
 }
 
 #[test]
-fn the_canary_dies() {
+fn canary_mutant_is_detected() {
     catch_panics();
-    assert!(mutants::hunt(mutants::CANARY, 1, 20, JOBS).death.is_some());
+    assert!(mutants::find_killing_seed(mutants::CANARY_MUTANT, 1, 20, JOBS).detection.is_some());
 }
 
 #[test]
-fn planted_bugs_are_found_within_a_few_seeds() {
+fn mutants_are_detected_within_a_few_seeds() {
     catch_panics();
     for name in [
         "LeaderCountsUnflushed",
@@ -93,42 +96,46 @@ fn planted_bugs_are_found_within_a_few_seeds() {
         "ForgetExpired",
         "CallSentTimedOut",
     ] {
-        let fate = mutants::hunt(name, 1, 200, JOBS);
-        assert!(fate.death.is_some(), "{name} survives {} seeds", fate.seeds);
+        let result = mutants::find_killing_seed(name, 1, 200, JOBS);
+        assert!(result.detection.is_some(), "{name} survives {} seeds", result.seeds_tried);
     }
 }
 
 /// Planted bugs in storage and acknowledgements. Each is found after a few seeds, so the test has
 /// time to shrink the failing plans.
-const STORAGE: [&str; 3] = ["AckAtAppend", "PromiseInMemory", "ApplyBeforeDurable"];
+const STORAGE_MUTANTS: [&str; 3] = ["AckAtAppend", "PromiseInMemory", "ApplyBeforeDurable"];
 
 /// Maximum number of steps of a run whose plan is shrunk. Shrinking the plan of a longer run takes
 /// minutes.
-const LONG: u64 = 50_000;
+const MAX_STEPS_TO_SHRINK: u64 = 50_000;
 
 /// Checks that shrinking finds a plan that reveals this bug with at most 20 faults and requests in
 /// total. Tries up to five seeds. No shrunk plan may fail without the bug.
-fn shrinks_to_what_can_be_read(name: &str) {
+fn assert_shrinks_to_short_plan(name: &str) {
     let mut from = 1;
     for _ in 0..5 {
         // With a single thread, the first seed that reveals the bug is the same on every machine.
-        let fate = mutants::hunt(name, from, 200, 1);
-        let Some((seed, found)) = fate.death else {
-            panic!("{name} survives {} seeds from {from}", fate.seeds)
+        let result = mutants::find_killing_seed(name, from, 200, 1);
+        let Some((seed, violation)) = result.detection else {
+            panic!("{name} survives {} seeds from {from}", result.seeds_tried)
         };
-        let mut plan = Plan::draw(seed);
+        let mut plan = Plan::generate(seed);
         plan.mutant = Some(name.to_string());
-        if run(&plan, false).steps > LONG {
+        if run(&plan, false).steps > MAX_STEPS_TO_SHRINK {
             from = seed + 1;
             continue;
         }
-        let small = shrink(&plan, 1000).expect("it fails");
-        let again = run(&small.plan, false);
-        assert_eq!(again.violation, small.report.violation, "{name}");
-        assert_eq!(again.violation.map(|v| v.invariant), Some(found.invariant), "{name}");
-        let size = small.plan.faults.len() + small.plan.ops.len();
-        let sound = Plan { mutant: None, ..small.plan };
-        assert_eq!(run(&sound, false).violation, None, "{name} is not what the plan shows");
+        let shrunk = shrink(&plan, 1000).expect("it fails");
+        let rerun = run(&shrunk.plan, false);
+        assert_eq!(rerun.violation, shrunk.report.violation, "{name}");
+        assert_eq!(rerun.violation.map(|v| v.invariant), Some(violation.invariant), "{name}");
+        let size = shrunk.plan.faults.len() + shrunk.plan.ops.len();
+        let without_mutant = Plan { mutant: None, ..shrunk.plan };
+        assert_eq!(
+            run(&without_mutant, false).violation,
+            None,
+            "{name} is not what the plan shows"
+        );
         if size <= 20 {
             return;
         }
@@ -138,15 +145,15 @@ fn shrinks_to_what_can_be_read(name: &str) {
 }
 
 #[test]
-fn a_planted_bug_shrinks_to_a_plan_that_can_be_read() {
+fn failing_plans_of_storage_mutants_shrink() {
     catch_panics();
-    STORAGE.into_iter().for_each(shrinks_to_what_can_be_read);
+    STORAGE_MUTANTS.into_iter().for_each(assert_shrinks_to_short_plan);
 }
 
 #[test]
-fn a_failure_that_takes_luck_shrinks_with_other_seeds() {
+fn seed_dependent_failure_shrinks_with_other_seeds() {
     catch_panics();
     // A shorter plan may reveal this bug only with another seed, so shrinking must try several
     // seeds.
-    shrinks_to_what_can_be_read("FailOnStepDown");
+    assert_shrinks_to_short_plan("FailOnStepDown");
 }

@@ -5,30 +5,30 @@
 mod daemon;
 
 use std::time::Duration;
-use zabkeeper_sim::faults_real::{laggard, large_value};
+use zabkeeper_sim::faults_real::{measure_catch_up, measure_large_write};
 
-fn number(name: &str, otherwise: u64) -> u64 {
-    std::env::var(name).map_or(otherwise, |text| text.parse().expect("a number"))
+fn env_number(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
 }
 
 #[test]
 fn a_late_node_catches_up_over_a_slow_and_unreliable_link() {
-    let binary = daemon::daemon();
-    let (state, rate) = (number("STATE", 160_000), number("RATE", 40_000));
-    let cut = Duration::from_secs(number("CUT", 1));
-    let took = laggard(&binary, state, rate, cut).expect("it gets there");
-    let wire = Duration::from_secs_f64(state as f64 / rate as f64);
+    let binary = daemon::daemon_path();
+    let (state, rate) = (env_number("STATE", 160_000), env_number("RATE", 40_000));
+    let cut_interval = Duration::from_secs(env_number("CUT", 1));
+    let took = measure_catch_up(&binary, state, rate, cut_interval).expect("it gets there");
+    let transfer_time = Duration::from_secs_f64(state as f64 / rate as f64);
     println!(
-        "{state} bytes at {rate} a second, cut every {cut:?}: {took:.1?}, {wire:.1?} on the wire"
+        "{state} bytes at {rate} a second, cut every {cut_interval:?}: {took:.1?}, {transfer_time:.1?} on the wire"
     );
-    assert!(took < wire * 3, "{took:?} for what takes {wire:?} on the wire");
+    assert!(took < transfer_time * 3, "{took:?} for what takes {transfer_time:?} on the wire");
 }
 
 #[test]
 fn a_large_value_on_slow_links_causes_no_election() {
-    let binary = daemon::daemon();
-    let (bytes, rate) = (number("VALUE", 1 << 20), number("LINK", 250_000));
-    let (took, epochs) = large_value(&binary, bytes, rate).expect("it is written");
+    let binary = daemon::daemon_path();
+    let (bytes, rate) = (env_number("VALUE", 1 << 20), env_number("LINK", 250_000));
+    let (took, epochs) = measure_large_write(&binary, bytes, rate).expect("it is written");
     println!("{bytes} bytes at {rate} a second: {took:.1?}, {epochs} changes of the leader");
     assert_eq!(epochs, 0);
 }

@@ -1,7 +1,7 @@
 //! Command line of `zabkeeper bench`.
 
-use crate::args::{Connect, Output};
-use crate::dev::setting::{Setting, setting};
+use crate::args::{ConnectOptions, OutputFormat};
+use crate::dev::setting::{Setting, parse_setting};
 use crate::duration;
 use clap::{Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
@@ -39,7 +39,7 @@ pub(crate) struct BenchArgs {
     #[command(flatten)]
     pub(crate) ensemble: EnsembleArgs,
     #[command(flatten)]
-    pub(crate) connect: Connect,
+    pub(crate) connect: ConnectOptions,
 }
 
 #[derive(Debug, Subcommand)]
@@ -53,10 +53,10 @@ pub(crate) enum BenchCommand {
 #[command(next_help_heading = "Load")]
 pub(crate) struct LoadArgs {
     /// The kind of requests
-    #[arg(long, value_enum, default_value_t = Load::Write)]
-    pub(crate) load: Load,
+    #[arg(long, value_enum, default_value_t = LoadKind::Write)]
+    pub(crate) load: LoadKind,
     /// The share of writes in a mixed load, 0 to 1
-    #[arg(long, value_name = "SHARE", default_value_t = 0.1, value_parser = share)]
+    #[arg(long, value_name = "SHARE", default_value_t = 0.1, value_parser = parse_share)]
     pub(crate) write_share: f64,
     /// Number of connections. Several numbers are measured one after the other
     #[arg(long, short, value_name = "N,...", value_delimiter = ',', default_value = "16",
@@ -72,8 +72,8 @@ pub(crate) struct LoadArgs {
           value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub(crate) rate: Vec<u32>,
     /// The nodes to which the connections go
-    #[arg(long, value_enum, default_value_t = Target::Spread)]
-    pub(crate) target: Target,
+    #[arg(long, value_enum, default_value_t = TargetNodes::Spread)]
+    pub(crate) target: TargetNodes,
     /// Number of keys
     #[arg(long, value_name = "N", default_value_t = 10_000,
           value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
@@ -84,11 +84,11 @@ pub(crate) struct LoadArgs {
     pub(crate) value_size: u32,
     /// Duration of the measurement
     #[arg(long, short, value_name = "TIME", default_value = "10s",
-          value_parser = duration::timeout)]
+          value_parser = duration::parse_timeout)]
     pub(crate) duration: Duration,
     /// Duration of the warm-up before the measurement
     #[arg(long, value_name = "TIME", default_value = "2s",
-          value_parser = duration::timeout_or_zero)]
+          value_parser = duration::parse_timeout_or_zero)]
     pub(crate) warmup: Duration,
     /// Plot latency against throughput in this file. If only one rate, or one number of
     /// connections, is given, lower values are measured, too
@@ -108,7 +108,7 @@ pub(crate) struct EnsembleArgs {
     pub(crate) data_dir: Option<PathBuf>,
     /// A setting for all nodes, named as in the configuration file, such as Timeouts.PingMs=50. May
     /// be repeated
-    #[arg(long, value_name = "NAME=VALUE", value_parser = setting, requires = "local")]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_setting, requires = "local")]
     pub(crate) set: Vec<Setting>,
 }
 
@@ -133,7 +133,7 @@ pub(crate) struct FailoverArgs {
     pub(crate) data_dir: Option<PathBuf>,
     /// A setting for all nodes, named as in the configuration file, such as Timeouts.PingMs=50. May
     /// be repeated
-    #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_setting)]
     pub(crate) set: Vec<Setting>,
     /// Number of nodes that are down all the time, in addition to the failing leader
     #[arg(long, value_name = "NODES", default_value_t = 0)]
@@ -143,23 +143,23 @@ pub(crate) struct FailoverArgs {
           value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) times: u32,
     /// How the leader fails
-    #[arg(long, value_enum, default_value_t = How::Kill)]
-    pub(crate) how: How,
+    #[arg(long, value_enum, default_value_t = FailureMode::Kill)]
+    pub(crate) how: FailureMode,
     /// Number of writing connections, distributed over all nodes
     #[arg(long, short, value_name = "N", default_value_t = 16,
           value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) connections: u32,
     /// Maximum duration of a round
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration::timeout)]
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration::parse_timeout)]
     pub(crate) timeout: Duration,
     /// How to print results
-    #[arg(long, short, value_enum, default_value_t = Output::Text)]
-    pub(crate) output: Output,
+    #[arg(long, short, value_enum, default_value_t = OutputFormat::Text)]
+    pub(crate) output: OutputFormat,
 }
 
 /// The kinds of requests in a load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Load {
+pub(crate) enum LoadKind {
     /// Set keys
     Write,
     /// Get keys (linearizable)
@@ -172,7 +172,7 @@ pub(crate) enum Load {
 
 /// The nodes to which the connections go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Target {
+pub(crate) enum TargetNodes {
     /// All endpoints in turn. Writes cost more, because followers forward them to the leader
     Spread,
     /// Only the leader
@@ -181,7 +181,7 @@ pub(crate) enum Target {
 
 /// How the leader is made to fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum How {
+pub(crate) enum FailureMode {
     /// kill -9: its connections break at once
     Kill,
     /// SIGSTOP: it does not respond, but its connections stay open; SIGCONT after the round
@@ -190,25 +190,25 @@ pub(crate) enum How {
     Stop,
 }
 
-impl Load {
+impl LoadKind {
     pub(super) fn name(self) -> String {
         self.to_possible_value().map(|v| v.get_name().to_owned()).unwrap_or_default()
     }
 }
 
-impl Target {
+impl TargetNodes {
     pub(super) fn name(self) -> String {
         self.to_possible_value().map(|v| v.get_name().to_owned()).unwrap_or_default()
     }
 }
 
-impl How {
+impl FailureMode {
     pub(super) fn name(self) -> String {
         self.to_possible_value().map(|v| v.get_name().to_owned()).unwrap_or_default()
     }
 }
 
-fn share(text: &str) -> Result<f64, String> {
+fn parse_share(text: &str) -> Result<f64, String> {
     match text.parse() {
         Ok(share) if (0.0..=1.0).contains(&share) => Ok(share),
         _ => Err(format!("'{text}' is no share; write a number from 0 to 1, like 0.1")),

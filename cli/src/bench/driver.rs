@@ -1,69 +1,74 @@
 //! Encodes and decodes Zabkeeper's client protocol for the load generator.
 
-use super::frames::Frames;
+use super::request_encoder::CachingEncoder;
 use std::collections::VecDeque;
 use std::rc::Rc;
-use zabkeeper_load::{Broken, Driver, Fate, Op, Said};
-use zabkeeper_proto::client::{Outline, decode_outline};
+use zabkeeper_load::{ConnError, Driver, Op, RequestOutcome, ServerMessage};
+use zabkeeper_proto::client::{ReplyKind, decode_reply_kind};
 use zabkeeper_proto::frame;
 
 /// The client side of a connection to a node. Replies arrive in the order of the requests.
 #[derive(Clone, Debug)]
-pub(super) struct Zabkeeper {
-    frames: Rc<Frames>,
+pub(super) struct ZabkeeperDriver {
+    encoder: Rc<CachingEncoder>,
     /// Unanswered requests, oldest first. Each consists of its slot number in the load generator,
     /// its operation, and the number of its key.
-    asked: VecDeque<(u32, Op, u32)>,
+    pending_requests: VecDeque<(u32, Op, u32)>,
 }
 
-impl Zabkeeper {
-    /// Creates the client side of a connection, which sends the requests that `frames` encodes.
-    pub(super) fn new(frames: Frames) -> Self {
-        Self { frames: Rc::new(frames), asked: VecDeque::new() }
+impl ZabkeeperDriver {
+    /// Creates the client side of a connection, which sends the requests that `encoder` encodes.
+    pub(super) fn new(encoder: CachingEncoder) -> Self {
+        Self { encoder: Rc::new(encoder), pending_requests: VecDeque::new() }
     }
 }
 
-impl Driver for Zabkeeper {
-    fn request(&mut self, slot: u32, op: Op, key: u32, out: &mut Vec<u8>) {
-        self.frames.put(op, key, out);
-        self.asked.push_back((slot, op, key));
+impl Driver for ZabkeeperDriver {
+    fn encode_request(&mut self, slot: u32, op: Op, key: u32, out: &mut Vec<u8>) {
+        self.encoder.encode(op, key, out);
+        self.pending_requests.push_back((slot, op, key));
     }
 
     fn receive(
         &mut self,
         input: &[u8],
         _out: &mut Vec<u8>,
-        say: &mut impl FnMut(Said),
-    ) -> Result<usize, Broken> {
-        let mut used = 0;
+        emit: &mut impl FnMut(ServerMessage),
+    ) -> Result<usize, ConnError> {
+        let mut consumed = 0;
         loop {
-            let rest = input.get(used..).unwrap_or_default();
+            let rest = input.get(consumed..).unwrap_or_default();
             let frame = match frame::parse(rest, frame::Kind::Reply, frame::MAX_REPLY_BODY) {
                 Ok(Some(frame)) => frame,
-                Ok(None) => return Ok(used),
-                Err(error) => return Err(Broken::Nonsense(error.to_string())),
+                Ok(None) => return Ok(consumed),
+                Err(error) => return Err(ConnError::ProtocolViolation(error.to_string())),
             };
-            used += frame.consumed();
-            let (id, said) =
-                decode_outline(&frame).map_err(|error| Broken::Nonsense(error.to_string()))?;
-            match self.asked.pop_front() {
+            consumed += frame.encoded_len();
+            let (id, reply_kind) = decode_reply_kind(&frame)
+                .map_err(|error| ConnError::ProtocolViolation(error.to_string()))?;
+            match self.pending_requests.pop_front() {
                 Some((slot, op, key)) if u64::from(key) == id => {
-                    say(Said::Answer(slot, fate(op, said)));
+                    emit(ServerMessage::Reply(slot, classify_reply(op, reply_kind)));
                 }
-                _ => return Err(Broken::Nonsense("an answer to another question".to_owned())),
+                _ => {
+                    return Err(ConnError::ProtocolViolation(
+                        "an answer to another question".to_owned(),
+                    ));
+                }
             }
         }
     }
 }
 
-/// Determines the result of an operation from its reply.
-fn fate(op: Op, said: Outline) -> Fate {
-    match (op, said) {
-        (Op::Create | Op::Write, Outline::Written) | (Op::Read, Outline::Found) => Fate::Good,
-        (Op::Create | Op::Write, Outline::Failed) => Fate::Rejected,
-        (Op::Read, Outline::Missing) => Fate::Missing,
-        (_, Outline::Refused) => Fate::Refused,
-        (_, Outline::Unknown) => Fate::Unknown,
-        _ => Fate::Invalid,
+fn classify_reply(op: Op, reply_kind: ReplyKind) -> RequestOutcome {
+    match (op, reply_kind) {
+        (Op::Create | Op::Write, ReplyKind::Written) | (Op::Read, ReplyKind::Found) => {
+            RequestOutcome::Success
+        }
+        (Op::Create | Op::Write, ReplyKind::Failed) => RequestOutcome::Rejected,
+        (Op::Read, ReplyKind::Missing) => RequestOutcome::Missing,
+        (_, ReplyKind::Refused) => RequestOutcome::Refused,
+        (_, ReplyKind::Unknown) => RequestOutcome::Unknown,
+        _ => RequestOutcome::Invalid,
     }
 }

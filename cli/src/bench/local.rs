@@ -1,10 +1,10 @@
 //! Temporary ensemble for a measurement, with the same processes as in `zabkeeper dev`.
 
-use crate::dev::child::{Node, Said, describe};
-use crate::dev::layout::Layout;
+use crate::dev::child::{NodeProcess, ProcessEvent, describe_exit};
+use crate::dev::layout::EnsembleLayout;
 use crate::dev::setting::Setting;
-use crate::dev::{News, probe};
-use crate::exit::{Failure, NOT_DONE, OTHER};
+use crate::dev::{SupervisorEvent, probe_until_writable};
+use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,20 +13,20 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Time limit for the first successful write.
-const FORM: Duration = Duration::from_secs(60);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// While the nodes start: interval at which this process checks whether the user has asked to stop,
 /// or a node has ended.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The processes of the nodes. They end when this value is dropped or this process dies.
 #[derive(Debug)]
-pub(super) struct Local {
+pub(super) struct LocalEnsemble {
     // Fields are dropped in order: the processes must end before their directory is removed.
-    pub(super) nodes: Vec<Node>,
-    layout: Layout,
+    pub(super) nodes: Vec<NodeProcess>,
+    layout: EnsembleLayout,
 }
 
-impl Local {
+impl LocalEnsemble {
     /// Starts the nodes, and waits until a write succeeds.
     pub(super) fn start(
         nodes: u8,
@@ -34,27 +34,27 @@ impl Local {
         settings: &[Setting],
         stop: &Arc<AtomicBool>,
     ) -> Result<Self, Failure> {
-        let layout = Layout::prepare(Some(nodes), data_dir, None, settings)?;
-        let mut local = Self { nodes: Vec::new(), layout };
-        for place in local.layout.places.clone() {
-            let name = place.name.clone();
-            let node = Node::start(place, |_: Said| {}).map_err(|error| {
-                Failure::new(OTHER, format_args!("cannot start {name}: {error}"))
+        let layout = EnsembleLayout::prepare(Some(nodes), data_dir, None, settings)?;
+        let mut ensemble = Self { nodes: Vec::new(), layout };
+        for spec in ensemble.layout.specs.clone() {
+            let name = spec.name.clone();
+            let node = NodeProcess::start(spec, |_: ProcessEvent| {}).map_err(|error| {
+                Failure::new(OTHER_FAILURE, format_args!("cannot start {name}: {error}"))
             })?;
-            local.nodes.push(node);
+            ensemble.nodes.push(node);
         }
-        local.wait_for_a_write(stop)?;
-        Ok(local)
+        ensemble.wait_for_first_write(stop)?;
+        Ok(ensemble)
     }
 
     /// The client addresses of the running nodes.
     pub(super) fn endpoints(&self) -> Vec<String> {
-        let running = self.layout.places.iter().take(self.nodes.len());
-        running.map(|place| place.endpoint.clone()).collect()
+        let running = self.layout.specs.iter().take(self.nodes.len());
+        running.map(|spec| spec.endpoint.clone()).collect()
     }
 
     /// Kills `count` nodes, which stay down for the rest of the measurement.
-    pub(super) fn lose(&mut self, count: usize) {
+    pub(super) fn kill_nodes(&mut self, count: usize) {
         for mut node in self.nodes.drain(self.nodes.len().saturating_sub(count)..) {
             node.kill();
             node.wait();
@@ -64,51 +64,53 @@ impl Local {
     /// Waits until a killed or stopping node has ended, and starts it again.
     pub(super) fn restart(&mut self, index: usize) -> Result<(), Failure> {
         if let Some(node) = self.nodes.get_mut(index) {
-            let place = node.place.clone();
-            let name = place.name.clone();
+            let spec = node.spec.clone();
+            let name = spec.name.clone();
             node.wait();
-            *node = Node::start(place, |_: Said| {}).map_err(|error| {
-                Failure::new(OTHER, format_args!("cannot start {name} again: {error}"))
+            *node = NodeProcess::start(spec, |_: ProcessEvent| {}).map_err(|error| {
+                Failure::new(OTHER_FAILURE, format_args!("cannot start {name} again: {error}"))
             })?;
         }
         Ok(())
     }
 
-    fn wait_for_a_write(&mut self, stop: &Arc<AtomicBool>) -> Result<(), Failure> {
-        let (tell, news) = mpsc::channel();
+    fn wait_for_first_write(&mut self, stop: &Arc<AtomicBool>) -> Result<(), Failure> {
+        let (sender, events) = mpsc::channel();
         let endpoints = self.endpoints();
         thread::Builder::new()
             .name("probe".to_owned())
-            .spawn(move || probe(endpoints, &tell))
-            .map_err(|error| Failure::new(OTHER, format_args!("cannot start a thread: {error}")))?;
-        let begin = Instant::now();
-        let mut why = "no node answers".to_owned();
-        while begin.elapsed() < FORM {
-            match news.recv_timeout(LOOK) {
-                Ok(News::Works(_)) => return Ok(()),
-                Ok(News::Waiting(reason)) => why = reason,
+            .spawn(move || probe_until_writable(endpoints, &sender))
+            .map_err(|error| {
+                Failure::new(OTHER_FAILURE, format_args!("cannot start a thread: {error}"))
+            })?;
+        let started_at = Instant::now();
+        let mut last_error = "no node answers".to_owned();
+        while started_at.elapsed() < STARTUP_TIMEOUT {
+            match events.recv_timeout(POLL_INTERVAL) {
+                Ok(SupervisorEvent::WriteSucceeded(_)) => return Ok(()),
+                Ok(SupervisorEvent::WriteFailed(reason)) => last_error = reason,
                 Ok(_) | Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }
             if stop.load(Ordering::Relaxed) {
-                return Err(Failure::new(OTHER, "stopped before the ensemble was formed"));
+                return Err(Failure::new(OTHER_FAILURE, "stopped before the ensemble was formed"));
             }
-            self.check()?;
+            self.check_nodes_running()?;
         }
-        Err(Failure::new(NOT_DONE, format_args!("the ensemble took no write: {why}")))
+        Err(Failure::new(NOT_EXECUTED, format_args!("the ensemble took no write: {last_error}")))
     }
 
     /// Returns an error if a node has ended unexpectedly.
-    pub(super) fn check(&mut self) -> Result<(), Failure> {
+    pub(super) fn check_nodes_running(&mut self) -> Result<(), Failure> {
         for node in &mut self.nodes {
-            if let Some(status) = node.ended() {
-                let tail = node.tail().join("\n  | ");
+            if let Some(status) = node.try_wait() {
+                let tail = node.log_tail().join("\n  | ");
                 return Err(Failure::new(
-                    OTHER,
+                    OTHER_FAILURE,
                     format_args!(
                         "{} ended: {}. The end of its log:\n  | {tail}",
-                        node.place.name,
-                        describe(status)
+                        node.spec.name,
+                        describe_exit(status)
                     ),
                 ));
             }

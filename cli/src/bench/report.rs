@@ -1,100 +1,107 @@
 //! Output of the results: a table for people, or JSON.
 
-use super::args::{FailoverArgs, How, LoadArgs};
-use super::failover::Round;
-use crate::output::{count, table};
+use super::args::{FailoverArgs, FailureMode, LoadArgs};
+use super::failover::FailoverRound;
+use crate::output::{pluralize, print_table};
 use serde_json::{Value, json};
 use std::io::{self, Write};
 use std::time::Duration;
-use zabkeeper_load::{Outcome, PERCENTILES};
+use zabkeeper_load::{Measurement, PERCENTILES};
 
 /// The JSON object of a measurement. Latencies are in microseconds, and memory is in bytes.
-pub(super) fn json(load: &LoadArgs, outcome: &Outcome) -> Value {
-    let mut fields = outcome.json();
-    let mut put = |name: &str, value: Value| fields.insert(name.to_owned(), value);
-    put("load", load.load.name().into());
-    put("target", load.target.name().into());
-    put("outstanding", load.outstanding.into());
-    put("keys", load.keys.into());
-    put("value_bytes", load.value_size.into());
+pub(super) fn outcome_json(load: &LoadArgs, outcome: &Measurement) -> Value {
+    let mut fields = outcome.to_json();
+    let mut insert = |name: &str, value: Value| fields.insert(name.to_owned(), value);
+    insert("load", load.load.name().into());
+    insert("target", load.target.name().into());
+    insert("outstanding", load.outstanding.into());
+    insert("keys", load.keys.into());
+    insert("value_bytes", load.value_size.into());
     Value::Object(fields)
 }
 
 /// Prints a table with all measurements, and notes on errors and overload.
-pub(super) fn text(out: &mut impl Write, load: &LoadArgs, outcomes: &[Outcome]) -> io::Result<()> {
+pub(super) fn print_outcomes(
+    out: &mut impl Write,
+    load: &LoadArgs,
+    outcomes: &[Measurement],
+) -> io::Result<()> {
     let write_share = match load.load {
-        super::args::Load::Mixed => format!(" ({} of them writes)", load.write_share),
+        super::args::LoadKind::Mixed => format!(" ({} of them writes)", load.write_share),
         _ => String::new(),
     };
     writeln!(
         out,
         "Load: {}{write_share}, {} of {}, connections to {}, {} outstanding each.",
         load.load.name(),
-        count(load.keys, "key"),
-        count(load.value_size, "byte"),
+        pluralize(load.keys, "key"),
+        pluralize(load.value_size, "byte"),
         match load.target {
-            super::args::Target::Spread => "all nodes in turn",
-            super::args::Target::Leader => "the leader alone",
+            super::args::TargetNodes::Spread => "all nodes in turn",
+            super::args::TargetNodes::Leader => "the leader alone",
         },
         load.outstanding,
     )?;
     writeln!(out, "Latencies in milliseconds.\n")?;
-    let mut rows = vec![head(outcomes)];
+    let mut rows = vec![table_header(outcomes)];
     for outcome in outcomes {
-        rows.extend(lines(outcome));
+        rows.extend(table_rows(outcome));
     }
-    table(out, &rows)?;
+    print_table(out, &rows)?;
     for outcome in outcomes {
-        notes(out, outcome)?;
+        print_notes(out, outcome)?;
     }
     Ok(())
 }
 
-fn head(outcomes: &[Outcome]) -> Vec<String> {
-    let mut head = vec!["connections", "rate", "of", "done/s", "p50", "p90", "p99", "p99.9", "max"];
-    head.push("errors");
-    head.push("own CPU µs/op");
+fn table_header(outcomes: &[Measurement]) -> Vec<String> {
+    let mut header =
+        vec!["connections", "rate", "of", "done/s", "p50", "p90", "p99", "p99.9", "max"];
+    header.push("errors");
+    header.push("own CPU µs/op");
     if outcomes.iter().any(|outcome| !outcome.nodes.is_empty()) {
-        head.extend(["nodes' CPU µs/op", "nodes' memory MB"]);
+        header.extend(["nodes' CPU µs/op", "nodes' memory MB"]);
     }
-    head.into_iter().map(str::to_owned).collect()
+    header.into_iter().map(str::to_owned).collect()
 }
 
 /// The table rows for a measurement: one for all requests and, if the load is mixed, one for each
 /// kind of request.
 #[allow(clippy::cast_precision_loss, reason = "for people")]
-fn lines(outcome: &Outcome) -> Vec<Vec<String>> {
+fn table_rows(outcome: &Measurement) -> Vec<Vec<String>> {
     let ms = |micros: u64| format!("{:.2}", micros as f64 / 1e3);
-    let mut lines = Vec::new();
-    for (name, part) in outcome.tally.parts() {
-        let first = name == "all";
-        let per_second = part.len() as f64 * 1e6 / outcome.micros.max(1) as f64;
+    let mut rows = Vec::new();
+    for (name, histogram) in outcome.stats.named_histograms() {
+        let is_total = name == "all";
+        let per_second = histogram.len() as f64 * 1e6 / outcome.duration_micros.max(1) as f64;
         let rate = outcome.rate.map_or_else(|| "-".to_owned(), |rate| rate.to_string());
-        let mut line = vec![outcome.connections.to_string(), rate, name.to_owned()];
-        line.push(format!("{per_second:.0}"));
-        line.extend(PERCENTILES.map(|(percentile, _)| ms(part.value_at_percentile(percentile))));
-        line.push(ms(part.max()));
-        if first {
-            line.push(outcome.tally.errors.total().to_string());
-            line.push(format!("{:.2}", outcome.per_op(outcome.own_cpu)));
+        let mut row = vec![outcome.connections.to_string(), rate, name.to_owned()];
+        row.push(format!("{per_second:.0}"));
+        row.extend(
+            PERCENTILES.map(|(percentile, _)| ms(histogram.value_at_percentile(percentile))),
+        );
+        row.push(ms(histogram.max()));
+        if is_total {
+            row.push(outcome.stats.errors.total().to_string());
+            row.push(format!("{:.2}", outcome.micros_per_op(outcome.generator_cpu)));
             if !outcome.nodes.is_empty() {
                 let memory: u64 = outcome.nodes.iter().map(|n| n.pss.unwrap_or(n.rss)).sum();
-                line.push(format!("{:.2}", outcome.per_op(outcome.nodes_cpu())));
-                line.push(format!("{:.1}", memory as f64 / 1e6));
+                row.push(format!("{:.2}", outcome.micros_per_op(outcome.total_node_cpu())));
+                row.push(format!("{:.1}", memory as f64 / 1e6));
             }
         }
-        lines.push(line);
+        rows.push(row);
     }
-    lines
+    rows
 }
 
-fn notes(out: &mut impl Write, outcome: &Outcome) -> io::Result<()> {
-    let Outcome { connections, rate, .. } = outcome;
-    if outcome.tally.errors.total() > 0 {
+fn print_notes(out: &mut impl Write, outcome: &Measurement) -> io::Result<()> {
+    let Measurement { connections, rate, .. } = outcome;
+    if outcome.stats.errors.total() > 0 {
         writeln!(
             out,
             "\nErrors with {connections} connections: {}.",
-            outcome.tally.errors.words()
+            outcome.stats.errors.summary()
         )?;
     }
     if let Some(rate) = rate
@@ -112,51 +119,51 @@ fn notes(out: &mut impl Write, outcome: &Outcome) -> io::Result<()> {
 
 /// Prints a table of the failover rounds, and the minimum, median and maximum time until the next
 /// successful write.
-pub(super) fn failover_text(
+pub(super) fn print_failover_table(
     out: &mut impl Write,
     args: &FailoverArgs,
-    rounds: &[Round],
+    rounds: &[FailoverRound],
 ) -> io::Result<()> {
-    let ms = |span: Duration| format!("{:.1}", span.as_secs_f64() * 1e3);
+    let ms = |duration: Duration| format!("{:.1}", duration.as_secs_f64() * 1e3);
     let mut rows =
         vec![["round", "leader", "next write ms", "all serve again ms"].map(str::to_owned)];
     for (number, round) in (1..).zip(rounds) {
-        let (gap, back) = (ms(round.gap), ms(round.back));
-        rows.push([u64::to_string(&number), round.leader.clone(), gap, back]);
+        let (write_gap, recovery_time) = (ms(round.write_gap), ms(round.recovery_time));
+        rows.push([u64::to_string(&number), round.leader.clone(), write_gap, recovery_time]);
     }
     let rows: Vec<_> = rows.into_iter().map(Vec::from).collect();
-    table(out, &rows)?;
-    let what = match args.how {
-        How::Kill => "Next acknowledged write after the leader was killed (kill -9)",
-        How::Pause => "Next acknowledged write after the leader was paused (SIGSTOP)",
-        How::Stop => "Longest wait for a write while the leader stops (SIGTERM)",
+    print_table(out, &rows)?;
+    let caption = match args.how {
+        FailureMode::Kill => "Next acknowledged write after the leader was killed (kill -9)",
+        FailureMode::Pause => "Next acknowledged write after the leader was paused (SIGSTOP)",
+        FailureMode::Stop => "Longest wait for a write while the leader stops (SIGTERM)",
     };
-    if let Some([min, median, max]) = spread(rounds) {
+    if let Some([min, median, max]) = min_median_max(rounds) {
         writeln!(
             out,
-            "\n{what}: min {} ms, median {} ms, max {} ms ({}).",
+            "\n{caption}: min {} ms, median {} ms, max {} ms ({}).",
             ms(min),
             ms(median),
             ms(max),
-            count(rounds.len(), "round"),
+            pluralize(rounds.len(), "round"),
         )?;
     }
     Ok(())
 }
 
 /// Prints a JSON object with all rounds. Times are in microseconds.
-pub(super) fn failover_json(
+pub(super) fn print_failover_json(
     out: &mut impl Write,
     args: &FailoverArgs,
-    rounds: &[Round],
+    rounds: &[FailoverRound],
 ) -> io::Result<()> {
-    let micros = |span: Duration| u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
-    let round = |round: &Round| {
-        let (gap, back) = (micros(round.gap), micros(round.back));
-        json!({"leader": round.leader, "next_write": gap, "all_serve": back})
+    let micros = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
+    let round = |round: &FailoverRound| {
+        let (write_gap, recovery_time) = (micros(round.write_gap), micros(round.recovery_time));
+        json!({"leader": round.leader, "next_write": write_gap, "all_serve": recovery_time})
     };
     let [min, median, max] =
-        spread(rounds).map_or([None; 3], |all| all.map(|span| Some(micros(span))));
+        min_median_max(rounds).map_or([None; 3], |all| all.map(|duration| Some(micros(duration))));
     let fields = json!({
         "how": args.how.name(),
         "nodes": args.local,
@@ -171,8 +178,8 @@ pub(super) fn failover_json(
 }
 
 /// The minimum, median and maximum time from a leader's failure to the next successful write.
-fn spread(rounds: &[Round]) -> Option<[Duration; 3]> {
-    let mut gaps: Vec<_> = rounds.iter().map(|round| round.gap).collect();
+fn min_median_max(rounds: &[FailoverRound]) -> Option<[Duration; 3]> {
+    let mut gaps: Vec<_> = rounds.iter().map(|round| round.write_gap).collect();
     gaps.sort_unstable();
     let (low, high) = (gaps.len().saturating_sub(1) / 2, gaps.len() / 2);
     let median = (*gaps.get(low)? + *gaps.get(high)?) / 2;
@@ -185,17 +192,17 @@ mod tests {
 
     #[test]
     fn the_median_of_an_even_number_is_an_average() {
-        let spread = |gaps: &[u64]| {
-            let round = |&gap| {
-                let gap = Duration::from_micros(gap);
-                Round { leader: "n1".to_owned(), gap, back: Duration::ZERO }
+        let min_median_max = |gaps: &[u64]| {
+            let round = |&write_gap| {
+                let write_gap = Duration::from_micros(write_gap);
+                FailoverRound { leader: "n1".to_owned(), write_gap, recovery_time: Duration::ZERO }
             };
             let rounds: Vec<_> = gaps.iter().map(round).collect();
-            spread(&rounds).map(|all| all.map(|span| span.as_micros()))
+            min_median_max(&rounds).map(|all| all.map(|duration| duration.as_micros()))
         };
-        assert_eq!(spread(&[]), None);
-        assert_eq!(spread(&[9]), Some([9, 9, 9]));
-        assert_eq!(spread(&[9, 1, 5]), Some([1, 5, 9]));
-        assert_eq!(spread(&[9, 1, 5, 2]), Some([1, 3, 9]));
+        assert_eq!(min_median_max(&[]), None);
+        assert_eq!(min_median_max(&[9]), Some([9, 9, 9]));
+        assert_eq!(min_median_max(&[9, 1, 5]), Some([1, 5, 9]));
+        assert_eq!(min_median_max(&[9, 1, 5, 2]), Some([1, 3, 9]));
     }
 }

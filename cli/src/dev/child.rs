@@ -1,13 +1,13 @@
 //! The process of a node that `zabkeeper dev` has started.
 
-use super::layout::Place;
+use super::layout::NodeSpec;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::thread;
-use zabkeeper_runtime_mio::exit_code::TABLE;
+use zabkeeper_runtime_mio::exit_code::EXIT_CODES;
 
 /// Maximum size of the log extract that is shown when a node ends, in lines and in bytes.
 const TAIL_LINES: usize = 12;
@@ -17,44 +17,47 @@ const TAIL_BYTES: u64 = 8 << 10;
 ///
 /// Huge pages avoid many TLB misses. Only the main arena gets them reliably, so all other arenas
 /// are disabled.
-const ALLOCATOR: (&str, &str) =
+const MALLOC_TUNABLES_ENV: (&str, &str) =
     ("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1:glibc.malloc.arena_max=1");
 
 /// An event that `dev` detects on the stdout of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Said {
+pub(crate) enum ProcessEvent {
     /// The node is ready to serve clients.
     Ready,
     /// The process has closed its stdout: it has ended or is about to end.
-    Ended,
+    Exited,
 }
 
 /// The process of a node. The node stops when its stdin is closed, so it also stops when `dev`
 /// ends.
 #[derive(Debug)]
-pub(crate) struct Node {
-    pub(crate) place: Place,
+pub(crate) struct NodeProcess {
+    pub(crate) spec: NodeSpec,
     pub(crate) pid: u32,
-    /// The handle of the process. `None` after [`Node::wait`] has returned.
+    /// The handle of the process. `None` after [`NodeProcess::wait`] has returned.
     child: Option<Child>,
     stdin: Option<ChildStdin>,
 }
 
-impl Node {
-    /// Starts the process. A separate thread passes the events of the process to `tell`.
-    pub(crate) fn start(place: Place, tell: impl Fn(Said) + Send + 'static) -> io::Result<Self> {
-        let log = File::options().create(true).append(true).mode(0o600).open(&place.log)?;
+impl NodeProcess {
+    /// Starts the process. A separate thread passes the events of the process to `on_event`.
+    pub(crate) fn start(
+        spec: NodeSpec,
+        on_event: impl Fn(ProcessEvent) + Send + 'static,
+    ) -> io::Result<Self> {
+        let log = File::options().create(true).append(true).mode(0o600).open(&spec.log_file)?;
         let mut command = Command::new(std::env::current_exe()?);
-        if std::env::var_os(ALLOCATOR.0).is_none() {
-            command.env(ALLOCATOR.0, ALLOCATOR.1);
+        if std::env::var_os(MALLOC_TUNABLES_ENV.0).is_none() {
+            command.env(MALLOC_TUNABLES_ENV.0, MALLOC_TUNABLES_ENV.1);
         }
         let mut child = command
             .args(["server", "--watch-stdin", "--config"])
-            .arg(&place.config)
+            .arg(&spec.config_file)
             .arg("--data-dir")
-            .arg(&place.data)
+            .arg(&spec.data_dir)
             .arg("--admin-addr")
-            .arg(&place.admin_addr)
+            .arg(&spec.admin_addr)
             // The node gets its own process group, so that Ctrl-C only reaches `dev`, which then
             // stops its nodes.
             .process_group(0)
@@ -64,25 +67,25 @@ impl Node {
             .spawn()?;
         let stdin = child.stdin.take();
         let stdout = child.stdout.take();
-        let spawned = thread::Builder::new().name(place.name.clone()).spawn(move || {
+        let spawned = thread::Builder::new().name(spec.name.clone()).spawn(move || {
             for line in stdout.into_iter().flat_map(|out| BufReader::new(out).lines()) {
                 if line.is_ok_and(|line| line.starts_with("ready ")) {
-                    tell(Said::Ready);
+                    on_event(ProcessEvent::Ready);
                 }
             }
-            tell(Said::Ended);
+            on_event(ProcessEvent::Exited);
         });
-        let node = Self { place, pid: child.id(), child: Some(child), stdin };
+        let node = Self { spec, pid: child.id(), child: Some(child), stdin };
         spawned.map(|_| node)
     }
 
-    /// True until [`Node::wait`] has returned.
+    /// True until [`NodeProcess::wait`] has returned.
     pub(crate) fn is_running(&self) -> bool {
         self.child.is_some()
     }
 
     /// Asks the process to stop, by closing its stdin.
-    pub(crate) fn ask_to_stop(&mut self) {
+    pub(crate) fn request_stop(&mut self) {
         self.stdin = None;
     }
 
@@ -99,30 +102,30 @@ impl Node {
     }
 
     /// The exit status, if the process has ended.
-    pub(crate) fn ended(&mut self) -> Option<io::Result<ExitStatus>> {
+    pub(crate) fn try_wait(&mut self) -> Option<io::Result<ExitStatus>> {
         self.child.as_mut()?.try_wait().transpose()
     }
 
     /// The last lines of the node's log.
-    pub(crate) fn tail(&self) -> Vec<String> {
-        tail(&self.place.log).unwrap_or_default()
+    pub(crate) fn log_tail(&self) -> Vec<String> {
+        read_log_tail(&self.spec.log_file).unwrap_or_default()
     }
 }
 
-impl Drop for Node {
+impl Drop for NodeProcess {
     fn drop(&mut self) {
-        self.ask_to_stop();
+        self.request_stop();
         self.kill();
         let _ = self.wait();
     }
 }
 
 /// Describes how a process has ended: its exit code and the meaning of the code, or its signal.
-pub(crate) fn describe(status: io::Result<ExitStatus>) -> String {
+pub(crate) fn describe_exit(status: io::Result<ExitStatus>) -> String {
     match status {
         Ok(status) => match (status.code(), status.signal()) {
             (Some(code), _) => {
-                let row = TABLE.iter().find(|row| i32::from(row.0) == code && row.2 != "-");
+                let row = EXIT_CODES.iter().find(|row| i32::from(row.0) == code && row.2 != "-");
                 let meaning = row.map(|row| format!(" ({})", row.2)).unwrap_or_default();
                 format!("exit code {code}{meaning}")
             }
@@ -133,7 +136,7 @@ pub(crate) fn describe(status: io::Result<ExitStatus>) -> String {
     }
 }
 
-fn tail(log: &std::path::Path) -> io::Result<Vec<String>> {
+fn read_log_tail(log: &std::path::Path) -> io::Result<Vec<String>> {
     let mut file = File::open(log)?;
     let length = fs::metadata(log)?.len();
     let start = length.saturating_sub(TAIL_BYTES);
@@ -153,10 +156,10 @@ mod tests {
 
     #[test]
     fn the_meaning_of_an_exit_code_is_described() {
-        let wrong_disk = describe(Ok(ExitStatus::from_raw(9 << 8)));
-        assert!(wrong_disk.starts_with("exit code 9 (the wrong disk"), "{wrong_disk}");
-        assert_eq!(describe(Ok(ExitStatus::from_raw(101 << 8))), "exit code 101");
-        assert_eq!(describe(Ok(ExitStatus::from_raw(9))), "signal 9");
+        let description = describe_exit(Ok(ExitStatus::from_raw(9 << 8)));
+        assert!(description.starts_with("exit code 9 (the wrong disk"), "{description}");
+        assert_eq!(describe_exit(Ok(ExitStatus::from_raw(101 << 8))), "exit code 101");
+        assert_eq!(describe_exit(Ok(ExitStatus::from_raw(9))), "signal 9");
     }
 
     #[test]
@@ -165,8 +168,8 @@ mod tests {
         let log = dir.path().join("log");
         let lines: Vec<_> = (0..5000).map(|i| format!("line {i}")).collect();
         fs::write(&log, lines.join("\n")).unwrap();
-        assert_eq!(tail(&log).unwrap(), lines[5000 - TAIL_LINES..]);
+        assert_eq!(read_log_tail(&log).unwrap(), lines[5000 - TAIL_LINES..]);
         fs::write(&log, "one\n").unwrap();
-        assert_eq!(tail(&log).unwrap(), ["one"]);
+        assert_eq!(read_log_tail(&log).unwrap(), ["one"]);
     }
 }

@@ -1,6 +1,6 @@
 //! Ports, directories and configuration files of a local ensemble.
 
-use super::super::exit::{Failure, OTHER};
+use super::super::exit::{Failure, OTHER_FAILURE};
 use super::setting::{self, Setting};
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
@@ -11,44 +11,44 @@ use tempfile::TempDir;
 use zabkeeper_runtime_mio::config::ServerConfig;
 use zabkeeper_runtime_mio::text;
 
-/// Number of ports that are reserved for an ensemble, including unused ones. The first one, `base`,
+/// Number of ports that are reserved for an ensemble, including unused ones. The first one, `base_port`,
 /// serves as a lock. Node i uses the four ports that follow base + 10 (i - 1).
-const BLOCK: u16 = 100;
+const PORTS_PER_ENSEMBLE: u16 = 100;
 /// Upper limit of the search for free ports. It is below the ports that the system assigns
 /// automatically.
-const LAST_BASE: u16 = 31_000;
+const MAX_BASE_PORT: u16 = 31_000;
 /// The base port that is tried first. An ensemble at this port uses the client's default endpoints.
-const FIRST_BASE: u16 = 4210;
+const DEFAULT_BASE_PORT: u16 = 4210;
 
 /// The files and the client address of a node.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub(crate) struct NodeSpec {
     pub(crate) name: String,
     pub(crate) endpoint: String,
     pub(crate) admin_addr: String,
-    pub(crate) config: PathBuf,
-    pub(crate) data: PathBuf,
-    pub(crate) log: PathBuf,
+    pub(crate) config_file: PathBuf,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) log_file: PathBuf,
 }
 
 /// The files and addresses of all nodes. Their ports and directory are reserved while this value
 /// exists.
 #[derive(Debug)]
-pub(crate) struct Layout {
+pub(crate) struct EnsembleLayout {
     pub(crate) dir: PathBuf,
-    pub(crate) places: Vec<Place>,
+    pub(crate) specs: Vec<NodeSpec>,
     /// True if the ensemble has formed in an earlier run.
-    pub(crate) formed: bool,
-    base: u16,
+    pub(crate) has_formed: bool,
+    base_port: u16,
     /// A temporary directory, which is removed when this value is dropped.
-    pub(crate) temporary: Option<TempDir>,
+    pub(crate) temp_dir: Option<TempDir>,
     /// Listens on the base port, so that no second `dev` can use the same ports.
-    _port: TcpListener,
+    _port_lock: TcpListener,
     /// The locked directory, so that no second `dev` can write to it.
-    _directory: File,
+    _dir_lock: File,
 }
 
-impl Layout {
+impl EnsembleLayout {
     /// Finds or creates the files of the nodes. Fails if there are `settings` for an existing
     /// ensemble.
     pub(crate) fn prepare(
@@ -57,10 +57,10 @@ impl Layout {
         base_port: Option<u16>,
         settings: &[Setting],
     ) -> Result<Self, Failure> {
-        let (dir, temporary) = directory(data_dir)?;
-        let directory = lock(&dir)?;
-        let stored = load(&dir)?;
-        let (base, nodes, port) = match stored {
+        let (dir, temp_dir) = create_dir(data_dir)?;
+        let dir_lock = lock_dir(&dir)?;
+        let stored = load_metadata(&dir)?;
+        let (base, nodes, port_lock) = match stored {
             Some((base, stored_nodes, _)) => {
                 if nodes.is_some_and(|nodes| nodes != stored_nodes)
                     || base_port.is_some_and(|port| port != base)
@@ -78,118 +78,119 @@ impl Layout {
                         dir.display()
                     )));
                 }
-                (base, stored_nodes, take(base, stored_nodes, "--data-dir")?)
+                (base, stored_nodes, reserve_ports(base, stored_nodes, "--data-dir")?)
             }
             None => {
                 let nodes = nodes.unwrap_or(3);
-                let (base, port) = match base_port {
-                    Some(base) => (base, take(base, nodes, "--base-port")?),
-                    None => find(nodes)?,
+                let (base, port_lock) = match base_port {
+                    Some(base) => (base, reserve_ports(base, nodes, "--base-port")?),
+                    None => find_free_ports(nodes)?,
                 };
-                (base, nodes, port)
+                (base, nodes, port_lock)
             }
         };
-        let places: Vec<_> = (1..=nodes).map(|node| place(&dir, base, node)).collect();
+        let specs: Vec<_> = (1..=nodes).map(|node| node_spec(&dir, base, node)).collect();
         if stored.is_none() {
-            let texts = configurations(base, nodes, settings);
+            let texts = render_configs(base, nodes, settings);
             // Check all configurations before the first file is written, so that an invalid setting
             // leaves no incomplete ensemble.
-            for (place, text) in places.iter().zip(&texts) {
-                let file = format!("{}.json", place.name);
+            for (spec, text) in specs.iter().zip(&texts) {
+                let file = format!("{}.json", spec.name);
                 ServerConfig::parse(&file, text).map_err(Failure::usage)?;
             }
-            let failed =
-                |error| cannot(&format!("write the configuration to {}", dir.display()), &error);
+            let write_error = |error| {
+                io_failure(&format!("write the configuration to {}", dir.display()), &error)
+            };
             // Do not overwrite files that somebody else has written. Files with the same content
             // come from an interrupted first start, and can be replaced.
-            for (place, text) in places.iter().zip(&texts) {
-                if fs::read(&place.config).is_ok_and(|present| present != text.as_bytes()) {
+            for (spec, text) in specs.iter().zip(&texts) {
+                if fs::read(&spec.config_file).is_ok_and(|existing| existing != text.as_bytes()) {
                     return Err(Failure::usage(format_args!(
                         "{} exists already; delete it if it is not needed, or choose another \
                          --data-dir",
-                        place.config.display()
+                        spec.config_file.display()
                     )));
                 }
             }
-            for (place, text) in places.iter().zip(texts) {
-                fs::write(&place.config, text).map_err(failed)?;
+            for (spec, text) in specs.iter().zip(texts) {
+                fs::write(&spec.config_file, text).map_err(write_error)?;
             }
-            remember(&dir, base, nodes, false).map_err(failed)?;
+            store_metadata(&dir, base, nodes, false).map_err(write_error)?;
         }
         Ok(Self {
             dir,
-            places,
-            formed: stored.is_some_and(|(_, _, formed)| formed),
-            base,
-            temporary,
-            _port: port,
-            _directory: directory,
+            specs,
+            has_formed: stored.is_some_and(|(_, _, has_formed)| has_formed),
+            base_port: base,
+            temp_dir,
+            _port_lock: port_lock,
+            _dir_lock: dir_lock,
         })
     }
 
     /// Records that the ensemble has formed. Errors are ignored: their only consequence is that the
     /// next start needs all nodes, as for a new ensemble.
     pub(crate) fn record_formed(&self) {
-        let nodes = u8::try_from(self.places.len()).unwrap_or(u8::MAX);
-        let _ = remember(&self.dir, self.base, nodes, true);
+        let nodes = u8::try_from(self.specs.len()).unwrap_or(u8::MAX);
+        let _ = store_metadata(&self.dir, self.base_port, nodes, true);
     }
 
     /// True if commands without `--endpoints` use these nodes.
-    pub(crate) fn is_default(&self) -> bool {
-        self.places
-            .first()
-            .is_some_and(|first| first.endpoint == place(&self.dir, FIRST_BASE, 1).endpoint)
+    pub(crate) fn uses_default_ports(&self) -> bool {
+        self.specs.first().is_some_and(|first| {
+            first.endpoint == node_spec(&self.dir, DEFAULT_BASE_PORT, 1).endpoint
+        })
     }
 
     /// The client addresses of all nodes, in the format of `--endpoints`.
     pub(crate) fn endpoints(&self) -> String {
-        let all: Vec<_> = self.places.iter().map(|p| p.endpoint.as_str()).collect();
+        let all: Vec<_> = self.specs.iter().map(|p| p.endpoint.as_str()).collect();
         all.join(",")
     }
 }
 
-fn directory(data_dir: Option<&Path>) -> Result<(PathBuf, Option<TempDir>), Failure> {
+fn create_dir(data_dir: Option<&Path>) -> Result<(PathBuf, Option<TempDir>), Failure> {
     let Some(dir) = data_dir else {
-        let made = tempfile::Builder::new().prefix("zabkeeper-dev-").tempdir();
-        let temporary = made.map_err(|error| cannot("make a temporary directory", &error))?;
-        return Ok((temporary.path().to_owned(), Some(temporary)));
+        let created = tempfile::Builder::new().prefix("zabkeeper-dev-").tempdir();
+        let temp_dir = created.map_err(|error| io_failure("make a temporary directory", &error))?;
+        return Ok((temp_dir.path().to_owned(), Some(temp_dir)));
     };
-    let mut private = fs::DirBuilder::new();
-    let made = private.recursive(true).mode(0o700).create(dir);
-    let made = made.and_then(|()| fs::canonicalize(dir));
-    let dir = made.map_err(|error| cannot(&format!("make {}", dir.display()), &error))?;
+    let mut builder = fs::DirBuilder::new();
+    let created = builder.recursive(true).mode(0o700).create(dir);
+    let created = created.and_then(|()| fs::canonicalize(dir));
+    let dir = created.map_err(|error| io_failure(&format!("make {}", dir.display()), &error))?;
     Ok((dir, None))
 }
 
 /// Locks the directory until the returned file is closed. On file systems without locks, the
 /// directory remains unlocked.
-fn lock(dir: &Path) -> Result<File, Failure> {
-    let open =
-        File::open(dir).map_err(|error| cannot(&format!("open {}", dir.display()), &error))?;
-    match open.try_lock() {
+fn lock_dir(dir: &Path) -> Result<File, Failure> {
+    let file =
+        File::open(dir).map_err(|error| io_failure(&format!("open {}", dir.display()), &error))?;
+    match file.try_lock() {
         Err(TryLockError::WouldBlock) => Err(Failure::new(
-            OTHER,
+            OTHER_FAILURE,
             format_args!(
                 "another `zabkeeper dev` uses {}; stop it, or choose another --data-dir",
                 dir.display()
             ),
         )),
-        Ok(()) | Err(TryLockError::Error(_)) => Ok(open),
+        Ok(()) | Err(TryLockError::Error(_)) => Ok(file),
     }
 }
 
 /// The file with the base port, the number of nodes, and whether the ensemble has formed.
-fn memory(dir: &Path) -> PathBuf {
+fn metadata_path(dir: &Path) -> PathBuf {
     dir.join("dev.json")
 }
 
 /// Returns the base port, the number of nodes, and whether the ensemble has formed.
-fn load(dir: &Path) -> Result<Option<(u16, u8, bool)>, Failure> {
-    let file = memory(dir);
+fn load_metadata(dir: &Path) -> Result<Option<(u16, u8, bool)>, Failure> {
+    let file = metadata_path(dir);
     let bytes = match fs::read(&file) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(cannot(&format!("read {}", file.display()), &error)),
+        Err(error) => return Err(io_failure(&format!("read {}", file.display()), &error)),
     };
     let parsed: Option<(u16, u8, bool)> = text::decode(&bytes)
         .ok()
@@ -198,8 +199,9 @@ fn load(dir: &Path) -> Result<Option<(u16, u8, bool)>, Failure> {
             let base = json.get("base_port")?.as_u64()?.try_into().ok()?;
             let nodes = json.get("nodes")?.as_u64()?.try_into().ok()?;
             // Earlier releases did not record this, so assume that the ensemble has formed.
-            let formed = json.get("formed").and_then(serde_json::Value::as_bool).unwrap_or(true);
-            Some((base, nodes, formed))
+            let has_formed =
+                json.get("formed").and_then(serde_json::Value::as_bool).unwrap_or(true);
+            Some((base, nodes, has_formed))
         })
         .filter(|(base, nodes, _)| (1..=65_400).contains(base) && (1..=7).contains(nodes));
     match parsed {
@@ -213,10 +215,10 @@ fn load(dir: &Path) -> Result<Option<(u16, u8, bool)>, Failure> {
 
 /// Reserves the block of ports that begins at `base`. If a port is in use, the error contains its
 /// number, and tells the user to choose another value for `option`.
-fn take(base: u16, nodes: u8, option: &str) -> Result<TcpListener, Failure> {
-    claim(base, nodes).map_err(|(port, error)| {
+fn reserve_ports(base: u16, nodes: u8, option: &str) -> Result<TcpListener, Failure> {
+    try_reserve_ports(base, nodes).map_err(|(port, error)| {
         Failure::new(
-            OTHER,
+            OTHER_FAILURE,
             format_args!(
                 "port {port} on 127.0.0.1 cannot be used: {error}. If another `zabkeeper dev` \
                  runs here, stop it; or choose another {option}"
@@ -226,22 +228,22 @@ fn take(base: u16, nodes: u8, option: &str) -> Result<TcpListener, Failure> {
 }
 
 /// Finds a block of free ports, and reserves it.
-fn find(nodes: u8) -> Result<(u16, TcpListener), Failure> {
-    for base in (FIRST_BASE..LAST_BASE).step_by(usize::from(BLOCK)) {
-        if let Ok(lock) = claim(base, nodes) {
+fn find_free_ports(nodes: u8) -> Result<(u16, TcpListener), Failure> {
+    for base in (DEFAULT_BASE_PORT..MAX_BASE_PORT).step_by(usize::from(PORTS_PER_ENSEMBLE)) {
+        if let Ok(lock) = try_reserve_ports(base, nodes) {
             return Ok((base, lock));
         }
     }
-    Err(Failure::new(OTHER, "no free ports were found on 127.0.0.1; choose a --base-port"))
+    Err(Failure::new(OTHER_FAILURE, "no free ports were found on 127.0.0.1; choose a --base-port"))
 }
 
 /// Checks that the ports of all nodes are free. Returns a listener on the base port, which reserves
 /// the block.
-fn claim(base: u16, nodes: u8) -> Result<TcpListener, (u16, io::Error)> {
+fn try_reserve_ports(base: u16, nodes: u8) -> Result<TcpListener, (u16, io::Error)> {
     let local = Ipv4Addr::LOCALHOST;
     let lock = TcpListener::bind((local, base)).map_err(|error| (base, error))?;
     for node in 1..=nodes {
-        let [election, others @ ..] = ports(base, node);
+        let [election, others @ ..] = node_ports(base, node);
         UdpSocket::bind((local, election)).map_err(|error| (election, error))?;
         for port in others {
             TcpListener::bind((local, port)).map_err(|error| (port, error))?;
@@ -251,29 +253,29 @@ fn claim(base: u16, nodes: u8) -> Result<TcpListener, (u16, io::Error)> {
 }
 
 /// The ports of a node for elections, messages, requests and administration.
-fn ports(base: u16, node: u8) -> [u16; 4] {
+fn node_ports(base: u16, node: u8) -> [u16; 4] {
     let first = base + 10 * u16::from(node - 1);
     [first + 1, first + 2, first + 3, first + 4]
 }
 
-fn place(dir: &Path, base: u16, node: u8) -> Place {
+fn node_spec(dir: &Path, base: u16, node: u8) -> NodeSpec {
     let name = format!("n{node}");
-    let [_, _, request, admin] = ports(base, node);
-    Place {
+    let [_, _, request, admin] = node_ports(base, node);
+    NodeSpec {
         endpoint: format!("127.0.0.1:{request}"),
         admin_addr: format!("127.0.0.1:{admin}"),
-        config: dir.join(format!("{name}.json")),
-        data: dir.join(&name),
-        log: dir.join(format!("{name}.log")),
+        config_file: dir.join(format!("{name}.json")),
+        data_dir: dir.join(&name),
+        log_file: dir.join(format!("{name}.log")),
         name,
     }
 }
 
 /// The configuration files of all nodes. They omit the path of the data directory, so that the
 /// directory can be moved.
-fn configurations(base: u16, nodes: u8, settings: &[Setting]) -> Vec<String> {
+fn render_configs(base: u16, nodes: u8, settings: &[Setting]) -> Vec<String> {
     let address = |node: u8| {
-        let [election, message, request, _] = ports(base, node);
+        let [election, message, request, _] = node_ports(base, node);
         serde_json::json!({
             "Id": node,
             "ElectionAddr": format!("127.0.0.1:{election}"),
@@ -281,33 +283,33 @@ fn configurations(base: u16, nodes: u8, settings: &[Setting]) -> Vec<String> {
             "RequestAddr": format!("127.0.0.1:{request}"),
         })
     };
-    let text = |node: u8| {
+    let render = |node: u8| {
         let peers: Vec<_> = (1..=nodes).filter(|&n| n != node).map(address).collect();
         let mut config = serde_json::json!({
             "Host": address(node),
             "Peer": peers,
         });
         if let Some(config) = config.as_object_mut() {
-            setting::put(settings, config);
+            setting::apply_settings(settings, config);
         }
         format!("{config:#}\n")
     };
-    (1..=nodes).map(text).collect()
+    (1..=nodes).map(render).collect()
 }
 
 /// Writes the file that [`load`] reads. Its existence marks the configuration files as complete.
-fn remember(dir: &Path, base: u16, nodes: u8, formed: bool) -> io::Result<()> {
-    let memory_text = serde_json::json!({"base_port": base, "nodes": nodes, "formed": formed});
+fn store_metadata(dir: &Path, base: u16, nodes: u8, has_formed: bool) -> io::Result<()> {
+    let json = serde_json::json!({"base_port": base, "nodes": nodes, "formed": has_formed});
     // Replace the file in one step, so that it is complete even after a crash.
-    let new = memory(dir).with_extension("new");
+    let new = metadata_path(dir).with_extension("new");
     let mut file = File::create(&new)?;
-    writeln!(file, "{memory_text}")?;
+    writeln!(file, "{json}")?;
     file.sync_all()?;
-    fs::rename(new, memory(dir))
+    fs::rename(new, metadata_path(dir))
 }
 
-fn cannot(what: &str, error: &io::Error) -> Failure {
-    Failure::new(OTHER, format_args!("cannot {what}: {error}"))
+fn io_failure(what: &str, error: &io::Error) -> Failure {
+    Failure::new(OTHER_FAILURE, format_args!("cannot {what}: {error}"))
 }
 
 #[cfg(test)]
@@ -315,77 +317,78 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_blocks_endpoints_are_the_clients_defaults() {
-        let places: Vec<_> =
-            (1..=3).map(|node| place(Path::new("/d"), FIRST_BASE, node).endpoint).collect();
-        assert_eq!(places.join(","), crate::connect::DEFAULT_ENDPOINTS);
+    fn default_base_port_yields_the_default_client_endpoints() {
+        let specs: Vec<_> = (1..=3)
+            .map(|node| node_spec(Path::new("/d"), DEFAULT_BASE_PORT, node).endpoint)
+            .collect();
+        assert_eq!(specs.join(","), crate::connect::DEFAULT_ENDPOINTS);
     }
 
     #[test]
     fn ensembles_get_different_ports_and_keep_them() {
         let dir = tempfile::tempdir().unwrap();
-        let first = Layout::prepare(Some(2), Some(dir.path()), None, &[]).unwrap();
-        let other = Layout::prepare(None, None, None, &[]).unwrap();
-        assert_eq!(other.places.len(), 3);
+        let first = EnsembleLayout::prepare(Some(2), Some(dir.path()), None, &[]).unwrap();
+        let other = EnsembleLayout::prepare(None, None, None, &[]).unwrap();
+        assert_eq!(other.specs.len(), 3);
         assert_ne!(first.endpoints(), other.endpoints());
         let configs: Vec<_> =
-            other.places.iter().map(|place| ServerConfig::load(&place.config).unwrap()).collect();
+            other.specs.iter().map(|spec| ServerConfig::load(&spec.config_file).unwrap()).collect();
         assert!(configs.iter().all(|c| c.membership == configs[0].membership));
-        let text = fs::read_to_string(&other.places[0].config).unwrap();
+        let text = fs::read_to_string(&other.specs[0].config_file).unwrap();
         let dir_of_other = other.dir.to_str().unwrap();
         assert!(!text.contains(dir_of_other), "a place that is remembered: {text}");
 
-        let busy = Layout::prepare(None, Some(dir.path()), None, &[]).unwrap_err();
-        assert!(busy.text.contains("another `zabkeeper dev`"), "{}", busy.text);
+        let busy = EnsembleLayout::prepare(None, Some(dir.path()), None, &[]).unwrap_err();
+        assert!(busy.message.contains("another `zabkeeper dev`"), "{}", busy.message);
         let endpoints = first.endpoints();
         drop(first);
-        let wrong = Layout::prepare(Some(3), Some(dir.path()), None, &[]).unwrap_err();
-        assert!(wrong.text.contains("an ensemble of 2 nodes"), "{}", wrong.text);
-        let again = Layout::prepare(None, Some(dir.path()), None, &[]).unwrap();
-        assert_eq!(again.endpoints(), endpoints);
+        let error = EnsembleLayout::prepare(Some(3), Some(dir.path()), None, &[]).unwrap_err();
+        assert!(error.message.contains("an ensemble of 2 nodes"), "{}", error.message);
+        let reopened = EnsembleLayout::prepare(None, Some(dir.path()), None, &[]).unwrap();
+        assert_eq!(reopened.endpoints(), endpoints);
     }
 
     #[test]
-    fn settings_go_into_new_configurations_and_must_make_sense() {
+    fn settings_are_validated_and_apply_only_to_new_ensembles() {
         let dir = tempfile::tempdir().unwrap();
         let prepare = |text: &str| {
-            let settings = [setting::setting(text).unwrap()];
-            Layout::prepare(Some(1), Some(dir.path()), None, &settings)
+            let settings = [setting::parse_setting(text).unwrap()];
+            EnsembleLayout::prepare(Some(1), Some(dir.path()), None, &settings)
         };
-        let wrong = prepare("Timeouts.PingMs=700").unwrap_err();
-        assert!(wrong.text.contains("at most half of SyncMs"), "{}", wrong.text);
+        let error = prepare("Timeouts.PingMs=700").unwrap_err();
+        assert!(error.message.contains("at most half of SyncMs"), "{}", error.message);
         let unknown = prepare("Limits.Retain=1").unwrap_err();
-        assert!(unknown.text.contains("Retain"), "{}", unknown.text);
+        assert!(unknown.message.contains("Retain"), "{}", unknown.message);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "what was refused left something");
         let layout = prepare("Timeouts.PingMs=70").unwrap();
-        let config = ServerConfig::load(&layout.places[0].config).unwrap();
+        let config = ServerConfig::load(&layout.specs[0].config_file).unwrap();
         assert_eq!(config.core.timeouts.ping.get(), 70_000);
         drop(layout);
-        let late = prepare("Timeouts.PingMs=70").unwrap_err();
-        assert!(late.text.contains("leave out --set"), "{}", late.text);
+        let error = prepare("Timeouts.PingMs=70").unwrap_err();
+        assert!(error.message.contains("leave out --set"), "{}", error.message);
     }
 
     #[test]
-    fn files_of_the_user_are_kept() {
+    fn existing_config_files_are_not_overwritten() {
         let dir = tempfile::tempdir().unwrap();
-        let own = dir.path().join("n2.json");
-        fs::write(&own, "{}").unwrap();
-        let prepare = || Layout::prepare(None, Some(dir.path()), None, &[]);
+        let user_file = dir.path().join("n2.json");
+        fs::write(&user_file, "{}").unwrap();
+        let prepare = || EnsembleLayout::prepare(None, Some(dir.path()), None, &[]);
         let refused = prepare().unwrap_err();
-        assert!(refused.text.contains("n2.json exists already"), "{}", refused.text);
-        assert_eq!(fs::read_to_string(&own).unwrap(), "{}");
-        fs::remove_file(&own).unwrap();
-        assert!(!prepare().unwrap().formed);
-        let again = prepare().unwrap();
-        assert!(!again.formed, "no write has succeeded yet");
-        again.record_formed();
-        drop(again);
-        assert!(prepare().unwrap().formed);
+        assert!(refused.message.contains("n2.json exists already"), "{}", refused.message);
+        assert_eq!(fs::read_to_string(&user_file).unwrap(), "{}");
+        fs::remove_file(&user_file).unwrap();
+        assert!(!prepare().unwrap().has_formed);
+        let reopened = prepare().unwrap();
+        assert!(!reopened.has_formed, "no write has succeeded yet");
+        reopened.record_formed();
+        drop(reopened);
+        assert!(prepare().unwrap().has_formed);
     }
 
     #[test]
     fn a_temporary_directory_is_removed_with_the_layout() {
-        let layout = Layout::prepare(Some(1), None, None, &[]).unwrap();
+        let layout = EnsembleLayout::prepare(Some(1), None, None, &[]).unwrap();
         let dir = layout.dir.clone();
         assert!(dir.join("n1.json").exists());
         drop(layout);

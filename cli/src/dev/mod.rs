@@ -2,155 +2,163 @@
 
 pub(super) mod child;
 pub(super) mod layout;
+mod output;
 pub(super) mod setting;
-mod voice;
 
 use super::args::DevArgs;
-use super::exit::{Failure, OTHER};
-use super::stop::Held;
-use child::{Node, Said};
-use layout::{Layout, Place};
+use super::exit::{Failure, OTHER_FAILURE};
+use super::signals::StopSignals;
+use child::{NodeProcess, ProcessEvent};
+use layout::{EnsembleLayout, NodeSpec};
+use output::DevOutput;
 use rustix::process::{Pid, Signal, kill_process};
 use std::ops::ControlFlow;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
-use voice::Voice;
 use zabkeeper_core::store::{CommandError, Path};
-use zabkeeper_runtime_mio::client::{Calls, Client, ClientError, ClientOptions};
-use zabkeeper_runtime_mio::exit_code::is_final;
-use zabkeeper_runtime_mio::storage::user_of;
+use zabkeeper_runtime_mio::client::{Client, ClientError, ClientOptions, Operations};
+use zabkeeper_runtime_mio::exit_code::forbids_restart;
+use zabkeeper_runtime_mio::storage::lock_holder_pid;
 
 /// Nodes that do not stop within this time are killed.
-const STOP_WAIT: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Polling interval while `dev` waits for the end of a node that the user has restarted by hand.
-const LOOK: Duration = Duration::from_millis(50);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval at which `dev` checks whether any node is still running. The check is necessary because
 /// `dev` receives no events from nodes that the user has restarted by hand.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const LIVENESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Signals within this time are treated as one request to stop, because some senders signal both a
 /// process and its process group.
-const ONE_SIGNAL: Duration = Duration::from_secs(1);
+const SIGNAL_DEBOUNCE_TIME: Duration = Duration::from_secs(1);
 /// Time limit of an attempt to write while the ensemble starts. After each failed attempt, `dev`
 /// reports the reason.
-const PATIENCE: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An event for the main loop of `dev`.
 #[derive(Debug)]
-pub(super) enum News {
+pub(super) enum SupervisorEvent {
     /// A request to stop, with its reason.
     Stop(String),
     /// An event of the node with this index.
-    Said(usize, Said),
+    Process(usize, ProcessEvent),
     /// A write has succeeded. Contains the leader's client address, if it is known.
-    Works(String),
+    WriteSucceeded(String),
     /// The reason why writes do not succeed yet.
-    Waiting(String),
+    WriteFailed(String),
 }
 
 /// Runs the ensemble until a request to stop.
-pub(super) fn run(args: &DevArgs, held: Held) -> Result<(), Failure> {
-    let (tell, news) = mpsc::channel();
-    let on_stop = tell.clone();
-    held.watch(args.watch_stdin, move |why| {
-        // An error means that the main loop has already ended.
-        let _ = on_stop.send(News::Stop(why.to_owned()));
-    })
-    .map_err(|error| Failure::new(OTHER, format_args!("cannot watch for signals: {error}")))?;
+pub(super) fn run(args: &DevArgs, signals: StopSignals) -> Result<(), Failure> {
+    let (sender, events) = mpsc::channel();
+    let stop_sender = sender.clone();
+    signals
+        .spawn_handler(args.watch_stdin, move |why| {
+            // An error means that the main loop has already ended.
+            let _ = stop_sender.send(SupervisorEvent::Stop(why.to_owned()));
+        })
+        .map_err(|error| {
+            Failure::new(OTHER_FAILURE, format_args!("cannot watch for signals: {error}"))
+        })?;
     let dir = args.data_dir.as_deref();
-    let layout = Layout::prepare(args.nodes, dir, args.base_port, &args.set)?;
+    let layout = EnsembleLayout::prepare(args.nodes, dir, args.base_port, &args.set)?;
 
-    let mut dev = Dev {
-        voice: Voice::new(args.output)
-            .map_err(|error| Failure::new(OTHER, format_args!("cannot start a thread: {error}")))?,
+    let mut supervisor = Supervisor {
+        output: DevOutput::new(args.output).map_err(|error| {
+            Failure::new(OTHER_FAILURE, format_args!("cannot start a thread: {error}"))
+        })?,
         nodes: Vec::new(),
-        news,
-        tell,
-        works: false,
-        formed: layout.formed,
+        events,
+        sender,
+        has_written: false,
+        has_formed: layout.has_formed,
     };
-    let result = dev.start(&layout).and_then(|()| dev.supervise(&layout));
-    dev.stop();
-    drop(dev.nodes);
-    layout.places.iter().for_each(|place| stop_restarted(place, &dev.voice));
-    match &layout.temporary {
-        Some(_) => dev.voice.say(&format!("Removing {}.", layout.dir.display())),
-        None => dev
-            .voice
-            .say(&format!("Data, configuration and logs stay in {}.", layout.dir.display())),
+    let result = supervisor.start(&layout).and_then(|()| supervisor.supervise(&layout));
+    supervisor.stop();
+    drop(supervisor.nodes);
+    layout.specs.iter().for_each(|spec| stop_restarted_node(spec, &supervisor.output));
+    match &layout.temp_dir {
+        Some(_) => supervisor.output.print_text(&format!("Removing {}.", layout.dir.display())),
+        None => supervisor
+            .output
+            .print_text(&format!("Data, configuration and logs stay in {}.", layout.dir.display())),
     }
     result
 }
 
-struct Dev {
-    voice: Voice,
-    nodes: Vec<Node>,
-    news: Receiver<News>,
-    tell: Sender<News>,
-    /// True after the first successful write.
-    works: bool,
+struct Supervisor {
+    output: DevOutput,
+    nodes: Vec<NodeProcess>,
+    events: Receiver<SupervisorEvent>,
+    sender: Sender<SupervisorEvent>,
+    has_written: bool,
     /// True once the ensemble has formed. After that, a majority of the nodes is enough to serve
     /// clients.
-    formed: bool,
+    has_formed: bool,
 }
 
-impl Dev {
-    fn start(&mut self, layout: &Layout) -> Result<(), Failure> {
-        for (index, place) in layout.places.iter().enumerate() {
-            let tell = self.tell.clone();
-            let node = Node::start(place.clone(), move |said| {
-                let _ = tell.send(News::Said(index, said));
+impl Supervisor {
+    fn start(&mut self, layout: &EnsembleLayout) -> Result<(), Failure> {
+        for (index, spec) in layout.specs.iter().enumerate() {
+            let sender = self.sender.clone();
+            let node = NodeProcess::start(spec.clone(), move |event| {
+                let _ = sender.send(SupervisorEvent::Process(index, event));
             })
             .map_err(|error| {
-                Failure::new(OTHER, format_args!("cannot start {}: {error}", place.name))
+                Failure::new(OTHER_FAILURE, format_args!("cannot start {}: {error}", spec.name))
             })?;
             self.nodes.push(node);
         }
-        self.voice.started(layout, &self.nodes);
-        let tell = self.tell.clone();
-        let endpoints = layout.places.iter().map(|p| p.endpoint.clone()).collect();
+        self.output.report_started(layout, &self.nodes);
+        let sender = self.sender.clone();
+        let endpoints = layout.specs.iter().map(|p| p.endpoint.clone()).collect();
         thread::Builder::new()
             .name("probe".to_owned())
-            .spawn(move || probe(endpoints, &tell))
-            .map_err(|error| Failure::new(OTHER, format_args!("cannot start a thread: {error}")))?;
+            .spawn(move || probe_until_writable(endpoints, &sender))
+            .map_err(|error| {
+                Failure::new(OTHER_FAILURE, format_args!("cannot start a thread: {error}"))
+            })?;
         Ok(())
     }
 
-    fn supervise(&mut self, layout: &Layout) -> Result<(), Failure> {
-        let begin = Instant::now();
+    fn supervise(&mut self, layout: &EnsembleLayout) -> Result<(), Failure> {
+        let started_at = Instant::now();
         loop {
-            let news = match self.news.recv_timeout(LOOK_AGAIN) {
-                Ok(news) => news,
+            let event = match self.events.recv_timeout(LIVENESS_CHECK_INTERVAL) {
+                Ok(event) => event,
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
                 // Nodes that the user has restarted by hand send no events, so check whether any of
                 // them is still running.
-                Err(RecvTimeoutError::Timeout) if self.nodes.iter().any(is_used) => continue,
+                Err(RecvTimeoutError::Timeout) if self.nodes.iter().any(is_node_running) => {
+                    continue;
+                }
                 Err(RecvTimeoutError::Timeout) => {
-                    return Err(Failure::new(OTHER, "all nodes have ended"));
+                    return Err(Failure::new(OTHER_FAILURE, "all nodes have ended"));
                 }
             };
-            match news {
-                News::Stop(why) => {
-                    self.voice.say(&format!("Stopping all nodes: {why}."));
+            match event {
+                SupervisorEvent::Stop(why) => {
+                    self.output.print_text(&format!("Stopping all nodes: {why}."));
                     return Ok(());
                 }
-                News::Said(_, Said::Ready) => {}
-                News::Said(index, Said::Ended) => {
-                    if let ControlFlow::Break(failure) = self.ended(index) {
+                SupervisorEvent::Process(_, ProcessEvent::Ready) => {}
+                SupervisorEvent::Process(index, ProcessEvent::Exited) => {
+                    if let ControlFlow::Break(failure) = self.on_node_exit(index) {
                         return Err(failure);
                     }
                 }
-                News::Waiting(why) if !self.works => {
-                    let waited = begin.elapsed().as_secs();
-                    self.voice.say(&format!("Still waiting for a leader after {waited} s: {why}"));
+                SupervisorEvent::WriteFailed(why) if !self.has_written => {
+                    let waited = started_at.elapsed().as_secs();
+                    self.output
+                        .print_text(&format!("Still waiting for a leader after {waited} s: {why}"));
                 }
-                News::Waiting(_) => {}
-                News::Works(leader) => {
-                    self.works = true;
-                    if !std::mem::replace(&mut self.formed, true) {
+                SupervisorEvent::WriteFailed(_) => {}
+                SupervisorEvent::WriteSucceeded(leader) => {
+                    self.has_written = true;
+                    if !std::mem::replace(&mut self.has_formed, true) {
                         layout.record_formed();
                     }
-                    self.voice.works(layout, &self.nodes, &leader, begin.elapsed());
+                    self.output.report_ready(layout, &self.nodes, &leader, started_at.elapsed());
                 }
             }
         }
@@ -158,7 +166,7 @@ impl Dev {
 
     /// Reports a node that ended unexpectedly. If the ensemble has not formed yet, `dev` ends, too,
     /// because an ensemble needs all its nodes to form.
-    fn ended(&mut self, index: usize) -> ControlFlow<Failure> {
+    fn on_node_exit(&mut self, index: usize) -> ControlFlow<Failure> {
         let Some(node) = self.nodes.get_mut(index) else {
             return ControlFlow::Continue(());
         };
@@ -166,47 +174,49 @@ impl Dev {
             return ControlFlow::Continue(());
         };
         let code = status.as_ref().ok().and_then(|status| u8::try_from(status.code()?).ok());
-        let how = child::describe(status);
-        self.voice.ended(node, &how, !code.is_some_and(is_final));
-        let name = &node.place.name;
-        if !self.formed {
+        let description = child::describe_exit(status);
+        self.output.report_exited(node, &description, !code.is_some_and(forbids_restart));
+        let name = &node.spec.name;
+        if !self.has_formed {
             return ControlFlow::Break(Failure::new(
-                OTHER,
+                OTHER_FAILURE,
                 format_args!(
-                    "{name} ended before the ensemble was formed ({how}); an ensemble needs all \
+                    "{name} ended before the ensemble was formed ({description}); an ensemble needs all \
                      its nodes once, when it starts for the first time"
                 ),
             ));
         }
-        if self.nodes.iter().any(is_used) {
+        if self.nodes.iter().any(is_node_running) {
             return ControlFlow::Continue(());
         }
-        ControlFlow::Break(Failure::new(OTHER, "all nodes have ended"))
+        ControlFlow::Break(Failure::new(OTHER_FAILURE, "all nodes have ended"))
     }
 
     /// Stops all nodes and waits for them. Kills nodes that take too long. A second request to stop
     /// kills all nodes.
     fn stop(&mut self) {
         for node in &mut self.nodes {
-            node.ask_to_stop();
+            node.request_stop();
         }
-        let begin = Instant::now();
-        let deadline = begin + STOP_WAIT;
-        while self.nodes.iter().any(Node::is_running) {
-            let left = deadline.saturating_duration_since(Instant::now());
-            match self.news.recv_timeout(left) {
-                Ok(News::Said(index, Said::Ended)) => {
+        let started_at = Instant::now();
+        let deadline = started_at + STOP_TIMEOUT;
+        while self.nodes.iter().any(NodeProcess::is_running) {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            match self.events.recv_timeout(remaining) {
+                Ok(SupervisorEvent::Process(index, ProcessEvent::Exited)) => {
                     if let Some(node) = self.nodes.get_mut(index)
                         && let Some(status) = node.wait()
                     {
-                        self.voice.stopped(node, &child::describe(status));
+                        self.output.report_stopped(node, &child::describe_exit(status));
                     }
                 }
-                Ok(News::Stop(_)) if begin.elapsed() < ONE_SIGNAL => {}
-                Ok(News::Stop(_)) | Err(RecvTimeoutError::Timeout) => {
+                Ok(SupervisorEvent::Stop(_)) if started_at.elapsed() < SIGNAL_DEBOUNCE_TIME => {}
+                Ok(SupervisorEvent::Stop(_)) | Err(RecvTimeoutError::Timeout) => {
                     for node in self.nodes.iter_mut().filter(|node| node.is_running()) {
-                        self.voice
-                            .say(&format!("Killing {}, which did not stop.", node.place.name));
+                        self.output.print_text(&format!(
+                            "Killing {}, which did not stop.",
+                            node.spec.name
+                        ));
                         node.kill();
                         node.wait();
                     }
@@ -219,43 +229,44 @@ impl Dev {
 }
 
 /// True if the node's process is running, whether `dev` or the user has started it.
-fn is_used(node: &Node) -> bool {
-    node.is_running() || user_of(&node.place.data).is_some()
+fn is_node_running(node: &NodeProcess) -> bool {
+    node.is_running() || lock_holder_pid(&node.spec.data_dir).is_some()
 }
 
-/// Stops a node that the user has restarted by hand. [`Voice::ended`] prints the command for such a
+/// Stops a node that the user has restarted by hand. [`DevOutput::report_exited`] prints the command for such a
 /// restart.
-fn stop_restarted(place: &Place, voice: &Voice) {
-    let user = || user_of(&place.data).and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
-    let Some(pid) = user() else { return };
-    let name = &place.name;
+fn stop_restarted_node(spec: &NodeSpec, output: &DevOutput) {
+    let find_pid =
+        || lock_holder_pid(&spec.data_dir).and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
+    let Some(pid) = find_pid() else { return };
+    let name = &spec.name;
     // An error means that the process has just ended, or belongs to another user.
     let _ = kill_process(pid, Signal::TERM);
-    let deadline = Instant::now() + STOP_WAIT;
-    while user() == Some(pid) {
+    let deadline = Instant::now() + STOP_TIMEOUT;
+    while find_pid() == Some(pid) {
         if Instant::now() > deadline {
-            return voice.say(&format!("{name} still runs as process {pid}."));
+            return output.print_text(&format!("{name} still runs as process {pid}."));
         }
-        thread::sleep(LOOK);
+        thread::sleep(EXIT_POLL_INTERVAL);
     }
-    voice.say(&format!("{name}, which was started again, has stopped."));
+    output.print_text(&format!("{name}, which was started again, has stopped."));
 }
 
 /// Repeats a write until it succeeds, and reports each result.
-pub(super) fn probe(endpoints: Vec<String>, tell: &Sender<News>) {
+pub(super) fn probe_until_writable(endpoints: Vec<String>, sender: &Sender<SupervisorEvent>) {
     let mut options = ClientOptions::new(endpoints);
-    options.timeout = PATIENCE;
+    options.timeout = PROBE_TIMEOUT;
     loop {
-        let tried = Client::connect(options.clone()).and_then(|mut client| {
+        let result = Client::connect(options.clone()).and_then(|mut client| {
             try_write(&mut client)?;
             Ok(client.status().map(|status| status.leader_addr))
         });
-        let news = match tried {
-            Ok(leader) => News::Works(leader.unwrap_or_default()),
-            Err(error) => News::Waiting(error.to_string()),
+        let event = match result {
+            Ok(leader) => SupervisorEvent::WriteSucceeded(leader.unwrap_or_default()),
+            Err(error) => SupervisorEvent::WriteFailed(error.to_string()),
         };
-        let done = matches!(news, News::Works(_));
-        if tell.send(news).is_err() || done {
+        let done = matches!(event, SupervisorEvent::WriteSucceeded(_));
+        if sender.send(event).is_err() || done {
             return;
         }
     }

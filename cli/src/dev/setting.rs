@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 
 /// The sections of the configuration that all nodes of a local ensemble can share. The other
 /// sections contain addresses.
-const SECTIONS: [&str; 2] = ["Timeouts", "Limits"];
+const SHARED_SECTIONS: [&str; 2] = ["Timeouts", "Limits"];
 
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Setting {
@@ -14,13 +14,13 @@ pub(crate) struct Setting {
 }
 
 /// Parses a setting. Its name and the range of its value are checked later, with the configuration.
-pub(crate) fn setting(text: &str) -> Result<Setting, String> {
+pub(crate) fn parse_setting(text: &str) -> Result<Setting, String> {
     let parts = text.split_once('=').and_then(|(key, value)| {
         let (section, name) = key.split_once('.')?;
         Some((section, name, value.parse().ok()?))
     });
     match parts {
-        Some((section, name, value)) if SECTIONS.contains(&section) => {
+        Some((section, name, value)) if SHARED_SECTIONS.contains(&section) => {
             Ok(Setting { section: section.to_owned(), name: name.to_owned(), value })
         }
         _ => Err(format!(
@@ -31,7 +31,7 @@ pub(crate) fn setting(text: &str) -> Result<Setting, String> {
 
 /// Adds settings to a node's configuration. If a name occurs more than once, the last value is
 /// used.
-pub(crate) fn put(settings: &[Setting], config: &mut Map<String, Value>) {
+pub(crate) fn apply_settings(settings: &[Setting], config: &mut Map<String, Value>) {
     for Setting { section, name, value } in settings {
         let section = config.entry(section.as_str()).or_insert_with(|| Map::new().into());
         if let Some(section) = section.as_object_mut() {
@@ -46,11 +46,11 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn settings_are_put_where_they_belong() {
+    fn settings_are_applied_to_their_sections() {
         let texts = ["Timeouts.PingMs=10", "Limits.Clients=7", "Timeouts.PingMs=20"];
-        let settings = texts.map(|text| setting(text).unwrap());
+        let settings = texts.map(|text| parse_setting(text).unwrap());
         let mut config = Map::new();
-        put(&settings, &mut config);
+        apply_settings(&settings, &mut config);
         let expected = json!({"Timeouts": {"PingMs": 20}, "Limits": {"Clients": 7}});
         assert_eq!(Value::Object(config), expected);
     }
@@ -60,7 +60,7 @@ mod tests {
         for text in
             ["", "PingMs=1", "Timeouts.PingMs", "Timeouts.PingMs=fast", "Host.Id=3", "a.b=1"]
         {
-            let error = setting(text).unwrap_err();
+            let error = parse_setting(text).unwrap_err();
             assert!(error.contains("write it like Timeouts.PingMs=50"), "{text}: {error}");
         }
     }

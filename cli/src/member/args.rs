@@ -1,7 +1,7 @@
 //! The options of `member`, `leader` and `upgrade`.
 
-use crate::args::Output;
-use crate::connect::Connect;
+use crate::args::OutputFormat;
+use crate::connect::ConnectOptions;
 use clap::{Args, Subcommand};
 use zabkeeper_runtime_mio::config::ServerConfig;
 
@@ -25,12 +25,12 @@ pub(crate) enum MemberCommand {
     /// Show the members, their roles and addresses
     List {
         #[command(flatten)]
-        connect: Connect,
+        connect: ConnectOptions,
     },
     /// Add nodes that were started with --join, or with Join in their configuration file
     Add {
         /// Client addresses of the new nodes
-        #[arg(required = true, value_name = "HOST:PORT", value_parser = address)]
+        #[arg(required = true, value_name = "HOST:PORT", value_parser = parse_address)]
         nodes: Vec<String>,
         /// Add them as learners, which serve reads but do not vote
         #[arg(long)]
@@ -41,7 +41,7 @@ pub(crate) enum MemberCommand {
     /// Remove nodes from the ensemble
     Remove {
         /// The nodes, such as n2
-        #[arg(required = true, value_name = "NODE", value_parser = node)]
+        #[arg(required = true, value_name = "NODE", value_parser = parse_node_id)]
         nodes: Vec<u32>,
         #[command(flatten)]
         change: ChangeArgs,
@@ -49,10 +49,10 @@ pub(crate) enum MemberCommand {
     /// Replace a running or failed node with a new one
     Replace {
         /// The node to replace, such as n3
-        #[arg(value_name = "NODE", value_parser = node)]
+        #[arg(value_name = "NODE", value_parser = parse_node_id)]
         node: u32,
         /// Client address of the new node
-        #[arg(value_name = "HOST:PORT", value_parser = address)]
+        #[arg(value_name = "HOST:PORT", value_parser = parse_address)]
         by: String,
         #[command(flatten)]
         change: ChangeArgs,
@@ -61,7 +61,7 @@ pub(crate) enum MemberCommand {
     #[command(after_help = "Example:\n  zabkeeper member promote n4")]
     Promote {
         /// The node, such as n4
-        #[arg(value_name = "NODE", value_parser = node)]
+        #[arg(value_name = "NODE", value_parser = parse_node_id)]
         node: u32,
         #[command(flatten)]
         change: ChangeArgs,
@@ -70,7 +70,7 @@ pub(crate) enum MemberCommand {
     #[command(after_help = "Example:\n  zabkeeper member demote n4")]
     Demote {
         /// The node, such as n4
-        #[arg(value_name = "NODE", value_parser = node)]
+        #[arg(value_name = "NODE", value_parser = parse_node_id)]
         node: u32,
         #[command(flatten)]
         change: ChangeArgs,
@@ -81,16 +81,16 @@ Example:
   zabkeeper member set-address n2 --election 10.0.0.9:5001 --message 10.0.0.9:5002")]
     SetAddress {
         /// The node, such as n2
-        #[arg(value_name = "NODE", value_parser = node)]
+        #[arg(value_name = "NODE", value_parser = parse_node_id)]
         node: u32,
         /// Its new address for votes (UDP)
-        #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+        #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
         election: Option<String>,
         /// Its new address for connections from other nodes
-        #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+        #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
         message: Option<String>,
         /// Its new address for clients
-        #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+        #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
         request: Option<String>,
         #[command(flatten)]
         change: ChangeArgs,
@@ -101,7 +101,7 @@ Example:
         /// The number of the change, as printed when it began [default: the running change]
         id: Option<u64>,
         #[command(flatten)]
-        connect: Connect,
+        connect: ConnectOptions,
     },
     /// Cancel a change that waits for a new node
     #[command(after_help = "Example:\n  zabkeeper member cancel-change 8151623")]
@@ -109,7 +109,7 @@ Example:
         /// The number of the change, as printed when it began [default: the running change]
         id: Option<u64>,
         #[command(flatten)]
-        connect: Connect,
+        connect: ConnectOptions,
     },
 }
 
@@ -125,11 +125,11 @@ pub(crate) struct ChangeArgs {
     #[arg(long, value_name = "ID")]
     pub(crate) change_id: Option<u64>,
     #[command(flatten)]
-    pub(crate) connect: Connect,
+    pub(crate) connect: ConnectOptions,
 }
 
 impl ChangeArgs {
-    pub(super) fn output(&self) -> Output {
+    pub(super) fn output(&self) -> OutputFormat {
         self.connect.output
     }
 }
@@ -146,10 +146,10 @@ pub(crate) enum LeaderCommand {
     #[command(after_help = "Example:\n  zabkeeper leader move n2")]
     Move {
         /// The new leader, such as n2 [default: any voter that is up to date]
-        #[arg(value_name = "NODE", value_parser = node)]
+        #[arg(value_name = "NODE", value_parser = parse_node_id)]
         to: Option<u32>,
         #[command(flatten)]
-        connect: Connect,
+        connect: ConnectOptions,
     },
 }
 
@@ -170,11 +170,11 @@ pub(crate) struct UpgradeArgs {
     #[arg(long, requires = "raise")]
     pub(crate) allow_absent: bool,
     #[command(flatten)]
-    pub(crate) connect: Connect,
+    pub(crate) connect: ConnectOptions,
 }
 
 /// Parses the name of a node (`n2`) or its number (`2`).
-fn node(text: &str) -> Result<u32, String> {
+fn parse_node_id(text: &str) -> Result<u32, String> {
     let number = text.strip_prefix(['n', 'N']).unwrap_or(text);
     match number.parse() {
         Ok(id @ 1..) => Ok(id),
@@ -183,8 +183,9 @@ fn node(text: &str) -> Result<u32, String> {
 }
 
 /// Parses the address of a node, with the rules for configuration files.
-fn address(text: &str) -> Result<String, String> {
-    ServerConfig::node_address(text).map_err(|why| format!("{why}; write it like 10.0.0.9:5001"))
+fn parse_address(text: &str) -> Result<String, String> {
+    ServerConfig::normalize_node_address(text)
+        .map_err(|why| format!("{why}; write it like 10.0.0.9:5001"))
 }
 
 #[cfg(test)]
@@ -193,6 +194,6 @@ mod tests {
 
     #[test]
     fn addresses_are_normalised_as_in_configuration_files() {
-        assert_eq!(address(" Host-B:05001").as_deref(), Ok("host-b:5001"));
+        assert_eq!(parse_address(" Host-B:05001").as_deref(), Ok("host-b:5001"));
     }
 }

@@ -1,6 +1,6 @@
 //! `zabkeeper server --check`: checks a configuration without starting the node.
 
-use super::{ServerArgs, admin_config, load};
+use super::{ServerArgs, admin_config, load_config};
 use rustix::fs::{Access, access};
 use std::ffi::OsStr;
 use std::io;
@@ -12,17 +12,18 @@ use zabkeeper_runtime_mio::config::{JoinConfig, ServerConfig};
 
 /// Describes the configuration. Problems that depend on the machine or the user are not errors,
 /// because the node may run elsewhere.
-pub(super) fn report(args: &ServerArgs) -> Result<String, String> {
+pub(super) fn check_config(args: &ServerArgs) -> Result<String, String> {
     let JoinConfig { server: config, endpoints } =
-        load(args, Duration::ZERO).map_err(|(_, text)| text)?;
+        load_config(args, Duration::ZERO).map_err(|(_, text)| text)?;
     let file = args.config.as_deref().unwrap_or(Path::new("--join"));
-    let own = config.membership.members().get(&config.node);
-    let own = own.ok_or_else(|| format!("{} is not among the configured members", config.node))?;
+    let member = config.membership.members().get(&config.node);
+    let member =
+        member.ok_or_else(|| format!("{} is not among the configured members", config.node))?;
     let mut text = format!(
         "node {}: election {}, messages {}, requests {}\n",
         config.node,
-        own.election(),
-        own.message(),
+        member.election_addr(),
+        member.message_addr(),
         config.request_addr
     );
     if let Some(ip) = config.listen_ip {
@@ -30,7 +31,7 @@ pub(super) fn report(args: &ServerArgs) -> Result<String, String> {
     }
     for (node, member) in config.membership.members() {
         if *node != config.node {
-            let (election, message) = (member.election(), member.message());
+            let (election, message) = (member.election_addr(), member.message_addr());
             text += &format!("peer {node}: election {election}, messages {message}\n");
         }
     }
@@ -43,7 +44,7 @@ pub(super) fn report(args: &ServerArgs) -> Result<String, String> {
         let majority = voters / 2 + 1;
         text += &format!("an ensemble of {voters} nodes: serves requests while {majority} run\n");
     }
-    let mut warnings = warnings(&config);
+    let mut warnings = config_warnings(&config);
     if let Some(port) = admin_config(args, &config)? {
         let changes = if port.token_file.is_some() { "with a token" } else { "not accepted" };
         text += &format!("admin port {} (changes: {changes})\n", port.addr);
@@ -54,19 +55,19 @@ pub(super) fn report(args: &ServerArgs) -> Result<String, String> {
         }
     }
     let state = data_dir_state(&config.data_dir);
-    let is_in_order = warnings.is_empty() && state.is_ok();
+    let is_ok = warnings.is_empty() && state.is_ok();
     let (Ok(state) | Err(state)) = state;
     text += &format!("data directory {} ({state})\n", config.data_dir.display());
     for warning in warnings {
         text += &format!("warning: {warning}\n");
     }
-    let verdict = if is_in_order { "in order" } else { "valid, but see the problems below" };
+    let verdict = if is_ok { "in order" } else { "valid, but see the problems below" };
     Ok(format!("{}: {verdict}\n{text}", file.display()))
 }
 
 /// Settings that are probably mistakes. They are not errors, because nodes may already run with
 /// them.
-pub(super) fn warnings(config: &ServerConfig) -> Vec<String> {
+pub(super) fn config_warnings(config: &ServerConfig) -> Vec<String> {
     let mut warnings = Vec::new();
     let is_unexpanded = |name: &&OsStr| matches!(name.as_bytes().first(), Some(b'~' | b'$'));
     if let Some(name) = config.data_dir.iter().find(is_unexpanded) {
@@ -95,16 +96,17 @@ fn data_dir_state(dir: &Path) -> Result<String, String> {
         }
         _ => {}
     }
-    let above = dir.ancestors().skip(1).find(|above| above.exists()).unwrap_or(Path::new("."));
-    let writable = if above.is_dir() {
-        access(above, Access::WRITE_OK | Access::EXEC_OK).map_err(io::Error::from)
+    let ancestor =
+        dir.ancestors().skip(1).find(|ancestor| ancestor.exists()).unwrap_or(Path::new("."));
+    let writable = if ancestor.is_dir() {
+        access(ancestor, Access::WRITE_OK | Access::EXEC_OK).map_err(io::Error::from)
     } else {
         Err(io::ErrorKind::NotADirectory.into())
     };
     match writable {
         Ok(()) => Ok("not there: a start makes it, and the node begins empty".to_owned()),
         Err(error) => {
-            Err(format!("not there, and cannot be created in {}: {error}", above.display()))
+            Err(format!("not there, and cannot be created in {}: {error}", ancestor.display()))
         }
     }
 }

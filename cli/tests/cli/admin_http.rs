@@ -1,7 +1,10 @@
 //! Tests the admin port as an HTTP server: tokens, limits, and clients that misbehave.
 
-use crate::admin_port::{admin, get, request};
-use crate::cli_support::{Dev, LONG, Process, eventually, free_port, signal, zabkeeper};
+use crate::admin_port::{admin_addr, http_get, http_request};
+use crate::cli_support::{
+    DevEnsemble, TEST_TIMEOUT, TestProcess, free_port, send_signal, wait_until_slowly,
+    zabkeeper_command,
+};
 use serde_json::json;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -12,12 +15,12 @@ use std::time::{Duration, Instant};
 /// More connections than the port serves at a time.
 const FLOOD_CONNECTIONS: usize = 100;
 /// Less than any timeout after which the port would close a connection by itself.
-const PROMPT_ANSWER_TIME: Duration = Duration::from_secs(8);
-const CHANGE_HEAD: &str =
+const PROMPT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
+const CHANGE_REQUEST_HEAD: &str =
     "POST /v1/changes HTTP/1.1\r\nHost: node\r\nAuthorization: Bearer secret\r\n";
 
 /// Starts a single node whose token is in the file `token`. Returns its admin address.
-fn start_with_token(dir: &Path) -> (Process, String) {
+fn start_with_token(dir: &Path) -> (TestProcess, String) {
     let [election, message, client, address] =
         [(); 4].map(|()| format!("127.0.0.1:{}", free_port()));
     let config = json!({
@@ -28,65 +31,70 @@ fn start_with_token(dir: &Path) -> (Process, String) {
     });
     fs::write(dir.join("token"), "secret\n").unwrap();
     fs::write(dir.join("node.json"), config.to_string()).unwrap();
-    let node = Process::start(zabkeeper(&["server", "--config"]).arg(dir.join("node.json")));
-    node.line(|line| line.starts_with("ready "));
-    eventually("the node is ready", || get(&address, "/readyz").0 == 200);
+    let node =
+        TestProcess::start(zabkeeper_command(&["server", "--config"]).arg(dir.join("node.json")));
+    node.wait_for_line(|line| line.starts_with("ready "));
+    wait_until_slowly("the node is ready", || http_get(&address, "/readyz").0 == 200);
     (node, address)
 }
 
-fn send(address: &str, text: &str) -> TcpStream {
+fn send_request(address: &str, text: &str) -> TcpStream {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(LONG)).unwrap();
+    stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     stream.write_all(text.as_bytes()).unwrap();
     stream
 }
 
-fn status_of(stream: &TcpStream) -> u16 {
+fn read_status_code(stream: &TcpStream) -> u16 {
     let mut line = String::new();
     BufReader::new(stream).read_line(&mut line).unwrap();
     line.split(' ').nth(1).expect("a response").parse().unwrap()
 }
 
-fn assert_prompt_answer(address: &str, path: &str, status: u16) {
+fn assert_prompt_response(address: &str, path: &str, status: u16) {
     let start = Instant::now();
-    assert_eq!(get(address, path).0, status, "{path}");
-    assert!(start.elapsed() < PROMPT_ANSWER_TIME, "{path} took {:?}", start.elapsed());
+    assert_eq!(http_get(address, path).0, status, "{path}");
+    assert!(start.elapsed() < PROMPT_RESPONSE_TIMEOUT, "{path} took {:?}", start.elapsed());
 }
 
 #[test]
-fn probes_are_answered_whatever_other_connections_do() {
+fn probes_are_answered_during_a_connection_flood() {
     let dir = tempfile::tempdir().unwrap();
     let (_node, address) = start_with_token(dir.path());
     let topology: serde_json::Value =
-        serde_json::from_str(&get(&address, "/v1/topology").1).unwrap();
+        serde_json::from_str(&http_get(&address, "/v1/topology").1).unwrap();
     let rev = topology["rev"].as_str().unwrap();
     for text in [
         String::new(),
         "GET /livez HT".to_owned(),
         "GET / HTTP/1.1\r\nHost: node\r\n\r\n".repeat(550),
         "GET /livez HTTP/1.1\r\nHost: node\r\n\r\n".repeat(550),
-        format!("{CHANGE_HEAD}Content-Length: 100\r\n\r\n{{"),
+        format!("{CHANGE_REQUEST_HEAD}Content-Length: 100\r\n\r\n{{"),
         format!("GET /v1/topology?rev={rev}&wait=30 HTTP/1.1\r\nHost: node\r\n\r\n"),
     ] {
-        let _flood: Vec<_> = (0..FLOOD_CONNECTIONS).map(|_| send(&address, &text)).collect();
-        assert_prompt_answer(&address, "/livez", 200);
-        assert_prompt_answer(&address, "/readyz", 200);
+        let _flood: Vec<_> =
+            (0..FLOOD_CONNECTIONS).map(|_| send_request(&address, &text)).collect();
+        assert_prompt_response(&address, "/livez", 200);
+        assert_prompt_response(&address, "/readyz", 200);
     }
 }
 
 #[test]
 fn new_connections_do_not_interrupt_a_backup() {
-    let dev = Dev::start(&["--nodes", "1"]);
-    let address = admin(&dev, 0);
+    let dev = DevEnsemble::start(&["--nodes", "1"]);
+    let address = admin_addr(&dev, 0);
     // The backup must not fit into the buffers of the sockets.
     for key in 0..12 {
-        assert_eq!(dev.run_with(&["set", &format!("k{key}"), "-"], &[b'x'; 1 << 20]).code, 0);
+        assert_eq!(
+            dev.run_with_input(&["set", &format!("k{key}"), "-"], &[b'x'; 1 << 20]).exit_code,
+            0
+        );
     }
     let head = "GET /v1/backup HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-    let mut backup = send(&address, head);
-    assert_eq!(status_of(&backup), 200);
-    let _flood: Vec<_> = (0..FLOOD_CONNECTIONS).map(|_| send(&address, "")).collect();
-    assert_prompt_answer(&address, "/livez", 200);
+    let mut backup = send_request(&address, head);
+    assert_eq!(read_status_code(&backup), 200);
+    let _flood: Vec<_> = (0..FLOOD_CONNECTIONS).map(|_| send_request(&address, "")).collect();
+    assert_prompt_response(&address, "/livez", 200);
     let mut rest = Vec::new();
     backup.read_to_end(&mut rest).unwrap();
     assert!(rest.len() > 11 << 20 && rest.ends_with(b"\r\n0\r\n\r\n"), "{} bytes", rest.len());
@@ -94,42 +102,45 @@ fn new_connections_do_not_interrupt_a_backup() {
 
 #[test]
 fn requests_that_need_a_leader_do_not_delay_the_status() {
-    let dev = Dev::start(&[]);
-    let address = admin(&dev, 0);
-    signal(dev.pids()[1], "KILL");
-    signal(dev.pids()[2], "KILL");
-    eventually("the last node is not ready", || get(&address, "/readyz").0 == 503);
+    let dev = DevEnsemble::start(&[]);
+    let address = admin_addr(&dev, 0);
+    send_signal(dev.pids()[1], "KILL");
+    send_signal(dev.pids()[2], "KILL");
+    wait_until_slowly("the last node is not ready", || http_get(&address, "/readyz").0 == 503);
     let tasks = "GET /v1/tasks HTTP/1.1\r\nHost: node\r\n\r\n";
-    let waiting: Vec<_> = (0..40).map(|_| send(&address, tasks)).collect();
-    assert_prompt_answer(&address, "/v1/status", 200);
-    assert!(waiting.iter().all(|stream| status_of(stream) == 503));
-    let (status, body) = get(&address, "/v1/tasks");
+    let pending: Vec<_> = (0..40).map(|_| send_request(&address, tasks)).collect();
+    assert_prompt_response(&address, "/v1/status", 200);
+    assert!(pending.iter().all(|stream| read_status_code(stream) == 503));
+    let (status, body) = http_get(&address, "/v1/tasks");
     assert!(status == 503 && body.contains("this node knows no leader"), "{body}");
-    assert!(get(&address, "/v1/topology").1.contains("\"confirmed\":false"));
+    assert!(http_get(&address, "/v1/topology").1.contains("\"confirmed\":false"));
 }
 
 #[test]
 fn health_checks_of_common_tools_are_answered() {
-    let dev = Dev::start(&["--nodes", "1"]);
-    let address = admin(&dev, 0);
-    assert_eq!(request(&address, "OPTIONS /livez HTTP/1.0\r\n\r\n").0, 200);
-    assert_eq!(request(&address, "OPTIONS /v1/backup HTTP/1.0\r\n\r\n").0, 405);
+    let dev = DevEnsemble::start(&["--nodes", "1"]);
+    let address = admin_addr(&dev, 0);
+    assert_eq!(http_request(&address, "OPTIONS /livez HTTP/1.0\r\n\r\n").0, 200);
+    assert_eq!(http_request(&address, "OPTIONS /v1/backup HTTP/1.0\r\n\r\n").0, 405);
     for path in ["/livez", "/v1/status"] {
-        let stream = send(&address, &format!("GET {path} HTTP/1.0\r\n\r\n"));
+        let stream = send_request(&address, &format!("GET {path} HTTP/1.0\r\n\r\n"));
         stream.shutdown(Shutdown::Write).unwrap();
-        assert_eq!(status_of(&stream), 200, "{path} after a half-close");
+        assert_eq!(read_status_code(&stream), 200, "{path} after a half-close");
     }
 }
 
 #[test]
-fn a_proxy_gets_the_page_under_any_path_but_no_backup() {
-    let dev = Dev::start(&["--nodes", "1"]);
-    let address = admin(&dev, 0);
-    let page = get(&address, "/").1;
+fn proxied_requests_get_the_status_page_but_no_backup() {
+    let dev = DevEnsemble::start(&["--nodes", "1"]);
+    let address = admin_addr(&dev, 0);
+    let page = http_get(&address, "/").1;
     assert!(page.contains("\"v1/status\"") && !page.contains("\"/v1/"));
     let head = "GET /v1/backup HTTP/1.0\r\nHost: 127.0.0.1:5004\r\n";
-    assert_eq!(status_of(&send(&address, &format!("{head}Connection: close\r\n\r\n"))), 403);
-    assert_eq!(status_of(&send(&address, &format!("{head}\r\n"))), 200);
+    assert_eq!(
+        read_status_code(&send_request(&address, &format!("{head}Connection: close\r\n\r\n"))),
+        403
+    );
+    assert_eq!(read_status_code(&send_request(&address, &format!("{head}\r\n"))), 200);
 }
 
 #[test]
@@ -138,7 +149,7 @@ fn the_token_is_accepted_in_each_usual_form() {
     let (_node, address) = start_with_token(dir.path());
     let status = |credentials: &str| {
         let head = format!("DELETE /v1/tasks/1 HTTP/1.0\r\nAuthorization: {credentials}\r\n\r\n");
-        request(&address, &head).0
+        http_request(&address, &head).0
     };
     // There is no such task, so 404 means that the token was accepted.
     assert_eq!([status("bearer secret"), status("BEARER  secret")], [404; 2]);
@@ -153,8 +164,9 @@ fn the_token_is_accepted_in_each_usual_form() {
 fn a_large_body_is_refused_before_it_is_sent() {
     let dir = tempfile::tempdir().unwrap();
     let (_node, address) = start_with_token(dir.path());
-    let head = format!("{CHANGE_HEAD}Content-Length: 1000000000\r\nExpect: 100-continue\r\n\r\n");
-    assert_eq!(status_of(&send(&address, &head)), 413);
+    let head =
+        format!("{CHANGE_REQUEST_HEAD}Content-Length: 1000000000\r\nExpect: 100-continue\r\n\r\n");
+    assert_eq!(read_status_code(&send_request(&address, &head)), 413);
 }
 
 #[test]
@@ -162,14 +174,16 @@ fn a_change_is_abandoned_when_its_client_disconnects() {
     let dir = tempfile::tempdir().unwrap();
     let (_node, address) = start_with_token(dir.path());
     let topology: serde_json::Value =
-        serde_json::from_str(&get(&address, "/v1/topology").1).unwrap();
+        serde_json::from_str(&http_get(&address, "/v1/topology").1).unwrap();
     // No node runs at the new address, so the request waits for one.
     let new_node = format!("127.0.0.1:{}", free_port());
     let body = json!({"id": 1, "base_rev": topology["rev"], "keep": ["n1", new_node]}).to_string();
-    let mut stream =
-        send(&address, &format!("{CHANGE_HEAD}Content-Length: {}\r\n\r\n{body}", body.len()));
+    let mut stream = send_request(
+        &address,
+        &format!("{CHANGE_REQUEST_HEAD}Content-Length: {}\r\n\r\n{body}", body.len()),
+    );
     stream.shutdown(Shutdown::Write).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    assert_eq!(answer, "");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    assert_eq!(response, "");
 }

@@ -1,6 +1,9 @@
 //! Tests `backup`, `restore`, `inspect`, `export` and `import` with running nodes.
 
-use crate::cli_support::{Dev, Process, eventually, free_port, ran, run_with, terminal, zabkeeper};
+use crate::cli_support::{
+    DevEnsemble, TestProcess, free_port, open_pty, run_with_input, to_run_output,
+    wait_until_slowly, zabkeeper_command,
+};
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -12,26 +15,26 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use zabkeeper_core::words::Digest;
-use zabkeeper_runtime_mio::backup::MAGIC;
-use zabkeeper_runtime_mio::client::{Calls, Client, ClientOptions};
+use zabkeeper_core::types::Digest;
+use zabkeeper_runtime_mio::backup::FILE_MAGIC;
+use zabkeeper_runtime_mio::client::{Client, ClientOptions, Operations};
 
-fn admin(dev: &Dev, index: usize) -> &str {
-    let url = dev.ready["nodes"][index]["admin"].as_str().unwrap();
+fn admin_addr(dev: &DevEnsemble, index: usize) -> &str {
+    let url = dev.ready_event["nodes"][index]["admin"].as_str().unwrap();
     url.trim_start_matches("http://").trim_end_matches('/')
 }
 
-pub(crate) fn run(args: &[&str]) -> crate::cli_support::Ran {
-    ran(&run_with(&mut zabkeeper(args), b""))
+pub(crate) fn run(args: &[&str]) -> crate::cli_support::RunOutput {
+    to_run_output(&run_with_input(&mut zabkeeper_command(args), b""))
 }
 
 /// Writes the configuration of a new node with free ports. Returns the file and the node's client
 /// address.
-pub(crate) fn config(dir: &Path, members: Value) -> (String, String) {
+pub(crate) fn write_node_config(dir: &Path, extra_fields: Value) -> (String, String) {
     let [election, message, request] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
     let host = json!({"ElectionAddr": election, "MessageAddr": message, "RequestAddr": request});
     let mut config = json!({"Host": host, "DataDir": "data"});
-    config.as_object_mut().unwrap().extend(members.as_object().unwrap().clone());
+    config.as_object_mut().unwrap().extend(extra_fields.as_object().unwrap().clone());
     fs::create_dir_all(dir).unwrap();
     let file = dir.join("zabkeeper.json");
     fs::write(&file, config.to_string()).unwrap();
@@ -45,23 +48,23 @@ pub(crate) fn closed_pipe() -> Stdio {
     Stdio::from(writer)
 }
 
-fn make_pipe(file: &Path) {
+fn make_fifo(file: &Path) {
     assert!(Command::new("mkfifo").arg(file).status().unwrap().success());
 }
 
-fn status(endpoint: &str) -> Value {
-    let ran = run(&["status", "--output", "json", "--endpoints", endpoint]);
-    serde_json::from_str(&ran.out).unwrap()
+fn status_json(endpoint: &str) -> Value {
+    let output = run(&["status", "--output", "json", "--endpoints", endpoint]);
+    serde_json::from_str(&output.stdout).unwrap()
 }
 
 #[test]
 fn a_backup_under_load_is_restored_in_a_new_ensemble() {
-    let (dev, dir) = (Dev::start(&[]), tempfile::tempdir().unwrap());
+    let (dev, dir) = (DevEnsemble::start(&[]), tempfile::tempdir().unwrap());
     let file = dir.path().join("backup").to_str().unwrap().to_owned();
     for number in 0..200 {
         dev.run(&["set", &format!("app/{number}"), &format!("value {number}")]);
         if number % 50 == 0 {
-            assert_eq!(dev.run(&["set", "unicode/ä", "ö"]).code, 0);
+            assert_eq!(dev.run(&["set", "unicode/ä", "ö"]).exit_code, 0);
         }
     }
     // Each transaction writes the same value to both keys, so the values are equal in every
@@ -73,84 +76,92 @@ fn a_backup_under_load_is_restored_in_a_new_ensemble() {
         scope.spawn(move || {
             for number in 0.. {
                 let step = format!("then set pair/a {number}\nthen set pair/b {number}\n");
-                let mut write = zabkeeper(&["txn", "--endpoints", endpoints]);
-                assert_eq!(ran(&run_with(&mut write, step.as_bytes())).code, 0);
+                let mut write = zabkeeper_command(&["txn", "--endpoints", endpoints]);
+                assert_eq!(
+                    to_run_output(&run_with_input(&mut write, step.as_bytes())).exit_code,
+                    0
+                );
                 if stop.load(Ordering::Relaxed) {
                     return;
                 }
             }
         });
-        eventually("there is a pair", || dev.run(&["get", "pair/b"]).code == 0);
-        let saved = run(&["backup", &file, "--admin", admin(&dev, 2)]);
+        wait_until_slowly("there is a pair", || dev.run(&["get", "pair/b"]).exit_code == 0);
+        let saved = run(&["backup", &file, "--admin", admin_addr(&dev, 2)]);
         stop.store(true, Ordering::Relaxed);
         saved
     });
-    assert_eq!(saved.code, 0, "{saved:?}");
-    assert!(saved.err.contains("zabkeeper: saved revision "), "{saved:?}");
+    assert_eq!(saved.exit_code, 0, "{saved:?}");
+    assert!(saved.stderr.contains("zabkeeper: saved revision "), "{saved:?}");
 
     let inspected = run(&["inspect", &file, "--values"]);
-    assert!(inspected.out.contains("\n/app/7\tvalue 7\n"), "{inspected:?}");
+    assert!(inspected.stdout.contains("\n/app/7\tvalue 7\n"), "{inspected:?}");
     let listed = run(&["inspect", &file, "--values", "--output", "json"]);
-    let head = run(&["inspect", &file, "--output", "json"]);
-    let head: Value = serde_json::from_str(&head.out).unwrap();
+    let inspected_json = run(&["inspect", &file, "--output", "json"]);
+    let inspected_json: Value = serde_json::from_str(&inspected_json.stdout).unwrap();
 
-    let (config_file, request) = config(&dir.path().join("new"), json!({"Peer": []}));
+    let (config_file, request) = write_node_config(&dir.path().join("new"), json!({"Peer": []}));
     let restored = run(&["restore", &file, "--config", &config_file]);
-    assert_eq!(restored.code, 0, "{restored:?}");
+    assert_eq!(restored.exit_code, 0, "{restored:?}");
     let again = run(&["restore", &file, "--config", &config_file]);
-    assert!(again.code == 2 && again.err.contains("contains the data of a node"), "{again:?}");
+    assert!(
+        again.exit_code == 2 && again.stderr.contains("contains the data of a node"),
+        "{again:?}"
+    );
 
-    let node = Process::start(&mut zabkeeper(&["server", "--config", &config_file]));
-    node.line(|line| line.starts_with("ready "));
+    let node = TestProcess::start(&mut zabkeeper_command(&["server", "--config", &config_file]));
+    node.wait_for_line(|line| line.starts_with("ready "));
     let endpoint = ["--endpoints", &request];
     let list = ["list", "--recursive", "--values", "--output", "json"];
-    let found = run(&[&list[..], &endpoint].concat());
-    assert_eq!(found.out, listed.out);
-    let pair = ["pair/a", "pair/b"].map(|key| run(&["get", key, endpoint[0], endpoint[1]]).out);
+    let restored_keys = run(&[&list[..], &endpoint].concat());
+    assert_eq!(restored_keys.stdout, listed.stdout);
+    let pair = ["pair/a", "pair/b"].map(|key| run(&["get", key, endpoint[0], endpoint[1]]).stdout);
     assert!(pair[0] == pair[1] && !pair[0].is_empty(), "{pair:?}");
-    let now = status(&request);
-    let (old, new) = (&head["head"], &now["nodes"][0]);
+    let new_status = status_json(&request);
+    let (old, new) = (&inspected_json["head"], &new_status["nodes"][0]);
     assert_ne!(old["cluster"], new["cluster"]);
     assert!(new["revision"].as_u64() > old["revision"].as_u64().map(|it| it + 1_000_000));
-    assert_eq!(run(&["set", "app/new", "1", endpoint[0], endpoint[1]]).code, 0);
+    assert_eq!(run(&["set", "app/new", "1", endpoint[0], endpoint[1]]).exit_code, 0);
 
     // Another node joins the new ensemble, and receives the restored state.
-    let (config_file, joined) = config(&dir.path().join("second"), json!({"Join": [request]}));
-    let second = Process::start(&mut zabkeeper(&["server", "--config", &config_file]));
-    assert_eq!(run(&["member", "add", &joined, endpoint[0], endpoint[1]]).code, 0);
-    second.line(|line| line.starts_with("ready "));
-    assert_eq!(run(&["get", "app/7", "--endpoints", &joined]).out, "value 7\n");
-    eventually("both nodes have the same state", || {
-        status(&request)["nodes"].as_array().unwrap().iter().all(|node| node["same"] == true)
+    let (config_file, joined) =
+        write_node_config(&dir.path().join("second"), json!({"Join": [request]}));
+    let second = TestProcess::start(&mut zabkeeper_command(&["server", "--config", &config_file]));
+    assert_eq!(run(&["member", "add", &joined, endpoint[0], endpoint[1]]).exit_code, 0);
+    second.wait_for_line(|line| line.starts_with("ready "));
+    assert_eq!(run(&["get", "app/7", "--endpoints", &joined]).stdout, "value 7\n");
+    wait_until_slowly("both nodes have the same state", || {
+        status_json(&request)["nodes"].as_array().unwrap().iter().all(|node| node["same"] == true)
     });
 }
 
 /// Repeatedly asks a node for its status until `stop` is set. Returns the digest of the state at
 /// each revision that was seen.
-fn digests(endpoint: &str, stop: &AtomicBool) -> BTreeMap<u64, Digest> {
+fn poll_digests(endpoint: &str, stop: &AtomicBool) -> BTreeMap<u64, Digest> {
     let mut client = Client::connect(ClientOptions::new(vec![endpoint.to_owned()])).unwrap();
-    let mut found = BTreeMap::new();
+    let mut digests = BTreeMap::new();
     while !stop.load(Ordering::Relaxed) {
         let status = client.status().unwrap();
-        found.insert(status.revision.get(), status.digest);
+        digests.insert(status.revision.get(), status.digest);
     }
-    found
+    digests
 }
 
 #[test]
 fn a_backup_under_load_has_the_digest_of_the_other_nodes() {
-    let (dev, dir) = (Dev::start(&[]), tempfile::tempdir().unwrap());
+    let (dev, dir) = (DevEnsemble::start(&[]), tempfile::tempdir().unwrap());
     let endpoints: Vec<&str> = dev.endpoints().split(',').collect();
     let load = ["bench", "--endpoints", dev.endpoints(), "--duration", "3s"];
     let stop = AtomicBool::new(false);
     let (others, saved) = thread::scope(|scope| {
-        let others = [endpoints[1], endpoints[2]].map(|node| scope.spawn(|| digests(node, &stop)));
-        let mut load = Process::start(&mut zabkeeper(&load));
+        let others =
+            [endpoints[1], endpoints[2]].map(|node| scope.spawn(|| poll_digests(node, &stop)));
+        let mut load = TestProcess::start(&mut zabkeeper_command(&load));
         let mut saved = Vec::new();
         while load.child.try_wait().unwrap().is_none() {
             let file = dir.path().join(saved.len().to_string());
             let file = file.to_str().unwrap().to_owned();
-            assert_eq!(run(&["backup", &file, "--admin", admin(&dev, 0)]).code, 0);
+            assert_eq!(run(&["backup", &file, "--admin", admin_addr(&dev, 0)]).exit_code, 0);
             saved.push(file);
         }
         stop.store(true, Ordering::Relaxed);
@@ -159,135 +170,142 @@ fn a_backup_under_load_has_the_digest_of_the_other_nodes() {
     let mut compared = None;
     for file in saved {
         // `inspect` fails if the contents of the backup do not match the digest that it prints.
-        let head = run(&["inspect", &file, "--output", "json"]);
-        let head: Value = serde_json::from_str(&head.out).unwrap();
-        let revision = head["head"]["revision"].as_u64().unwrap();
+        let inspected_json = run(&["inspect", &file, "--output", "json"]);
+        let inspected_json: Value = serde_json::from_str(&inspected_json.stdout).unwrap();
+        let revision = inspected_json["head"]["revision"].as_u64().unwrap();
         for digest in others.iter().filter_map(|other| other.get(&revision)) {
-            assert_eq!(head["head"]["digest"], digest.get());
+            assert_eq!(inspected_json["head"]["digest"], digest.get());
             compared = Some((file.clone(), digest.to_string()));
         }
     }
     let (file, digest) = compared.expect("another node had the same revision");
-    let (config_file, request) = config(&dir.path().join("new"), json!({"Peer": []}));
-    assert_eq!(run(&["restore", &file, "--config", &config_file]).code, 0);
-    let node = Process::start(&mut zabkeeper(&["server", "--config", &config_file]));
-    node.line(|line| line.starts_with("ready "));
-    assert_eq!(status(&request)["nodes"][0]["digest"], digest);
+    let (config_file, request) = write_node_config(&dir.path().join("new"), json!({"Peer": []}));
+    assert_eq!(run(&["restore", &file, "--config", &config_file]).exit_code, 0);
+    let node = TestProcess::start(&mut zabkeeper_command(&["server", "--config", &config_file]));
+    node.wait_for_line(|line| line.starts_with("ready "));
+    assert_eq!(status_json(&request)["nodes"][0]["digest"], digest);
 }
 
 #[test]
 fn flipped_bits_and_truncations_of_a_backup_are_located() {
-    let (dev, dir) = (Dev::start(&["--nodes", "1"]), tempfile::tempdir().unwrap());
+    let (dev, dir) = (DevEnsemble::start(&["--nodes", "1"]), tempfile::tempdir().unwrap());
     for key in 0..20 {
-        assert_eq!(dev.run(&["set", &format!("key/{key}"), &"x".repeat(key * 50)]).code, 0);
+        assert_eq!(dev.run(&["set", &format!("key/{key}"), &"x".repeat(key * 50)]).exit_code, 0);
     }
     let file = dir.path().join("backup");
     let name = file.to_str().unwrap();
-    assert_eq!(run(&["backup", name, "--admin", admin(&dev, 0)]).code, 0);
-    let whole = fs::read(&file).unwrap();
-    let mut random = SmallRng::seed_from_u64(1);
+    assert_eq!(run(&["backup", name, "--admin", admin_addr(&dev, 0)]).exit_code, 0);
+    let intact = fs::read(&file).unwrap();
+    let mut rng = SmallRng::seed_from_u64(1);
     for attempt in 0..200 {
-        let mut damaged = whole.clone();
+        let mut damaged = intact.clone();
         // Do not damage the format number in the first line: `inspect` would report an unknown
         // format instead of damage.
-        let at = random.random_range(MAGIC.len()..whole.len());
+        let offset = rng.random_range(FILE_MAGIC.len()..intact.len());
         match attempt % 2 {
-            0 => damaged.truncate(at),
-            _ => damaged[at] ^= 1 << random.random_range(0..8),
+            0 => damaged.truncate(offset),
+            _ => damaged[offset] ^= 1 << rng.random_range(0..8),
         }
         fs::write(&file, &damaged).unwrap();
         let refused = run(&["inspect", name]);
-        let says = refused.err.contains(name) && refused.err.contains(" at byte ");
-        assert!(refused.code != 0 && says, "{at}: {refused:?}");
+        let has_message = refused.stderr.contains(name) && refused.stderr.contains(" at byte ");
+        assert!(refused.exit_code != 0 && has_message, "{offset}: {refused:?}");
     }
 }
 
 #[test]
 fn a_damaged_backup_is_refused_and_creates_nothing() {
-    let (dev, dir) = (Dev::start(&["--nodes", "1"]), tempfile::tempdir().unwrap());
+    let (dev, dir) = (DevEnsemble::start(&["--nodes", "1"]), tempfile::tempdir().unwrap());
     let file = dir.path().join("backup");
     let name = file.to_str().unwrap();
-    assert_eq!(dev.run(&["set", "a", "1"]).code, 0);
-    assert_eq!(run(&["backup", name, "--admin", admin(&dev, 0)]).code, 0);
-    let whole = fs::read(&file).unwrap();
-    let (config_file, _) = config(&dir.path().join("new"), json!({"Peer": []}));
-    for length in [0, 10, whole.len() / 2, whole.len() - 1] {
-        fs::write(&file, &whole[..length]).unwrap();
+    assert_eq!(dev.run(&["set", "a", "1"]).exit_code, 0);
+    assert_eq!(run(&["backup", name, "--admin", admin_addr(&dev, 0)]).exit_code, 0);
+    let intact = fs::read(&file).unwrap();
+    let (config_file, _) = write_node_config(&dir.path().join("new"), json!({"Peer": []}));
+    for length in [0, 10, intact.len() / 2, intact.len() - 1] {
+        fs::write(&file, &intact[..length]).unwrap();
         let refused = run(&["restore", name, "--config", &config_file]);
-        let says = refused.err.contains(name) && refused.err.contains("at byte");
-        assert!(refused.code != 0 && says, "{refused:?}");
+        let has_message = refused.stderr.contains(name) && refused.stderr.contains("at byte");
+        assert!(refused.exit_code != 0 && has_message, "{refused:?}");
     }
     assert!(!dir.path().join("new/data").exists());
     // A failed backup must not replace an older one.
     fs::write(&file, "old").unwrap();
     let failed = run(&["backup", name, "--admin", "127.0.0.1:1"]);
-    assert!(failed.code == 3 && failed.err.contains("AdminAddr"), "{failed:?}");
+    assert!(failed.exit_code == 3 && failed.stderr.contains("AdminAddr"), "{failed:?}");
     assert_eq!(fs::read(&file).unwrap(), b"old");
 }
 
 #[test]
 fn a_backup_is_written_through_links_and_into_named_pipes() {
-    let (dev, dir) = (Dev::start(&["--nodes", "1"]), tempfile::tempdir().unwrap());
-    assert_eq!(dev.run(&["set", "a", "1"]).code, 0);
-    let backup = |file: &Path| run(&["backup", file.to_str().unwrap(), "--admin", admin(&dev, 0)]);
+    let (dev, dir) = (DevEnsemble::start(&["--nodes", "1"]), tempfile::tempdir().unwrap());
+    assert_eq!(dev.run(&["set", "a", "1"]).exit_code, 0);
+    let backup =
+        |file: &Path| run(&["backup", file.to_str().unwrap(), "--admin", admin_addr(&dev, 0)]);
     let (link, file) = (dir.path().join("latest"), dir.path().join("big/file"));
     fs::create_dir(dir.path().join("big")).unwrap();
     symlink("big/file", &link).unwrap();
     // The first backup creates the file to which the symbolic link points. The second backup
     // replaces this file.
     for _ in 0..2 {
-        assert_eq!(backup(&link).code, 0);
+        assert_eq!(backup(&link).exit_code, 0);
         assert!(link.is_symlink());
-        assert_eq!(run(&["inspect", file.to_str().unwrap()]).code, 0);
+        assert_eq!(run(&["inspect", file.to_str().unwrap()]).exit_code, 0);
         fs::write(&file, "old").unwrap();
     }
 
     let pipe = dir.path().join("pipe");
-    make_pipe(&pipe);
+    make_fifo(&pipe);
     // Open the pipe for reading and writing: opening it only for reading would block until `backup`
     // opens it, too. The pipe has room for the whole backup.
     let mut reader = File::options().read(true).write(true).open(&pipe).unwrap();
-    assert_eq!(backup(&pipe).code, 0);
+    assert_eq!(backup(&pipe).exit_code, 0);
     assert!(fs::metadata(&pipe).unwrap().file_type().is_fifo());
     let mut received = vec![0; 1 << 16];
     let count = reader.read(&mut received).unwrap();
     fs::write(&file, &received[..count]).unwrap();
-    assert_eq!(run(&["inspect", file.to_str().unwrap()]).code, 0);
+    assert_eq!(run(&["inspect", file.to_str().unwrap()]).exit_code, 0);
 }
 
 #[test]
-fn a_backup_that_cannot_be_written_is_not_blamed_on_the_node() {
-    let (dev, dir) = (Dev::start(&["--nodes", "1"]), tempfile::tempdir().unwrap());
-    assert_eq!(dev.run(&["set", "a", "1"]).code, 0);
+fn local_write_failure_is_not_reported_as_a_node_error() {
+    let (dev, dir) = (DevEnsemble::start(&["--nodes", "1"]), tempfile::tempdir().unwrap());
+    assert_eq!(dev.run(&["set", "a", "1"]).exit_code, 0);
     let (full, directory) = (dir.path().join("full"), dir.path().join("directory"));
     symlink("/dev/full", &full).unwrap();
     fs::create_dir(&directory).unwrap();
     for file in [&full, &directory] {
         let name = file.to_str().unwrap();
-        let failed = run(&["backup", name, "--admin", admin(&dev, 0)]);
-        let says = failed.err.contains(&format!("cannot write {name}: "));
-        assert!(failed.code == 1 && says && !failed.err.contains("saved"), "{failed:?}");
+        let failed = run(&["backup", name, "--admin", admin_addr(&dev, 0)]);
+        let has_message = failed.stderr.contains(&format!("cannot write {name}: "));
+        assert!(
+            failed.exit_code == 1 && has_message && !failed.stderr.contains("saved"),
+            "{failed:?}"
+        );
     }
     let full = Stdio::from(File::options().write(true).open("/dev/full").unwrap());
     for out in [full, closed_pipe()] {
-        let mut command = zabkeeper(&["backup", "-", "--admin", admin(&dev, 0)]);
-        let failed = ran(&command.stdout(out).output().unwrap());
-        let says = failed.err.contains("cannot write the result: ");
-        assert!(failed.code == 6 && says && !failed.err.contains("saved"), "{failed:?}");
+        let mut command = zabkeeper_command(&["backup", "-", "--admin", admin_addr(&dev, 0)]);
+        let failed = to_run_output(&command.stdout(out).output().unwrap());
+        let has_message = failed.stderr.contains("cannot write the result: ");
+        assert!(
+            failed.exit_code == 6 && has_message && !failed.stderr.contains("saved"),
+            "{failed:?}"
+        );
     }
 }
 
 /// Starts a backup to `file` from a simulated admin port. Returns the process, whose lines are those
 /// of stderr, and the connection after the request.
-fn backup_from_mock(file: &Path, options: &[&str]) -> (Process, TcpStream) {
+fn backup_from_mock(file: &Path, options: &[&str]) -> (TestProcess, TcpStream) {
     let node = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = node.local_addr().unwrap().to_string();
-    let mut command = zabkeeper(&["backup", file.to_str().unwrap(), "--admin", &address]);
-    let process = Process::start_logged(command.args(options));
+    let mut command = zabkeeper_command(&["backup", file.to_str().unwrap(), "--admin", &address]);
+    let process = TestProcess::start_reading_stderr(command.args(options));
     let mut stream = BufReader::new(node.accept().unwrap().0);
     // Read the whole request, because closing a socket with unread data resets the connection.
-    let end = stream.by_ref().lines().find(|line| line.as_ref().is_ok_and(String::is_empty));
-    assert!(end.is_some());
+    let blank_line = stream.by_ref().lines().find(|line| line.as_ref().is_ok_and(String::is_empty));
+    assert!(blank_line.is_some());
     (process, stream.into_inner())
 }
 
@@ -299,28 +317,28 @@ fn a_backup_that_the_node_does_not_finish_can_be_tried_again() {
         ["HTTP/1.0 200 OK\r\n\r\n", "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nff\r\n"]
     {
         let (mut backup, mut stream) = backup_from_mock(&file, &[]);
-        stream.write_all(&[head.as_bytes(), MAGIC].concat()).unwrap();
+        stream.write_all(&[head.as_bytes(), FILE_MAGIC].concat()).unwrap();
         drop(stream);
-        backup.line(|line| line.contains("the node ended the transfer early; try again"));
-        assert_eq!(backup.exit_code(), Some(3));
+        backup.wait_for_line(|line| line.contains("the node ended the transfer early; try again"));
+        assert_eq!(backup.wait_for_exit(), Some(3));
         assert!(!file.exists());
     }
 }
 
 #[test]
-fn a_backup_gives_up_on_a_silent_or_endless_answer() {
+fn backup_fails_on_a_missing_or_endless_response() {
     let dir = tempfile::tempdir().unwrap();
-    let endless = format!("HTTP/1.1 200 OK\r\nName: {}", "x".repeat(20_000));
-    for (answer, timeout, reason) in [
+    let endless_header = format!("HTTP/1.1 200 OK\r\nName: {}", "x".repeat(20_000));
+    for (response, timeout, reason) in [
         ("", "1s", "no answer in time"),
         ("HTTP/1.1 200 OK\r\n\r\nzab", "1s", "the backup was interrupted"),
-        (&endless, "1h", "the answer is not HTTP"),
+        (&endless_header, "1h", "the answer is not HTTP"),
     ] {
         let (mut backup, mut stream) =
             backup_from_mock(&dir.path().join("backup"), &["--timeout", timeout]);
-        stream.write_all(answer.as_bytes()).unwrap();
-        backup.line(|line| line.contains(reason));
-        assert_eq!(backup.exit_code(), Some(3));
+        stream.write_all(response.as_bytes()).unwrap();
+        backup.wait_for_line(|line| line.contains(reason));
+        assert_eq!(backup.wait_for_exit(), Some(3));
     }
 }
 
@@ -330,21 +348,22 @@ fn a_killed_backup_leaves_no_file() {
     let (mut backup, mut stream) = backup_from_mock(&dir.path().join("backup"), &[]);
     // A block of 64 MiB begins. It exceeds the buffers of the sockets, so `write_all` returns only
     // after `backup` has saved a part of it.
-    let head = [b"HTTP/1.0 200 OK\r\n\r\n", &MAGIC[..], b"\x01\0\0\0\x04\0\0\0\0"].concat();
+    let head = [b"HTTP/1.0 200 OK\r\n\r\n", &FILE_MAGIC[..], b"\x01\0\0\0\x04\0\0\0\0"].concat();
     stream.write_all(&head).unwrap();
     stream.write_all(&vec![0; 48 << 20]).unwrap();
     backup.signal("KILL");
-    assert_eq!(backup.exit_code(), Some(128 + 9));
+    assert_eq!(backup.wait_for_exit(), Some(128 + 9));
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
 }
 
 #[test]
 fn a_backup_is_not_written_to_a_terminal() {
-    let (_keyboard, device) = terminal();
+    let (_pty_master, pty_slave) = open_pty();
     for file in ["-", "/dev/stdout"] {
-        let mut command = zabkeeper(&["backup", file, "--admin", "127.0.0.1:1"]);
-        let refused = ran(&command.stdout(device.try_clone().unwrap()).output().unwrap());
-        assert!(refused.code == 2 && refused.err.contains("is a terminal"), "{refused:?}");
+        let mut command = zabkeeper_command(&["backup", file, "--admin", "127.0.0.1:1"]);
+        let refused =
+            to_run_output(&command.stdout(pty_slave.try_clone().unwrap()).output().unwrap());
+        assert!(refused.exit_code == 2 && refused.stderr.contains("is a terminal"), "{refused:?}");
     }
 }
 
@@ -353,12 +372,12 @@ fn the_admin_port_is_found_by_url_port_list_or_configuration() {
     let dir = tempfile::tempdir().unwrap();
     let port = free_port().to_string();
     let settings = json!({"Peer": [], "AdminAddr": port, "AdminTokenFile": "token"});
-    let (config_file, request) = config(dir.path(), settings);
+    let (config_file, request) = write_node_config(dir.path(), settings);
     let [token, file] = ["token", "backup"].map(|name| format!("{}/{name}", dir.path().display()));
     fs::write(&token, "0123456789abcdef0123456789abcdef\n").unwrap();
-    let node = Process::start(&mut zabkeeper(&["server", "--config", &config_file]));
-    node.line(|line| line.starts_with("ready "));
-    assert_eq!(run(&["set", "a", "1", "--endpoints", &request]).code, 0);
+    let node = TestProcess::start(&mut zabkeeper_command(&["server", "--config", &config_file]));
+    node.wait_for_line(|line| line.starts_with("ready "));
+    assert_eq!(run(&["set", "a", "1", "--endpoints", &request]).exit_code, 0);
     let (url, list) = (format!("http://127.0.0.1:{port}/"), format!("{request},{port}"));
     for options in [
         &["--config", &config_file][..],
@@ -366,105 +385,122 @@ fn the_admin_port_is_found_by_url_port_list_or_configuration() {
         &["--token-file", &token, "--admin", &url],
         &["--token-file", &token, "--admin", &list],
     ] {
-        let mut command = zabkeeper(&["backup", &file]);
+        let mut command = zabkeeper_command(&["backup", &file]);
         command.args(options).env("http_proxy", format!("http://{request}")).env_remove("no_proxy");
-        let saved = ran(&run_with(command.env_remove("NO_PROXY"), b""));
-        assert!(saved.code == 0 && saved.err.contains(": 1 key, "), "{options:?}: {saved:?}");
+        let saved = to_run_output(&run_with_input(command.env_remove("NO_PROXY"), b""));
+        assert!(
+            saved.exit_code == 0 && saved.stderr.contains(": 1 key, "),
+            "{options:?}: {saved:?}"
+        );
     }
     let refused = run(&["backup", &file, "--admin", &request]);
-    assert!(refused.code == 3 && refused.err.contains("the admin port"), "{refused:?}");
+    assert!(refused.exit_code == 3 && refused.stderr.contains("the admin port"), "{refused:?}");
 }
 
 #[test]
 fn a_restore_names_the_chosen_directory_and_refuses_a_pipe() {
-    let (dev, dir) = (Dev::start(&["--nodes", "1"]), tempfile::tempdir().unwrap());
-    assert_eq!(dev.run(&["set", "a", "1"]).code, 0);
+    let (dev, dir) = (DevEnsemble::start(&["--nodes", "1"]), tempfile::tempdir().unwrap());
+    assert_eq!(dev.run(&["set", "a", "1"]).exit_code, 0);
     let [file, pipe, data] = ["backup", "pipe", "chosen"].map(|name| dir.path().join(name));
-    let (config_file, _) = config(&dir.path().join("new"), json!({"Peer": []}));
+    let (config_file, _) = write_node_config(&dir.path().join("new"), json!({"Peer": []}));
     let restore = |file: &Path| {
         let data = data.to_str().unwrap();
         run(&["restore", file.to_str().unwrap(), "--config", &config_file, "--data-dir", data])
     };
-    make_pipe(&pipe);
+    make_fifo(&pipe);
     let refused = restore(&pipe);
-    assert!(refused.code == 2 && refused.err.contains("not a regular file"), "{refused:?}");
+    assert!(refused.exit_code == 2 && refused.stderr.contains("not a regular file"), "{refused:?}");
     assert!(!data.exists());
 
-    assert_eq!(run(&["backup", file.to_str().unwrap(), "--admin", admin(&dev, 0)]).code, 0);
+    assert_eq!(
+        run(&["backup", file.to_str().unwrap(), "--admin", admin_addr(&dev, 0)]).exit_code,
+        0
+    );
     let restored = restore(&file);
     let start = format!("`zabkeeper server --config {config_file} --data-dir {}`", data.display());
-    assert!(restored.code == 0 && restored.err.contains(&start), "{restored:?}");
+    assert!(restored.exit_code == 0 && restored.stderr.contains(&start), "{restored:?}");
 }
 
 #[test]
 fn all_commands_count_the_same_keys() {
-    let (dev, dir) = (Dev::start(&["--nodes", "1"]), tempfile::tempdir().unwrap());
-    assert_eq!(dev.run(&["set", "a/b", "1"]).code, 0);
+    let (dev, dir) = (DevEnsemble::start(&["--nodes", "1"]), tempfile::tempdir().unwrap());
+    assert_eq!(dev.run(&["set", "a/b", "1"]).exit_code, 0);
     let file = dir.path().join("backup").to_str().unwrap().to_owned();
     // The backup is made while the lock is held, so it also contains the lock's session.
     let program = env!("CARGO_BIN_EXE_zabkeeper");
-    let backup = ["--", program, "backup", &file, "--admin", admin(&dev, 0)];
+    let backup = ["--", program, "backup", &file, "--admin", admin_addr(&dev, 0)];
     let saved = dev.run(&[&["lock", "c"][..], &backup].concat());
-    assert!(saved.code == 0 && saved.err.contains(": 3 keys, "), "{saved:?}");
+    assert!(saved.exit_code == 0 && saved.stderr.contains(": 3 keys, "), "{saved:?}");
     let inspected = run(&["inspect", &file]);
-    assert!(inspected.out.contains(", 3 keys\n"), "{inspected:?}");
-    let (config_file, _) = config(&dir.path().join("new"), json!({"Peer": []}));
+    assert!(inspected.stdout.contains(", 3 keys\n"), "{inspected:?}");
+    let (config_file, _) = write_node_config(&dir.path().join("new"), json!({"Peer": []}));
     let restored = run(&["restore", &file, "--config", &config_file]);
-    assert!(restored.code == 0 && restored.err.contains(" has 3 keys, "), "{restored:?}");
+    assert!(restored.exit_code == 0 && restored.stderr.contains(" has 3 keys, "), "{restored:?}");
 }
 
 #[test]
 fn listed_keys_can_be_imported_elsewhere() {
-    let (one, two) = (Dev::start(&["--nodes", "1"]), Dev::start(&["--nodes", "1"]));
+    let (source, target) =
+        (DevEnsemble::start(&["--nodes", "1"]), DevEnsemble::start(&["--nodes", "1"]));
     for (key, value) in [("a/b", "text\nwith lines"), ("a/c", ""), ("ä", "ö")] {
-        assert_eq!(one.run_with(&["set", key, "-"], value.as_bytes()).code, 0, "{key}");
+        assert_eq!(
+            source.run_with_input(&["set", key, "-"], value.as_bytes()).exit_code,
+            0,
+            "{key}"
+        );
     }
-    let exported = one.run(&["export"]).out;
+    let exported = source.run(&["export"]).stdout;
     assert!(
         exported.contains("{\"key\":\"/a/b\",\"value\":\"text\\nwith lines\"}\n"),
         "{exported}"
     );
-    let imported = two.run_with(&["import", "-"], exported.as_bytes());
-    assert_eq!((imported.code, imported.err.as_str()), (0, "zabkeeper: imported 4 keys\n"));
-    assert_eq!(two.run(&["export"]).out, exported);
+    let imported = target.run_with_input(&["import", "-"], exported.as_bytes());
+    assert_eq!((imported.exit_code, imported.stderr.as_str()), (0, "zabkeeper: imported 4 keys\n"));
+    assert_eq!(target.run(&["export"]).stdout, exported);
     // An imported key keeps its time to live. Ephemeral keys are not imported: their sessions do
     // not exist in this ensemble, so the keys would never be deleted.
-    let owned = "{\"key\":\"o/1\",\"value\":\"\",\"owner\":{\"time_to_live_ms\":60000}}\n\
+    let owned_keys = "{\"key\":\"o/1\",\"value\":\"\",\"owner\":{\"time_to_live_ms\":60000}}\n\
                  {\"key\":\"o/2\",\"value\":\"\",\"owner\":{\"session\":7}}\n";
-    let imported = two.run_with(&["import", "-"], owned.as_bytes());
-    assert!(imported.err.contains("left out 1 ephemeral key\n"), "{imported:?}");
-    let exported_again = two.run(&["export", "o"]).out;
+    let imported = target.run_with_input(&["import", "-"], owned_keys.as_bytes());
+    assert!(imported.stderr.contains("left out 1 ephemeral key\n"), "{imported:?}");
+    let exported_again = target.run(&["export", "o"]).stdout;
     assert!(exported_again.contains("\"time_to_live_ms\":60000"), "{exported_again}");
-    assert_eq!(two.run(&["delete", "o", "--recursive"]).code, 0);
+    assert_eq!(target.run(&["delete", "o", "--recursive"]).exit_code, 0);
     // The output of `list` can be imported, too.
-    let listed = one.run(&["list", "--recursive", "--values", "--output", "json"]).out;
-    assert_eq!(two.run_with(&["import", "-"], listed.as_bytes()).code, 0);
-    assert_eq!(two.run(&["export"]).out, exported);
-    for (line, why) in [
+    let listed = source.run(&["list", "--recursive", "--values", "--output", "json"]).stdout;
+    assert_eq!(target.run_with_input(&["import", "-"], listed.as_bytes()).exit_code, 0);
+    assert_eq!(target.run(&["export"]).stdout, exported);
+    for (line, expected_error) in [
         ("{\"key\": \"a\"}", "line 2: \"value\" is missing"),
         ("nonsense", "line 2: expected"),
         ("{\"key\": \"a//b\", \"value\": \"\"}", "line 2: the key 'a//b'"),
     ] {
-        let wrong = two.run_with(&["import", "-"], format!("\n{line}\n").as_bytes());
-        assert!(wrong.code == 2 && wrong.err.contains(why), "{wrong:?}");
+        let refused = target.run_with_input(&["import", "-"], format!("\n{line}\n").as_bytes());
+        assert!(refused.exit_code == 2 && refused.stderr.contains(expected_error), "{refused:?}");
     }
     // `import` writes large values in separate transactions.
     let value = "v".repeat(1_000_000);
     let line = |key: &str| format!("{{\"key\": \"{key}\", \"value\": \"{value}\"}}\n");
-    let large = two.run_with(&["import", "-"], (line("l/1") + &line("l/2")).as_bytes());
-    assert_eq!((large.code, large.err.as_str()), (0, "zabkeeper: imported 2 keys\n"));
+    let large = target.run_with_input(&["import", "-"], (line("l/1") + &line("l/2")).as_bytes());
+    assert_eq!((large.exit_code, large.stderr.as_str()), (0, "zabkeeper: imported 2 keys\n"));
     let line = |key: &str| format!("{{\"key\": \"{key}\", \"value\": \"\"}}\n");
     // The ensemble refuses to create a key that has too many missing parents. The error names the
     // key.
     let deep = vec!["deep"; 40].join("/");
-    let refused = two.run_with(&["import", "-"], (line("x") + &line(&deep)).as_bytes());
-    assert!(refused.code == 1 && refused.err.contains(&format!("/{deep}: ")), "{refused:?}");
-    assert!(refused.err.contains("; 0 keys were imported"), "{refused:?}");
-    assert_eq!(two.run(&["get", "x"]).code, 1);
+    let refused = target.run_with_input(&["import", "-"], (line("x") + &line(&deep)).as_bytes());
+    assert!(
+        refused.exit_code == 1 && refused.stderr.contains(&format!("/{deep}: ")),
+        "{refused:?}"
+    );
+    assert!(refused.stderr.contains("; 0 keys were imported"), "{refused:?}");
+    assert_eq!(target.run(&["get", "x"]).exit_code, 1);
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("keys.json");
     fs::write(&file, exported).unwrap();
     let file = file.to_str().unwrap();
     let failed = run(&["import", file, "--endpoints", "127.0.0.1:1", "--timeout", "1s"]);
-    assert!(failed.code == 3 && failed.err.contains("; 0 keys were imported"), "{failed:?}");
+    assert!(
+        failed.exit_code == 3 && failed.stderr.contains("; 0 keys were imported"),
+        "{failed:?}"
+    );
 }

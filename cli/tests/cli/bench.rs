@@ -1,50 +1,56 @@
 //! Runs `zabkeeper bench` with real nodes, and checks its output.
 
-use crate::cli_support::{Dev, Process, is_alive, ran, run_with, until, zabkeeper};
+use crate::cli_support::{
+    DevEnsemble, TestProcess, is_alive, run_with_input, to_run_output, wait_until,
+    zabkeeper_command,
+};
 use serde_json::Value;
 
 /// Runs `bench`, and returns its exit code and its output, which must be one JSON object.
-fn bench(args: &[&str]) -> (i32, Value) {
-    let ran = ran(&run_with(zabkeeper(&["bench"]).args(args).args(["--output", "json"]), b""));
-    let json = serde_json::from_str(&ran.out);
-    (ran.code, json.unwrap_or_else(|error| panic!("{error}: {ran:#?}")))
+fn run_bench(args: &[&str]) -> (i32, Value) {
+    let output = to_run_output(&run_with_input(
+        zabkeeper_command(&["bench"]).args(args).args(["--output", "json"]),
+        b"",
+    ));
+    let json = serde_json::from_str(&output.stdout);
+    (output.exit_code, json.unwrap_or_else(|error| panic!("{error}: {output:#?}")))
 }
 
-fn number(json: &Value) -> u64 {
+fn to_u64(json: &Value) -> u64 {
     json.as_u64().unwrap_or_else(|| panic!("{json} is no number"))
 }
 
 /// The number of requests in a histogram.
-fn held(part: &Value) -> u64 {
-    let buckets = part["histogram"].as_array().expect("a histogram");
-    buckets.iter().map(|bucket| number(&bucket[1])).sum()
+fn histogram_count(latency: &Value) -> u64 {
+    let buckets = latency["histogram"].as_array().expect("a histogram");
+    buckets.iter().map(|bucket| to_u64(&bucket[1])).sum()
 }
 
 /// Checks that the fields of a measurement are consistent, and returns its number of requests.
-fn consistent(json: &Value) -> u64 {
-    let ops = number(&json["ops"]);
-    assert_eq!(ops, held(&json["latency"]["all"]), "{json}");
+fn check_measurement(json: &Value) -> u64 {
+    let ops = to_u64(&json["ops"]);
+    assert_eq!(ops, histogram_count(&json["latency"]["all"]), "{json}");
     let errors = json["errors"].as_object().expect("errors");
-    assert!(errors.values().all(|count| number(count) == 0), "{json}");
-    let seconds = number(&json["micros"]) as f64 / 1e6;
+    assert!(errors.values().all(|count| to_u64(count) == 0), "{json}");
+    let seconds = to_u64(&json["micros"]) as f64 / 1e6;
     let per_second = json["per_second"].as_f64().expect("a number");
     assert!((per_second - ops as f64 / seconds).abs() < 0.1, "{json}");
     let all = &json["latency"]["all"];
-    let shown = ["p50", "p90", "p99", "p99_9", "max"].map(|name| number(&all[name]));
-    assert!(shown.is_sorted(), "{json}");
+    let percentiles = ["p50", "p90", "p99", "p99_9", "max"].map(|name| to_u64(&all[name]));
+    assert!(percentiles.is_sorted(), "{json}");
     ops
 }
 
 #[test]
 fn a_closed_loop_counts_every_write_once() {
-    let dev = Dev::start(&[]);
+    let dev = DevEnsemble::start(&[]);
     let endpoints = dev.endpoints();
-    let last = || {
-        let status = dev.json(&["status"]);
+    let current_revision = || {
+        let status = dev.run_json(&["status"]);
         status["nodes"][0]["revision"].as_u64().expect("a number")
     };
-    let before = last();
-    let (code, json) = bench(&[
+    let before = current_revision();
+    let (code, json) = run_bench(&[
         "--endpoints",
         endpoints,
         "--keys",
@@ -61,19 +67,19 @@ fn a_closed_loop_counts_every_write_once() {
         "leader",
     ]);
     assert_eq!(code, 0, "{json}");
-    let ops = consistent(&json);
-    let after = last();
+    let ops = check_measurement(&json);
+    let after = current_revision();
     // The revision also counts the writes that are not measured: 50 to create the keys, and those
     // of the warm-up.
     assert!(after - before >= ops + 50, "{before} {after} {json}");
-    assert_eq!(dev.run(&["get", "bench/49", "--output", "json"]).code, 0);
-    assert_eq!(dev.run(&["get", "bench/50"]).code, 1);
+    assert_eq!(dev.run(&["get", "bench/49", "--output", "json"]).exit_code, 0);
+    assert_eq!(dev.run(&["get", "bench/50"]).exit_code, 1);
 }
 
 #[test]
-fn an_open_loop_keeps_its_rate_and_its_kinds_add_up() {
-    let dev = Dev::start(&[]);
-    let (code, json) = bench(&[
+fn open_loop_keeps_its_rate_and_reads_plus_writes_add_up() {
+    let dev = DevEnsemble::start(&[]);
+    let (code, json) = run_bench(&[
         "--endpoints",
         dev.endpoints(),
         "--keys",
@@ -90,19 +96,19 @@ fn an_open_loop_keeps_its_rate_and_its_kinds_add_up() {
         "400",
     ]);
     assert_eq!(code, 0, "{json}");
-    let ops = consistent(&json);
-    let part = |name: &str| held(&json["latency"][name]);
-    assert_eq!(part("reads") + part("writes"), ops);
+    let ops = check_measurement(&json);
+    let count_of = |name: &str| histogram_count(&json["latency"][name]);
+    assert_eq!(count_of("reads") + count_of("writes"), ops);
     // The number of requests that become due during the measurement, at 400 requests per second.
     // Requests of the warm-up that are sent late are counted, too. There are at most 40 of them.
-    let due = 400 * number(&json["micros"]) / 1_000_000;
-    assert!((due - 1..=due + 42).contains(&(ops + number(&json["backlog"]))), "{json}");
+    let scheduled = 400 * to_u64(&json["micros"]) / 1_000_000;
+    assert!((scheduled - 1..=scheduled + 42).contains(&(ops + to_u64(&json["backlog"]))), "{json}");
 }
 
 #[test]
-fn an_ensemble_of_its_own_is_measured_and_ended() {
+fn local_ensemble_is_measured_and_stopped() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let (code, json) = bench(&[
+    let (code, json) = run_bench(&[
         "--local",
         "3",
         "--data-dir",
@@ -117,53 +123,54 @@ fn an_ensemble_of_its_own_is_measured_and_ended() {
         "local-read",
     ]);
     assert_eq!(code, 0, "{json}");
-    consistent(&json);
+    check_measurement(&json);
     let nodes = json["nodes"].as_array().expect("nodes");
     assert_eq!(nodes.len(), 3);
-    assert!(nodes.iter().all(|node| number(&node["rss"]) > 1 << 20), "{json}");
+    assert!(nodes.iter().all(|node| to_u64(&node["rss"]) > 1 << 20), "{json}");
     assert!(json["nodes_cpu_per_op"].as_f64().expect("a number") > 0.0, "{json}");
     // `dev` can start with the same data directory and ports only if all processes of `bench` have
     // ended.
-    let again = Dev::start(&["--data-dir", dir.path().to_str().expect("UTF-8")]);
-    assert_eq!(again.run(&["get", "bench/49", "--output", "json"]).code, 0);
+    let dev = DevEnsemble::start(&["--data-dir", dir.path().to_str().expect("UTF-8")]);
+    assert_eq!(dev.run(&["get", "bench/49", "--output", "json"]).exit_code, 0);
 }
 
 #[test]
 fn a_plot_has_a_point_for_each_measurement_and_percentile() {
-    let dev = Dev::start(&[]);
+    let dev = DevEnsemble::start(&[]);
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("curve.svg");
     let plot = file.to_str().expect("UTF-8");
-    let short = ["--keys", "50", "--warmup", "50ms", "--duration", "200ms", "-c", "1,2"];
-    let ran = dev.run(&[&["bench", "--plot", plot][..], &short].concat());
-    assert_eq!(ran.code, 0, "{ran:#?}");
+    let short_run = ["--keys", "50", "--warmup", "50ms", "--duration", "200ms", "-c", "1,2"];
+    let output = dev.run(&[&["bench", "--plot", plot][..], &short_run].concat());
+    assert_eq!(output.exit_code, 0, "{output:#?}");
     let svg = std::fs::read_to_string(&file).expect("a plot");
     assert_eq!(svg.matches("<circle").count(), 6, "{svg}");
     assert!(svg.starts_with("<svg ") && svg.ends_with("</svg>\n"), "{svg}");
-    assert_eq!(dev.run(&["bench", "--plot", "/nowhere/curve.svg"]).code, 2);
+    assert_eq!(dev.run(&["bench", "--plot", "/nowhere/curve.svg"]).exit_code, 2);
 }
 
 #[test]
 fn a_signal_ends_the_bench_and_its_nodes() {
-    let mut process = Process::start(&mut zabkeeper(&["bench", "--local", "3", "--keys", "50"]));
+    let mut process =
+        TestProcess::start(&mut zabkeeper_command(&["bench", "--local", "3", "--keys", "50"]));
     let mut children = Vec::new();
-    let own = process.child.id();
-    until("the nodes run", || {
-        let list = std::fs::read_to_string(format!("/proc/{own}/task/{own}/children"));
+    let bench_pid = process.child.id();
+    wait_until("the nodes run", || {
+        let list = std::fs::read_to_string(format!("/proc/{bench_pid}/task/{bench_pid}/children"));
         children = list.unwrap_or_default().split(' ').filter_map(|p| p.parse().ok()).collect();
         children.len() == 3
     });
     process.signal("INT");
     // The exit code depends on when the signal arrives: 1 before the load starts, 3 before the
     // first request has a result, and 0 later.
-    let code = process.exit_code();
+    let code = process.wait_for_exit();
     assert!(matches!(code, Some(0 | 1 | 3)), "{code:?}");
     assert!(children.iter().all(|&pid| !is_alive(pid)), "{children:?}");
 }
 
 #[test]
-fn requests_without_an_answer_show_in_the_exit_code() {
-    let dev = Dev::start(&[]);
+fn unanswered_requests_set_the_exit_code() {
+    let dev = DevEnsemble::start(&[]);
     let pids = dev.pids();
     let args = [
         "bench",
@@ -178,36 +185,38 @@ fn requests_without_an_answer_show_in_the_exit_code() {
         "--output",
         "json",
     ];
-    let mut process = Process::start(&mut zabkeeper(&args));
+    let mut process = TestProcess::start(&mut zabkeeper_command(&args));
     // The keys are created first, with version 0. A higher version shows that the load has started.
-    until("it measures", || {
-        let got = dev.run(&["get", "bench/49", "--output", "json"]);
-        got.code == 0 && !got.out.contains("\"version\":0")
+    wait_until("it measures", || {
+        let output = dev.run(&["get", "bench/49", "--output", "json"]);
+        output.exit_code == 0 && !output.stdout.contains("\"version\":0")
     });
     for pid in &pids[..2] {
-        crate::cli_support::signal(*pid, "KILL");
+        crate::cli_support::send_signal(*pid, "KILL");
     }
     // Without a majority, requests are refused or have an unknown result.
-    until("a write is refused", || dev.run(&["add", "x", "1", "--timeout", "1s"]).code == 3);
+    wait_until("a write is refused", || {
+        dev.run(&["add", "x", "1", "--timeout", "1s"]).exit_code == 3
+    });
     process.signal("TERM");
-    let line = process.line(|_| true);
+    let line = process.wait_for_line(|_| true);
     let json: Value = serde_json::from_str(&line).expect("one JSON object");
     let errors = &json["errors"];
-    let unknown = number(&errors["unknown"]) + number(&errors["lost"]);
-    assert!(unknown + number(&errors["refused"]) > 0, "{json}");
-    assert_eq!(process.exit_code(), Some(if unknown > 0 { 4 } else { 3 }), "{json}");
+    let unknown = to_u64(&errors["unknown"]) + to_u64(&errors["lost"]);
+    assert!(unknown + to_u64(&errors["refused"]) > 0, "{json}");
+    assert_eq!(process.wait_for_exit(), Some(if unknown > 0 { 4 } else { 3 }), "{json}");
 }
 
 #[test]
-fn a_round_of_failover_ends_with_a_write_and_all_nodes() {
-    for how in ["kill", "pause"] {
-        let (code, json) = bench(&["failover", "--times", "2", "--how", how, "-c", "4"]);
+fn failover_bench_reports_the_write_gap_of_each_round() {
+    for fault in ["kill", "pause"] {
+        let (code, json) = run_bench(&["failover", "--times", "2", "--how", fault, "-c", "4"]);
         assert_eq!(code, 0, "{json}");
         let rounds = json["rounds"].as_array().expect("rounds");
         assert_eq!(rounds.len(), 2, "{json}");
-        let gaps: Vec<_> = rounds.iter().map(|round| number(&round["next_write"])).collect();
-        assert_eq!(number(&json["min"]), *gaps.iter().min().expect("rounds"), "{json}");
-        assert_eq!(number(&json["max"]), *gaps.iter().max().expect("rounds"), "{json}");
+        let gaps: Vec<_> = rounds.iter().map(|round| to_u64(&round["next_write"])).collect();
+        assert_eq!(to_u64(&json["min"]), *gaps.iter().min().expect("rounds"), "{json}");
+        assert_eq!(to_u64(&json["max"]), *gaps.iter().max().expect("rounds"), "{json}");
         assert!((1..60_000_000).contains(&gaps[0]), "{json}");
     }
 }

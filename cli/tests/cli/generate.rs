@@ -6,17 +6,17 @@ use std::process::Command;
 
 #[test]
 fn bash_completes_commands_and_options() {
-    let ran = run(&["completions", "bash"]);
-    assert_eq!((ran.code, ran.err.as_str()), (0, ""));
+    let output = run(&["completions", "bash"]);
+    assert_eq!((output.exit_code, output.stderr.as_str()), (0, ""));
     let complete = |words: &str| {
         let script = format!(
             "{}\nCOMP_WORDS=({words})\nCOMP_CWORD=$((${{#COMP_WORDS[@]}} - 1))\n\
              _zabkeeper zabkeeper \"${{COMP_WORDS[-1]}}\" \"${{COMP_WORDS[-2]}}\"\n\
              echo \"${{COMPREPLY[@]}}\"",
-            ran.out
+            output.stdout
         );
-        let output = Command::new("bash").args(["--norc", "-c", &script]).output().unwrap();
-        String::from_utf8(output.stdout).unwrap()
+        let completed = Command::new("bash").args(["--norc", "-c", &script]).output().unwrap();
+        String::from_utf8(completed.stdout).unwrap()
     };
     assert_eq!(complete("zabkeeper sta"), "status\n");
     assert_eq!(complete("zabkeeper get --end"), "--endpoints\n");
@@ -26,8 +26,8 @@ fn bash_completes_commands_and_options() {
 fn each_command_has_a_man_page_with_its_examples() {
     let dir = tempfile::tempdir().unwrap();
     let pages = dir.path().join("man/man1");
-    let ran = run(&["man-pages", pages.to_str().unwrap()]);
-    assert_eq!((ran.code, ran.out.as_str(), ran.err.as_str()), (0, "", ""));
+    let output = run(&["man-pages", pages.to_str().unwrap()]);
+    assert_eq!((output.exit_code, output.stdout.as_str(), output.stderr.as_str()), (0, "", ""));
     for name in ["zabkeeper", "zabkeeper-get", "zabkeeper-session-kill"] {
         let page = fs::read_to_string(pages.join(format!("{name}.1"))).unwrap();
         assert!(page.contains(".SH SYNOPSIS"), "{page}");
@@ -40,7 +40,7 @@ fn each_command_has_a_man_page_with_its_examples() {
 fn a_directory_that_cannot_be_created_is_named() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().join("man1");
-    let ran = run(&["man-pages", path.to_str().unwrap()]);
-    assert_eq!(ran.code, 2, "{ran:#?}");
-    assert!(ran.err.contains(path.to_str().unwrap()), "{}", ran.err);
+    let output = run(&["man-pages", path.to_str().unwrap()]);
+    assert_eq!(output.exit_code, 2, "{output:#?}");
+    assert!(output.stderr.contains(path.to_str().unwrap()), "{}", output.stderr);
 }

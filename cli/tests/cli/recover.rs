@@ -1,9 +1,10 @@
 //! Tests `recover` and `inspect` with the data directories that remain after an ensemble has lost
 //! its majority.
 
-use crate::backup::{closed_pipe, config, run};
+use crate::backup::{closed_pipe, run, write_node_config};
 use crate::cli_support::{
-    Dev, Process, eventually, is_alive, ran, signal, terminal, until, zabkeeper,
+    DevEnsemble, TestProcess, is_alive, open_pty, send_signal, to_run_output, wait_until,
+    wait_until_slowly, zabkeeper_command,
 };
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -14,109 +15,115 @@ use std::thread;
 
 /// Number of tests that run in parallel, each with a different combination of remaining nodes. This
 /// saves time, because a test mostly waits for the disk.
-const THREADS: usize = 4;
+const PARALLEL_CASES: usize = 4;
 
-/// The data directories of nodes that were stopped one after another. `lasts[i]` is the number of
+/// The data directories of nodes that were stopped one after another. `last_keys[i]` is the number of
 /// the last key that node `i` has stored.
-struct Remains {
+struct StoppedNodes {
     dirs: Vec<PathBuf>,
-    lasts: Vec<usize>,
+    last_keys: Vec<usize>,
 }
 
 /// Writes a key, stops a node, writes the next key, and so on, until there is no majority.
-fn lose_nodes(nodes: usize, dir: &Path) -> Remains {
-    let place = dir.to_str().unwrap();
-    let dev = Dev::start(&["--nodes", &nodes.to_string(), "--data-dir", place]);
+fn stop_nodes_one_by_one(node_count: usize, dir: &Path) -> StoppedNodes {
+    let data_dir = dir.to_str().unwrap();
+    let dev = DevEnsemble::start(&["--nodes", &node_count.to_string(), "--data-dir", data_dir]);
     let endpoints: Vec<&str> = dev.endpoints().split(',').collect();
-    let minority = nodes.div_ceil(2) - 1;
-    for (lost, endpoint) in endpoints.iter().take(minority + 1).enumerate() {
-        let key = format!("written/{lost}");
-        assert_eq!(dev.run(&["set", &key, "value"]).code, 0);
-        if lost < minority {
+    let minority = node_count.div_ceil(2) - 1;
+    for (index, endpoint) in endpoints.iter().take(minority + 1).enumerate() {
+        let key = format!("written/{index}");
+        assert_eq!(dev.run(&["set", &key, "value"]).exit_code, 0);
+        if index < minority {
             let read = ["get", &key, "--local", "--endpoints", endpoint];
-            eventually("the node has the key", || run(&read).code == 0);
-            let pid = dev.pids()[lost];
-            signal(pid, "TERM");
-            until("the node has stopped", || !is_alive(pid));
+            wait_until_slowly("the node has the key", || run(&read).exit_code == 0);
+            let pid = dev.pids()[index];
+            send_signal(pid, "TERM");
+            wait_until("the node has stopped", || !is_alive(pid));
         }
     }
-    dev.pids()[minority..].iter().for_each(|pid| signal(*pid, "KILL"));
-    until("all nodes have stopped", || !dev.pids().into_iter().any(is_alive));
-    Remains {
-        dirs: (1..=nodes).map(|node| dir.join(format!("n{node}"))).collect(),
-        lasts: (0..nodes).map(|node| node.min(minority)).collect(),
+    dev.pids()[minority..].iter().for_each(|pid| send_signal(*pid, "KILL"));
+    wait_until("all nodes have stopped", || !dev.pids().into_iter().any(is_alive));
+    StoppedNodes {
+        dirs: (1..=node_count).map(|node| dir.join(format!("n{node}"))).collect(),
+        last_keys: (0..node_count).map(|node| node.min(minority)).collect(),
     }
 }
 
 /// The contents of all files below a directory.
-fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let mut all = BTreeMap::new();
+fn read_all_files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut files = BTreeMap::new();
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         match path.is_dir() {
-            true => all.extend(contents(&path)),
-            false => drop(all.insert(path.clone(), fs::read(path).unwrap())),
+            true => files.extend(read_all_files(&path)),
+            false => drop(files.insert(path.clone(), fs::read(path).unwrap())),
         }
     }
-    all
+    files
 }
 
 /// Tries every combination of remaining nodes, several of them in parallel.
-fn recover_every_combination(nodes: usize) {
-    let temporary = tempfile::tempdir().unwrap();
-    let old = temporary.path().join("old");
-    let remains = lose_nodes(nodes, &old);
-    let before = contents(&old);
+fn recover_every_combination(node_count: usize) {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let old = temp_dir.path().join("old");
+    let stopped = stop_nodes_one_by_one(node_count, &old);
+    let before = read_all_files(&old);
     thread::scope(|scope| {
-        for part in 0..THREADS {
-            let (remains, new) = (&remains, temporary.path());
+        for thread_index in 0..PARALLEL_CASES {
+            let (stopped, new) = (&stopped, temp_dir.path());
             scope.spawn(move || {
-                for set in (1..1_usize << nodes).filter(|set| set % THREADS == part) {
-                    let present = (0..nodes).filter(|node| set & 1 << node != 0).collect();
-                    recover(remains, present, &new.join(set.to_string()));
+                for node_mask in (1..1_usize << node_count)
+                    .filter(|node_mask| node_mask % PARALLEL_CASES == thread_index)
+                {
+                    let present =
+                        (0..node_count).filter(|node| node_mask & 1 << node != 0).collect();
+                    recover_and_check(stopped, present, &new.join(node_mask.to_string()));
                 }
             });
         }
     });
-    assert!(contents(&old) == before, "the old directories were changed");
+    assert!(read_all_files(&old) == before, "the old directories were changed");
 }
 
 /// Runs `recover` with the directories of the nodes `present`. If these nodes do not form a
 /// majority, creates a new ensemble from them.
-fn recover(remains: &Remains, present: Vec<usize>, new: &Path) {
-    let nodes = remains.dirs.len();
-    let dirs = present.iter().map(|node| remains.dirs[*node].to_str().unwrap());
+fn recover_and_check(stopped: &StoppedNodes, present: Vec<usize>, new: &Path) {
+    let node_count = stopped.dirs.len();
+    let dirs = present.iter().map(|node| stopped.dirs[*node].to_str().unwrap());
     let args: Vec<&str> = ["recover", "--data-dir"].into_iter().chain(dirs).collect();
     let report = run(&[&args[..], &["--output", "json"]].concat());
-    let report: Value = serde_json::from_str(&report.out).unwrap();
-    let missing = (0..nodes).filter(|node| !present.contains(node));
+    let report: Value = serde_json::from_str(&report.stdout).unwrap();
+    let missing = (0..node_count).filter(|node| !present.contains(node));
     let missing: Vec<String> = missing.map(|node| format!("n{}", node + 1)).collect();
     assert_eq!(report["missing"], json!(missing));
-    let is_majority = present.len() > nodes / 2;
+    let is_majority = present.len() > node_count / 2;
     assert_eq!(report["majority"], is_majority);
     assert_eq!(report["may_lack_writes"], !is_majority);
 
-    let (config, endpoint) = config(new, json!({"Peer": []}));
+    let (config, endpoint) = write_node_config(new, json!({"Peer": []}));
     let created = run(&[&args[..], &["--config", &config, "--yes"]].concat());
     if is_majority {
-        assert!(created.code == 3 && created.err.contains("are a majority"), "{created:?}");
+        assert!(created.exit_code == 3 && created.stderr.contains("are a majority"), "{created:?}");
         assert!(!new.join("data").exists());
         return;
     }
-    assert_eq!(created.code, 0, "{created:?}");
+    assert_eq!(created.exit_code, 0, "{created:?}");
     // The missing nodes may have used the revisions of uncommitted entries for other writes.
-    let loss = format!("Writes after {} may be lost", report["committed"]);
-    assert!(created.out.contains(&loss), "{created:?}");
+    let loss_warning = format!("Writes after {} may be lost", report["committed"]);
+    assert!(created.stdout.contains(&loss_warning), "{created:?}");
     // An attempt that cannot succeed must fail without asking for a confirmation.
     let again = run(&[&args[..], &["--config", &config]].concat());
-    assert!(again.code == 2 && again.err.contains("contains the data of a node"), "{again:?}");
-    let node = Process::start(&mut zabkeeper(&["server", "--config", &config]));
-    node.line(|line| line.starts_with("ready "));
-    let keys = run(&["list", "written", "--endpoints", &endpoint]).out;
-    let last = present.iter().map(|node| remains.lasts[*node]).max().unwrap();
-    let wanted: String = (0..=last).map(|key| format!("/written/{key}\n")).collect();
-    assert_eq!(keys, wanted, "recovered from {present:?}");
-    assert_eq!(run(&["set", "new", "1", "--endpoints", &endpoint]).code, 0);
+    assert!(
+        again.exit_code == 2 && again.stderr.contains("contains the data of a node"),
+        "{again:?}"
+    );
+    let node = TestProcess::start(&mut zabkeeper_command(&["server", "--config", &config]));
+    node.wait_for_line(|line| line.starts_with("ready "));
+    let keys = run(&["list", "written", "--endpoints", &endpoint]).stdout;
+    let last = present.iter().map(|node| stopped.last_keys[*node]).max().unwrap();
+    let expected: String = (0..=last).map(|key| format!("/written/{key}\n")).collect();
+    assert_eq!(keys, expected, "recovered from {present:?}");
+    assert_eq!(run(&["set", "new", "1", "--endpoints", &endpoint]).exit_code, 0);
 }
 
 #[test]
@@ -130,57 +137,57 @@ fn five_nodes_are_recovered_from_any_one_or_two_of_them() {
 }
 
 #[test]
-fn a_closed_pipe_neither_stops_a_recovery_nor_hides_that_nothing_was_done() {
+fn closed_pipe_fails_recover_only_if_confirmation_is_needed() {
     let dir = tempfile::tempdir().unwrap();
     let (old, new) = (dir.path().join("old"), dir.path().join("new"));
-    let (config_file, endpoint) = config(&old, json!({"Peer": []}));
-    let node = Process::start(&mut zabkeeper(&["server", "--config", &config_file]));
-    assert_eq!(run(&["set", "a", "1", "--endpoints", &endpoint]).code, 0);
+    let (config_file, endpoint) = write_node_config(&old, json!({"Peer": []}));
+    let node = TestProcess::start(&mut zabkeeper_command(&["server", "--config", &config_file]));
+    assert_eq!(run(&["set", "a", "1", "--endpoints", &endpoint]).exit_code, 0);
     drop(node);
-    let (old, (config_file, _)) = (old.join("data"), config(&new, json!({"Peer": []})));
+    let (old, (config_file, _)) = (old.join("data"), write_node_config(&new, json!({"Peer": []})));
     let old = old.to_str().unwrap();
     let args = ["recover", "--data-dir", old, "--config", &config_file, "--new-addresses"];
 
     // Without `--yes`, `recover` must fail if it cannot print its question.
-    let (_person, program) = terminal();
-    let mut unasked = zabkeeper(&args);
-    unasked.stdin(program).stdout(Stdio::piped()).stderr(closed_pipe());
-    assert_eq!(Process::spawn(&mut unasked).exit_code(), Some(3));
+    let (_pty_master, pty_slave) = open_pty();
+    let mut without_yes = zabkeeper_command(&args);
+    without_yes.stdin(pty_slave).stdout(Stdio::piped()).stderr(closed_pipe());
+    assert_eq!(TestProcess::spawn(&mut without_yes).wait_for_exit(), Some(3));
     assert!(!new.join("data").exists());
 
-    let mut unread = zabkeeper(&[&args[..], &["--yes"]].concat());
-    let created = ran(&unread.stdout(closed_pipe()).output().unwrap());
-    assert!(created.code == 0 && created.err.contains("the new ensemble"), "{created:?}");
+    let mut with_yes = zabkeeper_command(&[&args[..], &["--yes"]].concat());
+    let created = to_run_output(&with_yes.stdout(closed_pipe()).output().unwrap());
+    assert!(created.exit_code == 0 && created.stderr.contains("the new ensemble"), "{created:?}");
     assert!(new.join("data").exists());
 }
 
 #[test]
 fn the_directory_of_a_stopped_node_can_be_inspected() {
     let dir = tempfile::tempdir().unwrap();
-    let (config, endpoint) = config(dir.path(), json!({"Peer": []}));
-    let mut node = Process::start(&mut zabkeeper(&["server", "--config", &config]));
-    node.line(|line| line.starts_with("ready "));
+    let (config, endpoint) = write_node_config(dir.path(), json!({"Peer": []}));
+    let mut node = TestProcess::start(&mut zabkeeper_command(&["server", "--config", &config]));
+    node.wait_for_line(|line| line.starts_with("ready "));
     for number in 0..20 {
         let value = format!("value {number}");
         let key = format!("app/{number}");
-        assert_eq!(run(&["set", &key, &value, "--endpoints", &endpoint]).code, 0);
+        assert_eq!(run(&["set", &key, &value, "--endpoints", &endpoint]).exit_code, 0);
     }
     let list = ["list", "--recursive", "--values", "--output", "json", "--endpoints", &endpoint];
-    let listed = run(&list).out;
+    let listed = run(&list).stdout;
     let data = dir.path().join("data");
     let inspect = ["inspect", data.to_str().unwrap()];
     let refused = run(&inspect);
     let pid = format!("is in use by process {}", node.child.id());
-    assert!(refused.code != 0 && refused.err.contains(&pid), "{refused:?}");
+    assert!(refused.exit_code != 0 && refused.stderr.contains(&pid), "{refused:?}");
     node.signal("KILL");
-    node.exit_code();
-    let before = contents(&data);
-    let found = run(&[&inspect[..], &["--values", "--output", "json"]].concat());
-    assert_eq!(found.out, listed);
-    let text = run(&inspect).out;
+    node.wait_for_exit();
+    let before = read_all_files(&data);
+    let inspected = run(&[&inspect[..], &["--values", "--output", "json"]].concat());
+    assert_eq!(inspected.stdout, listed);
+    let text = run(&inspect).stdout;
     let address = format!("request {endpoint}");
     assert!(text.contains(", 21 keys\n") && text.contains(&address), "{text}");
-    assert!(contents(&data) == before, "the directory was changed");
+    assert!(read_all_files(&data) == before, "the directory was changed");
 }
 
 #[test]
@@ -188,16 +195,16 @@ fn unsuitable_directories_are_refused_with_the_reason() {
     let dir = tempfile::tempdir().unwrap();
     let (one, two) = (dir.path().join("one"), dir.path().join("two"));
     for dir in [&one, &two] {
-        let (config, endpoint) = config(dir, json!({"Peer": []}));
-        let _node = Process::start(&mut zabkeeper(&["server", "--config", &config]));
-        assert_eq!(run(&["set", "a", "1", "--endpoints", &endpoint]).code, 0);
+        let (config, endpoint) = write_node_config(dir, json!({"Peer": []}));
+        let _node = TestProcess::start(&mut zabkeeper_command(&["server", "--config", &config]));
+        assert_eq!(run(&["set", "a", "1", "--endpoints", &endpoint]).exit_code, 0);
     }
     let data = [&one, &two].map(|dir| dir.join("data").to_str().unwrap().to_owned());
-    let refused = |dirs: &[&str], why: &str| {
-        let ran = run(&[&["recover", "--data-dir"], dirs].concat());
-        assert!(ran.code != 0 && ran.err.contains(why), "{ran:?}");
+    let assert_refused = |dirs: &[&str], expected_error: &str| {
+        let output = run(&[&["recover", "--data-dir"], dirs].concat());
+        assert!(output.exit_code != 0 && output.stderr.contains(expected_error), "{output:?}");
     };
-    refused(&[&data[0], &data[1]], "different ensembles");
-    refused(&[&data[0], &data[0]], "both belong to");
-    refused(&[one.to_str().unwrap()], "it has no journal");
+    assert_refused(&[&data[0], &data[1]], "different ensembles");
+    assert_refused(&[&data[0], &data[0]], "both belong to");
+    assert_refused(&[one.to_str().unwrap()], "it has no journal");
 }

@@ -1,15 +1,15 @@
 //! Tests help texts, exit codes, and error messages for mistakes on the command line.
 
-use crate::cli_support::{free_port, run, run_with, zabkeeper};
+use crate::cli_support::{free_port, run, run_with_input, zabkeeper_command};
 use std::fs::File;
 use std::io::Write;
 use std::net::TcpListener;
 use std::process::{Command, Stdio};
 
 #[test]
-fn every_command_explains_itself_with_examples() {
-    let main = run(&["--help"]);
-    assert_eq!(main.code, 0);
+fn help_of_every_command_has_examples() {
+    let main_help = run(&["--help"]);
+    assert_eq!(main_help.exit_code, 0);
     for (command, example) in [
         ("dev", "zabkeeper dev --nodes 5"),
         ("server", "ready node=n1"),
@@ -21,18 +21,18 @@ fn every_command_explains_itself_with_examples() {
         ("list", "zabkeeper list app --recursive --values"),
         ("status", "zabkeeper status --output json"),
     ] {
-        assert!(main.out.contains(&format!("  {command} ")), "{}", main.out);
+        assert!(main_help.stdout.contains(&format!("  {command} ")), "{}", main_help.stdout);
         let help = run(&[command, "--help"]);
-        assert_eq!(help.code, 0);
-        assert!(help.out.contains(example), "{command}: {}", help.out);
-        assert!(help.out.lines().all(|line| line.chars().count() <= 100));
+        assert_eq!(help.exit_code, 0);
+        assert!(help.stdout.contains(example), "{command}: {}", help.stdout);
+        assert!(help.stdout.lines().all(|line| line.chars().count() <= 100));
     }
-    assert!(main.out.contains("4  unknown"), "{}", main.out);
+    assert!(main_help.stdout.contains("4  unknown"), "{}", main_help.stdout);
 }
 
 #[test]
-fn a_wrong_command_line_is_explained_and_ends_with_2() {
-    for (args, says) in [
+fn invalid_command_line_is_explained_and_exits_with_2() {
+    for (args, expected_error) in [
         (&["frobnicate"][..], "unrecognized subcommand"),
         (&["set", "key"][..], "the value is missing"),
         (&["add", "key", "--ttl", "1h"][..], "the value is missing"),
@@ -49,19 +49,19 @@ fn a_wrong_command_line_is_explained_and_ends_with_2() {
         (&["dev", "--nodes", "8"][..], "1..=7"),
         (&["dev", "--base-port", "65500"][..], "65400"),
     ] {
-        let ran = run(args);
-        assert_eq!(ran.code, 2, "{args:?}: {ran:#?}");
-        assert!(ran.err.contains(says), "{args:?}: {}", ran.err);
+        let output = run(args);
+        assert_eq!(output.exit_code, 2, "{args:?}: {output:#?}");
+        assert!(output.stderr.contains(expected_error), "{args:?}: {}", output.stderr);
     }
 }
 
 #[test]
-fn a_wrong_address_of_a_member_is_explained_and_ends_with_2() {
+fn invalid_member_address_is_explained_and_exits_with_2() {
     // The commands must refuse these addresses without sending a request. If one is sent
     // nevertheless, it reaches this socket, not a real node.
     let ensemble = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = ensemble.local_addr().unwrap().to_string();
-    for (args, names, why) in [
+    for (args, option, reason) in [
         (&["set-address", "n2", "--election", "10.0.0.9"][..], "--election", "port is missing"),
         (&["set-address", "n2", "--message", "10.0.0.9:0"][..], "--message", "1 to 65535"),
         (&["set-address", "n2", "--request", "0.0.0.0:5003"][..], "--request", "cannot reach"),
@@ -69,10 +69,10 @@ fn a_wrong_address_of_a_member_is_explained_and_ends_with_2() {
         (&["replace", "n2", "localhost"][..], "HOST:PORT", "port is missing"),
     ] {
         let options = ["--endpoints", &endpoint, "--timeout", "300ms"];
-        let ran = run(&[&["member"][..], args, &options].concat());
-        assert_eq!(ran.code, 2, "{args:?}: {ran:#?}");
-        for text in [names, why, "write it like 10.0.0.9:5001"] {
-            assert!(ran.err.contains(text), "{args:?}: {}", ran.err);
+        let output = run(&[&["member"][..], args, &options].concat());
+        assert_eq!(output.exit_code, 2, "{args:?}: {output:#?}");
+        for text in [option, reason, "write it like 10.0.0.9:5001"] {
+            assert!(output.stderr.contains(text), "{args:?}: {}", output.stderr);
         }
     }
 }
@@ -87,66 +87,70 @@ fn without_any_node_nothing_was_done_and_the_exit_code_is_3() {
         &["list"][..],
         &["delete", "key"][..],
     ] {
-        let ran = run(&[args, &["--endpoints", &endpoint, "--timeout", "300ms"]].concat());
-        assert_eq!(ran.code, 3, "{args:?}: {ran:#?}");
-        assert!(ran.err.contains("certainly not done"), "{}", ran.err);
-        assert!(ran.err.contains(&endpoint), "{}", ran.err);
-        assert!(ran.err.contains("start the nodes"), "{}", ran.err);
+        let output = run(&[args, &["--endpoints", &endpoint, "--timeout", "300ms"]].concat());
+        assert_eq!(output.exit_code, 3, "{args:?}: {output:#?}");
+        assert!(output.stderr.contains("certainly not done"), "{}", output.stderr);
+        assert!(output.stderr.contains(&endpoint), "{}", output.stderr);
+        assert!(output.stderr.contains("start the nodes"), "{}", output.stderr);
     }
     let status = run(&["status", "--endpoints", &endpoint]);
-    assert_eq!(status.code, 3);
-    assert!(status.out.contains("no: Connection refused"), "{}", status.out);
+    assert_eq!(status.exit_code, 3);
+    assert!(status.stdout.contains("no: Connection refused"), "{}", status.stdout);
 }
 
 /// The device `/dev/full`, which behaves like a full disk.
-fn full() -> Stdio {
+fn dev_full() -> Stdio {
     Stdio::from(File::options().write(true).open("/dev/full").unwrap())
 }
 
 /// A pipe whose read end is closed.
-fn gone() -> Stdio {
+fn closed_pipe() -> Stdio {
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
     Stdio::from(writer)
 }
 
-fn code(args: &[&str], out: Stdio, err: Stdio) -> Option<i32> {
-    let mut command = zabkeeper(args);
+fn exit_code_of(args: &[&str], out: Stdio, err: Stdio) -> Option<i32> {
+    let mut command = zabkeeper_command(args);
     command.stdout(out).stderr(err).status().unwrap().code()
 }
 
 #[test]
 fn exit_codes_do_not_depend_on_a_reader_of_stderr() {
-    let dead = format!("127.0.0.1:{}", free_port());
-    for (args, wanted) in [
-        (&["get", "key", "--timeout", "1200ms", "--endpoints", &dead][..], 3),
-        (&["status", "--endpoints", &dead][..], 3),
+    let dead_addr = format!("127.0.0.1:{}", free_port());
+    for (args, expected_code) in [
+        (&["get", "key", "--timeout", "1200ms", "--endpoints", &dead_addr][..], 3),
+        (&["status", "--endpoints", &dead_addr][..], 3),
         (&["get", "a//b"][..], 2),
         (&["frobnicate"][..], 2),
         (&["server", "--config", "/dev/null"][..], 2),
         (&["bench", "--local", "0"][..], 2),
     ] {
-        for err in [full as fn() -> Stdio, gone] {
-            assert_eq!(code(args, Stdio::null(), err()), Some(wanted), "{args:?}");
+        for err in [dev_full as fn() -> Stdio, closed_pipe] {
+            assert_eq!(exit_code_of(args, Stdio::null(), err()), Some(expected_code), "{args:?}");
         }
     }
-    let script = || run_to(zabkeeper(&["client"]).stderr(full()), b"\xff\nSet\n");
+    let script =
+        || exit_code_with_input(zabkeeper_command(&["client"]).stderr(dev_full()), b"\xff\nSet\n");
     assert_eq!(script(), Some(2));
 }
 
 #[test]
-fn unwritable_output_ends_with_6_but_a_closed_pipe_does_not() {
+fn unwritable_output_exits_with_6_but_a_closed_pipe_does_not() {
     for args in [&["--help"][..], &["--version"], &["set", "--help"]] {
-        assert_eq!(code(args, full(), Stdio::null()), Some(6), "{args:?}");
-        assert_eq!(code(args, gone(), Stdio::null()), Some(0), "{args:?}");
+        assert_eq!(exit_code_of(args, dev_full(), Stdio::null()), Some(6), "{args:?}");
+        assert_eq!(exit_code_of(args, closed_pipe(), Stdio::null()), Some(0), "{args:?}");
     }
-    let mut help = zabkeeper(&["client", "--endpoints", "127.0.0.1:1"]);
-    assert_eq!(run_to(help.stdout(full()), b"help\n"), Some(6));
+    let mut help = zabkeeper_command(&["client", "--endpoints", "127.0.0.1:1"]);
+    assert_eq!(exit_code_with_input(help.stdout(dev_full()), b"help\n"), Some(6));
     // The exit code must depend on the result, even if nobody reads the output.
-    assert_eq!(code(&["status", "--endpoints", "127.0.0.1:1"], gone(), Stdio::null()), Some(3));
+    assert_eq!(
+        exit_code_of(&["status", "--endpoints", "127.0.0.1:1"], closed_pipe(), Stdio::null()),
+        Some(3)
+    );
 }
 
-fn run_to(command: &mut Command, input: &[u8]) -> Option<i32> {
+fn exit_code_with_input(command: &mut Command, input: &[u8]) -> Option<i32> {
     let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(input).unwrap();
     child.wait().unwrap().code()
@@ -160,18 +164,18 @@ fn the_program_called_gometa_takes_gometas_flags() {
     let file = dir.path().join("client.json");
     std::fs::write(&file, r#"{"Peer": [{"RequestAddr": "127.0.0.1:1"}]}"#).unwrap();
     let flag = format!("-config={}", file.display());
-    let said = |args: &[&str], input: &[u8]| {
-        let output = run_with(Command::new(&gometa).args(args), input);
+    let run_gometa = |args: &[&str], input: &[u8]| {
+        let output = run_with_input(Command::new(&gometa).args(args), input);
         (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
     // As in gometa, the arguments of an interactive command can follow on separate lines.
-    let (code, err) = said(&["-client=true", &flag], b"Add\na//b\nvalue\n1\nquit\n");
+    let (code, err) = run_gometa(&["-client=true", &flag], b"Add\na//b\nvalue\n1\nquit\n");
     assert_eq!(code, Some(2));
     assert!(err.contains("the key 'a//b'"), "{err}");
-    let (code, err) = said(&[&flag], b"");
+    let (code, err) = run_gometa(&[&flag], b"");
     assert_eq!(code, Some(2));
     assert!(err.contains("client.json: Host: the field is missing"), "{err}");
-    let (code, err) = said(&["-frob"], b"");
+    let (code, err) = run_gometa(&["-frob"], b"");
     assert_eq!(code, Some(2));
     assert!(err.contains("-client=true -config=FILE"), "{err}");
 }

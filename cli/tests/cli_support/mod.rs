@@ -17,13 +17,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Time limit for each wait in a test. It is long enough for a slow machine.
-pub(crate) const LONG: Duration = Duration::from_secs(60);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Makes new processes start with the default action for SIGHUP, SIGINT, SIGQUIT and SIGTERM, even
 /// if this process ignores these signals.
 fn reset_signals() {
-    static ONCE: Once = Once::new();
-    ONCE.call_once(|| {
+    static RESET_ONCE: Once = Once::new();
+    RESET_ONCE.call_once(|| {
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).unwrap_or("0");
         let ignored = u64::from_str_radix(mask.trim(), 16).expect("a mask of signals");
@@ -35,7 +35,7 @@ fn reset_signals() {
     });
 }
 
-pub(crate) fn zabkeeper(args: &[&str]) -> Command {
+pub(crate) fn zabkeeper_command(args: &[&str]) -> Command {
     reset_signals();
     let mut command = Command::new(env!("CARGO_BIN_EXE_zabkeeper"));
     command
@@ -49,7 +49,7 @@ pub(crate) fn zabkeeper(args: &[&str]) -> Command {
 }
 
 /// Returns a command that runs `command` through a wrapper, such as `strace`.
-pub(crate) fn wrapped(wrapper: &[&str], command: &Command) -> Command {
+pub(crate) fn wrap_command(wrapper: &[&str], command: &Command) -> Command {
     let mut outer = Command::new(wrapper[0]);
     outer.args(&wrapper[1..]).arg(command.get_program()).args(command.get_args());
     outer.stderr(Stdio::piped());
@@ -63,25 +63,25 @@ pub(crate) fn wrapped(wrapper: &[&str], command: &Command) -> Command {
 }
 
 /// Creates a pseudo-terminal. Returns the user's side and the program's side.
-pub(crate) fn terminal() -> (File, File) {
-    let person = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC);
-    let person = person.expect("a pseudo-terminal");
-    unlockpt(&person).expect("it can be unlocked");
-    let name = ptsname(&person, Vec::new()).expect("its name");
+pub(crate) fn open_pty() -> (File, File) {
+    let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC);
+    let master = master.expect("a pseudo-terminal");
+    unlockpt(&master).expect("it can be unlocked");
+    let name = ptsname(&master, Vec::new()).expect("its name");
     let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
-    let program = rustix::fs::open(name.as_c_str(), flags, Mode::empty()).expect("the other end");
-    (person.into(), program.into())
+    let slave = rustix::fs::open(name.as_c_str(), flags, Mode::empty()).expect("the other end");
+    (master.into(), slave.into())
 }
 
 /// A process that is killed when the test ends.
-pub(crate) struct Process {
+pub(crate) struct TestProcess {
     pub(crate) child: Child,
     /// The lines that the process writes to stdout, or to stderr if it was started by
-    /// `start_logged`.
+    /// `start_reading_stderr`.
     pub(crate) lines: Receiver<String>,
 }
 
-impl Process {
+impl TestProcess {
     /// Starts a process with an open stdin, and reads its stdout.
     pub(crate) fn start(command: &mut Command) -> Self {
         Self::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()))
@@ -98,26 +98,26 @@ impl Process {
                 }
             });
         }
-        let lines = lines(child.stdout.take().expect("stdout is piped"));
+        let lines = spawn_line_reader(child.stdout.take().expect("stdout is piped"));
         Self { child, lines }
     }
 
     /// Starts a process, and reads its stderr.
-    pub(crate) fn start_logged(command: &mut Command) -> Self {
+    pub(crate) fn start_reading_stderr(command: &mut Command) -> Self {
         command.env("RUST_LOG", "info").stdin(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("the program starts");
-        let lines = lines(child.stderr.take().expect("stderr is piped"));
+        let lines = spawn_line_reader(child.stderr.take().expect("stderr is piped"));
         Self { child, lines }
     }
 
-    /// Waits for a line that `wanted` accepts.
-    pub(crate) fn line(&self, mut wanted: impl FnMut(&str) -> bool) -> String {
-        let deadline = Instant::now() + LONG;
+    /// Waits for a line that `predicate` accepts.
+    pub(crate) fn wait_for_line(&self, mut predicate: impl FnMut(&str) -> bool) -> String {
+        let deadline = Instant::now() + TEST_TIMEOUT;
         let mut seen = Vec::new();
         loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            match self.lines.recv_timeout(left) {
-                Ok(line) if wanted(&line) => return line,
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            match self.lines.recv_timeout(remaining) {
+                Ok(line) if predicate(&line) => return line,
                 Ok(line) => seen.push(line),
                 Err(error) => panic!("no such line ({error}); there were {seen:#?}"),
             }
@@ -125,14 +125,14 @@ impl Process {
     }
 
     pub(crate) fn signal(&self, name: &str) {
-        signal(self.child.id(), name);
+        send_signal(self.child.id(), name);
     }
 
     /// Waits for the end of the process, and returns its exit code. If signal N has ended it, returns
     /// 128 + N, like a shell.
-    pub(crate) fn exit_code(&mut self) -> Option<i32> {
+    pub(crate) fn wait_for_exit(&mut self) -> Option<i32> {
         let mut status = None;
-        until("the process ends", || {
+        wait_until("the process ends", || {
             status = self.child.try_wait().expect("the process can be waited for");
             status.is_some()
         });
@@ -140,24 +140,24 @@ impl Process {
     }
 }
 
-impl Drop for Process {
+impl Drop for TestProcess {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-fn lines(stream: impl Read + Send + 'static) -> Receiver<String> {
-    let (tell, lines) = mpsc::channel();
+fn spawn_line_reader(stream: impl Read + Send + 'static) -> Receiver<String> {
+    let (sender, lines) = mpsc::channel();
     thread::spawn(move || {
         for line in BufReader::new(stream).lines().map_while(Result::ok) {
-            let _ = tell.send(line);
+            let _ = sender.send(line);
         }
     });
     lines
 }
 
-pub(crate) fn signal(pid: u32, name: &str) {
+pub(crate) fn send_signal(pid: u32, name: &str) {
     let kill = Command::new("kill").args(["-s", name, &pid.to_string()]).status();
     assert!(kill.expect("kill runs").success(), "cannot signal {pid}");
 }
@@ -168,17 +168,17 @@ pub(crate) fn is_alive(pid: u32) -> bool {
     stat.is_ok_and(|stat| !stat.contains(") Z "))
 }
 
-/// Repeats `done` until it returns true. Panics after a time limit.
-pub(crate) fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + LONG;
-    while !done() {
-        assert!(Instant::now() < deadline, "in vain waited until {what}");
+/// Repeats `condition` until it returns true. Panics after a time limit.
+pub(crate) fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    while !condition() {
+        assert!(Instant::now() < deadline, "in vain waited until {description}");
         thread::sleep(Duration::from_millis(10));
     }
 }
 
 /// Runs the program with this input, and waits until it has ended.
-pub(crate) fn run_with(command: &mut Command, input: &[u8]) -> Output {
+pub(crate) fn run_with_input(command: &mut Command, input: &[u8]) -> Output {
     let mut child = command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -193,12 +193,12 @@ pub(crate) fn run_with(command: &mut Command, input: &[u8]) -> Output {
         let mut bytes = Vec::new();
         stdout.read_to_end(&mut bytes).map(|_| bytes)
     };
-    let out = thread::spawn(read);
-    let err = thread::spawn(move || {
+    let stdout_reader = thread::spawn(read);
+    let stderr_reader = thread::spawn(move || {
         let mut bytes = Vec::new();
         stderr.read_to_end(&mut bytes).map(|_| bytes)
     });
-    let deadline = Instant::now() + LONG;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     let status = loop {
         if let Some(status) = child.try_wait().expect("the program can be waited for") {
             break status;
@@ -211,90 +211,90 @@ pub(crate) fn run_with(command: &mut Command, input: &[u8]) -> Output {
     };
     Output {
         status,
-        stdout: out.join().expect("no panic").expect("stdout is read"),
-        stderr: err.join().expect("no panic").expect("stderr is read"),
+        stdout: stdout_reader.join().expect("no panic").expect("stdout is read"),
+        stderr: stderr_reader.join().expect("no panic").expect("stderr is read"),
     }
 }
 
 /// The output and the exit code of a finished program.
 #[derive(Debug)]
-pub(crate) struct Ran {
-    pub(crate) code: i32,
-    pub(crate) out: String,
-    pub(crate) err: String,
+pub(crate) struct RunOutput {
+    pub(crate) exit_code: i32,
+    pub(crate) stdout: String,
+    pub(crate) stderr: String,
 }
 
 /// Runs `zabkeeper` with these arguments, and waits until it has ended.
-pub(crate) fn run(args: &[&str]) -> Ran {
-    ran(&run_with(&mut zabkeeper(args), b""))
+pub(crate) fn run(args: &[&str]) -> RunOutput {
+    to_run_output(&run_with_input(&mut zabkeeper_command(args), b""))
 }
 
-pub(crate) fn ran(output: &Output) -> Ran {
-    Ran {
-        code: output.status.code().unwrap_or(-1),
-        out: String::from_utf8_lossy(&output.stdout).into_owned(),
-        err: String::from_utf8_lossy(&output.stderr).into_owned(),
+pub(crate) fn to_run_output(output: &Output) -> RunOutput {
+    RunOutput {
+        exit_code: output.status.code().unwrap_or(-1),
+        stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
+        stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
     }
 }
 
 /// An ensemble that `zabkeeper dev` has started.
-pub(crate) struct Dev {
-    pub(crate) process: Process,
+pub(crate) struct DevEnsemble {
+    pub(crate) process: TestProcess,
     /// The line of JSON with which `dev` reports that the ensemble is ready.
-    pub(crate) ready: Value,
+    pub(crate) ready_event: Value,
 }
 
-impl Dev {
+impl DevEnsemble {
     pub(crate) fn start(args: &[&str]) -> Self {
-        Self::started(zabkeeper(&["dev", "--output", "json"]).args(args))
+        Self::from_command(zabkeeper_command(&["dev", "--output", "json"]).args(args))
     }
 
     /// Starts `dev` with this command. The command must select JSON output.
-    pub(crate) fn started(command: &mut Command) -> Self {
+    pub(crate) fn from_command(command: &mut Command) -> Self {
         // The nodes inherit this log level. Some tests need it, because they read the nodes' log
         // files.
-        let process = Process::start(command.env("RUST_LOG", "info"));
-        let line = process.line(|_| true);
-        let ready: Value = serde_json::from_str(&line).expect("dev prints JSON");
-        assert_eq!(ready["event"], "ready", "{line}");
-        Self { process, ready }
+        let process = TestProcess::start(command.env("RUST_LOG", "info"));
+        let line = process.wait_for_line(|_| true);
+        let ready_event: Value = serde_json::from_str(&line).expect("dev prints JSON");
+        assert_eq!(ready_event["event"], "ready", "{line}");
+        Self { process, ready_event }
     }
 
     pub(crate) fn endpoints(&self) -> &str {
-        self.ready["endpoints"].as_str().expect("endpoints")
+        self.ready_event["endpoints"].as_str().expect("endpoints")
     }
 
     pub(crate) fn pids(&self) -> Vec<u32> {
-        let nodes = self.ready["nodes"].as_array().expect("nodes");
+        let nodes = self.ready_event["nodes"].as_array().expect("nodes");
         let pid = |node: &Value| node["pid"].as_u64().expect("pid");
         nodes.iter().map(|node| pid(node) as u32).collect()
     }
 
     /// Runs a client command against this ensemble.
-    pub(crate) fn run(&self, args: &[&str]) -> Ran {
-        self.run_with(args, b"")
+    pub(crate) fn run(&self, args: &[&str]) -> RunOutput {
+        self.run_with_input(args, b"")
     }
 
-    pub(crate) fn run_with(&self, args: &[&str], input: &[u8]) -> Ran {
-        let mut command = zabkeeper(args);
+    pub(crate) fn run_with_input(&self, args: &[&str], input: &[u8]) -> RunOutput {
+        let mut command = zabkeeper_command(args);
         command.env("ZABKEEPER_ENDPOINTS", self.endpoints());
-        ran(&run_with(&mut command, input))
+        to_run_output(&run_with_input(&mut command, input))
     }
 
     /// Runs a client command that must succeed and print a JSON object.
-    pub(crate) fn json(&self, args: &[&str]) -> Value {
-        let ran = self.run(&[args, &["--output", "json"]].concat());
-        assert_eq!(ran.code, 0, "{args:?}: {ran:#?}");
-        serde_json::from_str(&ran.out).expect("one JSON object")
+    pub(crate) fn run_json(&self, args: &[&str]) -> Value {
+        let output = self.run(&[args, &["--output", "json"]].concat());
+        assert_eq!(output.exit_code, 0, "{args:?}: {output:#?}");
+        serde_json::from_str(&output.stdout).expect("one JSON object")
     }
 }
 
-impl Drop for Dev {
+impl Drop for DevEnsemble {
     /// Lets `dev` stop its nodes and remove their files, even if the test fails.
     fn drop(&mut self) {
         let child = &mut self.process.child;
         if matches!(child.try_wait(), Ok(None)) {
-            signal(child.id(), "TERM");
+            send_signal(child.id(), "TERM");
             let deadline = Instant::now() + Duration::from_secs(20);
             while matches!(child.try_wait(), Ok(None)) && Instant::now() < deadline {
                 thread::sleep(Duration::from_millis(10));
@@ -309,11 +309,11 @@ pub(crate) fn free_port() -> u16 {
     listener.local_addr().expect("its address").port()
 }
 
-/// Like [`until`], but waits longer between the attempts.
-pub(crate) fn eventually(what: &str, mut done: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !done() {
-        assert!(begun.elapsed() < LONG, "in vain waited until {what}");
+/// Like [`wait_until`], but waits longer between the attempts.
+pub(crate) fn wait_until_slowly(description: &str, mut condition: impl FnMut() -> bool) {
+    let started_at = Instant::now();
+    while !condition() {
+        assert!(started_at.elapsed() < TEST_TIMEOUT, "in vain waited until {description}");
         thread::sleep(Duration::from_millis(50));
     }
 }

@@ -104,7 +104,12 @@ fn assert_changed_members(ensemble: &Ensemble) {
         members.iter().map(|it| (it["node"].as_str(), it["role"].as_str())).collect();
     let expected = [("n2", "voter"), ("n3", "voter"), ("n4", "voter"), ("n5", "learner")];
     assert_eq!(roles, expected.map(|(node, role)| (Some(node), Some(role))));
-    assert_eq!(ensemble.launch(0).exit_code(), Some(8), "n1 stays removed: {}", ensemble.log(0));
+    assert_eq!(
+        ensemble.launch(0).wait_for_exit(),
+        Some(8),
+        "n1 stays removed: {}",
+        ensemble.log(0)
+    );
 }
 
 fn open_all(layout: Layout) {

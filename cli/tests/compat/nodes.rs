@@ -1,6 +1,8 @@
 //! Ensembles whose nodes run this build or a released version of the program.
 
-use crate::cli_support::{LONG, Process, Ran, ran, run_with, signal, until};
+use crate::cli_support::{
+    RunOutput, TEST_TIMEOUT, TestProcess, run_with_input, send_signal, to_run_output, wait_until,
+};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -66,7 +68,7 @@ impl Addresses {
     pub(crate) fn fixed(network: u8, count: u8) -> Self {
         let host = |number| Ipv4Addr::new(127, 83, network, number);
         let mut lock = None;
-        until("no other test run uses the addresses in the logs", || {
+        wait_until("no other test run uses the addresses in the logs", || {
             lock = TcpListener::bind((host(0), PORT)).ok();
             lock.is_some()
         });
@@ -105,7 +107,7 @@ pub(crate) struct Ensemble {
     members: BTreeSet<usize>,
     has_admin_ports: bool,
     dir: TempDir,
-    nodes: Vec<Option<Process>>,
+    nodes: Vec<Option<TestProcess>>,
 }
 
 impl Ensemble {
@@ -176,12 +178,12 @@ impl Ensemble {
     /// Starts a node with its existing data, and waits until it is ready.
     pub(crate) fn start(&mut self, node: usize) {
         let process = self.launch(node);
-        process.line(|line| line.starts_with("ready "));
+        process.wait_for_line(|line| line.starts_with("ready "));
         self.nodes[node] = Some(process);
     }
 
     /// Starts a process with the data of a node, without waiting until it is ready.
-    pub(crate) fn launch(&self, node: usize) -> Process {
+    pub(crate) fn launch(&self, node: usize) -> TestProcess {
         let log = File::options().append(true).create(true).open(self.file(node, "log"));
         let mut command = Command::new(&self.program);
         command.arg("server").arg("--config").arg(self.write_config(node));
@@ -189,7 +191,7 @@ impl Ensemble {
         if self.bootstraps[node] == Bootstrap::Learner {
             command.arg("--learner");
         }
-        Process::start(command.stderr(log.expect("the log opens")))
+        TestProcess::start(command.stderr(log.expect("the log opens")))
     }
 
     fn write_config(&self, node: usize) -> PathBuf {
@@ -225,10 +227,10 @@ impl Ensemble {
         self.program = client_program;
         let endpoint = self.endpoint(node);
         if !command.is_empty() {
-            until("the new node listens", || TcpStream::connect(&endpoint).is_ok());
+            wait_until("the new node listens", || TcpStream::connect(&endpoint).is_ok());
             self.json(&self.endpoints(), &[command, &[&endpoint]].concat());
         }
-        process.line(|line| line.starts_with("ready "));
+        process.wait_for_line(|line| line.starts_with("ready "));
         self.nodes[node] = Some(process);
         self.members.insert(node);
     }
@@ -236,7 +238,7 @@ impl Ensemble {
     /// Waits until a node that was removed from the ensemble has exited.
     pub(crate) fn expect_removal(&mut self, node: usize) {
         let mut process = self.nodes[node].take().expect("the node runs");
-        assert_eq!(process.exit_code(), Some(8), "{}", self.log(node));
+        assert_eq!(process.wait_for_exit(), Some(8), "{}", self.log(node));
         self.members.remove(&node);
     }
 
@@ -244,16 +246,16 @@ impl Ensemble {
     pub(crate) fn backup(&self, node: usize, file: &Path) {
         let mut command = Command::new(&self.program);
         command.arg("backup").arg(file).arg("--admin").arg(self.addresses.at(node, 3));
-        let ran = ran(&run_with(&mut command, b""));
-        assert_eq!(ran.code, 0, "{ran:#?}");
+        let ran = to_run_output(&run_with_input(&mut command, b""));
+        assert_eq!(ran.exit_code, 0, "{ran:#?}");
     }
 
     /// Creates the data directory of a node from a backup.
     pub(crate) fn restore(&self, node: usize, file: &Path) {
         let mut command = Command::new(&self.program);
         command.arg("restore").arg(file).arg("--config").arg(self.write_config(node));
-        let ran = ran(&run_with(&mut command, b""));
-        assert_eq!(ran.code, 0, "{ran:#?}");
+        let ran = to_run_output(&run_with_input(&mut command, b""));
+        assert_eq!(ran.exit_code, 0, "{ran:#?}");
     }
 
     /// Kills a node with SIGKILL, and waits until it has ended.
@@ -262,14 +264,14 @@ impl Ensemble {
     }
 
     pub(crate) fn pause(&self, node: usize) {
-        signal(self.nodes[node].as_ref().expect("the node runs").child.id(), "STOP");
+        send_signal(self.nodes[node].as_ref().expect("the node runs").child.id(), "STOP");
     }
 
     /// Stops a node cleanly, if it is running.
     pub(crate) fn stop(&mut self, node: usize) {
         if let Some(mut process) = self.nodes[node].take() {
             drop(process.child.stdin.take());
-            assert_eq!(process.exit_code(), Some(0), "a clean stop");
+            assert_eq!(process.wait_for_exit(), Some(0), "a clean stop");
         }
     }
 
@@ -287,21 +289,21 @@ impl Ensemble {
     }
 
     /// Runs a client command against these endpoints.
-    pub(crate) fn run(&self, endpoints: &str, args: &[&str]) -> Ran {
+    pub(crate) fn run(&self, endpoints: &str, args: &[&str]) -> RunOutput {
         let mut command = Command::new(&self.program);
         command.args(args).args(["--endpoints", endpoints, "--output", "json"]);
-        ran(&run_with(&mut command, b""))
+        to_run_output(&run_with_input(&mut command, b""))
     }
 
     /// Runs a client command, which must succeed, and returns its JSON output.
     pub(crate) fn json(&self, endpoints: &str, args: &[&str]) -> Vec<Value> {
         let ran = self.run(endpoints, args);
-        assert_eq!(ran.code, 0, "{args:?}: {ran:#?}");
-        ran.out.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
+        assert_eq!(ran.exit_code, 0, "{args:?}: {ran:#?}");
+        ran.stdout.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
     }
 
     pub(crate) fn client(&self) -> Client {
-        self.client_of(&self.endpoints(), LONG)
+        self.client_of(&self.endpoints(), TEST_TIMEOUT)
     }
 
     pub(crate) fn client_of(&self, endpoints: &str, timeout: Duration) -> Client {
@@ -313,9 +315,9 @@ impl Ensemble {
     /// Waits until all nodes serve clients and have the same state, and returns their status.
     pub(crate) fn settled(&self) -> Vec<Value> {
         let mut nodes = Vec::new();
-        until("all nodes serve and have applied the same", || {
+        wait_until("all nodes serve and have applied the same", || {
             let ran = self.run(&self.endpoints(), &["status"]);
-            let status: Value = serde_json::from_str(&ran.out).expect("JSON");
+            let status: Value = serde_json::from_str(&ran.stdout).expect("JSON");
             nodes = status["nodes"].as_array().expect("nodes").clone();
             let applied = &nodes[0]["applied"];
             nodes.len() == self.members.len()

@@ -1,6 +1,6 @@
 //! Checks that scripts for the command line and the admin port of earlier releases still work.
 
-use crate::cli_support::{ran, run_with};
+use crate::cli_support::{run_with_input, to_run_output};
 use crate::data::fixtures;
 use crate::nodes::{Addresses, BUILT, Ensemble, released, spare_host};
 use std::fs;
@@ -36,8 +36,8 @@ fn run(interpreter: &str, script: &Path, program: &Path) {
         .env("PATH", format!("{}:{path}", bin.display()))
         .env("HOST", spare_host().to_string())
         .env("ZABKEEPER_ENDPOINTS", ensemble.endpoints());
-    let ran = ran(&run_with(&mut command, b""));
-    assert_eq!(ran.code, 0, "{}:\n{}", script.display(), ran.err);
+    let ran = to_run_output(&run_with_input(&mut command, b""));
+    assert_eq!(ran.exit_code, 0, "{}:\n{}", script.display(), ran.stderr);
     ensemble.stop_all();
 }
 

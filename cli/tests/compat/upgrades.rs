@@ -1,6 +1,6 @@
 //! Upgrades a running ensemble from a release to this build and back, one node at a time.
 
-use crate::cli_support::Process;
+use crate::cli_support::TestProcess;
 use crate::nodes::Bootstrap::{Join, Peers};
 use crate::nodes::{Addresses, BUILT, Ensemble, released};
 use std::path::Path;
@@ -68,7 +68,7 @@ fn an_ensemble_of_0_1_0_changes_its_release_node_by_node() {
         writer.check();
         ensemble.stop(order[0]);
         ensemble.change_program(&release);
-        assert_eq!(ensemble.launch(order[0]).exit_code(), Some(7), "it refuses the newer data");
+        assert_eq!(ensemble.launch(order[0]).wait_for_exit(), Some(7), "it refuses the newer data");
         ensemble.change_program(BUILT);
         ensemble.start(order[0]);
         ensemble.settled();
@@ -86,10 +86,10 @@ fn an_ensemble_of_0_2_0_changes_its_release_node_by_node() {
     }
 }
 
-fn start_client(program: &Path, ensemble: &Ensemble, args: &[&str]) -> Process {
+fn start_client(program: &Path, ensemble: &Ensemble, args: &[&str]) -> TestProcess {
     let mut command = Command::new(program);
     command.args(args).env("ZABKEEPER_ENDPOINTS", ensemble.endpoints()).stderr(Stdio::null());
-    Process::start(&mut command)
+    TestProcess::start(&mut command)
 }
 
 fn move_leader(ensemble: &Ensemble, node: usize) {
@@ -112,7 +112,7 @@ fn members_change_and_clients_of_0_2_0_continue_while_the_releases_are_mixed() {
     let watch = start_client(old, &ensemble, &["watch", "written", "--from", "0"]);
     let job = ["lock", "job", "--session", "60s", "--", "sh", "-c", "echo held; exec cat"];
     let mut lock = start_client(old, &ensemble, &job);
-    lock.line(|line| line == "held");
+    lock.wait_for_line(|line| line == "held");
     roll(&mut ensemble, &[2], new, &mut writer);
 
     // An old leader and an old command add a new node.
@@ -146,11 +146,11 @@ fn members_change_and_clients_of_0_2_0_continue_while_the_releases_are_mixed() {
 
     roll(&mut ensemble, &[4], new, &mut writer);
     for number in 0..writer.written {
-        watch.line(|line| line.contains(&format!("created /written/{number}")));
+        watch.wait_for_line(|line| line.contains(&format!("created /written/{number}")));
     }
     ensemble.change_program(old);
     ensemble.json(&ensemble.endpoints(), &["get", "job"]);
     drop(lock.child.stdin.take());
-    assert_eq!(lock.exit_code(), Some(0), "the job kept its lock");
+    assert_eq!(lock.wait_for_exit(), Some(0), "the job kept its lock");
     ensemble.stop_all();
 }

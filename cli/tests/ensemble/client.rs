@@ -1,121 +1,128 @@
 //! Tests the client library with three real nodes: choosing a node, paging, and progress reports.
 
-use crate::cli_support::{LONG, until};
+use crate::cli_support::{TEST_TIMEOUT, wait_until};
 use crate::ensemble_support::{Ensemble, key};
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use zabkeeper_core::client::Heard;
+use zabkeeper_core::client::WatchEvent;
 use zabkeeper_core::store::{
-    Check, Expected, Lasts, Op, Parents, Query, Reach, Step, Stepped, Transacted, Txn, Watch,
+    Check, CreateMode, ExpectedState, Op, ParentPolicy, Query, Step, StepResult, Txn, TxnResult,
+    Watch, WatchScope,
 };
-use zabkeeper_core::words::{ReadLevel, Revision};
+use zabkeeper_core::types::{ReadLevel, Revision};
 use zabkeeper_runtime_mio::client::{
-    Calls, Client, ClientError, ClientOptions, Compared, Hook, Listing, SessionOptions, Shared,
-    Traced, Watching,
+    CasResult, Client, ClientError, ClientOptions, Hook, Listing, Operations, SessionOptions,
+    SharedClient, TraceEvent, WatchStream,
 };
 
-const FRESH: ReadLevel = ReadLevel::Linearizable;
+const LINEARIZABLE: ReadLevel = ReadLevel::Linearizable;
 
-fn options(ensemble: &Ensemble) -> ClientOptions {
+fn client_options(ensemble: &Ensemble) -> ClientOptions {
     let endpoints = (0..3).map(|node| ensemble.endpoint(node)).collect();
-    ClientOptions { timeout: LONG, ..ClientOptions::new(endpoints) }
+    ClientOptions { timeout: TEST_TIMEOUT, ..ClientOptions::new(endpoints) }
 }
 
 #[test]
 fn a_client_with_a_prefix_sees_only_that_part_of_the_tree() {
     let ensemble = Ensemble::start("");
-    let mut whole = Client::connect(options(&ensemble)).unwrap();
-    let inside = ClientOptions { prefix: key("apps/one"), ..options(&ensemble) };
-    let mut part = Client::connect(inside.clone()).unwrap();
-    let begin = whole.set(&key("apps/two"), b"other".as_slice().into()).unwrap().revision;
+    let mut unprefixed = Client::connect(client_options(&ensemble)).unwrap();
+    let prefixed_options = ClientOptions { prefix: key("apps/one"), ..client_options(&ensemble) };
+    let mut prefixed = Client::connect(prefixed_options.clone()).unwrap();
+    let start_revision =
+        unprefixed.set(&key("apps/two"), b"other".as_slice().into()).unwrap().revision;
 
-    part.set(&key("a/b"), b"1".as_slice().into()).unwrap();
-    assert!(whole.get(&key("apps/one/a/b"), FRESH).unwrap().answer.is_some());
-    assert_eq!(part.get(&key("a/b"), FRESH).unwrap().answer.unwrap().path, key("a/b"));
-    assert_eq!(part.get(&key("apps/two"), FRESH).unwrap().answer, None);
+    prefixed.set(&key("a/b"), b"1".as_slice().into()).unwrap();
+    assert!(unprefixed.get(&key("apps/one/a/b"), LINEARIZABLE).unwrap().answer.is_some());
+    assert_eq!(prefixed.get(&key("a/b"), LINEARIZABLE).unwrap().answer.unwrap().path, key("a/b"));
+    assert_eq!(prefixed.get(&key("apps/two"), LINEARIZABLE).unwrap().answer, None);
     let (next, _) =
-        part.create_next(&key("q"), "n-", b"".as_slice().into(), Lasts::Always).unwrap();
+        prefixed.create_next(&key("q"), "n-", b"".as_slice().into(), CreateMode::Always).unwrap();
     assert_eq!(next, key("q/n-0000000000"));
-    let compared = part.compare_and_set(&key("a/b"), Expected::Absent, b"2".as_slice().into());
-    let Ok(Compared::Differs(read)) = compared else { panic!("{compared:?}") };
+    let cas_result =
+        prefixed.compare_and_set(&key("a/b"), ExpectedState::Absent, b"2".as_slice().into());
+    let Ok(CasResult::Differs(read)) = cas_result else { panic!("{cas_result:?}") };
     assert_eq!(read.answer.unwrap().path, key("a/b"));
 
     let txn = Txn {
-        checks: vec![Check { path: key("a/b"), expected: Expected::Version(0) }],
+        checks: vec![Check { path: key("a/b"), expected: ExpectedState::Version(0) }],
         then: vec![
-            Step::Set { path: key("c"), value: b"3".as_slice().into(), parents: Parents::Need },
+            Step::Set {
+                path: key("c"),
+                value: b"3".as_slice().into(),
+                parents: ParentPolicy::Need,
+            },
             Step::Get(key("c")),
         ],
         otherwise: Vec::new(),
     };
-    let (_, Transacted { held: true, steps: Ok(steps) }) = part.transact(txn).unwrap() else {
+    let (_, TxnResult { held: true, steps: Ok(steps) }) = prefixed.transact(txn).unwrap() else {
         panic!("the condition holds");
     };
-    assert!(matches!(&steps[1], Stepped::Got(Some(found)) if found.path == key("c")));
+    assert!(matches!(&steps[1], StepResult::Got(Some(found)) if found.path == key("c")));
 
     let all = Listing { recursive: true, ..Listing::below(key("")) };
-    let all = part.walk(all, FRESH).map(|found| found.unwrap().path).collect::<Vec<_>>();
+    let all = prefixed.walk(all, LINEARIZABLE).map(|found| found.unwrap().path).collect::<Vec<_>>();
     assert_eq!(all, ["a", "a/b", "c", "q", "q/n-0000000000"].map(key));
 
-    let watch = Watch { path: key(""), reach: Reach::Subtree, values: false };
-    let mut watching = Watching::new(inside, watch, Some(begin)).unwrap();
-    let mut heard = Vec::new();
-    while !heard.contains(&key("c")) {
-        if let Heard::Changes(told) = watching.next_within(LONG).unwrap().unwrap() {
-            heard.extend(told.effects.iter().map(|effect| effect.path()));
+    let watch = Watch { path: key(""), reach: WatchScope::Subtree, values: false };
+    let mut stream = WatchStream::new(prefixed_options, watch, Some(start_revision)).unwrap();
+    let mut changed_keys = Vec::new();
+    while !changed_keys.contains(&key("c")) {
+        if let WatchEvent::Changes(changes) = stream.next_within(TEST_TIMEOUT).unwrap().unwrap() {
+            changed_keys.extend(changes.effects.iter().map(|effect| effect.path()));
         }
     }
-    assert_eq!(heard, ["", "a", "a/b", "q", "q/n-0000000000", "c"].map(key));
+    assert_eq!(changed_keys, ["", "a", "a/b", "q", "q/n-0000000000", "c"].map(key));
 }
 
 #[test]
-fn a_value_that_no_node_takes_is_not_sent() {
-    let nobody = ClientOptions::new(vec!["127.0.0.1:1".to_owned()]);
-    let mut client = Client::connect(nobody).unwrap();
+fn oversized_value_is_not_sent() {
+    let dead_endpoint = ClientOptions::new(vec!["127.0.0.1:1".to_owned()]);
+    let mut client = Client::connect(dead_endpoint).unwrap();
     let value = || vec![0; (1 << 20) + 1].into();
     let set = client.set(&key("a"), value()).map(drop);
-    let compared = client.compare_and_set(&key("a"), Expected::Absent, value()).map(drop);
-    for refused in [set, compared] {
+    let cas_result = client.compare_and_set(&key("a"), ExpectedState::Absent, value()).map(drop);
+    for refused in [set, cas_result] {
         assert!(matches!(refused, Err(ClientError::TooLarge { bytes: 1_048_577 })), "{refused:?}");
     }
 }
 
 #[test]
-fn a_walk_returns_every_key_once_for_any_page_size() {
+fn list_iterator_returns_every_key_once_for_any_page_size() {
     let ensemble = Ensemble::start("");
-    let mut client = Client::connect(options(&ensemble)).unwrap();
+    let mut client = Client::connect(client_options(&ensemble)).unwrap();
     // A page has at most a megabyte, so this listing needs several pages.
     let value = vec![b'x'; 300_000];
     for number in 0..10 {
         client.set(&key(&format!("w/{number}")), value.clone().into()).unwrap();
     }
     let listing = Listing { values: true, ..Listing::below(key("w")) };
-    let page = client.list(&listing, FRESH).unwrap().answer.unwrap();
+    let page = client.list(&listing, LINEARIZABLE).unwrap().answer.unwrap();
     assert!(page.more && page.nodes.len() < 10);
     let mut names = |limit| {
-        let walk = client.walk(Listing { limit, ..listing.clone() }, FRESH);
-        walk.map(|found| found.unwrap().path.name().to_owned()).collect::<Vec<_>>()
+        let iter = client.walk(Listing { limit, ..listing.clone() }, LINEARIZABLE);
+        iter.map(|found| found.unwrap().path.name().to_owned()).collect::<Vec<_>>()
     };
     let expected: Vec<_> = (0..10).map(|number| number.to_string()).collect();
     assert_eq!(names(u32::MAX), expected);
     assert_eq!(names(7), expected[..7]);
-    let mut nothing = client.walk(Listing::below(key("nothing")), FRESH);
-    assert!(nothing.next().is_none() && nothing.is_missing());
+    let mut missing = client.walk(Listing::below(key("nothing")), LINEARIZABLE);
+    assert!(missing.next().is_none() && missing.is_missing());
 }
 
 #[test]
 fn clients_spread_over_the_nodes_unless_they_prefer_the_first() {
     let ensemble = Ensemble::start("");
-    let asked = |shuffle| {
-        let options = ClientOptions { shuffle, ..options(&ensemble) };
+    let connected_node = |shuffle| {
+        let options = ClientOptions { shuffle, ..client_options(&ensemble) };
         Client::connect(options).unwrap().status().unwrap().node
     };
-    let preferred: BTreeSet<_> = (0..5).map(|_| asked(false)).collect();
+    let preferred: BTreeSet<_> = (0..5).map(|_| connected_node(false)).collect();
     assert_eq!(preferred.len(), 1);
     // The probability that 100 random choices miss one of three nodes is about 1 in 10^17.
-    let spread: BTreeSet<_> = (0..100).map(|_| asked(true)).collect();
+    let spread: BTreeSet<_> = (0..100).map(|_| connected_node(true)).collect();
     assert_eq!(spread.len(), 3);
 }
 
@@ -123,30 +130,32 @@ fn clients_spread_over_the_nodes_unless_they_prefer_the_first() {
 fn other_threads_can_observe_a_waiting_client() {
     let mut ensemble = Ensemble::start("");
     let steps = Arc::new(Mutex::new(Vec::new()));
-    let told = Arc::clone(&steps);
+    let recorded = Arc::clone(&steps);
     let hook = Hook::new(move |step| {
         let line = match step {
-            Traced::Begun { request, .. } => format!("{request:?} begun"),
-            Traced::Retried { request, sent } => format!("{request:?} sent {sent} times"),
-            Traced::Ended { request, outcome, .. } => format!("{request:?} {}", outcome.is_ok()),
-            Traced::Connected { endpoint } => format!("connected {endpoint}"),
-            Traced::Trouble { endpoint, .. } => format!("trouble {endpoint}"),
+            TraceEvent::Begun { request, .. } => format!("{request:?} begun"),
+            TraceEvent::Retried { request, sent } => format!("{request:?} sent {sent} times"),
+            TraceEvent::Ended { request, outcome, .. } => {
+                format!("{request:?} {}", outcome.is_ok())
+            }
+            TraceEvent::Connected { endpoint } => format!("connected {endpoint}"),
+            TraceEvent::Trouble { endpoint, .. } => format!("trouble {endpoint}"),
             other => format!("{other:?}"),
         };
-        told.lock().unwrap().push(line);
+        recorded.lock().unwrap().push(line);
     });
-    let options = ClientOptions { hook: Some(hook), shuffle: false, ..options(&ensemble) };
-    let mut client = Shared::start(options).unwrap();
+    let options = ClientOptions { hook: Some(hook), shuffle: false, ..client_options(&ensemble) };
+    let mut client = SharedClient::start(options).unwrap();
     let counters = client.counters();
     client.set(&key("a"), b"1".as_slice().into()).unwrap();
     ensemble.kill(1);
     ensemble.kill(2);
     let query = Query::Get { path: key("a") };
-    let asked = client.begin(Op::Read { query, level: FRESH });
-    until("the read is sent again", || counters.retries.get() > 0);
+    let pending = client.begin(Op::Read { query, level: LINEARIZABLE });
+    wait_until("the read is sent again", || counters.retries.get() > 0);
     assert_eq!((counters.begun.get(), counters.ended.get()), (2, 1), "{counters:?}");
     ensemble.spawn(1);
-    asked.wait().unwrap();
+    pending.wait().unwrap();
     assert_eq!((counters.ended.get(), counters.failed.get()), (2, 0), "{counters:?}");
     assert!(counters.connections.get() >= 2, "{counters:?}");
     assert!(counters.bytes_sent.get() > 0 && counters.bytes_received.get() > 0, "{counters:?}");
@@ -159,34 +168,34 @@ fn other_threads_can_observe_a_waiting_client() {
 }
 
 #[test]
-fn a_request_takes_no_longer_than_the_clone_that_asks_allows() {
+fn each_client_clone_has_its_own_timeout() {
     let mut ensemble = Ensemble::start("");
-    let patient = Shared::start(options(&ensemble)).unwrap();
-    let mut hasty = patient.clone();
+    let long_timeout = SharedClient::start(client_options(&ensemble)).unwrap();
+    let mut short_timeout = long_timeout.clone();
     let timeout = Duration::from_millis(300);
-    hasty.set_timeout(timeout);
-    hasty.get(&key("a"), ReadLevel::Local(Revision::ZERO)).unwrap();
+    short_timeout.set_timeout(timeout);
+    short_timeout.get(&key("a"), ReadLevel::Local(Revision::ZERO)).unwrap();
     ensemble.kill(1);
     ensemble.kill(2);
-    let (asked, begin) = (patient.begin(Op::Status), Instant::now());
-    let told = hasty.get(&key("a"), FRESH);
-    assert!(begin.elapsed() < LONG / 2, "{:?}", begin.elapsed());
-    let certainly = matches!(told, Err(ClientError::Timeout(..) | ClientError::Refused(_)));
-    assert!(certainly, "{told:?}");
-    asked.wait().unwrap();
+    let (pending, started_at) = (long_timeout.begin(Op::Status), Instant::now());
+    let result = short_timeout.get(&key("a"), LINEARIZABLE);
+    assert!(started_at.elapsed() < TEST_TIMEOUT / 2, "{:?}", started_at.elapsed());
+    let is_not_done = matches!(result, Err(ClientError::Timeout(..) | ClientError::Refused(_)));
+    assert!(is_not_done, "{result:?}");
+    pending.wait().unwrap();
 }
 
 #[test]
-fn what_became_of_a_call_that_gave_up_is_nobodys_result() {
-    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let nobody = vec![taken.local_addr().unwrap().to_string()];
-    drop(taken);
+fn failed_call_leaves_no_result_to_collect() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let dead_endpoint = vec![listener.local_addr().unwrap().to_string()];
+    drop(listener);
     let timeout = Duration::from_millis(500);
-    let options = ClientOptions { fail_fast: true, timeout, ..ClientOptions::new(nobody) };
+    let options = ClientOptions { fail_fast: true, timeout, ..ClientOptions::new(dead_endpoint) };
     let mut client = Client::connect(options).unwrap();
-    let begin = Instant::now();
+    let started_at = Instant::now();
     assert!(client.status().is_err());
-    assert!(begin.elapsed() < timeout);
+    assert!(started_at.elapsed() < timeout);
     assert_eq!(client.collect().unwrap(), None);
     let counters = client.counters();
     assert_eq!((counters.begun.get(), counters.ended.get()), (1, 1));
@@ -195,7 +204,7 @@ fn what_became_of_a_call_that_gave_up_is_nobodys_result() {
 #[test]
 #[allow(unsafe_code, reason = "the standard library cannot fork")]
 fn a_forked_child_gets_other_secrets_than_its_parent() {
-    let secret = || *SessionOptions::new(LONG).secret.reveal();
+    let secret = || *SessionOptions::new(TEST_TIMEOUT).secret.reveal();
     let (mut reader, mut writer) = std::io::pipe().unwrap();
     // A generator that keeps its state would now be seeded, and the fork would copy it.
     secret();

@@ -16,22 +16,22 @@ fn the_tour_of_the_client_library_works() {
 
 #[test]
 fn every_example_of_the_documents_is_a_part_of_the_tour() {
-    let tour = trimmed(include_str!("../../../client/examples/tour.rs"));
-    for (name, text, least) in [
+    let tour = strip_indentation(include_str!("../../../client/examples/tour.rs"));
+    for (name, text, min_examples) in [
         ("client.md", include_str!("../../../docs/client.md"), 10),
         ("sessions.md", include_str!("../../../docs/sessions.md"), 1),
     ] {
         let blocks = text.split("```rust\n").skip(1);
         let blocks: Vec<_> = blocks.filter_map(|rest| rest.split("```").next()).collect();
-        assert!(blocks.len() >= least, "{name} has only {} examples", blocks.len());
+        assert!(blocks.len() >= min_examples, "{name} has only {} examples", blocks.len());
         for block in blocks {
-            assert!(tour.contains(&trimmed(block)), "{name}: not in the tour:\n{block}");
+            assert!(tour.contains(&strip_indentation(block)), "{name}: not in the tour:\n{block}");
         }
     }
 }
 
 /// Removes the indentation and the empty lines of a text.
-fn trimmed(text: &str) -> String {
+fn strip_indentation(text: &str) -> String {
     text.lines()
         .map(str::trim)
         .filter(|line| !line.is_empty())

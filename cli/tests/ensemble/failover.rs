@@ -1,25 +1,25 @@
 //! Tests the guarantees of an ensemble of three real processes when nodes are killed or paused.
 
-use crate::ensemble_support::{Ensemble, has, key, newest, timed};
+use crate::ensemble_support::{Ensemble, is_installed, key, newest_file, timed};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use zabkeeper_core::words::{ReadLevel, RefuseReason, Revision};
-use zabkeeper_runtime_mio::client::{Calls, Client, ClientError};
+use zabkeeper_core::types::{ReadLevel, RefuseReason, Revision};
+use zabkeeper_runtime_mio::client::{Client, ClientError, Operations};
 
 /// A thread whose client adds new keys until it is stopped.
-struct Writer {
+struct BackgroundWriter {
     stop: Arc<AtomicBool>,
     acked: mpsc::Receiver<(u32, Instant)>,
     thread: JoinHandle<()>,
 }
 
-impl Writer {
+impl BackgroundWriter {
     fn start(mut client: Client) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = stop.clone();
-        let (tell, acked) = mpsc::channel();
+        let (ack_sender, acked) = mpsc::channel();
         let thread = thread::spawn(move || {
             for number in 0.. {
                 if stopped.load(Ordering::Relaxed) {
@@ -28,7 +28,7 @@ impl Writer {
                 match client.add(&key(&format!("w/{number}")), number.to_string().as_bytes().into())
                 {
                     Ok(_) => {
-                        let _ = tell.send((number, Instant::now()));
+                        let _ = ack_sender.send((number, Instant::now()));
                     }
                     // The write may have been executed, because it was sent before the node failed.
                     Err(ClientError::Unknown) => {}
@@ -38,7 +38,7 @@ impl Writer {
                         | ClientError::Timeout(..)
                         | ClientError::Refused(_),
                     ) => {}
-                    Err(false_answer) => panic!("the client was told {false_answer:?}"),
+                    Err(unexpected) => panic!("the client was told {unexpected:?}"),
                 }
             }
         });
@@ -46,19 +46,20 @@ impl Writer {
     }
 
     /// Waits until `count` more keys have been acknowledged, and returns the numbers of these keys.
-    fn wait_for(&self, count: usize) -> Vec<u32> {
-        let wait = || self.acked.recv_timeout(crate::cli_support::LONG).expect("writes go on").0;
+    fn wait_for_acks(&self, count: usize) -> Vec<u32> {
+        let wait =
+            || self.acked.recv_timeout(crate::cli_support::TEST_TIMEOUT).expect("writes go on").0;
         (0..count).map(|_| wait()).collect()
     }
 
-    /// Returns the number of the first key that was acknowledged after `moment`, and the time from
-    /// `moment` to this acknowledgement.
-    fn first_after(&self, moment: Instant) -> (u32, Duration) {
+    /// Returns the number of the first key that was acknowledged after `instant`, and the time from
+    /// `instant` to this acknowledgement.
+    fn first_ack_after(&self, instant: Instant) -> (u32, Duration) {
         loop {
             let (number, at) =
-                self.acked.recv_timeout(crate::cli_support::LONG).expect("writes go on");
-            if at > moment {
-                return (number, at - moment);
+                self.acked.recv_timeout(crate::cli_support::TEST_TIMEOUT).expect("writes go on");
+            if at > instant {
+                return (number, at - instant);
             }
         }
     }
@@ -72,7 +73,7 @@ impl Writer {
     }
 }
 
-fn assert_all_there(client: &mut Client, acked: &[u32]) {
+fn assert_keys_exist(client: &mut Client, acked: &[u32]) {
     for number in acked {
         let found = client.get(&key(&format!("w/{number}")), ReadLevel::Linearizable);
         let found = found.expect("a read works").answer;
@@ -96,44 +97,46 @@ fn writes_through_every_node_are_read_through_every_other() {
             assert_eq!(found.value.expect("a value").as_slice(), value.as_bytes());
         }
     }
-    ensemble.until_equal(&[0, 1, 2]);
+    ensemble.wait_until_converged(&[0, 1, 2]);
 }
 
 #[test]
 fn a_client_gets_correct_results_when_the_leader_is_killed() {
     let mut ensemble = Ensemble::start("");
-    let leader = ensemble.leader_of(&[0, 1, 2]);
+    let leader = ensemble.wait_for_leader(&[0, 1, 2]);
     let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
     // The client prefers the leader, so killing the leader also breaks the client's connection.
-    let writer = Writer::start(ensemble.client(&[leader, others[0], others[1]]));
-    let mut acked = writer.wait_for(50);
+    let writer = BackgroundWriter::start(ensemble.client(&[leader, others[0], others[1]]));
+    let mut acked = writer.wait_for_acks(50);
     ensemble.kill(leader);
     let killed = Instant::now();
-    let (number, gap) = writer.first_after(killed);
+    let (number, gap) = writer.first_ack_after(killed);
     println!("{gap:?} from the kill of the leader to the next acknowledged write");
     assert!(gap < Duration::from_secs(2), "{gap:?} from the kill to the next write");
     acked.push(number);
-    acked.extend(writer.wait_for(50));
+    acked.extend(writer.wait_for_acks(50));
     ensemble.spawn(leader);
-    acked.extend(writer.wait_for(50));
+    acked.extend(writer.wait_for_acks(50));
     acked.extend(writer.finish());
     for node in 0..3 {
-        assert_all_there(&mut ensemble.client(&[node]), &acked);
+        assert_keys_exist(&mut ensemble.client(&[node]), &acked);
     }
-    ensemble.until_equal(&[0, 1, 2]);
+    ensemble.wait_until_converged(&[0, 1, 2]);
 }
 
 #[test]
 fn killing_all_nodes_loses_no_acknowledged_write() {
     let mut ensemble = Ensemble::start("");
     for round in 0..3 {
-        let writer = Writer::start(ensemble.client_with(&[0, 1, 2], Duration::from_secs(2)));
-        let mut acked = writer.wait_for(60 + 20 * round);
+        let writer = BackgroundWriter::start(
+            ensemble.client_with_timeout(&[0, 1, 2], Duration::from_secs(2)),
+        );
+        let mut acked = writer.wait_for_acks(60 + 20 * round);
         (0..3).for_each(|node| ensemble.kill(node));
         acked.extend(writer.finish());
         (0..3).for_each(|node| ensemble.spawn(node));
-        assert_all_there(&mut ensemble.client(&[0, 1, 2]), &acked);
-        ensemble.until_equal(&[0, 1, 2]);
+        assert_keys_exist(&mut ensemble.client(&[0, 1, 2]), &acked);
+        ensemble.wait_until_converged(&[0, 1, 2]);
         // The next round uses the same keys.
         ensemble.client(&[0]).delete(&key("w"), true).expect("the part is cleared");
     }
@@ -142,16 +145,16 @@ fn killing_all_nodes_loses_no_acknowledged_write() {
 #[test]
 fn a_paused_leader_is_replaced_and_serves_no_stale_read() {
     let ensemble = Ensemble::start("");
-    let leader = ensemble.leader_of(&[0, 1, 2]);
+    let leader = ensemble.wait_for_leader(&[0, 1, 2]);
     let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
     let name = key("k");
     ensemble.client(&[leader]).set(&name, b"old".as_slice().into()).expect("a write works");
     ensemble.pause(leader);
-    let (written, took) = timed(|| {
+    let (written, elapsed) = timed(|| {
         ensemble.client(&others).set(&name, b"new".as_slice().into()).expect("the others go on")
     });
-    println!("{took:?} from the stop of the leader to the next acknowledged write");
-    assert!(took < Duration::from_secs(5), "{took:?} until the others went on");
+    println!("{elapsed:?} from the stop of the leader to the next acknowledged write");
+    assert!(elapsed < Duration::from_secs(5), "{elapsed:?} until the others went on");
     // The paused leader receives the read only after it has resumed.
     let mut client = ensemble.client(&[leader]);
     let reader = thread::spawn(move || client.get(&key("k"), ReadLevel::Linearizable));
@@ -160,7 +163,7 @@ fn a_paused_leader_is_replaced_and_serves_no_stale_read() {
     let read = reader.join().expect("no panic").expect("the woken node answers");
     assert!(read.revision >= written.revision);
     assert_eq!(read.answer.and_then(|found| found.value).expect("a value").as_slice(), b"new");
-    ensemble.until_equal(&[0, 1, 2]);
+    ensemble.wait_until_converged(&[0, 1, 2]);
 }
 
 #[test]
@@ -168,25 +171,25 @@ fn an_isolated_node_refuses_writes_with_a_clear_error() {
     let mut ensemble = Ensemble::start("");
     let name = key("k");
     ensemble.client(&[0]).set(&name, b"v".as_slice().into()).expect("a write works");
-    ensemble.until_equal(&[0, 1, 2]);
+    ensemble.wait_until_converged(&[0, 1, 2]);
     ensemble.kill(1);
     ensemble.kill(2);
-    let mut client = ensemble.client_with(&[0], Duration::from_secs(3));
+    let mut client = ensemble.client_with_timeout(&[0], Duration::from_secs(3));
     let write = client.set(&name, b"w".as_slice().into());
     let read = client.get(&name, ReadLevel::Linearizable);
     // The result of the write may be unknown, because the node may have accepted it before it
     // noticed that it had lost the majority.
-    let clear = |error: &ClientError| {
+    let is_clear_error = |error: &ClientError| {
         matches!(error, ClientError::Refused(RefuseReason::NoLeader) | ClientError::Timeout(..))
     };
     let write = write.expect_err("no quorum");
-    assert!(clear(&write) || write == ClientError::Unknown, "{write:?}");
+    assert!(is_clear_error(&write) || write == ClientError::Unknown, "{write:?}");
     let read = read.expect_err("no quorum");
-    assert!(clear(&read), "{read:?}");
+    assert!(is_clear_error(&read), "{read:?}");
     assert!(read.to_string().contains("certainly not done"), "{read}");
     // By this time, the node has noticed that it has lost the majority, and refuses the write.
     let late = client.set(&name, b"x".as_slice().into()).expect_err("no quorum");
-    assert!(clear(&late), "{late:?}");
+    assert!(is_clear_error(&late), "{late:?}");
     let local = client
         .get(&name, ReadLevel::Local(Revision::ZERO))
         .expect("its own state it can still tell");
@@ -194,15 +197,15 @@ fn an_isolated_node_refuses_writes_with_a_clear_error() {
 }
 
 #[test]
-fn a_follower_that_was_away_for_long_gets_a_snapshot() {
+fn far_behind_follower_gets_a_snapshot() {
     let limits = r#"{"RetainBytes": 65536, "CheckpointBytes": 1048576, "JournalBytes": 0}"#;
     let mut ensemble = Ensemble::start(&format!(r#""Limits": {limits}"#));
-    let leader = ensemble.leader_of(&[0, 1, 2]);
+    let leader = ensemble.wait_for_leader(&[0, 1, 2]);
     let follower = (leader + 1) % 3;
     let mut client = ensemble.client(&[leader]);
     client.set(&key("gone"), b"x".as_slice().into()).expect("a write works");
-    ensemble.until_equal(&[0, 1, 2]);
-    let away_since = ensemble.status(follower).expect("it runs").last;
+    ensemble.wait_until_converged(&[0, 1, 2]);
+    let last_before_kill = ensemble.status(follower).expect("it runs").last;
     ensemble.kill(follower);
     client.delete(&key("gone"), false).expect("a write works");
     // The writes fill three segments of the journal, so that the first segment is deleted.
@@ -211,9 +214,12 @@ fn a_follower_that_was_away_for_long_gets_a_snapshot() {
         client.set(&key(&format!("big/{}", number % 10)), value.into()).expect("a write works");
     }
     ensemble.spawn(follower);
-    ensemble.until_equal(&[0, 1, 2]);
+    ensemble.wait_until_converged(&[0, 1, 2]);
     let status = ensemble.status(follower).expect("it runs");
-    assert!(status.base > away_since, "its log still reaches back: it did not come by a snapshot");
+    assert!(
+        status.base > last_before_kill,
+        "its log still reaches back: it did not come by a snapshot"
+    );
     let log = ensemble.log(leader);
     assert!(log.contains("it needs a snapshot"), "{log}");
     let gone = ensemble.client(&[follower]).get(&key("gone"), ReadLevel::Local(Revision::ZERO));
@@ -221,77 +227,79 @@ fn a_follower_that_was_away_for_long_gets_a_snapshot() {
     // The installed snapshot must survive a restart.
     ensemble.kill(follower);
     ensemble.spawn(follower);
-    ensemble.until_equal(&[0, 1, 2]);
+    ensemble.wait_until_converged(&[0, 1, 2]);
 }
 
 fn cpu_time(ensemble: &Ensemble, node: usize) -> Duration {
-    zabkeeper_load::process_cpu(ensemble.pid(node)).expect("it runs")
+    zabkeeper_load::process_cpu_time(ensemble.pid(node)).expect("it runs")
 }
 
 #[test]
 fn an_idle_ensemble_uses_next_to_no_cpu() {
     let ensemble = Ensemble::start("");
-    ensemble.until_equal(&[0, 1, 2]);
-    const SPAN: Duration = Duration::from_secs(4);
+    ensemble.wait_until_converged(&[0, 1, 2]);
+    const IDLE_DURATION: Duration = Duration::from_secs(4);
     let before: Vec<Duration> = (0..3).map(|node| cpu_time(&ensemble, node)).collect();
-    thread::sleep(SPAN);
+    thread::sleep(IDLE_DURATION);
     for (node, before) in before.iter().enumerate() {
         let used = cpu_time(&ensemble, node) - *before;
-        println!("n{} used {used:?} of CPU in {SPAN:?} of idleness", node + 1);
-        assert!(used < SPAN / 100, "n{} used {used:?} of {SPAN:?}", node + 1);
+        println!("n{} used {used:?} of CPU in {IDLE_DURATION:?} of idleness", node + 1);
+        assert!(used < IDLE_DURATION / 100, "n{} used {used:?} of {IDLE_DURATION:?}", node + 1);
     }
 }
 
 /// The end times of all successful flushes in a trace by `strace`, in seconds since 1970.
-fn flushes(trace: &std::path::Path) -> Vec<f64> {
+fn flush_times(trace: &std::path::Path) -> Vec<f64> {
     let text = std::fs::read_to_string(trace).expect("the trace can be read");
     let finished = |line: &&str| line.contains("sync") && line.contains(" = 0");
-    let end = |line: &str| {
+    let end_time = |line: &str| {
         let at: f64 = line.split_whitespace().nth(1)?.parse().ok()?;
         if line.contains("resumed>") {
             return Some(at);
         }
-        let took = line.rsplit_once('<')?.1.strip_suffix('>')?;
-        Some(at + took.parse::<f64>().ok()?)
+        let elapsed = line.rsplit_once('<')?.1.strip_suffix('>')?;
+        Some(at + elapsed.parse::<f64>().ok()?)
     };
-    text.lines().filter(finished).filter_map(end).collect()
+    text.lines().filter(finished).filter_map(end_time).collect()
 }
 
-fn wall_clock() -> f64 {
+fn unix_seconds() -> f64 {
     SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs_f64()
 }
 
 #[test]
 #[ignore = "needs strace"]
 fn writes_are_flushed_on_a_quorum_before_they_are_answered() {
-    assert!(has("strace"), "strace is not installed");
+    assert!(is_installed("strace"), "strace is not installed");
     let mut ensemble = Ensemble::start_traced();
-    ensemble.until_equal(&[0, 1, 2]);
+    ensemble.wait_until_converged(&[0, 1, 2]);
     let mut client = ensemble.client(&[0, 1, 2]);
-    let mut spans = Vec::new();
+    let mut write_spans = Vec::new();
     for number in 0..20 {
-        let start = wall_clock();
+        let start = unix_seconds();
         client.set(&key(&format!("f/{number}")), b"v".as_slice().into()).expect("a write works");
-        spans.push((start, wall_clock()));
+        write_spans.push((start, unix_seconds()));
     }
-    ensemble.until_equal(&[0, 1, 2]);
-    let burst_ended = wall_clock();
+    ensemble.wait_until_converged(&[0, 1, 2]);
+    let burst_ended = unix_seconds();
     thread::sleep(Duration::from_secs(3));
-    let idle_to = wall_clock();
+    let idle_to = unix_seconds();
     (0..3).for_each(|node| ensemble.stop(node));
-    let all: Vec<Vec<f64>> = (0..3).map(|node| flushes(&ensemble.trace_path(node))).collect();
-    for (start, end) in spans {
-        let within = |list: &&Vec<f64>| list.iter().any(|at| *at >= start && *at <= end);
-        let nodes = all.iter().filter(within).count();
+    let flushes_by_node: Vec<Vec<f64>> =
+        (0..3).map(|node| flush_times(&ensemble.trace_path(node))).collect();
+    for (start, end) in write_spans {
+        let has_flush_in_span =
+            |times: &&Vec<f64>| times.iter().any(|at| *at >= start && *at <= end);
+        let nodes = flushes_by_node.iter().filter(has_flush_in_span).count();
         assert!(nodes >= 2, "a write was acknowledged with a flush on {nodes} nodes only");
     }
-    for (node, list) in all.iter().enumerate() {
+    for (node, times) in flushes_by_node.iter().enumerate() {
         // After a burst of writes, a node stores only two more things: its commit index, and a mark
         // that the last record was flushed.
-        let settled = burst_ended + 1.0;
-        let marks = list.iter().filter(|at| **at >= burst_ended && **at < settled).count();
+        let idle_from = burst_ended + 1.0;
+        let marks = times.iter().filter(|at| **at >= burst_ended && **at < idle_from).count();
         assert!(marks <= 3, "n{} flushed {marks} times at the end of a burst", node + 1);
-        let idle = list.iter().filter(|at| **at >= settled && **at <= idle_to).count();
+        let idle = times.iter().filter(|at| **at >= idle_from && **at <= idle_to).count();
         assert_eq!(idle, 0, "n{} flushed while nothing happened", node + 1);
     }
 }
@@ -303,15 +311,15 @@ fn a_damaged_journal_stops_only_its_own_node() {
     for number in 0..50 {
         client.set(&key(&format!("k/{number}")), vec![b'v'; 100].into()).expect("a write works");
     }
-    ensemble.until_equal(&[0, 1, 2]);
+    ensemble.wait_until_converged(&[0, 1, 2]);
     ensemble.kill(2);
-    let file = newest(&ensemble.data_path(2), "journal-");
+    let file = newest_file(&ensemble.data_path(2), "journal-");
     let mut bytes = std::fs::read(&file).expect("the journal can be read");
     bytes[3000] ^= 0x10;
     std::fs::write(&file, &bytes).expect("the journal can be written");
-    let (code, said) = ensemble.run_to_end(2);
-    assert_eq!(code, Some(3), "{said}");
-    assert!(said.contains("journal-"), "it names the file: {said}");
+    let (code, stderr) = ensemble.run_until_exit(2);
+    assert_eq!(code, Some(3), "{stderr}");
+    assert!(stderr.contains("journal-"), "it names the file: {stderr}");
     let damaged = std::fs::read(&file).expect("the journal can be read");
     assert_eq!(damaged, bytes, "a damaged store is left as it is");
     client.set(&key("after"), b"v".as_slice().into()).expect("the others go on");

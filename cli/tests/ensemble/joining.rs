@@ -1,136 +1,143 @@
 //! Tests nodes that wait to be added, and the messages of the commands that add them.
 
-use crate::cli_support::{run, until};
-use crate::ensemble_support::{Ensemble, free_row};
-use crate::machine::{Machine, accept, admin, members};
+use crate::cli_support::{run, wait_until};
+use crate::ensemble_support::{Ensemble, free_consecutive_ports};
+use crate::machine::{TestMachine, member_names, run_admin, run_admin_ok};
 use serde_json::{Value, json};
 use std::fs;
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
-fn log(machine: &Machine) -> String {
+fn read_log(machine: &TestMachine) -> String {
     fs::read_to_string(machine.dir.path().join("log")).unwrap_or_default()
 }
 
-fn host(client_port: u16) -> Value {
-    let address = |below: u16| format!("127.0.0.1:{}", client_port - below);
+fn host_config(client_port: u16) -> Value {
+    let address = |offset: u16| format!("127.0.0.1:{}", client_port - offset);
     json!({"ElectionAddr": address(2), "MessageAddr": address(1), "RequestAddr": address(0)})
 }
 
 /// Starts the node with a configuration that has its addresses, and `value` in the field `field`.
-fn start_with(machine: &mut Machine, field: &str, value: &Value) {
+fn start_with_field(machine: &mut TestMachine, field: &str, value: &Value) {
     let port = machine.address.rsplit_once(':').unwrap().1.parse().unwrap();
     let file = machine.dir.path().join("node.json");
-    fs::write(&file, json!({"Host": host(port), field: value}).to_string()).unwrap();
-    machine.run(&["--config", file.to_str().unwrap()]);
+    fs::write(&file, json!({"Host": host_config(port), field: value}).to_string()).unwrap();
+    machine.start_server(&["--config", file.to_str().unwrap()]);
 }
 
 /// Starts an ensemble of one node.
-fn single_node() -> Machine {
-    let mut machine = Machine::new();
-    start_with(&mut machine, "Peer", &json!([]));
-    accept(&machine.address, &["set", "a", "b"]);
+fn start_single_node() -> TestMachine {
+    let mut machine = TestMachine::new();
+    start_with_field(&mut machine, "Peer", &json!([]));
+    run_admin_ok(&machine.address, &["set", "a", "b"]);
     machine
 }
 
-fn waiting_node(join: &str) -> Machine {
-    let mut machine = Machine::new();
-    machine.start(join);
-    until("it waits", || machine.data().join("pending-join").exists());
+fn start_waiting_node(join: &str) -> TestMachine {
+    let mut machine = TestMachine::new();
+    machine.start_joining(join);
+    wait_until("it waits", || machine.data_dir().join("pending-join").exists());
     machine
 }
 
 #[test]
 fn idle_clients_and_silent_join_addresses_do_not_delay_a_new_node() {
-    let first = single_node();
+    let first = start_single_node();
     let silent = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let silent = silent.each_ref().map(|listener| listener.local_addr().unwrap().to_string());
-    let new = waiting_node(&format!("{},{}", silent.join(","), first.address));
+    let new = start_waiting_node(&format!("{},{}", silent.join(","), first.address));
     let _idle: Vec<_> = (0..200).map(|_| TcpStream::connect(&new.address).unwrap()).collect();
     let add = ["member", "add", &new.address, "--endpoints", &first.address, "--timeout", "20s"];
-    let ran = run(&add);
-    assert_eq!(ran.code, 0, "{ran:#?}");
+    let output = run(&add);
+    assert_eq!(output.exit_code, 0, "{output:#?}");
 }
 
 #[test]
 fn a_node_refuses_join_addresses_of_different_ensembles() {
-    let ensembles = [single_node(), single_node()];
-    let mut new = Machine::new();
-    new.start(&format!("{},{}", ensembles[0].address, ensembles[1].address));
-    assert_eq!(new.exit_code(), Some(2));
-    assert!(log(&new).contains("list only the nodes of one ensemble"), "{}", log(&new));
+    let ensembles = [start_single_node(), start_single_node()];
+    let mut new = TestMachine::new();
+    new.start_joining(&format!("{},{}", ensembles[0].address, ensembles[1].address));
+    assert_eq!(new.wait_for_exit(), Some(2));
+    assert!(read_log(&new).contains("list only the nodes of one ensemble"), "{}", read_log(&new));
 }
 
 #[test]
 fn a_wrong_join_port_is_reported() {
-    let first = single_node();
+    let first = start_single_node();
     let port: u16 = first.address.rsplit_once(':').unwrap().1.parse().unwrap();
-    let new = waiting_node(&format!("127.0.0.1:{}", port - 1));
-    until("it names the right port", || log(&new).contains("client address (RequestAddr)"));
+    let new = start_waiting_node(&format!("127.0.0.1:{}", port - 1));
+    wait_until("it names the right port", || {
+        read_log(&new).contains("client address (RequestAddr)")
+    });
 }
 
 #[test]
 fn clones_of_a_waiting_node_are_different_nodes() {
-    let first = single_node();
-    let mut image = waiting_node(&first.address);
-    image.kill();
+    let first = start_single_node();
+    let mut original = start_waiting_node(&first.address);
+    original.kill();
     let clones = [(); 2].map(|()| {
-        let mut clone = Machine::new();
-        let copied = Command::new("cp").arg("-r").args([image.data(), clone.data()]).status();
+        let mut clone = TestMachine::new();
+        let copied =
+            Command::new("cp").arg("-r").args([original.data_dir(), clone.data_dir()]).status();
         assert!(copied.unwrap().success());
-        clone.start(&first.address);
+        clone.start_joining(&first.address);
         clone
     });
-    image.start(&first.address);
-    for added in [&image, &clones[0], &clones[1]] {
-        accept(&first.address, &["member", "add", &added.address]);
+    original.start_joining(&first.address);
+    for added in [&original, &clones[0], &clones[1]] {
+        run_admin_ok(&first.address, &["member", "add", &added.address]);
     }
-    let list = admin(&first.address, &["member", "list", "--output", "json"]).out;
+    let list = run_admin(&first.address, &["member", "list", "--output", "json"]).stdout;
     let list: Value = serde_json::from_str(&list).unwrap();
     let addresses = list["members"].as_array().unwrap().iter().map(|member| &member["request"]);
-    let expected = [&first, &image, &clones[0], &clones[1]].map(|node| json!(node.address));
+    let expected = [&first, &original, &clones[0], &clones[1]].map(|node| json!(node.address));
     assert!(addresses.eq(&expected), "{list}");
 }
 
 #[test]
 fn a_learner_that_has_lost_its_data_replaces_itself() {
-    let first = single_node();
-    let address = Machine::new().address;
+    let first = start_single_node();
+    let address = TestMachine::new().address;
     for name in ["n2", "n3"] {
-        let mut learner = Machine::at(address.clone());
-        learner.run(&["--join", &first.address, "--address", &address, "--learner"]);
-        until("it is the only learner", || members(&first.address) == ["n1", name]);
-        learner.ready();
+        let mut learner = TestMachine::with_address(address.clone());
+        learner.start_server(&["--join", &first.address, "--address", &address, "--learner"]);
+        wait_until("it is the only learner", || member_names(&first.address) == ["n1", name]);
+        learner.wait_until_ready();
     }
 }
 
 #[test]
-fn messages_explain_how_one_node_grows() {
-    let mut first = single_node();
+fn messages_explain_how_to_grow_a_single_node() {
+    let mut first = start_single_node();
     first.kill();
-    start_with(&mut first, "Peer", &json!([host(free_row()), host(free_row())]));
-    assert_eq!(first.exit_code(), Some(3));
-    assert!(log(&first).contains("start the new nodes with Join"), "{}", log(&first));
+    start_with_field(
+        &mut first,
+        "Peer",
+        &json!([host_config(free_consecutive_ports()), host_config(free_consecutive_ports())]),
+    );
+    assert_eq!(first.wait_for_exit(), Some(3));
+    assert!(read_log(&first).contains("start the new nodes with Join"), "{}", read_log(&first));
 
-    start_with(&mut first, "Peer", &json!([]));
-    let new = waiting_node(&first.address);
-    let ran = admin(&first.address, &["member", "add", &new.address]);
+    start_with_field(&mut first, "Peer", &json!([]));
+    let new = start_waiting_node(&first.address);
+    let output = run_admin(&first.address, &["member", "add", &new.address]);
     let advice = format!("put \"Join\": [\"{}\"] into the configuration of n1", new.address);
-    assert!(ran.code == 0 && ran.err.contains(&advice), "{ran:#?}");
+    assert!(output.exit_code == 0 && output.stderr.contains(&advice), "{output:#?}");
     first.kill();
-    start_with(&mut first, "Join", &json!([new.address]));
-    assert_eq!(admin(&first.address, &["get", "a"]).out, "b\n");
+    start_with_field(&mut first, "Join", &json!([new.address]));
+    assert_eq!(run_admin(&first.address, &["get", "a"]).stdout, "b\n");
 }
 
 #[test]
 fn without_a_leader_a_command_says_which_nodes_have_answered() {
-    let mut three = Ensemble::start("");
-    three.kill(1);
-    three.kill(2);
-    let endpoint = three.endpoint(0);
-    until("the command names the node", || {
-        let ran = run(&["member", "list", "--endpoints", &endpoint, "--timeout", "1s"]);
-        assert!(!ran.err.contains("no node could be reached"), "{ran:#?}");
-        ran.err.contains(&format!("n1 at {endpoint} knows no leader"))
+    let mut ensemble = Ensemble::start("");
+    ensemble.kill(1);
+    ensemble.kill(2);
+    let endpoint = ensemble.endpoint(0);
+    wait_until("the command names the node", || {
+        let output = run(&["member", "list", "--endpoints", &endpoint, "--timeout", "1s"]);
+        assert!(!output.stderr.contains("no node could be reached"), "{output:#?}");
+        output.stderr.contains(&format!("n1 at {endpoint} knows no leader"))
     });
 }

@@ -1,29 +1,29 @@
 //! Tests of the client's simple interface, `zabkeeper_client::kv`.
 
-use crate::cli_support::{LONG, until};
+use crate::cli_support::{TEST_TIMEOUT, wait_until};
 use crate::ensemble_support::{Ensemble, key, timed};
-use crate::machine::accept;
+use crate::machine::run_admin_ok;
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 use zabkeeper_client::kv::{Client, Entry, Error, Event, Options, Watch};
-use zabkeeper_client::{Calls, Hook, Traced};
+use zabkeeper_client::{Hook, Operations, TraceEvent};
 use zabkeeper_core::store::Owner;
-use zabkeeper_core::words::ReadLevel;
+use zabkeeper_core::types::ReadLevel;
 
-fn client(ensemble: &Ensemble) -> Client {
+fn connect(ensemble: &Ensemble) -> Client {
     let nodes: Vec<_> = (0..3).map(|node| ensemble.endpoint(node)).collect();
     Client::connect(&nodes.join(",")).unwrap()
 }
 
-fn keys(entries: impl Iterator<Item = Result<Entry, Error>>) -> Vec<String> {
+fn collect_keys(entries: impl Iterator<Item = Result<Entry, Error>>) -> Vec<String> {
     entries.map(|entry| entry.unwrap().key().to_owned()).collect()
 }
 
 #[test]
 fn each_refused_request_is_an_error_and_changes_nothing() {
     let ensemble = Ensemble::start("");
-    let client = client(&ensemble);
+    let client = connect(&ensemble);
     assert_eq!(client.get("a"), Ok(None));
     client.create("a", "1").unwrap();
     assert_eq!(client.create("/a", "2"), Err(Error::Exists));
@@ -37,28 +37,28 @@ fn each_refused_request_is_an_error_and_changes_nothing() {
     let read = client.get("a").unwrap().unwrap();
     assert_eq!((read.value(), read.revision()), (&b"3"[..], revision));
 
-    let begin = || client.transaction().set("a/b", "5");
-    assert_eq!(begin().if_unchanged(&read).if_absent("a").commit(), Err(Error::Changed));
-    assert_eq!(begin().create("a", "6").commit(), Err(Error::Exists));
-    assert!(matches!(begin().delete("a//b").set("c", "").commit(), Err(Error::Invalid(_))));
+    let new_txn = || client.transaction().set("a/b", "5");
+    assert_eq!(new_txn().if_unchanged(&read).if_absent("a").commit(), Err(Error::Changed));
+    assert_eq!(new_txn().create("a", "6").commit(), Err(Error::Exists));
+    assert!(matches!(new_txn().delete("a//b").set("c", "").commit(), Err(Error::Invalid(_))));
     // `Ensemble::start` has created the key "started".
-    assert_eq!(keys(client.list_all("").unwrap()), ["a", "started"]);
-    begin().if_value("a", "3").if_exists("a").commit().unwrap();
+    assert_eq!(collect_keys(client.list_all("").unwrap()), ["a", "started"]);
+    new_txn().if_value("a", "3").if_exists("a").commit().unwrap();
     assert_eq!(client.delete("a"), Err(Error::HasChildren));
     client.delete_all("a").unwrap();
-    assert_eq!(keys(client.list("a").unwrap()), [""; 0]);
+    assert_eq!(collect_keys(client.list("a").unwrap()), [""; 0]);
 
     assert!(matches!(client.set("a", vec![0; 2 << 20]), Err(Error::Invalid(_))));
-    let nobody = Options::new("127.0.0.77:1").unwrap().timeout(Duration::from_millis(100));
-    let nobody = Client::open(nobody).unwrap();
-    assert!(matches!(nobody.set("a", ""), Err(Error::Unavailable(_))));
+    let unreachable = Options::new("127.0.0.77:1").unwrap().timeout(Duration::from_millis(100));
+    let unreachable = Client::open(unreachable).unwrap();
+    assert!(matches!(unreachable.set("a", ""), Err(Error::Unavailable(_))));
 }
 
 #[test]
 fn concurrent_updates_and_numbered_keys_lose_nothing() {
     let ensemble = Ensemble::start("");
-    let client = client(&ensemble);
-    let count = |before: Option<&Entry>| {
+    let client = connect(&ensemble);
+    let increment = |before: Option<&Entry>| {
         let count = before.and_then(|entry| entry.text()?.parse::<u32>().ok());
         (count.unwrap_or(0) + 1).to_string()
     };
@@ -66,39 +66,39 @@ fn concurrent_updates_and_numbered_keys_lose_nothing() {
         for _ in 0..4 {
             scope.spawn(|| {
                 for _ in 0..10 {
-                    client.update("count", count).unwrap();
+                    client.update("count", increment).unwrap();
                     client.create_numbered("queue/job-", "").unwrap();
                 }
             });
         }
     });
     assert_eq!(client.get("count").unwrap().unwrap().text(), Some("40"));
-    let jobs = keys(client.list("queue").unwrap());
+    let jobs = collect_keys(client.list("queue").unwrap());
     assert_eq!((jobs.len(), &*jobs[39]), (40, "queue/job-0000000039"));
 }
 
-fn next(watch: &mut Watch) -> Event {
+fn next_event(watch: &mut Watch) -> Event {
     watch.next_within(Duration::from_secs(20)).unwrap().expect("an event")
 }
 
 #[test]
 fn a_watch_begins_with_the_current_values() {
     let ensemble = Ensemble::start("");
-    let client = client(&ensemble);
+    let client = connect(&ensemble);
     for value in ["old", "new"] {
         client.set("app/color", value).unwrap();
     }
     let mut watch = client.watch("app").unwrap();
     for key in ["app", "app/color"] {
-        let Event::Set(entry) = next(&mut watch) else { panic!("{key} was not reported") };
+        let Event::Set(entry) = next_event(&mut watch) else { panic!("{key} was not reported") };
         assert_eq!(Some(entry), client.get(key).unwrap());
     }
-    assert_eq!(next(&mut watch), Event::Complete);
+    assert_eq!(next_event(&mut watch), Event::Complete);
     let revision = client.set("app/color", "blue").unwrap();
-    let Event::Set(entry) = next(&mut watch) else { panic!("the change was not reported") };
+    let Event::Set(entry) = next_event(&mut watch) else { panic!("the change was not reported") };
     assert_eq!((entry.text(), entry.revision()), (Some("blue"), revision));
     client.delete("app/color").unwrap();
-    assert_eq!(next(&mut watch), Event::Deleted("app/color".to_owned()));
+    assert_eq!(next_event(&mut watch), Event::Deleted("app/color".to_owned()));
     watch.canceller().cancel();
     assert_eq!(watch.next(), None);
 }
@@ -106,7 +106,7 @@ fn a_watch_begins_with_the_current_values() {
 #[test]
 fn a_lock_belongs_to_one_client_at_a_time() {
     let ensemble = Ensemble::start("");
-    let client = client(&ensemble);
+    let client = connect(&ensemble);
     let mut first = client.elect("leader", "n1").unwrap();
     assert!(first.is_held(Duration::ZERO));
     assert!(client.try_lock("leader", Duration::from_millis(200)).unwrap().is_none());
@@ -123,19 +123,19 @@ fn a_lock_belongs_to_one_client_at_a_time() {
 #[test]
 fn dropping_a_guard_deletes_its_key_and_blocks_only_briefly() {
     let mut ensemble = Ensemble::start("");
-    let client = client(&ensemble).with_timeout(LONG);
+    let client = connect(&ensemble).with_timeout(TEST_TIMEOUT);
     let guards = || {
         let (lock, election) = (client.lock("guards/lock"), client.elect("guards/leader", "a"));
         [lock, election, client.register("guards/service", "a")].map(Result::unwrap)
     };
     drop(guards());
-    assert_eq!(keys(client.list("guards").unwrap()), [""; 0]);
+    assert_eq!(collect_keys(client.list("guards").unwrap()), [""; 0]);
 
     let guards = guards();
     (0..3).for_each(|node| ensemble.kill(node));
     thread::scope(|scope| {
         for guard in guards {
-            scope.spawn(move || assert!(timed(|| drop(guard)).1 < LONG / 2));
+            scope.spawn(move || assert!(timed(|| drop(guard)).1 < TEST_TIMEOUT / 2));
         }
     });
 }
@@ -143,18 +143,18 @@ fn dropping_a_guard_deletes_its_key_and_blocks_only_briefly() {
 #[test]
 fn a_lost_registration_is_created_again() {
     let ensemble = Ensemble::start("");
-    let client = client(&ensemble);
+    let client = connect(&ensemble);
     let mut registration = client.register("web", "here").unwrap();
     let found = ensemble.client(&[0]).get(&key("web"), ReadLevel::Linearizable).unwrap().answer;
     let Owner::Session(session) = found.unwrap().stat.owner else { panic!("a permanent key") };
     let kill_session = || {
-        accept(&ensemble.endpoint(0), &["session", "kill", &session.get().to_string()]);
+        run_admin_ok(&ensemble.endpoint(0), &["session", "kill", &session.get().to_string()]);
     };
     let delete_key = || assert!(client.delete("web").is_ok());
     for lose in [&kill_session as &dyn Fn(), &delete_key] {
         let token = registration.token();
         lose();
-        until("the key is created again", || registration.token() > token);
+        wait_until("the key is created again", || registration.token() > token);
         assert_eq!(client.get("web").unwrap().unwrap().text(), Some("here"));
         assert!(registration.is_held(Duration::ZERO));
     }
@@ -165,12 +165,12 @@ fn a_lost_registration_is_created_again() {
 #[test]
 fn a_program_can_replace_a_registration_that_it_has_seen_lost() {
     let ensemble = Ensemble::start("");
-    let client = client(&ensemble);
+    let client = connect(&ensemble);
     let mut first = client.register("web", "first").unwrap();
     client.transaction().delete("web").set("web", "ordinary").commit().unwrap();
-    assert!(!first.is_held(LONG));
+    assert!(!first.is_held(TEST_TIMEOUT));
     client.delete("web").unwrap();
-    until("the key is created again", || first.is_held(Duration::ZERO));
+    wait_until("the key is created again", || first.is_held(Duration::ZERO));
     let _second = client.register("web", "second").unwrap();
     drop(first);
     assert_eq!(client.get("web").unwrap().unwrap().text(), Some("second"));
@@ -180,18 +180,18 @@ fn a_program_can_replace_a_registration_that_it_has_seen_lost() {
 fn a_lock_fails_at_the_time_limit_if_no_node_runs() {
     let client = Client::connect("127.0.0.77:1").unwrap().with_timeout(Duration::from_millis(100));
     for result in [client.lock("a"), client.elect("a", ""), client.register("a", "")] {
-        let Err(Error::Unavailable(why)) = result else { panic!("{result:?}") };
-        assert!(why.contains("127.0.0.77:1") && !why.contains("--endpoints"), "{why}");
+        let Err(Error::Unavailable(reason)) = result else { panic!("{result:?}") };
+        assert!(reason.contains("127.0.0.77:1") && !reason.contains("--endpoints"), "{reason}");
     }
 }
 
 #[test]
 fn a_standby_outlasts_an_outage_that_is_longer_than_its_time_limit() {
     let mut ensemble = Ensemble::start("");
-    let holder = client(&ensemble).with_timeout(LONG).lock("leader").unwrap();
+    let holder = connect(&ensemble).with_timeout(TEST_TIMEOUT).lock("leader").unwrap();
     let (sender, outcomes) = mpsc::channel();
     let hook = Hook::new(move |step| {
-        if let Traced::Ended { outcome, .. } = step {
+        if let TraceEvent::Ended { outcome, .. } = step {
             let _ = sender.send(outcome.is_ok());
         }
     });

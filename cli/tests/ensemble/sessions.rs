@@ -1,57 +1,61 @@
 //! Tests sessions with three real nodes: each write is executed exactly once, and ephemeral keys
 //! are deleted with their session.
 
-use crate::cli_support::{LONG, until};
+use crate::cli_support::{TEST_TIMEOUT, wait_until};
 use crate::ensemble_support::{Ensemble, key};
 use std::time::{Duration, Instant};
 use zabkeeper_core::client::SessionState;
 use zabkeeper_core::store::{
-    Answer, Command, Lasts, Op, Parents, SessionError, Step, Stepped, Transacted, Txn,
+    Answer, Command, CreateMode, Op, ParentPolicy, SessionError, Step, StepResult, Txn, TxnResult,
 };
-use zabkeeper_core::words::ReadLevel;
+use zabkeeper_core::types::ReadLevel;
 use zabkeeper_runtime_mio::client::{
-    Calls, ClientError, ClientOptions, Listing, SessionOptions, Shared,
+    ClientError, ClientOptions, Listing, Operations, SessionOptions, SharedClient,
 };
 
-fn shared(ensemble: &Ensemble, nodes: &[usize], timeout: Duration) -> (Shared, SessionOptions) {
+fn start_session_client(
+    ensemble: &Ensemble,
+    nodes: &[usize],
+    timeout: Duration,
+) -> (SharedClient, SessionOptions) {
     let endpoints = nodes.iter().map(|node| ensemble.endpoint(*node)).collect();
     let session = SessionOptions::new(timeout);
     let options = ClientOptions {
-        timeout: LONG,
+        timeout: TEST_TIMEOUT,
         session: Some(session.clone()),
         ..ClientOptions::new(endpoints)
     };
-    (Shared::start(options).expect("the options are right"), session)
+    (SharedClient::start(options).expect("the options are right"), session)
 }
 
 /// Returns a write that creates the next numbered key below `q`, with `number` as its value.
-fn next(number: usize) -> Op {
-    let (value, parents, lasts) =
-        (number.to_string().into_bytes().into(), Parents::Make, Lasts::Always);
-    let step = Step::Next { above: key("q"), prefix: "n-".to_owned(), value, parents, lasts };
+fn create_next_op(number: usize) -> Op {
+    let (value, parents, mode) =
+        (number.to_string().into_bytes().into(), ParentPolicy::Make, CreateMode::Always);
+    let step = Step::Next { above: key("q"), prefix: "n-".to_owned(), value, parents, lasts: mode };
     Op::Write(Command::Transact(Txn { then: vec![step], ..Txn::default() }))
 }
 
 #[test]
 fn pipelined_writes_stay_in_order_while_leaders_are_killed() {
     let mut ensemble = Ensemble::start("");
-    let (client, _) = shared(&ensemble, &[0, 1, 2], Duration::from_secs(30));
-    let mut asked = Vec::new();
+    let (client, _) = start_session_client(&ensemble, &[0, 1, 2], Duration::from_secs(30));
+    let mut pending = Vec::new();
     for _ in 0..5 {
-        let leader = ensemble.leader_of(&[0, 1, 2]);
-        let begin = asked.len();
-        asked.extend((begin..begin + 300).map(|number| client.begin(next(number))));
+        let leader = ensemble.wait_for_leader(&[0, 1, 2]);
+        let first = pending.len();
+        pending.extend((first..first + 300).map(|number| client.begin(create_next_op(number))));
         ensemble.kill(leader);
-        let begin = asked.len();
-        asked.extend((begin..begin + 300).map(|number| client.begin(next(number))));
+        let first = pending.len();
+        pending.extend((first..first + 300).map(|number| client.begin(create_next_op(number))));
         ensemble.spawn(leader);
     }
-    for (number, asked) in asked.into_iter().enumerate() {
-        let done = asked.wait().expect("a session knows what became of its writes");
-        let Answer::Transacted(Transacted { steps: Ok(steps), .. }) = done.answer else {
+    for (number, reply) in pending.into_iter().enumerate() {
+        let done = reply.wait().expect("a session knows what became of its writes");
+        let Answer::Transacted(TxnResult { steps: Ok(steps), .. }) = done.answer else {
             panic!("write {number}: {:?}", done.answer);
         };
-        let Some(Stepped::Named(path, _)) = steps.first() else { panic!("{steps:?}") };
+        let Some(StepResult::Named(path, _)) = steps.first() else { panic!("{steps:?}") };
         // The name of each key contains the number of keys that were created before it. A missing
         // or repeated write would therefore change all later names.
         assert_eq!(path.name(), format!("n-{number:010}"));
@@ -69,58 +73,58 @@ fn pipelined_writes_stay_in_order_while_leaders_are_killed() {
 fn a_client_that_retries_to_open_a_session_leaves_only_one() {
     // With this timeout, the leader keeps leading while its followers are paused.
     let ensemble = Ensemble::start(r#""Timeouts": {"SyncMs": 60000, "InitMs": 60000}"#);
-    let leader = ensemble.leader_of(&[0, 1, 2]);
+    let leader = ensemble.wait_for_leader(&[0, 1, 2]);
     let mut observer = ensemble.client(&[leader]);
-    let logged = || ensemble.status(leader).expect("the leader runs").last.counter();
-    let before = logged();
+    let last_counter = || ensemble.status(leader).expect("the leader runs").last.counter();
+    let before = last_counter();
     let followers = [(leader + 1) % 3, (leader + 2) % 3];
     followers.iter().for_each(|node| ensemble.pause(*node));
-    let (client, _) = shared(&ensemble, &[leader], 10 * LONG);
-    let write = client.begin(next(0));
-    until("the client has tried again", || logged() >= before + 2);
+    let (client, _) = start_session_client(&ensemble, &[leader], 10 * TEST_TIMEOUT);
+    let write = client.begin(create_next_op(0));
+    wait_until("the client has tried again", || last_counter() >= before + 2);
     followers.iter().for_each(|node| ensemble.resume(*node));
     write.wait().expect("the session opens");
-    until("only one session is left", || observer.sessions(None).unwrap().0.len() == 1);
+    wait_until("only one session is left", || observer.sessions(None).unwrap().0.len() == 1);
 }
 
 #[test]
 fn keys_of_a_dead_client_disappear_although_its_node_is_isolated() {
     let ensemble = Ensemble::start("");
-    let leader = ensemble.leader_of(&[0, 1, 2]);
+    let leader = ensemble.wait_for_leader(&[0, 1, 2]);
     let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
     let timeout = Duration::from_secs(2);
-    let (mut mine, _) = shared(&ensemble, &[others[0]], timeout);
-    let (mut other, _) = shared(&ensemble, &[leader], timeout);
+    let (mut isolated, _) = start_session_client(&ensemble, &[others[0]], timeout);
+    let (mut other, _) = start_session_client(&ensemble, &[leader], timeout);
     let value = || b"here".as_slice().into();
-    mine.create(&key("w/mine"), value(), Lasts::Session).expect("a write works");
-    other.create(&key("w/other"), value(), Lasts::Session).expect("a write works");
-    assert!(matches!(mine.session(), Some(SessionState::Open(..))));
+    isolated.create(&key("w/mine"), value(), CreateMode::Session).expect("a write works");
+    other.create(&key("w/other"), value(), CreateMode::Session).expect("a write works");
+    assert!(matches!(isolated.session(), Some(SessionState::Open(..))));
     let mut reader = ensemble.client(&[leader]);
-    let mut is_there = |name| {
+    let mut exists = |name| {
         let read = reader.get(&key(name), ReadLevel::Linearizable);
         read.expect("a read works").answer.is_some()
     };
     // The clients are idle for longer than the session timeout, but the library keeps their
     // sessions alive.
     std::thread::sleep(2 * timeout);
-    assert!(is_there("w/mine") && is_there("w/other"), "a client that lives keeps its session");
+    assert!(exists("w/mine") && exists("w/other"), "a client that lives keeps its session");
     ensemble.pause(others[0]);
-    let cut = Instant::now();
-    until("the key of the client behind a node that is cut off is gone", || !is_there("w/mine"));
-    let took = cut.elapsed();
+    let paused_at = Instant::now();
+    wait_until("the key of the client behind a node that is cut off is gone", || !exists("w/mine"));
+    let elapsed = paused_at.elapsed();
     let tick = Duration::from_secs(2);
-    assert!(timeout / 2 < took && took < 2 * timeout + tick, "it took {took:?}");
-    assert!(is_there("w/other"));
+    assert!(timeout / 2 < elapsed && elapsed < 2 * timeout + tick, "it took {elapsed:?}");
+    assert!(exists("w/other"));
     ensemble.resume(others[0]);
     // The session of this client has expired. The client receives an error, and does not open a new
     // session automatically.
-    let told = mine.set(&key("w/late"), value());
-    assert_eq!(told, Err(ClientError::Session(SessionError::Gone)));
-    assert!(!is_there("w/late"));
-    assert!(other.lives_until().is_some());
+    let result = isolated.set(&key("w/late"), value());
+    assert_eq!(result, Err(ClientError::Session(SessionError::Gone)));
+    assert!(!exists("w/late"));
+    assert!(other.lease_expiry().is_some());
     other.end_session().expect("a session can be ended");
-    assert_eq!(other.lives_until(), None);
-    assert!(!is_there("w/other"), "at once");
+    assert_eq!(other.lease_expiry(), None);
+    assert!(!exists("w/other"), "at once");
     for _ in 0..2 {
         assert_eq!(
             other.set(&key("w/late"), value()),
@@ -132,8 +136,8 @@ fn keys_of_a_dead_client_disappear_although_its_node_is_isolated() {
 #[test]
 fn a_session_moves_to_another_process() {
     let ensemble = Ensemble::start("");
-    let (mut first, session) = shared(&ensemble, &[0], Duration::from_secs(10));
-    first.create(&key("mine"), b"1".as_slice().into(), Lasts::Session).expect("a write works");
+    let (mut first, session) = start_session_client(&ensemble, &[0], Duration::from_secs(10));
+    first.create(&key("mine"), b"1".as_slice().into(), CreateMode::Session).expect("a write works");
     let Some(SessionState::Open(info, _)) = first.session() else {
         panic!("{:?}", first.session())
     };
@@ -141,18 +145,18 @@ fn a_session_moves_to_another_process() {
         session: Some(SessionOptions { resume: Some(info.attachment.session), ..session.clone() }),
         ..ClientOptions::new(vec![ensemble.endpoint(1)])
     };
-    let mut second = Shared::start(options.clone()).expect("the options are right");
+    let mut second = SharedClient::start(options.clone()).expect("the options are right");
     second.set(&key("mine"), b"2".as_slice().into()).expect("it has the session now");
-    let told = first.set(&key("mine"), b"1".as_slice().into());
-    assert_eq!(told, Err(ClientError::Session(SessionError::Moved)));
+    let result = first.set(&key("mine"), b"1".as_slice().into());
+    assert_eq!(result, Err(ClientError::Session(SessionError::Moved)));
     let other = SessionOptions {
         resume: Some(info.attachment.session),
         ..SessionOptions::new(session.timeout)
     };
-    let mut thief =
-        Shared::start(ClientOptions { session: Some(other), ..options }).expect("so too");
-    let told = thief.set(&key("mine"), b"3".as_slice().into());
-    assert_eq!(told, Err(ClientError::Session(SessionError::Denied)));
+    let mut wrong_secret =
+        SharedClient::start(ClientOptions { session: Some(other), ..options }).expect("so too");
+    let result = wrong_secret.set(&key("mine"), b"3".as_slice().into());
+    assert_eq!(result, Err(ClientError::Session(SessionError::Denied)));
     let found =
         ensemble.client(&[2]).get(&key("mine"), ReadLevel::Linearizable).expect("a read works");
     assert_eq!(found.answer.and_then(|it| it.value).as_deref(), Some(b"2".as_slice()));

@@ -1,31 +1,33 @@
 //! Tests that a watch on three real nodes receives every change, even if nodes are killed.
 
-use crate::cli_support::LONG;
+use crate::cli_support::TEST_TIMEOUT;
 use crate::ensemble_support::{Ensemble, key};
 use std::time::Duration;
-use zabkeeper_core::client::Heard;
-use zabkeeper_core::store::{Reach, Watch};
-use zabkeeper_core::words::Revision;
-use zabkeeper_runtime_mio::client::{Calls, ClientOptions, SessionOptions, Shared, Watching};
+use zabkeeper_core::client::WatchEvent;
+use zabkeeper_core::store::{Watch, WatchScope};
+use zabkeeper_core::types::Revision;
+use zabkeeper_runtime_mio::client::{
+    ClientOptions, Operations, SessionOptions, SharedClient, WatchStream,
+};
 
-fn watch(ensemble: &Ensemble, text: &str, after: Option<u64>) -> Watching {
+fn start_watch(ensemble: &Ensemble, path: &str, after: Option<u64>) -> WatchStream {
     let endpoints = (0..3).map(|node| ensemble.endpoint(node)).collect();
-    let watch = Watch { path: key(text), reach: Reach::Subtree, values: true };
-    Watching::new(ClientOptions::new(endpoints), watch, after.map(Revision::new)).unwrap()
+    let watch = Watch { path: key(path), reach: WatchScope::Subtree, values: true };
+    WatchStream::new(ClientOptions::new(endpoints), watch, after.map(Revision::new)).unwrap()
 }
 
 /// Waits for `count` changes, and returns the numbers that were written.
-fn hear(watching: &mut Watching, count: usize) -> Vec<usize> {
+fn receive_numbers(stream: &mut WatchStream, count: usize) -> Vec<usize> {
     let mut values = Vec::new();
     while values.len() < count {
-        match watching.next_within(LONG).unwrap().expect("something happens") {
-            Heard::Changes(told) => {
-                let values_of = told.effects.iter().filter_map(|effect| effect.value.as_ref());
-                let numbers = values_of.filter_map(|value| std::str::from_utf8(value).ok());
+        match stream.next_within(TEST_TIMEOUT).unwrap().expect("something happens") {
+            WatchEvent::Changes(changes) => {
+                let raw_values = changes.effects.iter().filter_map(|effect| effect.value.as_ref());
+                let numbers = raw_values.filter_map(|value| std::str::from_utf8(value).ok());
                 values.extend(numbers.filter_map(|number| number.parse::<usize>().ok()));
             }
-            Heard::Upto(_) => {}
-            heard => panic!("{heard:?}"),
+            WatchEvent::Upto(_) => {}
+            event => panic!("{event:?}"),
         }
     }
     values
@@ -36,28 +38,29 @@ fn a_watch_reports_every_change_in_order_while_nodes_are_killed() {
     let mut ensemble = Ensemble::start("");
     let endpoints = (0..3).map(|node| ensemble.endpoint(node)).collect();
     let session = Some(SessionOptions::new(Duration::from_secs(30)));
-    let options = ClientOptions { timeout: LONG, session, ..ClientOptions::new(endpoints) };
-    let mut client = Shared::start(options).unwrap();
-    let begin = client.set(&key("w"), b"begin".to_vec().into()).unwrap().revision.get();
-    let mut watching = watch(&ensemble, "w", Some(begin));
-    const EACH: usize = 100;
+    let options = ClientOptions { timeout: TEST_TIMEOUT, session, ..ClientOptions::new(endpoints) };
+    let mut client = SharedClient::start(options).unwrap();
+    let start_revision = client.set(&key("w"), b"begin".to_vec().into()).unwrap().revision.get();
+    let mut stream = start_watch(&ensemble, "w", Some(start_revision));
+    const WRITES_PER_ROUND: usize = 100;
     for (round, node) in [0, 1, 2, 0].into_iter().enumerate() {
-        for number in round * EACH..(round + 1) * EACH {
-            if number == round * EACH + EACH / 2 {
+        for number in round * WRITES_PER_ROUND..(round + 1) * WRITES_PER_ROUND {
+            if number == round * WRITES_PER_ROUND + WRITES_PER_ROUND / 2 {
                 ensemble.kill(node);
             }
             client.set(&key("w/n"), number.to_string().into_bytes().into()).unwrap();
         }
-        let expected: Vec<usize> = (round * EACH..(round + 1) * EACH).collect();
-        assert_eq!(hear(&mut watching, EACH), expected);
+        let expected: Vec<usize> =
+            (round * WRITES_PER_ROUND..(round + 1) * WRITES_PER_ROUND).collect();
+        assert_eq!(receive_numbers(&mut stream, WRITES_PER_ROUND), expected);
         ensemble.spawn(node);
     }
     // The nodes may have discarded old changes when they restarted. In that case, a watch that
     // starts at revision 0 receives the current state first.
-    let mut late = watch(&ensemble, "w", Some(0));
-    let mut heard = Vec::new();
-    while !matches!(heard.last(), Some(Heard::Whole | Heard::Changes(_))) {
-        heard.push(late.next_within(LONG).unwrap().expect("something is there"));
+    let mut late_stream = start_watch(&ensemble, "w", Some(0));
+    let mut events = Vec::new();
+    while !matches!(events.last(), Some(WatchEvent::Whole | WatchEvent::Changes(_))) {
+        events.push(late_stream.next_within(TEST_TIMEOUT).unwrap().expect("something is there"));
     }
-    assert!(!heard.is_empty());
+    assert!(!events.is_empty());
 }

@@ -2,7 +2,7 @@
 
 #![allow(dead_code, reason = "each test file uses a part of it")]
 
-use crate::cli_support::{LONG, Process, signal, until, zabkeeper};
+use crate::cli_support::{TEST_TIMEOUT, TestProcess, send_signal, wait_until, zabkeeper_command};
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::path::{Path as FilePath, PathBuf};
@@ -11,38 +11,38 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use zabkeeper_core::store::Path;
 use zabkeeper_core::zab::{RoleStatus, Status};
-use zabkeeper_runtime_mio::client::{Calls, Client, ClientOptions};
+use zabkeeper_runtime_mio::client::{Client, ClientOptions, Operations};
 
 /// An ensemble of real processes, which are killed when this value is dropped.
 pub(crate) struct Ensemble {
     dir: TempDir,
     ports: Vec<[u16; 3]>,
-    extra: String,
-    nodes: Vec<Option<Process>>,
-    strace: bool,
+    extra_config: String,
+    nodes: Vec<Option<TestProcess>>,
+    uses_strace: bool,
 }
 
 impl Ensemble {
-    /// Starts three nodes. `extra` is added to each configuration, for example `"Limits": {...}`.
-    pub(crate) fn start(extra: &str) -> Self {
-        let mut ensemble = Self::prepare(extra);
+    /// Starts three nodes. `extra_config` is added to each configuration, for example `"Limits": {...}`.
+    pub(crate) fn start(extra_config: &str) -> Self {
+        let mut ensemble = Self::prepare(extra_config);
         ensemble.start_all();
         ensemble
     }
 
-    /// Like [`Ensemble::start`], but every node runs under `strace`: see [`Ensemble::trace_path`].
+    /// Like [`Ensemble::start`], but every node runs under `uses_strace`: see [`Ensemble::trace_path`].
     pub(crate) fn start_traced() -> Self {
         let mut ensemble = Self::prepare("");
-        ensemble.strace = true;
+        ensemble.uses_strace = true;
         ensemble.start_all();
         ensemble
     }
 
-    fn prepare(extra: &str) -> Self {
+    fn prepare(extra_config: &str) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let ports = free_ports(3);
         let nodes = (0..3).map(|_| None).collect();
-        Self { dir, ports, extra: extra.to_owned(), nodes, strace: false }
+        Self { dir, ports, extra_config: extra_config.to_owned(), nodes, uses_strace: false }
     }
 
     fn start_all(&mut self) {
@@ -56,8 +56,9 @@ impl Ensemble {
         std::fs::write(&config, self.config(node)).expect("the configuration is written");
         let log = File::options().append(true).create(true).open(self.log_path(node));
         let config = config.to_str().expect("a plain path");
-        let server = zabkeeper(&["server", "--config", config, "--watch-stdin", "--log", "info"]);
-        let mut command = if self.strace {
+        let server =
+            zabkeeper_command(&["server", "--config", config, "--watch-stdin", "--log", "info"]);
+        let mut command = if self.uses_strace {
             let mut strace = Command::new("strace");
             strace.args(["-f", "-ttt", "-T", "-e", "trace=fdatasync,fsync,sync_file_range", "-o"]);
             strace.arg(self.trace_path(node)).arg(server.get_program()).args(server.get_args());
@@ -66,8 +67,8 @@ impl Ensemble {
             server
         };
         command.stderr(log.expect("the log opens"));
-        let process = Process::start(&mut command);
-        process.line(|line| line.starts_with("ready "));
+        let process = TestProcess::start(&mut command);
+        process.wait_for_line(|line| line.starts_with("ready "));
         self.nodes[node] = Some(process);
     }
 
@@ -81,12 +82,16 @@ impl Ensemble {
         let peers: Vec<String> =
             peers.map(|other| format!("{{{}}}", entry(&self.ports[other]))).collect();
         let request = addr(self.ports[node][2]);
-        let extra = if self.extra.is_empty() { String::new() } else { format!(", {}", self.extra) };
+        let extra_config = if self.extra_config.is_empty() {
+            String::new()
+        } else {
+            format!(", {}", self.extra_config)
+        };
         let host = entry(&self.ports[node]);
         let data = serde_json::to_string(&self.data_path(node)).expect("a plain path");
         format!(
             "{{\"Host\": {{{host}, \"RequestAddr\": {request}}}, \"Peer\": [{}], \
-             \"DataDir\": {data}{extra}}}",
+             \"DataDir\": {data}{extra_config}}}",
             peers.join(", ")
         )
     }
@@ -121,7 +126,7 @@ impl Ensemble {
     pub(crate) fn stop(&mut self, node: usize) {
         let process = self.nodes[node].as_mut().expect("the node runs");
         drop(process.child.stdin.take());
-        assert_eq!(self.exit_code(node), Some(0), "a clean stop");
+        assert_eq!(self.wait_for_exit(node), Some(0), "a clean stop");
     }
 
     pub(crate) fn pid(&self, node: usize) -> u32 {
@@ -129,26 +134,26 @@ impl Ensemble {
     }
 
     pub(crate) fn pause(&self, node: usize) {
-        signal(self.pid(node), "STOP");
+        send_signal(self.pid(node), "STOP");
     }
 
     pub(crate) fn resume(&self, node: usize) {
-        signal(self.pid(node), "CONT");
+        send_signal(self.pid(node), "CONT");
     }
 
     /// Waits until the node ends, and returns its exit code.
-    pub(crate) fn exit_code(&mut self, node: usize) -> Option<i32> {
-        let code = self.nodes[node].as_mut().expect("the node runs").exit_code();
+    pub(crate) fn wait_for_exit(&mut self, node: usize) -> Option<i32> {
+        let code = self.nodes[node].as_mut().expect("the node runs").wait_for_exit();
         self.nodes[node] = None;
         code
     }
 
     /// Starts a node that is expected to end by itself. Returns its exit code and its log.
-    pub(crate) fn run_to_end(&self, node: usize) -> (Option<i32>, String) {
+    pub(crate) fn run_until_exit(&self, node: usize) -> (Option<i32>, String) {
         let config = self.dir.path().join(format!("n{}.json", node + 1));
         let config = config.to_str().expect("a plain path");
-        let mut command = zabkeeper(&["server", "--config", config]);
-        let output = crate::cli_support::run_with(&mut command, b"");
+        let mut command = zabkeeper_command(&["server", "--config", config]);
+        let output = crate::cli_support::run_with_input(&mut command, b"");
         (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
     }
 
@@ -158,24 +163,24 @@ impl Ensemble {
 
     /// Returns a client that tries these nodes in this order.
     pub(crate) fn client(&self, nodes: &[usize]) -> Client {
-        self.client_with(nodes, LONG)
+        self.client_with_timeout(nodes, TEST_TIMEOUT)
     }
 
-    pub(crate) fn client_with(&self, nodes: &[usize], timeout: Duration) -> Client {
+    pub(crate) fn client_with_timeout(&self, nodes: &[usize], timeout: Duration) -> Client {
         let endpoints = nodes.iter().map(|node| self.endpoint(*node)).collect();
         let options = ClientOptions { timeout, shuffle: false, ..ClientOptions::new(endpoints) };
         Client::connect(options).expect("endpoints are well-formed")
     }
 
     pub(crate) fn status(&self, node: usize) -> Option<Status> {
-        let mut client = self.client_with(&[node], Duration::from_secs(1));
+        let mut client = self.client_with_timeout(&[node], Duration::from_secs(1));
         client.status().ok()
     }
 
     /// Waits until one of these nodes is an established leader, and returns its index.
-    pub(crate) fn leader_of(&self, nodes: &[usize]) -> usize {
+    pub(crate) fn wait_for_leader(&self, nodes: &[usize]) -> usize {
         let mut leader = None;
-        until("a leader is established", || {
+        wait_until("a leader is established", || {
             leader = nodes.iter().copied().find(|node| {
                 let role = self.status(*node).map(|status| status.role);
                 role == Some(RoleStatus::Leading { established: true })
@@ -186,13 +191,13 @@ impl Ensemble {
     }
 
     /// Waits until these nodes have the same state.
-    pub(crate) fn until_equal(&self, nodes: &[usize]) {
-        until("all nodes hold the same state", || {
-            let all: Vec<_> = nodes.iter().filter_map(|node| self.status(*node)).collect();
-            let same = all
+    pub(crate) fn wait_until_converged(&self, nodes: &[usize]) {
+        wait_until("all nodes hold the same state", || {
+            let statuses: Vec<_> = nodes.iter().filter_map(|node| self.status(*node)).collect();
+            let same = statuses
                 .windows(2)
                 .all(|pair| pair[0].applied == pair[1].applied && pair[0].digest == pair[1].digest);
-            all.len() == nodes.len() && same
+            statuses.len() == nodes.len() && same
         });
     }
 }
@@ -217,19 +222,20 @@ fn free_ports(nodes: usize) -> Vec<[u16; 3]> {
 }
 
 /// Finds three consecutive free ports, and returns the last one.
-pub(crate) fn free_row() -> u16 {
-    let mut rows = std::iter::repeat_with(|| free_ports(1)[0]);
-    let row = rows.find(|[first, second, third]| *third == first + 2 && *second == first + 1);
-    row.expect("there are always more")[2]
+pub(crate) fn free_consecutive_ports() -> u16 {
+    let mut candidates = std::iter::repeat_with(|| free_ports(1)[0]);
+    let ports =
+        candidates.find(|[first, second, third]| *third == first + 2 && *second == first + 1);
+    ports.expect("there are always more")[2]
 }
 
 /// True if `program --version` succeeds, which means that the program is installed.
-pub(crate) fn has(program: &str) -> bool {
+pub(crate) fn is_installed(program: &str) -> bool {
     Command::new(program).arg("--version").output().is_ok_and(|output| output.status.success())
 }
 
 /// Returns the newest file whose name has this prefix.
-pub(crate) fn newest(dir: &FilePath, prefix: &str) -> PathBuf {
+pub(crate) fn newest_file(dir: &FilePath, prefix: &str) -> PathBuf {
     let files = std::fs::read_dir(dir).expect("the directory is there").map_while(Result::ok);
     let files = files.map(|entry| entry.path()).filter(|path| {
         path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(prefix))

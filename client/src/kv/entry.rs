@@ -1,8 +1,8 @@
 //! A key with its value.
 
 use std::fmt;
-use zabkeeper_core::store::Found;
-use zabkeeper_core::words::{Payload, Revision};
+use zabkeeper_core::store::KeyValue;
+use zabkeeper_core::types::{Payload, Revision};
 
 /// A key with its value, as it was read.
 #[derive(Clone, PartialEq, Eq)]
@@ -44,9 +44,9 @@ impl Entry {
     }
 }
 
-impl From<Found> for Entry {
-    fn from(found: Found) -> Self {
-        let Found { path, value, stat } = found;
+impl From<KeyValue> for Entry {
+    fn from(key_value: KeyValue) -> Self {
+        let KeyValue { path, value, stat } = key_value;
         Self::new(path.as_str().to_owned(), value, stat.modified)
     }
 }

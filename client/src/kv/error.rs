@@ -3,7 +3,7 @@
 use crate::ClientError;
 use std::fmt;
 use zabkeeper_core::store::{CommandError, PathError};
-use zabkeeper_core::words::RefuseReason;
+use zabkeeper_core::types::RefuseReason;
 
 /// The reason why a request failed. Only [`Error::Unknown`] means that the request may have been
 /// executed.
@@ -35,7 +35,7 @@ impl fmt::Display for Error {
             Self::NotFound => CommandError::NotFound.fmt(f),
             Self::HasChildren => CommandError::HasChildren.fmt(f),
             Self::Changed => f.write_str("the key has changed"),
-            Self::Invalid(why) | Self::Unavailable(why) => f.write_str(why),
+            Self::Invalid(reason) | Self::Unavailable(reason) => f.write_str(reason),
             Self::Unknown => ClientError::Unknown.fmt(f),
         }
     }
@@ -58,13 +58,13 @@ impl From<CommandError> for Error {
 impl From<ClientError> for Error {
     fn from(error: ClientError) -> Self {
         match error {
-            ClientError::Rejected(why) => why.into(),
+            ClientError::Rejected(reason) => reason.into(),
             ClientError::Unknown => Self::Unknown,
             ClientError::EnsembleReplaced => Self::Changed,
             ClientError::Session(_) | ClientError::Unreachable(_) | ClientError::Timeout(..) => {
                 Self::Unavailable(error.to_string())
             }
-            ClientError::Refused(why) => match why {
+            ClientError::Refused(reason) => match reason {
                 RefuseReason::TooLarge | RefuseReason::Unsupported => {
                     Self::Invalid(error.to_string())
                 }

@@ -1,21 +1,21 @@
 //! Iterates over listed entries.
 
 use super::{Entry, Error};
-use crate::walk::Pages;
-use crate::{Listing, Shared};
-use zabkeeper_core::words::ReadLevel;
+use crate::list_iter::PageCursor;
+use crate::{Listing, SharedClient};
+use zabkeeper_core::types::ReadLevel;
 
 /// The listed entries, in the order of their keys. They are read in pages, so changes that are made
 /// meanwhile may or may not be included. The iteration ends after an error.
 #[derive(Debug)]
 pub struct Entries {
-    client: Shared,
-    pages: Pages,
+    client: SharedClient,
+    pages: PageCursor,
 }
 
 impl Entries {
-    pub(super) fn new(client: Shared, listing: Listing) -> Self {
-        Self { client, pages: Pages::new(listing, ReadLevel::Linearizable) }
+    pub(super) fn new(client: SharedClient, listing: Listing) -> Self {
+        Self { client, pages: PageCursor::new(listing, ReadLevel::Linearizable) }
     }
 }
 
@@ -23,7 +23,7 @@ impl Iterator for Entries {
     type Item = Result<Entry, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let found = self.pages.next(&mut self.client)?;
-        Some(found.map(Entry::from).map_err(Error::from))
+        let key_value = self.pages.next(&mut self.client)?;
+        Some(key_value.map(Entry::from).map_err(Error::from))
     }
 }

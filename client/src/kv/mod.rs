@@ -29,13 +29,16 @@ pub use options::Options;
 pub use transaction::Transaction;
 pub use watch::{Event, Watch};
 
-use crate::typed::Typed;
+use crate::typed_op::TypedOp;
 use crate::{
-    Blocked, Calls, ClientError, ClientOptions, Compared, Listing, Lock, MemberCache, Read, Shared,
+    BlockReason, CasResult, ClientError, ClientOptions, Listing, Lock, MemberCache, Operations,
+    Read, SharedClient,
 };
 use std::time::{Duration, Instant};
-use zabkeeper_core::store::{Command, Expected, Found, Lasts, Owner, Parents, Path, Step, Txn};
-use zabkeeper_core::words::{Payload, ReadLevel, Revision};
+use zabkeeper_core::store::{
+    Command, CreateMode, ExpectedState, KeyValue, Owner, ParentPolicy, Path, Step, Txn,
+};
+use zabkeeper_core::types::{Payload, ReadLevel, Revision};
 
 /// A client that several threads can use at the same time. Clones share its connection.
 ///
@@ -43,7 +46,7 @@ use zabkeeper_core::words::{Payload, ReadLevel, Revision};
 /// [time limit](Options::timeout) fails. The [`Error`] says whether it may have been executed.
 #[derive(Clone, Debug)]
 pub struct Client {
-    shared: Shared,
+    shared: SharedClient,
     options: ClientOptions,
     /// Passes the addresses of new nodes on to locks and watches, which have their own connections.
     cache: MemberCache,
@@ -61,7 +64,7 @@ impl Client {
     pub fn open(options: Options) -> Result<Self, Error> {
         let options = ClientOptions::from(options);
         let cache = MemberCache::new();
-        Ok(Self { shared: Shared::start_with(options.clone(), &cache)?, options, cache })
+        Ok(Self { shared: SharedClient::start_with(options.clone(), &cache)?, options, cache })
     }
 
     /// Returns a clone of this client with another time limit for its requests.
@@ -74,12 +77,12 @@ impl Client {
     }
 
     /// The complete interface of this client, for example to send many requests at the same time.
-    pub const fn shared(&self) -> &Shared {
+    pub const fn shared(&self) -> &SharedClient {
         &self.shared
     }
 
-    fn call<T>(&self, typed: Typed<T>) -> Result<T, Error> {
-        Ok(self.shared.begin(typed.op).wait().and_then(typed.read)?)
+    fn call<T>(&self, typed_op: TypedOp<T>) -> Result<T, Error> {
+        Ok(self.shared.begin(typed_op.op).wait().and_then(typed_op.decode)?)
     }
 
     /// Reads a key. The result reflects every write that was acknowledged before this call.
@@ -94,14 +97,14 @@ impl Client {
     }
 
     fn read(&self, key: &str, level: ReadLevel) -> Result<Option<Entry>, Error> {
-        let read: Read<Found> = self.call(Typed::get(&Path::parse(key)?, level))?;
+        let read: Read<KeyValue> = self.call(TypedOp::get(&Path::parse(key)?, level))?;
         Ok(read.answer.map(Entry::from))
     }
 
     /// Sets a key, and creates it if needed. Missing parents are created, too.
     pub fn set(&self, key: &str, value: impl AsRef<[u8]>) -> Result<Revision, Error> {
-        let (path, value) = (Path::parse(key)?, payload(value));
-        self.call(Typed::write(Command::Set { path, value })).map(|written| written.revision)
+        let (path, value) = (Path::parse(key)?, to_payload(value));
+        self.call(TypedOp::write(Command::Set { path, value })).map(|written| written.revision)
     }
 
     /// Sets a key with a time to live: the key is deleted if its value is not set again within
@@ -112,45 +115,48 @@ impl Client {
         value: impl AsRef<[u8]>,
         ttl: Duration,
     ) -> Result<Revision, Error> {
-        let written = self.shared.clone().set_with_ttl(&Path::parse(key)?, payload(value), ttl)?;
+        let written =
+            self.shared.clone().set_with_ttl(&Path::parse(key)?, to_payload(value), ttl)?;
         Ok(written.revision)
     }
 
     /// Creates a key. Fails with [`Error::Exists`] if the key exists.
     pub fn create(&self, key: &str, value: impl AsRef<[u8]>) -> Result<Revision, Error> {
-        let (path, value) = (Path::parse(key)?, payload(value));
-        self.call(Typed::write(Command::Add { path, value })).map(|written| written.revision)
+        let (path, value) = (Path::parse(key)?, to_payload(value));
+        self.call(TypedOp::write(Command::Add { path, value })).map(|written| written.revision)
     }
 
     /// Creates a key whose name is `prefix` followed by a number, and returns the key. Later keys
     /// with the same prefix have higher numbers, and come later in listings:
     /// `queue/job-0000000000`, then `queue/job-0000000001`.
     pub fn create_numbered(&self, prefix: &str, value: impl AsRef<[u8]>) -> Result<String, Error> {
-        let (above, name) = prefix.rsplit_once('/').unwrap_or(("", prefix));
-        let above = Path::parse(above)?;
-        let created = Typed::create_next(&above, name, payload(value), Lasts::Always);
+        let (parent, name) = prefix.rsplit_once('/').unwrap_or(("", prefix));
+        let parent = Path::parse(parent)?;
+        let created =
+            TypedOp::create_sequential(&parent, name, to_payload(value), CreateMode::Always);
         self.call(created).map(|(path, _)| path.as_str().to_owned())
     }
 
     /// Replaces the value of an entry. Fails with [`Error::Changed`] if the key was changed or
     /// deleted after the entry was read.
     pub fn replace(&self, entry: &Entry, value: impl AsRef<[u8]>) -> Result<Revision, Error> {
-        let (path, value, parents) = (Path::parse(entry.key())?, payload(value), Parents::Make);
-        self.compare(entry, Step::Set { path, value, parents })
+        let (path, value, parents) =
+            (Path::parse(entry.key())?, to_payload(value), ParentPolicy::Make);
+        self.change_if_unchanged(entry, Step::Set { path, value, parents })
     }
 
     /// Deletes the key of an entry. Fails with [`Error::Changed`] if the key was changed or deleted
     /// after the entry was read.
     pub fn delete_unchanged(&self, entry: &Entry) -> Result<Revision, Error> {
         let path = Path::parse(entry.key())?;
-        self.compare(entry, Step::Delete { path, recursive: false })
+        self.change_if_unchanged(entry, Step::Delete { path, recursive: false })
     }
 
-    fn compare(&self, entry: &Entry, change: Step) -> Result<Revision, Error> {
-        let expected = Expected::Revision(entry.revision());
-        match self.call(Typed::compare(Path::parse(entry.key())?, expected, change))? {
-            Compared::Done(written) => Ok(written.revision),
-            Compared::Differs(_) => Err(Error::Changed),
+    fn change_if_unchanged(&self, entry: &Entry, change: Step) -> Result<Revision, Error> {
+        let expected = ExpectedState::Revision(entry.revision());
+        match self.call(TypedOp::compare_and_swap(Path::parse(entry.key())?, expected, change))? {
+            CasResult::Done(written) => Ok(written.revision),
+            CasResult::Differs(_) => Err(Error::Changed),
         }
     }
 
@@ -173,13 +179,13 @@ impl Client {
         loop {
             let before = self.get(key)?;
             let value = change(before.as_ref());
-            let done = match &before {
+            let result = match &before {
                 Some(entry) => self.replace(entry, value),
                 None => self.create(key, value),
             };
-            match done {
+            match result {
                 Err(Error::Changed | Error::Exists) => {}
-                done => return done,
+                result => return result,
             }
         }
     }
@@ -189,7 +195,7 @@ impl Client {
     pub fn delete(&self, key: &str) -> Result<Revision, Error> {
         let path = Path::parse(key)?;
         let delete = Command::Delete { path, recursive: false };
-        self.call(Typed::write(delete)).map(|written| written.revision)
+        self.call(TypedOp::write(delete)).map(|written| written.revision)
     }
 
     /// Deletes a key and all keys below it. Fails with [`Error::NotFound`] if the key does not
@@ -222,11 +228,11 @@ impl Client {
     }
 
     fn transact(&self, txn: Txn) -> Result<Revision, Error> {
-        let (revision, done) = self.call(Typed::transact(txn))?;
-        match done.steps {
-            Ok(_) if done.held => Ok(revision),
+        let (revision, txn_result) = self.call(TypedOp::transact(txn))?;
+        match txn_result.steps {
+            Ok(_) if txn_result.held => Ok(revision),
             Ok(_) => Err(Error::Changed),
-            Err(failed) => Err(failed.why.into()),
+            Err(failure) => Err(failure.why.into()),
         }
     }
 
@@ -246,12 +252,12 @@ impl Client {
         self.elect(key, "")
     }
 
-    /// Like [`Client::lock`], but gives up after the time `patience`: returns `None` if another
+    /// Like [`Client::lock`], but gives up after the time `max_wait`: returns `None` if another
     /// client still holds the lock, and fails if no node can be reached. The call can take longer
-    /// than `patience`, because each request may use the client's whole time limit.
-    pub fn try_lock(&self, key: &str, patience: Duration) -> Result<Option<Lock>, Error> {
-        self.acquire(key, Some(patience), |options, path, waits| {
-            Lock::acquire_with(options, path, payload(""), &self.cache, waits)
+    /// than `max_wait`, because each request may use the client's whole time limit.
+    pub fn try_lock(&self, key: &str, max_wait: Duration) -> Result<Option<Lock>, Error> {
+        self.acquire(key, Some(max_wait), |options, path, keep_waiting| {
+            Lock::acquire_with(options, path, to_payload(""), &self.cache, keep_waiting)
         })
     }
 
@@ -261,8 +267,8 @@ impl Client {
     ///
     /// The result is a [lock](Client::lock). If it is lost or released, another client is elected.
     pub fn elect(&self, key: &str, value: impl AsRef<[u8]>) -> Result<Lock, Error> {
-        let lock = self.acquire(key, None, |options, path, waits| {
-            Lock::acquire_with(options, path, payload(value), &self.cache, waits)
+        let lock = self.acquire(key, None, |options, path, keep_waiting| {
+            Lock::acquire_with(options, path, to_payload(value), &self.cache, keep_waiting)
         })?;
         Ok(lock.expect("without a time limit, the call waits until it has the lock"))
     }
@@ -275,8 +281,8 @@ impl Client {
     /// false until then. If the program reacts to this by registering the key again, the new
     /// registration replaces the earlier one.
     pub fn register(&self, key: &str, value: impl AsRef<[u8]>) -> Result<Lock, Error> {
-        let lock = self.acquire(key, None, |options, path, waits| {
-            Lock::register(options, path, payload(value), &self.cache, waits)
+        let lock = self.acquire(key, None, |options, path, keep_waiting| {
+            Lock::register(options, path, to_payload(value), &self.cache, keep_waiting)
         })?;
         Ok(lock.expect("without a time limit, the call waits until it has the key"))
     }
@@ -285,23 +291,24 @@ impl Client {
     fn acquire(
         &self,
         key: &str,
-        patience: Option<Duration>,
+        max_wait: Option<Duration>,
         acquire: impl FnOnce(ClientOptions, &Path, WaitPolicy<'_>) -> Result<Option<Lock>, ClientError>,
     ) -> Result<Option<Lock>, Error> {
-        let begun = Instant::now();
-        let mut is_ordinary = false;
-        let mut limit = Some(patience.unwrap_or(self.options.timeout));
-        let mut waits = |blocked: &Blocked| {
-            if let Blocked::Held(found) = blocked {
-                is_ordinary = found.stat.owner == Owner::None;
+        let started_at = Instant::now();
+        let mut is_persistent_key = false;
+        let mut wait_limit = Some(max_wait.unwrap_or(self.options.timeout));
+        let mut keep_waiting = |blocked: &BlockReason| {
+            if let BlockReason::Held(holder) = blocked {
+                is_persistent_key = holder.stat.owner == Owner::None;
                 // The ensemble has answered. From now on, a standby must outlast outages.
-                limit = patience;
+                wait_limit = max_wait;
             }
-            !is_ordinary && limit.is_none_or(|limit| begun.elapsed() < limit)
+            !is_persistent_key
+                && wait_limit.is_none_or(|wait_limit| started_at.elapsed() < wait_limit)
         };
         let path = Path::parse(key)?;
-        let lock = acquire(self.options.clone(), &path, &mut waits)?;
-        match is_ordinary {
+        let lock = acquire(self.options.clone(), &path, &mut keep_waiting)?;
+        match is_persistent_key {
             true => {
                 Err(Error::Invalid(format!("{path} is an ordinary key, which nobody releases")))
             }
@@ -311,8 +318,8 @@ impl Client {
 }
 
 /// Returns true to keep waiting for a key.
-type WaitPolicy<'a> = &'a mut dyn FnMut(&Blocked) -> bool;
+type WaitPolicy<'a> = &'a mut dyn FnMut(&BlockReason) -> bool;
 
-fn payload(value: impl AsRef<[u8]>) -> Payload {
+fn to_payload(value: impl AsRef<[u8]>) -> Payload {
     value.as_ref().into()
 }

@@ -1,8 +1,10 @@
 //! Changes several keys atomically.
 
-use super::{Client, Entry, Error, payload};
-use zabkeeper_core::store::{Check, Expected, Lasts, Parents, Path, PathError, Step, Txn};
-use zabkeeper_core::words::Revision;
+use super::{Client, Entry, Error, to_payload};
+use zabkeeper_core::store::{
+    Check, CreateMode, ExpectedState, ParentPolicy, Path, PathError, Step, Txn,
+};
+use zabkeeper_core::types::Revision;
 
 /// A transaction. If all conditions hold, [`Transaction::commit`] executes all changes at the same
 /// revision. Otherwise, it changes nothing.
@@ -23,78 +25,78 @@ pub struct Transaction<'a> {
     client: &'a Client,
     txn: Txn,
     /// The first invalid key. `commit` reports it.
-    invalid: Option<PathError>,
+    path_error: Option<PathError>,
 }
 
 impl<'a> Transaction<'a> {
     pub(super) fn new(client: &'a Client) -> Self {
-        Self { client, txn: Txn::default(), invalid: None }
+        Self { client, txn: Txn::default(), path_error: None }
     }
 
     /// Requires that the key exists.
     pub fn if_exists(self, key: &str) -> Self {
-        self.check(key, Expected::Present)
+        self.add_check(key, ExpectedState::Present)
     }
 
     /// Requires that the key does not exist.
     pub fn if_absent(self, key: &str) -> Self {
-        self.check(key, Expected::Absent)
+        self.add_check(key, ExpectedState::Absent)
     }
 
     /// Requires that the key was not changed or deleted after the entry was read.
     pub fn if_unchanged(self, entry: &Entry) -> Self {
-        self.check(entry.key(), Expected::Revision(entry.revision()))
+        self.add_check(entry.key(), ExpectedState::Revision(entry.revision()))
     }
 
     /// Requires that the key has this value.
     pub fn if_value(self, key: &str, value: impl AsRef<[u8]>) -> Self {
-        self.check(key, Expected::Value(payload(value)))
+        self.add_check(key, ExpectedState::Value(to_payload(value)))
     }
 
     /// Sets a key, and creates it if needed.
     pub fn set(self, key: &str, value: impl AsRef<[u8]>) -> Self {
-        let value = payload(value);
-        self.step(key, |path| Step::Set { path, value, parents: Parents::Make })
+        let value = to_payload(value);
+        self.add_step(key, |path| Step::Set { path, value, parents: ParentPolicy::Make })
     }
 
     /// Creates a key. The transaction fails with [`Error::Exists`] if the key exists.
     pub fn create(self, key: &str, value: impl AsRef<[u8]>) -> Self {
-        let (value, parents, lasts) = (payload(value), Parents::Make, Lasts::Always);
-        self.step(key, |path| Step::Add { path, value, parents, lasts })
+        let (value, parents, mode) = (to_payload(value), ParentPolicy::Make, CreateMode::Always);
+        self.add_step(key, |path| Step::Add { path, value, parents, lasts: mode })
     }
 
     /// Deletes a key. The transaction fails with [`Error::NotFound`] if the key does not exist.
     pub fn delete(self, key: &str) -> Self {
-        self.step(key, |path| Step::Delete { path, recursive: false })
+        self.add_step(key, |path| Step::Delete { path, recursive: false })
     }
 
     /// Deletes a key and all keys below it. The transaction fails with [`Error::NotFound`] if the
     /// key does not exist.
     pub fn delete_all(self, key: &str) -> Self {
-        self.step(key, |path| Step::Delete { path, recursive: true })
+        self.add_step(key, |path| Step::Delete { path, recursive: true })
     }
 
     /// Executes the transaction. Fails with [`Error::Changed`] if a condition does not hold.
     pub fn commit(self) -> Result<Revision, Error> {
-        match self.invalid {
+        match self.path_error {
             Some(error) => Err(error.into()),
             None => self.client.transact(self.txn),
         }
     }
 
-    fn check(mut self, key: &str, expected: Expected) -> Self {
-        let path = self.path(key);
+    fn add_check(mut self, key: &str, expected: ExpectedState) -> Self {
+        let path = self.parse_key(key);
         self.txn.checks.extend(path.map(|path| Check { path, expected }));
         self
     }
 
-    fn step(mut self, key: &str, step: impl FnOnce(Path) -> Step) -> Self {
-        let path = self.path(key);
+    fn add_step(mut self, key: &str, step: impl FnOnce(Path) -> Step) -> Self {
+        let path = self.parse_key(key);
         self.txn.then.extend(path.map(step));
         self
     }
 
-    fn path(&mut self, key: &str) -> Option<Path> {
-        Path::parse(key).map_err(|error| *self.invalid.get_or_insert(error)).ok()
+    fn parse_key(&mut self, key: &str) -> Option<Path> {
+        Path::parse(key).map_err(|error| *self.path_error.get_or_insert(error)).ok()
     }
 }

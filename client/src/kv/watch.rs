@@ -1,12 +1,12 @@
 //! Reports changes of keys.
 
 use super::{Entry, Error};
-use crate::{Canceller, ClientOptions, MemberCache, Watching};
+use crate::{Canceller, ClientOptions, MemberCache, WatchStream};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
-use zabkeeper_core::client::{Heard, Position};
-use zabkeeper_core::store::{self, Path, Reach};
-use zabkeeper_core::words::{ClusterId, Revision};
+use zabkeeper_core::client::{Position, WatchEvent};
+use zabkeeper_core::store::{self, Path, WatchScope};
+use zabkeeper_core::types::{ClusterId, Revision};
 
 /// A report of a [`Watch`].
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -49,10 +49,10 @@ pub enum Event {
 /// ```
 #[derive(Debug)]
 pub struct Watch {
-    watching: Watching,
+    stream: WatchStream,
     events: VecDeque<Event>,
     /// True once the watch has begun to report the current values.
-    begun: bool,
+    has_started: bool,
 }
 
 impl Watch {
@@ -61,27 +61,27 @@ impl Watch {
         path: Path,
         cache: &MemberCache,
     ) -> Result<Self, Error> {
-        let watch = store::Watch { path, reach: Reach::Subtree, values: true };
+        let watch = store::Watch { path, reach: WatchScope::Subtree, values: true };
         let options = ClientOptions { session: None, ..options };
         // No ensemble has the id 0. So the watch treats this as a position in another ensemble, and
         // first reports the current values.
-        let elsewhere = Position::new(Revision::ZERO, Some(ClusterId::new(0)));
-        let watching = Watching::start_with(options, watch, Some(elsewhere), cache)?;
-        Ok(Self { watching, events: VecDeque::new(), begun: false })
+        let foreign_position = Position::new(Revision::ZERO, Some(ClusterId::new(0)));
+        let stream = WatchStream::start_with(options, watch, Some(foreign_position), cache)?;
+        Ok(Self { stream, events: VecDeque::new(), has_started: false })
     }
 
-    /// Waits up to `longest` for the next event. Returns `None` if there is none in this time, or
+    /// Waits up to `timeout` for the next event. Returns `None` if there is none in this time, or
     /// if the watch was [cancelled](Watch::is_cancelled).
-    pub fn next_within(&mut self, longest: Duration) -> Result<Option<Event>, Error> {
-        let until = Instant::now().checked_add(longest);
+    pub fn next_within(&mut self, timeout: Duration) -> Result<Option<Event>, Error> {
+        let deadline = Instant::now().checked_add(timeout);
         loop {
             if let Some(event) = self.events.pop_front() {
                 return Ok(Some(event));
             }
-            let left =
-                until.map_or(Duration::MAX, |at| at.saturating_duration_since(Instant::now()));
-            match self.watching.next_within(left)? {
-                Some(heard) => self.hear(heard),
+            let remaining =
+                deadline.map_or(Duration::MAX, |at| at.saturating_duration_since(Instant::now()));
+            match self.stream.next_within(remaining)? {
+                Some(event) => self.queue_events(event),
                 None => return Ok(None),
             }
         }
@@ -90,38 +90,40 @@ impl Watch {
     /// The reason why the watch cannot report anything: no node can be reached, or no node accepts
     /// the watch. The watch keeps trying. `None` if the watch works.
     pub fn trouble(&self) -> Option<Error> {
-        self.watching.trouble().map(Error::from)
+        self.stream.failure().map(Error::from)
     }
 
     /// Returns a handle with which another thread can end this watch.
     pub fn canceller(&self) -> Canceller {
-        self.watching.canceller()
+        self.stream.canceller()
     }
 
     /// True once the watch was cancelled. It then reports nothing more.
     pub fn is_cancelled(&self) -> bool {
-        self.watching.is_cancelled()
+        self.stream.is_cancelled()
     }
 
-    fn hear(&mut self, heard: Heard) {
-        match heard {
-            Heard::Changes(told) => {
-                self.events.extend(told.effects.iter().map(|effect| {
+    fn queue_events(&mut self, event: WatchEvent) {
+        match event {
+            WatchEvent::Changes(changes) => {
+                self.events.extend(changes.effects.iter().map(|effect| {
                     let key = effect.path().as_str().to_owned();
                     match effect.after {
-                        Some(_) => Event::Set(Entry::new(key, effect.value.clone(), told.revision)),
+                        Some(_) => {
+                            Event::Set(Entry::new(key, effect.value.clone(), changes.revision))
+                        }
                         None => Event::Deleted(key),
                     }
                 }));
             }
-            Heard::State(found) => {
-                self.events.extend(found.into_iter().map(|it| Event::Set(it.into())))
+            WatchEvent::State(key_values) => {
+                self.events.extend(key_values.into_iter().map(|it| Event::Set(it.into())))
             }
-            Heard::Whole => self.events.push_back(Event::Complete),
-            Heard::Lost(_) if std::mem::replace(&mut self.begun, true) => {
+            WatchEvent::Whole => self.events.push_back(Event::Complete),
+            WatchEvent::Lost(_) if std::mem::replace(&mut self.has_started, true) => {
                 self.events.push_back(Event::Restarted);
             }
-            Heard::Lost(_) | Heard::Upto(_) => {}
+            WatchEvent::Lost(_) | WatchEvent::Upto(_) => {}
         }
     }
 }

@@ -3,14 +3,14 @@
 mod held_key;
 mod registration;
 
-pub use held_key::Blocked;
+pub use held_key::BlockReason;
 
 use crate::{ClientError, ClientOptions, MemberCache};
 use held_key::HeldKey;
-use registration::{Instance, Registration};
+use registration::{Registration, ServiceInstance};
 use std::time::{Duration, Instant};
 use zabkeeper_core::store::Path;
-use zabkeeper_core::words::{Payload, Revision};
+use zabkeeper_core::types::{Payload, Revision};
 
 /// A lock that this process holds. The lock is a key that is deleted when its session ends.
 ///
@@ -24,7 +24,7 @@ use zabkeeper_core::words::{Payload, Revision};
 /// let patience = Some(Duration::from_secs(60));
 /// if let Some(mut lock) = Lock::acquire(options, &key, b"worker 7".to_vec().into(), patience)? {
 ///     while lock.is_held(Duration::ZERO) {
-///         // Do a piece of work that ends before `lock.lives_until()`. Send `lock.token()` with
+///         // Do a piece of work that ends before `lock.lease_expiry()`. Send `lock.token()` with
 ///         // each request to another service, which should refuse any token lower than the highest
 ///         // one that it has seen.
 ///         # break;
@@ -44,35 +44,36 @@ pub struct Lock(Ownership);
 #[derive(Debug)]
 enum Ownership {
     /// The lock ends when its key is lost.
-    Once(Box<HeldKey>),
+    Single(Box<HeldKey>),
     /// The key is created again when it is lost.
-    Renewed(Registration),
+    Recreated(Registration),
 }
 
 impl Lock {
-    /// Acquires the lock by creating the key with this value. Waits for up to `patience` while
+    /// Acquires the lock by creating the key with this value. Waits for up to `max_wait` while
     /// another client holds the lock or no node can be reached. Then returns `None` in the first
-    /// case, and an error in the second. Without `patience`, the waiting time is not limited.
+    /// case, and an error in the second. Without `max_wait`, the waiting time is not limited.
     pub fn acquire(
         options: ClientOptions,
         path: &Path,
         value: Payload,
-        patience: Option<Duration>,
+        max_wait: Option<Duration>,
     ) -> Result<Option<Self>, ClientError> {
-        let begun = Instant::now();
-        let waits = |_: &Blocked| patience.is_none_or(|patience| begun.elapsed() < patience);
-        Self::acquire_while(options, path, value, waits)
+        let started_at = Instant::now();
+        let keep_waiting =
+            |_: &BlockReason| max_wait.is_none_or(|max_wait| started_at.elapsed() < max_wait);
+        Self::acquire_while(options, path, value, keep_waiting)
     }
 
-    /// Like [`Lock::acquire`], but waits as long as `waits` returns true. `waits` is called about
+    /// Like [`Lock::acquire`], but waits as long as `keep_waiting` returns true. `keep_waiting` is called about
     /// ten times per second, beginning after the first attempt.
     pub fn acquire_while(
         options: ClientOptions,
         path: &Path,
         value: Payload,
-        waits: impl FnMut(&Blocked) -> bool,
+        keep_waiting: impl FnMut(&BlockReason) -> bool,
     ) -> Result<Option<Self>, ClientError> {
-        Self::acquire_with(options, path, value, &MemberCache::new(), waits)
+        Self::acquire_with(options, path, value, &MemberCache::new(), keep_waiting)
     }
 
     /// Like [`Lock::acquire_while`], but shares what it learns about the ensemble with other
@@ -82,10 +83,10 @@ impl Lock {
         path: &Path,
         value: Payload,
         cache: &MemberCache,
-        waits: impl FnMut(&Blocked) -> bool,
+        keep_waiting: impl FnMut(&BlockReason) -> bool,
     ) -> Result<Option<Self>, ClientError> {
-        let key = HeldKey::acquire(options, path, value, cache, waits)?;
-        Ok(key.map(|key| Self(Ownership::Once(Box::new(key)))))
+        let key = HeldKey::acquire(options, path, value, cache, keep_waiting)?;
+        Ok(key.map(|key| Self(Ownership::Single(Box::new(key)))))
     }
 
     /// Like [`Lock::acquire_with`], but the key is created again whenever it is lost.
@@ -94,11 +95,11 @@ impl Lock {
         path: &Path,
         value: Payload,
         cache: &MemberCache,
-        waits: impl FnMut(&Blocked) -> bool,
+        keep_waiting: impl FnMut(&BlockReason) -> bool,
     ) -> Result<Option<Self>, ClientError> {
-        let instance = Instance { options, path: path.clone(), value, cache: cache.clone() };
-        let registration = Registration::start(instance, waits)?;
-        Ok(registration.map(|registration| Self(Ownership::Renewed(registration))))
+        let instance = ServiceInstance { options, path: path.clone(), value, cache: cache.clone() };
+        let registration = Registration::start(instance, keep_waiting)?;
+        Ok(registration.map(|registration| Self(Ownership::Recreated(registration))))
     }
 
     /// The fencing token of the lock: the revision that created the key. It is higher than the
@@ -106,27 +107,27 @@ impl Lock {
     /// lost the lock.
     pub fn token(&self) -> Revision {
         match &self.0 {
-            Ownership::Once(key) => key.token(),
-            Ownership::Renewed(registration) => registration.token(),
+            Ownership::Single(key) => key.token(),
+            Ownership::Recreated(registration) => registration.token(),
         }
     }
 
     /// The earliest time at which the lock may be lost. See
-    /// [`Shared::lives_until`](crate::Shared::lives_until).
-    pub fn lives_until(&self) -> Option<Instant> {
+    /// [`Shared::lease_expiry`](crate::Shared::lease_expiry).
+    pub fn lease_expiry(&self) -> Option<Instant> {
         match &self.0 {
-            Ownership::Once(key) => key.lives_until(),
-            Ownership::Renewed(registration) => registration.lives_until(),
+            Ownership::Single(key) => key.lease_expiry(),
+            Ownership::Recreated(registration) => registration.lease_expiry(),
         }
     }
 
-    /// Watches the key for the time `within`, and returns whether the lock is still held. Returns
+    /// Watches the key for the time `duration`, and returns whether the lock is still held. Returns
     /// early if the lock is lost. If the last call ended more than three seconds ago, or the watch
     /// is not connected, a call can take half a second longer, because it reads the key.
-    pub fn is_held(&mut self, within: Duration) -> bool {
+    pub fn is_held(&mut self, duration: Duration) -> bool {
         match &mut self.0 {
-            Ownership::Once(key) => key.is_held(within),
-            Ownership::Renewed(registration) => registration.is_held(within),
+            Ownership::Single(key) => key.is_held(duration),
+            Ownership::Recreated(registration) => registration.is_held(duration),
         }
     }
 
@@ -144,8 +145,8 @@ impl Lock {
 
     fn end_session(self, timeout: Option<Duration>) -> Result<(), ClientError> {
         match self.0 {
-            Ownership::Once(mut key) => key.release(timeout),
-            Ownership::Renewed(registration) => registration.release(timeout),
+            Ownership::Single(mut key) => key.release(timeout),
+            Ownership::Recreated(registration) => registration.release(timeout),
         }
     }
 }

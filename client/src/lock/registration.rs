@@ -1,12 +1,12 @@
 //! The registration of a service: a thread creates the key again whenever it is lost.
 
-use super::held_key::{Blocked, HeldKey, MAX_DROP_WAIT};
-use crate::{ClientError, ClientOptions, Hook, MemberCache, Shared};
+use super::held_key::{BlockReason, HeldKey, MAX_DROP_WAIT};
+use crate::{ClientError, ClientOptions, Hook, MemberCache, SharedClient};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 use zabkeeper_core::store::Path;
-use zabkeeper_core::words::{Payload, Revision};
+use zabkeeper_core::types::{Payload, Revision};
 
 /// Interval at which the lease is checked, and failed attempts are repeated.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -14,11 +14,11 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The registrations of this process. A program that notices the loss of its key may register again
 /// before it drops the earlier registration. That one must then give up the key, or the call would
 /// wait forever.
-static REGISTRATIONS: Mutex<Vec<Weak<Control>>> = Mutex::new(Vec::new());
+static REGISTRATIONS: Mutex<Vec<Weak<SharedRegistration>>> = Mutex::new(Vec::new());
 
 /// The instance of a service that is registered.
 #[derive(Debug)]
-pub(super) struct Instance {
+pub(super) struct ServiceInstance {
     pub(super) options: ClientOptions,
     pub(super) path: Path,
     pub(super) value: Payload,
@@ -27,12 +27,12 @@ pub(super) struct Instance {
 
 /// Dropping this value deletes the key, and ends the thread.
 #[derive(Debug)]
-pub(super) struct Registration(Arc<Control>);
+pub(super) struct Registration(Arc<SharedRegistration>);
 
 /// The data that a [`Registration`] shares with its thread.
 #[derive(Debug)]
-struct Control {
-    instance: Instance,
+struct SharedRegistration {
+    instance: ServiceInstance,
     state: Mutex<KeyState>,
     /// Notified when the key is lost, or the registration is stopped.
     changed: Condvar,
@@ -41,16 +41,25 @@ struct Control {
 #[derive(Debug)]
 struct KeyState {
     /// The client whose session owns the key. `None` while the key is missing.
-    client: Option<Shared>,
+    client: Option<SharedClient>,
     token: Revision,
     is_stopped: bool,
     /// True once the program has learned that the key was missing.
     is_loss_reported: bool,
 }
 
-impl Instance {
-    fn acquire(&self, waits: impl FnMut(&Blocked) -> bool) -> Result<Option<HeldKey>, ClientError> {
-        HeldKey::acquire(self.options.clone(), &self.path, self.value.clone(), &self.cache, waits)
+impl ServiceInstance {
+    fn acquire(
+        &self,
+        keep_waiting: impl FnMut(&BlockReason) -> bool,
+    ) -> Result<Option<HeldKey>, ClientError> {
+        HeldKey::acquire(
+            self.options.clone(),
+            &self.path,
+            self.value.clone(),
+            &self.cache,
+            keep_waiting,
+        )
     }
 
     fn has_same_key(&self, other: &Self) -> bool {
@@ -61,27 +70,27 @@ impl Instance {
 }
 
 impl Registration {
-    /// Creates the key, and starts the thread. Waits for the key as long as `waits` returns true.
+    /// Creates the key, and starts the thread. Waits for the key as long as `keep_waiting` returns true.
     pub(super) fn start(
-        mut instance: Instance,
-        waits: impl FnMut(&Blocked) -> bool,
+        mut instance: ServiceInstance,
+        keep_waiting: impl FnMut(&BlockReason) -> bool,
     ) -> Result<Option<Self>, ClientError> {
         // A panic of the hook would otherwise end the thread.
         instance.options.hook = instance.options.hook.map(Hook::ignoring_panics);
         stop_predecessors(&instance);
-        let Some(key) = instance.acquire(waits)? else { return Ok(None) };
+        let Some(key) = instance.acquire(keep_waiting)? else { return Ok(None) };
         let state = Mutex::new(KeyState {
             client: Some(key.client().clone()),
             token: key.token(),
             is_stopped: false,
             is_loss_reported: false,
         });
-        let control = Arc::new(Control { instance, state, changed: Condvar::new() });
-        let registration = Self(Arc::clone(&control));
-        registrations().push(Arc::downgrade(&control));
+        let shared = Arc::new(SharedRegistration { instance, state, changed: Condvar::new() });
+        let registration = Self(Arc::clone(&shared));
+        registrations().push(Arc::downgrade(&shared));
         thread::Builder::new()
             .name("zabkeeper registration".to_owned())
-            .spawn(move || control.run(key))
+            .spawn(move || shared.run(key))
             .map_err(|error| ClientError::Options(format!("cannot start a thread: {error}")))?;
         Ok(Some(registration))
     }
@@ -90,19 +99,19 @@ impl Registration {
         self.0.state().token
     }
 
-    pub(super) fn lives_until(&self) -> Option<Instant> {
-        self.0.state().lives_until()
+    pub(super) fn lease_expiry(&self) -> Option<Instant> {
+        self.0.state().lease_expiry()
     }
 
-    pub(super) fn is_held(&self, within: Duration) -> bool {
-        let begun = Instant::now();
+    pub(super) fn is_held(&self, duration: Duration) -> bool {
+        let started_at = Instant::now();
         let mut state = self.0.state();
-        while let Some(lives_until) = state.lives_until() {
-            let remaining = within.saturating_sub(begun.elapsed());
+        while let Some(lease_expiry) = state.lease_expiry() {
+            let remaining = duration.saturating_sub(started_at.elapsed());
             if remaining.is_zero() {
                 return true;
             }
-            let lease = lives_until.saturating_duration_since(Instant::now());
+            let lease = lease_expiry.saturating_duration_since(Instant::now());
             state = self.0.wait(state, remaining.min(lease).min(CHECK_INTERVAL));
         }
         false
@@ -128,14 +137,14 @@ impl Drop for Registration {
 }
 
 impl KeyState {
-    fn lives_until(&mut self) -> Option<Instant> {
-        let until = self.client.as_ref().and_then(Shared::lives_until);
-        self.is_loss_reported |= until.is_none();
-        until
+    fn lease_expiry(&mut self) -> Option<Instant> {
+        let expiry = self.client.as_ref().and_then(SharedClient::lease_expiry);
+        self.is_loss_reported |= expiry.is_none();
+        expiry
     }
 }
 
-impl Control {
+impl SharedRegistration {
     fn state(&self) -> MutexGuard<'_, KeyState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -153,23 +162,23 @@ impl Control {
     }
 
     /// Makes the thread end. Returns the client that owns the key, if there is one.
-    fn stop(&self) -> Option<Shared> {
+    fn stop(&self) -> Option<SharedClient> {
         let mut state = self.state();
         state.is_stopped = true;
         self.changed.notify_all();
         state.client.take()
     }
 
-    fn run(&self, first: HeldKey) {
-        let mut next = Some(first);
+    fn run(&self, first_key: HeldKey) {
+        let mut next = Some(first_key);
         while let Some(key) = next {
-            self.watch(key);
+            self.watch_until_lost(key);
             next = self.register_again();
         }
     }
 
     /// Returns once the key is lost or the registration is stopped, and ends the key's session.
-    fn watch(&self, mut key: HeldKey) {
+    fn watch_until_lost(&self, mut key: HeldKey) {
         while !key.is_lost() && !self.is_stopped() {
             // If only the lease has expired, the session may survive the outage, and with it the
             // key.
@@ -201,18 +210,18 @@ impl Control {
     }
 }
 
-fn registrations() -> MutexGuard<'static, Vec<Weak<Control>>> {
+fn registrations() -> MutexGuard<'static, Vec<Weak<SharedRegistration>>> {
     REGISTRATIONS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Stops the registrations of the same key that the program considers lost. Their threads release
 /// the key.
-fn stop_predecessors(instance: &Instance) {
+fn stop_predecessors(instance: &ServiceInstance) {
     let mut registrations = registrations();
-    registrations.retain(|control| control.strong_count() > 0);
-    for control in registrations.iter().filter_map(Weak::upgrade) {
-        if control.instance.has_same_key(instance) && control.state().is_loss_reported {
-            control.stop();
+    registrations.retain(|shared| shared.strong_count() > 0);
+    for shared in registrations.iter().filter_map(Weak::upgrade) {
+        if shared.instance.has_same_key(instance) && shared.state().is_loss_reported {
+            shared.stop();
         }
     }
 }

@@ -8,11 +8,11 @@
 //! An old copy of a node has the id of its ensemble, but an older membership. So the client never
 //! uses a node whose membership is older than one that it has seen.
 
-use super::probe::{Probe, ProbeTargets};
-use crate::Tried;
+use super::probe::{ProbeTargets, StatusProbe};
+use crate::FailedEndpoints;
 use crate::endpoints::Endpoints;
 use crate::member_cache::{MemberCache, NodeReport};
-use crate::names::Names;
+use crate::resolver::Resolver;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ const PROBE_TIME_DIVISOR: u32 = 3;
 
 /// A node that has answered on a new connection, and has not been accepted yet.
 #[derive(Debug)]
-pub(crate) struct Candidate {
+pub(crate) struct CandidateNode {
     pub(super) report: NodeReport,
     /// The name by which the node was reached.
     pub(super) name: String,
@@ -31,7 +31,7 @@ pub(crate) struct Candidate {
 }
 
 #[derive(Debug)]
-pub(super) enum Verdict {
+pub(super) enum AdmissionVerdict {
     Accept,
     /// The other endpoints are being asked.
     Wait,
@@ -41,144 +41,170 @@ pub(super) enum Verdict {
     /// The client must use another node, for this reason.
     Skip(String),
     /// The endpoints belong to different ensembles, and the client cannot tell which is right.
-    Refuse(Tried),
+    Refuse(FailedEndpoints),
 }
 
 #[derive(Debug)]
-pub(super) struct Admission {
+pub(super) struct NodeAdmission {
     cache: MemberCache,
     probe_timeout: Duration,
     /// The comparison in progress. It continues if the connection that has begun it is closed, so
     /// that the next connection need not wait as long.
-    comparison: Option<Comparison>,
+    comparison: Option<EnsembleComparison>,
 }
 
 #[derive(Debug)]
-struct Comparison {
+struct EnsembleComparison {
     candidate: NodeReport,
     /// Asks the endpoints.
-    endpoints: Option<Probe>,
+    endpoint_probe: Option<StatusProbe>,
     /// Asks the members of the client's present ensemble that are not among the endpoints.
-    members: Option<Probe>,
+    member_probe: Option<StatusProbe>,
     reports: Vec<NodeReport>,
 }
 
-impl Admission {
+impl NodeAdmission {
     pub(super) fn new(cache: MemberCache, request_timeout: Duration) -> Self {
         let probe_timeout = MAX_PROBE_TIME.min(request_timeout / PROBE_TIME_DIVISOR);
         Self { cache, probe_timeout, comparison: None }
     }
 
-    /// The time after which [`Admission::verdict`] no longer returns [`Verdict::Wait`].
+    /// The time after which [`NodeAdmission::decide`] no longer returns [`AdmissionVerdict::Wait`].
     pub(super) fn remaining_time(&self) -> Option<Duration> {
-        let Comparison { endpoints, members, .. } = self.comparison.as_ref()?;
-        endpoints.iter().chain(members).map(Probe::remaining_time).max()
+        let EnsembleComparison { endpoint_probe, member_probe, .. } = self.comparison.as_ref()?;
+        endpoint_probe.iter().chain(member_probe).map(StatusProbe::remaining_time).max()
     }
 
-    pub(super) fn verdict(
+    pub(super) fn decide(
         &mut self,
-        candidate: &Candidate,
+        candidate: &CandidateNode,
         endpoints: &Endpoints,
-        names: &Names,
-    ) -> Verdict {
+        resolver: &Resolver,
+    ) -> AdmissionVerdict {
         let report = &candidate.report;
         loop {
             match self.cache.cluster() {
                 Some(cluster) if cluster == report.cluster => {
                     self.comparison = None;
-                    return self.verdict_on_member(report);
+                    return self.decide_on_member(report);
                 }
-                Some(_) if !report.is_serving => return Verdict::StatusOnly,
+                Some(_) if !report.is_serving => return AdmissionVerdict::StatusOnly,
                 _ => {}
             }
             let comparison = self.comparison.take();
             let mut comparison =
-                comparison.unwrap_or_else(|| self.compare(candidate, endpoints, names));
+                comparison.unwrap_or_else(|| self.start_comparison(candidate, endpoints, resolver));
             if !comparison.poll(&self.cache) {
                 self.comparison = Some(comparison);
-                return Verdict::Wait;
+                return AdmissionVerdict::Wait;
             }
-            if let Some(conflict) = self.conclude(comparison) {
+            if let Some(conflict) = self.finish_comparison(comparison) {
                 return conflict;
             }
         }
     }
 
-    fn verdict_on_member(&self, report: &NodeReport) -> Verdict {
+    fn decide_on_member(&self, report: &NodeReport) -> AdmissionVerdict {
         self.cache.update(report);
-        match self.cache.newer_than(report) {
-            None => Verdict::Accept,
-            Some(other) => Verdict::Skip(format!(
+        match self.cache.endpoint_with_newer_membership(report) {
+            None => AdmissionVerdict::Accept,
+            Some(other) => AdmissionVerdict::Skip(format!(
                 "its member list is older than that of {other}; it lags behind, or runs with an \
                  old copy of its data"
             )),
         }
     }
 
-    fn compare(&self, candidate: &Candidate, endpoints: &Endpoints, names: &Names) -> Comparison {
+    fn start_comparison(
+        &self,
+        candidate: &CandidateNode,
+        endpoints: &Endpoints,
+        resolver: &Resolver,
+    ) -> EnsembleComparison {
         // Once the client has seen two ensembles, it no longer relies on the member list of either.
-        let is_suspect = self.cache.cluster().is_some() || self.cache.has_conflict();
-        let listed = if is_suspect { &[] } else { candidate.report.addresses.as_slice() };
-        let start = |targets: ProbeTargets| {
+        let distrusts_member_list = self.cache.cluster().is_some() || self.cache.has_conflict();
+        let listed =
+            if distrusts_member_list { &[] } else { candidate.report.addresses.as_slice() };
+        let start_probe = |targets: ProbeTargets| {
             let is_needed = !targets.endpoints.is_empty();
-            is_needed
-                .then(|| Probe::start(targets, self.probe_timeout, names.resolver(), names.waker()))
+            is_needed.then(|| {
+                StatusProbe::start(
+                    targets,
+                    self.probe_timeout,
+                    resolver.lookup_fn(),
+                    resolver.waker(),
+                )
+            })
         };
-        let addrs = names.addresses(&candidate.name);
-        let members = endpoints.others().all().into_iter().map(|member| (member, None)).collect();
-        Comparison {
+        let addrs = resolver.cached_addresses(&candidate.name);
+        let members = endpoints
+            .other_members()
+            .all_unlisted()
+            .into_iter()
+            .map(|member| (member, None))
+            .collect();
+        EnsembleComparison {
             candidate: candidate.report.clone(),
-            endpoints: start(unlisted(candidate, addrs, endpoints.names(), listed)),
-            members: start(ProbeTargets { endpoints: members, excluded: vec![candidate.addr] }),
+            endpoint_probe: start_probe(unlisted_targets(
+                candidate,
+                addrs,
+                endpoints.names(),
+                listed,
+            )),
+            member_probe: start_probe(ProbeTargets {
+                endpoints: members,
+                excluded: vec![candidate.addr],
+            }),
             reports: Vec::new(),
         }
     }
 
     /// Adopts the ensemble of the compared node, or returns the verdict if there are several
     /// ensembles.
-    fn conclude(&self, comparison: Comparison) -> Option<Verdict> {
-        let Comparison { candidate, mut reports, .. } = comparison;
+    fn finish_comparison(&self, comparison: EnsembleComparison) -> Option<AdmissionVerdict> {
+        let EnsembleComparison { candidate, mut reports, .. } = comparison;
         if reports.iter().all(|report| report.cluster == candidate.cluster) {
-            self.cache.adopt(&candidate);
+            self.cache.adopt_ensemble(&candidate);
             reports.iter().for_each(|report| self.cache.update(report));
             return None;
         }
         self.cache.record_conflict();
-        let present = self.cache.cluster();
-        if let Some(member) = reports.iter().find(|report| Some(report.cluster) == present) {
-            let why = format!("it belongs to another ensemble than {}", member.endpoint);
-            return Some(Verdict::Skip(why));
+        let current_cluster = self.cache.cluster();
+        if let Some(member) = reports.iter().find(|report| Some(report.cluster) == current_cluster)
+        {
+            let reason = format!("it belongs to another ensemble than {}", member.endpoint);
+            return Some(AdmissionVerdict::Skip(reason));
         }
         reports.push(candidate);
         reports.sort_by(|a, b| a.endpoint.cmp(&b.endpoint));
         let describe =
             |report: NodeReport| (report.endpoint, format!("ensemble {}", report.cluster));
-        Some(Verdict::Refuse(Tried(reports.into_iter().map(describe).collect())))
+        Some(AdmissionVerdict::Refuse(FailedEndpoints(reports.into_iter().map(describe).collect())))
     }
 }
 
-impl Comparison {
+impl EnsembleComparison {
     /// Collects the reports. Returns true once no further report is expected.
     fn poll(&mut self, cache: &MemberCache) -> bool {
-        if let Some(reports) = self.endpoints.as_mut().and_then(Probe::poll) {
-            self.endpoints = None;
+        if let Some(reports) = self.endpoint_probe.as_mut().and_then(StatusProbe::poll) {
+            self.endpoint_probe = None;
             self.reports.extend(reports);
         }
-        if let Some(mut reports) = self.members.as_mut().and_then(Probe::poll) {
-            self.members = None;
+        if let Some(mut reports) = self.member_probe.as_mut().and_then(StatusProbe::poll) {
+            self.member_probe = None;
             // The user has not listed these nodes, so they only matter if they prove that the
             // present ensemble still works.
             reports.retain(|report| report.is_serving && Some(report.cluster) == cache.cluster());
             self.reports.extend(reports);
         }
-        self.endpoints.is_none() && self.members.is_none()
+        self.endpoint_probe.is_none() && self.member_probe.is_none()
     }
 }
 
 /// The nodes that the member addresses in `listed` do not account for. `addrs` are the addresses of
 /// the name by which the candidate was reached.
-fn unlisted(
-    candidate: &Candidate,
+fn unlisted_targets(
+    candidate: &CandidateNode,
     mut addrs: Vec<SocketAddr>,
     endpoints: &[String],
     listed: &[String],

@@ -2,7 +2,7 @@
 //! that a slow name or node delays no other.
 
 use crate::member_cache::NodeReport;
-use crate::names::Resolver;
+use crate::resolver::LookupFn;
 use mio::Waker;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -11,7 +11,7 @@ use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 use zabkeeper_core::store::{Answer, Op};
-use zabkeeper_core::words::End;
+use zabkeeper_core::types::RequestResult;
 use zabkeeper_core::zab::Status;
 use zabkeeper_proto::client::{ClientRequest, decode_reply, encode_request};
 use zabkeeper_proto::frame::{self, Kind};
@@ -30,7 +30,7 @@ pub(super) struct ProbeTargets {
 
 /// Status requests in progress.
 #[derive(Debug)]
-pub(super) struct Probe {
+pub(super) struct StatusProbe {
     receiver: Receiver<NodeReport>,
     reports: Vec<NodeReport>,
     deadline: Instant,
@@ -49,24 +49,24 @@ impl Drop for WakeGuard {
 
 /// The data of one thread.
 #[derive(Clone)]
-struct Worker {
+struct ProbeWorker {
     deadline: Instant,
     sender: Sender<NodeReport>,
     /// Dropped after `sender`, so that the woken client finds the channel closed.
     _guard: Arc<WakeGuard>,
 }
 
-impl Probe {
+impl StatusProbe {
     /// Starts the requests. `waker` is called once all of them have ended.
     pub(super) fn start(
         targets: ProbeTargets,
         timeout: Duration,
-        resolve: Resolver,
+        resolve: LookupFn,
         waker: Arc<Waker>,
     ) -> Self {
         let (sender, receiver) = channel();
         let deadline = Instant::now() + timeout;
-        let worker = Worker { deadline, sender, _guard: Arc::new(WakeGuard(waker)) };
+        let worker = ProbeWorker { deadline, sender, _guard: Arc::new(WakeGuard(waker)) };
         for (endpoint, addrs) in targets.endpoints {
             let excluded = targets.excluded.clone();
             worker.spawn(move |worker| {
@@ -74,8 +74,8 @@ impl Probe {
                     addrs.unwrap_or_else(|| resolve(&endpoint).unwrap_or_default().into());
                 addrs.retain(|addr| !excluded.contains(addr));
                 for addr in addrs.into_iter().take(MAX_ADDRESSES_PER_NAME) {
-                    let label = label(&endpoint, addr);
-                    worker.spawn(move |worker| worker.report(label, addr));
+                    let label = node_label(&endpoint, addr);
+                    worker.spawn(move |worker| worker.probe_and_report(label, addr));
                 }
             });
         }
@@ -100,21 +100,21 @@ impl Probe {
 }
 
 /// Names a node by its endpoint, and by its address if the endpoint is a host name.
-pub(super) fn label(endpoint: &str, addr: SocketAddr) -> String {
+pub(super) fn node_label(endpoint: &str, addr: SocketAddr) -> String {
     match endpoint.parse::<SocketAddr>() {
         Ok(_) => endpoint.to_owned(),
         Err(_) => format!("{endpoint} at {addr}"),
     }
 }
 
-impl Worker {
+impl ProbeWorker {
     fn spawn(&self, work: impl FnOnce(&Self) + Send + 'static) {
         let worker = self.clone();
         // Without a thread, the node counts as one that does not answer.
         let _ = thread::Builder::new().name("probe".to_owned()).spawn(move || work(&worker));
     }
 
-    fn report(&self, label: String, addr: SocketAddr) {
+    fn probe_and_report(&self, label: String, addr: SocketAddr) {
         if let Some(status) = self.request_status(addr)
             && let Some(report) = NodeReport::new(label, &status)
         {
@@ -133,8 +133,8 @@ impl Worker {
         let (mut received, mut chunk) = (Vec::new(), [0; 4096]);
         loop {
             if let Some(frame) = frame::parse(&received, Kind::Reply, frame::MAX_REPLY_BODY).ok()? {
-                return match decode_reply(&frame).ok()?.end {
-                    End::Done { answer: Answer::Status(status), .. } => Some(status),
+                return match decode_reply(&frame).ok()?.result {
+                    RequestResult::Done { answer: Answer::Status(status), .. } => Some(status),
                     _ => None,
                 };
             }

@@ -1,30 +1,30 @@
 //! Passes the replies of nodes to the state machine, and reports a connection as open once its node
 //! has been accepted.
 
-use super::admission::{Candidate, Verdict};
-use super::probe::label;
-use super::{Event, News, Sockets};
-use crate::endpoints::Trouble;
-use crate::error::refused;
+use super::admission::{AdmissionVerdict, CandidateNode};
+use super::probe::node_label;
+use super::{Event, SocketEvent, SocketSet};
+use crate::endpoints::EndpointFailure;
+use crate::error::describe_refusal;
 use crate::member_cache::NodeReport;
-use crate::socket::{GREETING, MEMBERS_NOTIFICATION};
-use crate::trace::Traced;
+use crate::socket::{HANDSHAKE_ID, MEMBERS_NOTIFICATION_ID};
+use crate::trace::TraceEvent;
 use std::iter;
-use zabkeeper_core::client::{NodeEnsemble, Told};
+use zabkeeper_core::client::{NodeEnsemble, ReplyAction};
 use zabkeeper_core::store::Answer;
-use zabkeeper_core::words::{ConnId, End};
+use zabkeeper_core::types::{ConnId, RequestResult};
 use zabkeeper_proto::client::{ClientReply, decode_reply};
 use zabkeeper_proto::frame::{self, Kind};
 
-impl Sockets {
+impl SocketSet {
     /// Processes all complete replies. Returns false if a reply has ended the connection.
-    pub(super) fn take_replies(&mut self, conn: ConnId) -> bool {
+    pub(super) fn process_replies(&mut self, conn: ConnId) -> bool {
         loop {
-            match self.take_reply(conn) {
+            match self.process_next_reply(conn) {
                 Ok(true) => {}
                 Ok(false) => return self.conns.contains_key(&conn),
-                Err(trouble) => {
-                    self.end(conn, trouble);
+                Err(failure) => {
+                    self.close_with_failure(conn, failure);
                     return false;
                 }
             }
@@ -32,25 +32,31 @@ impl Sockets {
     }
 
     /// Processes the next reply. Returns false if there is none.
-    fn take_reply(&mut self, conn: ConnId) -> Result<bool, Trouble> {
+    fn process_next_reply(&mut self, conn: ConnId) -> Result<bool, EndpointFailure> {
         let Some(socket) = self.conns.get_mut(&conn) else { return Ok(false) };
         let frame = frame::parse(socket.conn.unread(), Kind::Reply, frame::MAX_REPLY_BODY);
-        let Some(frame) = frame.map_err(|error| Trouble::Invalid(error.to_string()))? else {
+        let Some(frame) = frame.map_err(|error| EndpointFailure::Invalid(error.to_string()))?
+        else {
             return Ok(false);
         };
-        let reply = decode_reply(&frame).map_err(|error| Trouble::Invalid(error.to_string()));
-        let ClientReply { id, end } = reply?;
-        let size = frame.consumed();
+        let reply =
+            decode_reply(&frame).map_err(|error| EndpointFailure::Invalid(error.to_string()));
+        let ClientReply { id, result } = reply?;
+        let size = frame.encoded_len();
         socket.conn.consume(size);
-        self.trace.counters.bytes_received.add(size);
+        self.tracer.counters.bytes_received.add(size);
         let endpoint = socket.endpoint;
         let mut report = None;
-        if let (GREETING | MEMBERS_NOTIFICATION, End::Done { answer: Answer::Status(status), .. }) =
-            (id, &end)
+        if let (
+            HANDSHAKE_ID | MEMBERS_NOTIFICATION_ID,
+            RequestResult::Done { answer: Answer::Status(status), .. },
+        ) = (id, &result)
         {
             socket.is_serving = status.role.is_serving();
-            report =
-                NodeReport::new(label(self.endpoints.used(endpoint), socket.conn.peer()), status);
+            report = NodeReport::new(
+                node_label(self.endpoints.last_target(endpoint), socket.conn.peer()),
+                status,
+            );
         }
         if let Some(report) = &report {
             self.cache.update(report);
@@ -59,54 +65,62 @@ impl Sockets {
                 candidate.report.clone_from(report);
             }
         }
-        if id == MEMBERS_NOTIFICATION {
+        if id == MEMBERS_NOTIFICATION_ID {
             return Ok(true);
         }
-        socket.answered();
-        let Some(talk) = &mut socket.talk else { return Ok(false) };
-        match talk.hear(id, end) {
-            None => return Err(Trouble::Invalid("an answer to another question".to_owned())),
-            Some(Told::TurnedAway(why)) => return Err(Trouble::Lost(refused(why).to_owned())),
-            Some(Told::Reply(_)) if id == GREETING => {}
-            Some(Told::Reply(end)) => self.news.push(News::Event(Event::Received { conn, end })),
-            Some(Told::Open) => self.opened(conn, report),
+        socket.clear_progress();
+        let Some(protocol) = &mut socket.protocol else { return Ok(false) };
+        match protocol.on_reply(id, result) {
+            None => {
+                return Err(EndpointFailure::Invalid("an answer to another question".to_owned()));
+            }
+            Some(ReplyAction::Refused(reason)) => {
+                return Err(EndpointFailure::Lost(describe_refusal(reason).to_owned()));
+            }
+            Some(ReplyAction::Deliver(_)) if id == HANDSHAKE_ID => {}
+            Some(ReplyAction::Deliver(result)) => {
+                self.pending_events.push(SocketEvent::Event(Event::Received { conn, result }))
+            }
+            Some(ReplyAction::Open) => self.on_handshake_reply(conn, report),
         }
-        self.endpoints.works(endpoint);
+        self.endpoints.record_success(endpoint);
         Ok(true)
     }
 
     /// Handles the first answer on a connection. `report` is `None` if the node belongs to no
     /// ensemble.
-    fn opened(&mut self, conn: ConnId, report: Option<NodeReport>) {
+    fn on_handshake_reply(&mut self, conn: ConnId, report: Option<NodeReport>) {
         let Some(socket) = self.conns.get(&conn) else { return };
         let addr = socket.conn.peer();
         // The other addresses may be dead. Record them last, so that the next attempt does not
         // begin with them.
-        for tried in iter::once(addr).chain(socket.rivals()) {
-            self.endpoints.tried(socket.endpoint, tried);
+        for tried_addr in iter::once(addr).chain(socket.other_attempt_addrs()) {
+            self.endpoints.record_attempt(socket.endpoint, tried_addr);
         }
         match report {
             Some(report) => {
-                let name = self.endpoints.used(socket.endpoint).to_owned();
-                self.candidate = Some((conn, Candidate { report, name, addr }));
+                let name = self.endpoints.last_target(socket.endpoint).to_owned();
+                self.candidate = Some((conn, CandidateNode { report, name, addr }));
             }
             None => self.accept(conn, None),
         }
     }
 
     /// Decides about the node that waits to be accepted, if there is one.
-    pub(super) fn admit(&mut self) {
+    pub(super) fn decide_on_candidate(&mut self) {
         let Some((conn, candidate)) = &self.candidate else { return };
         let conn = *conn;
-        match self.admission.verdict(candidate, &self.endpoints, &self.names) {
-            Verdict::Wait => {}
-            Verdict::Accept => self.accept(conn, None),
-            Verdict::StatusOnly => self.accept(conn, Some(NodeEnsemble::Unformed)),
-            Verdict::Skip(why) => self.end(conn, Trouble::Lost(why)),
-            Verdict::Refuse(nodes) => {
-                self.news.push(News::MixedEnsembles(nodes));
-                let why = "it belongs to another ensemble than other endpoints".to_owned();
-                self.end(conn, Trouble::Lost(why));
+        match self.admission.decide(candidate, &self.endpoints, &self.resolver) {
+            AdmissionVerdict::Wait => {}
+            AdmissionVerdict::Accept => self.accept(conn, None),
+            AdmissionVerdict::StatusOnly => self.accept(conn, Some(NodeEnsemble::Unformed)),
+            AdmissionVerdict::Skip(reason) => {
+                self.close_with_failure(conn, EndpointFailure::Lost(reason))
+            }
+            AdmissionVerdict::Refuse(nodes) => {
+                self.pending_events.push(SocketEvent::MixedEnsembles(nodes));
+                let reason = "it belongs to another ensemble than other endpoints".to_owned();
+                self.close_with_failure(conn, EndpointFailure::Lost(reason));
             }
         }
     }
@@ -115,8 +129,10 @@ impl Sockets {
     fn accept(&mut self, conn: ConnId, ensemble: Option<NodeEnsemble>) {
         self.candidate = None;
         let Some(socket) = self.conns.get(&conn) else { return };
-        let Some(talk) = &socket.talk else { return };
-        self.news.push(News::Connected(conn, ensemble.unwrap_or(talk.ensemble())));
-        self.trace.tell(Traced::Connected { endpoint: self.endpoints.used(socket.endpoint) });
+        let Some(protocol) = &socket.protocol else { return };
+        self.pending_events
+            .push(SocketEvent::Connected(conn, ensemble.unwrap_or(protocol.ensemble())));
+        self.tracer
+            .emit(TraceEvent::Connected { endpoint: self.endpoints.last_target(socket.endpoint) });
     }
 }

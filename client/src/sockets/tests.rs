@@ -1,9 +1,9 @@
 //! Tests of a client's connections with small servers on loopback addresses.
 
 use super::*;
-use crate::names::Found;
-use crate::socket::GREETING;
-use crate::{Calls, Client};
+use crate::resolver::LookupResult;
+use crate::socket::HANDSHAKE_ID;
+use crate::{Client, Operations};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::mpsc::channel;
@@ -11,13 +11,13 @@ use std::sync::{Mutex, OnceLock};
 use std::thread;
 use std::time::Instant;
 use zabkeeper_core::store::{Command, Path, Query};
-use zabkeeper_core::words::{End, ReadLevel, Revision};
+use zabkeeper_core::types::{ReadLevel, RequestResult, Revision};
 use zabkeeper_proto::client::{ClientReply, decode_request, encode_reply};
 use zabkeeper_proto::frame::{self, Kind};
 
 static ADDRESSES: OnceLock<Vec<SocketAddr>> = OnceLock::new();
 
-fn look_up(_: &str) -> Found {
+fn fake_lookup(_: &str) -> LookupResult {
     Ok(ADDRESSES.get().expect("the test has set them").iter().copied().collect())
 }
 
@@ -30,27 +30,33 @@ fn serve(stream: TcpStream) {
 /// Serves one connection: answers the greeting, and gives the same answer to each request.
 pub(crate) fn serve_answer(stream: TcpStream, answer: &Answer) {
     let revision = Revision::new(1);
-    serve_with(stream, |_| Some(End::Done { revision, answer: answer.clone() }));
+    serve_with(stream, |_| Some(RequestResult::Done { revision, answer: answer.clone() }));
 }
 
-/// Serves one connection: answers the greeting, and the requests for which `end` returns a
+/// Serves one connection: answers the greeting, and the requests for which `respond` returns a
 /// result.
-pub(crate) fn serve_with(mut stream: TcpStream, end: impl Fn(&Op) -> Option<End<Answer>>) {
+pub(crate) fn serve_with(
+    mut stream: TcpStream,
+    respond: impl Fn(&Op) -> Option<RequestResult<Answer>>,
+) {
     let (mut bytes, mut chunk) = (Vec::new(), [0; 4096]);
     while let Ok(count @ 1..) = stream.read(&mut chunk) {
         bytes.extend_from_slice(&chunk[..count]);
         while let Ok(Some(frame)) = frame::parse(&bytes, Kind::Request, 1 << 20) {
             let request = decode_request(&frame).unwrap();
-            let used = frame.consumed();
-            bytes.drain(..used);
-            let end = match (&request.op, end(&request.op)) {
-                (Op::Status, Some(end @ End::Done { answer: Answer::Status(_), .. })) => end,
-                (Op::Status, _) => End::Unknown,
-                (_, Some(end)) => end,
+            let consumed = frame.encoded_len();
+            bytes.drain(..consumed);
+            let result = match (&request.op, respond(&request.op)) {
+                (
+                    Op::Status,
+                    Some(result @ RequestResult::Done { answer: Answer::Status(_), .. }),
+                ) => result,
+                (Op::Status, _) => RequestResult::Unknown,
+                (_, Some(result)) => result,
                 (_, None) => continue,
             };
             let mut reply = Vec::new();
-            encode_reply(&ClientReply { id: request.id, end }, &mut reply);
+            encode_reply(&ClientReply { id: request.id, result }, &mut reply);
             if stream.write_all(&reply).is_err() {
                 return;
             }
@@ -64,12 +70,12 @@ fn all_addresses_of_a_name_are_tried_in_time() {
     let address = |listener: &TcpListener| listener.local_addr().unwrap();
     // The name has five addresses: two accept connections but never answer, one refuses
     // connections, one belongs to an HTTP server, and only one belongs to a node.
-    let (silent, closing, node) = ([listener(), listener()], listener(), listener());
+    let (silent, http_server, node) = ([listener(), listener()], listener(), listener());
     let refused = address(&listener());
     let [first, second] = silent.each_ref().map(address);
-    ADDRESSES.set(vec![first, refused, second, address(&closing), address(&node)]).unwrap();
+    ADDRESSES.set(vec![first, refused, second, address(&http_server), address(&node)]).unwrap();
     thread::spawn(move || {
-        for mut stream in closing.incoming().flatten() {
+        for mut stream in http_server.incoming().flatten() {
             let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n");
         }
     });
@@ -78,7 +84,7 @@ fn all_addresses_of_a_name_are_tried_in_time() {
     let mut options = ClientOptions::new(vec!["name:1".to_owned()]);
     (options.timeout, options.fail_fast) = (Duration::from_secs(4), true);
     let mut client = Client::connect(options).unwrap();
-    client.sockets.names = Names::by(client.sockets.waker(), look_up);
+    client.sockets.resolver = Resolver::with_lookup_fn(client.sockets.waker(), fake_lookup);
     let read = client.get(&Path::root(), ReadLevel::Linearizable);
     assert_eq!(read.unwrap().answer, None);
 }
@@ -87,7 +93,7 @@ fn all_addresses_of_a_name_are_tried_in_time() {
 fn a_client_reconnects_while_the_name_server_is_silent() {
     static ADDRESS: Mutex<Option<SocketAddr>> = Mutex::new(None);
     // Only the first lookup gets an answer.
-    let look_up = |_: &str| {
+    let fake_lookup = |_: &str| {
         let answer = ADDRESS.lock().unwrap().take();
         while answer.is_none() {
             thread::park();
@@ -96,15 +102,15 @@ fn a_client_reconnects_while_the_name_server_is_silent() {
     };
     let node = TcpListener::bind("127.0.0.1:0").unwrap();
     *ADDRESS.lock().unwrap() = Some(node.local_addr().unwrap());
-    let (tell, accepted) = channel();
+    let (sender, accepted) = channel();
     thread::spawn(move || {
         for stream in node.incoming().flatten() {
-            tell.send(stream.try_clone().unwrap()).unwrap();
+            sender.send(stream.try_clone().unwrap()).unwrap();
             serve(stream);
         }
     });
     let mut client = Client::connect(ClientOptions::new(vec!["name:1".to_owned()])).unwrap();
-    client.sockets.names = Names::by(client.sockets.waker(), look_up);
+    client.sockets.resolver = Resolver::with_lookup_fn(client.sockets.waker(), fake_lookup);
     for _ in 0..2 {
         let read = client.get(&Path::root(), ReadLevel::Linearizable);
         assert_eq!(read.unwrap().answer, None);
@@ -112,37 +118,37 @@ fn a_client_reconnects_while_the_name_server_is_silent() {
     }
 }
 
-const CONN: ConnId = ConnId::new(1);
+const CONN_ID: ConnId = ConnId::new(1);
 
 /// An open connection, and the node's side of it.
-fn connection() -> (Sockets, TcpStream) {
+fn open_connection() -> (SocketSet, TcpStream) {
     let node = TcpListener::bind("127.0.0.1:0").unwrap();
     let options = ClientOptions::new(vec![node.local_addr().unwrap().to_string()]);
-    let mut sockets = Sockets::open(&options, &MemberCache::new()).unwrap();
-    sockets.connect(CONN, 0);
+    let mut sockets = SocketSet::open(&options, &MemberCache::new()).unwrap();
+    sockets.connect(CONN_ID, 0);
     let (mut stream, _) = node.accept().unwrap();
-    stream.write_all(&reply(GREETING)).unwrap();
-    assert!(matches!(next(&mut sockets), News::Connected(CONN, _)));
+    stream.write_all(&encoded_reply(HANDSHAKE_ID)).unwrap();
+    assert!(matches!(next_event(&mut sockets), SocketEvent::Connected(CONN_ID, _)));
     (sockets, stream)
 }
 
-fn reply(id: u64) -> Vec<u8> {
+fn encoded_reply(id: u64) -> Vec<u8> {
     let mut bytes = Vec::new();
-    encode_reply(&ClientReply { id, end: End::Unknown }, &mut bytes);
+    encode_reply(&ClientReply { id, result: RequestResult::Unknown }, &mut bytes);
     bytes
 }
 
-fn set(id: u64, bytes: usize) -> ClientRequest {
+fn set_request(id: u64, bytes: usize) -> ClientRequest {
     let command = Command::Set { path: Path::root(), value: vec![7; bytes].into() };
     ClientRequest { id, timeout_ms: 1000, op: Op::Write(command) }
 }
 
 /// Waits for the next event.
-fn next(sockets: &mut Sockets) -> News {
-    let begun = Instant::now();
-    while begun.elapsed() < Duration::from_secs(10) {
-        if let Some(news) = sockets.wait(Some(Duration::from_secs(1))).unwrap().pop() {
-            return news;
+fn next_event(sockets: &mut SocketSet) -> SocketEvent {
+    let started_at = Instant::now();
+    while started_at.elapsed() < Duration::from_secs(10) {
+        if let Some(event) = sockets.wait(Some(Duration::from_secs(1))).unwrap().pop() {
+            return event;
         }
     }
     panic!("there is no event");
@@ -154,54 +160,60 @@ fn the_next_attempt_does_not_begin_with_an_address_that_did_not_answer() {
     let [dead, alive] = [&silent, &node].map(|listener| listener.local_addr().unwrap());
     thread::spawn(move || node.incoming().flatten().for_each(serve));
     let options = ClientOptions::new(vec!["name:1".to_owned()]);
-    let mut sockets = Sockets::open(&options, &MemberCache::new()).unwrap();
+    let mut sockets = SocketSet::open(&options, &MemberCache::new()).unwrap();
     let mut addrs = VecDeque::from([dead, alive]);
-    sockets.connect_any(CONN, 0, addrs.clone());
-    assert!(matches!(next(&mut sockets), News::Connected(CONN, _)));
-    sockets.endpoints.sort(0, &mut addrs);
+    sockets.connect_sorted(CONN_ID, 0, addrs.clone());
+    assert!(matches!(next_event(&mut sockets), SocketEvent::Connected(CONN_ID, _)));
+    sockets.endpoints.sort_by_least_recently_tried(0, &mut addrs);
     assert_eq!(addrs, [alive, dead]);
 }
 
 #[test]
 fn a_part_of_an_answer_is_reported_as_progress() {
-    let (mut sockets, mut stream) = connection();
-    sockets.send(CONN, &set(1, 10));
-    let reply = reply(1);
+    let (mut sockets, mut stream) = open_connection();
+    sockets.send(CONN_ID, &set_request(1, 10));
+    let reply = encoded_reply(1);
     let (first, rest) = reply.split_at(reply.len() / 2);
     stream.write_all(first).unwrap();
-    assert!(matches!(next(&mut sockets), News::Progress(CONN)));
+    assert!(matches!(next_event(&mut sockets), SocketEvent::Progress(CONN_ID)));
     assert!(sockets.wait(Some(Duration::ZERO)).unwrap().is_empty());
     stream.write_all(rest).unwrap();
-    assert!(matches!(next(&mut sockets), News::Event(Event::Received { conn: CONN, .. })));
+    assert!(matches!(
+        next_event(&mut sockets),
+        SocketEvent::Event(Event::Received { conn: CONN_ID, .. })
+    ));
 }
 
 #[test]
 fn requests_make_progress_only_if_the_node_receives_them() {
-    let (mut sockets, mut stream) = connection();
+    let (mut sockets, mut stream) = open_connection();
     // The kernel accepts small requests immediately, even if the node hangs.
     for id in 1..100 {
-        sockets.send(CONN, &set(id, 10));
+        sockets.send(CONN_ID, &set_request(id, 10));
         assert!(sockets.wait(Some(Duration::ZERO)).unwrap().is_empty());
     }
     // Send more than fits into the kernel's buffers.
     let mut id = 100;
-    while sockets.conns.get(&CONN).unwrap().conn.backlog() == 0 {
-        sockets.send(CONN, &set(id, 1 << 20));
+    while sockets.conns.get(&CONN_ID).unwrap().conn.unsent_len() == 0 {
+        sockets.send(CONN_ID, &set_request(id, 1 << 20));
         sockets.wait(Some(Duration::ZERO)).unwrap();
         id += 1;
     }
     // Simulate a slow link.
     thread::sleep(Duration::from_millis(500));
     thread::spawn(move || io::copy(&mut stream, &mut io::sink()));
-    assert!(matches!(next(&mut sockets), News::Progress(CONN)));
-    while sockets.conns.get(&CONN).unwrap().conn.backlog() > 0 {
-        next(&mut sockets);
+    assert!(matches!(next_event(&mut sockets), SocketEvent::Progress(CONN_ID)));
+    while sockets.conns.get(&CONN_ID).unwrap().conn.unsent_len() > 0 {
+        next_event(&mut sockets);
     }
-    let news = sockets.wait(Some(Duration::ZERO)).unwrap();
-    assert!(matches!(news[..], [News::Progress(CONN)]), "the kernel may still be sending");
+    let events = sockets.wait(Some(Duration::ZERO)).unwrap();
+    assert!(
+        matches!(events[..], [SocketEvent::Progress(CONN_ID)]),
+        "the kernel may still be sending"
+    );
 }
 
-fn impatient(endpoints: &[SocketAddr]) -> Client {
+fn fail_fast_client(endpoints: &[SocketAddr]) -> Client {
     let mut options = ClientOptions::new(endpoints.iter().map(ToString::to_string).collect());
     (options.timeout, options.fail_fast) = (Duration::from_secs(4), true);
     Client::connect(options).unwrap()
@@ -210,13 +222,13 @@ fn impatient(endpoints: &[SocketAddr]) -> Client {
 #[test]
 fn requests_are_sent_while_the_caller_submits_more() {
     let node = TcpListener::bind("127.0.0.1:0").unwrap();
-    let mut client = impatient(&[node.local_addr().unwrap()]);
-    let (tell, asked) = channel();
+    let mut client = fail_fast_client(&[node.local_addr().unwrap()]);
+    let (sender, received) = channel();
     thread::spawn(move || {
-        let serves = |_: &Op| tell.send(()).ok().map(|()| End::Unknown);
-        node.incoming().flatten().for_each(|stream| serve_with(stream, serves));
+        let respond = |_: &Op| sender.send(()).ok().map(|()| RequestResult::Unknown);
+        node.incoming().flatten().for_each(|stream| serve_with(stream, respond));
     });
-    while asked.try_recv().is_err() {
+    while received.try_recv().is_err() {
         let query = Query::Get { path: Path::root() };
         client.submit(Op::Read { query, level: ReadLevel::Linearizable }).unwrap();
         thread::sleep(Duration::from_millis(1));
@@ -227,7 +239,7 @@ fn requests_are_sent_while_the_caller_submits_more() {
 fn a_client_that_fails_fast_notices_that_its_node_is_back() {
     // No other test uses this IP address, so the port stays free.
     let addr = TcpListener::bind("127.0.0.77:0").unwrap().local_addr().unwrap();
-    let mut client = impatient(&[addr]);
+    let mut client = fail_fast_client(&[addr]);
     let mut get = || client.get(&Path::root(), ReadLevel::Linearizable);
     assert!(matches!(get(), Err(ClientError::Unreachable(_))));
     let node = TcpListener::bind(addr).unwrap();
@@ -238,11 +250,11 @@ fn a_client_that_fails_fast_notices_that_its_node_is_back() {
 #[test]
 fn a_client_that_fails_fast_replaces_a_connection_that_was_closed_while_it_was_idle() {
     let node = TcpListener::bind("127.0.0.1:0").unwrap();
-    let mut client = impatient(&[node.local_addr().unwrap()]);
-    let (tell, accepted) = channel();
+    let mut client = fail_fast_client(&[node.local_addr().unwrap()]);
+    let (sender, accepted) = channel();
     thread::spawn(move || {
         for stream in node.incoming().flatten() {
-            tell.send(stream.try_clone().unwrap()).unwrap();
+            sender.send(stream.try_clone().unwrap()).unwrap();
             serve(stream);
         }
     });
@@ -258,17 +270,17 @@ fn a_client_that_fails_fast_replaces_a_connection_that_was_closed_while_it_was_i
 }
 
 #[test]
-fn a_foreign_server_among_the_endpoints_does_not_hide_that_the_nodes_are_away() {
+fn foreign_server_does_not_mask_unreachable_error() {
     let foreign = TcpListener::bind("127.0.0.78:0").unwrap();
-    let away = TcpListener::bind("127.0.0.78:0").unwrap().local_addr().unwrap();
-    let endpoints = [foreign.local_addr().unwrap(), away];
+    let closed_addr = TcpListener::bind("127.0.0.78:0").unwrap().local_addr().unwrap();
+    let endpoints = [foreign.local_addr().unwrap(), closed_addr];
     thread::spawn(move || {
         for mut stream in foreign.incoming().flatten() {
             let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n");
         }
     });
-    let read = impatient(&endpoints).get(&Path::root(), ReadLevel::Linearizable);
+    let read = fail_fast_client(&endpoints).get(&Path::root(), ReadLevel::Linearizable);
     assert!(matches!(read, Err(ClientError::Unreachable(_))), "{read:?}");
-    let read = impatient(&endpoints[..1]).get(&Path::root(), ReadLevel::Linearizable);
+    let read = fail_fast_client(&endpoints[..1]).get(&Path::root(), ReadLevel::Linearizable);
     assert!(matches!(read, Err(ClientError::Invalid(_))), "{read:?}");
 }

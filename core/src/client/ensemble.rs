@@ -2,12 +2,12 @@
 //! the ensemble was set up again at the same addresses. Revisions of the earlier ensemble are then
 //! invalid.
 
-use super::{Action, Client, Link, NodeEnsemble, Pending};
-use crate::words::{ClusterId, ConnId, End, Instant, Operation, RefuseReason, Revision};
+use super::{Action, ActiveConn, Client, NodeEnsemble, PendingRequest};
+use crate::types::{ClusterId, ConnId, Instant, Operation, RefuseReason, RequestResult, Revision};
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
-/// The text of [`End::Invalid`] for a request that contains a revision of an earlier ensemble.
+/// The text of [`RequestResult::Invalid`] for a request that contains a revision of an earlier ensemble.
 pub const ENSEMBLE_REPLACED: &str = "the request refers to an ensemble that was set up again";
 
 impl<O: Operation> Client<O> {
@@ -18,8 +18,8 @@ impl<O: Operation> Client<O> {
     }
 
     /// Handles [`Event::Connected`](super::Event::Connected). `ensemble` is the result of
-    /// [`Talk::ensemble`](super::Talk::ensemble).
-    pub fn connected_to<R>(
+    /// [`ClientConnection::ensemble`](super::ClientConnection::ensemble).
+    pub fn on_connected<R>(
         &mut self,
         now: Instant,
         conn: ConnId,
@@ -30,36 +30,39 @@ impl<O: Operation> Client<O> {
         let is_leaderless = matches!(ensemble, NodeEnsemble::Idle(_));
         let ensemble = ensemble.for_client_of(self.ensemble);
         if self.is_connecting(conn)
-            && let NodeEnsemble::Of(ensemble) = ensemble
-            && let Some(before) = self.ensemble.replace(ensemble)
-            && before != ensemble
+            && let NodeEnsemble::Serving(ensemble) = ensemble
+            && let Some(previous) = self.ensemble.replace(ensemble)
+            && previous != ensemble
         {
-            self.seen = Revision::ZERO;
+            self.last_seen_revision = Revision::ZERO;
             self.close_all(out);
         }
-        self.connected(conn, ensemble != NodeEnsemble::Unformed, is_leaderless);
-        self.proceed(out);
+        self.mark_connected(conn, ensemble != NodeEnsemble::Unformed, is_leaderless);
+        self.run_due_work(out);
     }
 
     fn close_all<R>(&mut self, out: &mut Vec<Action<O, R>>) {
         let conns: Vec<ConnId> = self.conns.keys().copied().collect();
         for conn in conns {
             out.push(Action::Close(conn));
-            self.lost(conn, out);
+            self.on_conn_lost(conn, out);
         }
     }
 
     /// Tries the next endpoint if the connected node does not belong to an ensemble yet, and can
     /// answer none of the queued requests.
-    pub(super) fn leave_unformed(&mut self) {
-        let Link::Open(id) = self.link else { return };
-        let waits = !self.queue.is_empty() && self.resume <= self.now;
-        let unformed = self.conns.get(&id).is_some_and(|conn| !conn.serves);
-        if waits && unformed && !self.queue.iter().any(|it| self.suits_unformed(&it.op)) {
+    pub(super) fn maybe_leave_unformed_node(&mut self) {
+        let ActiveConn::Open(id) = self.active_conn else { return };
+        let has_due_requests = !self.queue.is_empty() && self.paused_until <= self.now;
+        let is_unformed = self.conns.get(&id).is_some_and(|conn| !conn.has_ensemble);
+        if has_due_requests
+            && is_unformed
+            && !self.queue.iter().any(|it| self.can_send_to_unformed_node(&it.op))
+        {
             for pending in &mut self.queue {
-                pending.refused.get_or_insert(RefuseReason::NoLeader);
+                pending.last_refusal.get_or_insert(RefuseReason::NoLeader);
             }
-            self.leave();
+            self.switch_endpoint();
         }
     }
 
@@ -69,24 +72,28 @@ impl<O: Operation> Client<O> {
     /// probes succeed. A client sends local reads to such a node only if the client has a single
     /// endpoint and has not seen an ensemble yet. To other clients, the node's empty state would
     /// look like a loss of all keys.
-    pub(super) fn suits_unformed(&self, op: &O) -> bool {
-        let probes = self.config.endpoints == 1 && self.ensemble.is_none();
-        op.is_about_node() || probes && op.is_local()
+    pub(super) fn can_send_to_unformed_node(&self, op: &O) -> bool {
+        let may_read_locally = self.config.endpoints == 1 && self.ensemble.is_none();
+        op.is_about_node() || may_read_locally && op.is_local()
     }
 
     /// True if the request contains a revision of an earlier ensemble. The current ensemble would
     /// misinterpret this revision.
-    pub(super) fn is_foreign(&self, pending: &Pending<O>) -> bool {
-        let other = pending.ensemble.is_some() && pending.ensemble != self.ensemble;
-        other && pending.op.is_bound_to_ensemble()
+    pub(super) fn refers_to_old_ensemble(&self, pending: &PendingRequest<O>) -> bool {
+        let is_other_ensemble = pending.ensemble.is_some() && pending.ensemble != self.ensemble;
+        is_other_ensemble && pending.op.is_bound_to_ensemble()
     }
 
     /// Ends a request that contains a revision of an earlier ensemble.
-    pub(super) fn drop_foreign<R>(&mut self, pending: Pending<O>, out: &mut Vec<Action<O, R>>) {
-        let end = match pending.open > 0 && pending.op.has_effect() {
-            true => End::Unknown,
-            false => End::Invalid(ENSEMBLE_REPLACED.to_string()),
+    pub(super) fn fail_old_ensemble_request<R>(
+        &mut self,
+        pending: PendingRequest<O>,
+        out: &mut Vec<Action<O, R>>,
+    ) {
+        let result = match pending.unresolved_copies > 0 && pending.op.has_effect() {
+            true => RequestResult::Unknown,
+            false => RequestResult::Invalid(ENSEMBLE_REPLACED.to_string()),
         };
-        self.done(pending, end, out);
+        self.complete(pending, result, out);
     }
 }

@@ -1,6 +1,6 @@
 //! Position from which another process can resume a watch.
 
-use crate::words::{ClusterId, Revision};
+use crate::types::{ClusterId, Revision};
 use core::fmt;
 use core::str::FromStr;
 
@@ -69,8 +69,8 @@ impl FromStr for Position {
             Some((revision, ensemble)) => (revision, Some(ensemble)),
             None => (text, None),
         };
-        let id = |text| u64::from_str_radix(text, 16).map(ClusterId::new);
-        let ensemble = ensemble.map(id).transpose().map_err(|_| PositionError)?;
+        let parse_id = |text| u64::from_str_radix(text, 16).map(ClusterId::new);
+        let ensemble = ensemble.map(parse_id).transpose().map_err(|_| PositionError)?;
         let revision = revision.parse().map(Revision::new).map_err(|_| PositionError)?;
         Ok(Self { revision, ensemble })
     }
@@ -82,7 +82,7 @@ mod tests {
     use alloc::string::ToString;
 
     #[test]
-    fn a_position_is_parsed_as_it_is_printed() {
+    fn position_round_trips_through_text() {
         for text in ["61", "0", "61@00c0ffee00c0ffee"] {
             assert_eq!(text.parse::<Position>().unwrap().to_string(), text);
         }

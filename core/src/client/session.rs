@@ -14,12 +14,14 @@
 //!   the answer arrives.
 //! - A session that has ended is never replaced. All later writes end with a [`SessionError`].
 
-use super::talk::is_watch;
-use super::{Action, Client, Config, Event, Link};
+use super::connection::is_watch;
+use super::{Action, ActiveConn, Client, Config, Event};
 use crate::store::{
     Answer, Attachment, Command, Op, Query, Secret, SessionCommand, SessionError, SessionInfo, Txn,
 };
-use crate::words::{End, Instant, Micros, ReadLevel, RefuseReason, Revision, SessionId, Ticket};
+use crate::types::{
+    Instant, Micros, ReadLevel, RefuseReason, RequestId, RequestResult, Revision, SessionId,
+};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
@@ -29,18 +31,18 @@ mod writes;
 
 /// Maximum number of writes in progress at a time. The ensemble must store their results, and has
 /// limited space for them.
-const WINDOW: usize = 128;
+const MAX_WRITES_IN_FLIGHT: usize = 128;
 
 /// Timeout of requests to the wrapped client. A write without an answer is submitted again after
 /// this time.
-const TRY: Micros = Micros::millis(60_000);
+const INNER_REQUEST_TIMEOUT: Micros = Micros::millis(60_000);
 
 /// Pause after a failed attempt to open or attach the session, or after a failed keepalive.
-const PAUSE: Micros = Micros::millis(100);
+const RETRY_DELAY: Micros = Micros::millis(100);
 
 /// Maximum time until an idle client reconnects after the loss of its connection. The time is
 /// random, so that the clients of a failed node do not all reconnect at the same time.
-const SPREAD: Micros = Micros::millis(1_000);
+const MAX_RECONNECT_JITTER: Micros = Micros::millis(1_000);
 
 /// Parameters of a session.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -68,61 +70,65 @@ pub enum SessionState {
 
 /// A write that has no answer yet.
 #[derive(Clone, Debug)]
-struct Write {
+struct PendingWrite {
     command: Command,
     /// The caller's request and its deadline. `None` once the caller has a result.
-    caller: Option<(Ticket, Instant)>,
-    sent: Sent,
+    caller: Option<(RequestId, Instant)>,
+    send_state: SendState,
     /// Number of copies of this write that were sent and may have taken effect.
-    open: u32,
+    unresolved_copies: u32,
     /// Reason for the last refusal of this write.
-    refused: Option<RefuseReason>,
+    last_refusal: Option<RefuseReason>,
     /// True if this write repeats an executed write, to get the values that the stored answer
     /// lacks.
-    repeated: bool,
+    is_repeat: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Sent {
+enum SendState {
     /// No copy of the write was ever sent.
-    Never,
+    NeverSent,
     /// The write must be sent again.
-    No,
+    NeedsResend,
     /// The wrapped client has the write, and has not reported a result.
-    Yes,
+    InFlight,
     /// The ensemble could not apply the write yet: an earlier write was missing, or there was no
     /// space for the result. The client sends the write again once an earlier write is answered.
-    TooEarly,
+    AwaitsEarlierWrite,
 }
 
-impl Write {
+impl PendingWrite {
     /// Result for the caller if the session ends before the write is answered.
-    fn end(&self, why: SessionError) -> End<Answer> {
-        if self.open > 0 { End::Unknown } else { ended(why) }
+    fn result_on_session_end(&self, reason: SessionError) -> RequestResult<Answer> {
+        if self.unresolved_copies > 0 {
+            RequestResult::Unknown
+        } else {
+            session_ended_result(reason)
+        }
     }
 }
 
 /// Purpose of a request to the wrapped client.
 #[derive(Clone, Copy, Debug)]
-enum Asked {
+enum RequestPurpose {
     /// Asks for the newest revision, before the session is attached.
-    Look,
+    FetchRevision,
     /// Opens or attaches the session. Contains the time of the request.
-    Session(Instant),
+    OpenSession(Instant),
     /// Keepalive. Contains the time of the request.
-    Alive(Instant),
+    Keepalive(Instant),
     /// Ends the session. Contains the caller's request.
-    End(Ticket),
+    EndSession(RequestId),
     /// Sends a write. Contains its sequence number.
     Write(u64),
     /// Sends a request that needs no sequence number. Contains the caller's request.
-    Other(Ticket),
+    Unsequenced(RequestId),
 }
 
-impl Asked {
+impl RequestPurpose {
     /// True if the request opens, uses or ends the session.
-    const fn is_of_session(self) -> bool {
-        !matches!(self, Self::Look | Self::Other(_))
+    const fn belongs_to_session(self) -> bool {
+        !matches!(self, Self::FetchRevision | Self::Unsequenced(_))
     }
 }
 
@@ -133,47 +139,47 @@ pub struct Session {
     config: SessionConfig,
     state: SessionState,
     now: Instant,
-    last_ticket: u64,
-    asked: BTreeMap<Ticket, Asked>,
-    writes: BTreeMap<u64, Write>,
+    last_request_id: u64,
+    inner_requests: BTreeMap<RequestId, RequestPurpose>,
+    writes: BTreeMap<u64, PendingWrite>,
     /// Requests without a sequence number that wait until an existing session is attached. If they
     /// were sent earlier, they could read an older state than the session's previous client has
     /// seen.
-    held: Vec<(Ticket, Op, Instant)>,
-    next: u64,
+    deferred_requests: Vec<(RequestId, Op, Instant)>,
+    next_sequence: u64,
     deadlines: BTreeSet<(Instant, u64)>,
     /// Current limit on the number of writes in progress. It falls when the ensemble has no space
     /// for more results, and then slowly grows again.
-    window: usize,
+    write_window: usize,
     /// Number of writes that timed out before they were ever sent.
-    void: usize,
+    expired_unsent_writes: usize,
     /// Beginning of the current lease: the time at which the last successful keepalive was sent.
     ///
     /// Answers to writes do not renew the lease, because the ensemble may have stored an answer
     /// long ago. Such an answer does not prove that the session still exists.
-    confirmed: Instant,
+    lease_start: Instant,
     /// True while the client waits for an answer that it needs to open, attach or renew the
     /// session.
-    asking: bool,
+    awaits_session_reply: bool,
     /// Earliest time at which the client can next try to open, attach or renew the session.
-    again: Instant,
+    next_attempt_at: Instant,
     /// Time at which an idle client without a connection sends a keepalive, unless the next regular
     /// keepalive is due earlier.
-    reconnect: Instant,
+    reconnect_at: Instant,
     /// Revision in the request to attach the session. The request fails if the session was attached
     /// after this revision, so a delayed copy has no effect. `None` until the client knows the
     /// newest revision.
-    upto: Option<Revision>,
+    attach_revision: Option<Revision>,
     /// Requests to end the session. They are sent once the session is open.
-    ends: Vec<(Ticket, Instant)>,
+    queued_end_requests: Vec<(RequestId, Instant)>,
     /// Number of unanswered requests to end the session.
-    ending: u32,
+    end_requests_in_flight: u32,
     /// True if the client does not use the session any more, because a request to end it was not
     /// answered.
-    unsure: bool,
+    is_end_unconfirmed: bool,
     /// Reason for the last refusal of a request to open or attach the session. `None` once the
     /// session is open.
-    refused: Option<RefuseReason>,
+    last_open_refusal: Option<RefuseReason>,
 }
 
 impl Session {
@@ -185,63 +191,77 @@ impl Session {
             config: session,
             state: SessionState::Opening,
             now,
-            last_ticket: 0,
-            asked: BTreeMap::new(),
+            last_request_id: 0,
+            inner_requests: BTreeMap::new(),
             writes: BTreeMap::new(),
-            held: Vec::new(),
-            next: 1,
+            deferred_requests: Vec::new(),
+            next_sequence: 1,
             deadlines: BTreeSet::new(),
-            window: WINDOW,
-            void: 0,
-            confirmed: now,
-            asking: false,
-            again: now,
-            reconnect: now,
-            upto: None,
-            ends: Vec::new(),
-            ending: 0,
-            unsure: false,
-            refused: None,
+            write_window: MAX_WRITES_IN_FLIGHT,
+            expired_unsent_writes: 0,
+            lease_start: now,
+            awaits_session_reply: false,
+            next_attempt_at: now,
+            reconnect_at: now,
+            attach_revision: None,
+            queued_end_requests: Vec::new(),
+            end_requests_in_flight: 0,
+            is_end_unconfirmed: false,
+            last_open_refusal: None,
         }
     }
 
     /// Newest revision that this client has seen.
-    pub const fn seen(&self) -> Revision {
-        self.client.seen()
+    pub const fn last_seen_revision(&self) -> Revision {
+        self.client.last_seen_revision()
     }
 
     /// Number of writes in memory, including those that have timed out.
     #[cfg(test)]
-    pub(super) fn remembered(&self) -> usize {
+    pub(super) fn stored_write_count(&self) -> usize {
         self.writes.len()
     }
 
     /// Number of requests that have not ended.
-    pub fn pending(&self) -> usize {
-        let others = |asked: &&Asked| matches!(asked, Asked::Other(_) | Asked::End(_));
-        let others = self.asked.values().filter(others).count();
-        others + self.held.len() + self.ends.len() + self.deadlines.len()
+    pub fn pending_count(&self) -> usize {
+        let is_callers = |purpose: &&RequestPurpose| {
+            matches!(purpose, RequestPurpose::Unsequenced(_) | RequestPurpose::EndSession(_))
+        };
+        let caller_requests = self.inner_requests.values().filter(is_callers).count();
+        caller_requests
+            + self.deferred_requests.len()
+            + self.queued_end_requests.len()
+            + self.deadlines.len()
     }
 
-    /// Returns the caller's request to which the [`Action::Send`] with the id `sent` belongs.
+    /// Returns the caller's request to which the [`Action::Send`] with the id `sent_id` belongs.
     /// `None` if the client itself has created the request, for example as a keepalive.
-    pub fn caller_of(&self, sent: Ticket) -> Option<Ticket> {
-        match self.asked.get(&sent)? {
-            Asked::Write(number) => Some(self.writes.get(number)?.caller?.0),
-            Asked::Other(caller) | Asked::End(caller) => Some(*caller),
-            Asked::Look | Asked::Session(_) | Asked::Alive(_) => None,
+    pub fn caller_request_id(&self, sent_id: RequestId) -> Option<RequestId> {
+        match self.inner_requests.get(&sent_id)? {
+            RequestPurpose::Write(sequence) => Some(self.writes.get(sequence)?.caller?.0),
+            RequestPurpose::Unsequenced(caller_id) | RequestPurpose::EndSession(caller_id) => {
+                Some(*caller_id)
+            }
+            RequestPurpose::FetchRevision
+            | RequestPurpose::OpenSession(_)
+            | RequestPurpose::Keepalive(_) => None,
         }
     }
 
     /// Time at which the runtime must pass the next [`Event::Tick`], unless another event comes
     /// first.
     pub fn deadline(&self) -> Option<Instant> {
-        let held = self.held.iter().map(|(_, _, at)| *at);
-        let held = held.chain(self.ends.iter().map(|(_, at)| *at));
-        let caller = self.deadlines.first().map(|(at, _)| *at).into_iter().chain(held).min();
-        let opens = self.state == SessionState::Opening && !self.asking && self.wants_session();
-        let sign = self.next_sign().or_else(|| opens.then_some(self.again));
-        self.client.deadline().into_iter().chain(caller).chain(sign).min()
+        let deferred_deadlines = self.deferred_requests.iter().map(|(_, _, at)| *at);
+        let deferred_deadlines =
+            deferred_deadlines.chain(self.queued_end_requests.iter().map(|(_, at)| *at));
+        let caller_deadline =
+            self.deadlines.first().map(|(at, _)| *at).into_iter().chain(deferred_deadlines).min();
+        let should_open = self.state == SessionState::Opening
+            && !self.awaits_session_reply
+            && self.needs_session();
+        let session_timer =
+            self.next_keepalive_at().or_else(|| should_open.then_some(self.next_attempt_at));
+        self.client.deadline().into_iter().chain(caller_deadline).chain(session_timer).min()
     }
 
     /// Time of the next keepalive. `None` if the session is not open, or if a request about the
@@ -249,13 +269,14 @@ impl Session {
     ///
     /// An idle client that has lost its connection sends the keepalive early. So it soon notices if
     /// the session has ended because the ensemble was set up again.
-    fn next_sign(&self) -> Option<Instant> {
-        let open = matches!(self.state, SessionState::Open(..));
-        let third = Micros::new(self.config.timeout.get() / 3);
-        let regular = self.confirmed.after(third);
-        let cut_off = self.client.link == Link::None && self.client.pending() == 0;
-        let next = if cut_off { regular.min(self.reconnect) } else { regular };
-        (open && !self.asking).then(|| next.max(self.again))
+    fn next_keepalive_at(&self) -> Option<Instant> {
+        let is_open = matches!(self.state, SessionState::Open(..));
+        let interval = Micros::new(self.config.timeout.get() / 3);
+        let regular_at = self.lease_start.after(interval);
+        let is_disconnected =
+            self.client.active_conn == ActiveConn::None && self.client.pending_count() == 0;
+        let next_at = if is_disconnected { regular_at.min(self.reconnect_at) } else { regular_at };
+        (is_open && !self.awaits_session_reply).then(|| next_at.max(self.next_attempt_at))
     }
 
     /// Handles one event, and appends the resulting actions to `out`, in order.
@@ -270,93 +291,113 @@ impl Session {
             Event::Submit { id, op, deadline } => self.submit(id, op, deadline, out),
             event => {
                 match &event {
-                    Event::Received { conn, end } => self.note(*conn, end),
-                    Event::Connected(conn) => self.renew_before_writes(*conn, out),
+                    Event::Received { conn, result } => self.record_refusal(*conn, result),
+                    Event::Connected(conn) => self.prioritize_keepalive(*conn, out),
                     Event::Closed(_) => {
-                        let pause = Micros::new(self.client.rng.below(SPREAD.get()));
-                        self.reconnect = self.now.after(pause);
+                        let pause = Micros::new(self.client.rng.below(MAX_RECONNECT_JITTER.get()));
+                        self.reconnect_at = self.now.after(pause);
                     }
                     _ => {}
                 }
-                self.tell(event, out);
+                self.forward_event(event, out);
             }
         }
-        self.proceed(out);
+        self.run_due_work(out);
     }
 
     /// Ends expired requests, and sends all requests that are due.
-    fn proceed(&mut self, out: &mut Vec<Action<Op, Answer>>) {
+    fn run_due_work(&mut self, out: &mut Vec<Action<Op, Answer>>) {
         self.expire(self.now, out);
-        self.open(out);
+        self.maybe_open(out);
         if self.state != SessionState::Opening {
-            for (id, op, deadline) in core::mem::take(&mut self.held) {
-                self.ask(Asked::Other(id), op, deadline, out);
+            for (id, op, deadline) in core::mem::take(&mut self.deferred_requests) {
+                self.submit_inner(RequestPurpose::Unsequenced(id), op, deadline, out);
             }
         }
         self.send_writes(out);
-        self.send_ends(out);
-        if self.next_sign().is_some_and(|at| at <= self.now) {
-            self.ask_session(out);
+        self.send_queued_end_requests(out);
+        if self.next_keepalive_at().is_some_and(|at| at <= self.now) {
+            self.send_keepalive(out);
         }
     }
 
-    fn submit(&mut self, id: Ticket, op: Op, deadline: Instant, out: &mut Vec<Action<Op, Answer>>) {
+    fn submit(
+        &mut self,
+        id: RequestId,
+        op: Op,
+        deadline: Instant,
+        out: &mut Vec<Action<Op, Answer>>,
+    ) {
         match (op, self.state) {
-            (Op::Write(Command::Session(SessionCommand::End(_))), SessionState::Ended(why)) => {
-                out.push(Action::Done { id, end: self.end_of(why) })
+            (Op::Write(Command::Session(SessionCommand::End(_))), SessionState::Ended(reason)) => {
+                out.push(Action::Done { id, result: self.repeated_end_result(reason) })
             }
-            (Op::Write(_), SessionState::Ended(why)) => {
-                out.push(Action::Done { id, end: ended(why) })
+            (Op::Write(_), SessionState::Ended(reason)) => {
+                out.push(Action::Done { id, result: session_ended_result(reason) })
             }
             (Op::Write(command), _) if !matches!(command, Command::Session(_)) => {
                 let caller = Some((id, deadline));
-                let (sent, refused, repeated) = (Sent::Never, None, false);
-                let write = Write { command, caller, sent, open: 0, refused, repeated };
-                self.writes.insert(self.next, write);
-                self.deadlines.insert((deadline, self.next));
-                self.next += 1;
+                let (send_state, last_refusal, is_repeat) = (SendState::NeverSent, None, false);
+                let write = PendingWrite {
+                    command,
+                    caller,
+                    send_state,
+                    unresolved_copies: 0,
+                    last_refusal,
+                    is_repeat,
+                };
+                self.writes.insert(self.next_sequence, write);
+                self.deadlines.insert((deadline, self.next_sequence));
+                self.next_sequence += 1;
             }
             (op, SessionState::Opening) if self.config.resume.is_some() && op != Op::Status => {
-                self.held.push((id, op, deadline));
+                self.deferred_requests.push((id, op, deadline));
             }
-            (Op::Write(Command::Session(SessionCommand::End(by))), SessionState::Open(info, _))
-                if by == info.attachment =>
-            {
-                self.ask_end(by, id, deadline, out);
+            (
+                Op::Write(Command::Session(SessionCommand::End(attachment))),
+                SessionState::Open(info, _),
+            ) if attachment == info.attachment => {
+                self.send_end_request(attachment, id, deadline, out);
             }
-            (op, _) => self.ask(Asked::Other(id), op, deadline, out),
+            (op, _) => self.submit_inner(RequestPurpose::Unsequenced(id), op, deadline, out),
         }
     }
 
     /// Submits a request to the wrapped client.
-    fn ask(&mut self, what: Asked, op: Op, deadline: Instant, out: &mut Vec<Action<Op, Answer>>) {
-        self.last_ticket += 1;
-        let id = Ticket::new(self.last_ticket);
-        self.asked.insert(id, what);
-        self.tell(Event::Submit { id, op, deadline }, out);
+    fn submit_inner(
+        &mut self,
+        purpose: RequestPurpose,
+        op: Op,
+        deadline: Instant,
+        out: &mut Vec<Action<Op, Answer>>,
+    ) {
+        self.last_request_id += 1;
+        let id = RequestId::new(self.last_request_id);
+        self.inner_requests.insert(id, purpose);
+        self.forward_event(Event::Submit { id, op, deadline }, out);
     }
 
     /// Passes an event to the wrapped client, and handles the resulting actions.
-    fn tell(&mut self, event: Event<Op, Answer>, out: &mut Vec<Action<Op, Answer>>) {
+    fn forward_event(&mut self, event: Event<Op, Answer>, out: &mut Vec<Action<Op, Answer>>) {
         let mut actions = Vec::new();
         self.client.handle(self.now, event, &mut actions);
-        self.take_actions(actions, out);
+        self.handle_inner_actions(actions, out);
     }
 
-    fn take_actions(
+    fn handle_inner_actions(
         &mut self,
         actions: Vec<Action<Op, Answer>>,
         out: &mut Vec<Action<Op, Answer>>,
     ) {
         for action in actions {
             match action {
-                Action::Done { id, end } => self.ended(id, end, out),
+                Action::Done { id, result } => self.on_inner_result(id, result, out),
                 action => {
                     if let Action::Send { id, .. } = &action
-                        && let Some(Asked::Write(number)) = self.asked.get(id)
-                        && let Some(write) = self.writes.get_mut(number)
+                        && let Some(RequestPurpose::Write(sequence)) = self.inner_requests.get(id)
+                        && let Some(write) = self.writes.get_mut(sequence)
                     {
-                        write.open += 1;
+                        write.unresolved_copies += 1;
                     }
                     out.push(action);
                 }
@@ -365,69 +406,82 @@ impl Session {
     }
 
     /// Handles the result of a request to the wrapped client.
-    fn ended(&mut self, id: Ticket, end: End<Answer>, out: &mut Vec<Action<Op, Answer>>) {
-        let asked = self.asked.remove(&id);
-        let is_of_session = asked.is_some_and(Asked::is_of_session);
-        match asked {
-            Some(Asked::Other(id)) => out.push(Action::Done { id, end }),
-            Some(Asked::End(id)) => self.end_answered(id, end, out),
-            Some(Asked::Look) => {
-                self.asking = false;
-                match end {
-                    End::Done { revision, .. } => self.upto = Some(revision),
-                    _ => self.again = self.now.after(PAUSE),
+    fn on_inner_result(
+        &mut self,
+        id: RequestId,
+        result: RequestResult<Answer>,
+        out: &mut Vec<Action<Op, Answer>>,
+    ) {
+        let purpose = self.inner_requests.remove(&id);
+        let belongs_to_session = purpose.is_some_and(RequestPurpose::belongs_to_session);
+        match purpose {
+            Some(RequestPurpose::Unsequenced(id)) => out.push(Action::Done { id, result }),
+            Some(RequestPurpose::EndSession(id)) => self.on_end_result(id, result, out),
+            Some(RequestPurpose::FetchRevision) => {
+                self.awaits_session_reply = false;
+                match result {
+                    RequestResult::Done { revision, .. } => self.attach_revision = Some(revision),
+                    _ => self.next_attempt_at = self.now.after(RETRY_DELAY),
                 }
             }
-            Some(Asked::Session(at) | Asked::Alive(at)) => {
-                self.asking = false;
-                match end {
+            Some(RequestPurpose::OpenSession(sent_at) | RequestPurpose::Keepalive(sent_at)) => {
+                self.awaits_session_reply = false;
+                match result {
                     // The session has already ended, so this answer does not matter.
                     _ if matches!(self.state, SessionState::Ended(_)) => {}
                     // The session was attached again, perhaps by an earlier copy of this request
                     // whose answer was lost. So the client tries again with a newer revision.
-                    End::Done { answer: Answer::Session(Err(SessionError::Moved)), .. }
-                        if self.state == SessionState::Opening =>
-                    {
-                        self.upto = None;
+                    RequestResult::Done {
+                        answer: Answer::Session(Err(SessionError::Moved)),
+                        ..
+                    } if self.state == SessionState::Opening => {
+                        self.attach_revision = None;
                     }
-                    End::Done { answer: Answer::Session(Ok(info)), .. } => {
+                    RequestResult::Done { answer: Answer::Session(Ok(info)), .. } => {
                         if self.state == SessionState::Opening {
-                            self.next = self.next.max(info.last + 1);
+                            self.next_sequence = self.next_sequence.max(info.last + 1);
                             self.renumber(info.last);
                         }
-                        self.confirmed = at.max(self.confirmed);
+                        self.lease_start = sent_at.max(self.lease_start);
                         let two_thirds = Micros::new(self.config.timeout.get() / 3 * 2);
-                        self.client.patience.limit = self.confirmed.after(two_thirds);
-                        self.state = SessionState::Open(info, at);
-                        self.refused = None;
+                        self.client.adaptive_timeout.max_deadline =
+                            self.lease_start.after(two_thirds);
+                        self.state = SessionState::Open(info, sent_at);
+                        self.last_open_refusal = None;
                     }
                     // An error that this release does not recognize is decoded as `Answered`. Such
                     // an error does not prove that the session has ended.
-                    End::Done { answer: Answer::Session(Err(SessionError::Answered)), .. } => {
-                        self.again = self.now.after(PAUSE);
+                    RequestResult::Done {
+                        answer: Answer::Session(Err(SessionError::Answered)),
+                        ..
+                    } => {
+                        self.next_attempt_at = self.now.after(RETRY_DELAY);
                     }
-                    End::Done { answer: Answer::Session(Err(why)), .. } => self.lose(why, out),
-                    _ => self.again = self.now.after(PAUSE),
+                    RequestResult::Done { answer: Answer::Session(Err(reason)), .. } => {
+                        self.on_session_lost(reason, out)
+                    }
+                    _ => self.next_attempt_at = self.now.after(RETRY_DELAY),
                 }
             }
-            Some(Asked::Write(number)) => self.answered(number, end, out),
+            Some(RequestPurpose::Write(sequence)) => self.on_write_result(sequence, result, out),
             None => {}
         }
-        if is_of_session {
-            self.leave_session_link();
+        if belongs_to_session {
+            self.maybe_retire_session_conn();
         }
     }
 
     /// Handles the end of the session. Writes in progress end when the wrapped client reports their
     /// results. All other writes end immediately.
-    fn lose(&mut self, why: SessionError, out: &mut Vec<Action<Op, Answer>>) {
-        self.state = SessionState::Ended(why);
-        let idle = |(number, write): (&u64, &Write)| {
-            (write.sent != Sent::Yes).then(|| (*number, write.end(why)))
+    fn on_session_lost(&mut self, reason: SessionError, out: &mut Vec<Action<Op, Answer>>) {
+        self.state = SessionState::Ended(reason);
+        let unsent_result = |(sequence, write): (&u64, &PendingWrite)| {
+            (write.send_state != SendState::InFlight)
+                .then(|| (*sequence, write.result_on_session_end(reason)))
         };
-        let idle: Vec<_> = self.writes.iter().filter_map(idle).collect();
-        for (number, end) in idle {
-            self.finish(number, end, out);
+        let unsent_results: Vec<_> = self.writes.iter().filter_map(unsent_result).collect();
+        for (sequence, result) in unsent_results {
+            self.finish_write(sequence, result, out);
         }
     }
 
@@ -435,84 +489,105 @@ impl Session {
     pub(super) fn expire_all(&mut self, out: &mut Vec<Action<Op, Answer>>) {
         let mut actions = Vec::new();
         self.client.expire_all(&mut actions);
-        self.take_actions(actions, out);
+        self.handle_inner_actions(actions, out);
         self.expire(Instant::from_micros(u64::MAX), out);
     }
 
     /// Ends requests whose deadline is not later than `now`.
     fn expire(&mut self, now: Instant, out: &mut Vec<Action<Op, Answer>>) {
-        let late = End::Refused(self.refused.unwrap_or(RefuseReason::TimedOut));
-        for (id, ..) in self.held.extract_if(.., |(_, _, deadline)| *deadline <= now) {
-            out.push(Action::Done { id, end: late.clone() });
+        let timeout_result =
+            RequestResult::Refused(self.last_open_refusal.unwrap_or(RefuseReason::TimedOut));
+        for (id, ..) in self.deferred_requests.extract_if(.., |(_, _, deadline)| *deadline <= now) {
+            out.push(Action::Done { id, result: timeout_result.clone() });
         }
-        for (id, _) in self.ends.extract_if(.., |(_, deadline)| *deadline <= now) {
-            out.push(Action::Done { id, end: late.clone() });
+        for (id, _) in self.queued_end_requests.extract_if(.., |(_, deadline)| *deadline <= now) {
+            out.push(Action::Done { id, result: timeout_result.clone() });
         }
         if self.deadlines.first().is_some_and(|(deadline, _)| *deadline <= now) {
             // The tick lets the wrapped client end its requests for the expired writes, so that it
             // does not send them again.
-            self.tell(Event::Tick, out);
+            self.forward_event(Event::Tick, out);
         }
-        while let Some((deadline, number)) = self.deadlines.first().copied()
+        while let Some((deadline, sequence)) = self.deadlines.first().copied()
             && deadline <= now
         {
-            let Some(write) = self.writes.get_mut(&number) else { return };
+            let Some(write) = self.writes.get_mut(&sequence) else { return };
             // The caller gets the result of the write now, so the command must not be sent again.
             // An empty command replaces it, and keeps the number of the write.
-            write.command = nothing();
-            let end = match write.open > 0 {
-                true => End::Unknown,
+            write.command = noop_command();
+            let result = match write.unresolved_copies > 0 {
+                true => RequestResult::Unknown,
                 false => {
-                    self.void += usize::from(write.sent == Sent::Never);
-                    End::Refused(write.refused.or(self.refused).unwrap_or(RefuseReason::TimedOut))
+                    self.expired_unsent_writes +=
+                        usize::from(write.send_state == SendState::NeverSent);
+                    RequestResult::Refused(
+                        write
+                            .last_refusal
+                            .or(self.last_open_refusal)
+                            .unwrap_or(RefuseReason::TimedOut),
+                    )
                 }
             };
-            self.conclude(number, end, out);
+            self.report_result(sequence, result, out);
         }
-        if self.void > WINDOW && self.void > self.writes.len() / 2 {
-            self.forget_void();
+        if self.expired_unsent_writes > MAX_WRITES_IN_FLIGHT
+            && self.expired_unsent_writes > self.writes.len() / 2
+        {
+            self.drop_expired_unsent_writes();
         }
     }
 
     /// True if the client needs a session, because it has writes or must attach an existing
     /// session.
-    fn wants_session(&self) -> bool {
+    fn needs_session(&self) -> bool {
         !self.writes.is_empty() || self.config.resume.is_some()
     }
 
     /// Opens or attaches the session, if it is needed and not open yet.
-    fn open(&mut self, out: &mut Vec<Action<Op, Answer>>) {
-        let due = self.state == SessionState::Opening && !self.asking && self.again <= self.now;
-        if !due || !self.wants_session() {
+    fn maybe_open(&mut self, out: &mut Vec<Action<Op, Answer>>) {
+        let is_due = self.state == SessionState::Opening
+            && !self.awaits_session_reply
+            && self.next_attempt_at <= self.now;
+        if !is_due || !self.needs_session() {
             return;
         }
         let SessionConfig { timeout, secret, resume } = self.config;
         let timeout = timeout.get() / 1000;
-        let command = match resume.map(|session| (session, self.upto)) {
+        let command = match resume.map(|session| (session, self.attach_revision)) {
             Some((_, None)) => {
-                self.asking = true;
+                self.awaits_session_reply = true;
                 let query = Query::Sessions { after: None, limit: 1 };
                 let op = Op::Read { query, level: ReadLevel::Linearizable };
-                return self.ask(Asked::Look, op, self.now.after(TRY), out);
+                return self.submit_inner(
+                    RequestPurpose::FetchRevision,
+                    op,
+                    self.now.after(INNER_REQUEST_TIMEOUT),
+                    out,
+                );
             }
-            Some((session, Some(upto))) => {
-                SessionCommand::Attach { session, secret, timeout, upto }
+            Some((session, Some(attach_revision))) => {
+                SessionCommand::Attach { session, secret, timeout, upto: attach_revision }
             }
             None => SessionCommand::Open { secret, timeout, keeps: true },
         };
-        self.asking = true;
-        let deadline = self.now.after(TRY);
+        self.awaits_session_reply = true;
+        let deadline = self.now.after(INNER_REQUEST_TIMEOUT);
         let op = Op::Write(Command::Session(command));
-        self.ask(Asked::Session(self.now), op, deadline, out);
+        self.submit_inner(RequestPurpose::OpenSession(self.now), op, deadline, out);
     }
 
     /// Sends a keepalive.
-    fn ask_session(&mut self, out: &mut Vec<Action<Op, Answer>>) {
+    fn send_keepalive(&mut self, out: &mut Vec<Action<Op, Answer>>) {
         if let SessionState::Open(SessionInfo { attachment, .. }, _) = self.state {
-            self.asking = true;
+            self.awaits_session_reply = true;
             let query = Query::Session(attachment);
             let op = Op::Read { query, level: ReadLevel::Linearizable };
-            self.ask(Asked::Alive(self.now), op, self.now.after(TRY), out);
+            self.submit_inner(
+                RequestPurpose::Keepalive(self.now),
+                op,
+                self.now.after(INNER_REQUEST_TIMEOUT),
+                out,
+            );
         }
     }
 
@@ -528,11 +603,11 @@ impl Session {
 
 /// Empty command. It replaces a write that must not be executed, and keeps the number of the write,
 /// because the numbers of a session's writes must be consecutive.
-fn nothing() -> Command {
+fn noop_command() -> Command {
     Command::Transact(Txn::default())
 }
 
 /// Creates the answer to a request whose session has ended.
-pub(super) fn ended(why: SessionError) -> End<Answer> {
-    End::Done { revision: Revision::ZERO, answer: Answer::Session(Err(why)) }
+pub(super) fn session_ended_result(reason: SessionError) -> RequestResult<Answer> {
+    RequestResult::Done { revision: Revision::ZERO, answer: Answer::Session(Err(reason)) }
 }

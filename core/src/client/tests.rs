@@ -7,8 +7,8 @@ use alloc::format;
 use alloc::string::String;
 use proptest::prelude::*;
 
-mod copies;
 mod ensembles;
+mod resends;
 mod sessions;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,8 +24,8 @@ impl Operation for Op {
     }
 
     fn see(&mut self, seen: Revision) {
-        if let Self::Read(floor) = self {
-            *floor = seen;
+        if let Self::Read(min_revision) = self {
+            *min_revision = seen;
         }
     }
 }
@@ -34,37 +34,40 @@ fn ms(millis: u64) -> Instant {
     Instant::from_micros(millis * 1000)
 }
 
-fn number(word: &str) -> u64 {
+fn parse_number(word: &str) -> u64 {
     word.trim_start_matches(char::is_alphabetic).parse().unwrap()
 }
 
-fn event(words: &[&str]) -> Event<Op, ()> {
-    let conn = ConnId::new(words.get(1).map_or(0, |word| number(word)));
-    let received = |end| Event::Received { conn, end };
+fn parse_event(words: &[&str]) -> Event<Op, ()> {
+    let conn = ConnId::new(words.get(1).map_or(0, |word| parse_number(word)));
+    let received = |result| Event::Received { conn, result };
     match words[0] {
         "write" | "read" => Event::Submit {
-            id: Ticket::new(number(words[1])),
+            id: RequestId::new(parse_number(words[1])),
             op: if words[0] == "read" { Op::Read(Revision::ZERO) } else { Op::Write },
-            deadline: ms(number(words[2])),
+            deadline: ms(parse_number(words[2])),
         },
         "connected" => Event::Connected(conn),
         "failed" => Event::ConnectFailed(conn),
         "closed" => Event::Closed(conn),
-        "done" => received(End::Done { revision: Revision::new(number(words[2])), answer: () }),
-        "no-leader" => received(End::Refused(RefuseReason::NoLeader)),
-        "busy" => received(End::Refused(RefuseReason::Busy)),
-        "full" => received(End::Refused(RefuseReason::Full)),
-        "no-space" => received(End::Refused(RefuseReason::NoSpace)),
-        "stopping" => received(End::Refused(RefuseReason::Stopping)),
-        "other" => received(End::Refused(RefuseReason::Other)),
-        "too-large" => received(End::Refused(RefuseReason::TooLarge)),
-        "unknown" => received(End::Unknown),
+        "done" => received(RequestResult::Done {
+            revision: Revision::new(parse_number(words[2])),
+            answer: (),
+        }),
+        "no-leader" => received(RequestResult::Refused(RefuseReason::NoLeader)),
+        "busy" => received(RequestResult::Refused(RefuseReason::Busy)),
+        "full" => received(RequestResult::Refused(RefuseReason::Full)),
+        "no-space" => received(RequestResult::Refused(RefuseReason::NoSpace)),
+        "stopping" => received(RequestResult::Refused(RefuseReason::Stopping)),
+        "other" => received(RequestResult::Refused(RefuseReason::Other)),
+        "too-large" => received(RequestResult::Refused(RefuseReason::TooLarge)),
+        "unknown" => received(RequestResult::Unknown),
         "tick" => Event::Tick,
         other => panic!("no such event: {other}"),
     }
 }
 
-fn text(action: &Action<Op, ()>) -> String {
+fn format_action(action: &Action<Op, ()>) -> String {
     match action {
         Action::Connect { conn, endpoint } => format!("connect {conn} e{endpoint}"),
         Action::Send { conn, id, op: Op::Read(seen), .. } if *seen != Revision::ZERO => {
@@ -72,44 +75,47 @@ fn text(action: &Action<Op, ()>) -> String {
         }
         Action::Send { conn, id, .. } => format!("send {conn} {id}"),
         Action::Close(conn) => format!("close {conn}"),
-        Action::Done { id, end } => match end {
-            End::Done { revision, .. } => format!("{id} done {revision}"),
-            End::Refused(RefuseReason::TimedOut) => format!("{id} timed out"),
-            End::Refused(why) => format!("{id} refused {why:?}"),
-            End::Invalid(why) => format!("{id} invalid: {why}"),
-            End::Unknown => format!("{id} unknown"),
+        Action::Done { id, result } => match result {
+            RequestResult::Done { revision, .. } => format!("{id} done {revision}"),
+            RequestResult::Refused(RefuseReason::TimedOut) => format!("{id} timed out"),
+            RequestResult::Refused(reason) => format!("{id} refused {reason:?}"),
+            RequestResult::Invalid(reason) => format!("{id} invalid: {reason}"),
+            RequestResult::Unknown => format!("{id} unknown"),
         },
     }
 }
 
-fn run(endpoints: usize, script: &str) {
+fn run_script(endpoints: usize, script: &str) {
     let mut client = Client::new(Config::new(endpoints), 7, ms(0));
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        let (what, expected) = line.split_once(':').unwrap_or((line, ""));
-        let words: Vec<_> = what.split_whitespace().collect();
+        let (input, expected) = line.split_once(':').unwrap_or((line, ""));
+        let words: Vec<_> = input.split_whitespace().collect();
         let now = match words[0] {
             "*" => client.deadline().expect("no tick is due"),
-            at => ms(number(at)),
+            at => ms(parse_number(at)),
         };
         let mut out = Vec::new();
         let event = match words[1] {
             "progress" => {
-                client.progressed(now, ConnId::new(number(words[2])));
+                client.on_transfer_progress(now, ConnId::new(parse_number(words[2])));
                 Event::Tick
             }
-            _ => event(&words[1..]),
+            _ => parse_event(&words[1..]),
         };
         client.handle(now, event, &mut out);
-        let actions: Vec<_> = out.iter().map(text).collect();
-        assert_eq!(actions.join(", "), expected.trim(), "after: {what}");
-        let due = client.deadline();
-        assert!(due.is_none_or(|due| due > client.now), "never at rest after: {what}");
+        let actions: Vec<_> = out.iter().map(format_action).collect();
+        assert_eq!(actions.join(", "), expected.trim(), "after: {input}");
+        let deadline = client.deadline();
+        assert!(
+            deadline.is_none_or(|deadline| deadline > client.now),
+            "never at rest after: {input}"
+        );
     }
 }
 
 #[test]
 fn requests_share_a_connection_and_are_answered_in_order() {
-    run(
+    run_script(
         3,
         "0 write t1 9000 : connect c1 e0
          0 read t2 9000 :
@@ -125,7 +131,7 @@ fn requests_share_a_connection_and_are_answered_in_order() {
 
 #[test]
 fn a_lost_connection_makes_only_sent_writes_unknown() {
-    run(
+    run_script(
         3,
         "0 write t1 9000 : connect c1 e0
          0 read t2 9000 :
@@ -139,8 +145,8 @@ fn a_lost_connection_makes_only_sent_writes_unknown() {
 }
 
 #[test]
-fn a_request_that_was_never_sent_goes_to_the_next_endpoint() {
-    run(
+fn unsent_request_goes_to_next_endpoint() {
+    run_script(
         3,
         "0 write t1 9000 : connect c1 e0
          1 failed c1 : connect c2 e1
@@ -152,7 +158,7 @@ fn a_request_that_was_never_sent_goes_to_the_next_endpoint() {
 
 #[test]
 fn a_long_unused_connection_is_reopened_before_sending() {
-    run(
+    run_script(
         2,
         "0 write t1 9000 : connect c1 e0
          1 connected c1 : send c1 t1
@@ -167,7 +173,7 @@ fn a_long_unused_connection_is_reopened_before_sending() {
 
 #[test]
 fn opening_a_connection_has_its_own_timeout() {
-    run(
+    run_script(
         2,
         "0 write t1 9000 : connect c1 e0
          499 tick :
@@ -178,8 +184,8 @@ fn opening_a_connection_has_its_own_timeout() {
 }
 
 #[test]
-fn connecting_may_take_longer_after_all_endpoints_took_too_long() {
-    run(
+fn connect_timeout_doubles_after_all_endpoints_time_out() {
+    run_script(
         2,
         "0 write t1 9000 : connect c1 e0
          500 tick : close c1, connect c2 e1
@@ -192,8 +198,8 @@ fn connecting_may_take_longer_after_all_endpoints_took_too_long() {
 }
 
 #[test]
-fn after_all_endpoints_failed_there_is_a_pause() {
-    run(
+fn client_backs_off_after_all_endpoints_fail() {
+    run_script(
         2,
         "0 write t1 9000 : connect c1 e0
          1 failed c1 : connect c2 e1
@@ -208,13 +214,13 @@ fn after_all_endpoints_failed_there_is_a_pause() {
 
 #[test]
 fn refused_requests_are_retried_elsewhere_until_the_deadline() {
-    for why in ["no-leader", "busy", "stopping"] {
-        run(
+    for reason in ["no-leader", "busy", "stopping"] {
+        run_script(
             2,
             &format!(
                 "0 write t1 9000 : connect c1 e0
                  1 connected c1 : send c1 t1
-                 2 {why} c1 : close c1
+                 2 {reason} c1 : close c1
                  3 tick :
                  * tick : connect c2 e1
                  50 connected c2 : send c2 t1
@@ -222,7 +228,7 @@ fn refused_requests_are_retried_elsewhere_until_the_deadline() {
             ),
         );
     }
-    run(
+    run_script(
         2,
         "0 write t1 60 : connect c1 e0
          1 connected c1 : send c1 t1
@@ -236,13 +242,13 @@ fn refused_requests_are_retried_elsewhere_until_the_deadline() {
 
 #[test]
 fn the_only_endpoint_gets_a_new_connection_if_its_node_cannot_serve() {
-    for why in ["no-leader", "stopping", "full", "unknown"] {
-        run(
+    for reason in ["no-leader", "stopping", "full", "unknown"] {
+        run_script(
             1,
             &format!(
                 "0 read t1 9000 : connect c1 e0
                  1 connected c1 : send c1 t1
-                 2 {why} c1 : close c1
+                 2 {reason} c1 : close c1
                  * tick : connect c2 e0
                  50 connected c2 : send c2 t1"
             ),
@@ -251,8 +257,8 @@ fn the_only_endpoint_gets_a_new_connection_if_its_node_cannot_serve() {
 }
 
 #[test]
-fn a_busy_node_at_the_only_endpoint_is_asked_again_on_the_same_connection() {
-    run(
+fn busy_refusal_at_only_endpoint_is_retried_on_same_connection() {
+    run_script(
         1,
         "0 write t1 9000 : connect c1 e0
          0 write t2 9000 :
@@ -265,7 +271,7 @@ fn a_busy_node_at_the_only_endpoint_is_asked_again_on_the_same_connection() {
 
 #[test]
 fn resent_requests_keep_their_order() {
-    run(
+    run_script(
         1,
         "0 write t1 9000 : connect c1 e0
          0 read t2 9000 :
@@ -279,8 +285,8 @@ fn resent_requests_keep_their_order() {
 }
 
 #[test]
-fn what_every_node_would_refuse_is_not_tried_again() {
-    run(
+fn permanent_refusal_is_not_retried() {
+    run_script(
         2,
         "0 write t1 9000 : connect c1 e0
          1 connected c1 : send c1 t1
@@ -290,7 +296,7 @@ fn what_every_node_would_refuse_is_not_tried_again() {
 
 #[test]
 fn a_refusal_does_not_affect_other_requests() {
-    run(
+    run_script(
         2,
         "0 write t1 9000 : connect c1 e0
          0 write t2 9000 :
@@ -304,7 +310,7 @@ fn a_refusal_does_not_affect_other_requests() {
 
 #[test]
 fn after_an_unknown_result_only_reads_are_retried() {
-    run(
+    run_script(
         2,
         "0 write t1 9000 : connect c1 e0
          0 read t2 9000 :
@@ -317,8 +323,8 @@ fn after_an_unknown_result_only_reads_are_retried() {
 }
 
 #[test]
-fn a_silent_connection_keeps_its_writes_and_loses_its_reads() {
-    run(
+fn silent_connection_keeps_writes_and_retries_reads_elsewhere() {
+    run_script(
         2,
         "0 write t1 9000 : connect c1 e0
          0 read t2 9000 :
@@ -329,7 +335,7 @@ fn a_silent_connection_keeps_its_writes_and_loses_its_reads() {
          1004 write t3 9000 : send c2 t3
          1005 done c1 2 : t1 done 2, close c1",
     );
-    run(
+    run_script(
         2,
         "0 read t1 9000 : connect c1 e0
          1 connected c1 : send c1 t1
@@ -340,7 +346,7 @@ fn a_silent_connection_keeps_its_writes_and_loses_its_reads() {
 
 #[test]
 fn answers_keep_a_connection_alive() {
-    run(
+    run_script(
         2,
         "0 read t1 9000 : connect c1 e0
          0 read t2 9000 :
@@ -353,7 +359,7 @@ fn answers_keep_a_connection_alive() {
 
 #[test]
 fn a_connection_that_transfers_a_large_answer_is_not_silent() {
-    run(
+    run_script(
         2,
         "0 read t1 9000 : connect c1 e0
          1 connected c1 : send c1 t1
@@ -369,7 +375,7 @@ fn a_connection_that_transfers_a_large_answer_is_not_silent() {
 
 #[test]
 fn a_long_upload_does_not_delay_the_reads_behind_it() {
-    run(
+    run_script(
         2,
         "0 write t1 9000 : connect c1 e0
          0 read t2 9000 :
@@ -384,8 +390,8 @@ fn a_long_upload_does_not_delay_the_reads_behind_it() {
 }
 
 #[test]
-fn the_rest_of_a_late_answer_does_not_delay_other_requests() {
-    run(
+fn transfer_for_expired_request_counts_as_silence() {
+    run_script(
         2,
         "0 read t1 1500 : connect c1 e0
          1 connected c1 : send c1 t1
@@ -400,7 +406,7 @@ fn the_rest_of_a_late_answer_does_not_delay_other_requests() {
 
 #[test]
 fn at_the_deadline_only_sent_writes_are_unknown() {
-    run(
+    run_script(
         2,
         "0 write t1 100 : connect c1 e0
          0 read t2 100 :
@@ -411,17 +417,17 @@ fn at_the_deadline_only_sent_writes_are_unknown() {
          102 done c1 1 :
          103 done c1 2 : t3 done 2",
     );
-    run(
+    run_script(
         2,
         "0 write t1 100 : connect c1 e0
          100 tick : t1 timed out",
     );
-    run(2, "5 write t1 5 : t1 timed out");
+    run_script(2, "5 write t1 5 : t1 timed out");
 }
 
 #[test]
-fn an_answer_to_nothing_ends_the_connection() {
-    run(
+fn unsolicited_reply_closes_connection() {
+    run_script(
         2,
         "0 read t1 9000 : connect c1 e0
          1 connected c1 : send c1 t1
@@ -432,23 +438,23 @@ fn an_answer_to_nothing_ends_the_connection() {
 }
 
 #[test]
-fn time_limits_leave_time_for_the_answer_and_other_nodes() {
-    assert_eq!(told(1), [7800, 70]);
-    assert_eq!(told(3), [3900, 70]);
+fn node_timeout_leaves_time_for_reply_and_other_endpoints() {
+    assert_eq!(node_timeouts_ms(1), [7800, 70]);
+    assert_eq!(node_timeouts_ms(3), [3900, 70]);
 }
 
 /// Submits two requests to a client with this number of endpoints. Returns the timeouts, in
 /// milliseconds, that the client sends to the node with these requests.
-fn told(endpoints: usize) -> Vec<u64> {
+fn node_timeouts_ms(endpoints: usize) -> Vec<u64> {
     let mut client = Client::new(Config::new(endpoints), 7, ms(0));
     let mut out = Vec::new();
     for words in ["read t1 8000", "read t2 80", "connected c1"] {
         let words: Vec<_> = words.split_whitespace().collect();
-        client.handle(ms(0), event(&words), &mut out);
+        client.handle(ms(0), parse_event(&words), &mut out);
     }
     out.iter()
         .filter_map(|action| match action {
-            Action::Send { wait, .. } => Some(wait.get() / 1000),
+            Action::Send { timeout: wait, .. } => Some(wait.get() / 1000),
             _ => None,
         })
         .collect()
@@ -463,34 +469,34 @@ proptest! {
         steps in prop::collection::vec((0..9u8, 0..6u64, 0..1500u64), 1..80),
     ) {
         let mut client = Client::new(Config::new(endpoints), 1, ms(0));
-        let (mut open, mut waiting) = (BTreeSet::new(), BTreeMap::new());
-        let mut unrefused = BTreeSet::new();
-        let mut on_wire: BTreeMap<ConnId, VecDeque<Ticket>> = BTreeMap::new();
+        let (mut open_conns, mut pending_deadlines) = (BTreeSet::new(), BTreeMap::new());
+        let mut sent_and_not_refused = BTreeSet::new();
+        let mut on_wire: BTreeMap<ConnId, VecDeque<RequestId>> = BTreeMap::new();
         let mut now = 0;
         let count = steps.len() as u64;
         let last = core::iter::once((8, 0, 100_000));
-        for (n, (kind, which, wait)) in steps.into_iter().chain(last).enumerate() {
+        for (n, (kind, selector, wait)) in steps.into_iter().chain(last).enumerate() {
             now += wait;
-            let conn = ConnId::new(client.last_conn.saturating_sub(which / 3));
-            let received = |end| Event::Received { conn, end };
-            let op = if which % 2 == 0 { Op::Write } else { Op::Read(Revision::ZERO) };
+            let conn = ConnId::new(client.last_conn_id.saturating_sub(selector / 3));
+            let received = |result| Event::Received { conn, result };
+            let op = if selector % 2 == 0 { Op::Write } else { Op::Read(Revision::ZERO) };
             let event = match kind {
                 0..3 => {
-                    let id = Ticket::new(n as u64);
-                    waiting.insert(id, now + 5000);
+                    let id = RequestId::new(n as u64);
+                    pending_deadlines.insert(id, now + 5000);
                     Event::Submit { id, op, deadline: ms(now + 5000) }
                 }
-                3 => { open.insert(conn); Event::Connected(conn) }
-                4 => received(End::Done { revision: Revision::ZERO, answer: () }),
-                5 => received(End::Refused(RefuseReason::Busy)),
-                6 => { open.remove(&conn); Event::Closed(conn) }
-                7 => { client.progressed(ms(now), conn); Event::Tick }
+                3 => { open_conns.insert(conn); Event::Connected(conn) }
+                4 => received(RequestResult::Done { revision: Revision::ZERO, answer: () }),
+                5 => received(RequestResult::Refused(RefuseReason::Busy)),
+                6 => { open_conns.remove(&conn); Event::Closed(conn) }
+                7 => { client.on_transfer_progress(ms(now), conn); Event::Tick }
                 _ => Event::Tick,
             };
-            if let Event::Received { end, .. } = &event {
+            if let Event::Received { result, .. } = &event {
                 let id = on_wire.get_mut(&conn).and_then(VecDeque::pop_front);
-                if let (Some(id), End::Refused(_)) = (id, end) {
-                    unrefused.remove(&id);
+                if let (Some(id), RequestResult::Refused(_)) = (id, result) {
+                    sent_and_not_refused.remove(&id);
                 }
             }
             let mut out = Vec::new();
@@ -498,26 +504,26 @@ proptest! {
             for action in out {
                 match action {
                     Action::Connect { endpoint, .. } => prop_assert!(endpoint < endpoints),
-                    Action::Close(conn) => { open.remove(&conn); }
+                    Action::Close(conn) => { open_conns.remove(&conn); }
                     Action::Send { conn, id, op, .. } => {
-                        prop_assert!(open.contains(&conn), "{} is not open", conn);
-                        prop_assert!(waiting.contains_key(&id));
-                        prop_assert!(unrefused.insert(id) || !op.is_write(), "{} twice", id);
+                        prop_assert!(open_conns.contains(&conn), "{} is not open", conn);
+                        prop_assert!(pending_deadlines.contains_key(&id));
+                        prop_assert!(sent_and_not_refused.insert(id) || !op.is_write(), "{} twice", id);
                         on_wire.entry(conn).or_default().push_back(id);
                     }
-                    Action::Done { id, .. } => prop_assert!(waiting.remove(&id).is_some()),
+                    Action::Done { id, .. } => prop_assert!(pending_deadlines.remove(&id).is_some()),
                 }
             }
-            prop_assert!(waiting.values().all(|deadline| *deadline > now));
-            prop_assert_eq!(client.pending(), waiting.len());
+            prop_assert!(pending_deadlines.values().all(|deadline| *deadline > now));
+            prop_assert_eq!(client.pending_count(), pending_deadlines.len());
         }
-        prop_assert!(waiting.is_empty(), "after {} steps", count);
+        prop_assert!(pending_deadlines.is_empty(), "after {} steps", count);
     }
 }
 
 #[test]
-fn an_answer_that_takes_long_everywhere_comes_in_the_end() {
-    run(
+fn attempt_timeout_grows_until_slow_read_succeeds() {
+    run_script(
         2,
         "0 read t1 90000 : connect c1 e0
          1 connected c1 : send c1 t1

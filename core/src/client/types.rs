@@ -1,11 +1,11 @@
 //! Configuration, events and actions of a client.
 
-use crate::words::{ConnId, End, Instant, Micros, Ticket};
+use crate::types::{ConnId, Instant, Micros, RequestId, RequestResult};
 
 /// Maximum number of times that the time limit for connecting is doubled. The client connects to
 /// one endpoint at a time. If the time limit grew further, a single dead node could use up the
 /// whole timeout of a request.
-const LONGER: usize = 1;
+const MAX_CONNECT_TIMEOUT_DOUBLINGS: usize = 1;
 
 /// Timeouts and retry intervals of a client.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -47,11 +47,11 @@ impl Config {
         }
     }
 
-    /// Time limit for opening a connection. `late` is the number of attempts that have timed out
+    /// Time limit for opening a connection. `connect_timeouts` is the number of attempts that have timed out
     /// since the last successful one.
-    pub(super) fn connect_limit(&self, late: usize) -> Micros {
-        let rounds = (late / self.endpoints).min(LONGER);
-        Micros::new(self.connect_timeout.get() << rounds)
+    pub(super) fn scaled_connect_timeout(&self, connect_timeouts: usize) -> Micros {
+        let doublings = (connect_timeouts / self.endpoints).min(MAX_CONNECT_TIMEOUT_DOUBLINGS);
+        Micros::new(self.connect_timeout.get() << doublings)
     }
 }
 
@@ -62,7 +62,7 @@ pub enum Event<O, R> {
     /// The caller submits a request.
     Submit {
         /// Id of the request. The caller must never reuse it.
-        id: Ticket,
+        id: RequestId,
         op: O,
         /// Time at which the caller stops waiting.
         deadline: Instant,
@@ -75,7 +75,7 @@ pub enum Event<O, R> {
     Received {
         conn: ConnId,
         /// The result, according to the node.
-        end: End<R>,
+        result: RequestResult<R>,
     },
     /// A connection was closed or lost.
     Closed(ConnId),
@@ -92,10 +92,10 @@ pub enum Action<O, R> {
     /// Send a request.
     Send {
         conn: ConnId,
-        id: Ticket,
+        id: RequestId,
         op: O,
         /// Timeout to send to the node together with the request.
-        wait: Micros,
+        timeout: Micros,
     },
     /// Close a connection, or stop opening it. The runtime need not report [`Event::Closed`]
     /// afterwards.
@@ -104,6 +104,6 @@ pub enum Action<O, R> {
     /// the latest.
     ///
     /// A refusal contains the last reason that a node gave, or
-    /// [`TimedOut`](crate::words::RefuseReason::TimedOut) if no node gave a reason.
-    Done { id: Ticket, end: End<R> },
+    /// [`TimedOut`](crate::types::RefuseReason::TimedOut) if no node gave a reason.
+    Done { id: RequestId, result: RequestResult<R> },
 }

@@ -7,28 +7,32 @@
 //! the caller in a separate list.
 
 use super::{Action, Config, Event, NodeEnsemble, Position};
-use crate::store::{Answer, Changes, Found, Op, Page, Path, Query, Reach, Then, Told, Watch};
-use crate::words::{
-    ClusterId, ConnId, End, Instant, Micros, ReadLevel, RefuseReason, Revision, Rng, Ticket,
+use crate::store::{
+    Answer, KeyValue, Op, Page, Path, Query, RevisionChanges, Watch, WatchReport, WatchScope,
+    WatchStatus,
+};
+use crate::types::{
+    ClusterId, ConnId, Instant, Micros, ReadLevel, RefuseReason, RequestId, RequestResult,
+    Revision, Rng,
 };
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 /// Maximum silence of a node, in units of [`Config::attempt_timeout`]. After a longer silence, the
 /// watch moves to another node, since working nodes send heartbeats.
-const SILENCE: u64 = 6;
+const SILENCE_TIMEOUT_MULTIPLIER: u64 = 6;
 
 /// Maximum number of times that the limit for a node's silence is doubled.
-const LONGER: usize = 6;
+const MAX_TIMEOUT_DOUBLINGS: usize = 6;
 
 /// Maximum number of keys in one page when the watch reads the current state.
-const PAGE: u32 = 1000;
+const MAX_KEYS_PER_PAGE: u32 = 1000;
 
 /// A report to the caller of a watch.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Heard {
+pub enum WatchEvent {
     /// Changes made by one command, or by a whole transaction.
-    Changes(Told),
+    Changes(RevisionChanges),
     /// All changes up to this revision were reported.
     Upto(Revision),
     /// Some changes up to this revision were missed. The caller must discard all earlier reports:
@@ -37,14 +41,14 @@ pub enum Heard {
     /// A part of the current state. Changes may be reported between the parts. A part omits the
     /// keys for which a newer change was already reported, so the latest report of a key is always
     /// the valid one.
-    State(Vec<Found>),
+    State(Vec<KeyValue>),
     /// All parts of the current state were reported.
     Whole,
 }
 
 /// Connection on which the watch is set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Link {
+enum WatchConn {
     None,
     Connecting(ConnId),
     Open(ConnId),
@@ -52,12 +56,12 @@ enum Link {
 
 /// A part of the current state that is read with a single request.
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Reading {
+enum StateRead {
     /// The watched key itself.
-    Node,
+    WatchedKey,
     /// The keys below the watched key. If a path is given, only the keys that follow this path in
     /// the listing order.
-    Below(Option<Path>),
+    KeysBelow(Option<Path>),
 }
 
 /// A watch that reconnects by itself. See the module's documentation.
@@ -66,36 +70,36 @@ pub struct Watcher {
     config: Config,
     watch: Watch,
     /// Revision up to which the caller has all reports, if there is one.
-    after: Option<Revision>,
+    last_revision: Option<Revision>,
     /// Ensemble to which the revision `after` belongs, if known.
     ensemble: Option<ClusterId>,
     rng: Rng,
     now: Instant,
-    link: Link,
+    conn: WatchConn,
     endpoint: usize,
-    last_conn: u64,
-    last_ticket: u64,
+    last_conn_id: u64,
+    last_request_id: u64,
     /// Number of times that the watch has given up on an endpoint since the last success.
-    failures: usize,
+    endpoint_failures: usize,
     /// Number of times that the watch has given up on a silent node since the last success.
-    silent: usize,
+    silence_timeouts: usize,
     /// Number of attempts to connect that have timed out since the last successful attempt.
-    late: usize,
+    connect_timeouts: usize,
     backoff: Micros,
     /// While the watch is connected or connecting to a node: the time at which it gives up on this
     /// node. Otherwise, the time at which it connects to the next node.
-    until: Instant,
-    reading: Option<Reading>,
+    deadline: Instant,
+    read_in_flight: Option<StateRead>,
     /// True if the current state must be read from the beginning, once the watch is set again.
-    lost: bool,
+    needs_resync: bool,
     /// If set, the answer to the read in progress must be ignored, and this part of the current
     /// state is read next.
-    stale: Option<Reading>,
+    replacement_read: Option<StateRead>,
     /// Changes that were reported since the read in progress was sent: the keys, and the revisions
     /// of their last changes. The answer to the read may be older than these changes.
-    newer: BTreeMap<Path, Revision>,
+    changed_during_read: BTreeMap<Path, Revision>,
     /// The last reason why a node refused the watch. `None` once a node accepts it.
-    refused: Option<End<Answer>>,
+    last_refusal: Option<RequestResult<Answer>>,
 }
 
 impl Watcher {
@@ -113,23 +117,23 @@ impl Watcher {
             backoff: config.backoff_min,
             config,
             watch,
-            after,
+            last_revision: after,
             ensemble: None,
             rng: Rng::new(seed),
             now,
-            link: Link::None,
+            conn: WatchConn::None,
             endpoint: 0,
-            last_conn: 0,
-            last_ticket: 0,
-            failures: 0,
-            silent: 0,
-            late: 0,
-            until: now,
-            reading: None,
-            lost: false,
-            stale: None,
-            newer: BTreeMap::new(),
-            refused: None,
+            last_conn_id: 0,
+            last_request_id: 0,
+            endpoint_failures: 0,
+            silence_timeouts: 0,
+            connect_timeouts: 0,
+            deadline: now,
+            read_in_flight: None,
+            needs_resync: false,
+            replacement_read: None,
+            changed_during_read: BTreeMap::new(),
+            last_refusal: None,
         }
     }
 
@@ -150,7 +154,7 @@ impl Watcher {
     /// `None` while the current state is read. If the watch was created without a revision, also
     /// `None` until it is set.
     pub fn position(&self) -> Option<Position> {
-        self.after().map(|after| Position::new(after, self.ensemble))
+        self.last_revision().map(|after| Position::new(after, self.ensemble))
     }
 
     /// Ensemble of the watch, if known.
@@ -159,298 +163,318 @@ impl Watcher {
     }
 
     /// Revision of [`Watcher::position`].
-    pub const fn after(&self) -> Option<Revision> {
-        match self.reading.is_none() && !self.lost {
-            true => self.after,
+    pub const fn last_revision(&self) -> Option<Revision> {
+        match self.read_in_flight.is_none() && !self.needs_resync {
+            true => self.last_revision,
             false => None,
         }
     }
 
     /// The last reason why a node refused the watch. `None` once a node accepts it.
-    pub const fn refused(&self) -> Option<&End<Answer>> {
-        self.refused.as_ref()
+    pub const fn last_refusal(&self) -> Option<&RequestResult<Answer>> {
+        self.last_refusal.as_ref()
     }
 
     /// Time at which the runtime must pass the next [`Event::Tick`], unless another event comes
     /// first.
     pub const fn deadline(&self) -> Instant {
-        self.until
+        self.deadline
     }
 
     /// Handles one event. Appends the resulting actions to `out`, and reports for the caller to
-    /// `heard`.
+    /// `events`.
     pub fn handle(
         &mut self,
         now: Instant,
         event: Event<Op, Answer>,
         out: &mut Vec<Action<Op, Answer>>,
-        heard: &mut Vec<Heard>,
+        events: &mut Vec<WatchEvent>,
     ) {
         self.now = self.now.max(now);
         match event {
-            Event::Connected(conn) if self.link == Link::Connecting(conn) => {
-                self.link = Link::Open(conn);
-                self.late = 0;
-                self.set(conn, out);
+            Event::Connected(conn) if self.conn == WatchConn::Connecting(conn) => {
+                self.conn = WatchConn::Open(conn);
+                self.connect_timeouts = 0;
+                self.send_watch_request(conn, out);
             }
-            Event::Received { conn, end } if self.link == Link::Open(conn) => {
-                self.until = self.now.after(self.silence());
-                self.received(conn, end, out, heard);
+            Event::Received { conn, result } if self.conn == WatchConn::Open(conn) => {
+                self.deadline = self.now.after(self.silence_timeout());
+                self.on_reply(conn, result, out, events);
             }
-            Event::ConnectFailed(conn) | Event::Closed(conn) if self.is_ours(conn) => self.leave(),
-            Event::Tick if self.until <= self.now => {
-                if let Link::Connecting(conn) | Link::Open(conn) = self.link {
-                    self.silent += usize::from(self.link == Link::Open(conn));
-                    self.late += usize::from(self.link == Link::Connecting(conn));
+            Event::ConnectFailed(conn) | Event::Closed(conn) if self.is_current_conn(conn) => {
+                self.switch_endpoint()
+            }
+            Event::Tick if self.deadline <= self.now => {
+                if let WatchConn::Connecting(conn) | WatchConn::Open(conn) = self.conn {
+                    self.silence_timeouts += usize::from(self.conn == WatchConn::Open(conn));
+                    self.connect_timeouts += usize::from(self.conn == WatchConn::Connecting(conn));
                     out.push(Action::Close(conn));
-                    self.leave();
+                    self.switch_endpoint();
                 }
             }
             _ => {}
         }
-        if self.link == Link::None && self.until <= self.now {
+        if self.conn == WatchConn::None && self.deadline <= self.now {
             self.connect(out);
         }
     }
 
-    /// Records the progress of a transfer. See [`Client::progressed`](super::Client::progressed).
-    pub fn progressed(&mut self, now: Instant, conn: ConnId) {
+    /// Records the progress of a transfer. See [`Client::on_transfer_progress`](super::Client::on_transfer_progress).
+    pub fn on_transfer_progress(&mut self, now: Instant, conn: ConnId) {
         self.now = self.now.max(now);
-        if self.link == Link::Open(conn) {
-            self.until = self.now.after(self.silence());
+        if self.conn == WatchConn::Open(conn) {
+            self.deadline = self.now.after(self.silence_timeout());
         }
     }
 
     /// Handles [`Event::Connected`]. `ensemble` is the result of
-    /// [`Talk::ensemble`](super::Talk::ensemble). If the node does not belong to an ensemble yet,
+    /// [`ClientConnection::ensemble`](super::ClientConnection::ensemble). If the node does not belong to an ensemble yet,
     /// the watch disconnects, since such a node cannot report changes.
-    pub fn connected_to(
+    pub fn on_connected(
         &mut self,
         now: Instant,
         conn: ConnId,
         ensemble: NodeEnsemble,
         out: &mut Vec<Action<Op, Answer>>,
-        heard: &mut Vec<Heard>,
+        events: &mut Vec<WatchEvent>,
     ) {
-        if self.link != Link::Connecting(conn) {
+        if self.conn != WatchConn::Connecting(conn) {
             return;
         }
         match ensemble.for_client_of(self.ensemble) {
             NodeEnsemble::Unknown | NodeEnsemble::Idle(_) => {}
             NodeEnsemble::Unformed => {
-                self.refused = Some(End::Refused(RefuseReason::NoLeader));
+                self.last_refusal = Some(RequestResult::Refused(RefuseReason::NoLeader));
                 out.push(Action::Close(conn));
-                return self.handle(now, Event::ConnectFailed(conn), out, heard);
+                return self.handle(now, Event::ConnectFailed(conn), out, events);
             }
-            NodeEnsemble::Of(ensemble) => {
-                let before = self.ensemble.replace(ensemble);
-                let other = before.is_some_and(|before| before != ensemble);
-                if planted!(ResumeAnywhere, other => false) {
+            NodeEnsemble::Serving(ensemble) => {
+                let previous = self.ensemble.replace(ensemble);
+                let is_replaced = previous.is_some_and(|previous| previous != ensemble);
+                if mutant!(ResumeAnywhere, is_replaced => false) {
                     // Another ensemble has replaced the known one. The last reported revision has
                     // no meaning there, so the watch must read the current state.
-                    self.lost |= self.after.take().is_some();
+                    self.needs_resync |= self.last_revision.take().is_some();
                 }
             }
         }
-        self.handle(now, Event::Connected(conn), out, heard);
+        self.handle(now, Event::Connected(conn), out, events);
     }
 
-    fn is_ours(&self, conn: ConnId) -> bool {
-        self.link == Link::Connecting(conn) || self.link == Link::Open(conn)
+    fn is_current_conn(&self, conn: ConnId) -> bool {
+        self.conn == WatchConn::Connecting(conn) || self.conn == WatchConn::Open(conn)
     }
 
     /// Maximum silence of a node. It doubles each time that all endpoints were silent for too long.
-    fn silence(&self) -> Micros {
-        let rounds = (self.silent / self.config.endpoints).min(LONGER);
-        Micros::new((self.config.attempt_timeout.get() * SILENCE) << rounds)
+    fn silence_timeout(&self) -> Micros {
+        let doublings = (self.silence_timeouts / self.config.endpoints).min(MAX_TIMEOUT_DOUBLINGS);
+        Micros::new((self.config.attempt_timeout.get() * SILENCE_TIMEOUT_MULTIPLIER) << doublings)
     }
 
     fn connect(&mut self, out: &mut Vec<Action<Op, Answer>>) {
-        self.last_conn += 1;
-        let conn = ConnId::new(self.last_conn);
-        self.link = Link::Connecting(conn);
-        self.until = self.now.after(self.config.connect_limit(self.late));
+        self.last_conn_id += 1;
+        let conn = ConnId::new(self.last_conn_id);
+        self.conn = WatchConn::Connecting(conn);
+        self.deadline = self.now.after(self.config.scaled_connect_timeout(self.connect_timeouts));
         out.push(Action::Connect { conn, endpoint: self.endpoint });
     }
 
     /// Switches to the next endpoint. Pauses first if all endpoints have failed.
-    fn leave(&mut self) {
-        self.link = Link::None;
-        self.lost |= self.reading.take().is_some();
-        self.stale = None;
+    fn switch_endpoint(&mut self) {
+        self.conn = WatchConn::None;
+        self.needs_resync |= self.read_in_flight.take().is_some();
+        self.replacement_read = None;
         self.endpoint = (self.endpoint + 1) % self.config.endpoints;
-        self.failures += 1;
-        self.until = self.now;
-        if self.failures.is_multiple_of(self.config.endpoints) {
+        self.endpoint_failures += 1;
+        self.deadline = self.now;
+        if self.endpoint_failures.is_multiple_of(self.config.endpoints) {
             let half = self.backoff.get() / 2;
-            self.until = self.now.after(Micros::new(half + self.rng.below(half + 1)));
+            self.deadline = self.now.after(Micros::new(half + self.rng.below(half + 1)));
             self.backoff = self.backoff.doubled(self.config.backoff_max);
         }
     }
 
-    fn ask(
+    fn send_query(
         &mut self,
         conn: ConnId,
         query: Query,
         level: ReadLevel,
         out: &mut Vec<Action<Op, Answer>>,
     ) {
-        self.last_ticket += 1;
-        self.until = self.now.after(self.silence());
+        self.last_request_id += 1;
+        self.deadline = self.now.after(self.silence_timeout());
         out.push(Action::Send {
             conn,
-            id: Ticket::new(self.last_ticket),
+            id: RequestId::new(self.last_request_id),
             op: Op::Read { query, level },
-            wait: Micros::new(self.silence().get() / 2),
+            timeout: Micros::new(self.silence_timeout().get() / 2),
         });
     }
 
     /// Sets the watch at the node. The watch begins after the last change that was reported to the
     /// caller.
-    fn set(&mut self, conn: ConnId, out: &mut Vec<Action<Op, Answer>>) {
-        let level = self.after.map_or(ReadLevel::Linearizable, ReadLevel::Local);
-        let query = Query::Watch { watch: self.watch.clone(), after: self.after };
-        self.ask(conn, query, level, out);
+    fn send_watch_request(&mut self, conn: ConnId, out: &mut Vec<Action<Op, Answer>>) {
+        let level = self.last_revision.map_or(ReadLevel::Linearizable, ReadLevel::Local);
+        let query = Query::Watch { watch: self.watch.clone(), after: self.last_revision };
+        self.send_query(conn, query, level, out);
     }
 
-    fn received(
+    fn on_reply(
         &mut self,
         conn: ConnId,
-        end: End<Answer>,
+        result: RequestResult<Answer>,
         out: &mut Vec<Action<Op, Answer>>,
-        heard: &mut Vec<Heard>,
+        events: &mut Vec<WatchEvent>,
     ) {
-        let End::Done { revision, answer } = end else {
-            self.refused = Some(end);
+        let RequestResult::Done { revision, answer } = result else {
+            self.last_refusal = Some(result);
             out.push(Action::Close(conn));
-            return self.leave();
+            return self.switch_endpoint();
         };
-        self.refused = None;
+        self.last_refusal = None;
         if matches!(answer, Answer::Node(_) | Answer::List(_))
-            && let Some(instead) = self.stale.take()
+            && let Some(replacement) = self.replacement_read.take()
         {
-            return self.read(Some(instead), conn, out, heard);
+            return self.read_next_part(Some(replacement), conn, out, events);
         }
         match answer {
-            Answer::Changes(changes) => self.changes(conn, revision, changes, out, heard),
-            Answer::Node(found) => {
-                let found =
-                    found.map(|it| Found { value: it.value.filter(|_| self.watch.values), ..it });
-                heard.push(Heard::State(self.current(revision, found.into_iter().collect())));
+            Answer::Changes(changes) => self.on_changes(conn, revision, changes, out, events),
+            Answer::Node(key_value) => {
+                let key_value = key_value
+                    .map(|it| KeyValue { value: it.value.filter(|_| self.watch.values), ..it });
+                events.push(WatchEvent::State(
+                    self.without_outdated_keys(revision, key_value.into_iter().collect()),
+                ));
                 match self.watch.reach {
-                    Reach::Node => self.read(None, conn, out, heard),
-                    _ => self.read(Some(Reading::Below(None)), conn, out, heard),
+                    WatchScope::Node => self.read_next_part(None, conn, out, events),
+                    _ => self.read_next_part(Some(StateRead::KeysBelow(None)), conn, out, events),
                 }
             }
             Answer::List(page) => {
                 let Page { nodes, more } = page.unwrap_or(Page { nodes: Vec::new(), more: false });
-                let last = nodes.last().map(|found| found.path.clone()).filter(|_| more);
-                heard.push(Heard::State(self.current(revision, nodes)));
-                self.read(last.map(|last| Reading::Below(Some(last))), conn, out, heard);
+                let last = nodes.last().map(|key_value| key_value.path.clone()).filter(|_| more);
+                events.push(WatchEvent::State(self.without_outdated_keys(revision, nodes)));
+                self.read_next_part(
+                    last.map(|last| StateRead::KeysBelow(Some(last))),
+                    conn,
+                    out,
+                    events,
+                );
             }
             _ => {}
         }
         // The backoff is reset only after the whole current state was read. Otherwise, a watch that
         // fails halfway each time would start again without a pause.
-        if self.reading.is_none() && !self.lost {
-            (self.failures, self.silent) = (0, 0);
+        if self.read_in_flight.is_none() && !self.needs_resync {
+            (self.endpoint_failures, self.silence_timeouts) = (0, 0);
             self.backoff = self.config.backoff_min;
         }
     }
 
     /// Removes outdated keys from a part of the state that was read at `revision`: the caller
     /// already has newer changes of these keys.
-    fn current(&self, revision: Revision, mut nodes: Vec<Found>) -> Vec<Found> {
-        nodes.retain(|found| self.newer.get(&found.path).is_none_or(|newer| *newer <= revision));
+    fn without_outdated_keys(&self, revision: Revision, mut nodes: Vec<KeyValue>) -> Vec<KeyValue> {
+        nodes.retain(|key_value| {
+            self.changed_during_read
+                .get(&key_value.path)
+                .is_none_or(|changed_at| *changed_at <= revision)
+        });
         nodes
     }
 
     /// The part of the current state that the watch reads first.
-    const fn first(&self) -> Reading {
+    const fn first_read(&self) -> StateRead {
         match self.watch.reach {
-            Reach::Node | Reach::Subtree => Reading::Node,
-            Reach::Children => Reading::Below(None),
+            WatchScope::Node | WatchScope::Subtree => StateRead::WatchedKey,
+            WatchScope::Children => StateRead::KeysBelow(None),
         }
     }
 
-    fn changes(
+    fn on_changes(
         &mut self,
         conn: ConnId,
         revision: Revision,
-        Changes { told, then }: Changes,
+        WatchReport { told: revisions, then: status }: WatchReport,
         out: &mut Vec<Action<Op, Answer>>,
-        heard: &mut Vec<Heard>,
+        events: &mut Vec<WatchEvent>,
     ) {
-        for told in told {
-            self.after = self.after.max(Some(told.revision));
-            if !told.effects.is_empty() {
-                if self.reading.is_some() {
-                    let changed = told.effects.iter().map(|effect| (effect.path(), told.revision));
-                    self.newer.extend(changed);
+        for changes in revisions {
+            self.last_revision = self.last_revision.max(Some(changes.revision));
+            if !changes.effects.is_empty() {
+                if self.read_in_flight.is_some() {
+                    let changed =
+                        changes.effects.iter().map(|effect| (effect.path(), changes.revision));
+                    self.changed_during_read.extend(changed);
                 }
-                heard.push(Heard::Changes(told));
+                events.push(WatchEvent::Changes(changes));
             }
         }
-        match then {
-            Then::Ask => {
+        match status {
+            WatchStatus::Ask => {
                 // The watch has ended, and is set again. The answer to a read in progress may
                 // already contain changes that the new watch reports later. The caller could then
                 // get an old value of a key after a newer one. So the client ignores the answer,
                 // and repeats the read.
-                self.stale = self.stale.take().or_else(|| self.reading.clone());
-                return self.set(conn, out);
+                self.replacement_read =
+                    self.replacement_read.take().or_else(|| self.read_in_flight.clone());
+                return self.send_watch_request(conn, out);
             }
-            Then::Live => {
-                let news = self.after < Some(revision);
-                self.after = self.after.max(Some(revision));
-                if !core::mem::take(&mut self.lost) {
-                    if news {
-                        heard.push(Heard::Upto(revision));
+            WatchStatus::Live => {
+                let has_advanced = self.last_revision < Some(revision);
+                self.last_revision = self.last_revision.max(Some(revision));
+                if !core::mem::take(&mut self.needs_resync) {
+                    if has_advanced {
+                        events.push(WatchEvent::Upto(revision));
                     }
                     return;
                 }
             }
-            Then::Lost => {
-                self.after = self.after.max(Some(revision));
-                self.lost = false;
+            WatchStatus::Lost => {
+                self.last_revision = self.last_revision.max(Some(revision));
+                self.needs_resync = false;
             }
         }
-        heard.push(Heard::Lost(self.after.unwrap_or_default()));
+        events.push(WatchEvent::Lost(self.last_revision.unwrap_or_default()));
         // If a read is in progress, the watch waits for its answer before it sends the next read.
-        self.stale = self.reading.is_some().then(|| self.first());
-        if self.stale.is_none() {
-            self.read(Some(self.first()), conn, out, heard);
+        self.replacement_read = self.read_in_flight.is_some().then(|| self.first_read());
+        if self.replacement_read.is_none() {
+            self.read_next_part(Some(self.first_read()), conn, out, events);
         }
     }
 
     /// Requests the part `next` of the current state. If `next` is `None`, reports that the state
     /// is complete.
-    fn read(
+    fn read_next_part(
         &mut self,
-        next: Option<Reading>,
+        next: Option<StateRead>,
         conn: ConnId,
         out: &mut Vec<Action<Op, Answer>>,
-        heard: &mut Vec<Heard>,
+        events: &mut Vec<WatchEvent>,
     ) {
         let path = self.watch.path.clone();
         let query = match next.clone() {
             None => {
-                heard.push(Heard::Whole);
+                events.push(WatchEvent::Whole);
                 None
             }
-            Some(Reading::Node) => Some(Query::Get { path }),
-            Some(Reading::Below(after)) => Some(Query::List {
+            Some(StateRead::WatchedKey) => Some(Query::Get { path }),
+            Some(StateRead::KeysBelow(after)) => Some(Query::List {
                 path,
-                recursive: self.watch.reach == Reach::Subtree,
+                recursive: self.watch.reach == WatchScope::Subtree,
                 after,
-                limit: PAGE,
+                limit: MAX_KEYS_PER_PAGE,
                 values: self.watch.values,
             }),
         };
-        self.reading = next;
-        self.newer.clear();
+        self.read_in_flight = next;
+        self.changed_during_read.clear();
         if let Some(query) = query {
-            self.ask(conn, query, ReadLevel::Local(self.after.unwrap_or_default()), out);
+            self.send_query(
+                conn,
+                query,
+                ReadLevel::Local(self.last_revision.unwrap_or_default()),
+                out,
+            );
         }
     }
 }

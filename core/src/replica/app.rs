@@ -1,8 +1,10 @@
 //! The replicated application: a state machine that applies committed commands.
 
 use super::inputs::Request;
-use crate::words::{ConnId, Digest, Instant, Moment, Now, Payload, Revision, SessionId, Version};
-use crate::zab::{Change, Hearing, Item};
+use crate::types::{
+    ConnId, Digest, EntryMeta, Instant, Now, Payload, Revision, SessionId, Version,
+};
+use crate::zab::{ItemChange, KeepaliveGrace, SnapshotItem};
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -21,9 +23,13 @@ pub enum LoadError {
 impl fmt::Display for LoadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Malformed(what) => write!(f, "an element cannot be read as {what}"),
-            Self::Unsupported(what) => write!(f, "only a newer release can read {what}"),
-            Self::Inconsistent(what) => write!(f, "the elements do not fit together: {what}"),
+            Self::Malformed(description) => write!(f, "an element cannot be read as {description}"),
+            Self::Unsupported(description) => {
+                write!(f, "only a newer release can read {description}")
+            }
+            Self::Inconsistent(description) => {
+                write!(f, "the elements do not fit together: {description}")
+            }
         }
     }
 }
@@ -73,9 +79,9 @@ pub trait App: Clone + fmt::Debug {
     /// load their data into the processor's cache together.
     fn prefetch<'a>(&self, _commands: impl Iterator<Item = &'a Payload>) {}
 
-    /// Applies a committed command that [`App::knows`] accepts. `at` is the revision and time of
+    /// Applies a committed command that [`App::knows`] accepts. `meta` is the revision and time of
     /// its entry. Must never panic, and must have the same effect and answer on every replica.
-    fn apply(&mut self, at: Moment, command: &Payload) -> Self::Answer;
+    fn apply(&mut self, meta: EntryMeta, command: &Payload) -> Self::Answer;
 
     /// Removes and returns the changes that the last command made, in an order in which a client
     /// can apply them to its own copy of the state.
@@ -101,7 +107,7 @@ pub trait App: Clone + fmt::Debug {
     fn recall(
         &self,
         _command: &[u8],
-        _under_way: impl Fn(&Self::Name) -> bool,
+        _is_in_flight: impl Fn(&Self::Name) -> bool,
     ) -> Option<(Revision, Self::Answer)> {
         None
     }
@@ -132,10 +138,10 @@ pub trait App: Clone + fmt::Debug {
     /// can be lost.
     fn reign(
         &self,
-        _reign: &mut Self::Reign,
-        _signs: &mut Self::Signs,
+        _leader_state: &mut Self::Reign,
+        _keepalives: &mut Self::Signs,
         _now: Now,
-        _hearing: Hearing,
+        _grace: KeepaliveGrace,
     ) -> (Vec<Payload>, Option<Instant>) {
         (Vec::new(), None)
     }
@@ -148,26 +154,31 @@ pub trait App: Clone + fmt::Debug {
     }
 
     /// Records that a client has sent a request to this node, which counts as a keepalive.
-    fn notice(&self, _signs: &mut Self::Signs, _now: Now, _request: &Request<Self::Query>) {}
+    fn notice(&self, _keepalives: &mut Self::Signs, _now: Now, _request: &Request<Self::Query>) {}
 
     /// Records that the client of a session has sent data to this node, which counts as a
     /// keepalive.
-    fn keep_alive(&self, _signs: &mut Self::Signs, _now: Now, _session: SessionId) {}
+    fn keep_alive(&self, _keepalives: &mut Self::Signs, _now: Now, _session: SessionId) {}
 
     /// Called regularly while this node follows a leader and has caught up with it. The application
     /// can start the timers that it will need if the node becomes the leader.
-    fn update_timers(&self, _signs: &mut Self::Signs, _now: Now) {}
+    fn update_timers(&self, _keepalives: &mut Self::Signs, _now: Now) {}
 
     /// Returns the keepalives that this node must report to its leader. `all` is true in the first
     /// call for a new leader, which needs the keepalives from all clients. If they do not fit into
     /// one report, the following calls return the rest.
-    fn report(&self, _signs: &mut Self::Signs, _now: Now, _all: bool) -> Option<Payload> {
+    fn report(
+        &self,
+        _keepalives: &mut Self::Signs,
+        _now: Now,
+        _include_all: bool,
+    ) -> Option<Payload> {
         None
     }
 
     /// Handles the keepalives that a follower has reported, while this node leads. The application
     /// must validate the report.
-    fn hear(&self, _reign: &mut Self::Reign, _now: Now, _report: &[u8]) {}
+    fn hear(&self, _leader_state: &mut Self::Reign, _now: Now, _report: &[u8]) {}
 
     /// Answers a query from the current state.
     fn query(&self, query: &Self::Query) -> Self::Answer;
@@ -221,7 +232,7 @@ pub trait App: Clone + fmt::Debug {
 
     /// Reads about `max` frozen elements, but at least one if any are left. Returns true if these
     /// are the last elements.
-    fn read_changes(&mut self, max: usize) -> (Vec<Change>, bool);
+    fn read_changes(&mut self, max: usize) -> (Vec<ItemChange>, bool);
 
     /// Freezes the current state for [`App::read_snapshot`]. Commands continue to be applied, but
     /// do not affect the frozen state.
@@ -229,7 +240,7 @@ pub trait App: Clone + fmt::Debug {
 
     /// Reads the next elements of a frozen state: about `max_bytes` in total. Returns true if these
     /// are the last elements. The result may contain no elements although more follow.
-    fn read_snapshot(&mut self, id: ConnId, max_bytes: usize) -> (Vec<Item>, bool);
+    fn read_snapshot(&mut self, id: ConnId, max_bytes: usize) -> (Vec<SnapshotItem>, bool);
 
     /// Releases the frozen state with this id. Does nothing if there is none.
     fn close_snapshot(&mut self, id: ConnId);
@@ -244,7 +255,7 @@ pub trait App: Clone + fmt::Debug {
         false
     }
 
-    /// Completes the loading of a state at revision `at`. Checks that the elements are consistent,
-    /// and that none is newer than `at`.
-    fn finish_load(&mut self, at: Revision) -> Result<(), LoadError>;
+    /// Completes the loading of a state at revision `revision`. Checks that the elements are consistent,
+    /// and that none is newer than `revision`.
+    fn finish_load(&mut self, revision: Revision) -> Result<(), LoadError>;
 }

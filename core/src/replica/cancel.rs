@@ -6,8 +6,8 @@
 
 use super::Replica;
 use super::app::App;
-use crate::words::{Micros, Now, Payload, Ticket};
-use crate::zab::{Actions, Body, Event, Submission, Upcall};
+use crate::types::{Micros, Now, Payload, RequestId};
+use crate::zab::{Actions, EntryBody, Event, Submission, Upcall};
 use alloc::collections::BTreeSet;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -18,51 +18,55 @@ const UNDO_TIMEOUT: Micros = Micros::millis(60_000);
 impl<A: App> Replica<A> {
     /// Cancels requests, including those whose entries are committed but not applied yet. Returns
     /// the tickets that the caller must also cancel at the consensus node.
-    pub(super) fn forget(&mut self, mut tickets: Vec<Ticket>) -> Vec<Ticket> {
-        tickets.retain(|ticket| !self.orphans.contains(ticket) && !self.twins.forget(*ticket));
-        for ticket in &tickets {
-            self.queries.remove(*ticket);
+    pub(super) fn cancel_requests(&mut self, mut request_ids: Vec<RequestId>) -> Vec<RequestId> {
+        request_ids.retain(|request_id| {
+            !self.orphaned_writes.contains(request_id) && !self.in_flight.cancel(*request_id)
+        });
+        for request_id in &request_ids {
+            self.pending_reads.remove(*request_id);
         }
-        let mut gone: BTreeSet<Ticket> = tickets.iter().copied().collect();
-        let committed = self.calls.iter().filter_map(|call| match call {
-            Upcall::Deliver { ticket, body: Body::Command(command), .. } => {
-                ticket.zip(Some(command))
+        let mut cancelled: BTreeSet<RequestId> = request_ids.iter().copied().collect();
+        let committed = self.pending_upcalls.iter().filter_map(|upcall| match upcall {
+            Upcall::Deliver { ticket: request_id, body: EntryBody::Command(command), .. } => {
+                request_id.zip(Some(command))
             }
             _ => None,
         });
-        for (ticket, command) in self.node.sent_writes().chain(committed) {
-            if A::needs_answer(command) && gone.remove(&ticket) {
-                self.orphans.insert(ticket);
+        for (request_id, command) in self.node.sent_writes().chain(committed) {
+            if A::needs_answer(command) && cancelled.remove(&request_id) {
+                self.orphaned_writes.insert(request_id);
             }
         }
-        self.calls.retain_mut(|call| match call {
-            Upcall::Deliver { ticket, .. } => {
-                ticket.take_if(|ticket| gone.contains(ticket));
+        self.pending_upcalls.retain_mut(|upcall| match upcall {
+            Upcall::Deliver { ticket: request_id, .. } => {
+                request_id.take_if(|request_id| cancelled.contains(request_id));
                 true
             }
-            Upcall::Refuse { ticket, .. } | Upcall::Unknown(ticket) => !gone.contains(ticket),
+            Upcall::Refuse { ticket: request_id, .. } | Upcall::Unknown(request_id) => {
+                !cancelled.contains(request_id)
+            }
             _ => true,
         });
-        tickets.retain(|ticket| gone.contains(ticket));
-        tickets
+        request_ids.retain(|request_id| cancelled.contains(request_id));
+        request_ids
     }
 
     /// Handles the answer to an orphan, or to the command that undoes one. Both have the same
     /// ticket, and nobody receives their answers.
-    pub(super) fn undo(
+    pub(super) fn undo_orphan(
         &mut self,
         now: Now,
-        ticket: Ticket,
+        request_id: RequestId,
         (command, answer): (&Payload, &A::Answer),
         actions: &mut Actions,
     ) {
         let Some(body) = A::needs_answer(command).then(|| A::undo(answer)).flatten() else {
-            self.orphans.remove(&ticket);
+            self.orphaned_writes.remove(&request_id);
             return;
         };
         let deadline = now.at.after(UNDO_TIMEOUT);
-        let submission = Submission { ticket, body, deadline, grows: false };
+        let submission = Submission { ticket: request_id, body, deadline, grows: false };
         self.node.handle(now, Event::Submit(vec![submission]), actions);
-        self.take_calls(actions);
+        self.queue_upcalls(actions);
     }
 }

@@ -1,6 +1,6 @@
 //! Inputs of a replica.
 
-use crate::words::{Instant, Payload, ReadLevel, Ticket};
+use crate::types::{Instant, Payload, ReadLevel, RequestId};
 use crate::zab::Event;
 use alloc::vec::Vec;
 
@@ -18,7 +18,7 @@ pub enum Request<Q> {
 #[derive(Clone, PartialEq, Debug)]
 pub struct ClientRequest<Q> {
     /// The id of the request, chosen by the caller. It must never be reused.
-    pub ticket: Ticket,
+    pub ticket: RequestId,
     /// Time at which the client stops waiting.
     pub deadline: Instant,
     /// The write or read that the client requests.

@@ -1,7 +1,7 @@
 //! Outputs of a replica.
 
 use super::app::App;
-use crate::words::{End, Revision, Ticket};
+use crate::types::{RequestId, RequestResult, Revision};
 use crate::zab::Action;
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -9,10 +9,10 @@ use core::ops::Range;
 /// A report for clients. The order of the reports matters: the answer to a read comes after the
 /// changes that the read has seen, and before all later changes.
 #[derive(Clone, PartialEq, Debug)]
-pub enum News<A: App> {
+pub enum ClientOutput<A: App> {
     /// Result of a request. A successful write is on the disks of a quorum, and visible at this
     /// node.
-    Reply(Ticket, End<A::Answer>),
+    Reply(RequestId, RequestResult<A::Answer>),
     /// A command was applied and changed the state. The range selects the command's changes in
     /// [`Outputs::effects`].
     Applied(Revision, Range<usize>),
@@ -21,11 +21,11 @@ pub enum News<A: App> {
     Installed(Revision),
 }
 
-impl<A: App> News<A> {
+impl<A: App> ClientOutput<A> {
     /// Returns the ticket and the result if this report is the reply to a request.
-    pub fn into_reply(self) -> Option<(Ticket, End<A::Answer>)> {
+    pub fn into_reply(self) -> Option<(RequestId, RequestResult<A::Answer>)> {
         match self {
-            Self::Reply(ticket, end) => Some((ticket, end)),
+            Self::Reply(request_id, result) => Some((request_id, result)),
             Self::Applied(..) | Self::Installed(_) => None,
         }
     }
@@ -38,7 +38,7 @@ pub struct Outputs<A: App> {
     /// Actions for the runtime, in order.
     pub actions: Vec<Action>,
     /// Reports for clients, in order.
-    pub news: Vec<News<A>>,
+    pub news: Vec<ClientOutput<A>>,
     /// Changes made by the applied commands.
     pub effects: Vec<A::Effect>,
 }
@@ -49,8 +49,8 @@ impl<A: App> Outputs<A> {
         Self { actions: Vec::new(), news: Vec::new(), effects: Vec::new() }
     }
 
-    pub(super) fn reply(&mut self, ticket: Ticket, end: End<A::Answer>) {
-        self.news.push(News::Reply(ticket, end));
+    pub(super) fn reply(&mut self, request_id: RequestId, result: RequestResult<A::Answer>) {
+        self.news.push(ClientOutput::Reply(request_id, result));
     }
 }
 

@@ -9,7 +9,7 @@
 //! their values with the replicated state.
 
 /// Size in bytes up to which requests and replies need no reservation, even while memory is short.
-pub(super) const SMALL: usize = 4 << 10;
+pub(super) const MAX_UNRESERVED_BYTES: usize = 4 << 10;
 
 /// A reservation that overtakes others gets at most `1 / OVERTAKING_DIVISOR` of the remaining
 /// memory. So however many reservations of one size there are, there is memory for smaller ones.
@@ -17,67 +17,69 @@ const OVERTAKING_DIVISOR: usize = 8;
 
 /// Memory that a connection uses, in bytes, and its transactions in progress.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Charge {
+pub(super) struct ResourceCharge {
     /// Total memory that is used or reserved. Does not include replies that are not encoded yet.
-    pub(super) used: usize,
-    /// Part of `used` that is reserved without overtaking, or occupied by requests that wait for
+    pub(super) used_bytes: usize,
+    /// Part of `used_bytes` that is reserved without overtaking, or occupied by requests that wait for
     /// other writes.
-    pub(super) reserved: usize,
-    /// Part of `used` that encoded replies occupy until the clients have read them.
-    pub(super) unsent: usize,
-    /// Part of `used` that watches occupy.
-    pub(super) watches: usize,
-    /// Memory of replies that are not encoded yet. `used` does not include it.
-    pub(super) replies: usize,
+    pub(super) reserved_bytes: usize,
+    /// Part of `used_bytes` that encoded replies occupy until the clients have read them.
+    pub(super) unsent_bytes: usize,
+    /// Part of `used_bytes` that watches occupy.
+    pub(super) watch_bytes: usize,
+    /// Memory of replies that are not encoded yet. `used_bytes` does not include it.
+    pub(super) unencoded_reply_bytes: usize,
     /// Number of checks and steps in unanswered transactions, or 0 if they are few.
-    pub(super) steps: usize,
+    pub(super) txn_steps: usize,
     /// Number of keys that unanswered costly writes touch, or 0 if they are few.
-    pub(super) keys: usize,
+    pub(super) costly_keys: usize,
 }
 
 /// The memory budget and its current use, in bytes.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Budget {
-    limit: usize,
-    pub(super) all: Charge,
+pub(super) struct MemoryBudget {
+    limit_bytes: usize,
+    pub(super) total: ResourceCharge,
     /// Size of the changes that some watches have not reported yet.
-    pub(super) changes: usize,
+    pub(super) unreported_change_bytes: usize,
 }
 
-impl Budget {
-    pub(super) fn new(limit: usize) -> Self {
-        Self { limit, all: Charge::default(), changes: 0 }
+impl MemoryBudget {
+    pub(super) fn new(limit_bytes: usize) -> Self {
+        Self { limit_bytes, total: ResourceCharge::default(), unreported_change_bytes: 0 }
     }
 
-    /// Updates the totals after the memory usage of a connection has changed from `before` to
-    /// `now`.
-    pub(super) fn replace(&mut self, before: Charge, now: Charge) {
-        let all = &mut self.all;
-        all.used = all.used - before.used + now.used;
-        all.reserved = all.reserved - before.reserved + now.reserved;
-        all.unsent = all.unsent - before.unsent + now.unsent;
-        all.watches = all.watches - before.watches + now.watches;
-        all.replies = all.replies - before.replies + now.replies;
-        all.steps = all.steps - before.steps + now.steps;
-        all.keys = all.keys - before.keys + now.keys;
+    /// Updates the totals after the memory usage of a connection has changed from `old` to
+    /// `new`.
+    pub(super) fn replace_charge(&mut self, old: ResourceCharge, new: ResourceCharge) {
+        let total = &mut self.total;
+        total.used_bytes = total.used_bytes - old.used_bytes + new.used_bytes;
+        total.reserved_bytes = total.reserved_bytes - old.reserved_bytes + new.reserved_bytes;
+        total.unsent_bytes = total.unsent_bytes - old.unsent_bytes + new.unsent_bytes;
+        total.watch_bytes = total.watch_bytes - old.watch_bytes + new.watch_bytes;
+        total.unencoded_reply_bytes =
+            total.unencoded_reply_bytes - old.unencoded_reply_bytes + new.unencoded_reply_bytes;
+        total.txn_steps = total.txn_steps - old.txn_steps + new.txn_steps;
+        total.costly_keys = total.costly_keys - old.costly_keys + new.costly_keys;
     }
 
     /// Number of bytes that are free for large data. A quarter of the budget is kept for small
     /// requests.
-    pub(super) const fn free(&self) -> usize {
-        (self.limit - self.limit / 4).saturating_sub(self.used())
+    pub(super) const fn free_bytes(&self) -> usize {
+        (self.limit_bytes - self.limit_bytes / 4).saturating_sub(self.used_bytes())
     }
 
     /// Size in bytes of the largest reservation that may overtake others. An eighth of the budget is
     /// kept for requests that need no reservation.
-    pub(super) const fn overtaking_bytes(&self) -> usize {
-        (self.limit - self.limit / 8).saturating_sub(self.used()) / OVERTAKING_DIVISOR
+    pub(super) const fn max_overtaking_bytes(&self) -> usize {
+        (self.limit_bytes - self.limit_bytes / 8).saturating_sub(self.used_bytes())
+            / OVERTAKING_DIVISOR
     }
 
     /// True if there is enough free memory to encode a reply of this size. For a very large reply,
     /// it is enough that a third of the budget is free: otherwise the reply might never be sent.
-    pub(super) fn has(&self, bytes: usize) -> bool {
-        bytes.min(self.limit / 3) <= self.free()
+    pub(super) fn has_space_for_reply(&self, bytes: usize) -> bool {
+        bytes.min(self.limit_bytes / 3) <= self.free_bytes()
     }
 
     /// True if a connection may reserve this number of bytes.
@@ -87,34 +89,36 @@ impl Budget {
     /// unread replies occupy more than half of the budget: their memory becomes free when the
     /// clients read them or are disconnected.
     pub(super) fn may_reserve(&self, bytes: usize) -> bool {
-        bytes <= self.free() || self.all.reserved == 0 && self.all.unsent <= self.limit / 2
+        bytes <= self.free_bytes()
+            || self.total.reserved_bytes == 0 && self.total.unsent_bytes <= self.limit_bytes / 2
     }
 
     /// True if a watch of this size fits into the quarter of the budget that watches may use.
-    pub(super) const fn has_for_watch(&self, bytes: usize) -> bool {
-        self.all.watches + bytes <= self.limit / 4 && self.used() <= self.limit
+    pub(super) const fn has_space_for_watch(&self, bytes: usize) -> bool {
+        self.total.watch_bytes + bytes <= self.limit_bytes / 4
+            && self.used_bytes() <= self.limit_bytes
     }
 
     /// True if more than half of the budget is used. The node then keeps its buffers small.
-    pub(super) const fn is_short(&self) -> bool {
-        self.used() > self.limit / 2
+    pub(super) const fn is_under_pressure(&self) -> bool {
+        self.used_bytes() > self.limit_bytes / 2
     }
 
-    /// Size at which a connection's buffer counts as full, in bytes: `most`, or only [`SMALL`]
+    /// Size at which a connection's buffer counts as full, in bytes: `max_bytes`, or only [`MAX_UNRESERVED_BYTES`]
     /// while memory is short.
-    pub(super) const fn buffer(&self, most: usize) -> usize {
-        if self.is_short() { SMALL } else { most }
+    pub(super) const fn buffer_limit(&self, max_bytes: usize) -> usize {
+        if self.is_under_pressure() { MAX_UNRESERVED_BYTES } else { max_bytes }
     }
 
     /// True if the memory usage of the connections, including replies that are not encoded yet,
     /// exceeds the whole budget. The node then closes connections that use much memory without
     /// progress.
-    pub(super) const fn is_over(&self) -> bool {
-        self.used() + self.all.replies > self.limit
+    pub(super) const fn is_exceeded(&self) -> bool {
+        self.used_bytes() + self.total.unencoded_reply_bytes > self.limit_bytes
     }
 
-    pub(super) const fn used(&self) -> usize {
-        self.all.used + self.changes
+    pub(super) const fn used_bytes(&self) -> usize {
+        self.total.used_bytes + self.unreported_change_bytes
     }
 }
 
@@ -124,14 +128,22 @@ mod tests {
 
     #[test]
     fn large_data_leaves_a_quarter_of_the_budget() {
-        let mut budget = Budget::new(100);
-        let charge = |used, reserved| Charge { used, reserved, ..Charge::default() };
-        budget.replace(Charge::default(), charge(50, 0));
-        assert!(budget.has(25) && !budget.has(26) && !budget.is_short());
+        let mut budget = MemoryBudget::new(100);
+        let charge = |used, reserved| ResourceCharge {
+            used_bytes: used,
+            reserved_bytes: reserved,
+            ..ResourceCharge::default()
+        };
+        budget.replace_charge(ResourceCharge::default(), charge(50, 0));
+        assert!(
+            budget.has_space_for_reply(25)
+                && !budget.has_space_for_reply(26)
+                && !budget.is_under_pressure()
+        );
         assert!(budget.may_reserve(1000), "the first reservation");
-        budget.replace(charge(50, 0), charge(101, 1));
-        assert!(budget.is_short() && budget.is_over() && !budget.may_reserve(1));
-        budget.replace(charge(101, 1), Charge::default());
-        assert_eq!(budget.all, Charge::default());
+        budget.replace_charge(charge(50, 0), charge(101, 1));
+        assert!(budget.is_under_pressure() && budget.is_exceeded() && !budget.may_reserve(1));
+        budget.replace_charge(charge(101, 1), ResourceCharge::default());
+        assert_eq!(budget.total, ResourceCharge::default());
     }
 }

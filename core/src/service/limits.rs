@@ -1,7 +1,7 @@
 //! Configurable limits for clients. Fixed limits are constants in the modules that use them.
 
 use crate::store::{MAX_PAGE_BYTES, MAX_VALUE_BYTES};
-use crate::words::Micros;
+use crate::types::Micros;
 
 /// Limits of a [`Service`](super::Service).
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,41 +45,41 @@ pub struct Limits {
 
 /// Backlog of the disk and of the replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Load {
+pub struct NodeBacklog {
     /// Number of bytes that are waiting to be written to disk.
-    pub disk: usize,
+    pub disk_bytes: usize,
     /// Total size of the pending writes of this node's clients, in bytes.
-    pub waiting: usize,
+    pub pending_write_bytes: usize,
     /// Number of reads that the replica has postponed to its next step.
-    pub put_off: usize,
+    pub deferred_reads: usize,
     /// True while the node has no leader. Such a node may lack the latest changes.
-    pub cut_off: bool,
+    pub is_leaderless: bool,
 }
 
 impl Limits {
     /// True if the backlog is so large that new writes must wait.
-    pub(super) const fn is_behind(&self, load: Load) -> bool {
-        load.disk > self.disk || load.waiting > self.disk / 2
+    pub(super) const fn is_backlog_too_large(&self, backlog: NodeBacklog) -> bool {
+        backlog.disk_bytes > self.disk || backlog.pending_write_bytes > self.disk / 2
     }
 
     /// Size of the largest request, in bytes, that needs no memory reservation.
-    pub const fn large(&self) -> usize {
+    pub const fn large_request_bytes(&self) -> usize {
         self.buffer / 16
     }
 
     /// Number of keys that costly writes in progress may touch before further ones must wait.
-    pub(super) const fn costly_keys(&self) -> usize {
+    pub(super) const fn max_costly_keys(&self) -> usize {
         2 * self.batch
     }
 
     /// Number of keys that the unanswered writes of one connection may touch without counting as
     /// costly.
-    pub(super) const fn exempt_keys(&self) -> usize {
+    pub(super) const fn max_exempt_keys(&self) -> usize {
         self.batch / 2
     }
 
     /// Memory reserved for a full page of a listing, in bytes.
-    pub(super) fn page(&self) -> usize {
+    pub(super) fn page_reservation_bytes(&self) -> usize {
         MAX_PAGE_BYTES.min(self.memory / 6)
     }
 }

@@ -20,13 +20,13 @@
 //! The [`Service`] makes the decisions, and a [`Transport`] moves the bytes. In each turn of its
 //! event loop, the runtime must do the following:
 //!
-//! 1. Call [`Service::readable`], [`Service::ended`] and [`Service::writable`] for the events of
+//! 1. Call [`Service::on_readable`], [`Service::on_read_closed`] and [`Service::on_writable`] for the events of
 //!    the sockets.
-//! 2. Call [`Service::read`].
-//! 3. Pass the results of [`Service::take_signs`], [`Service::take_forgotten`] and
+//! 2. Call [`Service::read_requests`].
+//! 3. Pass the results of [`Service::take_keepalives`], [`Service::take_cancelled`] and
 //!    [`Service::take_requests`] to the replica. Pass the replica's results to
-//!    [`Service::answered`], [`Service::applied`] and [`Service::installed`].
-//! 4. Call [`Service::write`], and [`Service::sweep`] when it is due.
+//!    [`Service::on_result`], [`Service::applied_revision`] and [`Service::on_snapshot_installed`].
+//! 4. Call [`Service::write_replies`], and [`Service::sweep`] when it is due.
 
 mod budget;
 mod closing;
@@ -44,150 +44,171 @@ mod transport;
 mod watching;
 mod writing;
 
-pub use limits::{Limits, Load};
-pub use transport::{Arrived, Asked, Fault, Received, Reply, Sent, Transport};
+pub use limits::{Limits, NodeBacklog};
+pub use transport::{
+    ClientFault, InboundRequest, NextRequest, Reply, SocketReadResult, SocketWriteResult, Transport,
+};
 
 use crate::replica::ClientRequest;
-use crate::store::{Answer, Query, Topics};
-use crate::words::{ConnId, ConnTable, End, Instant, Revision, SessionId, Ticket, place_of};
+use crate::store::{Answer, Query, WatchFanout};
+use crate::types::{
+    ConnId, ConnTable, Instant, RequestId, RequestResult, Revision, SessionId, slot_index,
+};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
-use budget::{Budget, Charge};
-use conn::{Conn, Waits};
+use budget::{MemoryBudget, ResourceCharge};
+use conn::{BlockedOn, Conn};
 use core::mem;
 use core::net::IpAddr;
-use slots::Slots;
+use slots::ClientSlots;
 use throttle::WriteThrottle;
+
+#[doc(hidden)]
+pub use crate::v0_1::aliases::service::*;
 
 /// Number of low bits of a ticket that contain the connection's index in the connection table. The
 /// other bits are a counter.
-const PLACE_BITS: u32 = 21;
+const SLOT_BITS: u32 = 21;
 /// Marks the tickets of requests that this process itself has created. Such a ticket contains this
 /// number in place of a connection index.
-const ITSELF: usize = (1 << PLACE_BITS) - 1;
+const LOCAL_SLOT: usize = (1 << SLOT_BITS) - 1;
 
 /// Identifies a watch: its connection, and the id that the client gave it.
-type Watcher = (ConnId, u64);
+type WatcherId = (ConnId, u64);
 
 /// All client connections of a node. The [module](self) describes the policy.
 #[derive(Clone, Debug, Default)]
 pub struct Service {
     limits: Limits,
     conns: ConnTable<Conn>,
-    slots: Slots,
+    slots: ClientSlots,
     /// Status-only connections, oldest first.
-    controls: VecDeque<ConnId>,
-    budget: Budget,
+    status_only: VecDeque<ConnId>,
+    budget: MemoryBudget,
     /// Connections that wait for memory for their next request or reply.
-    reserving: VecDeque<ConnId>,
+    memory_waiters: VecDeque<ConnId>,
     /// Connections whose next write waits for the disk, or for other transactions.
-    blocked: Vec<ConnId>,
+    disk_waiters: Vec<ConnId>,
     throttle: WriteThrottle,
     /// Connections that may have unread requests, each with the time at which it was queued.
-    reading: VecDeque<(ConnId, Instant)>,
+    read_queue: VecDeque<(ConnId, Instant)>,
     /// Connections with something to send.
-    writing: VecDeque<ConnId>,
+    write_queue: VecDeque<ConnId>,
     /// Connections whose watches have a backlog of changes. They have a queue of their own, so that
     /// other clients do not wait behind them.
-    lagging: VecDeque<ConnId>,
+    lagging_queue: VecDeque<ConnId>,
     /// Watches and the changes that they must report.
-    topics: Topics<Watcher>,
+    fanout: WatchFanout<WatcherId>,
     /// Time of the next heartbeat to all watches.
-    heartbeat: Instant,
+    next_heartbeat_at: Instant,
     /// Time of the next search for idle connections.
-    next_idle: Instant,
+    next_idle_check_at: Instant,
     /// Time of the last search for slow connections.
-    swept: Instant,
-    /// Time of the last read or write on any connection. [`Service::next_sweep`] uses it to find
+    last_sweep_at: Instant,
+    /// Time of the last read or write on any connection. [`Service::next_sweep_at`] uses it to find
     /// out whether deadlines of requests or replies must still be checked.
-    active: Instant,
+    last_io_at: Instant,
     /// Time at which the current shortage of memory began. Reset when the first connection in
-    /// `reserving` gets its memory, or when one is closed because the shortage has lasted too long.
-    short_since: Option<Instant>,
+    /// `memory_waiters` gets its memory, or when one is closed because the shortage has lasted too long.
+    memory_pressure_since: Option<Instant>,
     /// Highest revision seen in replies and changes. The node's state has at least this revision.
-    applied: Revision,
+    applied_revision: Revision,
     now: Instant,
-    load: Load,
+    backlog: NodeBacklog,
     /// Amount of work since the last call of [`Service::take_requests`], measured in small
     /// requests.
-    work: usize,
-    requests: Vec<ClientRequest<Query>>,
-    last: Ticket,
-    forgotten: Vec<Ticket>,
-    signs: Vec<SessionId>,
+    work_done: usize,
+    replica_requests: Vec<ClientRequest<Query>>,
+    last_request_id: RequestId,
+    cancelled: Vec<RequestId>,
+    keepalives: Vec<SessionId>,
     /// Unanswered requests from this process itself, by ticket, with the ids that the caller gave
     /// them.
-    calls: BTreeMap<Ticket, u64>,
-    /// Replies to requests from this process itself, until [`Service::next_own`] returns them.
-    own: VecDeque<(u64, End<Answer>)>,
+    local_requests: BTreeMap<RequestId, u64>,
+    /// Replies to requests from this process itself, until [`Service::next_local_reply`] returns them.
+    local_replies: VecDeque<(u64, RequestResult<Answer>)>,
     /// Encoding buffer, reused to save allocations.
     scratch: Vec<u8>,
-    stops: bool,
+    is_stopping: bool,
 }
 
 impl Service {
-    /// Creates a service without connections. `last` is the last ticket that an earlier service
+    /// Creates a service without connections. `last_request_id` is the last ticket that an earlier service
     /// used: all new tickets are greater.
-    pub fn new(limits: Limits, last: Ticket) -> Self {
-        let slots = Slots::new(limits.clients, limits.clients_of_one);
-        Self { slots, budget: Budget::new(limits.memory), last, limits, ..Self::default() }
+    pub fn new(limits: Limits, last_request_id: RequestId) -> Self {
+        let slots = ClientSlots::new(limits.clients, limits.clients_of_one);
+        Self {
+            slots,
+            budget: MemoryBudget::new(limits.memory),
+            last_request_id,
+            limits,
+            ..Self::default()
+        }
     }
 
     /// Registers a new connection. Returns its id, and false if it is a status-only connection: the
     /// client can then only ask for the node's status.
-    pub fn opened(&mut self, now: Instant, addr: IpAddr) -> (ConnId, bool) {
-        let placed = planted!(ServeWithoutPlace, self.slots.take(addr) => true);
+    pub fn on_opened(&mut self, now: Instant, addr: IpAddr) -> (ConnId, bool) {
+        let has_slot = mutant!(ServeWithoutPlace, self.slots.try_acquire(addr) => true);
         if self.conns.is_empty() {
-            self.next_idle = now.after(self.limits.idle);
+            self.next_idle_check_at = now.after(self.limits.idle);
         }
-        let conn = self.conns.insert(Conn::new(addr, !placed, now));
-        self.controls.extend((!placed).then_some(conn));
-        self.settle(conn, None);
-        (conn, placed)
+        let conn_id = self.conns.insert(Conn::new(addr, !has_slot, now));
+        self.status_only.extend((!has_slot).then_some(conn_id));
+        self.update_charge(conn_id, None);
+        (conn_id, has_slot)
     }
 
     /// Removes a connection that the transport has closed, and cancels its unanswered requests.
-    pub fn closed(&mut self, conn: ConnId) {
-        let Some(it) = self.conns.remove(conn) else { return };
-        planted!(KeepCharge, self.budget.replace(it.charged, Charge::default()) => ());
-        self.controls.retain(|other| *other != conn);
-        self.throttle.abandon(it.charged.keys, self.now);
-        if let Some(addr) = it.addr.filter(|_| !it.control) {
-            planted!(KeepPlace, self.slots.give_back(addr) => ());
+    pub fn on_closed(&mut self, conn_id: ConnId) {
+        let Some(conn) = self.conns.remove(conn_id) else { return };
+        mutant!(KeepCharge, self.budget.replace_charge(conn.charge, ResourceCharge::default()) => ());
+        self.status_only.retain(|other| *other != conn_id);
+        self.throttle.on_abandoned(conn.charge.costly_keys, self.now);
+        if let Some(addr) = conn.addr.filter(|_| !conn.status_only) {
+            mutant!(KeepPlace, self.slots.release(addr) => ());
         }
-        it.watches.iter().for_each(|(id, watch)| self.topics.remove(watch.topic, (conn, *id)));
-        let open = it.requests.iter().filter(|open| open.end.is_none());
-        self.forgotten.extend(open.map(|open| open.ticket));
-        if let Waits::State(ticket) = it.waits {
-            self.forgotten.push(ticket);
+        conn.watches
+            .iter()
+            .for_each(|(id, watch)| self.fanout.remove(watch.topic_id, (conn_id, *id)));
+        let unanswered = conn.requests.iter().filter(|unanswered| unanswered.result.is_none());
+        self.cancelled.extend(unanswered.map(|request| request.request_id));
+        if let BlockedOn::FreshState(request_id) = conn.blocked_on {
+            self.cancelled.push(request_id);
         }
         // Drops the connection's requests that the replica has not received yet.
-        self.requests.retain(|request| request.ticket.get() as usize & ITSELF != place_of(conn));
-        self.reserve();
+        self.replica_requests
+            .retain(|request| request.ticket.get() as usize & LOCAL_SLOT != slot_index(conn_id));
+        self.grant_reservations();
     }
 
     /// Closes a connection, unless it is already closed.
-    fn close(&mut self, conn: ConnId, why: Option<Fault>, transport: &mut impl Transport) {
-        if self.conns.get(conn).is_some() {
-            transport.close(conn, why);
-            self.closed(conn);
+    fn close(
+        &mut self,
+        conn_id: ConnId,
+        fault: Option<ClientFault>,
+        transport: &mut impl Transport,
+    ) {
+        if self.conns.get(conn_id).is_some() {
+            transport.close(conn_id, fault);
+            self.on_closed(conn_id);
         }
     }
 
     /// Begins the shutdown: new requests are refused.
-    pub const fn stop(&mut self) {
-        self.stops = true;
+    pub const fn begin_shutdown(&mut self) {
+        self.is_stopping = true;
     }
 
     /// True once the shutdown has begun. The caller must then stop accepting connections.
     pub const fn is_stopping(&self) -> bool {
-        self.stops
+        self.is_stopping
     }
 
     /// True if every request is answered and every reply is sent.
-    pub fn is_settled(&self) -> bool {
-        let calls = self.calls.len() + self.own.len();
-        calls == 0 && self.conns.iter().all(|(_, it)| it.is_idle())
+    pub fn is_drained(&self) -> bool {
+        let local_count = self.local_requests.len() + self.local_replies.len();
+        local_count == 0 && self.conns.iter().all(|(_, conn)| conn.is_idle())
     }
 
     /// True if no client is connected.
@@ -195,44 +216,50 @@ impl Service {
         self.conns.is_empty()
     }
 
-    /// True if the next turn of the event loop has work to do even without a new event. `load` is
+    /// True if the next turn of the event loop has work to do even without a new event. `backlog` is
     /// the current backlog.
-    pub fn is_busy(&self, load: Load) -> bool {
-        let wakes = !self.blocked.is_empty() && self.admits_all(load)
-            || !self.throttle.waiting.is_empty() && self.admits_costly_writes();
-        let asks = self.requests.len() + self.forgotten.len() + self.own.len() > 0;
-        let turns = self.reading.len() + self.writing.len() + self.lagging.len() > 0;
-        let reports = self.topics.is_busy();
-        wakes || asks || turns || reports || self.controls.len() > self.limits.controls
+    pub fn has_work(&self, backlog: NodeBacklog) -> bool {
+        let can_resume = !self.disk_waiters.is_empty() && self.admits_all_writes(backlog)
+            || !self.throttle.waiters.is_empty() && self.admits_costly_writes();
+        let has_requests =
+            self.replica_requests.len() + self.cancelled.len() + self.local_replies.len() > 0;
+        let has_queued_conns =
+            self.read_queue.len() + self.write_queue.len() + self.lagging_queue.len() > 0;
+        let has_changes = self.fanout.has_pending();
+        can_resume
+            || has_requests
+            || has_queued_conns
+            || has_changes
+            || self.status_only.len() > self.limits.controls
     }
 
     /// Takes the requests for the replica, in order.
     pub fn take_requests(&mut self) -> Vec<ClientRequest<Query>> {
-        self.work = 0;
+        self.work_done = 0;
         // Keep the buffer, so that it need not grow again in the next turn.
-        self.requests.split_off(0)
+        self.replica_requests.split_off(0)
     }
 
     /// Takes the tickets of cancelled requests.
-    pub fn take_forgotten(&mut self) -> Vec<Ticket> {
-        mem::take(&mut self.forgotten)
+    pub fn take_cancelled(&mut self) -> Vec<RequestId> {
+        mem::take(&mut self.cancelled)
     }
 
     /// Takes the sessions whose clients have sent data since the last call. Any data counts as a
     /// keepalive, even before the node reads it.
-    pub fn take_signs(&mut self) -> Vec<SessionId> {
-        mem::take(&mut self.signs)
+    pub fn take_keepalives(&mut self) -> Vec<SessionId> {
+        mem::take(&mut self.keepalives)
     }
 
     /// Number of connections that wait to be read, and the time at which the first of them began to
     /// wait.
-    pub fn waiting(&self) -> (usize, Option<Instant>) {
-        (self.reading.len(), self.reading.front().map(|(_, since)| *since))
+    pub fn read_queue_status(&self) -> (usize, Option<Instant>) {
+        (self.read_queue.len(), self.read_queue.front().map(|(_, since)| *since))
     }
 
     /// Number of connections, and number of watches.
-    pub fn counts(&self) -> (usize, usize) {
-        (self.conns.len(), self.topics.watches())
+    pub fn conn_and_watch_counts(&self) -> (usize, usize) {
+        (self.conns.len(), self.fanout.watch_count())
     }
 
     /// Limits that apply to clients.
@@ -241,64 +268,65 @@ impl Service {
     }
 
     /// Memory that all connections use, in bytes. Replies that are not encoded yet do not count.
-    pub const fn used(&self) -> usize {
-        self.budget.used()
+    pub const fn used_bytes(&self) -> usize {
+        self.budget.used_bytes()
     }
 
     /// Grants memory to the connections that wait for it: in order as long as there is enough
     /// memory, and then to those that may overtake the others.
-    pub(super) fn reserve(&mut self) {
-        let mut queue = mem::take(&mut self.reserving);
+    pub(super) fn grant_reservations(&mut self) {
+        let mut queue = mem::take(&mut self.memory_waiters);
         let mut is_first = true;
-        queue.retain(|conn| {
-            let Some(waiter) = self.conns.get(*conn) else { return false };
-            let (bytes, more) = waiter.wants();
+        queue.retain(|conn_id| {
+            let Some(waiter) = self.conns.get(*conn_id) else { return false };
+            let (bytes, missing) = waiter.wanted_memory();
             // A reply of any size may be sent once a third of the budget is free. Otherwise, a very
             // large reply might never be sent.
-            let fits = waiter.starved && self.budget.has(more) || self.budget.may_reserve(more);
-            let may_overtake = more <= self.budget.overtaking_bytes();
-            planted!(ReserveStrictlyInOrder: may_overtake = false);
+            let fits = waiter.reply_awaits_memory && self.budget.has_space_for_reply(missing)
+                || self.budget.may_reserve(missing);
+            let may_overtake = missing <= self.budget.max_overtaking_bytes();
+            mutant!(ReserveStrictlyInOrder: may_overtake = false);
             if is_first && fits {
-                self.short_since = None;
-                self.grant(*conn, bytes, false);
+                self.memory_pressure_since = None;
+                self.grant_memory(*conn_id, bytes, false);
             } else if may_overtake {
-                self.grant(*conn, bytes, true);
+                self.grant_memory(*conn_id, bytes, true);
             } else {
                 is_first = false;
                 return true;
             }
             false
         });
-        self.reserving = queue;
+        self.memory_waiters = queue;
     }
 
-    fn grant(&mut self, conn: ConnId, bytes: usize, overtakes: bool) {
-        let Some(waiter) = self.conns.get_mut(conn).filter(|_| bytes > 0) else { return };
+    fn grant_memory(&mut self, conn_id: ConnId, bytes: usize, overtakes: bool) {
+        let Some(waiter) = self.conns.get_mut(conn_id).filter(|_| bytes > 0) else { return };
         waiter.has_overtaken = overtakes;
-        if mem::take(&mut waiter.starved) {
-            waiter.outgoing = bytes;
-            self.queue_for_writing(conn);
+        if mem::take(&mut waiter.reply_awaits_memory) {
+            waiter.reply_reservation = bytes;
+            self.queue_for_writing(conn_id);
         } else {
-            if waiter.next.is_some() {
-                waiter.outgoing = bytes.max(waiter.outgoing);
+            if waiter.next_request.is_some() {
+                waiter.reply_reservation = bytes.max(waiter.reply_reservation);
             } else {
-                waiter.incoming = bytes;
+                waiter.request_reservation = bytes;
             }
             // The time limit for receiving the request starts at this point, so it does not include
             // the wait for memory.
-            waiter.partial = None;
-            waiter.progress = self.now;
-            self.resume(conn);
+            waiter.partial_request_since = None;
+            waiter.last_progress_at = self.now;
+            self.unblock_conn(conn_id);
         }
-        self.settle(conn, None);
+        self.update_charge(conn_id, None);
     }
 
-    /// Updates the amount of memory that counts as used by a connection. `buffers` is the new size
+    /// Updates the amount of memory that counts as used by a connection. `buffer_bytes` is the new size
     /// of its buffers in bytes, or `None` if their size has not changed.
-    pub(super) fn settle(&mut self, conn: ConnId, buffers: Option<usize>) {
-        let Some(it) = self.conns.get_mut(conn) else { return };
-        it.buffers = buffers.unwrap_or(it.buffers);
-        let charge = it.charge(&self.limits);
-        self.budget.replace(mem::replace(&mut it.charged, charge), charge);
+    pub(super) fn update_charge(&mut self, conn_id: ConnId, buffer_bytes: Option<usize>) {
+        let Some(conn) = self.conns.get_mut(conn_id) else { return };
+        conn.buffer_bytes = buffer_bytes.unwrap_or(conn.buffer_bytes);
+        let charge = conn.compute_charge(&self.limits);
+        self.budget.replace_charge(mem::replace(&mut conn.charge, charge), charge);
     }
 }

@@ -4,72 +4,79 @@
 //! connection. So a client with a single request does not have to wait until all requests from the
 //! other clients have started.
 
-use super::budget::SMALL;
-use super::conn::{Conn, FEW_STEPS, Open, Waits};
-use super::transport::{Asked, Received, Transport};
-use super::{ITSELF, Load, PLACE_BITS, Service};
+use super::budget::MAX_UNRESERVED_BYTES;
+use super::conn::{BlockedOn, Conn, MAX_EXEMPT_TXN_STEPS, PendingRequest};
+use super::transport::{InboundRequest, NextRequest, Transport};
+use super::{LOCAL_SLOT, NodeBacklog, SLOT_BITS, Service};
 use crate::replica::{ClientRequest, Request};
 use crate::store::{Answer, Op, Query};
-use crate::words::{ConnId, End, Instant, Micros, ReadLevel, RefuseReason, Ticket, place_of};
+use crate::types::{
+    ConnId, Instant, Micros, ReadLevel, RefuseReason, RequestId, RequestResult, slot_index,
+};
 use crate::zab::Status;
 use alloc::boxed::Box;
 use core::mem;
 
-/// A request counts as one unit of work, plus one unit for each full `WORK` bytes of its size.
-const WORK: usize = 512;
+/// A request counts as one unit of work, plus one unit for each full `BYTES_PER_WORK_UNIT` bytes of its size.
+const BYTES_PER_WORK_UNIT: usize = 512;
 /// Maximum number of bytes read from a connection in one turn of the event loop.
-const READ: usize = 256 << 10;
+const MAX_READ_BYTES: usize = 256 << 10;
 /// Work of measuring a page, in small requests. It also limits the pages per turn that could
 /// outgrow their reservations before the replica reads them.
 const PAGE_MEASUREMENT_WORK: usize = 16;
 /// Longest timeout that a client may set for a request.
-const LONGEST_WAIT: Micros = Micros::millis(3_600_000);
+const MAX_REQUEST_TIMEOUT: Micros = Micros::millis(3_600_000);
 
 impl Service {
     /// Must be called when data has arrived on a connection. The data counts as a keepalive.
-    pub fn readable(&mut self, now: Instant, conn: ConnId) {
-        if let Some(it) = self.conns.get_mut(conn) {
-            (it.progress, it.signed) = (now, now);
-            self.signs.extend(it.session);
+    pub fn on_readable(&mut self, now: Instant, conn_id: ConnId) {
+        if let Some(conn) = self.conns.get_mut(conn_id) {
+            (conn.last_progress_at, conn.last_keepalive) = (now, now);
+            self.keepalives.extend(conn.session);
         }
-        self.ended(conn);
+        self.on_read_closed(conn_id);
     }
 
     /// Must be called when a connection has failed, or when the client has closed it. The service
     /// reads the remaining data, and closes the connection. The data counts as a keepalive, but the
     /// end of the connection does not: the client may have stopped long before the connection
     /// failed.
-    pub fn ended(&mut self, conn: ConnId) {
-        let Some(it) = self.conns.get_mut(conn) else { return };
-        it.unread = true;
-        if it.waits == Waits::Nothing {
-            self.queue_for_reading(conn);
+    pub fn on_read_closed(&mut self, conn_id: ConnId) {
+        let Some(conn) = self.conns.get_mut(conn_id) else { return };
+        conn.has_unread_data = true;
+        if conn.blocked_on == BlockedOn::Nothing {
+            self.queue_for_reading(conn_id);
         }
     }
 
     /// Reads requests from the queued connections, up to the limits of work and time for one turn
     /// of the event loop.
-    pub fn read(&mut self, now: Instant, load: Load, transport: &mut impl Transport) {
-        (self.now, self.load) = (now, load);
-        if self.admits_all(load) {
-            for conn in mem::take(&mut self.blocked) {
-                planted!(KeepBlocked, self.resume(conn) => ());
+    pub fn read_requests(
+        &mut self,
+        now: Instant,
+        backlog: NodeBacklog,
+        transport: &mut impl Transport,
+    ) {
+        (self.now, self.backlog) = (now, backlog);
+        if self.admits_all_writes(backlog) {
+            for conn_id in mem::take(&mut self.disk_waiters) {
+                mutant!(KeepBlocked, self.unblock_conn(conn_id) => ());
             }
         }
         self.resume_costly_writes();
-        self.reserve();
-        self.dismiss_surplus(transport);
-        let waiting = self.reading.len();
-        for index in 0..waiting {
-            let is_full = self.work + load.put_off >= self.limits.batch;
-            if is_full || index > 0 && transport.is_late() {
+        self.grant_reservations();
+        self.close_surplus_status_only(transport);
+        let queued = self.read_queue.len();
+        for index in 0..queued {
+            let is_full = self.work_done + backlog.deferred_reads >= self.limits.batch;
+            if is_full || index > 0 && transport.is_out_of_time() {
                 break;
             }
-            if let Some((conn, _)) = self.reading.pop_front() {
-                self.read_one(conn, self.share(waiting), transport);
+            if let Some((conn_id, _)) = self.read_queue.pop_front() {
+                self.read_conn(conn_id, self.fair_share(queued), transport);
             }
         }
-        self.reserve();
+        self.grant_reservations();
     }
 
     /// True if no write must wait. Every node applies writes in the order of the log, so each
@@ -77,299 +84,381 @@ impl Service {
     ///
     /// While memory is short, transactions do not wait for each other: a waiting transaction is
     /// decoded, and needs many times the memory of one that has started.
-    pub(super) const fn admits_all(&self, load: Load) -> bool {
-        let has_room = self.budget.all.steps <= 2 * self.limits.batch;
-        !self.limits.is_behind(load) && (has_room || self.budget.is_short())
+    pub(super) const fn admits_all_writes(&self, backlog: NodeBacklog) -> bool {
+        let has_capacity = self.budget.total.txn_steps <= 2 * self.limits.batch;
+        !self.limits.is_backlog_too_large(backlog)
+            && (has_capacity || self.budget.is_under_pressure())
     }
 
     /// Maximum number of requests or replies that the node processes for one connection in a turn
-    /// of the event loop, if `waiting` connections are queued.
-    pub(super) fn share(&self, waiting: usize) -> usize {
-        (self.limits.batch / waiting.max(1)).max(self.limits.batch / 256 + 1)
+    /// of the event loop, if `queued` connections are queued.
+    pub(super) fn fair_share(&self, queued: usize) -> usize {
+        (self.limits.batch / queued.max(1)).max(self.limits.batch / 256 + 1)
     }
 
     /// Starts up to `share` requests of one connection. Reads from its socket at most once.
-    pub(super) fn read_one(&mut self, conn: ConnId, share: usize, transport: &mut impl Transport) {
-        let (upto, mut has_read) = (self.work + share, false);
-        self.active = self.now;
-        let more = loop {
-            let short = self.budget.is_short();
-            let Some(it) = self.conns.get_mut(conn) else { return };
-            it.queued = false;
-            if planted!(TakeAll, it.must_pause(&self.limits, short) => false) {
-                it.waits = Waits::Replies;
+    pub(super) fn read_conn(
+        &mut self,
+        conn_id: ConnId,
+        share: usize,
+        transport: &mut impl Transport,
+    ) {
+        let (work_limit, mut has_read) = (self.work_done + share, false);
+        self.last_io_at = self.now;
+        let has_more = loop {
+            let under_pressure = self.budget.is_under_pressure();
+            let Some(conn) = self.conns.get_mut(conn_id) else { return };
+            conn.is_read_queued = false;
+            if mutant!(TakeAll, conn.must_pause(&self.limits, under_pressure) => false) {
+                conn.blocked_on = BlockedOn::UnsentReplies;
                 break false;
             }
-            if self.work >= upto {
+            if self.work_done >= work_limit {
                 break true;
             }
-            let is_new = it.next.is_none();
+            let is_new = conn.next_request.is_none();
             if is_new {
-                it.deadline = self.now;
+                conn.start_deadline = self.now;
             }
-            match it.next.take().map_or_else(|| transport.next_request(conn), Received::Request) {
-                Received::Request(asked) => {
-                    (it.partial, it.progress) = (None, self.now);
-                    planted!(KeepGrant, it.incoming = 0 => ());
-                    let work = 1 + planted!(CountEveryRequestOnce, asked.bytes / WORK => 0);
-                    let has_started = self.start(conn, asked, transport);
+            match conn
+                .next_request
+                .take()
+                .map_or_else(|| transport.next_request(conn_id), NextRequest::Request)
+            {
+                NextRequest::Request(request) => {
+                    (conn.partial_request_since, conn.last_progress_at) = (None, self.now);
+                    mutant!(KeepGrant, conn.request_reservation = 0 => ());
+                    let work = 1
+                        + mutant!(CountEveryRequestOnce, request.bytes / BYTES_PER_WORK_UNIT => 0);
+                    let has_started = self.start_request(conn_id, request, transport);
                     // A request that continues to wait is neither decoded nor encoded.
-                    self.work += if has_started || is_new { work } else { 1 };
+                    self.work_done += if has_started || is_new { work } else { 1 };
                     if !has_started {
                         break false;
                     }
                 }
-                Received::Partial(whole) => {
-                    it.partial = (whole > 0).then(|| it.partial.unwrap_or(self.now));
-                    let large = self.limits.large();
-                    if whole > self.budget.buffer(large).min(large) && whole > it.incoming {
-                        self.suspend(conn, Waits::Memory(whole), None);
+                NextRequest::Partial(total_bytes) => {
+                    conn.partial_request_since =
+                        (total_bytes > 0).then(|| conn.partial_request_since.unwrap_or(self.now));
+                    let large_bytes = self.limits.large_request_bytes();
+                    if total_bytes > self.budget.buffer_limit(large_bytes).min(large_bytes)
+                        && total_bytes > conn.request_reservation
+                    {
+                        self.block_conn(conn_id, BlockedOn::Memory(total_bytes), None);
                         break false;
                     }
-                    if has_read || !it.unread {
-                        break it.unread;
+                    if has_read || !conn.has_unread_data {
+                        break conn.has_unread_data;
                     }
                     has_read = true;
-                    let most = READ.min(self.limits.memory / 16).max(SMALL);
-                    let max = if it.incoming == 0 { self.budget.buffer(most) } else { READ };
-                    let Some(arrived) = transport.read(conn, max, it.incoming) else {
-                        return self.close(conn, None, transport);
+                    let chunk_bytes =
+                        MAX_READ_BYTES.min(self.limits.memory / 16).max(MAX_UNRESERVED_BYTES);
+                    let max_bytes = if conn.request_reservation == 0 {
+                        self.budget.buffer_limit(chunk_bytes)
+                    } else {
+                        MAX_READ_BYTES
                     };
-                    it.unread = arrived.more;
-                    it.ended |= arrived.ended;
-                    if arrived.bytes > 0 {
-                        it.progress = self.now;
+                    let Some(progress) =
+                        transport.read(conn_id, max_bytes, conn.request_reservation)
+                    else {
+                        return self.close(conn_id, None, transport);
+                    };
+                    conn.has_unread_data = progress.has_more;
+                    conn.is_read_closed |= progress.is_eof;
+                    if progress.bytes > 0 {
+                        conn.last_progress_at = self.now;
                         // The end of a connection does not count as a keepalive, but data received
                         // before it does.
-                        self.signs.extend(it.session.filter(|_| arrived.ended));
+                        self.keepalives.extend(conn.session.filter(|_| progress.is_eof));
                     }
                 }
-                Received::Invalid => return self.close(conn, None, transport),
+                NextRequest::Invalid => return self.close(conn_id, None, transport),
             }
         };
-        if more {
-            self.queue_for_reading(conn);
+        if has_more {
+            self.queue_for_reading(conn_id);
         }
-        self.settle_buffers(conn, transport);
-        if self.conns.get(conn).is_some_and(Conn::is_finished) {
-            self.close(conn, None, transport);
+        self.update_buffer_charge(conn_id, transport);
+        if self.conns.get(conn_id).is_some_and(Conn::is_finished) {
+            self.close(conn_id, None, transport);
         }
     }
 
     /// Starts a request. Returns false if the request must wait.
-    fn start(&mut self, conn: ConnId, mut asked: Asked, transport: &mut impl Transport) -> bool {
-        let Some(it) = self.conns.get_mut(conn) else { return true };
+    fn start_request(
+        &mut self,
+        conn_id: ConnId,
+        mut request: InboundRequest,
+        transport: &mut impl Transport,
+    ) -> bool {
+        let Some(conn) = self.conns.get_mut(conn_id) else { return true };
         // If a client slot is free, the status-only connection becomes a normal one. So its client
         // need not reconnect to send other requests.
-        let wants_slot = it.control && asked.op != Ok(Op::Status);
-        if wants_slot && it.addr.is_some_and(|addr| self.slots.take(addr)) {
-            it.control = false;
-            self.controls.retain(|other| *other != conn);
+        let wants_slot = conn.status_only && request.op != Ok(Op::Status);
+        if wants_slot && conn.addr.is_some_and(|addr| self.slots.try_acquire(addr)) {
+            conn.status_only = false;
+            self.status_only.retain(|other| *other != conn_id);
         }
-        if it.deadline == self.now {
-            it.deadline = self.now.after(asked.wait.min(LONGEST_WAIT));
+        if conn.start_deadline == self.now {
+            conn.start_deadline = self.now.after(request.timeout.min(MAX_REQUEST_TIMEOUT));
         }
-        let session = asked.op.as_ref().ok().and_then(Op::session);
+        let session = request.op.as_ref().ok().and_then(Op::session);
         if session.is_some() {
-            (it.session, it.signed) = (session, self.now);
+            (conn.session, conn.last_keepalive) = (session, self.now);
         }
-        let Conn { control, leaderless, deadline, steps: earlier, .. } = *it;
-        self.refuse(&mut asked.op, control, leaderless && self.load.cut_off);
-        let steps = if let Ok(Op::Write(write)) = &asked.op { write.elements() } else { 0 };
-        let is_large = planted!(AdmitAllSteps, steps > 0 && earlier + steps > FEW_STEPS => false);
+        let Conn {
+            status_only,
+            timed_out_without_leader: leaderless,
+            start_deadline: deadline,
+            txn_steps: pending_steps,
+            ..
+        } = *conn;
+        self.maybe_refuse(&mut request.op, status_only, leaderless && self.backlog.is_leaderless);
+        let steps =
+            if let Ok(Op::Write(write)) = &request.op { write.txn_element_count() } else { 0 };
+        let is_large = mutant!(AdmitAllSteps, steps > 0 && pending_steps + steps > MAX_EXEMPT_TXN_STEPS => false);
         let mut keys = 0;
-        let waits = match &asked.op {
-            Ok(Op::Write(_)) if self.limits.is_behind(self.load) => Waits::Disk,
-            Ok(Op::Write(_)) if is_large && !self.admits_all(self.load) => Waits::Disk,
-            Ok(Op::Write(write)) => match self.admit_keys(conn, write, transport) {
+        let blocked_on = match &request.op {
+            Ok(Op::Write(_)) if self.limits.is_backlog_too_large(self.backlog) => BlockedOn::Disk,
+            Ok(Op::Write(_)) if is_large && !self.admits_all_writes(self.backlog) => {
+                BlockedOn::Disk
+            }
+            Ok(Op::Write(write)) => match self.admit_write_keys(conn_id, write, transport) {
                 Some(admitted) => {
                     keys = admitted;
-                    Waits::Nothing
+                    BlockedOn::Nothing
                 }
-                None => Waits::CostlyWrites,
+                None => BlockedOn::CostlyWrites,
             },
             Ok(Op::Read { query, level }) if query.is_paged() => {
-                self.page_waits(conn, query, *level, transport)
+                self.prepare_page(conn_id, query, *level, transport)
             }
-            _ => Waits::Nothing,
+            _ => BlockedOn::Nothing,
         };
-        if waits != Waits::Nothing {
-            self.suspend(conn, waits, Some(asked));
+        if blocked_on != BlockedOn::Nothing {
+            self.block_conn(conn_id, blocked_on, Some(request));
             return false;
         }
-        let (id, bytes, ticket) = (asked.id, asked.bytes, self.last);
-        let mut open = Open { id, ticket, session, bytes, steps, keys, ..Open::default() };
+        let (id, bytes, request_id) = (request.id, request.bytes, self.last_request_id);
+        let mut pending = PendingRequest {
+            wire_id: id,
+            request_id,
+            session,
+            bytes,
+            txn_steps: steps,
+            implicit_keys: keys,
+            ..PendingRequest::default()
+        };
         // This sends the connection to the end of the queue, so that costly clients take turns.
-        self.work += keys;
-        match asked.op {
-            Err(end) => open.end = Some(*end),
-            Ok(Op::Status) => open.end = Some(status(transport.status())),
-            Ok(op) => self.ask(conn, &mut open, deadline, op),
+        self.work_done += keys;
+        match request.op {
+            Err(result) => pending.result = Some(*result),
+            Ok(Op::Status) => pending.result = Some(status(transport.status())),
+            Ok(op) => self.pass_to_replica(conn_id, &mut pending, deadline, op),
         }
-        if open.end.is_some() {
-            self.queue_for_writing(conn);
+        if pending.result.is_some() {
+            self.queue_for_writing(conn_id);
         }
-        let Some(it) = self.conns.get_mut(conn) else { return true };
-        it.open(open);
+        let Some(conn) = self.conns.get_mut(conn_id) else { return true };
+        conn.add_request(pending);
         if keys > 0 {
-            self.settle(conn, None);
+            self.update_charge(conn_id, None);
         }
         true
     }
 
-    /// Replaces a request with its refusal, if there is a reason to refuse it. `control` is true on
+    /// Replaces a request with its refusal, if there is a reason to refuse it. `status_only` is true on
     /// a status-only connection. `leaderless` is true if an earlier listing on the connection has
     /// timed out, and there is still no leader.
-    fn refuse(&self, asked: &mut Result<Op, Box<End<Answer>>>, control: bool, leaderless: bool) {
-        let why = match &*asked {
+    fn maybe_refuse(
+        &self,
+        op: &mut Result<Op, Box<RequestResult<Answer>>>,
+        status_only: bool,
+        leaderless: bool,
+    ) {
+        let reason = match &*op {
             Ok(Op::Status) | Err(_) => return,
-            Ok(_) if control => RefuseReason::Full,
+            Ok(_) if status_only => RefuseReason::Full,
             Ok(Op::Read { query, level })
-                if leaderless && query.is_paged() && !self.has_reached(query.level(*level)) =>
+                if leaderless
+                    && query.is_paged()
+                    && !self.is_fresh_enough(query.effective_level(*level)) =>
             {
                 RefuseReason::NoLeader
             }
-            Ok(_) if self.stops => RefuseReason::Stopping,
-            Ok(Op::Write(write)) if write.value_bytes() > self.limits.value => {
+            Ok(_) if self.is_stopping => RefuseReason::Stopping,
+            Ok(Op::Write(write)) if write.max_value_bytes() > self.limits.value => {
                 RefuseReason::TooLarge
             }
             Ok(_) => return,
         };
-        *asked = Err(Box::new(End::Refused(why)));
+        *op = Err(Box::new(RequestResult::Refused(reason)));
     }
 
-    /// Stops reading a connection until `waits` is over. `next` is the request that must wait, if
+    /// Stops reading a connection until `blocked_on` is over. `next` is the request that must wait, if
     /// it has arrived completely.
-    fn suspend(&mut self, conn: ConnId, waits: Waits, next: Option<Asked>) {
-        let Some(it) = self.conns.get_mut(conn) else { return };
-        (it.next, it.waits) = (next, waits);
-        match waits {
-            Waits::Disk => self.blocked.push(conn),
-            Waits::CostlyWrites => self.throttle.waiting.push(conn),
-            Waits::Memory(_) => self.reserving.push_back(conn),
-            Waits::Nothing | Waits::Replies | Waits::State(_) => {}
+    fn block_conn(&mut self, conn_id: ConnId, blocked_on: BlockedOn, next: Option<InboundRequest>) {
+        let Some(conn) = self.conns.get_mut(conn_id) else { return };
+        (conn.next_request, conn.blocked_on) = (next, blocked_on);
+        match blocked_on {
+            BlockedOn::Disk => self.disk_waiters.push(conn_id),
+            BlockedOn::CostlyWrites => self.throttle.waiters.push(conn_id),
+            BlockedOn::Memory(_) => self.memory_waiters.push_back(conn_id),
+            BlockedOn::Nothing | BlockedOn::UnsentReplies | BlockedOn::FreshState(_) => {}
         }
     }
 
     /// True if the state of this node is fresh enough for a read at this level.
-    fn has_reached(&self, level: ReadLevel) -> bool {
-        matches!(level, ReadLevel::Local(seen) if seen <= self.applied)
+    fn is_fresh_enough(&self, level: ReadLevel) -> bool {
+        matches!(level, ReadLevel::Local(seen) if seen <= self.applied_revision)
     }
 
     /// Returns what a request for a page must wait for. The request reserves memory last, so that
     /// it holds none while it waits for a leader.
-    fn page_waits(
+    fn prepare_page(
         &mut self,
-        conn: ConnId,
+        conn_id: ConnId,
         query: &Query,
         level: ReadLevel,
         transport: &mut impl Transport,
-    ) -> Waits {
-        let (level, page) = (query.level(level), self.limits.page());
-        let reached = self.has_reached(level);
-        let Some(it) = self.conns.get_mut(conn) else { return Waits::Nothing };
-        if !reached {
-            let (query, deadline) = (Query::Sessions { after: None, limit: 0 }, it.deadline);
-            return Waits::State(self.submit(place_of(conn), deadline, Op::Read { query, level }));
+    ) -> BlockedOn {
+        let (level, page_bytes) =
+            (query.effective_level(level), self.limits.page_reservation_bytes());
+        let is_fresh = self.is_fresh_enough(level);
+        let Some(conn) = self.conns.get_mut(conn_id) else { return BlockedOn::Nothing };
+        if !is_fresh {
+            let (query, deadline) =
+                (Query::Sessions { after: None, limit: 0 }, conn.start_deadline);
+            return BlockedOn::FreshState(self.submit(
+                slot_index(conn_id),
+                deadline,
+                Op::Read { query, level },
+            ));
         }
-        if it.lists {
+        if conn.is_listing {
             // A connection can have only one listing in progress.
-            return Waits::Replies;
+            return BlockedOn::UnsentReplies;
         }
-        if it.outgoing >= page {
-            it.outgoing = page;
-            return Waits::Nothing;
+        if conn.reply_reservation >= page_bytes {
+            conn.reply_reservation = page_bytes;
+            return BlockedOn::Nothing;
         }
-        if self.reserving.is_empty() && self.budget.may_reserve(page) {
-            it.outgoing = page;
-            it.has_overtaken = false;
-            return Waits::Nothing;
+        if self.memory_waiters.is_empty() && self.budget.may_reserve(page_bytes) {
+            conn.reply_reservation = page_bytes;
+            conn.has_overtaken = false;
+            return BlockedOn::Nothing;
         }
         // Most pages are far smaller than a full one, and need not wait behind large requests.
-        self.work += PAGE_MEASUREMENT_WORK;
-        let bytes = transport.page_bytes(query).max(SMALL).min(page);
-        if it.outgoing >= bytes {
-            return Waits::Nothing;
+        self.work_done += PAGE_MEASUREMENT_WORK;
+        let bytes = transport.page_bytes(query).max(MAX_UNRESERVED_BYTES).min(page_bytes);
+        if conn.reply_reservation >= bytes {
+            return BlockedOn::Nothing;
         }
         // An earlier reservation is too small if the page has grown. Keeping it while waiting for
         // a larger one could cause a deadlock.
-        if it.ready().is_none() {
-            it.outgoing = 0;
+        if conn.ready_reply().is_none() {
+            conn.reply_reservation = 0;
         }
-        Waits::Memory(bytes)
+        BlockedOn::Memory(bytes)
     }
 
     /// Passes a request to the replica. A watch that cannot be set is refused instead.
-    fn ask(&mut self, conn: ConnId, open: &mut Open, deadline: Instant, op: Op) {
+    fn pass_to_replica(
+        &mut self,
+        conn_id: ConnId,
+        pending: &mut PendingRequest,
+        deadline: Instant,
+        op: Op,
+    ) {
         if let Op::Read { query, .. } = &op {
-            open.page = query.is_paged();
+            pending.is_page = query.is_paged();
             if let Query::Watch { watch, .. } = query {
-                (open.end, open.watch) = (self.begin_watch((conn, open.id), watch), true);
+                (pending.result, pending.starts_watch) =
+                    (self.register_watch((conn_id, pending.wire_id), watch), true);
             }
         } else {
             // The size of a write does not count towards the connection's memory usage, since the
             // total size of pending writes has a limit of its own.
-            open.bytes = 0;
+            pending.bytes = 0;
         }
-        if open.end.is_none() {
-            open.ticket = self.submit(place_of(conn), deadline, op);
+        if pending.result.is_none() {
+            pending.request_id = self.submit(slot_index(conn_id), deadline, op);
         }
     }
 
     /// Queues a request for the replica, and returns its ticket.
-    fn submit(&mut self, place: usize, deadline: Instant, op: Op) -> Ticket {
+    fn submit(&mut self, slot: usize, deadline: Instant, op: Op) -> RequestId {
         let request = match op {
             Op::Write(command) => {
                 // Encodes the command into a reused buffer, and then copies it. So the request
                 // needs only one allocation, of exactly the right size.
                 self.scratch.clear();
-                command.put(&mut self.scratch);
+                command.encode_into(&mut self.scratch);
                 Request::Write(self.scratch.as_slice().into())
             }
-            Op::Read { query, level } => Request::Read { level: query.level(level), query },
+            Op::Read { query, level } => {
+                Request::Read { level: query.effective_level(level), query }
+            }
             Op::Status => unreachable!("the service answers it"),
         };
-        let count = (self.last.get() >> PLACE_BITS) + 1;
-        self.last = Ticket::new(count << PLACE_BITS | place as u64);
-        self.requests.push(ClientRequest { ticket: self.last, deadline, request });
-        self.last
+        let count = (self.last_request_id.get() >> SLOT_BITS) + 1;
+        self.last_request_id = RequestId::new(count << SLOT_BITS | slot as u64);
+        self.replica_requests.push(ClientRequest {
+            ticket: self.last_request_id,
+            deadline,
+            request,
+        });
+        self.last_request_id
     }
 
-    /// Accepts a request of this process itself. [`Service::next_own`] returns the reply.
+    /// Accepts a request of this process itself. [`Service::next_local_reply`] returns the reply.
     ///
     /// Such a request is queued for the replica immediately, and does not count against the memory
     /// budget.
-    pub fn call(&mut self, now: Instant, mut own: Asked, status_now: impl FnOnce() -> Status) {
-        self.refuse(&mut own.op, false, false);
-        match own.op {
-            Err(end) => self.own.push_back((own.id, *end)),
-            Ok(Op::Status) => self.own.push_back((own.id, status(status_now()))),
+    pub fn submit_local(
+        &mut self,
+        now: Instant,
+        mut request: InboundRequest,
+        get_status: impl FnOnce() -> Status,
+    ) {
+        self.maybe_refuse(&mut request.op, false, false);
+        match request.op {
+            Err(result) => self.local_replies.push_back((request.id, *result)),
+            Ok(Op::Status) => self.local_replies.push_back((request.id, status(get_status()))),
             Ok(op) => {
-                let ticket = self.submit(ITSELF, now.after(own.wait.min(LONGEST_WAIT)), op);
-                self.calls.insert(ticket, own.id);
+                let request_id = self.submit(
+                    LOCAL_SLOT,
+                    now.after(request.timeout.min(MAX_REQUEST_TIMEOUT)),
+                    op,
+                );
+                self.local_requests.insert(request_id, request.id);
             }
         }
     }
 
     /// Cancels a request of this process itself.
-    pub fn abandon(&mut self, ticket: Ticket) {
-        self.forgotten.extend(self.calls.remove(&ticket).map(|_| ticket));
+    pub fn cancel_local(&mut self, request_id: RequestId) {
+        self.cancelled.extend(self.local_requests.remove(&request_id).map(|_| request_id));
     }
 
     /// Ends the wait of a connection, and queues the connection for reading.
-    pub(super) fn resume(&mut self, conn: ConnId) {
-        let Some(it) = self.conns.get_mut(conn) else { return };
-        it.waits = Waits::Nothing;
-        self.queue_for_reading(conn);
+    pub(super) fn unblock_conn(&mut self, conn_id: ConnId) {
+        let Some(conn) = self.conns.get_mut(conn_id) else { return };
+        conn.blocked_on = BlockedOn::Nothing;
+        self.queue_for_reading(conn_id);
     }
 
-    fn queue_for_reading(&mut self, conn: ConnId) {
-        if self.conns.get_mut(conn).is_some_and(|it| !mem::replace(&mut it.queued, true)) {
-            self.reading.push_back((conn, self.now));
+    fn queue_for_reading(&mut self, conn_id: ConnId) {
+        if self
+            .conns
+            .get_mut(conn_id)
+            .is_some_and(|conn| !mem::replace(&mut conn.is_read_queued, true))
+        {
+            self.read_queue.push_back((conn_id, self.now));
         }
     }
 }
 
-fn status(status: Status) -> End<Answer> {
-    End::Done { revision: status.revision, answer: Answer::Status(Box::new(status)) }
+fn status(status: Status) -> RequestResult<Answer> {
+    RequestResult::Done { revision: status.revision, answer: Answer::Status(Box::new(status)) }
 }

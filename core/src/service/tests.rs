@@ -3,9 +3,10 @@
 use super::*;
 use crate::replica::Request;
 use crate::store::{
-    Changes, Command, Effect, Found, Op, Page, Path, Reach, Stat, Then, Told, Watch,
+    Command, Effect, KeyValue, Op, Page, Path, RevisionChanges, Stat, Watch, WatchReport,
+    WatchScope, WatchStatus,
 };
-use crate::words::{Micros, ReadLevel, RefuseReason};
+use crate::types::{Micros, ReadLevel, RefuseReason};
 use alloc::collections::BTreeMap;
 use alloc::vec;
 use core::net::Ipv4Addr;
@@ -16,15 +17,16 @@ mod memory;
 mod transactions;
 mod watches;
 
-const IDLE: Load = Load { disk: 0, waiting: 0, put_off: 0, cut_off: false };
-const BEHIND: Load = Load { disk: 65 << 20, ..IDLE };
+const NO_BACKLOG: NodeBacklog =
+    NodeBacklog { disk_bytes: 0, pending_write_bytes: 0, deferred_reads: 0, is_leaderless: false };
+const DISK_BACKLOG: NodeBacklog = NodeBacklog { disk_bytes: 65 << 20, ..NO_BACKLOG };
 
-fn at(millis: u64) -> Instant {
+fn at_millis(millis: u64) -> Instant {
     Instant::from_micros(millis * 1000)
 }
 
-fn addr(last: u8) -> IpAddr {
-    IpAddr::V4(Ipv4Addr::new(10, 0, 0, last))
+fn addr(last_octet: u8) -> IpAddr {
+    IpAddr::V4(Ipv4Addr::new(10, 0, 0, last_octet))
 }
 
 fn path(text: &str) -> Path {
@@ -49,116 +51,117 @@ fn list() -> Op {
     list_at(ReadLevel::Local(Revision::ZERO))
 }
 
-fn done(answer: Answer) -> End<Answer> {
-    End::Done { revision: Revision::ZERO, answer }
+fn ok_reply(answer: Answer) -> RequestResult<Answer> {
+    RequestResult::Done { revision: Revision::ZERO, answer }
 }
 
-fn written() -> End<Answer> {
-    done(Answer::Written(Ok(Stat::default())))
+fn write_reply() -> RequestResult<Answer> {
+    ok_reply(Answer::Written(Ok(Stat::default())))
 }
 
 /// A reply that contains a value of `bytes` bytes.
-fn value(bytes: usize) -> End<Answer> {
-    let found =
-        Found { path: path("a"), value: Some(vec![0; bytes].into()), stat: Stat::default() };
-    done(Answer::Node(Some(found)))
+fn value_reply(bytes: usize) -> RequestResult<Answer> {
+    let key_value =
+        KeyValue { path: path("a"), value: Some(vec![0; bytes].into()), stat: Stat::default() };
+    ok_reply(Answer::Node(Some(key_value)))
 }
 
 /// A reply that contains a page with a single value of `bytes` bytes.
-fn page(bytes: usize) -> End<Answer> {
+fn page_reply(bytes: usize) -> RequestResult<Answer> {
     let value = Some(vec![0; bytes].into());
-    let node = Found { path: path("a/b"), value, stat: Stat::default() };
-    done(Answer::List(Some(Page { nodes: vec![node], more: false })))
+    let node = KeyValue { path: path("a/b"), value, stat: Stat::default() };
+    ok_reply(Answer::List(Some(Page { nodes: vec![node], more: false })))
 }
 
 /// A client, with the data in transit in both directions.
 #[derive(Debug, Default)]
-struct Client {
+struct FakeClient {
     /// Requests that the client has sent, but the transport has not read.
-    sent: VecDeque<Asked>,
+    in_socket: VecDeque<InboundRequest>,
     /// Requests that the transport has read, but the service has not taken.
-    read: VecDeque<Asked>,
+    received: VecDeque<InboundRequest>,
     /// Size in bytes of the incomplete request that follows the complete requests.
-    partial: usize,
+    partial_bytes: usize,
     /// Number of bytes of the incomplete request that the transport has read.
     partial_read: usize,
-    ended: bool,
+    is_read_closed: bool,
     /// Number of bytes that the client's socket accepts in each write. `None` means no limit.
-    accepts: Option<usize>,
-    backlog: usize,
-    replies: Vec<(u64, End<Answer>, bool)>,
+    bytes_per_write: Option<usize>,
+    unsent_bytes: usize,
+    replies: Vec<(u64, RequestResult<Answer>, bool)>,
 }
 
 /// A transport in memory, with all clients.
 #[derive(Debug, Default)]
-struct Net {
-    clients: BTreeMap<ConnId, Client>,
-    closed: Vec<(ConnId, Option<Fault>)>,
+struct FakeTransport {
+    clients: BTreeMap<ConnId, FakeClient>,
+    closed: Vec<(ConnId, Option<ClientFault>)>,
     /// Largest total size of all buffers so far, in bytes.
-    most: usize,
+    peak_bytes: usize,
     /// True if a turn has time for only one connection of each queue.
     is_slow: bool,
     /// Size of every page in bytes. `None` stands for full pages.
     page_bytes: Option<usize>,
 }
 
-impl Net {
-    fn memory_of(client: &Client) -> usize {
-        let requests: usize = client.read.iter().map(|asked| asked.bytes).sum();
-        requests + client.partial_read + client.backlog
+impl FakeTransport {
+    fn buffer_bytes_of(client: &FakeClient) -> usize {
+        let requests: usize = client.received.iter().map(|request| request.bytes).sum();
+        requests + client.partial_read + client.unsent_bytes
     }
 }
 
-impl Transport for Net {
-    fn read(&mut self, conn: ConnId, max: usize, _: usize) -> Option<Arrived> {
+impl Transport for FakeTransport {
+    fn read(&mut self, conn: ConnId, max: usize, _: usize) -> Option<SocketReadResult> {
         let client = self.clients.get_mut(&conn)?;
         let mut bytes = 0;
         while bytes < max
-            && let Some(asked) = client.sent.pop_front()
+            && let Some(request) = client.in_socket.pop_front()
         {
-            bytes += asked.bytes;
-            client.read.push_back(asked);
+            bytes += request.bytes;
+            client.received.push_back(request);
         }
-        if client.sent.is_empty() {
-            let rest = (client.partial - client.partial_read).min(max.saturating_sub(bytes));
+        if client.in_socket.is_empty() {
+            let rest = (client.partial_bytes - client.partial_read).min(max.saturating_sub(bytes));
             client.partial_read += rest;
             bytes += rest;
         }
-        let more = !client.sent.is_empty() || client.partial_read < client.partial;
-        Some(Arrived { bytes, more, ended: client.ended })
+        let more = !client.in_socket.is_empty() || client.partial_read < client.partial_bytes;
+        Some(SocketReadResult { bytes, has_more: more, is_eof: client.is_read_closed })
     }
 
-    fn next_request(&mut self, conn: ConnId) -> Received {
-        let Some(client) = self.clients.get_mut(&conn) else { return Received::Invalid };
-        match client.read.pop_front() {
-            Some(asked) => Received::Request(asked),
-            None if client.partial_read > 0 => Received::Partial(client.partial),
-            None => Received::Partial(0),
+    fn next_request(&mut self, conn: ConnId) -> NextRequest {
+        let Some(client) = self.clients.get_mut(&conn) else { return NextRequest::Invalid };
+        match client.received.pop_front() {
+            Some(request) => NextRequest::Request(request),
+            None if client.partial_read > 0 => NextRequest::Partial(client.partial_bytes),
+            None => NextRequest::Partial(0),
         }
     }
 
     fn reply(&mut self, conn: ConnId, reply: Reply<'_>) -> usize {
         let Some(client) = self.clients.get_mut(&conn) else { return 0 };
-        client.backlog += conn::weight(reply.end);
-        client.replies.push((reply.id, reply.end.clone(), reply.is_event));
-        client.backlog
+        client.unsent_bytes += conn::reply_memory_bytes(reply.result);
+        client.replies.push((reply.id, reply.result.clone(), reply.is_event));
+        client.unsent_bytes
     }
 
-    fn write(&mut self, conn: ConnId) -> Option<Sent> {
+    fn write(&mut self, conn: ConnId) -> Option<SocketWriteResult> {
         let client = self.clients.get_mut(&conn)?;
-        let bytes = client.accepts.unwrap_or(usize::MAX).min(client.backlog);
-        client.backlog -= bytes;
-        Some(Sent { bytes, left: client.backlog })
+        let bytes = client.bytes_per_write.unwrap_or(usize::MAX).min(client.unsent_bytes);
+        client.unsent_bytes -= bytes;
+        Some(SocketWriteResult { bytes, unsent: client.unsent_bytes })
     }
 
-    fn memory(&mut self, conn: ConnId, _: bool) -> usize {
-        self.most = self.most.max(self.clients.values().map(Self::memory_of).sum());
-        self.clients.get(&conn).map_or(0, Self::memory_of)
+    fn buffer_bytes(&mut self, conn: ConnId, _: bool) -> usize {
+        self.peak_bytes =
+            self.peak_bytes.max(self.clients.values().map(Self::buffer_bytes_of).sum());
+        self.clients.get(&conn).map_or(0, Self::buffer_bytes_of)
     }
 
-    fn close(&mut self, conn: ConnId, why: Option<Fault>) {
+    fn close(&mut self, conn: ConnId, fault: Option<ClientFault>) {
         self.clients.remove(&conn);
-        self.closed.push((conn, why));
+        self.closed.push((conn, fault));
     }
 
     fn status(&mut self) -> crate::zab::Status {
@@ -170,106 +173,106 @@ impl Transport for Net {
     }
 
     /// The name of a deleted key is the number of keys below it.
-    fn implied_keys(&mut self, command: &Command, enough: usize) -> usize {
+    fn implicit_key_count(&mut self, command: &Command, limit: usize) -> usize {
         match command {
-            Command::Delete { path, .. } => enough.min(path.as_str().parse().unwrap()),
+            Command::Delete { path, .. } => limit.min(path.as_str().parse().unwrap()),
             _ => 0,
         }
     }
 
-    fn is_late(&mut self) -> bool {
+    fn is_out_of_time(&mut self) -> bool {
         self.is_slow
     }
 }
 
 /// A service with its clients.
-struct Bench {
+struct ServiceHarness {
     service: Service,
-    net: Net,
-    now: u64,
-    load: Load,
+    transport: FakeTransport,
+    now_millis: u64,
+    backlog: NodeBacklog,
 }
 
-impl Bench {
-    fn new(change: impl FnOnce(&mut Limits)) -> Self {
+impl ServiceHarness {
+    fn new(configure: impl FnOnce(&mut Limits)) -> Self {
         let mut limits = Limits::default();
-        change(&mut limits);
-        let mut bench = Self {
-            service: Service::new(limits, Ticket::new(0)),
-            net: Net::default(),
-            now: 0,
-            load: IDLE,
+        configure(&mut limits);
+        let mut harness = Self {
+            service: Service::new(limits, RequestId::new(0)),
+            transport: FakeTransport::default(),
+            now_millis: 0,
+            backlog: NO_BACKLOG,
         };
         // The first call of `write` schedules the next heartbeat to watches, which is due in two
         // seconds.
-        bench.service.write(at(0), &mut bench.net);
-        bench
+        harness.service.write_replies(at_millis(0), &mut harness.transport);
+        harness
     }
 
-    fn open(&mut self) -> ConnId {
-        let (conn, _) = self.service.opened(at(self.now), addr(1));
-        self.net.clients.insert(conn, Client::default());
+    fn connect(&mut self) -> ConnId {
+        let (conn, _) = self.service.on_opened(at_millis(self.now_millis), addr(1));
+        self.transport.clients.insert(conn, FakeClient::default());
         conn
     }
 
-    fn client(&mut self, conn: ConnId) -> &mut Client {
-        self.net.clients.get_mut(&conn).unwrap()
+    fn client(&mut self, conn: ConnId) -> &mut FakeClient {
+        self.transport.clients.get_mut(&conn).unwrap()
     }
 
-    fn say(&mut self, conn: ConnId, id: u64, op: Op) {
-        let asked = Asked { id, wait: Micros::millis(5_000), bytes: 100, op: Ok(op) };
-        self.client(conn).sent.push_back(asked);
-        self.service.readable(at(self.now), conn);
+    fn send(&mut self, conn: ConnId, id: u64, op: Op) {
+        let request = InboundRequest { id, timeout: Micros::millis(5_000), bytes: 100, op: Ok(op) };
+        self.client(conn).in_socket.push_back(request);
+        self.service.on_readable(at_millis(self.now_millis), conn);
     }
 
     /// Sends the first part of a request of `bytes` bytes.
-    fn begin(&mut self, conn: ConnId, bytes: usize) {
-        self.client(conn).partial = bytes;
-        self.service.readable(at(self.now), conn);
+    fn begin_upload(&mut self, conn: ConnId, bytes: usize) {
+        self.client(conn).partial_bytes = bytes;
+        self.service.on_readable(at_millis(self.now_millis), conn);
     }
 
-    /// Completes the request that [`Bench::begin`] has started.
-    fn complete(&mut self, conn: ConnId, op: Op) {
+    /// Completes the request that [`ServiceHarness::begin_upload`] has started.
+    fn complete_upload(&mut self, conn: ConnId, op: Op) {
         let client = self.client(conn);
-        let bytes = mem::take(&mut client.partial);
+        let bytes = mem::take(&mut client.partial_bytes);
         client.partial_read = 0;
-        let asked = Asked { id: 1, wait: Micros::millis(5_000), bytes, op: Ok(op) };
-        client.read.push_back(asked);
-        self.service.readable(at(self.now), conn);
+        let request = InboundRequest { id: 1, timeout: Micros::millis(5_000), bytes, op: Ok(op) };
+        client.received.push_back(request);
+        self.service.on_readable(at_millis(self.now_millis), conn);
     }
 
     /// Reads requests as in one turn of the event loop. Returns the requests for the replica.
     fn read(&mut self) -> Vec<ClientRequest<Query>> {
-        self.service.read(at(self.now), self.load, &mut self.net);
-        self.service.check();
+        self.service.read_requests(at_millis(self.now_millis), self.backlog, &mut self.transport);
+        self.service.check_invariants();
         self.service.take_requests()
     }
 
     /// Reads until no connection is queued for reading.
     fn read_all(&mut self) -> Vec<ClientRequest<Query>> {
         let mut all = self.read();
-        while !self.service.reading.is_empty() {
+        while !self.service.read_queue.is_empty() {
             all.extend(self.read());
         }
         all
     }
 
-    fn answer(&mut self, request: &ClientRequest<Query>, end: End<Answer>) {
-        self.service.answered(request.ticket, end);
+    fn answer(&mut self, request: &ClientRequest<Query>, result: RequestResult<Answer>) {
+        self.service.on_result(request.ticket, result);
     }
 
     /// Writes to the clients until nothing more can be sent. Returns the connections and the ids of
     /// the replies and events.
     fn write(&mut self) -> Vec<(ConnId, u64)> {
-        while self.queued() > 0 || self.service.topics.is_busy() {
-            let before = self.queued();
-            self.service.write(at(self.now), &mut self.net);
-            if self.queued() >= before && !self.service.topics.is_busy() {
+        while self.write_queue_len() > 0 || self.service.fanout.has_pending() {
+            let before = self.write_queue_len();
+            self.service.write_replies(at_millis(self.now_millis), &mut self.transport);
+            if self.write_queue_len() >= before && !self.service.fanout.has_pending() {
                 break;
             }
         }
-        self.service.check();
-        let clients = self.net.clients.iter_mut();
+        self.service.check_invariants();
+        let clients = self.transport.clients.iter_mut();
         let replies = clients.flat_map(|(conn, client)| {
             client.replies.drain(..).map(|(id, ..)| (*conn, id)).collect::<Vec<_>>()
         });
@@ -277,21 +280,21 @@ impl Bench {
     }
 
     /// Number of connections that are queued for writing.
-    fn queued(&self) -> usize {
-        self.service.writing.len() + self.service.lagging.len()
+    fn write_queue_len(&self) -> usize {
+        self.service.write_queue.len() + self.service.lagging_queue.len()
     }
 
-    fn pass(&mut self, millis: u64) -> Vec<(ConnId, Option<Fault>)> {
-        self.now += millis;
-        self.service.sweep(at(self.now), &mut self.net);
-        if self.queued() > 0 {
+    fn advance_and_sweep(&mut self, millis: u64) -> Vec<(ConnId, Option<ClientFault>)> {
+        self.now_millis += millis;
+        self.service.sweep(at_millis(self.now_millis), &mut self.transport);
+        if self.write_queue_len() > 0 {
             // The service closes the connection of a slow client only after it has tried to write
             // to the client.
-            self.service.write(at(self.now), &mut self.net);
-            self.service.sweep(at(self.now), &mut self.net);
+            self.service.write_replies(at_millis(self.now_millis), &mut self.transport);
+            self.service.sweep(at_millis(self.now_millis), &mut self.transport);
         }
-        self.service.check();
-        mem::take(&mut self.net.closed)
+        self.service.check_invariants();
+        mem::take(&mut self.transport.closed)
     }
 }
 
@@ -301,239 +304,243 @@ fn is_page_request(request: &ClientRequest<Query>) -> bool {
 
 #[test]
 fn replies_are_sent_in_the_order_of_the_requests() {
-    let mut bench = Bench::new(|_| ());
-    let conn = bench.open();
+    let mut harness = ServiceHarness::new(|_| ());
+    let conn = harness.connect();
     for (id, op) in [(7, get()), (8, set()), (9, get())] {
-        bench.say(conn, id, op);
+        harness.send(conn, id, op);
     }
-    let asked = bench.read();
-    assert_eq!(asked.len(), 3);
-    assert_eq!(bench.service.asker(asked[1].ticket), Some((Some(conn), 8)));
-    bench.answer(&asked[1], written());
-    assert_eq!(bench.write(), []);
-    bench.answer(&asked[0], done(Answer::Node(None)));
-    assert_eq!(bench.write(), [(conn, 7), (conn, 8)]);
-    bench.answer(&asked[2], End::Refused(RefuseReason::NoLeader));
-    assert_eq!(bench.write(), [(conn, 9)]);
+    let requests = harness.read();
+    assert_eq!(requests.len(), 3);
+    assert_eq!(harness.service.request_origin(requests[1].ticket), Some((Some(conn), 8)));
+    harness.answer(&requests[1], write_reply());
+    assert_eq!(harness.write(), []);
+    harness.answer(&requests[0], ok_reply(Answer::Node(None)));
+    assert_eq!(harness.write(), [(conn, 7), (conn, 8)]);
+    harness.answer(&requests[2], RequestResult::Refused(RefuseReason::NoLeader));
+    assert_eq!(harness.write(), [(conn, 9)]);
     // A second answer to the same request is dropped.
-    bench.answer(&asked[2], End::Unknown);
-    assert_eq!(bench.write(), []);
-    assert!(bench.service.is_settled() && !bench.service.is_busy(IDLE));
+    harness.answer(&requests[2], RequestResult::Unknown);
+    assert_eq!(harness.write(), []);
+    assert!(harness.service.is_drained() && !harness.service.has_work(NO_BACKLOG));
 }
 
 #[test]
 fn requests_of_a_closed_connection_are_cancelled() {
-    let mut bench = Bench::new(|_| ());
-    let conn = bench.open();
+    let mut harness = ServiceHarness::new(|_| ());
+    let conn = harness.connect();
     for (id, op) in [(1, get()), (2, list()), (3, list())] {
-        bench.say(conn, id, op);
+        harness.send(conn, id, op);
     }
-    let asked = bench.read_all();
-    assert_eq!(asked.len(), 2, "the second listing waits for the first one");
-    bench.service.closed(conn);
-    let next = bench.open();
-    assert_eq!(place_of(next), place_of(conn));
-    assert_eq!(bench.service.take_forgotten().len(), 2);
-    bench.say(next, 1, get());
-    bench.read();
-    bench.answer(&asked[0], done(Answer::Node(None)));
-    assert_eq!(bench.write(), []);
-    bench.service.closed(next);
-    bench.service.check();
-    assert_eq!((bench.service.used(), bench.service.is_empty()), (0, true));
+    let requests = harness.read_all();
+    assert_eq!(requests.len(), 2, "the second listing waits for the first one");
+    harness.service.on_closed(conn);
+    let next = harness.connect();
+    assert_eq!(slot_index(next), slot_index(conn));
+    assert_eq!(harness.service.take_cancelled().len(), 2);
+    harness.send(next, 1, get());
+    harness.read();
+    harness.answer(&requests[0], ok_reply(Answer::Node(None)));
+    assert_eq!(harness.write(), []);
+    harness.service.on_closed(next);
+    harness.service.check_invariants();
+    assert_eq!((harness.service.used_bytes(), harness.service.is_empty()), (0, true));
 }
 
 #[test]
-fn each_client_gets_a_share_of_a_turn() {
-    let mut bench = Bench::new(|limits| limits.batch = 6);
-    let conns = [bench.open(), bench.open()];
+fn each_client_gets_a_share_of_a_loop_iteration() {
+    let mut harness = ServiceHarness::new(|limits| limits.batch = 6);
+    let conns = [harness.connect(), harness.connect()];
     for conn in conns {
-        (0..9).for_each(|id| bench.say(conn, id, get()));
+        (0..9).for_each(|id| harness.send(conn, id, get()));
     }
-    assert_eq!(bench.read().len(), 6);
-    assert!(bench.service.is_busy(IDLE));
-    bench.load = Load { put_off: 6, ..IDLE };
-    assert_eq!(bench.read().len(), 0, "the replica has postponed enough reads");
-    bench.load = IDLE;
-    assert_eq!(bench.read().len(), 6);
+    assert_eq!(harness.read().len(), 6);
+    assert!(harness.service.has_work(NO_BACKLOG));
+    harness.backlog = NodeBacklog { deferred_reads: 6, ..NO_BACKLOG };
+    assert_eq!(harness.read().len(), 0, "the replica has postponed enough reads");
+    harness.backlog = NO_BACKLOG;
+    assert_eq!(harness.read().len(), 6);
 }
 
 #[test]
 fn each_client_gets_a_share_of_the_replies() {
-    let mut bench = Bench::new(|limits| limits.batch = 6);
-    let conns = [bench.open(), bench.open()];
-    (0..9).for_each(|id| bench.say(conns[0], id, get()));
-    bench.say(conns[1], 9, get());
-    for request in bench.read_all() {
-        bench.answer(&request, done(Answer::Node(None)));
+    let mut harness = ServiceHarness::new(|limits| limits.batch = 6);
+    let conns = [harness.connect(), harness.connect()];
+    (0..9).for_each(|id| harness.send(conns[0], id, get()));
+    harness.send(conns[1], 9, get());
+    for request in harness.read_all() {
+        harness.answer(&request, ok_reply(Answer::Node(None)));
     }
-    bench.service.write(at(0), &mut bench.net);
-    let sent = conns.map(|conn| bench.client(conn).replies.len());
+    harness.service.write_replies(at_millis(0), &mut harness.transport);
+    let sent = conns.map(|conn| harness.client(conn).replies.len());
     assert_eq!(sent, [3, 1], "the second client does not wait for all replies of the first one");
-    assert_eq!(bench.write().len(), 10);
+    assert_eq!(harness.write().len(), 10);
 }
 
 #[test]
-fn a_large_request_uses_up_more_of_a_turn() {
-    let mut bench = Bench::new(|limits| limits.batch = 100);
-    let conns: Vec<ConnId> = (0..4).map(|_| bench.open()).collect();
+fn large_request_uses_more_of_the_work_budget() {
+    let mut harness = ServiceHarness::new(|limits| limits.batch = 100);
+    let conns: Vec<ConnId> = (0..4).map(|_| harness.connect()).collect();
     for conn in &conns {
         for id in 0..2 {
-            let asked = Asked { id, wait: Micros::millis(5_000), bytes: 40_000, op: Ok(set()) };
-            bench.client(*conn).sent.push_back(asked);
+            let request =
+                InboundRequest { id, timeout: Micros::millis(5_000), bytes: 40_000, op: Ok(set()) };
+            harness.client(*conn).in_socket.push_back(request);
         }
-        bench.service.readable(at(0), *conn);
+        harness.service.on_readable(at_millis(0), *conn);
     }
-    assert_eq!(bench.read().len(), 2);
-    assert_eq!(bench.read_all().len(), 6);
+    assert_eq!(harness.read().len(), 2);
+    assert_eq!(harness.read_all().len(), 6);
 }
 
 #[test]
 fn a_client_with_too_many_requests_is_read_again_after_replies() {
-    let mut bench = Bench::new(|limits| limits.requests = 2);
-    let conn = bench.open();
-    (1..5).for_each(|id| bench.say(conn, id, get()));
-    let asked = bench.read_all();
-    assert_eq!(asked.len(), 2);
-    asked.iter().for_each(|request| bench.answer(request, done(Answer::Node(None))));
-    bench.write();
-    assert_eq!(bench.read_all().len(), 2);
+    let mut harness = ServiceHarness::new(|limits| limits.requests = 2);
+    let conn = harness.connect();
+    (1..5).for_each(|id| harness.send(conn, id, get()));
+    let requests = harness.read_all();
+    assert_eq!(requests.len(), 2);
+    requests.iter().for_each(|request| harness.answer(request, ok_reply(Answer::Node(None))));
+    harness.write();
+    assert_eq!(harness.read_all().len(), 2);
 }
 
 #[test]
 fn writes_wait_for_the_disk_while_others_read() {
-    let mut bench = Bench::new(|_| ());
-    let (writer, reader) = (bench.open(), bench.open());
-    bench.say(writer, 1, set());
-    bench.say(reader, 1, get());
-    bench.load = BEHIND;
-    assert_eq!(bench.read().len(), 1);
-    assert!(!bench.service.is_busy(BEHIND) && bench.service.is_busy(IDLE));
-    bench.load = IDLE;
-    let first = bench.read();
+    let mut harness = ServiceHarness::new(|_| ());
+    let (writer, reader) = (harness.connect(), harness.connect());
+    harness.send(writer, 1, set());
+    harness.send(reader, 1, get());
+    harness.backlog = DISK_BACKLOG;
+    assert_eq!(harness.read().len(), 1);
+    assert!(!harness.service.has_work(DISK_BACKLOG) && harness.service.has_work(NO_BACKLOG));
+    harness.backlog = NO_BACKLOG;
+    let first = harness.read();
     assert_eq!(first.len(), 1);
     // A write that cannot start in time is refused, so that the client knows that the write had no
     // effect.
-    bench.say(writer, 2, set());
-    bench.load = BEHIND;
-    bench.read();
-    bench.pass(4_999);
-    assert_eq!(bench.read_all(), []);
-    bench.pass(1);
-    assert_eq!(bench.read_all(), []);
-    bench.answer(&first[0], written());
-    assert_eq!(bench.write(), [(writer, 1), (writer, 2)]);
+    harness.send(writer, 2, set());
+    harness.backlog = DISK_BACKLOG;
+    harness.read();
+    harness.advance_and_sweep(4_999);
+    assert_eq!(harness.read_all(), []);
+    harness.advance_and_sweep(1);
+    assert_eq!(harness.read_all(), []);
+    harness.answer(&first[0], write_reply());
+    assert_eq!(harness.write(), [(writer, 1), (writer, 2)]);
 }
 
 #[test]
 fn listings_without_a_leader_are_refused_together() {
-    let mut bench = Bench::new(|_| ());
-    let conn = bench.open();
-    (1..5).for_each(|id| bench.say(conn, id, list_at(ReadLevel::Linearizable)));
-    bench.load = Load { cut_off: true, ..IDLE };
-    let asked = bench.read_all();
-    assert!(asked.len() == 1 && !is_page_request(&asked[0]), "it first asks for the state");
-    bench.answer(&asked[0], End::Refused(RefuseReason::NoLeader));
-    assert_eq!(bench.read_all(), []);
-    assert_eq!(bench.write(), [1, 2, 3, 4].map(|id| (conn, id)));
+    let mut harness = ServiceHarness::new(|_| ());
+    let conn = harness.connect();
+    (1..5).for_each(|id| harness.send(conn, id, list_at(ReadLevel::Linearizable)));
+    harness.backlog = NodeBacklog { is_leaderless: true, ..NO_BACKLOG };
+    let requests = harness.read_all();
+    assert!(requests.len() == 1 && !is_page_request(&requests[0]), "it first asks for the state");
+    harness.answer(&requests[0], RequestResult::Refused(RefuseReason::NoLeader));
+    assert_eq!(harness.read_all(), []);
+    assert_eq!(harness.write(), [1, 2, 3, 4].map(|id| (conn, id)));
 }
 
 #[test]
-fn a_listing_is_made_once_the_node_has_reached_its_state() {
-    let mut bench = Bench::new(|_| ());
-    let conn = bench.open();
-    bench.say(conn, 1, list_at(ReadLevel::Linearizable));
-    bench.say(conn, 2, get());
-    let asked = bench.read_all();
-    assert_eq!(asked.len(), 1, "the next request waits behind it");
+fn listing_waits_until_the_state_is_fresh() {
+    let mut harness = ServiceHarness::new(|_| ());
+    let conn = harness.connect();
+    harness.send(conn, 1, list_at(ReadLevel::Linearizable));
+    harness.send(conn, 2, get());
+    let requests = harness.read_all();
+    assert_eq!(requests.len(), 1, "the next request waits behind it");
     let answer = Answer::Sessions { sessions: Vec::new(), more: false };
-    bench.answer(&asked[0], End::Done { revision: Revision::new(7), answer });
-    let asked = bench.read_all();
-    let Request::Read { level, .. } = &asked[0].request else { unreachable!() };
-    assert_eq!((asked.len(), *level), (2, ReadLevel::Local(Revision::new(7))));
+    harness.answer(&requests[0], RequestResult::Done { revision: Revision::new(7), answer });
+    let requests = harness.read_all();
+    let Request::Read { level, .. } = &requests[0].request else { unreachable!() };
+    assert_eq!((requests.len(), *level), (2, ReadLevel::Local(Revision::new(7))));
 }
 
 #[test]
 fn clients_without_a_slot_only_get_the_status() {
-    let mut bench = Bench::new(|limits| (limits.clients, limits.controls) = (1, 1));
-    bench.open();
-    let late = bench.open();
-    bench.say(late, 1, get());
-    assert_eq!(bench.read(), []);
-    bench.service.write(at(0), &mut bench.net);
-    assert_eq!(bench.client(late).replies[0].1, End::Refused(RefuseReason::Full));
-    let later = bench.open();
-    bench.read();
-    assert_eq!(bench.net.closed, [(late, Some(Fault::Surplus))]);
-    assert_eq!(bench.pass(6_000)[1..], [(later, Some(Fault::Idle))]);
+    let mut harness = ServiceHarness::new(|limits| (limits.clients, limits.controls) = (1, 1));
+    harness.connect();
+    let late = harness.connect();
+    harness.send(late, 1, get());
+    assert_eq!(harness.read(), []);
+    harness.service.write_replies(at_millis(0), &mut harness.transport);
+    assert_eq!(harness.client(late).replies[0].1, RequestResult::Refused(RefuseReason::Full));
+    let later = harness.connect();
+    harness.read();
+    assert_eq!(harness.transport.closed, [(late, Some(ClientFault::TooManyStatusOnly))]);
+    assert_eq!(harness.advance_and_sweep(6_000)[1..], [(later, Some(ClientFault::Idle))]);
 }
 
 #[test]
 fn a_client_without_a_slot_gets_the_next_free_one() {
-    let mut bench = Bench::new(|limits| limits.clients = 1);
-    let first = bench.open();
-    let late = bench.open();
-    bench.service.closed(first);
-    bench.say(late, 1, get());
-    assert_eq!(bench.read().len(), 1);
-    assert_eq!(bench.pass(6_000), []);
+    let mut harness = ServiceHarness::new(|limits| limits.clients = 1);
+    let first = harness.connect();
+    let late = harness.connect();
+    harness.service.on_closed(first);
+    harness.send(late, 1, get());
+    assert_eq!(harness.read().len(), 1);
+    assert_eq!(harness.advance_and_sweep(6_000), []);
 }
 
 #[test]
 fn requests_of_this_process_are_answered_separately() {
-    let mut bench = Bench::new(|_| ());
-    let asked = |id, op| Asked { id, wait: Micros::millis(10), bytes: 0, op: Ok(op) };
+    let mut harness = ServiceHarness::new(|_| ());
+    let inbound = |id, op| InboundRequest { id, timeout: Micros::millis(10), bytes: 0, op: Ok(op) };
     let status = || unreachable!("nobody asks for the status");
-    bench.service.call(at(0), asked(5, get()), status);
-    let request = bench.service.take_requests().remove(0);
-    assert_eq!(request.deadline, at(10));
-    bench.answer(&request, done(Answer::Node(None)));
-    assert_eq!(bench.service.next_own(), Some((5, done(Answer::Node(None)))));
-    bench.service.call(at(0), asked(6, get()), status);
-    let request = bench.service.take_requests().remove(0);
-    bench.service.abandon(request.ticket);
-    assert_eq!(bench.service.take_forgotten(), [request.ticket]);
-    bench.service.stop();
-    bench.service.call(at(0), asked(7, get()), status);
-    assert_eq!(bench.service.next_own(), Some((7, End::Refused(RefuseReason::Stopping))));
+    harness.service.submit_local(at_millis(0), inbound(5, get()), status);
+    let request = harness.service.take_requests().remove(0);
+    assert_eq!(request.deadline, at_millis(10));
+    harness.answer(&request, ok_reply(Answer::Node(None)));
+    assert_eq!(harness.service.next_local_reply(), Some((5, ok_reply(Answer::Node(None)))));
+    harness.service.submit_local(at_millis(0), inbound(6, get()), status);
+    let request = harness.service.take_requests().remove(0);
+    harness.service.cancel_local(request.ticket);
+    assert_eq!(harness.service.take_cancelled(), [request.ticket]);
+    harness.service.begin_shutdown();
+    harness.service.submit_local(at_millis(0), inbound(7, get()), status);
+    assert_eq!(
+        harness.service.next_local_reply(),
+        Some((7, RequestResult::Refused(RefuseReason::Stopping)))
+    );
 }
 
 #[test]
 fn refusals_are_sent_in_order_too() {
-    let mut bench = Bench::new(|limits| limits.value = 3);
-    let conn = bench.open();
-    bench.say(conn, 1, get());
+    let mut harness = ServiceHarness::new(|limits| limits.value = 3);
+    let conn = harness.connect();
+    harness.send(conn, 1, get());
     let large = Command::Set { path: path("a"), value: b"four".as_slice().into() };
-    bench.say(conn, 2, Op::Write(large));
-    let invalid = Err(End::Invalid("no".into()).into());
-    let asked = Asked { id: 3, wait: Micros::new(0), bytes: 9, op: invalid };
-    bench.client(conn).sent.push_back(asked);
-    let asked = bench.read();
-    assert_eq!((asked.len(), bench.write()), (1, vec![]));
-    bench.answer(&asked[0], done(Answer::Node(None)));
-    assert_eq!(bench.write(), [(conn, 1), (conn, 2), (conn, 3)]);
+    harness.send(conn, 2, Op::Write(large));
+    let invalid = Err(RequestResult::Invalid("no".into()).into());
+    let request = InboundRequest { id: 3, timeout: Micros::new(0), bytes: 9, op: invalid };
+    harness.client(conn).in_socket.push_back(request);
+    let requests = harness.read();
+    assert_eq!((requests.len(), harness.write()), (1, vec![]));
+    harness.answer(&requests[0], ok_reply(Answer::Node(None)));
+    assert_eq!(harness.write(), [(conn, 1), (conn, 2), (conn, 3)]);
 }
 
 #[test]
 fn a_client_that_has_closed_its_side_gets_all_its_replies() {
-    let mut bench = Bench::new(|_| ());
-    let conn = bench.open();
-    bench.say(conn, 1, get());
-    bench.client(conn).ended = true;
-    let asked = bench.read();
-    assert_eq!((bench.write(), bench.net.closed.len()), (vec![], 0));
-    bench.answer(&asked[0], done(Answer::Node(None)));
-    bench.service.write(at(0), &mut bench.net);
-    assert_eq!(bench.net.closed, [(conn, None)]);
+    let mut harness = ServiceHarness::new(|_| ());
+    let conn = harness.connect();
+    harness.send(conn, 1, get());
+    harness.client(conn).is_read_closed = true;
+    let requests = harness.read();
+    assert_eq!((harness.write(), harness.transport.closed.len()), (vec![], 0));
+    harness.answer(&requests[0], ok_reply(Answer::Node(None)));
+    harness.service.write_replies(at_millis(0), &mut harness.transport);
+    assert_eq!(harness.transport.closed, [(conn, None)]);
 }
 
 #[test]
-fn a_connection_that_ends_amid_a_request_is_closed() {
-    let mut bench = Bench::new(|_| ());
-    let conn = bench.open();
-    bench.begin(conn, 50);
-    bench.client(conn).partial_read = 0;
-    bench.client(conn).ended = true;
-    bench.read_all();
-    assert_eq!(bench.net.closed, [(conn, None)]);
+fn connection_that_ends_mid_request_is_closed() {
+    let mut harness = ServiceHarness::new(|_| ());
+    let conn = harness.connect();
+    harness.begin_upload(conn, 50);
+    harness.client(conn).partial_read = 0;
+    harness.client(conn).is_read_closed = true;
+    harness.read_all();
+    assert_eq!(harness.transport.closed, [(conn, None)]);
 }

@@ -2,7 +2,7 @@
 //! like a recursive delete. Every node applies writes in the order of the log, so a backlog of them
 //! would stall the writes of all clients.
 
-use crate::words::{ConnId, Instant, Micros};
+use crate::types::{ConnId, Instant, Micros};
 use alloc::vec::Vec;
 use core::mem;
 
@@ -18,9 +18,9 @@ const MAX_PAUSE: Micros = Micros::millis(2_000);
 #[derive(Clone, Debug, Default)]
 pub(super) struct WriteThrottle {
     /// Connections whose next write waits for other costly writes.
-    pub(super) waiting: Vec<ConnId>,
+    pub(super) waiters: Vec<ConnId>,
     /// Time at which the last costly write started.
-    pub(super) last_start: Instant,
+    pub(super) last_start_at: Instant,
     /// Keys of the costly writes that were answered since the last [`WriteThrottle::begin_pause`].
     answered_keys: usize,
     /// Keys of writes that still count although they are answered or abandoned.
@@ -30,11 +30,11 @@ pub(super) struct WriteThrottle {
 
 impl WriteThrottle {
     /// Records writes that may still be applied, although nobody waits for their results.
-    pub(super) fn abandon(&mut self, keys: usize, now: Instant) {
-        self.linger(keys, now, ABANDONED_WRITE_DELAY);
+    pub(super) fn on_abandoned(&mut self, keys: usize, now: Instant) {
+        self.keep_counting(keys, now, ABANDONED_WRITE_DELAY);
     }
 
-    pub(super) fn answered(&mut self, keys: usize) {
+    pub(super) fn on_answered(&mut self, keys: usize) {
         self.answered_keys += keys;
     }
 
@@ -44,13 +44,13 @@ impl WriteThrottle {
     /// `now` must have been measured after the writes were applied.
     pub(super) fn begin_pause(&mut self, now: Instant) {
         let keys = mem::take(&mut self.answered_keys);
-        let duration = now.since(self.last_start);
+        let duration = now.since(self.last_start_at);
         if duration >= MIN_PAUSE {
-            self.linger(keys, now, duration.min(MAX_PAUSE));
+            self.keep_counting(keys, now, duration.min(MAX_PAUSE));
         }
     }
 
-    fn linger(&mut self, keys: usize, now: Instant, duration: Micros) {
+    fn keep_counting(&mut self, keys: usize, now: Instant, duration: Micros) {
         if keys > 0 {
             self.lingering_keys = self.lingering_keys(now) + keys;
             self.lingering_until = now.after(duration).max(self.lingering_until);

@@ -2,34 +2,39 @@
 //! runtime and the simulator implement it.
 
 use crate::store::{Answer, Command, Op, Query};
-use crate::words::{ConnId, End, Micros};
+use crate::types::{ConnId, Micros, RequestResult};
 use crate::zab::Status;
 use alloc::boxed::Box;
 
 /// Reads and writes the client connections of a node. The [`Service`](super::Service) makes all
 /// decisions.
 pub trait Transport {
-    /// Reads up to about `max` bytes. `expected` is the size of the next request in bytes if it is
+    /// Reads up to about `max_bytes` bytes. `expected_bytes` is the size of the next request in bytes if it is
     /// known to be large, and 0 otherwise. Returns `None` if the connection is broken.
-    fn read(&mut self, conn: ConnId, max: usize, expected: usize) -> Option<Arrived>;
+    fn read(
+        &mut self,
+        conn: ConnId,
+        max_bytes: usize,
+        expected_bytes: usize,
+    ) -> Option<SocketReadResult>;
 
     /// Returns the next request, and removes it from the receive buffer.
-    fn next_request(&mut self, conn: ConnId) -> Received;
+    fn next_request(&mut self, conn: ConnId) -> NextRequest;
 
     /// Appends a reply to the send buffer. Returns the number of bytes in that buffer.
     fn reply(&mut self, conn: ConnId, reply: Reply<'_>) -> usize;
 
     /// Sends as much of the send buffer as the socket accepts. Returns `None` if the connection is
     /// broken.
-    fn write(&mut self, conn: ConnId) -> Option<Sent>;
+    fn write(&mut self, conn: ConnId) -> Option<SocketWriteResult>;
 
     /// Memory that the buffers of a connection occupy, in bytes. If `trim` is true, unused buffers
     /// are freed first.
-    fn memory(&mut self, conn: ConnId, trim: bool) -> usize;
+    fn buffer_bytes(&mut self, conn: ConnId, trim: bool) -> usize;
 
-    /// Closes a connection. `why` is `None` if the client closed the connection, or if it is
+    /// Closes a connection. `fault` is `None` if the client closed the connection, or if it is
     /// broken.
-    fn close(&mut self, conn: ConnId, why: Option<Fault>);
+    fn close(&mut self, conn: ConnId, fault: Option<ClientFault>);
 
     /// Status of this node.
     fn status(&mut self) -> Status;
@@ -39,32 +44,32 @@ pub trait Transport {
         usize::MAX
     }
 
-    /// The result of `Tree::implied_keys` for this node's state.
-    fn implied_keys(&mut self, _command: &Command, _enough: usize) -> usize {
+    /// The result of `Tree::implicit_key_count` for this node's state.
+    fn implicit_key_count(&mut self, _command: &Command, _limit: usize) -> usize {
         0
     }
 
     /// True if the current turn of the event loop has used up its time for clients. Returning true
     /// restarts the timer, so that the next queue of connections gets time too.
-    fn is_late(&mut self) -> bool;
+    fn is_out_of_time(&mut self) -> bool;
 }
 
 /// Result of reading from a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Arrived {
+pub struct SocketReadResult {
     /// Number of bytes read.
     pub bytes: usize,
     /// True if the socket may have more data.
-    pub more: bool,
+    pub has_more: bool,
     /// True if the client has closed its sending side.
-    pub ended: bool,
+    pub is_eof: bool,
 }
 
 /// The next request of a client, as far as it has arrived.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Received {
+pub enum NextRequest {
     /// The request has arrived completely.
-    Request(Asked),
+    Request(InboundRequest),
     /// The request has not arrived completely. Contains the minimum size of the whole request in
     /// bytes, or 0 if no part of it has arrived.
     Partial(usize),
@@ -75,15 +80,15 @@ pub enum Received {
 
 /// A client's request.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Asked {
+pub struct InboundRequest {
     /// Id that the client gave the request.
     pub id: u64,
     /// Timeout that the client has set for the request.
-    pub wait: Micros,
+    pub timeout: Micros,
     /// Size of the request in bytes.
     pub bytes: usize,
     /// The operation, or an error reply if the request cannot be executed.
-    pub op: Result<Op, Box<End<Answer>>>,
+    pub op: Result<Op, Box<RequestResult<Answer>>>,
 }
 
 /// A reply to a client.
@@ -92,32 +97,32 @@ pub struct Reply<'a> {
     /// Id that the client gave the request.
     pub id: u64,
     /// Result of the request, or changes that a watch reports.
-    pub end: &'a End<Answer>,
+    pub result: &'a RequestResult<Answer>,
     /// True for every message of a watch after the first reply. False for all other replies.
     pub is_event: bool,
 }
 
 /// Result of writing to a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Sent {
+pub struct SocketWriteResult {
     /// Number of bytes that the socket has accepted.
     pub bytes: usize,
     /// Number of bytes left in the send buffer.
-    pub left: usize,
+    pub unsent: usize,
 }
 
 /// Why a connection is closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Fault {
+pub enum ClientFault {
     /// The client reads its replies too slowly, or not at all.
-    Stuck,
+    SlowReader,
     /// The client began a request, but did not complete it in time.
-    Unfinished,
+    IncompleteRequest,
     /// The connection was idle for too long.
     Idle,
     /// Other connections wait for memory, while this connection uses a lot of it and makes no
     /// progress.
-    Greedy,
+    MemoryPressure,
     /// There are too many status-only connections, and this is the oldest one.
-    Surplus,
+    TooManyStatusOnly,
 }

@@ -1,86 +1,88 @@
 //! Implementation of [`App`] for the tree.
 
-use super::checkpoint::{Taking, Touched};
-use super::command::{self, Act, Said};
-use super::derived::Derived;
+use super::codec::command::{self, CommandRef, KeyOp};
+use super::codec::txn::StepOp;
 use super::effects::Effect;
-use super::elements::Kind;
-use super::history::{History, LOOKED_AT};
+use super::expiry::earlier_timeouts::EarlierTimeouts;
+use super::expiry::keepalives::{ExpiryState, Keepalives};
 use super::key::Key;
-use super::logged::Verb;
-use super::node::Node;
-use super::nodes::Nodes;
-use super::session::{Attachment, SessionCommand};
-use super::shortened::EarlierTimeouts;
-use super::signs::{Reign, Signs};
-use super::snapshot::Held;
+use super::session::record::{Attachment, SessionCommand};
+use super::snapshot::checkpoint::{CheckpointCursor, DirtyKeys};
+use super::snapshot::format::ElementKind;
+use super::snapshot::frozen::FrozenSnapshot;
 use super::stat::Stat;
-use super::tree::{Tree, footprint};
+use super::tree::indexes::DerivedIndexes;
+use super::tree::node::Node;
+use super::tree::node_map::NodeMap;
+use super::tree::{Tree, element_bytes};
 use super::types::{Answer, Command, Query};
+use super::watch::history::{History, MAX_SCANNED_PER_ANSWER};
 use crate::replica::{App, LoadError, Request};
-use crate::words::{ConnId, Digest, Instant, Moment, Now, Payload, Revision, SessionId, Version};
-use crate::zab::{Change, Hearing, Item};
+use crate::types::{
+    ConnId, Digest, EntryMeta, Instant, Now, Payload, Revision, SessionId, Version,
+};
+use crate::zab::{ItemChange, KeepaliveGrace, SnapshotItem};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 /// Ending a session with at least this many ephemeral keys counts as a long operation: see
 /// [`App::is_long`].
-const MANY: usize = 1_000;
+const MIN_KEYS_OF_SLOW_SESSION_END: usize = 1_000;
 
 /// While there are fewer open sessions than this, clients can open further ones even if the state
 /// has reached its memory limit.
-const SESSIONS: usize = 10_000;
+const MAX_SESSIONS_WHEN_FULL: usize = 10_000;
 
 impl App for Tree {
     type Query = Query;
     type Answer = Answer;
     type Effect = Effect;
-    type Reign = Reign;
-    type Signs = Signs;
+    type Reign = ExpiryState;
+    type Signs = Keepalives;
     type Name = (Attachment, u64);
 
     fn empty() -> Self {
         let root = Node::new("", b"", Stat::default());
         Self {
-            bytes: footprint(&Key::from(""), &root),
-            nodes: Nodes::from_sorted(alloc::vec![(Key::from(""), root)]),
+            memory_bytes: element_bytes(&Key::from(""), &root),
+            nodes: NodeMap::from_sorted(alloc::vec![(Key::from(""), root)]),
             digest: Digest::ZERO,
-            level: Version::FIRST,
-            effort: 0,
-            misfits: 0,
-            command: None,
+            feature_level: Version::FIRST,
+            apply_cost: 0,
+            skipped_names: 0,
+            current_command: None,
             effects: Vec::new(),
             history: History::default(),
-            original: None,
-            derived: Derived::default(),
-            undo: None,
-            changed: Touched::default(),
-            taking: None,
-            loading: Vec::new(),
-            taken: Revision::ZERO,
-            newest: Revision::ZERO,
-            held: BTreeMap::new(),
+            original_revision: None,
+            indexes: DerivedIndexes::default(),
+            undo_log: None,
+            dirty_keys: DirtyKeys::default(),
+            checkpoint: None,
+            loaded_elements: Vec::new(),
+            checkpoint_revision: Revision::ZERO,
+            last_revision: Revision::ZERO,
+            frozen_snapshots: BTreeMap::new(),
             earlier_timeouts: EarlierTimeouts::default(),
         }
     }
 
     fn enter_level(&mut self, level: Version) {
-        self.level = level;
+        self.feature_level = level;
     }
 
     fn knows(command: &[u8]) -> bool {
-        command::read(command).is_ok()
+        command::decode_ref(command).is_ok()
     }
 
     fn prefetch<'a>(&self, commands: impl Iterator<Item = &'a Payload>) {
-        let paths = commands.filter_map(|command| command::path_of_set(command));
-        self.nodes.prefetch(paths.map(Key::of));
+        let paths = commands.filter_map(|command| command::peek_set_path(command));
+        self.nodes.prefetch(paths.map(Key::from_path));
     }
 
-    fn apply(&mut self, at: Moment, command: &Payload) -> Answer {
-        self.command = Some(command.clone());
-        let answer = self.change(at, command);
-        self.command = None;
+    fn apply(&mut self, meta: EntryMeta, command: &Payload) -> Answer {
+        self.current_command = Some(command.clone());
+        let answer = self.apply_command(meta, command);
+        self.current_command = None;
         answer
     }
 
@@ -91,7 +93,7 @@ impl App for Tree {
                 Answer::List(self.list(path, *recursive, after.as_ref(), *limit, *values))
             }
             Query::Watch { watch, after } => Answer::Changes(self.changes_since(watch, *after)),
-            Query::Session(by) => self.ask_session(*by),
+            Query::Session(attachment) => self.query_session(*attachment),
             Query::Sessions { after, limit } => self.list_sessions(*after, *limit),
         }
     }
@@ -104,40 +106,43 @@ impl App for Tree {
             | Answer::Status(_)
             | Answer::Session(_) => 1,
             Answer::Sessions { sessions, .. } => 1 + sessions.len(),
-            Answer::Transacted(done) => 1 + done.steps.as_ref().map_or(0, Vec::len),
+            Answer::Transacted(result) => 1 + result.steps.as_ref().map_or(0, Vec::len),
             Answer::List(Some(page)) => 1 + page.nodes.len(),
-            // The unit of cost is one reported change. The replica also examines up to `LOOKED_AT`
+            // The unit of cost is one reported change. The replica also examines up to `MAX_SCANNED_PER_ANSWER`
             // changes, and examining 64 changes costs about as much as reporting one.
-            Answer::Changes(changes) => LOOKED_AT / 64 + changes.told.len(),
+            Answer::Changes(report) => MAX_SCANNED_PER_ANSWER / 64 + report.told.len(),
         }
     }
 
     fn effects(&mut self) -> impl Iterator<Item = Effect> {
         if !self.effects.is_empty() {
-            self.history.add(self.newest, &self.effects);
+            self.history.add(self.last_revision, &self.effects);
         }
         self.effects.drain(..)
     }
 
     fn name(command: &[u8]) -> Option<(Attachment, u64)> {
-        command::number_of(command).map(|number| (number.by, number.sequence))
+        command::peek_session_seq(command).map(|seq| (seq.by, seq.sequence))
     }
 
     fn recall(
         &self,
         command: &[u8],
-        under_way: impl Fn(&(Attachment, u64)) -> bool,
+        is_in_flight: impl Fn(&(Attachment, u64)) -> bool,
     ) -> Option<(Revision, Answer)> {
-        self.recall_numbered(command::number_of(command)?, under_way)
+        self.known_result(command::peek_session_seq(command)?, is_in_flight)
     }
 
     fn original(&self) -> Option<Revision> {
-        self.original
+        self.original_revision
     }
 
     fn needs_answer(command: &[u8]) -> bool {
-        command::is_of_session(command)
-            && matches!(command::read(command), Ok((_, Said::Session(SessionCommand::Open { .. }))))
+        command::is_session_command(command)
+            && matches!(
+                command::decode_ref(command),
+                Ok((_, CommandRef::Session(SessionCommand::Open { .. })))
+            )
     }
 
     fn undo(answer: &Answer) -> Option<Payload> {
@@ -145,62 +150,63 @@ impl App for Tree {
         Some(Command::Session(SessionCommand::End(info.attachment)).encode())
     }
 
-    fn notice(&self, signs: &mut Signs, now: Now, request: &Request<Query>) {
-        self.note_sign(signs, now, request);
+    fn notice(&self, keepalives: &mut Keepalives, now: Now, request: &Request<Query>) {
+        self.record_request_keepalive(keepalives, now, request);
     }
 
-    fn keep_alive(&self, signs: &mut Signs, now: Now, session: SessionId) {
-        self.note_client(signs, now, session);
+    fn keep_alive(&self, keepalives: &mut Keepalives, now: Now, session: SessionId) {
+        self.record_keepalive(keepalives, now, session);
     }
 
-    fn update_timers(&self, signs: &mut Signs, now: Now) {
-        signs.timers.update(&self.derived, &self.nodes, now);
-        signs.earlier_leases.update(&self.earlier_timeouts, now.at);
+    fn update_timers(&self, keepalives: &mut Keepalives, now: Now) {
+        keepalives.key_timers.update(&self.indexes, &self.nodes, now);
+        keepalives.earlier_leases.update(&self.earlier_timeouts, now.at);
     }
 
-    fn report(&self, signs: &mut Signs, now: Now, all: bool) -> Option<Payload> {
-        self.report_signs(signs, now, all)
+    fn report(&self, keepalives: &mut Keepalives, now: Now, include_all: bool) -> Option<Payload> {
+        self.build_keepalive_report(keepalives, now, include_all)
     }
 
-    fn hear(&self, reign: &mut Reign, now: Now, report: &[u8]) {
-        self.hear_signs(reign, now, report);
+    fn hear(&self, expiry: &mut ExpiryState, now: Now, report: &[u8]) {
+        self.on_keepalive_report(expiry, now, report);
     }
 
     fn reign(
         &self,
-        reign: &mut Reign,
-        signs: &mut Signs,
+        expiry: &mut ExpiryState,
+        keepalives: &mut Keepalives,
         now: Now,
-        hearing: Hearing,
+        grace: KeepaliveGrace,
     ) -> (Vec<Payload>, Option<Instant>) {
-        self.sweep(reign, signs, now, hearing)
+        self.run_expiry(expiry, keepalives, now, grace)
     }
 
     fn delays_reads(&self, command: &[u8]) -> bool {
-        command::is_of_session(command)
+        command::is_session_command(command)
     }
 
     fn effort(&self) -> usize {
-        self.effort
+        self.apply_cost
     }
 
     fn is_long(&self, command: &[u8]) -> bool {
         if command::is_large_transaction(command) {
             return true;
         }
-        if !command::may_clear(command) {
+        if !command::may_delete_many_keys(command) {
             return false;
         }
-        let has_children =
-            |path| self.nodes.get(&Key::of(path)).is_some_and(|node| node.stat().children > 0);
+        let has_children = |path| {
+            self.nodes.get(&Key::from_path(path)).is_some_and(|node| node.stat().children > 0)
+        };
         let deletes_subtree =
-            |(path, verb)| matches!(verb, Verb::Delete { recursive: true }) && has_children(path);
-        match command::read_logged(command) {
-            Ok((_, Said::Session(SessionCommand::End(by)))) => {
-                self.derived.count_of(by.session) >= MANY
+            |(path, step)| matches!(step, StepOp::Delete { recursive: true }) && has_children(path);
+        match command::decode_trusted(command) {
+            Ok((_, CommandRef::Session(SessionCommand::End(attachment)))) => {
+                self.indexes.ephemeral_key_count(attachment.session) >= MIN_KEYS_OF_SLOW_SESSION_END
             }
-            Ok((_, Said::One(path, _))) => has_children(path),
-            Ok((_, Said::Many(txn))) => {
+            Ok((_, CommandRef::Key(path, _))) => has_children(path),
+            Ok((_, CommandRef::Txn(txn))) => {
                 txn.steps(true).chain(txn.steps(false)).any(deletes_subtree)
             }
             _ => false,
@@ -208,7 +214,7 @@ impl App for Tree {
     }
 
     fn bytes(&self) -> usize {
-        self.bytes
+        self.memory_bytes
     }
 
     fn elements(&self) -> usize {
@@ -216,23 +222,23 @@ impl App for Tree {
     }
 
     fn grows(&self, command: &[u8]) -> bool {
-        let said = match command::read(command) {
-            Ok((Some(number), _)) if self.keeps_much(number) => return true,
-            said => said.map(|(_, said)| said),
+        let decoded = match command::decode_ref(command) {
+            Ok((Some(seq), _)) if self.has_result_backlog(seq) => return true,
+            decoded => decoded.map(|(_, decoded)| decoded),
         };
-        match said {
-            Ok(Said::One(path, Act::Set(value))) => {
-                let node = self.nodes.get(&Key::of(path));
+        match decoded {
+            Ok(CommandRef::Key(path, KeyOp::Set(value))) => {
+                let node = self.nodes.get(&Key::from_path(path));
                 node.is_none_or(|node| node.value().len() < value.len())
             }
-            Ok(Said::One(_, act)) => matches!(act, Act::Add(_)),
-            Ok(Said::Many(txn)) => txn.stores_values(),
+            Ok(CommandRef::Key(_, op)) => matches!(op, KeyOp::Add(_)),
+            Ok(CommandRef::Txn(txn)) => txn.stores_values(),
             // While the state exceeds its memory limit, commands that may make it grow are refused.
             // Clients may need a session to delete keys, so opening a session is refused only if
             // there are many sessions already.
-            Ok(Said::Session(command)) => {
+            Ok(CommandRef::Session(command)) => {
                 matches!(command, SessionCommand::Open { .. })
-                    && self.derived.sessions() >= SESSIONS
+                    && self.indexes.session_count() >= MAX_SESSIONS_WHEN_FULL
             }
             // An invalid command is refused, so the state does not grow.
             Err(_) => false,
@@ -240,8 +246,9 @@ impl App for Tree {
     }
 
     fn brings_data(&self, command: &[u8]) -> bool {
-        let sets = matches!(command::read(command), Ok((_, Said::One(_, Act::Set(_)))));
-        sets || self.grows(command)
+        let is_set =
+            matches!(command::decode_ref(command), Ok((_, CommandRef::Key(_, KeyOp::Set(_)))));
+        is_set || self.grows(command)
     }
 
     fn digest(&self) -> Digest {
@@ -249,27 +256,28 @@ impl App for Tree {
     }
 
     fn begin_changes(&mut self) {
-        assert!(self.taking.is_none(), "the changes before were not read to their end");
-        let touched = core::mem::take(&mut self.changed);
-        self.taking = Some(Taking::new(touched, self.taken, self.newest));
-        self.taken = self.newest;
-        planted!(SaveHistoryLate, self.history.begin_saving() => ());
+        assert!(self.checkpoint.is_none(), "the changes before were not read to their end");
+        let dirty_keys = core::mem::take(&mut self.dirty_keys);
+        self.checkpoint =
+            Some(CheckpointCursor::new(dirty_keys, self.checkpoint_revision, self.last_revision));
+        self.checkpoint_revision = self.last_revision;
+        mutant!(SaveHistoryLate, self.history.begin_checkpoint() => ());
     }
 
-    fn read_changes(&mut self, max: usize) -> (Vec<Change>, bool) {
-        let Some(taking) = &mut self.taking else { return (Vec::new(), true) };
-        let (mut changes, last) = taking.read(&self.nodes, max);
-        if !last {
+    fn read_changes(&mut self, max: usize) -> (Vec<ItemChange>, bool) {
+        let Some(cursor) = &mut self.checkpoint else { return (Vec::new(), true) };
+        let (mut changes, is_last) = cursor.read(&self.nodes, max);
+        if !is_last {
             return (changes, false);
         }
-        planted!(SaveHistoryLate => self.history.save_late());
+        mutant!(SaveHistoryLate => self.history.begin_checkpoint_late());
         // Encoding one element of the history takes as long as encoding a few hundred other
         // elements, so each history element counts as 256 elements.
         for _ in 0..(max / 256).max(1) {
-            match self.history.save() {
+            match self.history.next_checkpoint_change() {
                 Some(change) => changes.push(change),
                 None => {
-                    self.taking = None;
+                    self.checkpoint = None;
                     return (changes, true);
                 }
             }
@@ -278,23 +286,23 @@ impl App for Tree {
     }
 
     fn open_snapshot(&mut self, id: ConnId) {
-        self.held.insert(id, Held::new(self.newest));
+        self.frozen_snapshots.insert(id, FrozenSnapshot::new(self.last_revision));
     }
 
-    fn read_snapshot(&mut self, id: ConnId, max_bytes: usize) -> (Vec<Item>, bool) {
-        let Some(held) = self.held.get_mut(&id) else {
+    fn read_snapshot(&mut self, id: ConnId, max_bytes: usize) -> (Vec<SnapshotItem>, bool) {
+        let Some(snapshot) = self.frozen_snapshots.get_mut(&id) else {
             return (Vec::new(), true);
         };
-        let (items, last) = held.read(&self.nodes, max_bytes);
-        if last {
+        let (items, is_last) = snapshot.read(&self.nodes, max_bytes);
+        if is_last {
             // The whole snapshot was read, so the old versions of nodes are not needed any more.
-            self.held.remove(&id);
+            self.frozen_snapshots.remove(&id);
         }
-        (items, last)
+        (items, is_last)
     }
 
     fn close_snapshot(&mut self, id: ConnId) {
-        self.held.remove(&id);
+        self.frozen_snapshots.remove(&id);
     }
 
     fn load(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
@@ -302,16 +310,16 @@ impl App for Tree {
     }
 
     fn is_own(key: &[u8]) -> bool {
-        matches!(Kind::of(key), Ok((Kind::Changes, _)))
+        matches!(ElementKind::split_name(key), Ok((ElementKind::HistoryBlock, _)))
     }
 
-    fn finish_load(&mut self, at: Revision) -> Result<(), LoadError> {
-        if self.newest > at {
+    fn finish_load(&mut self, revision: Revision) -> Result<(), LoadError> {
+        if self.last_revision > revision {
             return Err(LoadError::Inconsistent("a node was changed after the state's position"));
         }
-        self.loaded(at);
-        planted!(ForgetGap, self.history.loaded(at)? => ());
-        planted!(ForgetAnswers => self.history.begin(at));
-        self.build()
+        self.mark_loaded(revision);
+        mutant!(ForgetGap, self.history.finish_load(revision)? => ());
+        mutant!(ForgetAnswers => self.history.reset_after(revision));
+        self.build_from_loaded()
     }
 }

@@ -2,13 +2,13 @@
 
 use super::key::Key;
 use super::path::{self, Path};
-use crate::words::Payload;
+use crate::types::Payload;
 
 /// A change to one key. A command's changes are ordered: a key is created after its parent, and
 /// deleted before its parent.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Effect {
-    pub(super) key: Key,
+    pub(crate) key: Key,
     /// Version of the value before the change. `None` if the key did not exist.
     pub before: Option<u64>,
     /// Version of the value after the change. `None` if the key was deleted.
@@ -28,25 +28,25 @@ impl Effect {
         (before, after): (Option<u64>, Option<u64>),
         value: Option<Payload>,
     ) -> Self {
-        Self { key: path.key(), before, after, access: 0, value }
+        Self { key: path.to_key(), before, after, access: 0, value }
     }
 
     /// Returns a copy of the change, without the new value.
-    pub fn bare(&self) -> Self {
+    pub fn without_value(&self) -> Self {
         Self { key: self.key.clone(), value: None, ..*self }
     }
 
     /// Returns a copy of the change. If its value is a small part of a shared buffer, the value is
     /// copied, so that the change does not keep the whole buffer in memory.
-    pub fn alone(&self) -> Self {
-        let value = self.value.as_ref().map(Payload::alone);
+    pub fn with_unshared_value(&self) -> Self {
+        let value = self.value.as_ref().map(Payload::compacted);
         Self { key: self.key.clone(), value, ..*self }
     }
 
     /// Replaces the change's key with the deepest common parent of that key and `key`. The change
     /// then stands for any changes at or below this parent.
-    pub(super) fn extend_to(&mut self, key: &str) {
-        let parent = path::common_parent(key, &self.key);
+    pub(crate) fn widen_to_cover(&mut self, key: &str) {
+        let parent = path::common_ancestor(key, &self.key);
         if *parent != *self.key {
             *self = Self { key: parent.into(), before: None, after: None, access: 0, value: None };
         }
@@ -59,8 +59,10 @@ impl Effect {
 }
 
 /// Deepest path whose subtree contains all the given changes.
-pub fn common_parent(effects: &[Effect]) -> Path {
+pub fn common_ancestor(effects: &[Effect]) -> Path {
     let Some((first, others)) = effects.split_first() else { return Path::root() };
-    let parent = others.iter().fold(&*first.key, |top, next| path::common_parent(top, &next.key));
+    let parent = others
+        .iter()
+        .fold(&*first.key, |ancestor, next| path::common_ancestor(ancestor, &next.key));
     Path::from_key(parent)
 }

@@ -3,7 +3,7 @@
 //! Short keys are stored inline, so that a search in the map can compare them without following
 //! pointers.
 
-use crate::words::{Digest, Digester};
+use crate::types::{Digest, Digester};
 use alloc::sync::Arc;
 use core::borrow::Borrow;
 use core::cmp::Ordering;
@@ -12,50 +12,50 @@ use core::ops::Deref;
 
 /// Character that replaces `/` in a key. NUL sorts before every character of a segment, so the byte
 /// order of keys is the order of their paths.
-pub(super) const SEPARATOR: char = '\0';
+pub(crate) const SEPARATOR: char = '\0';
 
 /// Maximum length of an inline key in bytes. With its length and the enum's tag, an inline key
 /// takes three machine words.
-const ROOM: usize = 22;
+const MAX_INLINE_BYTES: usize = 22;
 
 /// A path in the form that serves as a key of the map: NUL replaces `/`. Keys are compared by their
 /// bytes.
 #[derive(Clone)]
-pub(super) enum Key {
-    Short { len: u8, bytes: [u8; ROOM] },
-    Long(Arc<str>),
+pub(crate) enum Key {
+    Inline { len: u8, bytes: [u8; MAX_INLINE_BYTES] },
+    Heap(Arc<str>),
 }
 
 impl Key {
     /// Creates the key for a path, which must have no leading `/`.
-    pub(super) fn of(path: &str) -> Self {
-        let mut key = match path.len() <= ROOM || !path.contains('/') {
+    pub(crate) fn from_path(path: &str) -> Self {
+        let mut key = match path.len() <= MAX_INLINE_BYTES || !path.contains('/') {
             true => Self::from(path),
-            false => Self::Long(path.replace('/', SEPARATOR.encode_utf8(&mut [0])).into()),
+            false => Self::Heap(path.replace('/', SEPARATOR.encode_utf8(&mut [0])).into()),
         };
-        if let Self::Short { bytes, .. } = &mut key {
+        if let Self::Inline { bytes, .. } = &mut key {
             *bytes = bytes.map(|byte| if byte == b'/' { SEPARATOR as u8 } else { byte });
         }
         key
     }
 
     /// Approximate heap memory of the key, in bytes.
-    pub(super) fn footprint(&self) -> usize {
+    pub(crate) fn heap_bytes(&self) -> usize {
         match self {
-            Self::Short { .. } => 0,
-            Self::Long(text) => text.len() + 32,
+            Self::Inline { .. } => 0,
+            Self::Heap(text) => text.len() + 32,
         }
     }
 
     /// A hash for caches. It does not resist deliberate collisions.
-    pub(super) fn hash(&self) -> usize {
+    pub(crate) fn hash(&self) -> usize {
         let digester = Digester::after(Digest::ZERO);
         let digester = match self {
-            Self::Short { bytes, .. } => {
-                let [first, second, last] = words(bytes);
+            Self::Inline { bytes, .. } => {
+                let [first, second, last] = to_sortable_words(bytes);
                 digester.number(first).number(second).number(last)
             }
-            Self::Long(text) => digester.bytes(text.as_bytes()),
+            Self::Heap(text) => digester.bytes(text.as_bytes()),
         };
         digester.finish().get() as usize
     }
@@ -66,23 +66,23 @@ impl Key {
         self.as_bytes().cmp(other.as_bytes())
     }
 
-    pub(super) fn as_bytes(&self) -> &[u8] {
+    pub(crate) fn as_bytes(&self) -> &[u8] {
         match self {
-            Self::Short { len, bytes } => bytes.get(..usize::from(*len)).unwrap_or_default(),
-            Self::Long(text) => text.as_bytes(),
+            Self::Inline { len, bytes } => bytes.get(..usize::from(*len)).unwrap_or_default(),
+            Self::Heap(text) => text.as_bytes(),
         }
     }
 }
 
 impl From<&str> for Key {
     fn from(text: &str) -> Self {
-        let mut bytes = [0; ROOM];
+        let mut bytes = [0; MAX_INLINE_BYTES];
         match bytes.get_mut(..text.len()) {
-            Some(room) => {
-                room.copy_from_slice(text.as_bytes());
-                Self::Short { len: text.len() as u8, bytes }
+            Some(prefix) => {
+                prefix.copy_from_slice(text.as_bytes());
+                Self::Inline { len: text.len() as u8, bytes }
             }
-            None => Self::Long(text.into()),
+            None => Self::Heap(text.into()),
         }
     }
 }
@@ -92,10 +92,10 @@ impl Deref for Key {
 
     fn deref(&self) -> &str {
         match self {
-            Self::Short { .. } => {
+            Self::Inline { .. } => {
                 core::str::from_utf8(self.as_bytes()).expect("a key is made of a text")
             }
-            Self::Long(text) => text,
+            Self::Heap(text) => text,
         }
     }
 }
@@ -110,8 +110,8 @@ impl PartialEq for Key {
     #[inline]
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Short { len, bytes }, Self::Short { len: other_len, bytes: others }) => {
-                (bytes, len) == (others, other_len)
+            (Self::Inline { len, bytes }, Self::Inline { len: other_len, bytes: other_bytes }) => {
+                (bytes, len) == (other_bytes, other_len)
             }
             _ => self.as_bytes() == other.as_bytes(),
         }
@@ -126,8 +126,9 @@ impl Ord for Key {
         match (self, other) {
             // Short keys are padded with zeros, but a key can itself end with NULs. If the padded
             // bytes are equal, the longer key is the greater one.
-            (Self::Short { len, bytes }, Self::Short { len: other_len, bytes: others }) => {
-                let ([a, b, c], [x, y, z]) = (words(bytes), words(others));
+            (Self::Inline { len, bytes }, Self::Inline { len: other_len, bytes: other_bytes }) => {
+                let ([a, b, c], [x, y, z]) =
+                    (to_sortable_words(bytes), to_sortable_words(other_bytes));
                 (a, b, c, len).cmp(&(x, y, z, other_len))
             }
             _ => self.cmp_bytes(other),
@@ -138,9 +139,9 @@ impl Ord for Key {
 /// Converts the bytes to three integers that sort in the same order. Comparing integers is faster
 /// than a loop over bytes. The last two integers overlap.
 #[inline]
-fn words(bytes: &[u8; ROOM]) -> [u64; 3] {
-    let word = |at: usize| bytes.get(at..)?.first_chunk().copied().map(u64::from_be_bytes);
-    [word(0).unwrap_or(0), word(8).unwrap_or(0), word(ROOM - 8).unwrap_or(0)]
+fn to_sortable_words(bytes: &[u8; MAX_INLINE_BYTES]) -> [u64; 3] {
+    let word = |offset: usize| bytes.get(offset..)?.first_chunk().copied().map(u64::from_be_bytes);
+    [word(0).unwrap_or(0), word(8).unwrap_or(0), word(MAX_INLINE_BYTES - 8).unwrap_or(0)]
 }
 
 impl PartialOrd for Key {
@@ -161,19 +162,19 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn keys_are_lean() {
+    fn key_takes_24_bytes() {
         assert_eq!(size_of::<Key>(), 24);
     }
 
     proptest! {
         #[test]
-        fn keys_of_paths_are_those_of_their_texts(text in "(a|bb|cccccccc){1,3}(/(a|bb|ccccc)){0,6}") {
+        fn key_from_path_replaces_slashes_with_nul(text in "(a|bb|cccccccc){1,3}(/(a|bb|ccccc)){0,6}") {
             let path = super::super::Path::parse(&text).unwrap();
-            prop_assert_eq!(Key::of(&text), Key::from(&*path.as_str().replace('/', "\0")));
+            prop_assert_eq!(Key::from_path(&text), Key::from(&*path.as_str().replace('/', "\0")));
         }
 
         #[test]
-        fn keys_are_their_texts_in_their_order(a in "[ab\0é]{0,30}", b in "[ab\0é]{0,30}") {
+        fn keys_compare_like_their_strings(a in "[ab\0é]{0,30}", b in "[ab\0é]{0,30}") {
             let (x, y) = (Key::from(&*a), Key::from(&*b));
             prop_assert_eq!(&*x, &*a);
             prop_assert_eq!(x.cmp(&y), a.cmp(&b));
@@ -181,7 +182,7 @@ mod tests {
         }
 
         #[test]
-        fn keys_that_differ_late_are_in_order(
+        fn keys_with_a_long_common_prefix_sort_correctly(
             common in "a{0,22}",
             a in "[ab\0]{0,3}",
             b in "[ab\0]{0,3}",

@@ -8,65 +8,47 @@
 //! Commands change nodes only through a few functions in `tree.rs`. These functions also update
 //! everything that depends on the nodes, such as the digest.
 
-mod answers;
 mod app;
-mod checkpoint;
-mod command;
-mod cost;
-mod derived;
+mod codec;
 mod effects;
-mod elements;
 mod expiry;
-mod history;
-mod judged;
 mod key;
-mod list;
-mod load;
-mod logged;
-mod node;
-mod nodes;
-mod numbered;
-mod past;
-mod path;
 #[cfg(feature = "mutants")]
-mod planted;
-mod quiet;
-mod reign;
-mod saving;
+mod mutant;
+mod path;
 mod session;
-mod sessions;
-mod shortened;
-mod signs;
 mod snapshot;
 mod stat;
 #[cfg(test)]
 mod tests;
-mod topics;
-mod transact;
 mod tree;
 mod txn;
 mod types;
-mod unchanged;
 mod watch;
-mod watches;
-mod wire;
 
-pub use cost::request_cost;
-pub use effects::{Effect, common_parent};
-pub use history::{HISTORY_BYTES, TOLD_BYTES, bytes_of, is_too_much};
-pub use judged::{CLEAR_NODES, DELETE_NODES, KEPT_BYTES};
-pub use list::MAX_PAGE_BYTES;
+pub use codec::primitives::{DecodeError, MAX_VALUE_BYTES};
+pub use effects::{Effect, common_ancestor};
+pub use expiry::keepalives::{ExpiryState, Keepalives};
 pub use path::{MAX_PATH_BYTES, Path, PathError};
-pub use session::{
-    Attachment, MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Number, Secret, SessionCommand,
-    SessionError, SessionInfo,
+pub use session::record::{
+    Attachment, MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Secret, SessionCommand, SessionError,
+    SessionInfo, SessionSeq,
 };
-pub use signs::{Reign, Signs};
-pub use stat::{Access, CommandError, Found, Outcome, Owner, Stat};
-pub use topics::Topics;
+pub use stat::{AclRef, CommandError, KeyValue, Owner, Stat, WriteResult};
 pub use tree::Tree;
-pub use txn::{Check, Expected, Failed, Lasts, Parents, Step, Stepped, Transacted, Txn};
+pub use tree::apply_limits::{MAX_KEYS_PER_CLEAR, MAX_KEYS_PER_DELETE, MAX_STORED_RESULT_BYTES};
+pub use tree::cost::request_cost;
+pub use tree::list::MAX_PAGE_BYTES;
+pub use txn::{
+    Check, CreateMode, ExpectedState, ParentPolicy, Step, StepResult, Txn, TxnFailure, TxnResult,
+};
 pub use types::{Answer, Command, Op, Page, Query};
-pub use watch::{Changes, Reach, Then, Told, Watch};
-pub use watches::Watches;
-pub use wire::{DecodeError, MAX_VALUE_BYTES};
+pub use watch::fanout::WatchFanout;
+pub use watch::history::{
+    HISTORY_BYTES, MAX_EVENT_BYTES_PER_ENTRY, exceeds_event_limits, total_effect_bytes,
+};
+pub use watch::index::WatchIndex;
+pub use watch::report::{RevisionChanges, Watch, WatchReport, WatchScope, WatchStatus};
+
+#[doc(hidden)]
+pub use crate::v0_1::aliases::store::*;

@@ -63,17 +63,17 @@ impl Path {
     /// Parses a path. A leading `/` is optional.
     pub fn parse(text: &str) -> Result<Self, PathError> {
         let text = text.strip_prefix('/').unwrap_or(text);
-        check(text, b'/')?;
+        check_segments(text, b'/')?;
         Ok(Self(Arc::from(text)))
     }
 
     /// Checks a path that is written without a leading `/`.
-    pub(super) fn check(text: &str) -> Result<(), PathError> {
-        check(text, b'/')
+    pub(crate) fn validate(text: &str) -> Result<(), PathError> {
+        check_segments(text, b'/')
     }
 
-    /// Creates a path from a text that has passed [`Path::check`].
-    pub(super) fn checked(text: &str) -> Self {
+    /// Creates a path from a text that has passed [`Path::validate`].
+    pub(crate) fn from_validated(text: &str) -> Self {
         Self(Arc::from(text))
     }
 
@@ -122,35 +122,35 @@ impl Path {
         Ok(Self(text.into()))
     }
 
-    /// True if this path equals `above`, or lies below `above`.
-    pub fn starts_with(&self, above: &Self) -> bool {
-        match self.0.strip_prefix(&*above.0) {
-            Some(rest) => above.is_root() || rest.is_empty() || rest.starts_with('/'),
+    /// True if this path equals `ancestor`, or lies below `ancestor`.
+    pub fn starts_with(&self, ancestor: &Self) -> bool {
+        match self.0.strip_prefix(&*ancestor.0) {
+            Some(rest) => ancestor.is_root() || rest.is_empty() || rest.starts_with('/'),
             None => false,
         }
     }
 
     /// Converts the path to the form in which the tree stores and sorts it.
-    pub(super) fn key(&self) -> Key {
-        Key::of(self.as_str())
+    pub(crate) fn to_key(&self) -> Key {
+        Key::from_path(self.as_str())
     }
 
-    /// Reverses [`Path::key`]. `key` must be valid.
-    pub(super) fn from_key(key: &str) -> Self {
+    /// Reverses [`Path::to_key`]. `key` must be valid.
+    pub(crate) fn from_key(key: &str) -> Self {
         Self(key.replace(SEPARATOR, "/").into())
     }
 }
 
 /// Checks a key from the network or the disk.
-pub(super) fn check_key(key: &str) -> Result<(), PathError> {
+pub(crate) fn check_key(key: &str) -> Result<(), PathError> {
     if key.contains('/') {
         return Err(PathError::Slash);
     }
-    check(key, SEPARATOR as u8)
+    check_segments(key, SEPARATOR as u8)
 }
 
 /// Checks the segments of a string, which are separated by `separator`.
-fn check(text: &str, separator: u8) -> Result<(), PathError> {
+fn check_segments(text: &str, separator: u8) -> Result<(), PathError> {
     if text.len() > MAX_PATH_BYTES {
         return Err(PathError::TooLong(text.len()));
     }
@@ -170,7 +170,7 @@ fn check_segment(segment: &[u8]) -> Result<(), PathError> {
 }
 
 /// Key of the parent. `None` for the root.
-pub(super) fn parent_key(key: &str) -> Option<&str> {
+pub(crate) fn parent_key(key: &str) -> Option<&str> {
     match key.rsplit_once(SEPARATOR) {
         Some((parent, _)) => Some(parent),
         None if key.is_empty() => None,
@@ -180,21 +180,21 @@ pub(super) fn parent_key(key: &str) -> Option<&str> {
 
 /// Exclusive upper bound of a subtree: the first string that sorts after all keys below `key`. Must
 /// not be called for the root, whose subtree is the whole tree.
-pub(super) fn end_of_subtree(key: &str) -> String {
+pub(crate) fn end_of_subtree(key: &str) -> String {
     alloc::format!("{key}\u{1}")
 }
 
-/// True if `key` is below `above`, but false if both are equal.
-pub(super) fn is_below(key: &str, above: &str) -> bool {
-    match key.strip_prefix(above) {
-        Some(rest) if above.is_empty() => !rest.is_empty(),
+/// True if `key` is below `ancestor`, but false if both are equal.
+pub(crate) fn is_below(key: &str, ancestor: &str) -> bool {
+    match key.strip_prefix(ancestor) {
+        Some(rest) if ancestor.is_empty() => !rest.is_empty(),
         Some(rest) => rest.starts_with(SEPARATOR),
         None => false,
     }
 }
 
 /// Deepest key whose subtree contains both keys.
-pub(super) fn common_parent<'a>(a: &'a str, b: &str) -> &'a str {
+pub(crate) fn common_ancestor<'a>(a: &'a str, b: &str) -> &'a str {
     if a == b || is_below(b, a) {
         return a;
     }
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leading_slash_means_nothing() {
+    fn leading_slash_is_optional() {
         assert_eq!(path("/a/b"), path("a/b"));
         assert_eq!(path("a/b").as_str(), "a/b");
         assert_eq!(path("a/b").to_string(), "/a/b");
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_finds_its_parents_and_descendants() {
+    fn parent_child_and_prefix_operations() {
         assert_eq!(path("a/b/c").parent(), Some(path("a/b")));
         assert_eq!(path("a").parent(), Some(Path::root()));
         assert_eq!(Path::root().parent(), None);
@@ -329,22 +329,22 @@ mod tests {
 
     proptest! {
         #[test]
-        fn order_is_by_segments_and_keys_sort_alike(a in segments(), b in segments()) {
+        fn paths_and_keys_sort_by_segments(a in segments(), b in segments()) {
             let (p, q) = (path(&a.join("/")), path(&b.join("/")));
             prop_assert_eq!(p.cmp(&q), a.cmp(&b));
-            prop_assert_eq!(p.key().cmp(&q.key()), a.cmp(&b));
-            prop_assert_eq!(is_below(&q.key(), &p.key()), p != q && q.starts_with(&p));
-            let past = !p.is_root() && *end_of_subtree(&p.key()) <= *q.key();
-            prop_assert_eq!(past, !q.starts_with(&p) && q > p);
+            prop_assert_eq!(p.to_key().cmp(&q.to_key()), a.cmp(&b));
+            prop_assert_eq!(is_below(&q.to_key(), &p.to_key()), p != q && q.starts_with(&p));
+            let is_after_subtree = !p.is_root() && *end_of_subtree(&p.to_key()) <= *q.to_key();
+            prop_assert_eq!(is_after_subtree, !q.starts_with(&p) && q > p);
         }
 
         #[test]
-        fn keys_can_be_turned_back(a in segments()) {
+        fn paths_round_trip_through_keys(a in segments()) {
             let p = path(&a.join("/"));
-            prop_assert_eq!(&Path::from_key(&p.key()), &p);
-            prop_assert_eq!(check_key(&p.key()), Ok(()));
-            let parent = p.parent().map(|parent| parent.key());
-            let key = p.key();
+            prop_assert_eq!(&Path::from_key(&p.to_key()), &p);
+            prop_assert_eq!(check_key(&p.to_key()), Ok(()));
+            let parent = p.parent().map(|parent| parent.to_key());
+            let key = p.to_key();
             prop_assert_eq!(parent_key(&key), parent.as_deref());
         }
 

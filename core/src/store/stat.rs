@@ -1,7 +1,7 @@
 //! Metadata of keys, and reasons why a command fails.
 
 use super::path::Path;
-use crate::words::{Payload, Revision, SessionId, WallTime};
+use crate::types::{Payload, Revision, SessionId, WallTime};
 use core::fmt;
 
 /// Condition under which a key is deleted automatically.
@@ -26,7 +26,7 @@ pub enum Owner {
 /// Reference to the access list of a key. The lists are stored separately, since thousands of keys
 /// may share a list. List 0 permits everything to everyone.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub struct Access {
+pub struct AclRef {
     /// Id of the access list.
     pub list: u32,
     /// Number of times that the key's access list was set.
@@ -58,7 +58,7 @@ pub struct Stat {
     /// Condition under which the key is deleted automatically.
     pub owner: Owner,
     /// Access list of the key. By default, everything is permitted to everyone.
-    pub access: Access,
+    pub access: AclRef,
     /// True if the key has no value. Some clients distinguish a missing value from an empty one.
     pub null: bool,
 }
@@ -66,7 +66,7 @@ pub struct Stat {
 /// A key that a query or transaction has read.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[allow(missing_docs, reason = "the names describe the fields")]
-pub struct Found {
+pub struct KeyValue {
     pub path: Path,
     /// The value, if it was requested.
     pub value: Option<Payload>,
@@ -131,11 +131,11 @@ impl CommandError {
     ];
 
     /// The number that represents the error in stored results.
-    pub(super) const fn code(self) -> u8 {
+    pub(crate) const fn code(self) -> u8 {
         self as u8
     }
 
-    pub(super) fn from_code(code: u8) -> Option<Self> {
+    pub(crate) fn from_code(code: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|error| error.code() == code)
     }
 }
@@ -167,4 +167,4 @@ impl core::error::Error for CommandError {}
 
 /// Result of a command on one key: the key's new stat, or its last stat if the command deleted it.
 /// For a failure, the reason.
-pub type Outcome = Result<Stat, CommandError>;
+pub type WriteResult = Result<Stat, CommandError>;

@@ -2,8 +2,8 @@
 //! one revision, or none does.
 
 use super::path::Path;
-use super::stat::{CommandError, Found, Stat};
-use crate::words::{Payload, Revision};
+use super::stat::{CommandError, KeyValue, Stat};
+use crate::types::{Payload, Revision};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -26,12 +26,12 @@ pub struct Txn {
 #[allow(missing_docs, reason = "the names describe the fields")]
 pub struct Check {
     pub path: Path,
-    pub expected: Expected,
+    pub expected: ExpectedState,
 }
 
-/// Expected state of a key. All variants except [`Expected::Absent`] require that the key exists.
+/// Expected state of a key. All variants except [`ExpectedState::Absent`] require that the key exists.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum Expected {
+pub enum ExpectedState {
     /// The key does not exist.
     Absent,
     /// The key exists, whatever its value.
@@ -55,7 +55,7 @@ pub enum Step {
     /// Reads a key, including the changes of earlier steps.
     Get(Path),
     /// Creates a key. Fails if the key exists.
-    Add { path: Path, value: Payload, parents: Parents, lasts: Lasts },
+    Add { path: Path, value: Payload, parents: ParentPolicy, lasts: CreateMode },
     /// Creates a key with a generated name: the prefix, followed by a number with at least ten
     /// digits.
     ///
@@ -67,11 +67,11 @@ pub enum Step {
         /// Prefix of the name. May be empty.
         prefix: String,
         value: Payload,
-        parents: Parents,
-        lasts: Lasts,
+        parents: ParentPolicy,
+        lasts: CreateMode,
     },
     /// Sets the value of a key. Creates the key if it does not exist.
-    Set { path: Path, value: Payload, parents: Parents },
+    Set { path: Path, value: Payload, parents: ParentPolicy },
     /// Deletes a key. Fails if the key does not exist, or if it has children and `recursive` is
     /// false.
     Delete {
@@ -83,7 +83,7 @@ pub enum Step {
 
 /// How to handle missing parents of a new key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub enum Parents {
+pub enum ParentPolicy {
     /// Missing parents are created with empty values.
     #[default]
     Make,
@@ -93,7 +93,7 @@ pub enum Parents {
 
 /// Lifetime of a new key, unless a command deletes it earlier.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub enum Lasts {
+pub enum CreateMode {
     /// The key exists until a command deletes it.
     #[default]
     Always,
@@ -110,21 +110,21 @@ pub enum Lasts {
 
 /// Result of a transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Transacted {
+pub struct TxnResult {
     /// True if all checks held, so that the steps of `then` were executed.
     pub held: bool,
     /// Results of the steps, or the index of the step that failed and the reason. A transaction
     /// with a failed step changes nothing.
-    pub steps: Result<Vec<Stepped>, Failed>,
+    pub steps: Result<Vec<StepResult>, TxnFailure>,
 }
 
 /// Result of a step.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Stepped {
+pub enum StepResult {
     /// Result of a [`Step::Check`] whose condition holds.
     Held,
     /// The key that was read, or `None` if it does not exist.
-    Got(Option<Found>),
+    Got(Option<KeyValue>),
     /// Stat of the key after the change. For a deleted key, its last stat.
     Written(Stat),
     /// Path and stat of the key that a [`Step::Next`] created.
@@ -133,7 +133,7 @@ pub enum Stepped {
 
 /// Failure of a transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Failed {
+pub struct TxnFailure {
     /// Index of the step that failed, from 0.
     pub index: u32,
     /// Reason for the failure.
@@ -143,26 +143,26 @@ pub struct Failed {
 impl Txn {
     /// Creates a transaction that executes `then` if the key is as expected, and otherwise reads
     /// the key.
-    pub fn compare(path: Path, expected: Expected, then: Step) -> Self {
+    pub fn compare_or_get(path: Path, expected: ExpectedState, then: Step) -> Self {
         let otherwise = alloc::vec![Step::Get(path.clone())];
         Self { checks: alloc::vec![Check { path, expected }], then: alloc::vec![then], otherwise }
     }
 
     /// Size of the largest value in the transaction, in bytes.
-    pub(super) fn value_bytes(&self) -> usize {
+    pub(crate) fn max_value_bytes(&self) -> usize {
         let steps = self.steps().map(Step::value_bytes);
         self.checks.iter().map(Check::value_bytes).chain(steps).max().unwrap_or(0)
     }
 
     /// True if a condition contains a revision. Such a transaction is valid only in the ensemble
     /// that assigned the revision.
-    pub(super) fn names_revision(&self) -> bool {
+    pub(crate) fn has_revision_check(&self) -> bool {
         let checks = self.steps().filter_map(|step| match step {
             Step::Check(check) => Some(check),
             _ => None,
         });
         let mut checks = self.checks.iter().chain(checks);
-        checks.any(|check| matches!(check.expected, Expected::Revision(_)))
+        checks.any(|check| matches!(check.expected, ExpectedState::Revision(_)))
     }
 
     /// All steps of `then`, followed by those of `otherwise`.
@@ -174,7 +174,7 @@ impl Txn {
 impl Check {
     fn value_bytes(&self) -> usize {
         match &self.expected {
-            Expected::Value(value) => value.len(),
+            ExpectedState::Value(value) => value.len(),
             _ => 0,
         }
     }
@@ -186,7 +186,7 @@ impl Step {
     pub const fn path(&self) -> &Path {
         match self {
             Self::Check(check) => &check.path,
-            Self::Next { above, .. } => above,
+            Self::Next { above: parent, .. } => parent,
             Self::Get(path)
             | Self::Add { path, .. }
             | Self::Set { path, .. }

@@ -1,12 +1,12 @@
 //! Requests to the tree, and the answers to them.
 
-use super::history::bytes_of;
 use super::path::Path;
-use super::session::{Attachment, Number, SessionCommand, SessionError, SessionInfo};
-use super::stat::{CommandError, Found, Outcome};
-use super::txn::{Stepped, Transacted, Txn};
-use super::watch::{Changes, Watch};
-use crate::words::{Operation, Payload, ReadLevel, Revision, SessionId};
+use super::session::record::{Attachment, SessionCommand, SessionError, SessionInfo, SessionSeq};
+use super::stat::{CommandError, KeyValue, WriteResult};
+use super::txn::{StepResult, Txn, TxnResult};
+use super::watch::history::total_effect_bytes;
+use super::watch::report::{Watch, WatchReport};
+use crate::types::{Operation, Payload, ReadLevel, Revision, SessionId};
 use crate::zab::Status;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -25,11 +25,11 @@ pub enum Command {
     Delete {
         path: Path,
         /// Also deletes all keys below `path`. The command fails if there are more than
-        /// [`DELETE_NODES`](super::DELETE_NODES) such keys.
+        /// [`MAX_KEYS_PER_DELETE`](super::MAX_KEYS_PER_DELETE) such keys.
         recursive: bool,
     },
     /// Deletes a large subtree in parts. Each command deletes the last
-    /// [`CLEAR_NODES`](super::CLEAR_NODES) keys of the subtree. Children sort after their parent,
+    /// [`MAX_KEYS_PER_CLEAR`](super::MAX_KEYS_PER_CLEAR) keys of the subtree. Children sort after their parent,
     /// so no remaining key loses its parent.
     ///
     /// The client must repeat the command as long as its result is
@@ -53,7 +53,7 @@ pub enum Command {
     Session(SessionCommand),
     /// A command with its sequence number in a session. The command takes effect exactly once,
     /// however often the client sends it. Session commands cannot be numbered.
-    Numbered(Number, Box<Self>),
+    Numbered(SessionSeq, Box<Self>),
 }
 
 /// A read of the tree.
@@ -105,9 +105,9 @@ impl Query {
     /// The read level that this query needs if the client asks for `level`. For a resumed watch,
     /// the state must contain all changes that the client has seen: otherwise the node would report
     /// some of them again.
-    pub(crate) fn level(&self, level: ReadLevel) -> ReadLevel {
+    pub(crate) fn effective_level(&self, level: ReadLevel) -> ReadLevel {
         match self {
-            Self::Watch { after: Some(after), .. } => level.since(*after),
+            Self::Watch { after: Some(after), .. } => level.not_older_than(*after),
             _ => level,
         }
     }
@@ -129,8 +129,8 @@ impl Op {
     /// The session to which this request belongs.
     pub(crate) const fn session(&self) -> Option<SessionId> {
         match self {
-            Self::Write(Command::Numbered(number, _)) => Some(number.by.session),
-            Self::Read { query: Query::Session(by), .. } => Some(by.session),
+            Self::Write(Command::Numbered(seq, _)) => Some(seq.by.session),
+            Self::Read { query: Query::Session(attachment), .. } => Some(attachment.session),
             _ => None,
         }
     }
@@ -157,7 +157,7 @@ impl Operation for Op {
             Self::Write(Command::Session(command)) => {
                 !matches!(command, SessionCommand::Open { .. })
             }
-            Self::Write(Command::Transact(txn)) => txn.names_revision(),
+            Self::Write(Command::Transact(txn)) => txn.has_revision_check(),
             Self::Write(command) => matches!(command, Command::Numbered(..)),
             Self::Read { query, .. } => matches!(query, Query::Session(_)),
             Self::Status => false,
@@ -174,7 +174,7 @@ impl Operation for Op {
 
     fn see(&mut self, seen: Revision) {
         if let Self::Read { level, .. } = self {
-            *level = level.since(seen);
+            *level = level.not_older_than(seen);
         }
     }
 }
@@ -184,11 +184,11 @@ impl Operation for Op {
 pub enum Answer {
     /// Result of a command on a single key. A failed command is committed too, and fails on every
     /// replica.
-    Written(Outcome),
+    Written(WriteResult),
     /// Result of a transaction.
-    Transacted(Transacted),
+    Transacted(TxnResult),
     /// Answer to [`Query::Get`]. `None` if the key does not exist.
-    Node(Option<Found>),
+    Node(Option<KeyValue>),
     /// Answer to [`Query::List`]. `None` if the parent does not exist.
     List(Option<Page>),
     /// Status of the replica that received the request.
@@ -208,34 +208,38 @@ pub enum Answer {
     /// Answer to a watch. The replica sends the first answer without waiting for a change, and
     /// further answers when keys change. After each answer, the client has received all changes up
     /// to the answer's revision, unless [`Changes::then`] says that some changes are lost.
-    Changes(Changes),
+    Changes(WatchReport),
 }
 
 impl Answer {
     /// Reason why a command on keys failed. `None` for a successful command, and for all other
     /// kinds of answers.
-    pub const fn rejected(&self) -> Option<CommandError> {
+    pub const fn command_error(&self) -> Option<CommandError> {
         match self {
-            Self::Written(Err(why)) => Some(*why),
-            Self::Transacted(Transacted { steps: Err(failed), .. }) => Some(failed.why),
+            Self::Written(Err(error)) => Some(*error),
+            Self::Transacted(TxnResult { steps: Err(failure), .. }) => Some(failure.why),
             _ => None,
         }
     }
 
     /// Approximate memory of the answer's contents in bytes. Each key, step or session counts as
-    /// `element` bytes plus its value.
-    pub(crate) fn bytes(&self, element: usize) -> usize {
-        let node = |found: &Found| element + found.value.as_ref().map_or(0, |value| value.len());
-        let step = |step: &Stepped| match step {
-            Stepped::Got(Some(found)) => node(found),
-            _ => element,
+    /// `element_bytes` bytes plus its value.
+    pub(crate) fn memory_bytes(&self, element_bytes: usize) -> usize {
+        let node_bytes = |key_value: &KeyValue| {
+            element_bytes + key_value.value.as_ref().map_or(0, |value| value.len())
+        };
+        let step_bytes = |step_bytes: &StepResult| match step_bytes {
+            StepResult::Got(Some(key_value)) => node_bytes(key_value),
+            _ => element_bytes,
         };
         match self {
-            Self::Node(Some(found)) => node(found),
-            Self::List(Some(page)) => page.nodes.iter().map(node).sum(),
-            Self::Transacted(done) => done.steps.iter().flatten().map(step).sum(),
-            Self::Changes(changes) => changes.told.iter().map(|told| bytes_of(&told.effects)).sum(),
-            Self::Sessions { sessions, .. } => sessions.len() * element,
+            Self::Node(Some(key_value)) => node_bytes(key_value),
+            Self::List(Some(page)) => page.nodes.iter().map(node_bytes).sum(),
+            Self::Transacted(result) => result.steps.iter().flatten().map(step_bytes).sum(),
+            Self::Changes(report) => {
+                report.told.iter().map(|entry| total_effect_bytes(&entry.effects)).sum()
+            }
+            Self::Sessions { sessions, .. } => sessions.len() * element_bytes,
             _ => 0,
         }
     }
@@ -245,7 +249,7 @@ impl Answer {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Page {
     /// The keys, parents before their children.
-    pub nodes: Vec<Found>,
+    pub nodes: Vec<KeyValue>,
     /// True if more keys follow, because the page has reached its limit of keys or bytes.
     pub more: bool,
 }

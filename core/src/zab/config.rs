@@ -1,9 +1,9 @@
 //! The configuration of a node: timeouts, limits and versions.
 
-use crate::words::{ClusterId, Micros, NodeId, Txid, Versions};
-use crate::zab::history::entry::{Body, Entry};
-use crate::zab::membership::list::Membership;
-use crate::zab::message::VERSIONS;
+use crate::types::{ClusterId, Micros, NodeId, Txid, VersionRange};
+use crate::zab::history::entry::{Entry, EntryBody};
+use crate::zab::membership::config::Membership;
+use crate::zab::message::SUPPORTED_VERSIONS;
 use alloc::string::String;
 use core::fmt;
 use core::hash::{Hash, Hasher};
@@ -44,7 +44,7 @@ pub struct Timeouts {
 impl Timeouts {
     /// How long the leader and the follower keep an interrupted snapshot transfer, so that it can
     /// resume.
-    pub(crate) fn patience(&self) -> Micros {
+    pub(crate) fn snapshot_resume_timeout(&self) -> Micros {
         Micros::new(self.init.get().saturating_mul(10))
     }
 }
@@ -95,7 +95,7 @@ pub struct Limits {
     /// The maximum total effort of the commands applied in one step, see
     /// [`App::effort`](crate::replica::App::effort). The last command can exceed the limit. Further
     /// commands wait for a later step. Several steps can share one limit, see
-    /// [`Replica::share_limits`](crate::replica::Replica::share_limits).
+    /// [`Replica::share_step_limits`](crate::replica::Replica::share_step_limits).
     ///
     /// The total size of these commands is also limited, to `window_bytes`.
     pub apply_part: usize,
@@ -170,7 +170,7 @@ impl Limits {
     /// The total size in bytes at which a message with writes counts as full: a proposal, or a
     /// message to the leader. Runtimes send much longer messages in pieces, which takes more
     /// processor time.
-    pub(crate) fn writes_bytes(&self) -> usize {
+    pub(crate) fn write_message_bytes(&self) -> usize {
         self.message_bytes.min(48 << 10)
     }
 }
@@ -180,29 +180,29 @@ impl Limits {
 ///
 /// All values of this type compare as equal, because the function is not part of a node's state.
 #[derive(Clone, Copy)]
-pub struct Knows(pub fn(&[u8]) -> bool);
+pub struct CommandFilter(pub fn(&[u8]) -> bool);
 
-impl PartialEq for Knows {
+impl PartialEq for CommandFilter {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Knows {}
+impl Eq for CommandFilter {}
 
-impl Hash for Knows {
+impl Hash for CommandFilter {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
-impl fmt::Debug for Knows {
+impl fmt::Debug for CommandFilter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Knows")
+        f.write_str("CommandFilter")
     }
 }
 
 /// Identifies the ensemble of a node that was added after the ensemble had formed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Joined {
+pub struct JoinInfo {
     /// The id of the ensemble.
     pub cluster: ClusterId,
     /// The version of the first membership that the node received. This membership contains the
@@ -210,7 +210,7 @@ pub struct Joined {
     pub version: Txid,
 }
 
-impl Joined {
+impl JoinInfo {
     /// Identifies the ensemble that has this membership; `None` if the ensemble has not formed yet.
     pub fn new(members: &Membership) -> Option<Self> {
         Some(Self { cluster: members.cluster()?, version: members.version() })
@@ -229,12 +229,12 @@ pub struct Config {
     pub limits: Limits,
     /// The protocol versions that this node supports. The default is all versions that this release
     /// supports.
-    pub versions: Versions,
+    pub versions: VersionRange,
     /// Identifies the ensemble, if this node was added after the ensemble had formed. Needed until
     /// the node's log contains the ensemble's membership.
-    pub joined: Option<Joined>,
+    pub joined: Option<JoinInfo>,
     /// Decides which commands this node supports. The default is all commands.
-    pub knows: Knows,
+    pub knows: CommandFilter,
     /// Turns off replay protection for votes. Only for the exhaustive state-space search, in which
     /// no datagram is late or forged.
     #[cfg(feature = "explore")]
@@ -244,16 +244,16 @@ pub struct Config {
 impl Config {
     /// The txid of the first entry in `entries` that this release does not support; `None` if it
     /// supports all of them.
-    pub(crate) fn unsupported<'a>(
+    pub(crate) fn first_unsupported<'a>(
         &self,
         entries: impl IntoIterator<Item = &'a Entry>,
     ) -> Option<Txid> {
-        let unsupported = |entry: &&Entry| match &entry.body {
-            Body::Command(command) => !(self.knows.0)(command),
-            Body::Membership(membership) => membership.level() > self.versions.newest(),
-            Body::Lives(_) => false,
+        let is_unsupported = |entry: &&Entry| match &entry.body {
+            EntryBody::Command(command) => !(self.knows.0)(command),
+            EntryBody::Membership(membership) => membership.level() > self.versions.newest(),
+            EntryBody::Lives(_) => false,
         };
-        entries.into_iter().find(unsupported).map(|entry| entry.txid)
+        entries.into_iter().find(is_unsupported).map(|entry| entry.txid)
     }
 
     /// The default configuration of `node`.
@@ -263,9 +263,9 @@ impl Config {
             client_addr: String::new(),
             timeouts: Timeouts::default(),
             limits: Limits::default(),
-            versions: VERSIONS,
+            versions: SUPPORTED_VERSIONS,
             joined: None,
-            knows: Knows(|_| true),
+            knows: CommandFilter(|_| true),
             #[cfg(feature = "explore")]
             unstamped: false,
         }

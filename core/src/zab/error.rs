@@ -1,7 +1,7 @@
 //! Errors: violations of the protocol by peers, invalid content of a disk, and reasons to halt.
 
-use crate::words::{Epoch, Incarnation, NodeId, Txid, Version};
-use crate::zab::history::entry::Gap;
+use crate::types::{Epoch, Incarnation, NodeId, Txid, Version};
+use crate::zab::history::entry::ContinuityError;
 use alloc::string::String;
 use core::fmt;
 
@@ -182,7 +182,7 @@ impl fmt::Display for HaltReason {
 #[allow(missing_docs, reason = "the names describe the fields")]
 pub enum RestoreError {
     /// An entry of the log does not continue the entries before it.
-    Log(Gap),
+    Log(ContinuityError),
     /// The position of the stored application state is outside the log.
     Applied { base: Txid, last: Txid, applied: Txid },
     /// The stored application state belongs to a different history than the log.
@@ -195,7 +195,7 @@ pub enum RestoreError {
     Unpromised(Txid),
     /// The log contains a command that this release does not support.
     Unsupported(Txid),
-    /// The runtime has not written a new [`Life`](crate::words::Life) to disk for this start.
+    /// The runtime has not written a new [`Life`](crate::types::Life) to disk for this start.
     /// Without it, other nodes could not distinguish the disk from an old copy.
     NoLife,
     /// The configuration and the data directory contain different node ids.
@@ -205,7 +205,7 @@ pub enum RestoreError {
 impl fmt::Display for RestoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Log(gap) => write!(f, "the log has a hole: {gap}"),
+            Self::Log(error) => write!(f, "the log has a hole: {error}"),
             Self::Applied { base, last, applied } => write!(
                 f,
                 "the state store stands at {applied}, outside the log, which reaches from {base} \

@@ -1,16 +1,16 @@
 //! The inputs and outputs of a node: events, actions, and calls to the application. All are plain
 //! data, so that a run can be printed, compared, recorded and replayed.
 
-use crate::words::{
-    ConnId, Digest, Instant, Micros, NodeId, Payload, RefuseReason, Revision, Ticket, Txid,
+use crate::types::{
+    ConnId, Digest, Instant, Micros, NodeId, Payload, RefuseReason, RequestId, Revision, Txid,
     Version, WriteId,
 };
 use crate::zab::error::{CloseReason, HaltReason};
-use crate::zab::history::entry::{Body, Entry, Position};
-use crate::zab::history::storage::{Change, Checkpoint, Keep, Record};
+use crate::zab::history::entry::{Entry, EntryBody, Position};
+use crate::zab::history::record::{Checkpoint, ItemChange, Record, Retention};
 use crate::zab::membership::change::AdminRequest;
-use crate::zab::membership::list::Membership;
-use crate::zab::message::{Item, Message, Rejection, SnapshotHead, Vote};
+use crate::zab::membership::config::Membership;
+use crate::zab::message::{Message, Rejection, SnapshotHeader, SnapshotItem, Vote};
 use crate::zab::note::Note;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -18,7 +18,7 @@ use alloc::vec::Vec;
 /// Describes which client keepalives may be unknown to the leader, because other nodes received
 /// them and have not reported them. The leader must consider this before it ends a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Hearing {
+pub struct KeepaliveGrace {
     /// How long a node continues to serve clients without hearing from its leader.
     pub silence: Micros,
     /// Until this time, another node can accept client keepalives without reporting them to this
@@ -30,7 +30,7 @@ pub struct Hearing {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Submission {
     /// Identifies the request when its outcome is reported.
-    pub ticket: Ticket,
+    pub ticket: RequestId,
     /// The command, which only the application interprets.
     pub body: Payload,
     /// The time at which the client stops waiting.
@@ -120,13 +120,13 @@ pub enum Event {
     Administer(AdminRequest),
     /// Clients of this node request linearizable reads, each with a deadline. [`Upcall::Readable`]
     /// follows for each read that can be answered.
-    Read(Vec<(Ticket, Instant)>),
+    Read(Vec<(RequestId, Instant)>),
     /// Clients request reads of this node's own state. Each read has a deadline, and the lowest
     /// revision at which it can be answered. [`Upcall::Readable`] follows for each read that can be
     /// answered.
-    Await(Vec<(Ticket, Instant, Revision)>),
+    Await(Vec<(RequestId, Instant, Revision)>),
     /// The clients of these requests no longer wait for an answer.
-    Forget(Vec<Ticket>),
+    Forget(Vec<RequestId>),
     /// The application has frozen its current state for reading, as [`Upcall::OpenSnapshot`]
     /// requested.
     SnapshotOpened {
@@ -141,7 +141,7 @@ pub enum Event {
     SnapshotRead {
         /// The connection that [`Upcall::ReadSnapshot`] named.
         conn: ConnId,
-        items: Vec<Item>,
+        items: Vec<SnapshotItem>,
         /// True for the last part.
         last: bool,
     },
@@ -190,7 +190,7 @@ pub enum Action {
     /// Set which old log entries stay on disk for followers, although this node does not need them
     /// for a restart. The runtime must keep the order of this action and all [`Action::Persist`]
     /// actions.
-    KeepLog(Keep),
+    KeepLog(Retention),
     /// Read log entries from disk; answer with [`Event::LogRead`]. The requested entries are
     /// committed and durable. Each connection has at most one pending request.
     ReadLog {
@@ -212,7 +212,7 @@ pub enum Action {
     Stage {
         /// Identifies the staged snapshot.
         stage: u64,
-        items: Vec<Item>,
+        items: Vec<SnapshotItem>,
     },
     /// Make the complete snapshot durable beside the current state; answer with [`Event::Sealed`].
     /// Sealing can take a long time, and must not delay the journal. After a restart, a sealed
@@ -234,7 +234,7 @@ pub enum Action {
         /// The last entry that the checkpoint will contain.
         at: Txid,
         /// A part of the changes since the previous checkpoint.
-        changes: Vec<Change>,
+        changes: Vec<ItemChange>,
     },
     /// Complete a checkpoint in the state store; answer with [`Event::Checkpointed`]. The
     /// checkpoint includes the parts that [`Action::CheckpointPart`] wrote in advance.
@@ -254,17 +254,17 @@ pub enum Upcall {
     /// Apply this committed entry. Entries come in order, each exactly once.
     Deliver {
         at: Position,
-        body: Body,
+        body: EntryBody,
         /// The client request at this node that waits for the outcome, if there is one.
-        ticket: Option<Ticket>,
+        ticket: Option<RequestId>,
     },
     /// Answer this read now: everything that it must see is applied.
-    Readable(Ticket),
+    Readable(RequestId),
     /// Refuse this request: it was not executed, and never will be.
-    Refuse { ticket: Ticket, why: RefuseReason },
+    Refuse { ticket: RequestId, why: RefuseReason },
     /// Report the outcome of this request as unknown: it may have been executed, or may be executed
     /// later.
-    Unknown(Ticket),
+    Unknown(RequestId),
     /// Freeze the current state for reading in parts; answer with [`Event::SnapshotOpened`].
     OpenSnapshot(ConnId),
     /// Read the next part of the frozen state; answer with [`Event::SnapshotRead`].
@@ -277,13 +277,13 @@ pub enum Upcall {
     /// Release the frozen state.
     CloseSnapshot(ConnId),
     /// Begin to build a second state from an incoming snapshot, beside the current state.
-    BeginInstall(SnapshotHead),
+    BeginInstall(SnapshotHeader),
     /// Load a part of the incoming snapshot. If that fails, answer at once with
     /// [`Event::SnapshotVerified`].
     InstallItems {
         /// Identifies the snapshot.
         stage: u64,
-        items: Vec<Item>,
+        items: Vec<SnapshotItem>,
     },
     /// Verify the complete snapshot with this id; answer with [`Event::SnapshotVerified`].
     VerifyInstall(u64),
@@ -317,7 +317,7 @@ impl Actions {
         self.actions.push(action);
     }
 
-    pub(crate) fn call(&mut self, upcall: Upcall) {
+    pub(crate) fn upcall(&mut self, upcall: Upcall) {
         self.upcalls.push(upcall);
     }
 

@@ -10,20 +10,20 @@
 //!
 //! `docs/internals/protocol.md` maps each rule of the protocol to the code that implements it.
 
-use crate::words::{
-    ClusterId, Digest, Epoch, Incarnation, ListDigest, Micros, NodeId, Payload, RefuseReason,
-    Round, Txid, Version, Versions,
+use crate::types::{
+    ClusterId, Digest, Epoch, Incarnation, MemberListDigest, Micros, NodeId, Payload, RefuseReason,
+    Round, Txid, Version, VersionRange,
 };
-use crate::zab::history::entry::{Entry, Origin, Position};
-use crate::zab::membership::list::Membership;
-use crate::zab::membership::lives::Lives;
+use crate::zab::history::entry::{Entry, Position, RequestOrigin};
+use crate::zab::membership::boot_tokens::BootTokens;
+use crate::zab::membership::config::Membership;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 /// The protocol versions that this release supports. They are also the feature levels of an
 /// ensemble ([`Membership::level`]).
-pub const VERSIONS: Versions = Versions::upto(Version::new(3));
+pub const SUPPORTED_VERSIONS: VersionRange = VersionRange::upto(Version::new(3));
 
 /// A candidate in an election. The derived order decides which candidate is better: first by the
 /// current epoch, then by the last entry on disk, then by the node id.
@@ -39,7 +39,7 @@ pub struct Candidate {
 
 /// The role of the sender of a vote.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Stance {
+pub enum PeerState {
     /// The sender looks for a leader.
     Looking,
     /// The sender follows the candidate of its vote. The value is that leader's epoch, or
@@ -54,7 +54,7 @@ pub enum Stance {
 /// Replay protection for datagrams. The exhaustive state-space search turns it off, and leaves all
 /// fields at zero.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub struct Stamp {
+pub struct ReplayStamp {
     /// A random number that identifies the sender's process.
     pub boot: u64,
     /// The sequence number of the datagram. Each datagram from the same process has a higher
@@ -74,10 +74,10 @@ pub struct Vote {
     /// The sender's cluster id, once it knows that the ensemble has formed.
     pub cluster: Option<ClusterId>,
     /// The digest of the list of members with which the sender's disk was initialised.
-    pub list: ListDigest,
+    pub list: MemberListDigest,
     /// The id of the sender's disk.
     pub incarnation: Incarnation,
-    pub stance: Stance,
+    pub stance: PeerState,
     pub round: Round,
     /// The candidate that the sender votes for, as that candidate described itself.
     pub candidate: Candidate,
@@ -92,11 +92,11 @@ pub struct Vote {
     pub hears: bool,
     /// The version of the newest membership that the sender knows to be committed.
     pub membership: Txid,
-    /// The lives of the sender's disk (see [`Lives`]), which show whether the disk is an old copy.
-    /// [`Lives::drawn`] is empty if the list would not fit in the datagram.
-    pub lives: Lives,
+    /// The lives of the sender's disk (see [`BootTokens`]), which show whether the disk is an old copy.
+    /// [`BootTokens::drawn`] is empty if the list would not fit in the datagram.
+    pub lives: BootTokens,
     /// Replay protection: distinguishes a current vote from an old or forged one.
-    pub stamp: Stamp,
+    pub stamp: ReplayStamp,
 }
 
 /// FOLLOWER-INFO: the first message on a connection, from the node that opened it.
@@ -107,16 +107,16 @@ pub struct FollowerInfo {
     /// The sender's cluster id, once it knows that the ensemble has formed.
     pub cluster: Option<ClusterId>,
     /// The digest of the list of members with which the sender's disk was initialised.
-    pub list: ListDigest,
+    pub list: MemberListDigest,
     /// The id of the sender's disk.
     pub incarnation: Incarnation,
-    pub lives: Lives,
+    pub lives: BootTokens,
     /// The highest epoch that the sender has promised.
     pub accepted: Epoch,
     /// The version of the newest membership that the sender knows to be committed.
     pub membership: Txid,
     /// The protocol versions that the sender supports.
-    pub versions: Versions,
+    pub versions: VersionRange,
     /// The sender's address for clients, shown in status tables.
     pub client_addr: String,
 }
@@ -138,12 +138,12 @@ pub struct EpochAck {
     pub base: Txid,
     pub commit: Txid,
     /// The progress of a snapshot transfer that began on an earlier connection.
-    pub staged: Option<Staged>,
+    pub staged: Option<SnapshotResumePoint>,
 }
 
 /// The progress of a partly received snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Staged {
+pub struct SnapshotResumePoint {
     /// The last entry contained in the snapshot.
     pub at: Position,
     /// The number of bytes of the snapshot's stream that the follower has received.
@@ -155,7 +155,7 @@ pub struct Staged {
 
 /// SNAPSHOT: announces the application's whole state, which follows as a stream of bytes in parts.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct SnapshotHead {
+pub struct SnapshotHeader {
     /// The last entry contained in the state.
     pub at: Position,
     /// The committed membership at the position of the snapshot.
@@ -169,7 +169,7 @@ pub struct SnapshotHead {
 
 /// One element of a snapshot or checkpoint. Only the application interprets keys and values.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Item {
+pub struct SnapshotItem {
     /// The key, which is unique in a state.
     pub key: Payload,
     /// The value, which may be empty.
@@ -179,8 +179,8 @@ pub struct Item {
 /// A client's write that a follower forwards to the leader.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[allow(missing_docs, reason = "the names describe the fields")]
-pub struct Forwarded {
-    pub origin: Origin,
+pub struct ForwardedWrite {
+    pub origin: RequestOrigin,
     pub body: Payload,
 }
 
@@ -215,13 +215,13 @@ pub enum Rejection {
     /// since protocol version 3.
     Redirect {
         /// The newest membership in the rejecting node's log. It omits the
-        /// [`Life`](crate::words::Life) of each member, which only members may learn.
+        /// [`Life`](crate::types::Life) of each member, which only members may learn.
         members: Arc<Membership>,
     },
     /// The two nodes have no protocol version in common.
     Version {
         /// The versions that the rejecting node supports.
-        speaks: Versions,
+        speaks: VersionRange,
     },
 }
 
@@ -258,7 +258,7 @@ pub enum Message {
         to: Position,
     },
     /// The leader tells a follower to replace its whole state with the snapshot that follows.
-    Snapshot(SnapshotHead),
+    Snapshot(SnapshotHeader),
     /// The leader continues a snapshot whose transfer began on an earlier connection.
     SnapshotResume {
         /// The last entry contained in the snapshot.
@@ -368,10 +368,10 @@ pub enum Message {
     /// A follower forwards writes that its clients have requested.
     Forward {
         /// The writes in the order of their arrival.
-        requests: Vec<Forwarded>,
+        requests: Vec<ForwardedWrite>,
     },
     /// The leader refuses writes that were not logged and never will be.
-    ForwardRefused { seqs: Vec<Origin>, why: RefuseReason },
+    ForwardRefused { seqs: Vec<RequestOrigin>, why: RefuseReason },
     /// A follower asks which entry it must apply before it answers its waiting linearizable reads.
     ReadIndex {
         /// Identifies this message. The answer contains the same id.

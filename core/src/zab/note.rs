@@ -1,6 +1,6 @@
 //! Notes about transitions of a node, for log messages, the simulator and tests.
 
-use crate::words::{ConnId, Epoch, Incarnation, Micros, NodeId, Round, Txid};
+use crate::types::{ConnId, Epoch, Incarnation, Micros, NodeId, Round, Txid};
 use crate::zab::error::PeerFault;
 use crate::zab::message::{Candidate, Rejection};
 use crate::zab::sync_plan::SyncKind;
@@ -36,7 +36,7 @@ pub enum LeaveReason {
 
 /// The reason why a node without a leader does not vote.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Unready {
+pub enum NotReadyReason {
     /// The node's oldest disk write has been pending for this long.
     Disk(Micros),
     /// The node is not in the newest membership that it knows to be committed. The value is the
@@ -70,7 +70,7 @@ pub enum Note {
     /// round.
     RoundLeft(Round),
     /// The node cannot vote.
-    Unready(Unready),
+    Unready(NotReadyReason),
     /// A leader proposes its epoch.
     EpochProposed(Epoch),
     /// A follower promised an epoch.
@@ -166,7 +166,7 @@ pub enum Note {
     },
     /// A vote or connection was refused: the sender's disk is an old copy.
     OldDisk(NodeId),
-    /// The leader proposed an entry that records the current [`Life`](crate::words::Life) of one or
+    /// The leader proposed an entry that records the current [`Life`](crate::types::Life) of one or
     /// more nodes. The value is the number of nodes.
     LivesProposed(usize),
     /// Another node uses this node's id.

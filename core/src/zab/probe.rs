@@ -5,11 +5,11 @@
 //! invitation that contradicts its log, those in its configuration, and its members while it has no
 //! leader. `docs/internals/decisions/0010-never-two-ensembles.md` explains which side stops.
 
-use crate::words::{ClusterId, Incarnation, NodeId, Revision, Txid};
+use crate::types::{ClusterId, Incarnation, NodeId, Revision, Txid};
 use crate::zab::error::HaltReason;
-use crate::zab::membership::list::Membership;
+use crate::zab::membership::config::Membership;
 use crate::zab::membership::member::Member;
-use crate::zab::state::State;
+use crate::zab::state::NodeState;
 use crate::zab::status::Status;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -21,7 +21,7 @@ const MIN_RESTORED_REVISION: Revision = Revision::new(1_000_000_000);
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Probe {
     /// The sender's election address.
-    pub election: String,
+    pub election_addr: String,
     /// The id of the sender's data directory.
     pub incarnation: Incarnation,
 }
@@ -43,7 +43,7 @@ pub struct ProbeReply {
     /// `None` if the node does not belong to an ensemble yet.
     pub cluster: Option<ClusterId>,
     /// The version of the node's committed membership.
-    pub membership: Txid,
+    pub membership_version: Txid,
     /// The revision of the node's applied state.
     pub revision: Revision,
     /// True if the node serves clients, which shows that its ensemble has a quorum.
@@ -78,8 +78,11 @@ impl Probe {
     /// The probe that the node with this status sends. `None` if the node does not know its own
     /// address, as a new member does until its log contains it.
     pub fn new(status: &Status) -> Option<Self> {
-        let own = status.membership.members().get(&status.node)?;
-        Some(Self { election: own.election().into(), incarnation: status.incarnation })
+        let own_member = status.membership.members().get(&status.node)?;
+        Some(Self {
+            election_addr: own_member.election_addr().into(),
+            incarnation: status.incarnation,
+        })
     }
 
     /// The reply of the node with this status.
@@ -87,14 +90,14 @@ impl Probe {
         let members = || status.membership.members().values();
         let sender = if members().any(|member| member.incarnation == Some(self.incarnation)) {
             SenderRecord::SameDisk
-        } else if members().any(|member| member.election() == self.election) {
+        } else if members().any(|member| member.election_addr() == self.election_addr) {
             SenderRecord::OtherDisk
         } else {
             SenderRecord::Unknown
         };
         ProbeReply {
             cluster: status.membership.cluster(),
-            membership: status.membership.version(),
+            membership_version: status.membership.version(),
             revision: status.revision,
             serving: status.role.is_serving(),
             sender,
@@ -102,7 +105,7 @@ impl Probe {
     }
 }
 
-impl State {
+impl NodeState {
     /// The other members of `invitation`, if it contradicts this node's log. Datagrams can be
     /// forged, so only their replies count.
     pub(crate) fn members_to_probe<'a>(
@@ -110,10 +113,10 @@ impl State {
         invitation: &'a Membership,
     ) -> Vec<(NodeId, &'a Member)> {
         let latest = self.ensemble.latest();
-        let Some(own) = latest.members().get(&self.node()) else { return Vec::new() };
-        let is_own = |member: &Member| member.election() == own.election();
+        let Some(own_member) = latest.members().get(&self.node()) else { return Vec::new() };
+        let is_own = |member: &Member| member.election_addr() == own_member.election_addr();
         let contradicts = if invitation.cluster() == self.recorded_cluster() {
-            self.serving && invitation.version() > latest.version()
+            self.is_serving && invitation.version() > latest.version()
         } else {
             invitation.members().values().any(is_own)
         };
@@ -127,20 +130,20 @@ impl State {
     /// The newest membership of this node's ensemble that a probed node knows to be committed.
     pub(crate) fn newest_probed_membership(&self, results: &[ProbeResult]) -> Txid {
         let replies = results.iter().map(|result| &result.reply);
-        let own = replies.filter(|reply| self.is_own_ensemble(reply));
-        own.map(|reply| reply.membership).max().unwrap_or_default()
+        let own_replies = replies.filter(|reply| self.is_own_ensemble(reply));
+        own_replies.map(|reply| reply.membership_version).max().unwrap_or_default()
     }
 
     /// True if the ensemble has committed a membership that this node's log lacks.
     pub(crate) fn lacks_committed_membership(&self) -> bool {
-        planted!(OutdatedTwinServes => return false);
+        mutant!(OutdatedTwinServes => return false);
         self.probed_membership > self.ensemble.latest().version()
     }
 
     /// The reason to halt, if the replies show that this node belongs to the wrong ensemble.
     pub(crate) fn ensemble_conflict(&self, results: &[ProbeResult]) -> Option<HaltReason> {
         let foreign = || results.iter().filter(|result| self.is_foreign(&result.reply));
-        if let Some(result) = foreign().find(|result| self.is_twin(&result.reply)) {
+        if let Some(result) = foreign().find(|result| self.is_duplicate_of_member(&result.reply)) {
             return Some(HaltReason::TwinOfMember { peer: result.peer.clone() });
         }
         let serving = || foreign().filter(|result| result.reply.serving);
@@ -149,7 +152,7 @@ impl State {
         let has_foreign_voters = if self.is_blank() {
             self.ensemble.voters().any(is_foreign_member)
         } else {
-            !self.serving && self.ensemble.is_majority(is_foreign_member)
+            !self.is_serving && self.ensemble.is_majority(is_foreign_member)
         };
         let has_own_peer = results.iter().any(|result| self.is_own_ensemble(&result.reply));
         let conflict = serving().find(|result| match result.origin {
@@ -161,8 +164,8 @@ impl State {
     }
 
     /// True if this node has taken the place of a member of the foreign ensemble of `reply`.
-    fn is_twin(&self, reply: &ProbeReply) -> bool {
-        planted!(EmptyTwinServes => return false);
+    fn is_duplicate_of_member(&self, reply: &ProbeReply) -> bool {
+        mutant!(EmptyTwinServes => return false);
         let is_listed = match reply.sender {
             SenderRecord::Unknown => false,
             SenderRecord::OtherDisk => true,
@@ -173,7 +176,7 @@ impl State {
             return false;
         }
         let is_sole_voter =
-            !self.is_forming() && self.ensemble.is_everyone(|voter| voter == self.node());
+            !self.is_forming() && self.ensemble.includes_all_voters(|voter| voter == self.node());
         if reply.serving {
             // If an operator has added members, this ensemble is meant to exist. It has probably
             // been given the machine of a dead member of the other one.
@@ -192,8 +195,8 @@ impl State {
 
     fn is_foreign(&self, reply: &ProbeReply) -> bool {
         // A founder with entries but without a cluster id may only have missed the first commit.
-        let can_tell = self.recorded_cluster().is_some() || self.is_blank();
-        can_tell && reply.cluster.is_some() && !self.is_own_ensemble(reply)
+        let is_decidable = self.recorded_cluster().is_some() || self.is_blank();
+        is_decidable && reply.cluster.is_some() && !self.is_own_ensemble(reply)
     }
 
     /// True if this node has never been part of an ensemble.
@@ -203,5 +206,4 @@ impl State {
 }
 
 #[cfg(test)]
-#[path = "probe_tests.rs"]
 mod tests;

@@ -1,7 +1,7 @@
 //! Decides whether the rejections by other members prove that this node must halt.
 
-use crate::words::{NodeId, Txid};
-use crate::zab::membership::list::Membership;
+use crate::types::{NodeId, Txid};
+use crate::zab::membership::config::Membership;
 use crate::zab::membership::quorum::Ensemble;
 use crate::zab::message::Rejection;
 use alloc::collections::BTreeMap;
@@ -13,7 +13,7 @@ use alloc::sync::Arc;
 pub(crate) struct Rejections {
     reasons: BTreeMap<NodeId, Rejection>,
     /// The newest membership without this node that a member has reported as committed.
-    removal: Option<Arc<Membership>>,
+    removal_membership: Option<Arc<Membership>>,
 }
 
 impl Rejections {
@@ -35,11 +35,13 @@ impl Rejections {
 
     /// Records the membership that `by` has sent, if it is the one with which `by` has rejected
     /// this node. Other reported memberships may not be committed.
-    pub(crate) fn explain(&mut self, by: NodeId, members: &Arc<Membership>) {
+    pub(crate) fn record_removal(&mut self, by: NodeId, members: &Arc<Membership>) {
         let version = members.version();
-        let is_reason = self.reasons.get(&by) == Some(&Rejection::NotMember { version });
-        if is_reason && self.removal.as_ref().is_none_or(|known| known.version() < version) {
-            self.removal = Some(members.clone());
+        let matches_rejection = self.reasons.get(&by) == Some(&Rejection::NotMember { version });
+        if matches_rejection
+            && self.removal_membership.as_ref().is_none_or(|known| known.version() < version)
+        {
+            self.removal_membership = Some(members.clone());
         }
     }
 
@@ -52,18 +54,18 @@ impl Rejections {
     /// not a member.
     pub(crate) fn likely_removal(&self, ensemble: &Ensemble) -> Option<Arc<Membership>> {
         let rejects = |node| matches!(self.reasons.get(&node), Some(Rejection::NotMember { .. }));
-        self.removal.clone().filter(|_| ensemble.is_majority(rejects))
+        self.removal_membership.clone().filter(|_| ensemble.is_majority(rejects))
     }
 
     /// True if the ensemble no longer needs this node: a majority of the voters of a membership
-    /// that removes it has recorded that membership, or a later one, as committed. `included` is
+    /// that removes it has recorded that membership, or a later one, as committed. `last_included` is
     /// the version of the newest membership that is known to contain this node.
     ///
     /// The voters of an older membership prove nothing, because they may be a minority of the
     /// present voters.
-    pub(crate) fn prove_removal(&self, included: Option<Txid>, ensemble: &Ensemble) -> bool {
-        self.removal.iter().chain([ensemble.committed()]).any(|members| {
-            let removes = Some(members.version()) > included;
+    pub(crate) fn prove_removal(&self, last_included: Option<Txid>, ensemble: &Ensemble) -> bool {
+        self.removal_membership.iter().chain([ensemble.committed()]).any(|members| {
+            let removes = Some(members.version()) > last_included;
             members.is_majority(|node| match self.reasons.get(&node) {
                 Some(Rejection::NotMember { version }) => {
                     *version == members.version() || removes && *version > members.version()
@@ -77,7 +79,7 @@ impl Rejections {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::words::{ClusterId, Epoch};
+    use crate::types::{ClusterId, Epoch};
     use crate::zab::membership::member::Member;
     use alloc::string::String;
 
@@ -101,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_membership_from_before_the_admission_is_no_removal() {
+    fn membership_older_than_admission_does_not_prove_removal() {
         let ensemble = Ensemble::new(members(3, 3));
         let rejections = rejected_by(2, &ensemble);
         assert!(rejections.prove_removal(Some(version(2)), &ensemble));
@@ -109,13 +111,13 @@ mod tests {
     }
 
     #[test]
-    fn only_the_membership_that_a_rejection_names_counts() {
-        let (ensemble, included) = (Ensemble::new(members(3, 5)), Some(version(3)));
+    fn only_membership_named_in_rejection_proves_removal() {
+        let (ensemble, last_included) = (Ensemble::new(members(3, 5)), Some(version(3)));
         let mut rejections = rejected_by(2, &ensemble);
-        rejections.explain(NodeId::new(1), &members(8, 3));
-        rejections.explain(NodeId::new(3), &members(9, 3));
-        assert!(!rejections.prove_removal(included, &ensemble));
-        rejections.explain(NodeId::new(1), &members(9, 3));
-        assert!(rejections.prove_removal(included, &ensemble));
+        rejections.record_removal(NodeId::new(1), &members(8, 3));
+        rejections.record_removal(NodeId::new(3), &members(9, 3));
+        assert!(!rejections.prove_removal(last_included, &ensemble));
+        rejections.record_removal(NodeId::new(1), &members(9, 3));
+        assert!(rejections.prove_removal(last_included, &ensemble));
     }
 }

@@ -11,98 +11,96 @@
 //! The outcome of a sent write is unknown only if its deadline passes, if this node stops, or if a
 //! snapshot replaces the log entries that would show the outcome.
 
-use crate::words::{Instant, Micros, Payload, QueueMap, RefuseReason, Revision, Ticket, Txid};
+use crate::types::{Instant, Micros, Payload, QueueMap, RefuseReason, RequestId, Revision, Txid};
 use crate::zab::event::{Actions, Submission, Upcall};
-use crate::zab::history::entry::{Origin, Position};
-use crate::zab::message::Forwarded;
+use crate::zab::history::entry::{Position, RequestOrigin};
+use crate::zab::message::ForwardedWrite;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-struct Write {
+struct PendingWrite {
     /// The client's request; `None` if the client no longer waits for an answer.
-    ticket: Option<Ticket>,
+    request_id: Option<RequestId>,
     body: Payload,
     /// The time at which the client stops waiting.
     deadline: Instant,
-    /// The time at which [`Requests::expire`] next checks the write. This is the deadline, or an
+    /// The time at which [`PendingRequests::expire`] next checks the write. This is the deadline, or an
     /// earlier time at which the write is refused if there is no leader.
-    expiry: Instant,
-    sent: bool,
-    grows: bool,
-    /// True if the write was sent, and its client's deadline has passed. See [`Requests::expire`].
+    next_check_at: Instant,
+    is_sent: bool,
+    grows_state: bool,
+    /// True if the write was sent, and its client's deadline has passed. See [`PendingRequests::expire`].
     is_overdue: bool,
 }
 
-/// The state of a read.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-enum Read {
+enum ReadState {
     /// The read waits until this node can ask a leader for a read index.
-    Held,
+    Queued,
     /// The read waits for the leader's answer to the read-index request with this number.
-    Asked(u64),
+    AwaitingIndex(u64),
     /// The read waits until this entry, its read index, is applied.
-    Indexed(Txid),
+    AwaitingApply(Txid),
     /// The read needs no leader. It waits until this node has applied this revision, which the
     /// client has already seen.
-    Awaits(Revision),
+    AwaitingRevision(Revision),
 }
 
 /// The waiting requests of this node's clients.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Requests {
-    boot: u64,
+pub(crate) struct PendingRequests {
+    process_id: u64,
     next_seq: u64,
-    next_question: u64,
-    bytes: usize,
+    next_read_index_id: u64,
+    write_bytes: usize,
     /// The size in bytes of the writes that were sent but are not answered yet.
-    sent: usize,
+    sent_bytes: usize,
     /// The number of the first write that was not sent to a leader yet. All writes with lower
     /// numbers were sent.
-    held_from: u64,
-    writes: QueueMap<u64, Write>,
-    reads: QueueMap<Ticket, (Read, Times)>,
-    /// The reads in the state [`Read::Held`], so that [`Requests::ask`] need not search all reads.
-    held: BTreeSet<Ticket>,
+    first_unsent_seq: u64,
+    writes: QueueMap<u64, PendingWrite>,
+    reads: QueueMap<RequestId, (ReadState, ReadDeadlines)>,
+    /// The reads in the state [`Read::Queued`], so that [`PendingRequests::start_read_index`] need not search all reads.
+    queued_reads: BTreeSet<RequestId>,
     /// The unanswered read-index requests, with the reads that wait for each.
-    questions: BTreeMap<u64, Vec<Ticket>>,
-    /// The reads in the state [`Read::Indexed`], in the order in which they can be answered.
-    indexed: BTreeSet<(Txid, Ticket)>,
-    /// The reads in the state [`Read::Awaits`], in the order in which they can be answered.
-    awaiting: BTreeSet<(Revision, Ticket)>,
-    deadlines: QueueMap<(Instant, Waiting), ()>,
+    read_index_batches: BTreeMap<u64, Vec<RequestId>>,
+    /// The reads in the state [`Read::AwaitingApply`], in the order in which they can be answered.
+    reads_by_index: BTreeSet<(Txid, RequestId)>,
+    /// The reads in the state [`Read::AwaitingRevision`], in the order in which they can be answered.
+    reads_by_revision: BTreeSet<(Revision, RequestId)>,
+    deadlines: QueueMap<(Instant, RequestKey), ()>,
 }
 
-/// Time limits of a read.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-struct Times {
-    /// The time at which [`Requests::expire`] next checks the read.
-    expiry: Instant,
+struct ReadDeadlines {
+    /// The time at which [`PendingRequests::expire`] next checks the read.
+    next_check_at: Instant,
     /// The time at which the read is refused even if there is a leader.
     deadline: Instant,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-enum Waiting {
+enum RequestKey {
     Write(u64),
-    Read(Ticket),
+    Read(RequestId),
 }
 
-impl Requests {
-    pub(crate) fn new(boot: u64) -> Self {
+impl PendingRequests {
+    pub(crate) fn new(process_id: u64) -> Self {
         Self {
-            boot,
+            process_id,
             next_seq: 1,
-            next_question: 1,
-            bytes: 0,
-            sent: 0,
-            held_from: 1,
+            next_read_index_id: 1,
+            write_bytes: 0,
+            sent_bytes: 0,
+            first_unsent_seq: 1,
             writes: QueueMap::new(),
             reads: QueueMap::new(),
-            held: BTreeSet::new(),
-            questions: BTreeMap::new(),
-            indexed: BTreeSet::new(),
-            awaiting: BTreeSet::new(),
+            queued_reads: BTreeSet::new(),
+            read_index_batches: BTreeMap::new(),
+            reads_by_index: BTreeSet::new(),
+            reads_by_revision: BTreeSet::new(),
             deadlines: QueueMap::new(),
         }
     }
@@ -110,16 +108,16 @@ impl Requests {
     #[cfg(feature = "explore")]
     pub(crate) fn rebase(&mut self, rebase: crate::zab::testing::rebase::Rebase) {
         for (_, write) in self.writes.iter_mut() {
-            rebase.instant(&mut write.deadline);
-            rebase.instant(&mut write.expiry);
+            rebase.shift_instant(&mut write.deadline);
+            rebase.shift_instant(&mut write.next_check_at);
         }
-        for (_, (_, times)) in self.reads.iter_mut() {
-            rebase.instant(&mut times.deadline);
-            rebase.instant(&mut times.expiry);
+        for (_, (_, deadlines)) in self.reads.iter_mut() {
+            rebase.shift_instant(&mut deadlines.deadline);
+            rebase.shift_instant(&mut deadlines.next_check_at);
         }
-        for ((mut at, waiting), ()) in self.deadlines.take() {
-            rebase.instant(&mut at);
-            self.deadlines.insert((at, waiting), ());
+        for ((mut at, key), ()) in self.deadlines.take_all() {
+            rebase.shift_instant(&mut at);
+            self.deadlines.insert((at, key), ());
         }
     }
 
@@ -128,242 +126,290 @@ impl Requests {
     }
 
     /// The number of local reads that wait for newer entries.
-    pub(crate) fn awaits(&self) -> usize {
-        self.awaiting.len()
+    pub(crate) fn local_read_count(&self) -> usize {
+        self.reads_by_revision.len()
     }
 
     /// The total size in bytes of the unanswered writes, whether sent or not.
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+    pub(crate) fn write_bytes(&self) -> usize {
+        self.write_bytes
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.deadlines.first().map(|(at, _)| at)
+        self.deadlines.first_key().map(|(at, _)| at)
     }
 
-    /// Adds a write, which waits for a leader until the time `patience` or until its own deadline,
+    /// Adds a write, which waits for a leader until the time `leader_deadline` or until its own deadline,
     /// whichever is earlier.
-    pub(crate) fn hold_write(&mut self, submission: Submission, patience: Instant) {
-        let Submission { ticket, body, deadline, grows } = submission;
+    pub(crate) fn queue_write(&mut self, submission: Submission, leader_deadline: Instant) {
+        let Submission { ticket: request_id, body, deadline, grows: grows_state } = submission;
         let seq = self.next_seq;
         self.next_seq += 1;
-        self.bytes += body.len();
-        let expiry = deadline.min(patience);
-        self.deadlines.insert((expiry, Waiting::Write(seq)), ());
-        let (ticket, sent, is_overdue) = (Some(ticket), false, false);
-        self.writes.insert(seq, Write { ticket, body, deadline, expiry, sent, grows, is_overdue });
+        self.write_bytes += body.len();
+        let next_check_at = deadline.min(leader_deadline);
+        self.deadlines.insert((next_check_at, RequestKey::Write(seq)), ());
+        let (request_id, is_sent, is_overdue) = (Some(request_id), false, false);
+        self.writes.insert(
+            seq,
+            PendingWrite {
+                request_id,
+                body,
+                deadline,
+                next_check_at,
+                is_sent,
+                grows_state,
+                is_overdue,
+            },
+        );
     }
 
     /// The size in bytes of the writes that were sent but are not answered yet.
-    pub(crate) fn sent(&self) -> usize {
-        self.sent
+    pub(crate) fn sent_bytes(&self) -> usize {
+        self.sent_bytes
     }
 
     /// The writes that were sent to a leader, and whose clients wait for an answer.
-    pub(crate) fn sent_writes(&self) -> impl Iterator<Item = (Ticket, &Payload)> {
-        let sent = self.writes.iter().take_while(|(_, write)| write.sent);
-        sent.filter_map(|(_, write)| write.ticket.zip(Some(&write.body)))
+    pub(crate) fn sent_writes(&self) -> impl Iterator<Item = (RequestId, &Payload)> {
+        let sent = self.writes.iter().take_while(|(_, write)| write.is_sent);
+        sent.filter_map(|(_, write)| write.request_id.zip(Some(&write.body)))
     }
 
     /// The total size in bytes of the writes that wait to be sent to a leader.
-    pub(crate) fn held_bytes(&self) -> usize {
-        self.bytes - self.sent
+    pub(crate) fn unsent_bytes(&self) -> usize {
+        self.write_bytes - self.sent_bytes
     }
 
-    /// True if writes wait to be sent to a leader.
-    pub(crate) fn holds_writes(&self) -> bool {
-        self.writes.tail(self.held_from).next().is_some()
+    pub(crate) fn has_unsent_writes(&self) -> bool {
+        self.writes.range_from(self.first_unsent_seq).next().is_some()
     }
 
     /// Marks waiting writes as sent, and returns them in arrival order. Stops once their total size
-    /// is at least `room` bytes, so the last write can raise the total above `room`.
-    pub(crate) fn send_writes(&mut self, mut room: usize) -> Vec<Forwarded> {
-        let boot = self.boot;
-        let mut list = Vec::new();
-        for (seq, write) in self.writes.tail_mut(self.held_from) {
-            if room == 0 {
+    /// is at least `budget` bytes, so the last write can raise the total above `budget`.
+    pub(crate) fn take_writes_to_send(&mut self, mut budget: usize) -> Vec<ForwardedWrite> {
+        let process_id = self.process_id;
+        let mut batch = Vec::new();
+        for (seq, write) in self.writes.range_from_mut(self.first_unsent_seq) {
+            if budget == 0 {
                 break;
             }
-            room = room.saturating_sub(write.body.len().max(1));
-            write.sent = true;
-            self.sent += write.body.len();
-            self.held_from = seq + 1;
-            let origin = Origin { boot, seq: *seq };
-            list.push(Forwarded { origin, body: write.body.clone() });
+            budget = budget.saturating_sub(write.body.len().max(1));
+            write.is_sent = true;
+            self.sent_bytes += write.body.len();
+            self.first_unsent_seq = seq + 1;
+            let origin = RequestOrigin { boot: process_id, seq: *seq };
+            batch.push(ForwardedWrite { origin, body: write.body.clone() });
         }
-        list
+        batch
     }
 
     /// Handles a new leader. `logged` lists the unapplied requests in the leader's log. All other
     /// sent writes were certainly not executed, and wait to be sent again. Returns the number of
     /// these writes.
-    pub(crate) fn rejoin(&mut self, logged: impl Iterator<Item = Origin>) -> usize {
-        let boot = self.boot;
-        let logged: BTreeSet<u64> = logged.filter(|o| o.boot == boot).map(|o| o.seq).collect();
-        let mut again = 0;
+    pub(crate) fn requeue_lost_writes(
+        &mut self,
+        logged: impl Iterator<Item = RequestOrigin>,
+    ) -> usize {
+        let process_id = self.process_id;
+        let logged: BTreeSet<u64> =
+            logged.filter(|o| o.boot == process_id).map(|o| o.seq).collect();
+        let mut requeued = 0;
         let lost: Vec<u64> = self
             .writes
             .iter()
-            .filter(|(seq, write)| write.sent && !logged.contains(seq))
+            .filter(|(seq, write)| write.is_sent && !logged.contains(seq))
             .map(|(seq, _)| *seq)
             .collect();
-        // Writes are sent in the order of their numbers, and all writes below `held_from` count as
+        // Writes are sent in the order of their numbers, and all writes below `first_unsent_seq` count as
         // sent. So the lost writes get new numbers. The writes that were never sent get new numbers
         // after them, so that no write overtakes an earlier one of the same client.
-        let held: Vec<u64> =
-            self.writes.iter().filter(|(_, w)| !w.sent).map(|(seq, _)| *seq).collect();
-        self.held_from = self.next_seq;
-        for seq in lost.iter().chain(&held) {
+        let unsent: Vec<u64> =
+            self.writes.iter().filter(|(_, w)| !w.is_sent).map(|(seq, _)| *seq).collect();
+        self.first_unsent_seq = self.next_seq;
+        for seq in lost.iter().chain(&unsent) {
             let Some(mut write) = self.writes.remove(*seq) else {
                 continue;
             };
-            if write.sent {
-                self.sent -= write.body.len();
+            if write.is_sent {
+                self.sent_bytes -= write.body.len();
             }
-            self.deadlines.remove((write.expiry, Waiting::Write(*seq)));
-            if write.ticket.is_none() {
-                self.bytes -= write.body.len();
+            self.deadlines.remove((write.next_check_at, RequestKey::Write(*seq)));
+            if write.request_id.is_none() {
+                self.write_bytes -= write.body.len();
                 continue;
             }
-            again += usize::from(write.sent);
-            write.sent = false;
+            requeued += usize::from(write.is_sent);
+            write.is_sent = false;
             let seq = self.next_seq;
             self.next_seq += 1;
-            self.deadlines.insert((write.expiry, Waiting::Write(seq)), ());
+            self.deadlines.insert((write.next_check_at, RequestKey::Write(seq)), ());
             self.writes.insert(seq, write);
         }
-        again
+        requeued
     }
 
     /// Removes the write of an applied entry, and returns the ticket of its client.
-    pub(crate) fn applied(&mut self, origin: Origin) -> Option<Ticket> {
-        if origin.boot != self.boot {
+    pub(crate) fn on_applied(&mut self, origin: RequestOrigin) -> Option<RequestId> {
+        if origin.boot != self.process_id {
             return None;
         }
-        self.remove_write(origin.seq).and_then(|write| write.ticket)
+        self.remove_write(origin.seq).and_then(|write| write.request_id)
     }
 
     /// Tells clients that the leader has refused their writes, and did not execute them.
-    pub(crate) fn refused(&mut self, list: &[Origin], why: RefuseReason, out: &mut Actions) {
-        let boot = self.boot;
-        for origin in list.iter().filter(|origin| origin.boot == boot) {
-            let ticket = self.remove_write(origin.seq).and_then(|write| write.ticket);
-            if let Some(ticket) = ticket {
-                out.call(Upcall::Refuse { ticket, why });
+    pub(crate) fn on_refused(
+        &mut self,
+        origins: &[RequestOrigin],
+        why: RefuseReason,
+        out: &mut Actions,
+    ) {
+        let process_id = self.process_id;
+        for origin in origins.iter().filter(|origin| origin.boot == process_id) {
+            let request_id = self.remove_write(origin.seq).and_then(|write| write.request_id);
+            if let Some(request_id) = request_id {
+                out.upcall(Upcall::Refuse { ticket: request_id, why });
             }
         }
     }
 
     /// Reports that the outcome of all sent writes is unknown, because a snapshot has replaced the
     /// log entries that would show it.
-    pub(crate) fn lose_sent(&mut self, out: &mut Actions) {
-        let sent: Vec<u64> = self.writes.iter().filter(|(_, w)| w.sent).map(|(s, _)| *s).collect();
+    pub(crate) fn fail_sent_as_unknown(&mut self, out: &mut Actions) {
+        let sent: Vec<u64> =
+            self.writes.iter().filter(|(_, w)| w.is_sent).map(|(s, _)| *s).collect();
         for seq in sent {
-            if let Some(ticket) = self.remove_write(seq).and_then(|write| write.ticket) {
-                out.call(Upcall::Unknown(ticket));
+            if let Some(request_id) = self.remove_write(seq).and_then(|write| write.request_id) {
+                out.upcall(Upcall::Unknown(request_id));
             }
         }
     }
 
-    /// Adds a linearizable read. Without a leader, the read waits at most until `patience`. With a
+    /// Adds a linearizable read. Without a leader, the read waits at most until `leader_deadline`. With a
     /// leader, it can wait until the client's `deadline`.
-    pub(crate) fn hold_read(&mut self, ticket: Ticket, patience: Instant, deadline: Instant) {
-        let expiry = patience.min(deadline);
-        self.deadlines.insert((expiry, Waiting::Read(ticket)), ());
-        self.reads.insert(ticket, (Read::Held, Times { expiry, deadline }));
-        self.held.insert(ticket);
+    pub(crate) fn queue_read(
+        &mut self,
+        request_id: RequestId,
+        leader_deadline: Instant,
+        deadline: Instant,
+    ) {
+        let next_check_at = leader_deadline.min(deadline);
+        self.deadlines.insert((next_check_at, RequestKey::Read(request_id)), ());
+        self.reads
+            .insert(request_id, (ReadState::Queued, ReadDeadlines { next_check_at, deadline }));
+        self.queued_reads.insert(request_id);
     }
 
-    /// Adds a local read that waits until the node has applied the revision `seen`.
-    pub(crate) fn hold_await(&mut self, ticket: Ticket, deadline: Instant, seen: Revision) {
-        self.deadlines.insert((deadline, Waiting::Read(ticket)), ());
-        self.reads.insert(ticket, (Read::Awaits(seen), Times { expiry: deadline, deadline }));
-        self.awaiting.insert((seen, ticket));
+    /// Adds a local read that waits until the node has applied the revision `min_revision`.
+    pub(crate) fn queue_local_read(
+        &mut self,
+        request_id: RequestId,
+        deadline: Instant,
+        min_revision: Revision,
+    ) {
+        self.deadlines.insert((deadline, RequestKey::Read(request_id)), ());
+        self.reads.insert(
+            request_id,
+            (
+                ReadState::AwaitingRevision(min_revision),
+                ReadDeadlines { next_check_at: deadline, deadline },
+            ),
+        );
+        self.reads_by_revision.insert((min_revision, request_id));
     }
 
     /// Creates one read-index request for all reads that wait for a leader, and returns its number.
     /// `None` if there are no such reads.
-    pub(crate) fn ask(&mut self) -> Option<u64> {
-        let question = self.next_question;
-        if self.held.is_empty() {
+    pub(crate) fn start_read_index(&mut self) -> Option<u64> {
+        let read_index_id = self.next_read_index_id;
+        if self.queued_reads.is_empty() {
             return None;
         }
-        let tickets: Vec<Ticket> = core::mem::take(&mut self.held).into_iter().collect();
-        for ticket in &tickets {
-            if let Some((read, _)) = self.reads.get_mut(*ticket) {
-                *read = Read::Asked(question);
+        let request_ids: Vec<RequestId> =
+            core::mem::take(&mut self.queued_reads).into_iter().collect();
+        for request_id in &request_ids {
+            if let Some((read, _)) = self.reads.get_mut(*request_id) {
+                *read = ReadState::AwaitingIndex(read_index_id);
             }
         }
-        self.next_question += 1;
-        self.questions.insert(question, tickets);
-        Some(question)
+        self.next_read_index_id += 1;
+        self.read_index_batches.insert(read_index_id, request_ids);
+        Some(read_index_id)
     }
 
     /// Handles the leader's answer to a read-index request: the reads can be answered once the
     /// entry `index` is applied.
-    pub(crate) fn indexed(&mut self, question: u64, index: Txid) {
-        for ticket in self.questions.remove(&question).into_iter().flatten() {
-            if let Some((read, _)) = self.reads.get_mut(ticket) {
-                *read = Read::Indexed(index);
-                self.indexed.insert((index, ticket));
+    pub(crate) fn on_read_index(&mut self, read_index_id: u64, index: Txid) {
+        for request_id in self.read_index_batches.remove(&read_index_id).into_iter().flatten() {
+            if let Some((read, _)) = self.reads.get_mut(request_id) {
+                *read = ReadState::AwaitingApply(index);
+                self.reads_by_index.insert((index, request_id));
             }
         }
     }
 
     /// Releases the reads that can be answered, because all entries up to `applied` are applied.
-    pub(crate) fn readable(&mut self, applied: Position, out: &mut Actions) {
-        let indexed =
-            |all: &Self| all.indexed.first().filter(|it| it.0 <= applied.txid).map(|it| it.1);
-        let awaiting =
-            |all: &Self| all.awaiting.first().filter(|it| it.0 <= applied.revision).map(|it| it.1);
-        while let Some(ticket) = indexed(self).or_else(|| awaiting(self)) {
-            self.remove_read(ticket);
-            out.call(Upcall::Readable(ticket));
+    pub(crate) fn release_ready_reads(&mut self, applied: Position, out: &mut Actions) {
+        let next_by_index = |requests: &Self| {
+            requests.reads_by_index.first().filter(|it| it.0 <= applied.txid).map(|it| it.1)
+        };
+        let next_by_revision = |requests: &Self| {
+            requests.reads_by_revision.first().filter(|it| it.0 <= applied.revision).map(|it| it.1)
+        };
+        while let Some(request_id) = next_by_index(self).or_else(|| next_by_revision(self)) {
+            self.remove_read(request_id);
+            out.upcall(Upcall::Readable(request_id));
         }
     }
 
     /// Refuses the writes that wait for a leader, and the waiting linearizable reads, because this
     /// node cannot serve them.
-    pub(crate) fn refuse_held(&mut self, out: &mut Actions) {
+    pub(crate) fn refuse_queued(&mut self, out: &mut Actions) {
         let why = RefuseReason::NoLeader;
-        let held = self.writes.tail(self.held_from);
-        for seq in held.map(|(seq, _)| *seq).collect::<Vec<_>>() {
-            let ticket = self.remove_write(seq).and_then(|write| write.ticket);
-            ticket.into_iter().for_each(|ticket| out.call(Upcall::Refuse { ticket, why }));
+        let unsent = self.writes.range_from(self.first_unsent_seq);
+        for seq in unsent.map(|(seq, _)| *seq).collect::<Vec<_>>() {
+            let request_id = self.remove_write(seq).and_then(|write| write.request_id);
+            request_id
+                .into_iter()
+                .for_each(|request_id| out.upcall(Upcall::Refuse { ticket: request_id, why }));
         }
-        let waits = |read: &Read| matches!(read, Read::Held | Read::Indexed(_));
-        let held = self.reads.iter().filter(|(_, (read, _))| waits(read));
-        for ticket in held.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {
-            self.remove_read(ticket);
-            out.call(Upcall::Refuse { ticket, why });
+        let is_waiting =
+            |read: &ReadState| matches!(read, ReadState::Queued | ReadState::AwaitingApply(_));
+        let waiting_reads = self.reads.iter().filter(|(_, (read, _))| is_waiting(read));
+        for request_id in waiting_reads.map(|(request_id, _)| *request_id).collect::<Vec<_>>() {
+            self.remove_read(request_id);
+            out.upcall(Upcall::Refuse { ticket: request_id, why });
         }
     }
 
     /// Refuses waiting writes that make the state grow, because there is no room for more data.
-    pub(crate) fn refuse_growing(&mut self, out: &mut Actions) {
-        let held = self.writes.tail(self.held_from).filter(|(_, write)| write.grows);
-        for seq in held.map(|(seq, _)| *seq).collect::<Vec<_>>() {
-            let ticket = self.remove_write(seq).and_then(|write| write.ticket);
+    pub(crate) fn refuse_growing_writes(&mut self, out: &mut Actions) {
+        let unsent =
+            self.writes.range_from(self.first_unsent_seq).filter(|(_, write)| write.grows_state);
+        for seq in unsent.map(|(seq, _)| *seq).collect::<Vec<_>>() {
+            let request_id = self.remove_write(seq).and_then(|write| write.request_id);
             let why = RefuseReason::NoSpace;
-            ticket.into_iter().for_each(|ticket| out.call(Upcall::Refuse { ticket, why }));
+            request_id
+                .into_iter()
+                .for_each(|request_id| out.upcall(Upcall::Refuse { ticket: request_id, why }));
         }
     }
 
     /// Handles the loss of the leader. Reads without a read index must ask the next leader. Reads
     /// with a read index after `commit` must ask again, because the entry at that index may be
     /// lost.
-    pub(crate) fn hold_reads(&mut self, commit: Txid) {
-        let open = self.indexed.split_off(&(commit, Ticket::new(u64::MAX)));
-        let asked = core::mem::take(&mut self.questions).into_values().flatten();
-        for ticket in asked.chain(open.into_iter().map(|(_, ticket)| ticket)) {
-            if let Some((read, _)) = self.reads.get_mut(ticket) {
-                *read = Read::Held;
-                self.held.insert(ticket);
+    pub(crate) fn requeue_reads(&mut self, commit: Txid) {
+        let uncommitted = self.reads_by_index.split_off(&(commit, RequestId::new(u64::MAX)));
+        let unanswered = core::mem::take(&mut self.read_index_batches).into_values().flatten();
+        for request_id in
+            unanswered.chain(uncommitted.into_iter().map(|(_, request_id)| request_id))
+        {
+            if let Some((read, _)) = self.reads.get_mut(request_id) {
+                *read = ReadState::Queued;
+                self.queued_reads.insert(request_id);
             }
         }
     }
 
-    /// Ends the requests whose time has run out. `led` is true if there is a leader.
+    /// Ends the requests whose time has run out. `has_leader` is true if there is a leader.
     ///
     /// With a leader, reads and unsent writes wait until their deadline. Then reads are refused as
     /// [`RefuseReason::TimedOut`], and unsent writes as [`RefuseReason::Busy`]. Without a leader,
@@ -373,66 +419,78 @@ impl Requests {
     /// With a leader, an overdue write that was sent still counts towards the flow-control window
     /// for up to `linger`, because it may still be on its way. Otherwise, clients with short
     /// timeouts could fill a slow link, and this node's acknowledgements would wait behind them.
-    pub(crate) fn expire(&mut self, now: Instant, led: bool, linger: Micros, out: &mut Actions) {
-        let why = if led { RefuseReason::Busy } else { RefuseReason::NoLeader };
-        while let Some((at, waiting)) = self.deadlines.first().filter(|(at, _)| *at <= now) {
-            self.deadlines.remove((at, waiting));
-            match waiting {
-                Waiting::Write(seq) => {
+    pub(crate) fn expire(
+        &mut self,
+        now: Instant,
+        has_leader: bool,
+        linger: Micros,
+        out: &mut Actions,
+    ) {
+        let why = if has_leader { RefuseReason::Busy } else { RefuseReason::NoLeader };
+        while let Some((at, key)) = self.deadlines.first_key().filter(|(at, _)| *at <= now) {
+            self.deadlines.remove((at, key));
+            match key {
+                RequestKey::Write(seq) => {
                     let Some(write) = self.writes.get_mut(seq) else { continue };
-                    if write.deadline <= now && write.sent && led && !write.is_overdue {
+                    if write.deadline <= now && write.is_sent && has_leader && !write.is_overdue {
                         (write.is_overdue, write.deadline) = (true, now.after(linger));
-                        if let Some(ticket) = write.ticket.take() {
-                            out.call(Upcall::Unknown(ticket));
+                        if let Some(request_id) = write.request_id.take() {
+                            out.upcall(Upcall::Unknown(request_id));
                         }
                     }
-                    if write.deadline > now && (write.sent || led) {
-                        write.expiry = write.deadline;
-                        self.deadlines.insert((write.expiry, Waiting::Write(seq)), ());
+                    if write.deadline > now && (write.is_sent || has_leader) {
+                        write.next_check_at = write.deadline;
+                        self.deadlines.insert((write.next_check_at, RequestKey::Write(seq)), ());
                         continue;
                     }
                     let Some(write) = self.remove_write(seq) else { continue };
-                    self.give_up(write, why, out);
+                    self.fail_write(write, why, out);
                 }
-                Waiting::Read(ticket) => {
-                    let waits = |(_, times): &&mut (Read, Times)| led && times.deadline > now;
-                    if let Some((_, times)) = self.reads.get_mut(ticket).filter(waits) {
-                        times.expiry = times.deadline;
-                        self.deadlines.insert((times.expiry, Waiting::Read(ticket)), ());
+                RequestKey::Read(request_id) => {
+                    let may_keep_waiting = |(_, deadlines): &&mut (ReadState, ReadDeadlines)| {
+                        has_leader && deadlines.deadline > now
+                    };
+                    if let Some((_, deadlines)) =
+                        self.reads.get_mut(request_id).filter(may_keep_waiting)
+                    {
+                        deadlines.next_check_at = deadlines.deadline;
+                        self.deadlines
+                            .insert((deadlines.next_check_at, RequestKey::Read(request_id)), ());
                         continue;
                     }
-                    self.remove_read(ticket);
-                    let why = if led { RefuseReason::TimedOut } else { RefuseReason::NoLeader };
-                    out.call(Upcall::Refuse { ticket, why });
+                    self.remove_read(request_id);
+                    let why =
+                        if has_leader { RefuseReason::TimedOut } else { RefuseReason::NoLeader };
+                    out.upcall(Upcall::Refuse { ticket: request_id, why });
                 }
             }
         }
     }
 
     /// Answers all requests, because the node stops.
-    pub(crate) fn stop(&mut self, out: &mut Actions) {
-        for (_, write) in self.writes.take() {
-            self.give_up(write, RefuseReason::Stopping, out);
+    pub(crate) fn fail_all(&mut self, out: &mut Actions) {
+        for (_, write) in self.writes.take_all() {
+            self.fail_write(write, RefuseReason::Stopping, out);
         }
-        for (ticket, _) in self.reads.take() {
-            out.call(Upcall::Refuse { ticket, why: RefuseReason::Stopping });
+        for (request_id, _) in self.reads.take_all() {
+            out.upcall(Upcall::Refuse { ticket: request_id, why: RefuseReason::Stopping });
         }
         let next_seq = self.next_seq;
-        *self = Self { next_seq, held_from: next_seq, ..Self::new(self.boot) };
+        *self = Self { next_seq, first_unsent_seq: next_seq, ..Self::new(self.process_id) };
     }
 
     /// Drops the requests whose clients no longer wait for an answer. Writes that were already sent
     /// to a leader may still be executed.
-    pub(crate) fn forget(&mut self, tickets: &[Ticket]) {
-        let gone: BTreeSet<Ticket> = tickets.iter().copied().collect();
-        for ticket in tickets {
-            self.remove_read(*ticket);
+    pub(crate) fn cancel(&mut self, request_ids: &[RequestId]) {
+        let cancelled: BTreeSet<RequestId> = request_ids.iter().copied().collect();
+        for request_id in request_ids {
+            self.remove_read(*request_id);
         }
         let mut unsent = Vec::new();
         for (seq, write) in self.writes.iter_mut() {
-            if write.ticket.is_some_and(|ticket| gone.contains(&ticket)) {
-                write.ticket = None;
-                if !write.sent {
+            if write.request_id.is_some_and(|request_id| cancelled.contains(&request_id)) {
+                write.request_id = None;
+                if !write.is_sent {
                     unsent.push(*seq);
                 }
             }
@@ -442,37 +500,40 @@ impl Requests {
         }
     }
 
-    fn give_up(&self, write: Write, why: RefuseReason, out: &mut Actions) {
-        match write.ticket {
-            Some(ticket) if write.sent => out.call(Upcall::Unknown(ticket)),
-            Some(ticket) => out.call(Upcall::Refuse { ticket, why }),
+    fn fail_write(&self, write: PendingWrite, why: RefuseReason, out: &mut Actions) {
+        match write.request_id {
+            Some(request_id) if write.is_sent => out.upcall(Upcall::Unknown(request_id)),
+            Some(request_id) => out.upcall(Upcall::Refuse { ticket: request_id, why }),
             None => {}
         }
     }
 
-    fn remove_write(&mut self, seq: u64) -> Option<Write> {
+    fn remove_write(&mut self, seq: u64) -> Option<PendingWrite> {
         let write = self.writes.remove(seq)?;
-        self.bytes -= write.body.len();
-        if write.sent {
-            self.sent -= write.body.len();
+        self.write_bytes -= write.body.len();
+        if write.is_sent {
+            self.sent_bytes -= write.body.len();
         }
-        self.deadlines.remove((write.expiry, Waiting::Write(seq)));
+        self.deadlines.remove((write.next_check_at, RequestKey::Write(seq)));
         Some(write)
     }
 
-    fn remove_read(&mut self, ticket: Ticket) {
-        let Some((read, Times { expiry, .. })) = self.reads.remove(ticket) else { return };
-        self.deadlines.remove((expiry, Waiting::Read(ticket)));
+    fn remove_read(&mut self, request_id: RequestId) {
+        let Some((read, ReadDeadlines { next_check_at, .. })) = self.reads.remove(request_id)
+        else {
+            return;
+        };
+        self.deadlines.remove((next_check_at, RequestKey::Read(request_id)));
         match read {
-            Read::Held => {
-                self.held.remove(&ticket);
+            ReadState::Queued => {
+                self.queued_reads.remove(&request_id);
             }
-            Read::Asked(_) => {}
-            Read::Indexed(index) => {
-                self.indexed.remove(&(index, ticket));
+            ReadState::AwaitingIndex(_) => {}
+            ReadState::AwaitingApply(index) => {
+                self.reads_by_index.remove(&(index, request_id));
             }
-            Read::Awaits(seen) => {
-                self.awaiting.remove(&(seen, ticket));
+            ReadState::AwaitingRevision(min_revision) => {
+                self.reads_by_revision.remove(&(min_revision, request_id));
             }
         }
     }

@@ -1,7 +1,7 @@
 //! The status of a node, for administrators and tests.
 
-use crate::words::{Digest, Epoch, Incarnation, Micros, NodeId, Revision, Round, Txid};
-use crate::zab::membership::list::Membership;
+use crate::types::{Digest, Epoch, Incarnation, Micros, NodeId, Revision, Round, Txid};
+use crate::zab::membership::config::Membership;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -37,7 +37,7 @@ impl RoleStatus {
 /// A reason why a node does not serve clients, or is slow.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[allow(missing_docs, reason = "the names describe the fields")]
-pub enum Obstacle {
+pub enum HealthIssue {
     /// The ensemble has not formed yet. It forms once all initial voters are present.
     Forming {
         /// The voters that are missing. While the node looks for a leader, these are the voters
@@ -105,7 +105,7 @@ pub struct FollowerStatus {
 /// Votes that name a voter as their sender, but did not come from its address. Either they are
 /// forged, or the voter is behind a NAT, or its host name resolves to a new address.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Stray {
+pub struct MisaddressedVotes {
     /// The voter that the votes name as their sender.
     pub node: NodeId,
     /// The unexpected address that sent the latest vote.
@@ -160,11 +160,11 @@ pub struct Status {
     pub longest_turn: Micros,
     /// Votes from unexpected addresses, grouped by the voter that they name as their sender. The
     /// runtime fills in this value.
-    pub strays: Vec<Stray>,
+    pub strays: Vec<MisaddressedVotes>,
     /// The followers of the node, if it leads.
     pub followers: Vec<FollowerStatus>,
     /// The reasons why the node does not serve clients, or is slow.
-    pub obstacles: Vec<Obstacle>,
+    pub obstacles: Vec<HealthIssue>,
 }
 
 impl Status {
@@ -197,7 +197,7 @@ impl Status {
     }
 
     /// The members that are not connected to this node. Only meaningful if the node leads.
-    pub fn absent(&self) -> Vec<NodeId> {
+    pub fn absent_members(&self) -> Vec<NodeId> {
         let is_present =
             |node| node == self.node || self.followers.iter().any(|follower| follower.node == node);
         self.membership.members().keys().copied().filter(|node| !is_present(*node)).collect()

@@ -46,7 +46,7 @@ impl SyncPlan {
 ///
 /// `floor` is the last position of the leader's history at or before the follower's last entry. It
 /// is `None` if the leader's log, in memory and on disk, does not reach back that far.
-pub(crate) fn plan(follower: &EpochAck, floor: Option<Position>) -> SyncPlan {
+pub(crate) fn plan_sync(follower: &EpochAck, floor: Option<Position>) -> SyncPlan {
     let last = follower.last;
     match floor {
         // The follower's log ends before the leader's log starts. The leader's snapshot contains
@@ -63,16 +63,16 @@ pub(crate) fn plan(follower: &EpochAck, floor: Option<Position>) -> SyncPlan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::words::{Epoch, NodeId, Txid, WallTime};
-    use crate::zab::history::entry::{Body, Entry};
+    use crate::types::{Epoch, NodeId, Txid, WallTime};
+    use crate::zab::history::entry::{Entry, EntryBody};
     use crate::zab::history::log::Log;
-    use crate::zab::history::storage::Base;
-    use crate::zab::membership::{list::Membership, member::Member};
+    use crate::zab::history::record::LogBase;
+    use crate::zab::membership::{config::Membership, member::Member};
     use alloc::collections::BTreeMap;
     use alloc::string::String;
     use alloc::sync::Arc;
 
-    fn t(epoch: u64, counter: u64) -> Txid {
+    fn txid(epoch: u64, counter: u64) -> Txid {
         Txid::new(Epoch::new(epoch), counter).unwrap()
     }
 
@@ -82,10 +82,11 @@ mod tests {
         let member = Member::initial(String::new(), String::new());
         let members = BTreeMap::from([(NodeId::new(1), member)]);
         let membership = Arc::new(Membership::initial(members));
-        let mut log = Log::new(Base { at: Position::ZERO, membership });
+        let mut log = Log::new(LogBase { at: Position::ZERO, membership });
         for (epoch, counter) in txids {
-            let body = Body::Command(salt.as_bytes().into());
-            let next = Entry::new(log.last(), t(*epoch, *counter), WallTime::default(), None, body);
+            let body = EntryBody::Command(salt.as_bytes().into());
+            let next =
+                Entry::new(log.last(), txid(*epoch, *counter), WallTime::default(), None, body);
             log.append(next).unwrap();
         }
         log
@@ -105,7 +106,7 @@ mod tests {
 
     fn plan_of(follower: &Log, leader: &Log) -> SyncPlan {
         let ack = ack(follower);
-        plan(&ack, leader.floor(ack.last.txid))
+        plan_sync(&ack, leader.floor(ack.last.txid))
     }
 
     const HISTORY: &[(u64, u64)] = &[(1, 1), (1, 2), (2, 1), (2, 2), (4, 1)];
@@ -117,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_needs_the_rest() {
+    fn prefix_log_gets_diff() {
         let leader = log(HISTORY, "x");
         let follower = log(&HISTORY[..3], "x");
         assert_eq!(plan_of(&follower, &leader), SyncPlan::Diff(follower.last()));
@@ -131,28 +132,28 @@ mod tests {
         // The follower's log ends with an entry that the leader lacks: 2.3 in the first case, 3.1
         // in the second. Both txids are within the range of the leader's log.
         let follower = log(&[(1, 1), (1, 2), (2, 1), (2, 2), (2, 3)], "x");
-        let at = leader.position_at(t(2, 2)).unwrap();
+        let at = leader.position_at(txid(2, 2)).unwrap();
         assert_eq!(plan_of(&follower, &leader), SyncPlan::Trunc(at));
         let follower = log(&[(1, 1), (1, 2), (3, 1)], "x");
         assert_eq!(plan_of(&follower, &leader), SyncPlan::Trunc(at));
     }
 
     #[test]
-    fn a_follower_ahead_is_cut_to_the_leaders_end() {
+    fn longer_follower_log_is_truncated_to_leader_end() {
         let leader = log(HISTORY, "x");
         let follower = log(&[(1, 1), (1, 2), (2, 1), (2, 2), (4, 1), (4, 2)], "x");
         assert_eq!(plan_of(&follower, &leader), SyncPlan::Trunc(leader.last()));
     }
 
     #[test]
-    fn a_follower_behind_the_start_of_the_log_needs_the_state() {
+    fn follower_before_log_start_gets_snapshot() {
         let mut leader = log(HISTORY, "x");
-        leader.prune(leader.position_at(t(2, 1)).unwrap());
+        leader.prune(leader.position_at(txid(2, 1)).unwrap());
         let follower = log(&HISTORY[..2], "x");
         assert_eq!(plan_of(&follower, &leader), SyncPlan::Snap);
         assert_eq!(plan_of(&log(&[], "x"), &leader), SyncPlan::Snap);
-        let at_the_start = log(&HISTORY[..3], "x");
-        assert_eq!(plan_of(&at_the_start, &leader), SyncPlan::Diff(at_the_start.last()));
+        let at_log_start = log(&HISTORY[..3], "x");
+        assert_eq!(plan_of(&at_log_start, &leader), SyncPlan::Diff(at_log_start.last()));
     }
 
     #[test]

@@ -1,57 +1,56 @@
 //! Interrupts random membership changes, and lets a random set of nodes survive. Whenever the disks
 //! of the survivors allow a leader, one must be established, and all surviving members must serve.
 
-use super::net::{Fault, Net, SECOND, n};
-use super::{Ensemble, addresses};
+use super::net::{ConnectFault, SECOND, TestNetwork, n};
+use super::{TestCluster, addresses};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use zabkeeper_core::words::{ChangeId, Incarnation, NodeId, Rng};
+use zabkeeper_core::types::{ChangeId, Incarnation, NodeId, Rng};
 use zabkeeper_core::zab::{
     Addresses, AdminRequest, ChangeRequest, ChangeStep, Event, MemberKind, Membership, Note,
     TargetRole,
 };
 
-/// The number of runs, unless the variable `SEEDS` sets another one.
-const SEEDS: u64 = 500;
+/// The number of runs, unless the variable `DEFAULT_SEED_COUNT` sets another one.
+const DEFAULT_SEED_COUNT: u64 = 500;
 /// Runs in which nodes with different logs disagree on whether the best candidate is a voter.
-const RARE_SEEDS: [u64; 2] = [2_852, 21_153];
+const REGRESSION_SEEDS: [u64; 2] = [2_852, 21_153];
 /// The time within which the survivors must have a lasting leader, in microseconds.
 const RECOVERY_MICROS: u64 = 40 * SECOND;
 /// The time for which a leader must last, and within which all members must join it.
 const STABLE_MICROS: u64 = 4 * SECOND;
 
 struct Scenario {
-    net: Net,
+    net: TestNetwork,
     rng: Rng,
-    founders: u32,
+    initial_voters: u32,
     /// The membership with which each added node has joined.
-    joined: BTreeMap<u32, Arc<Membership>>,
-    /// Makes start ids, directories and addresses unique.
-    serial: u32,
+    join_memberships: BTreeMap<u32, Arc<Membership>>,
+    last_unique_id: u32,
 }
 
 impl Scenario {
     fn new(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
-        let founders = [1, 2, 3, 3, 3, 4, 5][rng.below(7) as usize];
-        let mut net = Ensemble::new(founders as usize).net;
+        let initial_voters = [1, 2, 3, 3, 3, 4, 5][rng.below(7) as usize];
+        let mut net = TestCluster::new(initial_voters as usize).net;
         net.may_halt = (1..100).collect();
-        Self { net, rng, founders, joined: BTreeMap::new(), serial: 100 }
+        Self { net, rng, initial_voters, join_memberships: BTreeMap::new(), last_unique_id: 100 }
     }
 
-    fn next_serial(&mut self) -> u32 {
-        self.serial += 1;
-        self.serial
+    fn next_unique_id(&mut self) -> u32 {
+        self.last_unique_id += 1;
+        self.last_unique_id
     }
 
     fn start(&mut self, id: u32) {
         if self.net.nodes.contains_key(&id) || self.net.halted.contains_key(&id) {
             return;
         }
-        let seed = self.next_serial().into();
-        match self.joined.get(&id) {
-            Some(known) => self.net.join(id, known, seed),
-            None => self.net.start(id, self.founders, 2, seed),
+        let seed = self.next_unique_id().into();
+        match self.join_memberships.get(&id) {
+            Some(membership) => self.net.join(id, membership, seed),
+            None => self.net.start(id, self.initial_voters, 2, seed),
         }
     }
 
@@ -60,35 +59,35 @@ impl Scenario {
     fn step(&mut self, until: u64) -> bool {
         let has_stepped = self.net.step(until);
         let Some(leader) = self.net.leader() else { return has_stepped };
-        let known = self.net.nodes[&leader].ensemble().committed().clone();
-        for (node, member) in known.members() {
-            self.net.unused.retain(|address, _| !member.addresses.has(address));
+        let membership = self.net.nodes[&leader].ensemble().committed().clone();
+        for (node, member) in membership.members() {
+            self.net.dead_addresses.retain(|address, _| !member.addresses.contains(address));
             if !self.net.disks.contains_key(&node.get()) {
-                self.joined.insert(node.get(), known.clone());
+                self.join_memberships.insert(node.get(), membership.clone());
                 self.start(node.get());
             }
         }
         has_stepped
     }
 
-    fn pass(&mut self, micros: u64) {
+    fn advance(&mut self, micros: u64) {
         let until = self.net.now + micros;
         while self.step(until) {}
     }
 
     fn unused_addresses(&mut self) -> Addresses {
-        let new = addresses(self.next_serial());
-        let fault = [Fault::Refusal, Fault::Silence][self.rng.below(2) as usize];
-        self.net.unused.extend(new.iter().map(|(_, address)| (address.to_owned(), fault)));
+        let new = addresses(self.next_unique_id());
+        let fault = [ConnectFault::Refusal, ConnectFault::Timeout][self.rng.below(2) as usize];
+        self.net.dead_addresses.extend(new.iter().map(|(_, address)| (address.to_owned(), fault)));
         new
     }
 
-    fn random_request(&mut self, known: &Membership) -> AdminRequest {
-        if let Some(running) = known.changes().running() {
+    fn random_request(&mut self, membership: &Membership) -> AdminRequest {
+        if let Some(running) = membership.changes().running() {
             return AdminRequest::Cancel(running.id);
         }
         let mut steps = Vec::new();
-        for node in known.members().keys().copied() {
+        for node in membership.members().keys().copied() {
             steps.push(match self.rng.below(8) {
                 0 | 1 => ChangeStep::SetRole { node, role: TargetRole::Removed },
                 2 => ChangeStep::SetRole { node, role: TargetRole::Learner },
@@ -99,27 +98,27 @@ impl Scenario {
         }
         for _ in 0..self.rng.below(4) {
             let kind = if self.rng.below(4) == 0 { MemberKind::Learner } else { MemberKind::Voter };
-            let directory = Incarnation::new(self.next_serial().into());
+            let directory = Incarnation::new(self.next_unique_id().into());
             steps.push(ChangeStep::Add { directory, addresses: self.unused_addresses(), kind });
         }
         let id = ChangeId::new(self.rng.next_u64());
-        AdminRequest::Change(ChangeRequest { id, base: known.version(), steps })
+        AdminRequest::Change(ChangeRequest { id, base: membership.version(), steps })
     }
 
     /// Begins a change, and stops a few events after its first or second entry was proposed.
     fn interrupt_change(&mut self) {
-        for id in self.machines() {
+        for id in self.node_ids() {
             match self.rng.below(10) {
                 0 => self.net.kill(id),
                 1..8 => self.start(id),
                 _ => {}
             }
         }
-        self.pass(SECOND);
+        self.advance(SECOND);
         let Some(leader) = self.net.leader() else { return };
-        let known = self.net.nodes[&leader].ensemble().committed().clone();
-        let request = self.random_request(&known);
-        self.net.event(leader, Event::Administer(request));
+        let membership = self.net.nodes[&leader].ensemble().committed().clone();
+        let request = self.random_request(&membership);
+        self.net.handle_event(leader, Event::Administer(request));
         let until = self.net.now + SECOND;
         if self.rng.below(3) > 0 {
             self.net.notes.clear();
@@ -136,17 +135,17 @@ impl Scenario {
         }
     }
 
-    fn machines(&self) -> Vec<u32> {
+    fn node_ids(&self) -> Vec<u32> {
         self.net.disks.keys().copied().collect()
     }
 
     fn choose_survivors(&mut self) {
-        for id in self.machines() {
-            let fate = self.rng.below(10);
-            if fate < 6 {
+        for id in self.node_ids() {
+            let roll = self.rng.below(10);
+            if roll < 6 {
                 self.net.kill(id);
             }
-            if fate >= 3 {
+            if roll >= 3 {
                 self.start(id);
             }
         }
@@ -154,7 +153,7 @@ impl Scenario {
 
     /// True if a running voter has a quorum among the running nodes with no longer history.
     fn can_elect(&self) -> bool {
-        let Net { nodes, disks, .. } = &self.net;
+        let TestNetwork { nodes, disks, .. } = &self.net;
         let history = |id: u32| (disks[&id].current, disks[&id].log.last().txid);
         nodes.iter().any(|(id, node)| {
             let supports = |other: NodeId| {
@@ -166,16 +165,18 @@ impl Scenario {
 
     /// Waits for a lasting leader. Returns `None` if the survivors cannot have one.
     fn await_leader(&mut self) -> Result<Option<u32>, String> {
-        let began = self.net.now;
-        let mut leaderless_at = began;
-        while self.net.now < began + RECOVERY_MICROS {
-            self.pass(SECOND / 10);
+        let started_at = self.net.now;
+        let mut leaderless_at = started_at;
+        while self.net.now < started_at + RECOVERY_MICROS {
+            self.advance(SECOND / 10);
             match self.net.leader() {
                 Some(leader) if self.net.now > leaderless_at + STABLE_MICROS => {
                     return Ok(Some(leader));
                 }
                 Some(_) => {}
-                None if self.net.now > began + 2 * SECOND && !self.can_elect() => return Ok(None),
+                None if self.net.now > started_at + 2 * SECOND && !self.can_elect() => {
+                    return Ok(None);
+                }
                 None => leaderless_at = self.net.now,
             }
         }
@@ -190,8 +191,8 @@ impl Scenario {
         self.choose_survivors();
         let Some(leader) = self.await_leader()? else { return Ok(false) };
         for node in self.net.nodes[&leader].ensemble().committed().members().keys() {
-            if let Some(why) = self.net.halted.get(&node.get()) {
-                return Err(format!("the member {node} has halted: {why}"));
+            if let Some(reason) = self.net.halted.get(&node.get()) {
+                return Err(format!("the member {node} has halted: {reason}"));
             }
             if self.net.nodes.get(&node.get()).is_some_and(|member| !member.is_serving()) {
                 return Err(format!("the member {node} does not serve"));
@@ -201,7 +202,9 @@ impl Scenario {
     }
 
     fn describe_nodes(&self) -> String {
-        let voters = |known: &Arc<Membership>| (known.version(), Vec::from_iter(known.voters()));
+        let voters = |membership: &Arc<Membership>| {
+            (membership.version(), Vec::from_iter(membership.voters()))
+        };
         let lines = self.net.nodes.iter().map(|(id, node)| {
             let (ensemble, status) = (node.ensemble(), node.status());
             let (committed, pending) =
@@ -215,13 +218,13 @@ impl Scenario {
 
 #[test]
 fn survivors_elect_a_leader_whenever_their_disks_allow_it() {
-    let seeds = std::env::var("SEEDS").map_or(SEEDS, |seeds| seeds.parse().unwrap());
+    let seeds = std::env::var("SEEDS").map_or(DEFAULT_SEED_COUNT, |seeds| seeds.parse().unwrap());
     let mut elections = 0;
-    for seed in (0..seeds).chain(RARE_SEEDS) {
+    for seed in (0..seeds).chain(REGRESSION_SEEDS) {
         let mut scenario = Scenario::new(seed);
         match scenario.run() {
             Ok(has_leader) => elections += u64::from(has_leader),
-            Err(why) => panic!("seed {seed}: {why}\n{}", scenario.describe_nodes()),
+            Err(reason) => panic!("seed {seed}: {reason}\n{}", scenario.describe_nodes()),
         }
     }
     assert!(elections > seeds / 3, "only {elections} of {seeds} runs had enough survivors");

@@ -1,173 +1,208 @@
 //! A majority elects a leader although one of its nodes has an uncommitted membership entry.
 
-use super::net::{Fault, LATENCY, SECOND, n};
-use super::{Ensemble, add, addresses, remove};
-use zabkeeper_core::words::Incarnation;
+use super::net::{ConnectFault, LATENCY_MICROS, SECOND, n};
+use super::{TestCluster, add_step, addresses, remove_step};
+use zabkeeper_core::types::Incarnation;
 use zabkeeper_core::zab::{
     Addresses, AdminRequest, ChangeStep, Event, MemberKind, Note, TargetRole,
 };
 
-impl Ensemble {
+impl TestCluster {
     /// Lets the leader log a change and crash before another node has the entry. The other nodes
     /// then elect a new leader.
-    fn lose_change(&mut self, steps: Vec<ChangeStep>) {
+    fn log_change_and_crash_leader(&mut self, steps: Vec<ChangeStep>) {
         let leader = self.leader();
-        self.change(steps);
+        self.begin_change(steps);
         self.net.kill(leader);
-        self.net.elects(5);
-        self.net.pass(SECOND);
+        self.net.await_leader(5);
+        self.net.advance(SECOND);
         assert!(self.net.nodes[&self.leader()].ensemble().pending().is_none());
     }
 
-    fn restart_founder(&mut self, id: u32) {
-        self.seeds += 1;
-        self.net.start(id, 3, 2, self.seeds);
+    fn restart_initial_voter(&mut self, id: u32) {
+        self.last_seed += 1;
+        self.net.start(id, 3, 2, self.last_seed);
     }
 
-    fn abandon(&mut self, addresses: &Addresses, fault: Fault) {
-        self.net.unused.extend(addresses.iter().map(|(_, address)| (address.to_owned(), fault)));
+    fn make_unreachable(&mut self, addresses: &Addresses, fault: ConnectFault) {
+        self.net
+            .dead_addresses
+            .extend(addresses.iter().map(|(_, address)| (address.to_owned(), fault)));
     }
 
     /// Asserts that all running nodes serve within two seconds.
-    fn assert_serves(&mut self) {
-        self.net.pass(2 * SECOND);
-        assert!(self.net.nodes.values().all(|node| node.is_serving()), "{:?}", self.net.tail());
-        self.write();
+    fn assert_all_serve(&mut self) {
+        self.net.advance(2 * SECOND);
+        assert!(
+            self.net.nodes.values().all(|node| node.is_serving()),
+            "{:?}",
+            self.net.recent_notes()
+        );
+        self.assert_commits_write();
     }
 }
 
 /// Returns the voters 1, 3 and 4, of which n4 leads. n3 is down, and its log gives the id n4 to
 /// another node.
-fn with_reused_id() -> Ensemble {
-    let mut three = Ensemble::new(3);
-    three.abandon(&addresses(9), Fault::Refusal);
-    three.lose_change(vec![add(9, MemberKind::Voter)]);
-    three.net.may_halt.insert(2);
-    three.change(vec![remove(2), add(4, MemberKind::Voter)]);
-    three.net.pass(LATENCY * 10);
-    three.start(4);
-    three.finish();
-    three.net.pass(5 * SECOND);
-    assert_eq!((three.voters(), three.leader()), (vec![1, 3, 4], 4));
-    three
+fn cluster_with_reused_id() -> TestCluster {
+    let mut cluster = TestCluster::new(3);
+    cluster.make_unreachable(&addresses(9), ConnectFault::Refusal);
+    cluster.log_change_and_crash_leader(vec![add_step(9, MemberKind::Voter)]);
+    cluster.net.may_halt.insert(2);
+    cluster.begin_change(vec![remove_step(2), add_step(4, MemberKind::Voter)]);
+    cluster.net.advance(LATENCY_MICROS * 10);
+    cluster.start(4);
+    cluster.await_change();
+    cluster.net.advance(5 * SECOND);
+    assert_eq!((cluster.voters(), cluster.leader()), (vec![1, 3, 4], 4));
+    cluster
 }
 
 #[test]
-fn a_node_follows_a_leader_whose_id_its_log_gives_to_another_node() {
-    let mut three = with_reused_id();
-    three.restart_founder(3);
-    three.assert_serves();
-    assert_eq!(three.leader(), 4);
+fn node_follows_leader_with_reused_id() {
+    let mut cluster = cluster_with_reused_id();
+    cluster.restart_initial_voter(3);
+    cluster.assert_all_serve();
+    assert_eq!(cluster.leader(), 4);
 }
 
 #[test]
-fn a_node_elects_a_voter_whose_id_its_log_gives_to_another_node() {
-    let mut three = with_reused_id();
-    three.net.kill(1);
-    three.net.pass(5 * SECOND);
-    three.restart_founder(3);
-    three.assert_serves();
+fn node_elects_voter_with_reused_id() {
+    let mut cluster = cluster_with_reused_id();
+    cluster.net.kill(1);
+    cluster.net.advance(5 * SECOND);
+    cluster.restart_initial_voter(3);
+    cluster.assert_all_serve();
     let is_rejection = |note: &Note| matches!(note, Note::WrongDisk { .. });
-    assert!(!three.net.notes.iter().any(|(_, _, note)| is_rejection(note)));
+    assert!(!cluster.net.notes.iter().any(|(_, _, note)| is_rejection(note)));
 }
 
 #[test]
-fn a_lost_address_change_does_not_hide_a_voter() {
-    for fault in [Fault::Refusal, Fault::Silence] {
-        let mut three = Ensemble::new(3);
-        three.abandon(&addresses(9), fault);
-        three.lose_change(vec![ChangeStep::SetAddresses { node: n(2), addresses: addresses(9) }]);
-        three.net.kill(1);
-        three.restart_founder(3);
-        three.assert_serves();
+fn voter_stays_reachable_after_uncommitted_address_change() {
+    for fault in [ConnectFault::Refusal, ConnectFault::Timeout] {
+        let mut cluster = TestCluster::new(3);
+        cluster.make_unreachable(&addresses(9), fault);
+        cluster.log_change_and_crash_leader(vec![ChangeStep::SetAddresses {
+            node: n(2),
+            addresses: addresses(9),
+        }]);
+        cluster.net.kill(1);
+        cluster.restart_initial_voter(3);
+        cluster.assert_all_serve();
     }
 }
 
 #[test]
-fn a_lost_replacement_does_not_hide_the_voter_whose_addresses_it_released() {
-    let mut three = Ensemble::new(3);
-    three.net.unused.insert(String::new(), Fault::Refusal);
+fn voter_stays_reachable_after_uncommitted_replacement() {
+    let mut cluster = TestCluster::new(3);
+    cluster.net.dead_addresses.insert(String::new(), ConnectFault::Refusal);
     let (directory, kind) = (Incarnation::new(9), MemberKind::Voter);
-    three
-        .lose_change(vec![remove(2), ChangeStep::Add { directory, addresses: addresses(2), kind }]);
-    three.net.kill(1);
-    three.restart_founder(3);
-    three.assert_serves();
+    cluster.log_change_and_crash_leader(vec![
+        remove_step(2),
+        ChangeStep::Add { directory, addresses: addresses(2), kind },
+    ]);
+    cluster.net.kill(1);
+    cluster.restart_initial_voter(3);
+    cluster.assert_all_serve();
 }
 
 #[test]
-fn a_report_of_a_lost_address_change_does_not_hide_its_sender() {
-    let mut three = Ensemble::new(3);
-    three.abandon(&addresses(9), Fault::Silence);
-    three.lose_change(vec![ChangeStep::SetAddresses { node: n(3), addresses: addresses(9) }]);
-    three.net.kill(1);
-    three.net.pass(5 * SECOND);
-    three.restart_founder(3);
-    three.assert_serves();
+fn node_stays_reachable_after_own_uncommitted_address_change() {
+    let mut cluster = TestCluster::new(3);
+    cluster.make_unreachable(&addresses(9), ConnectFault::Timeout);
+    cluster.log_change_and_crash_leader(vec![ChangeStep::SetAddresses {
+        node: n(3),
+        addresses: addresses(9),
+    }]);
+    cluster.net.kill(1);
+    cluster.net.advance(5 * SECOND);
+    cluster.restart_initial_voter(3);
+    cluster.assert_all_serve();
 }
 
 #[test]
 fn a_voter_that_has_moved_is_found_through_an_uncommitted_entry() {
-    let mut three = Ensemble::new(3);
-    three.lose_change(vec![ChangeStep::SetAddresses { node: n(1), addresses: addresses(9) }]);
-    three.abandon(&addresses(1), Fault::Silence);
-    three.net.kill(2);
-    three.restart_founder(3);
-    three.assert_serves();
+    let mut cluster = TestCluster::new(3);
+    cluster.log_change_and_crash_leader(vec![ChangeStep::SetAddresses {
+        node: n(1),
+        addresses: addresses(9),
+    }]);
+    cluster.make_unreachable(&addresses(1), ConnectFault::Timeout);
+    cluster.net.kill(2);
+    cluster.restart_initial_voter(3);
+    cluster.assert_all_serve();
 }
 
 #[test]
 fn a_node_learns_of_a_voter_that_the_pending_membership_removes() {
-    let mut three = Ensemble::new(3);
-    three.net.kill(1);
-    three.net.may_halt.extend([2, 4]);
-    three.change(vec![remove(2), add(4, MemberKind::Voter), add(5, MemberKind::Learner)]);
-    three.net.pass(LATENCY * 10);
-    three.start(4);
-    three.start(5);
-    three.finish();
-    three.accept(AdminRequest::MoveLeader(Some(n(4))));
-    three.net.pass(5 * SECOND);
+    let mut cluster = TestCluster::new(3);
+    cluster.net.kill(1);
+    cluster.net.may_halt.extend([2, 4]);
+    cluster.begin_change(vec![
+        remove_step(2),
+        add_step(4, MemberKind::Voter),
+        add_step(5, MemberKind::Learner),
+    ]);
+    cluster.net.advance(LATENCY_MICROS * 10);
+    cluster.start(4);
+    cluster.start(5);
+    cluster.await_change();
+    cluster.submit_admin(AdminRequest::MoveLeader(Some(n(4))));
+    cluster.net.advance(5 * SECOND);
     // n5 replaces the leader n4. Both have the entry that does so, but n3 fails before it has
     // acknowledged that entry.
-    three.change(vec![remove(4), ChangeStep::SetRole { node: n(5), role: TargetRole::Voter }]);
-    let until = three.net.now + SECOND;
-    while three.net.nodes[&4].ensemble().latest().is_voter(n(4)) {
-        assert!(three.net.step(until), "the change does not continue: {:?}", three.net.tail());
+    cluster.begin_change(vec![
+        remove_step(4),
+        ChangeStep::SetRole { node: n(5), role: TargetRole::Voter },
+    ]);
+    let until = cluster.net.now + SECOND;
+    while cluster.net.nodes[&4].ensemble().latest().is_voter(n(4)) {
+        assert!(
+            cluster.net.step(until),
+            "the change does not continue: {:?}",
+            cluster.net.recent_notes()
+        );
     }
-    three.net.kill(3);
-    three.net.pass(LATENCY * 10);
-    three.net.event(4, Event::Propose(vec![b"only n4 has this".as_slice().into()]));
-    three.net.conns.clear();
-    three.net.pass(5 * SECOND);
+    cluster.net.kill(3);
+    cluster.net.advance(LATENCY_MICROS * 10);
+    cluster.net.handle_event(4, Event::Propose(vec![b"only n4 has this".as_slice().into()]));
+    cluster.net.conns.clear();
+    cluster.net.advance(5 * SECOND);
     // n1 knows neither n4 nor n5. n4 has the longest log, and is not in the newest membership.
-    three.restart_founder(1);
-    three.net.elects(10);
-    three.net.pass(5 * SECOND);
-    assert_eq!(three.voters(), [1, 3, 5]);
-    three.write();
+    cluster.restart_initial_voter(1);
+    cluster.net.await_leader(10);
+    cluster.net.advance(5 * SECOND);
+    assert_eq!(cluster.voters(), [1, 3, 5]);
+    cluster.assert_commits_write();
 }
 
 #[test]
-fn a_lost_promotion_does_not_make_a_learner_a_candidate() {
-    let mut three = Ensemble::new(3);
-    three.change(vec![add(4, MemberKind::Learner)]);
-    three.finish();
-    three.start(4);
-    three.net.pass(SECOND);
-    three.change(vec![ChangeStep::SetRole { node: n(4), role: TargetRole::Voter }]);
-    let until = three.net.now + SECOND;
-    while !three.net.nodes[&3].ensemble().is_voter(n(4)) {
-        assert!(three.net.step(until), "the change does not continue: {:?}", three.net.tail());
+fn uncommitted_promotion_does_not_make_learner_a_candidate() {
+    let mut cluster = TestCluster::new(3);
+    cluster.begin_change(vec![add_step(4, MemberKind::Learner)]);
+    cluster.await_change();
+    cluster.start(4);
+    cluster.net.advance(SECOND);
+    cluster.begin_change(vec![ChangeStep::SetRole { node: n(4), role: TargetRole::Voter }]);
+    let until = cluster.net.now + SECOND;
+    while !cluster.net.nodes[&3].ensemble().is_voter(n(4)) {
+        assert!(
+            cluster.net.step(until),
+            "the change does not continue: {:?}",
+            cluster.net.recent_notes()
+        );
     }
-    three.net.kill(3);
-    three.net.elects(5);
+    cluster.net.kill(3);
+    cluster.net.await_leader(5);
     // Without n1, the new leader cannot repeat the promotion.
-    three.net.kill(1);
+    cluster.net.kill(1);
     // n2 is elected in vain, so it asks not to be elected again.
-    three.net.no_tcp.extend([((2, 3), Fault::Refusal), ((3, 2), Fault::Refusal)]);
-    three.restart_founder(3);
-    three.net.pass(10 * SECOND);
-    three.net.no_tcp.clear();
-    three.net.elects(10);
+    cluster
+        .net
+        .blocked_tcp
+        .extend([((2, 3), ConnectFault::Refusal), ((3, 2), ConnectFault::Refusal)]);
+    cluster.restart_initial_voter(3);
+    cluster.net.advance(10 * SECOND);
+    cluster.net.blocked_tcp.clear();
+    cluster.net.await_leader(10);
 }

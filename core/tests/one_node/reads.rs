@@ -3,104 +3,116 @@
 use super::*;
 
 #[test]
-fn reads_that_ran_out_of_time_leave_nothing_behind() {
-    let mut bench = Bench::new(1, 0);
-    let size = |bench: &Bench| format!("{:?}", bench.node).len();
-    let before = size(&bench);
-    for ticket in 0..1000 {
-        let soon = Instant::from_micros(bench.now + 1);
-        bench.event(Event::Await(vec![(Ticket::new(ticket), soon, Revision::new(ticket + 1))]));
-        bench.pass(Micros::new(2));
+fn expired_reads_do_not_leak_memory() {
+    let mut harness = NodeHarness::new(1, 0);
+    let size = |harness: &NodeHarness| format!("{:?}", harness.node).len();
+    let before = size(&harness);
+    for request_id in 0..1000 {
+        let soon = Instant::from_micros(harness.now + 1);
+        harness.handle_event(Event::Await(vec![(
+            RequestId::new(request_id),
+            soon,
+            Revision::new(request_id + 1),
+        )]));
+        harness.advance(Micros::new(2));
     }
-    assert!(size(&bench) < before + 1000, "from {before} to {}", size(&bench));
+    assert!(size(&harness) < before + 1000, "from {before} to {}", size(&harness));
 }
 
 #[test]
-fn local_reads_of_the_future_have_few_places_and_little_time() {
+fn reads_of_future_revisions_have_lower_limit_and_timeout() {
     let mut config = Config::new(n(3));
     config.limits.pending_requests = 64;
-    let hold = config.timeouts.hold;
-    let mut bench = Bench::established_with(config);
+    let hold_timeout = config.timeouts.hold;
+    let mut harness = NodeHarness::established_with(config);
     let never = Instant::from_micros(u64::MAX);
-    let refusals = |bench: &Bench, why: RefuseReason| {
+    let refusals = |harness: &NodeHarness, why: RefuseReason| {
         let refused = |call: &&Upcall| matches!(call, Upcall::Refuse { why: w, .. } if *w == why);
-        bench.upcalls.iter().filter(refused).count()
+        harness.upcalls.iter().filter(refused).count()
     };
     // Reads that wait for a future revision may only use a sixteenth of the limit for waiting
     // requests. They also expire earlier than other requests.
-    let seen = Revision::new(99);
-    bench.event(Event::Await((10..30).map(|it| (Ticket::new(it), never, seen)).collect()));
-    assert_eq!(refusals(&bench, RefuseReason::Busy), 16);
-    bench.event(Event::Submit(vec![submission(40)]));
-    assert_eq!(refusals(&bench, RefuseReason::Busy), 16, "others have theirs");
-    bench.pass(Micros::new(hold.get() + 1));
-    assert_eq!(refusals(&bench, RefuseReason::NoLeader), 4);
+    let future_revision = Revision::new(99);
+    harness.handle_event(Event::Await(
+        (10..30).map(|it| (RequestId::new(it), never, future_revision)).collect(),
+    ));
+    assert_eq!(refusals(&harness, RefuseReason::Busy), 16);
+    harness.handle_event(Event::Submit(vec![submission(40)]));
+    assert_eq!(refusals(&harness, RefuseReason::Busy), 16, "others have theirs");
+    harness.advance(Micros::new(hold_timeout.get() + 1));
+    assert_eq!(refusals(&harness, RefuseReason::NoLeader), 4);
 }
 
 #[test]
 fn a_read_is_answered_when_a_snapshot_has_its_revision() {
-    let mut bench = synchronising();
-    let ticket = Ticket::new(5);
+    let mut harness = syncing_follower();
+    let request_id = RequestId::new(5);
     let never = Instant::from_micros(u64::MAX);
-    bench.event(Event::Await(vec![(ticket, never, Revision::new(5))]));
-    bench.receive(C1, snapshot(2, 5));
-    bench.receive(C1, part(0, b"", true));
-    bench.verified(true);
-    bench.event(Event::Sealed(bench.stage()));
-    assert_eq!(bench.upcalls.iter().filter(|c| **c == Upcall::Readable(ticket)).count(), 1);
+    harness.handle_event(Event::Await(vec![(request_id, never, Revision::new(5))]));
+    harness.receive(CONN1, snapshot_message(2, 5));
+    harness.receive(CONN1, snapshot_chunk(0, b"", true));
+    harness.finish_verification(true);
+    harness.handle_event(Event::Sealed(harness.last_stage_id()));
+    assert_eq!(harness.upcalls.iter().filter(|c| **c == Upcall::Readable(request_id)).count(), 1);
 }
 
 #[test]
-fn reads_do_not_wait_for_the_leader_s_own_entries() {
-    let mut bench = Bench::established();
-    bench.receive(
-        C1,
+fn reads_do_not_wait_for_entries_proposed_by_the_app() {
+    let mut harness = NodeHarness::established();
+    harness.receive(
+        CONN1,
         Message::Pong { epoch: e(2), nonce: 0, room: Some(0), full: false, activated: Txid::ZERO },
     );
-    bench.take();
-    bench.event(Event::Propose(vec![b"x".as_slice().into()]));
-    let committed = bench.node.status().committed;
-    assert!(bench.node.log().last().txid > committed);
-    assert!(!bench.sent(|msg| matches!(msg, Message::Propose { .. })));
-    bench.receive(C1, Message::ReadIndex { id: 1 });
-    let nonce = bench.actions.iter().rev().find_map(|action| match action {
+    harness.take_actions();
+    harness.handle_event(Event::Propose(vec![b"x".as_slice().into()]));
+    let committed = harness.node.status().committed;
+    assert!(harness.node.log().last().txid > committed);
+    assert!(!harness.has_sent(|msg| matches!(msg, Message::Propose { .. })));
+    harness.receive(CONN1, Message::ReadIndex { id: 1 });
+    let nonce = harness.actions.iter().rev().find_map(|action| match action {
         Action::Send { msg: Message::Ping { nonce, .. }, .. } => Some(*nonce),
         _ => None,
     });
     let nonce = nonce.unwrap();
-    bench.receive(
-        C1,
+    harness.receive(
+        CONN1,
         Message::Pong { epoch: e(2), nonce, room: Some(0), full: false, activated: Txid::ZERO },
     );
     assert!(
-        bench.sent(|msg| matches!(msg, Message::ReadIndexAck { index, .. } if *index == committed))
+        harness.has_sent(
+            |msg| matches!(msg, Message::ReadIndexAck { index, .. } if *index == committed)
+        )
     );
 }
 
 #[test]
-fn a_follower_asks_its_next_leader_for_the_index_of_a_read() {
-    let lost = t(2, 9);
-    let mut bench = Bench::new(3, 1);
-    let last = bench.node.log().last();
-    let follow = |bench: &mut Bench, leader: u32, epoch: u64, conn: ConnId| {
+fn follower_resends_read_index_to_new_leader() {
+    let lost_txid = t(2, 9);
+    let mut harness = NodeHarness::new(3, 1);
+    let last = harness.node.log().last();
+    let follow = |harness: &mut NodeHarness, leader: u32, epoch: u64, conn: ConnId| {
         let candidate = Candidate { epoch: e(epoch), txid: t(epoch, 1), node: n(leader) };
-        bench.pass(Micros::millis(100));
-        bench.vote(1, candidate, epoch * 5, Stance::Looking);
-        bench.vote(2, candidate, epoch * 5, Stance::Looking);
-        bench.pass(Micros::millis(300));
-        bench.event(Event::Connected { conn, to: n(leader) });
-        bench.receive(conn, leader_info(epoch));
-        bench.receive(conn, Message::NewLeader { epoch: e(epoch), end: last });
-        bench.receive(conn, Message::UpToDate { epoch: e(epoch), commit: last.txid, full: false });
-        assert!(bench.node.is_serving());
+        harness.advance(Micros::millis(100));
+        harness.receive_vote(1, candidate, epoch * 5, PeerState::Looking);
+        harness.receive_vote(2, candidate, epoch * 5, PeerState::Looking);
+        harness.advance(Micros::millis(300));
+        harness.handle_event(Event::Connected { conn, to: n(leader) });
+        harness.receive(conn, leader_info(epoch));
+        harness.receive(conn, Message::NewLeader { epoch: e(epoch), end: last });
+        harness
+            .receive(conn, Message::UpToDate { epoch: e(epoch), commit: last.txid, full: false });
+        assert!(harness.node.is_serving());
     };
-    follow(&mut bench, 2, 2, C1);
-    let ticket = Ticket::new(1);
-    bench.event(Event::Read(vec![(ticket, Instant::from_micros(u64::MAX))]));
-    bench.receive(C1, Message::ReadIndexAck { id: 1, index: lost });
-    bench.event(Event::Closed(C1));
-    bench.take();
-    follow(&mut bench, 1, 4, C2);
-    let asks = bench.sent(|msg| matches!(msg, Message::ReadIndex { .. }));
-    assert!(asks || bench.upcalls.contains(&Upcall::Readable(ticket)), "it waits for {lost}");
+    follow(&mut harness, 2, 2, CONN1);
+    let request_id = RequestId::new(1);
+    harness.handle_event(Event::Read(vec![(request_id, Instant::from_micros(u64::MAX))]));
+    harness.receive(CONN1, Message::ReadIndexAck { id: 1, index: lost_txid });
+    harness.handle_event(Event::Closed(CONN1));
+    harness.take_actions();
+    follow(&mut harness, 1, 4, CONN2);
+    let sent_read_index = harness.has_sent(|msg| matches!(msg, Message::ReadIndex { .. }));
+    assert!(
+        sent_read_index || harness.upcalls.contains(&Upcall::Readable(request_id)),
+        "it waits for {lost_txid}"
+    );
 }

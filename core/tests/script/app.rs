@@ -3,33 +3,33 @@
 
 use std::fmt;
 use zabkeeper_core::replica::{App, LoadError, Request};
-use zabkeeper_core::words::{ConnId, Digest, Digester, Moment, Now, Payload, Revision};
-use zabkeeper_core::zab::{Change, Item};
+use zabkeeper_core::types::{ConnId, Digest, Digester, EntryMeta, Now, Payload, Revision};
+use zabkeeper_core::zab::{ItemChange, SnapshotItem};
 
 /// The result of a command or a read.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Said {
-    Did(String),
+pub(crate) enum LinesAnswer {
+    Applied(String),
     Read(String),
 }
 
-impl fmt::Display for Said {
+impl fmt::Display for LinesAnswer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::Did(what) | Self::Read(what)) = self;
-        f.write_str(what)
+        let (Self::Applied(text) | Self::Read(text)) = self;
+        f.write_str(text)
     }
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Lines {
+pub(crate) struct LinesApp {
     lines: Vec<String>,
-    open: Vec<(ConnId, Vec<String>)>,
-    saved: String,
+    open_snapshots: Vec<(ConnId, Vec<String>)>,
+    checkpoint_text: String,
 }
 
-impl App for Lines {
+impl App for LinesApp {
     type Query = ();
-    type Answer = Said;
+    type Answer = LinesAnswer;
     type Effect = ();
     type Reign = ();
     /// The number of client requests since the last report to the leader.
@@ -44,15 +44,15 @@ impl App for Lines {
         !command.starts_with(b"newer ")
     }
 
-    fn apply(&mut self, _: Moment, command: &Payload) -> Said {
+    fn apply(&mut self, _: EntryMeta, command: &Payload) -> LinesAnswer {
         let text = String::from_utf8_lossy(command).into_owned();
-        if let Some(gone) = text.strip_prefix("del ") {
+        if let Some(target) = text.strip_prefix("del ") {
             let before = self.lines.len();
-            self.lines.retain(|line| line != gone);
-            return Said::Did(format!("deleted {}", before - self.lines.len()));
+            self.lines.retain(|line| line != target);
+            return LinesAnswer::Applied(format!("deleted {}", before - self.lines.len()));
         }
         self.lines.push(text);
-        Said::Did(format!("line {}", self.lines.len()))
+        LinesAnswer::Applied(format!("line {}", self.lines.len()))
     }
 
     fn notice(&self, requests: &mut usize, _: Now, _: &Request<()>) {
@@ -64,11 +64,11 @@ impl App for Lines {
         (count > 0).then(|| count.to_string().into_bytes().into())
     }
 
-    fn query(&self, (): &()) -> Said {
-        Said::Read(self.lines.join(" "))
+    fn query(&self, (): &()) -> LinesAnswer {
+        LinesAnswer::Read(self.lines.join(" "))
     }
 
-    fn weight(_: &Said) -> usize {
+    fn weight(_: &LinesAnswer) -> usize {
         1
     }
 
@@ -83,27 +83,28 @@ impl App for Lines {
 
     fn begin_changes(&mut self) {
         // The checkpoint stores all lines as a single element.
-        self.saved = self.lines.join("\n");
+        self.checkpoint_text = self.lines.join("\n");
     }
 
-    fn read_changes(&mut self, _: usize) -> (Vec<Change>, bool) {
-        let text = core::mem::take(&mut self.saved).into_bytes();
-        (vec![Change { key: b"lines".as_slice().into(), value: Some(text.into()) }], true)
+    fn read_changes(&mut self, _: usize) -> (Vec<ItemChange>, bool) {
+        let text = core::mem::take(&mut self.checkpoint_text).into_bytes();
+        (vec![ItemChange { key: b"lines".as_slice().into(), value: Some(text.into()) }], true)
     }
 
     fn open_snapshot(&mut self, id: ConnId) {
-        self.open.push((id, self.lines.clone()));
+        self.open_snapshots.push((id, self.lines.clone()));
     }
 
-    fn read_snapshot(&mut self, id: ConnId, _: usize) -> (Vec<Item>, bool) {
-        let lines = &self.open.iter().find(|(held, _)| *held == id).expect("it was opened").1;
+    fn read_snapshot(&mut self, id: ConnId, _: usize) -> (Vec<SnapshotItem>, bool) {
+        let lines =
+            &self.open_snapshots.iter().find(|(conn, _)| *conn == id).expect("it was opened").1;
         let text = lines.join("\n");
-        let item = Item { key: b"lines".as_slice().into(), value: text.as_bytes().into() };
+        let item = SnapshotItem { key: b"lines".as_slice().into(), value: text.as_bytes().into() };
         (vec![item], true)
     }
 
     fn close_snapshot(&mut self, id: ConnId) {
-        self.open.retain(|(held, _)| *held != id);
+        self.open_snapshots.retain(|(conn, _)| *conn != id);
     }
 
     fn load(&mut self, _: &[u8], value: &[u8]) -> Result<(), LoadError> {

@@ -2,144 +2,148 @@
 //! controls. Messages arrive in the order in which they were sent, and disks complete writes
 //! immediately unless the script delays the writes.
 
-use crate::app::{Lines, Said};
-use crate::past::Past;
-use crate::show;
+use crate::app::{LinesAnswer, LinesApp};
+use crate::archive::LogArchive;
+use crate::format;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write as _;
 use std::sync::Arc;
-use zabkeeper_core::replica::{App as _, ClientRequest, Input, News, Outputs, Replica, Request};
-use zabkeeper_core::words::{
-    ConnId, End, Incarnation, Instant, Life, Micros, NodeId, Now, ReadLevel, Revision, Ticket,
-    Txid, WallTime, WriteId,
+use zabkeeper_core::replica::{
+    App as _, ClientOutput, ClientRequest, Input, Outputs, Replica, Request,
+};
+use zabkeeper_core::types::{
+    BootToken, ConnId, Incarnation, Instant, Micros, NodeId, Now, ReadLevel, RequestId,
+    RequestResult, Revision, Txid, WallTime, WriteId,
 };
 use zabkeeper_core::zab::{
-    Action, Base, Body, Change, Config, Entry, Event, Identity, Image, Item, Member, Membership,
-    Message, Position, Record, Rejection, RoleStatus, Vote,
+    Action, Config, Entry, EntryBody, Event, Identity, ItemChange, JournalState, LogBase, Member,
+    Membership, Message, Position, Record, Rejection, RoleStatus, SnapshotItem, Vote,
 };
 
 #[derive(Default)]
-pub(crate) struct World {
+pub(crate) struct ScriptEnv {
     nodes: BTreeMap<NodeId, Machine>,
-    copies: BTreeMap<NodeId, (Image, (Position, Vec<Item>))>,
+    disk_backups: BTreeMap<NodeId, (JournalState, (Position, Vec<SnapshotItem>))>,
     membership: Option<Arc<Membership>>,
-    cfg: Vec<(String, u64)>,
+    config_overrides: Vec<(String, u64)>,
     now: u64,
     conns: BTreeMap<ConnId, (NodeId, NodeId)>,
     next_conn: u64,
-    next_ticket: u64,
-    lives: u64,
-    cut: BTreeSet<NodeId>,
+    next_request_id: u64,
+    boot_count: u64,
+    partitioned: BTreeSet<NodeId>,
     paused: BTreeSet<NodeId>,
-    waiting: Vec<Packet>,
+    deferred_packets: Vec<Packet>,
     queue: VecDeque<Packet>,
-    trace: bool,
-    printed: String,
+    is_tracing: bool,
+    output: String,
 }
 
 enum Packet {
     Vote(NodeId, Vote),
-    Tcp(ConnId, NodeId, Message),
-    Opened(ConnId, NodeId, NodeId),
-    Refused(NodeId, NodeId),
+    Message(ConnId, NodeId, Message),
+    Connected(ConnId, NodeId, NodeId),
+    ConnectFailed(NodeId, NodeId),
     Denied(NodeId, NodeId),
     Closed(ConnId, NodeId),
 }
 
 impl Packet {
-    fn to(&self) -> NodeId {
+    fn recipient(&self) -> NodeId {
         match self {
-            Self::Vote(to, _) | Self::Tcp(_, to, _) | Self::Closed(_, to) => *to,
-            Self::Opened(_, _, to) | Self::Refused(to, _) | Self::Denied(to, _) => *to,
+            Self::Vote(to, _) | Self::Message(_, to, _) | Self::Closed(_, to) => *to,
+            Self::Connected(_, _, to) | Self::ConnectFailed(to, _) | Self::Denied(to, _) => *to,
         }
     }
 }
 
 struct Machine {
-    replica: Option<Replica<Lines>>,
+    replica: Option<Replica<LinesApp>>,
     identity: Identity,
-    disk: Image,
-    past: Past,
-    pending: VecDeque<(WriteId, Record)>,
-    hold_disk: bool,
+    disk: JournalState,
+    archive: LogArchive,
+    pending_writes: VecDeque<(WriteId, Record)>,
+    defer_writes: bool,
     /// Checkpoints that have started but cannot complete until the script releases the state store.
-    saving: Vec<Txid>,
+    deferred_checkpoints: Vec<Txid>,
     /// The received snapshot that cannot become durable until the script releases the state store.
-    sealing: Option<u64>,
-    hold_state: bool,
-    state: (Position, Vec<Item>),
-    staged: Vec<Item>,
+    deferred_seal: Option<u64>,
+    defer_state_store: bool,
+    checkpoint: (Position, Vec<SnapshotItem>),
+    staged: Vec<SnapshotItem>,
     staged_parts: u64,
-    parts: Vec<Change>,
+    checkpoint_changes: Vec<ItemChange>,
 }
 
-impl World {
+impl ScriptEnv {
     /// Runs a command, and returns its output.
-    pub(crate) fn run(&mut self, line: &str) -> String {
-        self.printed.clear();
+    pub(crate) fn run_command(&mut self, line: &str) -> String {
+        self.output.clear();
         let mut words = line.split_whitespace();
         let command = words.next().unwrap_or_default();
         let args: Vec<&str> = words.collect();
         match command {
-            "cluster" => self.cluster(&args),
-            "trace" => self.trace = args == ["on"],
-            "start" => nodes(&args).for_each(|n| self.start(n)),
-            "crash" => nodes(&args).for_each(|n| self.crash(n)),
-            "copy" => nodes(&args).for_each(|n| self.copy(n)),
-            "put_back" => nodes(&args).for_each(|n| self.put_back(n)),
-            "wipe" => nodes(&args).for_each(|n| self.wipe(n)),
-            "cut" => nodes(&args).for_each(|n| self.cut_off(n)),
-            "heal" => nodes(&args).for_each(|n| {
-                self.cut.remove(&n);
+            "cluster" => self.create_cluster(&args),
+            "trace" => self.is_tracing = args == ["on"],
+            "start" => parse_nodes(&args).for_each(|n| self.start(n)),
+            "crash" => parse_nodes(&args).for_each(|n| self.crash(n)),
+            "copy" => parse_nodes(&args).for_each(|n| self.back_up_disk(n)),
+            "put_back" => parse_nodes(&args).for_each(|n| self.restore_disk(n)),
+            "wipe" => parse_nodes(&args).for_each(|n| self.wipe(n)),
+            "cut" => parse_nodes(&args).for_each(|n| self.partition(n)),
+            "heal" => parse_nodes(&args).for_each(|n| {
+                self.partitioned.remove(&n);
             }),
-            "pause" => self.paused.extend(nodes(&args)),
+            "pause" => self.paused.extend(parse_nodes(&args)),
             "resume" => {
-                nodes(&args).for_each(|n| {
+                parse_nodes(&args).for_each(|n| {
                     self.paused.remove(&n);
                 });
-                self.queue.extend(std::mem::take(&mut self.waiting));
+                self.queue.extend(std::mem::take(&mut self.deferred_packets));
             }
-            "forget" => self.rewrite(node(args[0]), None),
-            "forge" => self.rewrite(node(args[0]), Some(args[1])),
-            "hold" => nodes(&args).for_each(|n| self.machine(n).hold_disk = true),
-            "release" => nodes(&args).for_each(|n| self.release(n)),
-            "complete" => self.complete(node(args[0])),
-            "hold-state" => nodes(&args).for_each(|n| self.machine(n).hold_state = true),
-            "release-state" => nodes(&args).for_each(|n| self.release_state(n)),
+            "forget" => self.corrupt_last_entry(parse_node(args[0]), None),
+            "forge" => self.corrupt_last_entry(parse_node(args[0]), Some(args[1])),
+            "hold" => parse_nodes(&args).for_each(|n| self.machine(n).defer_writes = true),
+            "release" => parse_nodes(&args).for_each(|n| self.resume_writes(n)),
+            "complete" => self.complete_oldest_write(parse_node(args[0])),
+            "hold-state" => {
+                parse_nodes(&args).for_each(|n| self.machine(n).defer_state_store = true)
+            }
+            "release-state" => parse_nodes(&args).for_each(|n| self.resume_state_store(n)),
             "progress" => {
                 let bytes = args[1].parse().expect("a number of bytes");
-                self.input(node(args[0]), Event::StateProgress(bytes));
+                self.handle_event(parse_node(args[0]), Event::StateProgress(bytes));
             }
             "space" => {
-                let short = match args[1] {
+                let is_low = match args[1] {
                     "short" => true,
                     "enough" => false,
                     other => panic!("the disk is short of space or has enough, not {other}"),
                 };
-                self.input(node(args[0]), Event::SpaceShort(short));
+                self.handle_event(parse_node(args[0]), Event::SpaceShort(is_low));
             }
-            "settle" => self.settle(),
-            "until" => self.until(node(args[0]), args[1]),
+            "settle" => self.deliver_all(),
+            "until" => self.deliver_until(parse_node(args[0]), args[1]),
             "advance" => self.advance(&args),
-            "write" => self.write(node(args[0]), &args[1..].join(" ")),
-            "read" => self.read(node(args[0]), ReadLevel::Linearizable),
-            "peek" => self.read(node(args[0]), ReadLevel::Local(Revision::ZERO)),
-            "fail" => nodes(&args).for_each(|n| self.input(n, Event::StorageFailed)),
-            "state" => self.state(&args),
-            "log" => nodes(&args).for_each(|n| self.log(n)),
+            "write" => self.write(parse_node(args[0]), &args[1..].join(" ")),
+            "read" => self.read(parse_node(args[0]), ReadLevel::Linearizable),
+            "peek" => self.read(parse_node(args[0]), ReadLevel::Local(Revision::ZERO)),
+            "fail" => parse_nodes(&args).for_each(|n| self.handle_event(n, Event::StorageFailed)),
+            "state" => self.print_state(&args),
+            "log" => parse_nodes(&args).for_each(|n| self.print_log(n)),
             other => panic!("unknown command {other:?} in {line:?}"),
         }
-        std::mem::take(&mut self.printed)
+        std::mem::take(&mut self.output)
     }
 
-    fn cluster(&mut self, args: &[&str]) {
+    fn create_cluster(&mut self, args: &[&str]) {
         let mut count = 3;
         for arg in args {
             let (name, value) = arg.split_once('=').expect("name=value");
             let value: u64 = value.parse().expect("a number");
             match name {
                 "of" => count = value,
-                _ => self.cfg.push((name.to_owned(), value)),
+                _ => self.config_overrides.push((name.to_owned(), value)),
             }
         }
         let member = |id: u64| {
@@ -151,36 +155,36 @@ impl World {
         let membership = Arc::new(Membership::initial(members));
         self.membership = Some(membership.clone());
         for id in membership.voters() {
-            let machine = self.blank(id, u64::from(id.get()));
+            let machine = self.blank_machine(id, u64::from(id.get()));
             self.nodes.insert(id, machine);
         }
     }
 
-    fn blank(&self, node: NodeId, incarnation: u64) -> Machine {
+    fn blank_machine(&self, node: NodeId, incarnation: u64) -> Machine {
         let membership = self.membership.clone().expect("cluster comes first");
         let list = membership.list_digest();
         Machine {
             replica: None,
             identity: Identity { list, node, incarnation: Incarnation::new(incarnation) },
-            disk: Image::new(Base { at: Position::ZERO, membership }),
-            past: Past::new(Position::ZERO),
-            pending: VecDeque::new(),
-            hold_disk: false,
-            saving: Vec::new(),
-            sealing: None,
-            hold_state: false,
-            state: (Position::ZERO, Vec::new()),
+            disk: JournalState::new(LogBase { at: Position::ZERO, membership }),
+            archive: LogArchive::new(Position::ZERO),
+            pending_writes: VecDeque::new(),
+            defer_writes: false,
+            deferred_checkpoints: Vec::new(),
+            deferred_seal: None,
+            defer_state_store: false,
+            checkpoint: (Position::ZERO, Vec::new()),
             staged: Vec::new(),
             staged_parts: 0,
-            parts: Vec::new(),
+            checkpoint_changes: Vec::new(),
         }
     }
 
     fn start(&mut self, node: NodeId) {
-        self.lives += 1;
-        let (seed, now) = (self.lives, self.clock());
+        self.boot_count += 1;
+        let (seed, now) = (self.boot_count, self.clock());
         let mut config = Config::new(node);
-        for (name, value) in &self.cfg {
+        for (name, value) in &self.config_overrides {
             match name.as_str() {
                 "retain_bytes" => config.limits.retain_bytes = *value as usize,
                 "retain" => config.limits.retain_entries = *value as usize,
@@ -195,72 +199,72 @@ impl World {
             }
         }
         let machine = self.machine(node);
-        let (applied, items) = machine.state.clone();
-        let mut app = Lines::empty();
+        let (applied, items) = machine.checkpoint.clone();
+        let mut app = LinesApp::empty();
         for item in items {
             app.load(&item.key, &item.value).expect("stored items load");
         }
-        let begin = machine.disk.begin(node, Life::new(seed));
+        let begin = machine.disk.boot_record(node, BootToken::new(seed));
         machine.disk.apply(&begin).expect("a life can always begin");
-        let disk = machine.disk.clone().recover(machine.identity, applied);
+        let disk = machine.disk.clone().into_recovered(machine.identity, applied);
         let (mut replica, out) =
             Replica::restore(config, disk, app, seed, now).expect("a clean disk restores");
-        replica.share_limits();
+        replica.share_step_limits();
         machine.replica = Some(replica);
-        self.perform(node, out);
+        self.process_outputs(node, out);
     }
 
     fn crash(&mut self, node: NodeId) {
         let machine = self.machine(node);
         machine.replica = None;
-        machine.pending.clear();
-        machine.hold_disk = false;
-        machine.hold_state = false;
-        machine.saving.clear();
-        machine.sealing = None;
+        machine.pending_writes.clear();
+        machine.defer_writes = false;
+        machine.defer_state_store = false;
+        machine.deferred_checkpoints.clear();
+        machine.deferred_seal = None;
         machine.staged.clear();
-        machine.parts.clear();
+        machine.checkpoint_changes.clear();
         self.break_conns(node);
     }
 
     fn wipe(&mut self, node: NodeId) {
         self.crash(node);
-        let machine = self.blank(node, 1000 + u64::from(node.get()));
+        let machine = self.blank_machine(node, 1000 + u64::from(node.get()));
         self.nodes.insert(node, machine);
     }
 
     /// Saves a copy of a stopped node's directory.
-    fn copy(&mut self, node: NodeId) {
+    fn back_up_disk(&mut self, node: NodeId) {
         let machine = self.machine(node);
         assert!(machine.replica.is_none(), "a directory is copied while its node is down");
-        let copy = (machine.disk.clone(), machine.state.clone());
-        self.copies.insert(node, copy);
+        let copy = (machine.disk.clone(), machine.checkpoint.clone());
+        self.disk_backups.insert(node, copy);
     }
 
     /// Replaces the directory of a stopped node with its saved copy.
-    fn put_back(&mut self, node: NodeId) {
-        let (disk, state) = self.copies[&node].clone();
+    fn restore_disk(&mut self, node: NodeId) {
+        let (disk, state) = self.disk_backups[&node].clone();
         let machine = self.machine(node);
         assert!(machine.replica.is_none(), "a directory is replaced while its node is down");
-        (machine.disk, machine.state) = (disk, state);
+        (machine.disk, machine.checkpoint) = (disk, state);
     }
 
     /// Damages the disk of a stopped node: deletes the last entry, or replaces it with an entry
     /// with the same txid but a different text.
-    fn rewrite(&mut self, node: NodeId, text: Option<&str>) {
+    fn corrupt_last_entry(&mut self, node: NodeId, text: Option<&str>) {
         let disk = &mut self.machine(node).disk;
         let last = disk.log.iter().next_back().expect("there is an entry").clone();
         let before = disk.log.iter().rev().nth(1).map_or(disk.log.base().at, Entry::position);
         disk.log.truncate(before);
         if let Some(text) = text {
-            let body = Body::Command(text.as_bytes().into());
+            let body = EntryBody::Command(text.as_bytes().into());
             let forged = Entry::new(before, last.txid, last.time, last.origin, body);
             disk.log.append(forged).expect("it follows");
         }
     }
 
-    fn cut_off(&mut self, node: NodeId) {
-        self.cut.insert(node);
+    fn partition(&mut self, node: NodeId) {
+        self.partitioned.insert(node);
         self.break_conns(node);
     }
 
@@ -275,59 +279,59 @@ impl World {
         }
     }
 
-    fn release(&mut self, node: NodeId) {
-        self.machine(node).hold_disk = false;
+    fn resume_writes(&mut self, node: NodeId) {
+        self.machine(node).defer_writes = false;
         self.flush(node);
     }
 
     /// Completes the oldest of the writes that the script delays on this node's disk.
-    fn complete(&mut self, node: NodeId) {
+    fn complete_oldest_write(&mut self, node: NodeId) {
         let machine = self.machine(node);
-        let (id, record) = machine.pending.pop_front().expect("something is being written");
+        let (id, record) = machine.pending_writes.pop_front().expect("something is being written");
         machine.disk.apply(&record).expect("the core issues records that follow");
-        machine.past.apply(&record);
-        self.input(node, Event::Persisted(id));
+        machine.archive.apply(&record);
+        self.handle_event(node, Event::Persisted(id));
     }
 
-    fn release_state(&mut self, node: NodeId) {
-        self.machine(node).hold_state = false;
-        for upto in std::mem::take(&mut self.machine(node).saving) {
-            self.input(node, Event::Checkpointed(upto));
+    fn resume_state_store(&mut self, node: NodeId) {
+        self.machine(node).defer_state_store = false;
+        for upto in std::mem::take(&mut self.machine(node).deferred_checkpoints) {
+            self.handle_event(node, Event::Checkpointed(upto));
         }
-        if let Some(stage) = self.machine(node).sealing.take() {
-            self.input(node, Event::Sealed(stage));
+        if let Some(stage) = self.machine(node).deferred_seal.take() {
+            self.handle_event(node, Event::Sealed(stage));
         }
     }
 
     fn flush(&mut self, node: NodeId) {
         let machine = self.machine(node);
-        if machine.hold_disk {
+        if machine.defer_writes {
             return;
         }
-        let Some((upto, _)) = machine.pending.back() else {
+        let Some((upto, _)) = machine.pending_writes.back() else {
             return;
         };
         let upto = *upto;
-        for (_, record) in std::mem::take(&mut machine.pending) {
+        for (_, record) in std::mem::take(&mut machine.pending_writes) {
             machine.disk.apply(&record).expect("the core issues records that follow");
-            machine.past.apply(&record);
+            machine.archive.apply(&record);
             if let Record::Install { base, .. } = record {
-                machine.state = (base.at, std::mem::take(&mut machine.staged));
+                machine.checkpoint = (base.at, std::mem::take(&mut machine.staged));
             }
         }
-        self.input(node, Event::Persisted(upto));
+        self.handle_event(node, Event::Persisted(upto));
     }
 
     /// Delivers all packets, including those that are sent in response.
-    fn settle(&mut self) {
+    fn deliver_all(&mut self) {
         for _ in 0..100_000 {
-            let applies = |machine: &Machine| {
+            let is_applying = |machine: &Machine| {
                 machine.replica.as_ref().is_some_and(|replica| replica.is_applying())
             };
             if let Some(packet) = self.queue.pop_front() {
                 self.deliver(packet);
-            } else if let Some(node) = self.nodes.iter().find(|(_, it)| applies(it)) {
-                self.input(*node.0, Event::Tick);
+            } else if let Some(node) = self.nodes.iter().find(|(_, it)| is_applying(it)) {
+                self.handle_event(*node.0, Event::Tick);
             } else {
                 return;
             }
@@ -336,14 +340,16 @@ impl World {
     }
 
     /// Delivers packets until the next packet is a message to `node` whose text begins with `name`.
-    fn until(&mut self, node: NodeId, name: &str) {
+    fn deliver_until(&mut self, node: NodeId, name: &str) {
         for _ in 0..100_000 {
-            let next = |packet: &Packet| match packet {
-                Packet::Tcp(_, to, msg) => *to == node && show::message(msg).starts_with(name),
+            let is_target = |packet: &Packet| match packet {
+                Packet::Message(_, to, msg) => {
+                    *to == node && format::message(msg).starts_with(name)
+                }
                 _ => false,
             };
             match self.queue.pop_front() {
-                Some(packet) if next(&packet) => return self.queue.push_front(packet),
+                Some(packet) if is_target(&packet) => return self.queue.push_front(packet),
                 Some(packet) => self.deliver(packet),
                 None => assert!(self.tick(u64::MAX), "nothing will ever happen"),
             }
@@ -352,35 +358,35 @@ impl World {
     }
 
     fn deliver(&mut self, packet: Packet) {
-        if self.paused.contains(&packet.to()) {
-            self.waiting.push(packet);
+        if self.paused.contains(&packet.recipient()) {
+            self.deferred_packets.push(packet);
             return;
         }
         match packet {
             Packet::Vote(to, vote) => {
-                if self.reaches(vote.from, to) {
-                    self.input(to, Event::Notified(vote));
+                if self.can_reach(vote.from, to) {
+                    self.handle_event(to, Event::Notified(vote));
                 }
             }
-            Packet::Tcp(conn, to, msg) => {
+            Packet::Message(conn, to, msg) => {
                 if self.conns.contains_key(&conn) {
-                    self.input(to, Event::Received { conn, msg });
+                    self.handle_event(to, Event::Received { conn, msg });
                 }
             }
-            Packet::Opened(conn, from, to) => {
+            Packet::Connected(conn, from, to) => {
                 if self.conns.contains_key(&conn) {
-                    self.input(to, Event::Accepted(conn));
-                    self.input(from, Event::Connected { conn, to });
+                    self.handle_event(to, Event::Accepted(conn));
+                    self.handle_event(from, Event::Connected { conn, to });
                 }
             }
-            Packet::Refused(from, to) => {
-                let gone = self.machine(to).replica.is_none();
+            Packet::ConnectFailed(from, to) => {
+                let is_down = self.machine(to).replica.is_none();
                 let failed =
-                    if gone { Event::ConnectRefused(to) } else { Event::ConnectFailed(to) };
-                self.input(from, failed);
+                    if is_down { Event::ConnectRefused(to) } else { Event::ConnectFailed(to) };
+                self.handle_event(from, failed);
             }
-            Packet::Denied(to, by) => self.input(to, Event::Denied(by)),
-            Packet::Closed(conn, to) => self.input(to, Event::Closed(conn)),
+            Packet::Denied(to, by) => self.handle_event(to, Event::Denied(by)),
+            Packet::Closed(conn, to) => self.handle_event(to, Event::Closed(conn)),
         }
     }
 
@@ -388,9 +394,9 @@ impl World {
         let millis: u64 =
             args[0].strip_suffix("ms").and_then(|n| n.parse().ok()).expect("advance 250ms");
         let until = self.now + Micros::millis(millis).get();
-        self.settle();
+        self.deliver_all();
         while self.tick(until) {
-            self.settle();
+            self.deliver_all();
         }
         self.now = until;
     }
@@ -399,14 +405,14 @@ impl World {
     /// running nodes. Returns false if there is no deadline up to `until`.
     fn tick(&mut self, until: u64) -> bool {
         let awake = self.nodes.iter().filter(|(id, _)| !self.paused.contains(id));
-        let due = awake.filter_map(|(_, m)| m.replica.as_ref()?.deadline()).min();
-        let Some(at) = due.map(Instant::as_micros).filter(|at| *at <= until) else {
+        let next_deadline = awake.filter_map(|(_, m)| m.replica.as_ref()?.deadline()).min();
+        let Some(at) = next_deadline.map(Instant::as_micros).filter(|at| *at <= until) else {
             return false;
         };
         self.now = self.now.max(at);
         let ids = self.nodes.keys().copied().filter(|id| !self.paused.contains(id));
         for id in ids.collect::<Vec<_>>() {
-            self.input(id, Event::Tick);
+            self.handle_event(id, Event::Tick);
         }
         true
     }
@@ -420,31 +426,31 @@ impl World {
     }
 
     fn request(&mut self, node: NodeId, request: Request<()>) {
-        self.next_ticket += 1;
-        let ticket = Ticket::new(self.next_ticket);
+        self.next_request_id += 1;
+        let request_id = RequestId::new(self.next_request_id);
         let deadline = Instant::from_micros(self.now).after(Micros::millis(5000));
         let now = self.clock();
         let Some(replica) = self.machine(node).replica.as_mut() else {
             return;
         };
         let mut out = Outputs::new();
-        let request = ClientRequest { ticket, deadline, request };
+        let request = ClientRequest { ticket: request_id, deadline, request };
         replica.handle(now, Input::Requests(vec![request]), &mut out);
-        replica.check();
-        self.perform(node, out);
+        replica.check_invariants();
+        self.process_outputs(node, out);
     }
 
-    fn input(&mut self, node: NodeId, event: Event) {
-        if self.trace {
+    fn handle_event(&mut self, node: NodeId, event: Event) {
+        if self.is_tracing {
             match &event {
                 Event::Received { msg, .. } => {
-                    let _ = writeln!(self.printed, "{node} <- {}", show::message(msg));
+                    let _ = writeln!(self.output, "{node} <- {}", format::message(msg));
                 }
                 Event::Notified(vote) => {
-                    let _ = writeln!(self.printed, "{node} <- {} {}", vote.from, show::vote(vote));
+                    let _ = writeln!(self.output, "{node} <- {} {}", vote.from, format::vote(vote));
                 }
                 Event::Persisted(upto) => {
-                    let _ = writeln!(self.printed, "{node} persisted {upto}");
+                    let _ = writeln!(self.output, "{node} persisted {upto}");
                 }
                 _ => {}
             }
@@ -455,142 +461,143 @@ impl World {
         };
         let mut out = Outputs::new();
         replica.handle(now, Input::Event(event), &mut out);
-        replica.check();
-        self.perform(node, out);
+        replica.check_invariants();
+        self.process_outputs(node, out);
     }
 
-    fn perform(&mut self, node: NodeId, out: Outputs<Lines>) {
+    fn process_outputs(&mut self, node: NodeId, out: Outputs<LinesApp>) {
         for action in out.actions {
-            self.act(node, action);
+            self.execute_action(node, action);
         }
-        for (ticket, reply) in out.news.into_iter().filter_map(News::into_reply) {
+        for (request_id, reply) in out.news.into_iter().filter_map(ClientOutput::into_reply) {
             let text = match reply {
-                End::Done { revision, answer: Said::Did(what) } => {
-                    format!("done at {revision}: {what}")
+                RequestResult::Done { revision, answer: LinesAnswer::Applied(text) } => {
+                    format!("done at {revision}: {text}")
                 }
-                End::Done { revision, answer: Said::Read(what) } => {
-                    format!("at {revision}: [{what}]")
+                RequestResult::Done { revision, answer: LinesAnswer::Read(text) } => {
+                    format!("at {revision}: [{text}]")
                 }
-                End::Refused(why) => format!("refused: {why:?}"),
-                End::Invalid(why) => format!("invalid: {why}"),
-                End::Unknown => "unknown".to_owned(),
+                RequestResult::Refused(reason) => format!("refused: {reason:?}"),
+                RequestResult::Invalid(reason) => format!("invalid: {reason}"),
+                RequestResult::Unknown => "unknown".to_owned(),
             };
-            let _ = writeln!(self.printed, "{node} answers {ticket}: {text}");
+            let _ = writeln!(self.output, "{node} answers {request_id}: {text}");
         }
         self.flush(node);
     }
 
-    fn act(&mut self, node: NodeId, action: Action) {
+    fn execute_action(&mut self, node: NodeId, action: Action) {
         match action {
             Action::Notify { to, vote } => self.queue.push_back(Packet::Vote(to, vote)),
             // The scripts never change the members, so invitations tell no node anything new.
             Action::NotifyRejected { why: Rejection::Redirect { .. }, .. } => {}
-            Action::NotifyRejected { to, why } => {
-                let _ = writeln!(self.printed, "{node} rejects {to}: {why:?}");
+            Action::NotifyRejected { to, why: reason } => {
+                let _ = writeln!(self.output, "{node} rejects {to}: {reason:?}");
                 self.queue.push_back(Packet::Denied(to, node));
             }
             Action::Connect(to) => {
-                let up = self.nodes.get(&to).is_some_and(|m| m.replica.is_some());
-                if !up || !self.reaches(node, to) {
-                    self.queue.push_back(Packet::Refused(node, to));
+                let is_up = self.nodes.get(&to).is_some_and(|m| m.replica.is_some());
+                if !is_up || !self.can_reach(node, to) {
+                    self.queue.push_back(Packet::ConnectFailed(node, to));
                     return;
                 }
                 self.next_conn += 1;
                 let conn = ConnId::new(self.next_conn);
                 self.conns.insert(conn, (node, to));
-                self.queue.push_back(Packet::Opened(conn, node, to));
+                self.queue.push_back(Packet::Connected(conn, node, to));
             }
             Action::Send { to, msg } => {
                 for conn in to {
                     if let Some((a, b)) = self.conns.get(&conn) {
                         let other = if *a == node { *b } else { *a };
-                        self.queue.push_back(Packet::Tcp(conn, other, msg.clone()));
+                        self.queue.push_back(Packet::Message(conn, other, msg.clone()));
                     }
                 }
             }
-            Action::Close { conn, why } => {
+            Action::Close { conn, why: reason } => {
                 // Queue the close event behind earlier messages, so that the other node still
                 // receives them.
                 if let Some((a, b)) = self.conns.get(&conn).copied() {
                     let other = if a == node { b } else { a };
                     self.queue.push_back(Packet::Closed(conn, other));
-                    if self.trace {
-                        let _ = writeln!(self.printed, "{node} closes to {other}: {why:?}");
+                    if self.is_tracing {
+                        let _ = writeln!(self.output, "{node} closes to {other}: {reason:?}");
                     }
                 }
             }
             Action::Persist { id, record } => {
-                if self.trace {
-                    let text = show::record(&record);
-                    let _ = writeln!(self.printed, "{node} persist {id} {text}");
+                if self.is_tracing {
+                    let text = format::record(&record);
+                    let _ = writeln!(self.output, "{node} persist {id} {text}");
                 }
-                self.machine(node).pending.push_back((id, record));
+                self.machine(node).pending_writes.push_back((id, record));
             }
             Action::Speak { .. } => {}
-            Action::KeepLog(keep) => self.machine(node).past.keep(keep),
+            Action::KeepLog(retention) => self.machine(node).archive.set_retention(retention),
             Action::ReadLog { conn, after, upto, max_bytes } => {
-                let past = &self.machine(node).past;
-                let (from, entries) = past.read(after, upto, max_bytes);
-                self.input(node, Event::LogRead { conn, from, entries });
+                let archive = &self.machine(node).archive;
+                let (from, entries) = archive.read(after, upto, max_bytes);
+                self.handle_event(node, Event::LogRead { conn, from, entries });
             }
             Action::StageOpen(_) | Action::StageDrop(_) => {
                 let machine = self.machine(node);
                 machine.staged.clear();
                 machine.staged_parts = 0;
-                machine.sealing = None;
+                machine.deferred_seal = None;
             }
             Action::Stage { stage, items } => {
                 let machine = self.machine(node);
                 machine.staged.extend(items);
                 machine.staged_parts += 1;
                 let parts = machine.staged_parts;
-                self.input(node, Event::Staged { stage, parts });
+                self.handle_event(node, Event::Staged { stage, parts });
             }
             Action::Seal { stage, .. } => {
                 let machine = self.machine(node);
-                match machine.hold_state {
-                    true => machine.sealing = Some(stage),
-                    false => self.input(node, Event::Sealed(stage)),
+                match machine.defer_state_store {
+                    true => machine.deferred_seal = Some(stage),
+                    false => self.handle_event(node, Event::Sealed(stage)),
                 }
             }
-            Action::CheckpointPart { changes, .. } => self.machine(node).parts.extend(changes),
+            Action::CheckpointPart { changes, .. } => {
+                self.machine(node).checkpoint_changes.extend(changes)
+            }
             Action::Checkpoint(checkpoint) => {
                 let upto = checkpoint.at.txid;
-                let parts = std::mem::take(&mut self.machine(node).parts);
-                let items = parts
-                    .into_iter()
-                    .chain(checkpoint.changes)
-                    .filter_map(|change| Some(Item { key: change.key, value: change.value? }));
+                let parts = std::mem::take(&mut self.machine(node).checkpoint_changes);
+                let items = parts.into_iter().chain(checkpoint.changes).filter_map(|change| {
+                    Some(SnapshotItem { key: change.key, value: change.value? })
+                });
                 let state = (checkpoint.at, items.collect());
                 let machine = self.machine(node);
-                machine.state = state;
-                match machine.hold_state {
-                    true => machine.saving.push(upto),
-                    false => self.input(node, Event::Checkpointed(upto)),
+                machine.checkpoint = state;
+                match machine.defer_state_store {
+                    true => machine.deferred_checkpoints.push(upto),
+                    false => self.handle_event(node, Event::Checkpointed(upto)),
                 }
             }
             Action::Note(note) => {
-                let _ = writeln!(self.printed, "{node} {note:?}");
+                let _ = writeln!(self.output, "{node} {note:?}");
             }
-            Action::Halt(why) => {
-                let _ = writeln!(self.printed, "{node} halts: {why}");
+            Action::Halt(reason) => {
+                let _ = writeln!(self.output, "{node} halts: {reason}");
             }
         }
     }
 
-    fn state(&mut self, args: &[&str]) {
+    fn print_state(&mut self, args: &[&str]) {
         let all: Vec<NodeId> = if args.is_empty() {
             self.nodes.keys().copied().collect()
         } else {
-            nodes(args).collect()
+            parse_nodes(args).collect()
         };
         for id in all {
             let Some(replica) = self.machine(id).replica.as_ref() else {
-                let _ = writeln!(self.printed, "{id} down");
+                let _ = writeln!(self.output, "{id} down");
                 continue;
             };
-            let s = replica.status();
-            let role = match s.role {
+            let status = replica.status();
+            let role = match status.role {
                 RoleStatus::Looking => "looking".to_owned(),
                 RoleStatus::Following { leader, serving } => {
                     format!("following {leader}{}", if serving { "" } else { " (not serving)" })
@@ -602,23 +609,28 @@ impl World {
             };
             let state = replica.app().query(&());
             let _ = writeln!(
-                self.printed,
+                self.output,
                 "{id} {role} accepted={} current={} base={} last={} commit={} applied={} [{state}]",
-                s.accepted, s.current, s.base, s.last, s.committed, s.applied
+                status.accepted,
+                status.current,
+                status.base,
+                status.last,
+                status.committed,
+                status.applied
             );
         }
     }
 
-    fn log(&mut self, node: NodeId) {
+    fn print_log(&mut self, node: NodeId) {
         let Some(replica) = self.machine(node).replica.as_ref() else {
             return;
         };
         let list: Vec<_> = replica.node().log().iter().cloned().collect();
-        let _ = writeln!(self.printed, "{node} {}", show::entries(&list));
+        let _ = writeln!(self.output, "{node} {}", format::entries(&list));
     }
 
-    fn reaches(&self, a: NodeId, b: NodeId) -> bool {
-        !self.cut.contains(&a) && !self.cut.contains(&b)
+    fn can_reach(&self, a: NodeId, b: NodeId) -> bool {
+        !self.partitioned.contains(&a) && !self.partitioned.contains(&b)
     }
 
     fn clock(&self) -> Now {
@@ -630,11 +642,11 @@ impl World {
     }
 }
 
-fn node(word: &str) -> NodeId {
-    let number = word.strip_prefix('n').and_then(|n| n.parse().ok());
-    NodeId::new(number.unwrap_or_else(|| panic!("{word:?} is not a node")))
+fn parse_node(arg: &str) -> NodeId {
+    let number = arg.strip_prefix('n').and_then(|n| n.parse().ok());
+    NodeId::new(number.unwrap_or_else(|| panic!("{arg:?} is not a node")))
 }
 
-fn nodes<'a>(args: &'a [&'a str]) -> impl Iterator<Item = NodeId> + 'a {
-    args.iter().map(|word| node(word))
+fn parse_nodes<'a>(args: &'a [&'a str]) -> impl Iterator<Item = NodeId> + 'a {
+    args.iter().map(|arg| parse_node(arg))
 }

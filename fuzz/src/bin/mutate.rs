@@ -8,9 +8,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
-use zabkeeper_fuzz::change::mutated;
 use zabkeeper_fuzz::corpus;
-use zabkeeper_fuzz::targets::{TARGETS, Target, by_name};
+use zabkeeper_fuzz::mutation::mutate_random_input;
+use zabkeeper_fuzz::targets::{FuzzTarget, TARGETS, find_by_name};
 
 /// Run the fuzz targets with randomly changed inputs, for a limited time
 ///
@@ -49,9 +49,9 @@ struct Args {
 
 fn main() -> ExitCode {
     let args = Args::parse();
-    let targets: Vec<(&str, Target)> = match &args.target {
+    let targets: Vec<(&str, FuzzTarget)> = match &args.target {
         None => TARGETS.to_vec(),
-        Some(name) => match by_name(name) {
+        Some(name) => match find_by_name(name) {
             Some(target) => vec![(name.as_str(), target)],
             None => {
                 let names: Vec<&str> = TARGETS.iter().map(|(name, _)| *name).collect();
@@ -63,15 +63,16 @@ fn main() -> ExitCode {
     if let Some(file) = &args.replay {
         return replay(targets[0].1, file);
     }
-    let share = Duration::from_secs(args.seconds) / u32::try_from(targets.len()).unwrap_or(1);
-    let mut found = false;
+    let time_per_target =
+        Duration::from_secs(args.seconds) / u32::try_from(targets.len()).unwrap_or(1);
+    let mut has_failure = false;
     for (name, target) in targets {
-        found |= run(name, target, &args, share);
+        has_failure |= fuzz_target(name, target, &args, time_per_target);
     }
-    if found { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+    if has_failure { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-fn replay(target: Target, file: &PathBuf) -> ExitCode {
+fn replay(target: FuzzTarget, file: &PathBuf) -> ExitCode {
     match std::fs::read(file) {
         Ok(input) => {
             target(&input);
@@ -86,38 +87,39 @@ fn replay(target: Target, file: &PathBuf) -> ExitCode {
 }
 
 /// Runs a fuzz target with randomly changed inputs. Returns true if the target panicked.
-fn run(name: &str, target: Target, args: &Args, share: Duration) -> bool {
-    let inputs: Vec<Vec<u8>> = corpus::inputs(name).into_iter().map(|(_, bytes)| bytes).collect();
+fn fuzz_target(name: &str, target: FuzzTarget, args: &Args, time_per_target: Duration) -> bool {
+    let inputs: Vec<Vec<u8>> =
+        corpus::load_inputs(name).into_iter().map(|(_, bytes)| bytes).collect();
     let inputs = if inputs.is_empty() { vec![Vec::new()] } else { inputs };
     let start = Instant::now();
-    let mut told = start;
+    let mut last_progress_at = start;
     let mut runs = 0;
-    let more = |runs: u64| match args.runs {
+    let should_continue = |runs: u64| match args.runs {
         Some(limit) => runs < limit,
-        None => start.elapsed() < share,
+        None => start.elapsed() < time_per_target,
     };
-    while more(runs) {
+    while should_continue(runs) {
         let mut rng = SmallRng::seed_from_u64(args.seed.wrapping_mul(1 << 40).wrapping_add(runs));
-        let input = mutated(&inputs, &mut rng);
+        let input = mutate_random_input(&inputs, &mut rng);
         if catch_unwind(AssertUnwindSafe(|| target(&input))).is_err() {
-            report(name, args, runs, &input);
+            save_crash(name, args, runs, &input);
             return true;
         }
         runs += 1;
-        if told.elapsed() > Duration::from_secs(2) {
-            told = Instant::now();
-            eprintln!("{name}: {runs} inputs, {}", rate(runs, start));
+        if last_progress_at.elapsed() > Duration::from_secs(2) {
+            last_progress_at = Instant::now();
+            eprintln!("{name}: {runs} inputs, {}", format_rate(runs, start));
         }
     }
-    println!("{name}: {runs} inputs, {}, nothing found", rate(runs, start));
+    println!("{name}: {runs} inputs, {}, nothing found", format_rate(runs, start));
     false
 }
 
-fn rate(runs: u64, start: Instant) -> String {
+fn format_rate(runs: u64, start: Instant) -> String {
     format!("{:.0}/s", runs as f64 / start.elapsed().as_secs_f64().max(0.001))
 }
 
-fn report(name: &str, args: &Args, run: u64, input: &[u8]) {
+fn save_crash(name: &str, args: &Args, run: u64, input: &[u8]) {
     let file = args.out.join(format!("crash-{name}-{}-{run}", args.seed));
     println!("{name}: input {run} of seed {} breaks it", args.seed);
     match std::fs::write(&file, input) {

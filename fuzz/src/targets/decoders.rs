@@ -2,12 +2,12 @@
 
 use std::io;
 use std::path::Path;
-use zabkeeper_core::words::Epoch;
-use zabkeeper_core::zab::{Base, Image, Position};
+use zabkeeper_core::types::Epoch;
+use zabkeeper_core::zab::{JournalState, LogBase, Position};
 use zabkeeper_proto::record;
 use zabkeeper_runtime_mio::config::{ClientConfig, ServerConfig};
-use zabkeeper_runtime_mio::storage::fs::{Fs, JournalFile};
-use zabkeeper_runtime_mio::storage::inspect;
+use zabkeeper_runtime_mio::storage::fs::{JournalFile, JournalFs};
+use zabkeeper_runtime_mio::storage::inspect_journal;
 
 /// Fuzz target for configuration files of servers and clients.
 pub fn configuration(input: &[u8]) {
@@ -24,28 +24,28 @@ pub fn configuration(input: &[u8]) {
 /// Applying a record to the state of a journal must leave a valid state, or return an error.
 pub fn journal_records(input: &[u8]) {
     let mut rest = input;
-    let mut image: Option<Image> = None;
-    while let Some(([low, high], after)) = rest.split_first_chunk::<2>() {
-        let length = usize::from(u16::from_le_bytes([*low, *high])).min(after.len());
-        let (bytes, after) = after.split_at(length);
-        rest = after;
+    let mut state: Option<JournalState> = None;
+    while let Some(([low, high], tail)) = rest.split_first_chunk::<2>() {
+        let length = usize::from(u16::from_le_bytes([*low, *high])).min(tail.len());
+        let (bytes, tail) = tail.split_at(length);
+        rest = tail;
         let _ = record::decode_identity(bytes);
         if let Ok(head) = record::decode_head(bytes) {
-            let mut again = Vec::new();
-            record::encode_head(&head, &mut again);
-            assert_eq!(record::decode_head(&again), Ok(head.clone()));
-            let base = Base { at: Position::ZERO, membership: head.initial };
-            image.get_or_insert_with(|| Image::new(base));
+            let mut reencoded = Vec::new();
+            record::encode_head(&head, &mut reencoded);
+            assert_eq!(record::decode_head(&reencoded), Ok(head.clone()));
+            let base = LogBase { at: Position::ZERO, membership: head.initial_membership };
+            state.get_or_insert_with(|| JournalState::new(base));
         }
         if let Ok(decoded) = record::decode(bytes) {
-            let mut again = Vec::new();
-            record::encode(&decoded, &mut again);
-            assert_eq!(record::decode(&again), Ok(decoded.clone()));
+            let mut reencoded = Vec::new();
+            record::encode(&decoded, &mut reencoded);
+            assert_eq!(record::decode(&reencoded), Ok(decoded.clone()));
             // As in a real journal, reading stops at the first record that cannot be applied.
-            image = image.and_then(|mut image| image.apply(&decoded).is_ok().then_some(image));
-            if let Some(image) = &image {
-                image.log.check_ends();
-                assert!(image.current <= image.promise.map_or(Epoch::ZERO, |p| p.epoch));
+            state = state.and_then(|mut state| state.apply(&decoded).is_ok().then_some(state));
+            if let Some(state) = &state {
+                state.log.assert_ends_chained();
+                assert!(state.current <= state.promise.map_or(Epoch::ZERO, |p| p.epoch));
             }
         }
     }
@@ -55,33 +55,33 @@ pub fn journal_records(input: &[u8]) {
 /// they end with zeros. The input omits these zeros, and the target adds them. The file must either
 /// be read completely, or cause an error that describes the damage.
 pub fn journal_files(input: &[u8]) {
-    const MOST: usize = 256 << 10;
+    const MAX_FILE_BYTES: usize = 256 << 10;
     let Some(size) = input.get(40..48).and_then(|raw| raw.try_into().ok()) else { return };
     let size = usize::try_from(u64::from_le_bytes(size)).unwrap_or(usize::MAX);
     let mut bytes = input.to_vec();
-    if (input.len()..=MOST).contains(&size) {
+    if (input.len()..=MAX_FILE_BYTES).contains(&size) {
         bytes.resize(size, 0);
     }
     let number = input.get(16..24).and_then(|raw| raw.try_into().ok()).map(u64::from_le_bytes);
     let name = format!("journal-{:010}.zkj", number.unwrap_or(0));
-    match inspect(&OneFile { name, bytes }, Path::new("journal")) {
-        Ok(image) => assert!(image.log.last().txid >= image.log.base().at.txid),
+    match inspect_journal(&SingleFileFs { name, bytes }, Path::new("journal")) {
+        Ok(state) => assert!(state.log.last().txid >= state.log.base().at.txid),
         Err(error) => assert!(!error.to_string().is_empty()),
     }
 }
 
 /// A read-only directory with a single file.
 #[derive(Clone)]
-struct OneFile {
+struct SingleFileFs {
     name: String,
     bytes: Vec<u8>,
 }
 
-/// The file type of [`OneFile`]. It is never used, because the target opens no file for writing.
-struct Closed;
+/// The file type of [`SingleFileFs`]. It is never used, because the target opens no file for writing.
+struct UnusedFile;
 
-impl Fs for OneFile {
-    type File = Closed;
+impl JournalFs for SingleFileFs {
+    type File = UnusedFile;
 
     fn names(&self) -> io::Result<Vec<String>> {
         Ok(vec![self.name.clone()])
@@ -94,17 +94,17 @@ impl Fs for OneFile {
         }
     }
 
-    fn read_first(&self, name: &str, most: usize) -> io::Result<Vec<u8>> {
-        let mut bytes = Fs::read(self, name)?;
-        bytes.truncate(most);
+    fn read_first(&self, name: &str, max_bytes: usize) -> io::Result<Vec<u8>> {
+        let mut bytes = JournalFs::read(self, name)?;
+        bytes.truncate(max_bytes);
         Ok(bytes)
     }
 
-    fn create(&self, _: &str, _: u64) -> io::Result<Closed> {
+    fn create(&self, _: &str, _: u64) -> io::Result<UnusedFile> {
         panic!("reading makes no file")
     }
 
-    fn open(&self, _: &str) -> io::Result<Closed> {
+    fn open(&self, _: &str) -> io::Result<UnusedFile> {
         panic!("reading opens no file for writing")
     }
 
@@ -121,7 +121,7 @@ impl Fs for OneFile {
     }
 }
 
-impl JournalFile for Closed {
+impl JournalFile for UnusedFile {
     fn write_at(&mut self, _: &[u8], _: u64) -> io::Result<()> {
         panic!("reading writes nothing")
     }

@@ -4,16 +4,16 @@ mod decoders;
 mod state;
 mod wire;
 
-pub use crate::events::{node_events, reached};
+pub use crate::events::{node_events, reached_transitions};
 pub use decoders::{configuration, journal_files, journal_records};
 pub use state::{snapshots, tree_commands};
 pub use wire::{client_frames, datagrams, peer_frames};
 
 /// A fuzz target. It takes any bytes, and panics if it finds an error.
-pub type Target = fn(&[u8]);
+pub type FuzzTarget = fn(&[u8]);
 
 /// All fuzz targets with their names.
-pub const TARGETS: &[(&str, Target)] = &[
+pub const TARGETS: &[(&str, FuzzTarget)] = &[
     ("datagrams", datagrams),
     ("peer_frames", peer_frames),
     ("client_frames", client_frames),
@@ -26,6 +26,6 @@ pub const TARGETS: &[(&str, Target)] = &[
 ];
 
 /// Finds the fuzz target with this name.
-pub fn by_name(name: &str) -> Option<Target> {
-    TARGETS.iter().find(|(known, _)| *known == name).map(|(_, target)| *target)
+pub fn find_by_name(name: &str) -> Option<FuzzTarget> {
+    TARGETS.iter().find(|(target_name, _)| *target_name == name).map(|(_, target)| *target)
 }

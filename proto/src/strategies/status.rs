@@ -10,20 +10,20 @@ pub fn status() -> BoxedStrategy<Status> {
         any::<bool>().prop_map(|established| RoleStatus::Leading { established }),
         Just(RoleStatus::Halted),
     ];
-    let follower = (node(), address(), txid(), number(), number(), any::<bool>());
-    let follower = follower.prop_map(|(node, client_addr, matched, lag, heard, ready)| {
-        FollowerStatus { node, client_addr, matched, lag, heard: Micros::new(heard), ready }
+    let follower = (node(), address(), txid(), any_u64(), any_u64(), any::<bool>());
+    let follower = follower.prop_map(|(node, client_addr, matched, lag, silence, ready)| {
+        FollowerStatus { node, client_addr, matched, lag, heard: Micros::new(silence), ready }
     });
-    let stray =
-        (node(), address(), number()).prop_map(|(node, from, votes)| Stray { node, from, votes });
+    let misaddressed = (node(), address(), any_u64())
+        .prop_map(|(node, from, votes)| MisaddressedVotes { node, from, votes });
     let node = (node(), incarnation(), role, address());
-    let epochs = (epoch(), epoch(), number());
-    let txids = (txid(), txid(), txid(), txid(), (txid(), seen()));
-    let times = (number(), option::of(number()));
-    let sizes = (any::<usize>(), any::<usize>(), times, vec(stray, 0..3));
-    let rest = (digest(), membership(), vec(follower, 0..4), vec(obstacle(), 0..3));
-    (node, epochs, txids, sizes, rest)
-        .prop_map(|(node, epochs, txids, sizes, rest)| Status {
+    let epochs = (epoch(), epoch(), any_u64());
+    let txids = (txid(), txid(), txid(), txid(), (txid(), revision_or_zero()));
+    let times = (any_u64(), option::of(any_u64()));
+    let sizes = (any::<usize>(), any::<usize>(), times, vec(misaddressed, 0..3));
+    let cluster = (digest(), membership(), vec(follower, 0..4), vec(health_issue(), 0..3));
+    (node, epochs, txids, sizes, cluster)
+        .prop_map(|(node, epochs, txids, sizes, cluster)| Status {
             node: node.0,
             incarnation: node.1,
             role: node.2,
@@ -37,23 +37,23 @@ pub fn status() -> BoxedStrategy<Status> {
             committed: txids.3,
             applied: txids.4.0,
             revision: txids.4.1,
-            digest: rest.0,
-            membership: rest.1,
+            digest: cluster.0,
+            membership: cluster.1,
             log_bytes: sizes.0,
             waiting: sizes.1,
             longest_turn: Micros::new(sizes.2.0),
             led: sizes.2.1.map(Micros::new),
             strays: sizes.3,
-            followers: rest.2,
-            obstacles: rest.3,
+            followers: cluster.2,
+            obstacles: cluster.3,
         })
         .boxed()
 }
 
-fn installing() -> BoxedStrategy<Obstacle> {
+fn installing_issue() -> BoxedStrategy<HealthIssue> {
     let total = option::of(1..u64::MAX);
-    (node(), number(), total, any::<bool>())
-        .prop_map(|(leader, bytes, total, sealing)| Obstacle::Installing {
+    (node(), any_u64(), total, any::<bool>())
+        .prop_map(|(leader, bytes, total, sealing)| HealthIssue::Installing {
             leader,
             bytes,
             total,
@@ -62,19 +62,19 @@ fn installing() -> BoxedStrategy<Obstacle> {
         .boxed()
 }
 
-fn obstacle() -> BoxedStrategy<Obstacle> {
+fn health_issue() -> BoxedStrategy<HealthIssue> {
     let missing = || vec(node(), 0..4);
     prop_oneof![
-        missing().prop_map(|missing| Obstacle::Forming { missing }),
-        missing().prop_map(|missing| Obstacle::NoLeader { missing }),
-        node().prop_map(|leader| Obstacle::CatchingUp { leader }),
-        installing(),
-        missing().prop_map(|missing| Obstacle::TakingOver { missing }),
-        number().prop_map(|micros| Obstacle::Disk { unflushed: Micros::new(micros) }),
-        Just(Obstacle::Halted),
-        Just(Obstacle::DiskFull),
-        Just(Obstacle::StateFull),
-        Just(Obstacle::EnsembleFull),
+        missing().prop_map(|missing| HealthIssue::Forming { missing }),
+        missing().prop_map(|missing| HealthIssue::NoLeader { missing }),
+        node().prop_map(|leader| HealthIssue::CatchingUp { leader }),
+        installing_issue(),
+        missing().prop_map(|missing| HealthIssue::TakingOver { missing }),
+        any_u64().prop_map(|micros| HealthIssue::Disk { unflushed: Micros::new(micros) }),
+        Just(HealthIssue::Halted),
+        Just(HealthIssue::DiskFull),
+        Just(HealthIssue::StateFull),
+        Just(HealthIssue::EnsembleFull),
     ]
     .boxed()
 }

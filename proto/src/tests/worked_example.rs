@@ -1,14 +1,14 @@
 //! Tests that this crate encodes and decodes the example in `docs/internals/wire.md`.
 
-use super::framed;
+use super::encode_to_vec;
 use crate::client::{self, ClientReply, ClientRequest};
 use crate::frame::{self, Kind};
-use zabkeeper_core::store::{Answer, Attachment, Command, Number, Op, Path, Stat};
-use zabkeeper_core::words::{End, Revision, SessionId, WallTime};
+use zabkeeper_core::store::{Answer, Attachment, Command, Op, Path, SessionSeq, Stat};
+use zabkeeper_core::types::{RequestResult, Revision, SessionId, WallTime};
 
 /// The bytes in the code block after `heading` in the document. Each line contains hexadecimal
 /// digits, two spaces and a comment.
-fn block(heading: &str) -> Vec<u8> {
+fn documented_bytes(heading: &str) -> Vec<u8> {
     let document = include_str!("../../../docs/internals/wire.md");
     let (_, rest) = document.split_once(heading).expect("the heading");
     let (_, rest) = rest.split_once("```text\n").expect("a block");
@@ -21,7 +21,7 @@ fn block(heading: &str) -> Vec<u8> {
 }
 
 #[test]
-fn the_request_in_the_document_is_a_set_of_answer() {
+fn documented_request_matches_encoder() {
     let request = ClientRequest {
         id: 1,
         timeout_ms: 5000,
@@ -30,34 +30,34 @@ fn the_request_in_the_document_is_a_set_of_answer() {
             value: b"42".as_slice().into(),
         }),
     };
-    let documented = block("### The request");
-    let written = framed(|out| client::encode_request(&request, out));
-    assert_eq!(documented, written, "now: {}", hex(&written));
-    let found = frame::parse(&documented, Kind::Request, frame::MAX_REQUEST_BODY);
-    let found = found.unwrap().expect("a whole frame");
-    assert_eq!(client::decode_request(&found), Ok(request));
+    let documented = documented_bytes("### The request");
+    let written = encode_to_vec(|out| client::encode_request(&request, out));
+    assert_eq!(documented, written, "now: {}", to_hex(&written));
+    let parsed = frame::parse(&documented, Kind::Request, frame::MAX_REQUEST_BODY);
+    let parsed = parsed.unwrap().expect("a whole frame");
+    assert_eq!(client::decode_request(&parsed), Ok(request));
 }
 
 #[test]
-fn the_write_of_a_session_in_the_document_is_its_third() {
-    let by = Attachment { session: SessionId::new(9), since: Revision::new(12) };
+fn documented_session_write_matches_encoder() {
+    let attachment = Attachment { session: SessionId::new(9), since: Revision::new(12) };
     let value = b"42".as_slice().into();
     let set = Command::Set { path: Path::parse("answer").unwrap(), value };
-    let number = Number { by, sequence: 3, awaits: 2 };
-    let op = Op::Write(Command::Numbered(number, Box::new(set)));
+    let seq = SessionSeq { by: attachment, sequence: 3, awaits: 2 };
+    let op = Op::Write(Command::Numbered(seq, Box::new(set)));
     let request = ClientRequest { id: 1, timeout_ms: 5000, op };
-    let documented = block("### A write of a session");
-    let written = framed(|out| client::encode_request(&request, out));
-    assert_eq!(documented, written, "now: {}", hex(&written));
+    let documented = documented_bytes("### A write of a session");
+    let written = encode_to_vec(|out| client::encode_request(&request, out));
+    assert_eq!(documented, written, "now: {}", to_hex(&written));
 }
 
 #[test]
-fn the_documented_reply_is_decoded_as_written() {
+fn documented_reply_matches_encoder() {
     let revision = Revision::new(17);
     let time = WallTime::from_millis(1_800_000_000_000);
     let reply = ClientReply {
         id: 1,
-        end: End::Done {
+        result: RequestResult::Done {
             revision,
             answer: Answer::Written(Ok(Stat {
                 created: revision,
@@ -68,15 +68,15 @@ fn the_documented_reply_is_decoded_as_written() {
             })),
         },
     };
-    let documented = block("### The reply");
-    let written = framed(|out| client::encode_reply(&reply, out));
-    assert_eq!(documented, written, "now: {}", hex(&written));
-    let found = frame::parse(&documented, Kind::Reply, frame::MAX_REPLY_BODY);
-    let found = found.unwrap().expect("a whole frame");
-    assert_eq!(client::decode_reply(&found), Ok(reply));
+    let documented = documented_bytes("### The reply");
+    let written = encode_to_vec(|out| client::encode_reply(&reply, out));
+    assert_eq!(documented, written, "now: {}", to_hex(&written));
+    let parsed = frame::parse(&documented, Kind::Reply, frame::MAX_REPLY_BODY);
+    let parsed = parsed.unwrap().expect("a whole frame");
+    assert_eq!(client::decode_reply(&parsed), Ok(reply));
 }
 
-fn hex(bytes: &[u8]) -> String {
+fn to_hex(bytes: &[u8]) -> String {
     let bytes: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     bytes.join(" ")
 }

@@ -740,7 +740,7 @@ pub struct SnapshotChunkAck {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LogEntries {
     #[prost(message, repeated, tag = "1")]
-    pub entries: ::prost::alloc::vec::Vec<crate::hot::payloads::Entry>,
+    pub entries: ::prost::alloc::vec::Vec<crate::fast_path::payloads::Entry>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NewLeader {
@@ -781,7 +781,7 @@ pub struct Propose {
     #[prost(uint64, tag = "1")]
     pub epoch: u64,
     #[prost(message, repeated, tag = "2")]
-    pub entries: ::prost::alloc::vec::Vec<crate::hot::payloads::Entry>,
+    pub entries: ::prost::alloc::vec::Vec<crate::fast_path::payloads::Entry>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Ping {
@@ -824,7 +824,7 @@ pub struct Alive {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Forward {
     #[prost(message, repeated, tag = "1")]
-    pub requests: ::prost::alloc::vec::Vec<crate::hot::payloads::Forwarded>,
+    pub requests: ::prost::alloc::vec::Vec<crate::fast_path::payloads::Forwarded>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ForwardRefused {
@@ -2013,7 +2013,7 @@ pub struct Promise {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Append {
     #[prost(message, repeated, tag = "1")]
-    pub entries: ::prost::alloc::vec::Vec<crate::hot::payloads::Entry>,
+    pub entries: ::prost::alloc::vec::Vec<crate::fast_path::payloads::Entry>,
     /// The commit index, if the node knows one.
     #[prost(message, optional, tag = "2")]
     pub commit: ::core::option::Option<Txid>,

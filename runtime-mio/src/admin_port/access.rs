@@ -1,7 +1,7 @@
 //! Decides who may change the ensemble and download backups.
 
 use super::lookup::SharedLookup;
-use super::reply::Problem;
+use super::response::HttpError;
 use crate::config::AdminConfig;
 use hyper::header::{AUTHORIZATION, HOST, HeaderName};
 use hyper::http::request::Parts;
@@ -17,73 +17,78 @@ const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(60);
 pub(super) struct AccessControl {
     config: AdminConfig,
     token: SharedLookup<String>,
-    error_logged: Mutex<Option<Instant>>,
+    error_logged_at: Mutex<Option<Instant>>,
 }
 
 impl AccessControl {
     pub(super) fn new(config: AdminConfig) -> Self {
-        Self { config, token: SharedLookup::default(), error_logged: Mutex::default() }
+        Self { config, token: SharedLookup::default(), error_logged_at: Mutex::default() }
     }
 
     /// Checks the token of a request. The token file is read each time, so that the token can be
     /// replaced while the node runs.
-    pub(super) async fn require_token(&self, request: &Parts) -> Result<(), Problem> {
+    pub(super) async fn require_token(&self, request: &Parts) -> Result<(), HttpError> {
         let config = self.config.clone();
         if config.token_file.is_none() {
             let text = "set AdminTokenFile in the configuration of this node to allow this request";
-            return Err(Problem::new(StatusCode::FORBIDDEN, text));
+            return Err(HttpError::new(StatusCode::FORBIDDEN, text));
         }
-        let read =
-            move || config.read_token().map_err(|error| Problem::new(StatusCode::FORBIDDEN, error));
-        let token = self.token.run(read).await.map_err(|problem| {
-            self.log_error(&problem.text);
+        let read_token = move || {
+            config.read_token().map_err(|error| HttpError::new(StatusCode::FORBIDDEN, error))
+        };
+        let token = self.token.run(read_token).await.map_err(|problem| {
+            self.log_error(&problem.message);
             let text = "the node cannot use its AdminTokenFile; see its log";
-            Problem::new(StatusCode::FORBIDDEN, text)
+            HttpError::new(StatusCode::FORBIDDEN, text)
         })?;
-        if bearer_token(request).is_some_and(|given| is_same(token.as_bytes(), given)) {
+        if bearer_token(request)
+            .is_some_and(|presented| constant_time_eq(token.as_bytes(), presented))
+        {
             return Ok(());
         }
         let text = "send the header `Authorization: Bearer TOKEN` with the token of this node";
-        Err(Problem::new(StatusCode::UNAUTHORIZED, text))
+        Err(HttpError::new(StatusCode::UNAUTHORIZED, text))
     }
 
     /// Like [`Self::require_token`]. But if no token is configured, allows local clients.
     pub(super) async fn require_token_or_local(
         &self,
-        from: SocketAddr,
+        client_addr: SocketAddr,
         request: &Parts,
-    ) -> Result<(), Problem> {
-        if self.config.token_file.is_none() && is_local(from, request) {
+    ) -> Result<(), HttpError> {
+        if self.config.token_file.is_none() && is_local(client_addr, request) {
             return Ok(());
         }
         self.require_token(request).await
     }
 
     fn log_error(&self, text: &str) {
-        let mut logged = self.error_logged.lock().unwrap_or_else(PoisonError::into_inner);
-        if logged.is_none_or(|at| at.elapsed() >= ERROR_LOG_INTERVAL) {
-            *logged = Some(Instant::now());
+        let mut logged_at = self.error_logged_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if logged_at.is_none_or(|at| at.elapsed() >= ERROR_LOG_INTERVAL) {
+            *logged_at = Some(Instant::now());
             log::error!("the admin port refuses changes and backups: {text}");
         }
     }
 }
 
 fn bearer_token(request: &Parts) -> Option<&[u8]> {
-    const SCHEME: &[u8] = b"Bearer ";
+    const BEARER_PREFIX: &[u8] = b"Bearer ";
     let value = request.headers.get(AUTHORIZATION)?.as_bytes();
-    let (scheme, token) = value.split_at_checked(SCHEME.len())?;
-    scheme.eq_ignore_ascii_case(SCHEME).then(|| token.trim_ascii())
+    let (scheme, token) = value.split_at_checked(BEARER_PREFIX.len())?;
+    scheme.eq_ignore_ascii_case(BEARER_PREFIX).then(|| token.trim_ascii())
 }
 
 /// Compares two tokens. For tokens of equal length, this takes constant time, which prevents timing
 /// attacks.
-fn is_same(a: &[u8], b: &[u8]) -> bool {
-    a.len() == b.len() && a.iter().zip(b).fold(0, |all, (a, b)| all | (a ^ b)) == 0
+fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
+    a.len() == b.len() && a.iter().zip(b).fold(0, |diff, (a, b)| diff | (a ^ b)) == 0
 }
 
 /// True if the request comes directly from a client on this machine.
-fn is_local(from: SocketAddr, request: &Parts) -> bool {
-    from.ip().to_canonical().is_loopback() && has_local_host(request) && !is_forwarded(request)
+fn is_local(client_addr: SocketAddr, request: &Parts) -> bool {
+    client_addr.ip().to_canonical().is_loopback()
+        && has_local_host(request)
+        && !is_forwarded(request)
 }
 
 /// True if the `Host` header names this machine. This prevents DNS rebinding, with which a foreign
@@ -131,8 +136,8 @@ mod tests {
 
     #[test]
     fn only_the_whole_token_is_accepted() {
-        assert!(is_same(b"secret", b"secret"));
-        assert!(!is_same(b"secret", b"secre") && !is_same(b"secret", b"secreT"));
+        assert!(constant_time_eq(b"secret", b"secret"));
+        assert!(!constant_time_eq(b"secret", b"secre") && !constant_time_eq(b"secret", b"secreT"));
     }
 
     #[test]

@@ -1,11 +1,11 @@
 //! Requests of the admin port's HTTP API that change the members of the ensemble.
 
-use super::Shared;
-use super::api::{blocking, newer, node};
-use super::reply::Problem;
-use super::routes::Query;
-use crate::admin::{Admin, AdminError, Intent, check_repetition, plan_change};
-use crate::survey;
+use super::PortState;
+use super::api::{long_poll, parse_node_id, run_blocking};
+use super::response::HttpError;
+use super::routes::QueryParams;
+use crate::admin_client::{AdminClient, AdminError, ChangeIntent, check_retry, plan_change};
+use crate::cluster_status;
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -13,30 +13,30 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_core::words::{ChangeId, NodeId};
+use zabkeeper_core::types::{ChangeId, NodeId};
 use zabkeeper_core::zab::{
     AdminRequest, ChangeError, ChangeOutcome, ChangeRequest, ChangeStage, MemberKind, Membership,
     TargetRole,
 };
 
 /// Time limit for an answer from the leader or from a new node.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for finding out why the leader has refused a change.
-const RECHECK: Duration = Duration::from_millis(500);
+const REFUSAL_RECHECK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Interval at which a request checks whether its change is in the log.
-const LOOK: Duration = Duration::from_millis(5);
+const LOG_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The highest id that all clients can read exactly from JSON, since many of them store numbers as
 /// `f64`.
-const LARGEST_ID: u64 = 1 << 53;
+const MAX_CHANGE_ID: u64 = 1 << 53;
 
 /// The body of `POST /v1/changes`.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Wanted {
+struct ChangeBody {
     id: u64,
     base_rev: String,
     #[serde(default)]
-    kind: Kind,
+    kind: ChangeKind,
     /// The members that the ensemble should have after the change. Current members are given by id,
     /// and new nodes by client address.
     keep: Vec<String>,
@@ -48,14 +48,14 @@ struct Wanted {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Kind {
+enum ChangeKind {
     #[default]
     Rebalance,
     /// A change that removes failed nodes, and adds no nodes.
     Failover,
 }
 
-impl From<AdminError> for Problem {
+impl From<AdminError> for HttpError {
     fn from(error: AdminError) -> Self {
         match error {
             AdminError::NoLeader(_) | AdminError::Unknown(_) => {
@@ -66,7 +66,7 @@ impl From<AdminError> for Problem {
     }
 }
 
-impl From<ChangeError> for Problem {
+impl From<ChangeError> for HttpError {
     fn from(error: ChangeError) -> Self {
         let code = match error {
             ChangeError::Stale(_) => "stale",
@@ -77,179 +77,192 @@ impl From<ChangeError> for Problem {
     }
 }
 
-fn leader(shared: &Shared) -> Result<Admin, Problem> {
-    let running = shared.node.running().ok_or_else(|| {
-        Problem::new(StatusCode::SERVICE_UNAVAILABLE, "the node is not a member of an ensemble yet")
+fn admin_client(state: &PortState) -> Result<AdminClient, HttpError> {
+    let running = state.node.attached_node().ok_or_else(|| {
+        HttpError::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the node is not a member of an ensemble yet",
+        )
     })?;
-    Ok(Admin::new(vec![running.handle.local_request_addr().to_string()], PATIENCE))
+    Ok(AdminClient::new(vec![running.handle.local_request_addr().to_string()], REQUEST_TIMEOUT))
 }
 
 /// Begins the membership change that `body` describes. If a change with the same id already exists,
 /// returns its state.
-pub(super) async fn begin(shared: &Arc<Shared>, body: &[u8]) -> Result<Value, Problem> {
-    let wanted: Wanted = serde_json::from_slice(body)
-        .map_err(|error| Problem::invalid(format!("the request is not a change: {error}")))?;
-    if !(1..=LARGEST_ID).contains(&wanted.id) {
-        return Err(Problem::invalid("id: choose a random number from 1 to 2^53"));
+pub(super) async fn begin_change(state: &Arc<PortState>, body: &[u8]) -> Result<Value, HttpError> {
+    let change: ChangeBody = serde_json::from_slice(body)
+        .map_err(|error| HttpError::invalid(format!("the request is not a change: {error}")))?;
+    if !(1..=MAX_CHANGE_ID).contains(&change.id) {
+        return Err(HttpError::invalid("id: choose a random number from 1 to 2^53"));
     }
-    let mut admin = leader(shared)?;
-    // If the client disconnects, this future is dropped, and `client` with it. The blocking
-    // function continues, and detects the disconnection through `connected`.
-    let client = Arc::new(());
-    let connected = Arc::downgrade(&client);
-    let begun = blocking(move || {
-        let present = admin.members()?;
-        let id = ChangeId::new(wanted.id);
-        let intents = intents(&wanted)?;
-        let repeated = |members: &Membership| match task(members, id) {
-            Some(task) if !wanted.dry_run => {
-                Some(check_repetition(members, id, &intents).map(|()| json!({"task": task})))
+    let mut admin = admin_client(state)?;
+    // If the client disconnects, this future is dropped, and `client_guard` with it. The blocking
+    // function continues, and detects the disconnection through `client_alive`.
+    let client_guard = Arc::new(());
+    let client_alive = Arc::downgrade(&client_guard);
+    let result = run_blocking(move || {
+        let current = admin.members()?;
+        let id = ChangeId::new(change.id);
+        let intents = to_intents(&change)?;
+        let answer_retry = |members: &Membership| match task_json(members, id) {
+            Some(task) if !change.dry_run => {
+                Some(check_retry(members, id, &intents).map(|()| json!({"task": task})))
             }
             _ => None,
         };
-        if let Some(answer) = repeated(&present) {
+        if let Some(answer) = answer_retry(&current) {
             return Ok(answer?);
         }
-        if wanted.base_rev != present.version().to_string() {
-            return Err(ChangeError::Stale(present.version()).into());
+        if change.base_rev != current.version().to_string() {
+            return Err(ChangeError::Stale(current.version()).into());
         }
-        check_names(&present, &wanted)?;
-        let steps = match plan_change(&present, &intents, PATIENCE) {
+        check_all_members_listed(&current, &change)?;
+        let steps = match plan_change(&current, &intents, REQUEST_TIMEOUT) {
             Ok(steps) => steps,
             // Another attempt of the same request may have begun the change since the check above.
             // The plan then fails, because the new nodes are already members.
-            Err(error) => return Ok(repeated(&*admin.members()?).unwrap_or(Err(error))?),
+            Err(error) => return Ok(answer_retry(&*admin.members()?).unwrap_or(Err(error))?),
         };
-        let request = ChangeRequest { id, base: present.version(), steps };
-        let next = present.begin_change(present.version(), &request)?;
-        if wanted.dry_run {
-            let next = next.finish_change(present.version());
-            return Ok(json!({"members": survey::members(&next)}));
+        let request = ChangeRequest { id, base: current.version(), steps };
+        let next = current.begin_change(current.version(), &request)?;
+        if change.dry_run {
+            let next = next.finish_change(current.version());
+            return Ok(json!({"members": cluster_status::members_json(&next)}));
         }
-        if connected.strong_count() == 0 {
-            return Err(Problem::invalid("the client has disconnected"));
+        if client_alive.strong_count() == 0 {
+            return Err(HttpError::invalid("the client has disconnected"));
         }
-        if let Err(refused) = admin.execute(&AdminRequest::Change(request.clone())) {
+        if let Err(refusal) = admin.execute(&AdminRequest::Change(request.clone())) {
             // The leader may have refused the request because another change has begun since the
             // check above. That change is visible here only after it is committed. So repeat the
             // check for a while, because it gives a more precise error than the leader.
-            let until = Instant::now() + RECHECK;
-            while let Ok(present) = admin.members() {
+            let deadline = Instant::now() + REFUSAL_RECHECK_TIMEOUT;
+            while let Ok(current) = admin.members() {
                 // If the change is in the log, only the answer was lost.
-                if let Some(task) = task(&present, id) {
+                if let Some(task) = task_json(&current, id) {
                     return Ok(json!({"task": task}));
                 }
-                present.begin_change(present.version(), &request)?;
-                if Instant::now() >= until {
+                current.begin_change(current.version(), &request)?;
+                if Instant::now() >= deadline {
                     break;
                 }
-                thread::sleep(LOOK);
+                thread::sleep(LOG_POLL_INTERVAL);
             }
-            return Err(refused.into());
+            return Err(refusal.into());
         }
         // Answer only when the change is in the log, so that the client can query or cancel it
         // immediately.
-        let until = Instant::now() + PATIENCE;
-        while Instant::now() < until {
-            if let Some(task) = task(&*admin.members()?, id) {
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
+        while Instant::now() < deadline {
+            if let Some(task) = task_json(&*admin.members()?, id) {
                 return Ok(json!({"task": task}));
             }
-            thread::sleep(LOOK);
+            thread::sleep(LOG_POLL_INTERVAL);
         }
         let text = "the change is not in the log of a majority yet; send the same request again";
-        Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, text))
+        Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, text))
     })
     .await;
-    drop(client);
-    begun
+    drop(client_guard);
+    result
 }
 
 fn is_address(text: &str) -> bool {
     text.contains(':')
 }
 
-fn ids(list: &[String]) -> Result<BTreeSet<NodeId>, Problem> {
-    list.iter().filter(|text| !is_address(text)).map(|text| node(text)).collect()
+fn parse_node_ids(list: &[String]) -> Result<BTreeSet<NodeId>, HttpError> {
+    list.iter().filter(|text| !is_address(text)).map(|text| parse_node_id(text)).collect()
 }
 
 /// The removals and additions in a request. Members are removed first, so that a new node can have
 /// the addresses of a removed one.
-fn intents(wanted: &Wanted) -> Result<Vec<Intent>, Problem> {
-    let new: Vec<&String> = wanted.keep.iter().filter(|text| is_address(text)).collect();
-    if wanted.kind == Kind::Failover && !new.is_empty() {
-        return Err(Problem::invalid(
+fn to_intents(change: &ChangeBody) -> Result<Vec<ChangeIntent>, HttpError> {
+    let new_addresses: Vec<&String> = change.keep.iter().filter(|text| is_address(text)).collect();
+    if change.kind == ChangeKind::Failover && !new_addresses.is_empty() {
+        return Err(HttpError::invalid(
             "a failover only removes nodes; add nodes with kind rebalance",
         ));
     }
-    let remove = |node| Intent::SetRole(node, TargetRole::Removed);
-    let add = |address: &String| Intent::Add(address.clone(), MemberKind::Voter);
-    Ok(ids(&wanted.eject)?.into_iter().map(remove).chain(new.into_iter().map(add)).collect())
+    let remove = |node| ChangeIntent::SetRole(node, TargetRole::Removed);
+    let add = |address: &String| ChangeIntent::Add(address.clone(), MemberKind::Voter);
+    Ok(parse_node_ids(&change.eject)?
+        .into_iter()
+        .map(remove)
+        .chain(new_addresses.into_iter().map(add))
+        .collect())
 }
 
 /// Checks that each current member is in either `keep` or `eject`, so that no node is removed by
 /// mistake.
-fn check_names(present: &Membership, wanted: &Wanted) -> Result<(), Problem> {
-    let (keep, eject) = (ids(&wanted.keep)?, ids(&wanted.eject)?);
-    let known: BTreeSet<NodeId> = present.members().keys().copied().collect();
-    if let Some(stranger) = keep.union(&eject).find(|node| !known.contains(node)) {
-        return Err(Problem::invalid(format!(
-            "{stranger} is not a member; name a new node by its client address, such as 10.0.0.4:5003"
+fn check_all_members_listed(current: &Membership, change: &ChangeBody) -> Result<(), HttpError> {
+    let (keep, eject) = (parse_node_ids(&change.keep)?, parse_node_ids(&change.eject)?);
+    let known: BTreeSet<NodeId> = current.members().keys().copied().collect();
+    if let Some(unknown) = keep.union(&eject).find(|node| !known.contains(node)) {
+        return Err(HttpError::invalid(format!(
+            "{unknown} is not a member; name a new node by its client address, such as 10.0.0.4:5003"
         )));
     }
     if let Some(both) = keep.intersection(&eject).next() {
-        return Err(Problem::invalid(format!("{both} is in keep and in eject")));
+        return Err(HttpError::invalid(format!("{both} is in keep and in eject")));
     }
-    if let Some(unnamed) = known.iter().find(|node| !keep.contains(node) && !eject.contains(node)) {
-        return Err(Problem::invalid(format!(
-            "{unnamed} is a member: name it in keep or in eject"
+    if let Some(unlisted) = known.iter().find(|node| !keep.contains(node) && !eject.contains(node))
+    {
+        return Err(HttpError::invalid(format!(
+            "{unlisted} is a member: name it in keep or in eject"
         )));
     }
     Ok(())
 }
 
 /// Cancels a change, and waits until the cancellation is committed.
-pub(super) async fn cancel(shared: &Arc<Shared>, id: &str) -> Result<Value, Problem> {
-    let id = id.parse().map_err(|_| Problem::invalid(format!("{id:?} is not the id of a task")))?;
-    let (id, mut admin) = (ChangeId::new(id), leader(shared)?);
-    blocking(move || {
-        let until = Instant::now() + PATIENCE;
-        let mut sent: Result<(), AdminError> = Ok(());
+pub(super) async fn cancel_change(state: &Arc<PortState>, id: &str) -> Result<Value, HttpError> {
+    let id =
+        id.parse().map_err(|_| HttpError::invalid(format!("{id:?} is not the id of a task")))?;
+    let (id, mut admin) = (ChangeId::new(id), admin_client(state)?);
+    run_blocking(move || {
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
+        let mut send_result: Result<(), AdminError> = Ok(());
         loop {
-            let Some(task) = task(&*admin.members()?, id) else {
-                return Err(Problem::new(StatusCode::NOT_FOUND, "there is no such task"));
+            let Some(task) = task_json(&*admin.members()?, id) else {
+                return Err(HttpError::new(StatusCode::NOT_FOUND, "there is no such task"));
             };
             // An earlier request may already have cancelled the change, even if its answer was
             // lost.
             if task["state"] == "cancelled" {
                 return Ok(json!({"task": task}));
             }
-            let is_late = Instant::now() >= until;
-            if is_late || task["state"] != "running" {
-                sent?;
+            let is_timed_out = Instant::now() >= deadline;
+            if is_timed_out || task["state"] != "running" {
+                send_result?;
             }
-            if is_late {
+            if is_timed_out {
                 let text = "the change is not cancelled yet; send the same request again";
-                return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, text));
+                return Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, text));
             }
             // Repeat the request: a new leader may not have received it, and a leader that is
             // committing another membership change refuses it.
-            sent = admin.execute(&AdminRequest::Cancel(id));
-            thread::sleep(LOOK);
+            send_result = admin.execute(&AdminRequest::Cancel(id));
+            thread::sleep(LOG_POLL_INTERVAL);
         }
     })
     .await
 }
 
 /// The latest changes, oldest first.
-pub(super) async fn tasks(shared: &Arc<Shared>, query: &Query) -> Result<Value, Problem> {
-    newer(query, || async {
-        let members = super::leader::members(shared).await?;
+pub(super) async fn get_tasks(
+    state: &Arc<PortState>,
+    query: &QueryParams,
+) -> Result<Value, HttpError> {
+    long_poll(query, || async {
+        let members = super::leader::query_members(state).await?;
         let recent = members.changes().recent.iter();
-        let mut tasks: Vec<Value> = recent.filter_map(|change| task(&members, change.id)).collect();
-        if let Some(waiting) = tasks.iter_mut().find(|task| task["stage"] == "catching_up") {
-            let mut admin = leader(shared)?;
-            waiting["unreachable"] =
-                blocking(move || Ok(admin.unreachable_addresses())).await?.into();
+        let mut tasks: Vec<Value> =
+            recent.filter_map(|change| task_json(&members, change.id)).collect();
+        if let Some(catching_up) = tasks.iter_mut().find(|task| task["stage"] == "catching_up") {
+            let mut admin = admin_client(state)?;
+            catching_up["unreachable"] =
+                run_blocking(move || Ok(admin.unreachable_addresses())).await?.into();
         }
         let tasks = Value::from(tasks);
         let rev = format!("{:08x}", crc32c::crc32c(tasks.to_string().as_bytes()));
@@ -259,11 +272,11 @@ pub(super) async fn tasks(shared: &Arc<Shared>, query: &Query) -> Result<Value, 
 }
 
 /// The state of a change. `None` if the ensemble has no record of it.
-fn task(members: &Membership, id: ChangeId) -> Option<Value> {
+fn task_json(members: &Membership, id: ChangeId) -> Option<Value> {
     let changes = members.changes();
     let outcome = changes.recent.iter().find(|change| change.id == id)?.outcome;
     let progress = changes.status.as_ref().filter(|status| status.id == id);
-    let state = match outcome {
+    let task_state = match outcome {
         ChangeOutcome::Running => "running",
         // Until the voters have recorded the new membership, the change is not complete, and
         // removed nodes must keep running.
@@ -277,7 +290,7 @@ fn task(members: &Membership, id: ChangeId) -> Option<Value> {
         ChangeStage::Activating => "activating",
         _ => "other",
     });
-    let waiting =
+    let waiting_for =
         progress.map(|status| status.waiting_for.iter().map(NodeId::to_string).collect::<Vec<_>>());
-    Some(json!({"id": id.get(), "state": state, "stage": stage, "waiting_for": waiting}))
+    Some(json!({"id": id.get(), "state": task_state, "stage": stage, "waiting_for": waiting_for}))
 }

@@ -1,8 +1,8 @@
 //! Serves one HTTP connection, and limits its duration.
 
-use super::reply::Reply;
-use super::socket::Socket;
-use super::{Shared, routes};
+use super::response::HttpResponse;
+use super::socket::HttpSocket;
+use super::{PortState, routes};
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -19,8 +19,8 @@ use tokio::task::yield_now;
 use tokio::time::timeout;
 
 /// Time limit for the head of a request. It also limits how long a connection may be idle.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-const MAX_HEAD_BYTES: usize = 16 << 10;
+const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_HEADER_BYTES: usize = 16 << 10;
 /// Maximum time for which a client may read nothing of a response.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum age at which a connection still accepts requests.
@@ -31,36 +31,45 @@ const DISCONNECT_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Tells the listener whether it may replace a connection.
 #[derive(Clone, Debug)]
-pub(super) struct Activity {
-    from: SocketAddr,
-    is_probing: Arc<AtomicBool>,
+pub(super) struct EvictionProtection {
+    client_addr: SocketAddr,
+    is_serving_probe: Arc<AtomicBool>,
     /// The client of the latest backup. All connections of the port share this value.
-    latest_backup: Arc<Mutex<Option<SocketAddr>>>,
+    backup_client: Arc<Mutex<Option<SocketAddr>>>,
 }
 
-impl Activity {
-    pub(super) fn new(from: SocketAddr, latest_backup: Arc<Mutex<Option<SocketAddr>>>) -> Self {
-        Self { from, is_probing: Arc::default(), latest_backup }
+impl EvictionProtection {
+    pub(super) fn new(
+        client_addr: SocketAddr,
+        backup_client: Arc<Mutex<Option<SocketAddr>>>,
+    ) -> Self {
+        Self { client_addr, is_serving_probe: Arc::default(), backup_client }
     }
 
     /// Clients cannot use this protection to occupy the port: a probe is answered within a second,
     /// and only one backup runs at a time.
     pub(super) fn is_protected(&self) -> bool {
-        let backup = *self.latest_backup.lock().unwrap_or_else(PoisonError::into_inner);
-        self.is_probing.load(Ordering::Relaxed) || backup == Some(self.from)
+        let backup = *self.backup_client.lock().unwrap_or_else(PoisonError::into_inner);
+        self.is_serving_probe.load(Ordering::Relaxed) || backup == Some(self.client_addr)
     }
 
     fn begin_backup(&self) {
-        *self.latest_backup.lock().unwrap_or_else(PoisonError::into_inner) = Some(self.from);
+        *self.backup_client.lock().unwrap_or_else(PoisonError::into_inner) = Some(self.client_addr);
     }
 }
 
-pub(super) async fn serve(stream: TcpStream, activity: Activity, shared: Arc<Shared>) {
+pub(super) async fn serve(
+    stream: TcpStream,
+    protection: EvictionProtection,
+    state: Arc<PortState>,
+) {
     let stream = Arc::new(stream);
-    let socket = Socket::new(Arc::clone(&stream), WRITE_TIMEOUT);
-    let service = service_fn(|request| respond(&shared, &stream, &activity, request));
+    let socket = HttpSocket::new(Arc::clone(&stream), WRITE_TIMEOUT);
+    let service = service_fn(|request| respond(&state, &stream, &protection, request));
     let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(MAX_HEAD_BYTES);
+    http.timer(TokioTimer::new())
+        .header_read_timeout(HEADER_TIMEOUT)
+        .max_buf_size(MAX_HEADER_BYTES);
     // Tools such as `nc -N` close their sending side after the request.
     http.half_close(true);
     let mut connection = pin!(http.serve_connection(TokioIo::new(socket), service));
@@ -72,31 +81,31 @@ pub(super) async fn serve(stream: TcpStream, activity: Activity, shared: Arc<Sha
 }
 
 async fn respond(
-    shared: &Arc<Shared>,
+    state: &Arc<PortState>,
     stream: &TcpStream,
-    activity: &Activity,
+    protection: &EvictionProtection,
     request: Request<Incoming>,
-) -> io::Result<Reply> {
+) -> io::Result<HttpResponse> {
     // Clients that send many requests at once take turns with the others. They are not protected
     // meanwhile, or they would be protected all the time.
     yield_now().await;
     let path = request.uri().path();
     let is_backup = path == routes::BACKUP_PATH;
     let is_read = request.method().is_safe();
-    activity.is_probing.store(routes::PROBE_PATHS.contains(&path), Ordering::Relaxed);
-    let mut answer = pin!(routes::answer(shared, activity.from, request));
+    protection.is_serving_probe.store(routes::PROBE_PATHS.contains(&path), Ordering::Relaxed);
+    let mut response = pin!(routes::route_request(state, protection.client_addr, request));
     let reply = loop {
-        if let Ok(reply) = timeout(DISCONNECT_CHECK_INTERVAL, answer.as_mut()).await {
+        if let Ok(reply) = timeout(DISCONNECT_CHECK_INTERVAL, response.as_mut()).await {
             break reply;
         }
         // A change must not begin long after its client has given up.
-        if !is_read && Socket::is_closed_by_client(stream) {
+        if !is_read && HttpSocket::is_closed_by_client(stream) {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
     };
-    activity.is_probing.store(false, Ordering::Relaxed);
+    protection.is_serving_probe.store(false, Ordering::Relaxed);
     if is_backup && reply.status().is_success() {
-        activity.begin_backup();
+        protection.begin_backup();
     }
     Ok(reply)
 }

@@ -1,9 +1,9 @@
 //! Asks the leader for the members, on behalf of requests that only read.
 
-use super::Shared;
-use super::node::{Running, Seen};
-use super::reply::Problem;
-use crate::admin::Admin;
+use super::PortState;
+use super::node::{AttachedNode, NodeState};
+use super::response::HttpError;
+use crate::admin_client::AdminClient;
 use hyper::StatusCode;
 use std::pin::pin;
 use std::sync::Arc;
@@ -17,17 +17,17 @@ const MAX_ELECTION_TIME: Duration = Duration::from_secs(2);
 const ELECTION_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The members, according to the leader.
-pub(super) async fn members(shared: &Shared) -> Result<Arc<Membership>, Problem> {
-    let unavailable = |text| Problem::new(StatusCode::SERVICE_UNAVAILABLE, text);
-    let Some(running) = shared.node.running() else {
+pub(super) async fn query_members(state: &PortState) -> Result<Arc<Membership>, HttpError> {
+    let unavailable = |text| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, text);
+    let Some(running) = state.node.attached_node() else {
         return Err(unavailable("the node is not a member of an ensemble yet"));
     };
     let endpoint = running.handle.local_request_addr().to_string();
-    let mut admin = Admin::new(vec![endpoint], LEADER_TIMEOUT);
-    let mut lookup = pin!(shared.leader_members.run(move || Ok(admin.members()?)));
+    let mut admin = AdminClient::new(vec![endpoint], LEADER_TIMEOUT);
+    let mut lookup = pin!(state.leader_members.run(move || Ok(admin.members()?)));
     let deadline = Instant::now() + LEADER_TIMEOUT;
     while Instant::now() < deadline {
-        if is_leaderless(running, &shared.node.look().await) {
+        if is_leaderless(running, &state.node.current_state().await) {
             return Err(unavailable("this node knows no leader; /readyz gives the reason"));
         }
         if let Ok(members) = timeout(ELECTION_CHECK_INTERVAL, lookup.as_mut()).await {
@@ -37,11 +37,11 @@ pub(super) async fn members(shared: &Shared) -> Result<Arc<Membership>, Problem>
     Err(unavailable("no leader answered in time; /v1/status shows the state of each node"))
 }
 
-fn is_leaderless(running: &Running, seen: &Seen) -> bool {
-    let Seen::Running(observation) = seen else { return false };
+fn is_leaderless(running: &AttachedNode, node_state: &NodeState) -> bool {
+    let NodeState::Running(observation) = node_state else { return false };
     let since_leader = match observation.status.led {
         Some(age) => Duration::from_micros(age.get()),
-        None => running.attached.elapsed(),
+        None => running.attached_at.elapsed(),
     };
     observation.status.role == RoleStatus::Looking && since_leader >= MAX_ELECTION_TIME
 }

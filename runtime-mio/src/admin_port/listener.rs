@@ -3,8 +3,8 @@
 //! The port never stops accepting. At the limit, a new connection replaces an old one, so that a
 //! health check gets its answer whatever the other connections do.
 
-use super::Shared;
-use super::connection::{self, Activity};
+use super::PortState;
+use super::connection::{self, EvictionProtection};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,8 +22,8 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 struct OpenConnection {
     source: IpAddr,
-    accepted: Instant,
-    activity: Activity,
+    accepted_at: Instant,
+    protection: EvictionProtection,
     task: JoinHandle<()>,
 }
 
@@ -35,19 +35,19 @@ struct EvictionCandidate {
     is_protected: bool,
 }
 
-pub(super) async fn serve(listener: TcpListener, shared: Arc<Shared>) {
+pub(super) async fn serve(listener: TcpListener, state: Arc<PortState>) {
     let mut connections = Vec::new();
-    let latest_backup = Arc::default();
+    let backup_client = Arc::default();
     loop {
         let Ok((stream, from)) = listener.accept().await else {
             sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
         free_one_slot(&mut connections).await;
-        let activity = Activity::new(from, Arc::clone(&latest_backup));
-        let task = tokio::spawn(connection::serve(stream, activity.clone(), Arc::clone(&shared)));
-        let (source, accepted) = (from.ip(), Instant::now());
-        connections.push(OpenConnection { source, accepted, activity, task });
+        let protection = EvictionProtection::new(from, Arc::clone(&backup_client));
+        let task = tokio::spawn(connection::serve(stream, protection.clone(), Arc::clone(&state)));
+        let (source, accepted_at) = (from.ip(), Instant::now());
+        connections.push(OpenConnection { source, accepted_at, protection, task });
     }
 }
 
@@ -59,8 +59,8 @@ async fn free_one_slot(connections: &mut Vec<OpenConnection>) {
         }
         let candidates = connections.iter().map(|connection| EvictionCandidate {
             source: connection.source,
-            age: connection.accepted.elapsed(),
-            is_protected: connection.activity.is_protected(),
+            age: connection.accepted_at.elapsed(),
+            is_protected: connection.protection.is_protected(),
         });
         match choose_eviction(&candidates.collect::<Vec<_>>()) {
             Some(index) => {

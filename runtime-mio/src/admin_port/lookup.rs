@@ -1,6 +1,6 @@
 //! Lets simultaneous requests share one blocking operation.
 
-use super::reply::Problem;
+use super::response::HttpError;
 use hyper::StatusCode;
 use std::sync::Arc;
 use std::time::Instant;
@@ -16,8 +16,8 @@ pub(super) struct SharedLookup<T> {
 
 #[derive(Debug)]
 struct LookupResult<T> {
-    started: Instant,
-    value: Result<T, Problem>,
+    started_at: Instant,
+    value: Result<T, HttpError>,
 }
 
 impl<T> Default for SharedLookup<T> {
@@ -30,21 +30,21 @@ impl<T: Clone + Send + 'static> SharedLookup<T> {
     /// The result of a run that started after this call, so it is never older than the request.
     pub(super) async fn run(
         &self,
-        lookup: impl FnOnce() -> Result<T, Problem> + Send + 'static,
-    ) -> Result<T, Problem> {
-        let requested = Instant::now();
+        lookup: impl FnOnce() -> Result<T, HttpError> + Send + 'static,
+    ) -> Result<T, HttpError> {
+        let requested_at = Instant::now();
         let mut latest = Arc::clone(&self.latest).lock_owned().await;
-        if let Some(result) = latest.as_ref().filter(|result| result.started > requested) {
+        if let Some(result) = latest.as_ref().filter(|result| result.started_at > requested_at) {
             return result.value.clone();
         }
         // The thread continues if the request is dropped, so it must hold the lock itself.
         let work = spawn_blocking(move || {
-            let started = Instant::now();
+            let started_at = Instant::now();
             let value = lookup();
-            *latest = Some(LookupResult { started, value: value.clone() });
+            *latest = Some(LookupResult { started_at, value: value.clone() });
             value
         });
-        work.await.map_err(|error| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error))?
+        work.await.map_err(|error| HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, error))?
     }
 }
 

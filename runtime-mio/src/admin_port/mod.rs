@@ -19,6 +19,7 @@ mod access;
 mod api;
 mod changes;
 mod connection;
+mod download;
 mod health;
 mod history;
 mod leader;
@@ -26,19 +27,18 @@ mod listener;
 mod lookup;
 mod node;
 mod prometheus;
-mod reply;
+mod response;
 mod routes;
 mod safe_to_stop;
-mod save;
 mod socket;
 
+use crate::cluster_status::ClusterStatus;
 use crate::config::AdminConfig;
 use crate::server::Handle;
-use crate::survey::Survey;
 use access::AccessControl;
-use history::History;
+use history::RateHistory;
 use lookup::SharedLookup;
-use node::Node;
+use node::NodeMonitor;
 use socket2::SockRef;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -62,18 +62,18 @@ const MAX_BLOCKING_THREADS: usize = MAX_WAITING_REQUESTS + listener::MAX_CONNECT
 #[derive(Debug)]
 pub struct AdminPort {
     addr: SocketAddr,
-    shared: Arc<Shared>,
-    stop: Option<oneshot::Sender<()>>,
+    state: Arc<PortState>,
+    stop_sender: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 /// The data that all requests share.
 #[derive(Debug)]
-struct Shared {
-    node: Node,
-    history: History,
+struct PortState {
+    node: NodeMonitor,
+    history: RateHistory,
     access: AccessControl,
-    survey: SharedLookup<Survey>,
+    cluster_status: SharedLookup<ClusterStatus>,
     leader_members: SharedLookup<Arc<Membership>>,
 }
 
@@ -85,11 +85,11 @@ impl AdminPort {
         listener.set_nonblocking(true)?;
         SockRef::from(&listener).listen(ACCEPT_BACKLOG)?;
         let addr = listener.local_addr()?;
-        let shared = Arc::new(Shared {
-            node: Node::default(),
-            history: History::default(),
+        let state = Arc::new(PortState {
+            node: NodeMonitor::default(),
+            history: RateHistory::default(),
             access: AccessControl::new(config.clone()),
-            survey: SharedLookup::default(),
+            cluster_status: SharedLookup::default(),
             leader_members: SharedLookup::default(),
         });
         let runtime = runtime::Builder::new_current_thread()
@@ -98,20 +98,20 @@ impl AdminPort {
             .max_blocking_threads(MAX_BLOCKING_THREADS)
             .build()?;
         let listener = {
-            let _inside = runtime.enter();
+            let _runtime_guard = runtime.enter();
             tokio::net::TcpListener::from_std(listener)?
         };
-        let (stop, stopped) = oneshot::channel();
-        let of_thread = Arc::clone(&shared);
+        let (stop_sender, stopped) = oneshot::channel();
+        let thread_state = Arc::clone(&state);
         let thread = thread::Builder::new().name("admin port".to_owned()).spawn(move || {
-            runtime.spawn(history::record(Arc::clone(&of_thread)));
-            runtime.spawn(listener::serve(listener, of_thread));
+            runtime.spawn(history::run_sampler(Arc::clone(&thread_state)));
+            runtime.spawn(listener::serve(listener, thread_state));
             // Wait until the `AdminPort` is dropped. That drops the channel's sender, so `stopped`
             // returns an error.
             let _ = runtime.block_on(stopped);
             runtime.shutdown_background();
         })?;
-        Ok(Self { addr, shared, stop: Some(stop), thread: Some(thread) })
+        Ok(Self { addr, state, stop_sender: Some(stop_sender), thread: Some(thread) })
     }
 
     /// The address of the port. If port 0 was configured, this contains the port number that the
@@ -123,13 +123,13 @@ impl AdminPort {
     /// Sets the node whose state the port reports. `endpoint` is the address at which this node
     /// serves clients. Further calls have no effect.
     pub fn attach(&self, node: Handle, endpoint: String) {
-        self.shared.node.attach(node, endpoint);
+        self.state.node.attach(node, endpoint);
     }
 }
 
 impl Drop for AdminPort {
     fn drop(&mut self) {
-        self.stop = None;
+        self.stop_sender = None;
         // Ignore the result: if the thread has panicked, the panic was already reported.
         let _ = self.thread.take().map(JoinHandle::join);
     }

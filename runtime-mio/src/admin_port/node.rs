@@ -1,6 +1,6 @@
 //! The state of the node that the admin port reports on, as last observed.
 
-use crate::metrics::Span;
+use crate::metrics::Timer;
 use crate::server::{ExitReason, Handle, Observation};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -8,69 +8,69 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
 /// Time for which an observation is reused, so that frequent requests do not burden the node.
-const FRESH: Duration = Duration::from_millis(250);
-/// Time limit for the node's answer.
-const PATIENCE: Duration = Duration::from_millis(500);
+const OBSERVATION_CACHE_TTL: Duration = Duration::from_millis(250);
+const OBSERVE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The node that the admin port observes, if it is attached, and the last attempt to observe it.
 #[derive(Debug, Default)]
-pub(super) struct Node {
-    running: OnceLock<Running>,
-    last: Arc<Mutex<Option<Last>>>,
+pub(super) struct NodeMonitor {
+    attached_node: OnceLock<AttachedNode>,
+    last_attempt: Arc<Mutex<Option<ObserveAttempt>>>,
 }
 
 #[derive(Debug)]
-pub(super) struct Running {
+pub(super) struct AttachedNode {
     pub(super) handle: Handle,
     /// The address at which the node serves clients.
     pub(super) endpoint: String,
-    pub(super) attached: Instant,
+    pub(super) attached_at: Instant,
 }
 
 /// The last attempt to observe the node.
 #[derive(Debug)]
-struct Last {
-    tried: Instant,
+struct ObserveAttempt {
+    attempted_at: Instant,
     /// The time at which the node answered. If it did not answer, the time at which its silence
     /// began.
-    answered: Instant,
+    responsive_at: Instant,
     /// Number of turns (iterations) that the node's event loop had completed by the end of the
     /// attempt.
-    turns: u64,
-    seen: Option<Arc<Observation>>,
+    loop_iterations: u64,
+    observation: Option<Arc<Observation>>,
 }
 
 /// The state of the node.
 #[derive(Clone, Debug)]
-pub(super) enum Seen {
+pub(super) enum NodeState {
     /// The node is starting, or waits to be added to an ensemble.
     Starting,
     Running(Arc<Observation>),
     /// The node has not answered for this duration.
-    Silent(Duration),
+    Unresponsive(Duration),
     /// The node is stopping, and may still write to the disk.
     Stopping,
-    Ended(ExitReason),
+    Exited(ExitReason),
 }
 
-impl Node {
+impl NodeMonitor {
     pub(super) fn attach(&self, handle: Handle, endpoint: String) {
         // Ignore further calls, as `AdminPort::attach` documents.
-        let _ = self.running.set(Running { handle, endpoint, attached: Instant::now() });
+        let _ =
+            self.attached_node.set(AttachedNode { handle, endpoint, attached_at: Instant::now() });
     }
 
-    pub(super) fn running(&self) -> Option<&Running> {
-        self.running.get()
+    pub(super) fn attached_node(&self) -> Option<&AttachedNode> {
+        self.attached_node.get()
     }
 
     /// The state of the node. Simultaneous calls share one observation.
-    pub(super) async fn look(&self) -> Seen {
-        let Some(running) = self.running() else { return Seen::Starting };
-        if let Some(reason) = running.handle.exited() {
-            return Seen::Ended(reason);
+    pub(super) async fn current_state(&self) -> NodeState {
+        let Some(running) = self.attached_node() else { return NodeState::Starting };
+        if let Some(reason) = running.handle.exit_reason() {
+            return NodeState::Exited(reason);
         }
-        let mut last = Arc::clone(&self.last).lock_owned().await;
-        if last.as_ref().is_none_or(|last| last.tried.elapsed() >= FRESH) {
+        let mut last = Arc::clone(&self.last_attempt).lock_owned().await;
+        if last.as_ref().is_none_or(|last| last.attempted_at.elapsed() >= OBSERVATION_CACHE_TTL) {
             let handle = running.handle.clone();
             // The thread continues if the request is dropped, so it must hold the lock itself.
             let refresh = spawn_blocking(move || {
@@ -80,27 +80,35 @@ impl Node {
             match refresh.await {
                 Ok(refreshed) => last = refreshed,
                 // The admin port is being closed.
-                Err(_) => return Seen::Stopping,
+                Err(_) => return NodeState::Stopping,
             }
         }
         match last.as_ref() {
-            Some(Last { seen: Some(seen), .. }) => Seen::Running(Arc::clone(seen)),
-            Some(_) if running.handle.is_closing() => Seen::Stopping,
-            Some(last) => Seen::Silent(last.answered.elapsed()),
-            None => Seen::Starting,
+            Some(ObserveAttempt { observation: Some(observation), .. }) => {
+                NodeState::Running(Arc::clone(observation))
+            }
+            Some(_) if running.handle.has_loop_ended() => NodeState::Stopping,
+            Some(last) => NodeState::Unresponsive(last.responsive_at.elapsed()),
+            None => NodeState::Starting,
         }
     }
 }
 
-fn observe(handle: &Handle, previous: Option<&Last>) -> Last {
-    let asked = Instant::now();
-    let seen = handle.observe(PATIENCE);
+fn observe(handle: &Handle, previous: Option<&ObserveAttempt>) -> ObserveAttempt {
+    let requested_at = Instant::now();
+    let observation = handle.observe(OBSERVE_TIMEOUT);
     let now = Instant::now();
     // The period without an answer begins with the first unanswered request. If the event loop has
     // completed a turn since the last attempt, the node is not stuck, so a new period begins.
-    let turns = handle.metrics().spans(Span::Turn).count();
-    let silent = previous.filter(|last| last.seen.is_none() && last.turns == turns);
-    let before = silent.map_or(asked, |last| last.answered);
-    let answered = if seen.is_some() { now } else { before };
-    Last { tried: now, answered, turns, seen: seen.map(Arc::new) }
+    let loop_iterations = handle.metrics().histogram(Timer::Turn).count();
+    let still_stuck = previous
+        .filter(|last| last.observation.is_none() && last.loop_iterations == loop_iterations);
+    let stuck_since = still_stuck.map_or(requested_at, |last| last.responsive_at);
+    let responsive_at = if observation.is_some() { now } else { stuck_since };
+    ObserveAttempt {
+        attempted_at: now,
+        responsive_at,
+        loop_iterations,
+        observation: observation.map(Arc::new),
+    }
 }

@@ -1,21 +1,21 @@
 //! The metrics of a node in the text format of Prometheus.
 
-use super::node::Seen;
+use super::node::NodeState;
 use crate::build_info;
-use crate::metrics::{Meaning, Metrics, Span, Spans, Unit};
+use crate::cluster_status::role_name;
+use crate::metrics::{DurationHistogram, MetricInfo, Metrics, Timer, Unit};
 use crate::server::Observation;
-use crate::survey::role;
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
-use zabkeeper_core::words::{Micros, NodeId};
-use zabkeeper_core::zab::{MemberKind, Obstacle, RoleStatus, Status};
+use zabkeeper_core::types::{Micros, NodeId};
+use zabkeeper_core::zab::{HealthIssue, MemberKind, RoleStatus, Status};
 
 /// Upper bounds of the histogram buckets, as exponents: from 2^5 to 2^23 microseconds (8.4
 /// seconds).
-const BOUNDS: std::ops::RangeInclusive<u32> = 5..=23;
+const BUCKET_EXPONENTS: std::ops::RangeInclusive<u32> = 5..=23;
 /// Groups of counters. Each group is exported as one metric with labels. A row contains the common
 /// prefix of the counters' names, and the metric's name, explanation and labels.
-const FAMILIES: [(&str, &str, &str, &[&str]); 3] = [
+const COUNTER_FAMILIES: [(&str, &str, &str, &[&str]); 3] = [
     (
         "request.",
         "zabkeeper_requests_total",
@@ -37,40 +37,40 @@ const FAMILIES: [(&str, &str, &str, &[&str]); 3] = [
 ];
 
 /// All metrics. If the node does not answer, those that describe its current state are missing.
-pub(super) fn text(seen: &Seen, metrics: &Metrics) -> String {
-    let mut out = Text::default();
-    out.release();
-    out.begin("zabkeeper_up", "gauge", "1 if the node answers within half a second.");
-    out.sample("zabkeeper_up", &[], u8::from(matches!(seen, Seen::Running(_))));
-    if let Seen::Running(observation) = seen {
-        out.state(observation);
+pub(super) fn render(node_state: &NodeState, metrics: &Metrics) -> String {
+    let mut out = MetricsWriter::default();
+    out.write_build_info();
+    out.write_header("zabkeeper_up", "gauge", "1 if the node answers within half a second.");
+    out.write_sample("zabkeeper_up", &[], u8::from(matches!(node_state, NodeState::Running(_))));
+    if let NodeState::Running(observation) = node_state {
+        out.write_node_state(observation);
     }
-    out.counters(metrics);
-    for span in Span::ALL {
-        out.histogram(span.meaning(), &metrics.spans(*span));
+    out.write_counters(metrics);
+    for span in Timer::ALL {
+        out.write_histogram(span.info(), &metrics.histogram(*span));
     }
     out.0
 }
 
 /// The metrics of a node that is starting, or waits to be added to the ensemble.
-pub(super) fn starting() -> String {
-    let mut out = Text::default();
-    out.release();
-    out.serving(false);
+pub(super) fn render_starting() -> String {
+    let mut out = MetricsWriter::default();
+    out.write_build_info();
+    out.write_serving(false);
     out.0
 }
 
 /// Collects metrics in the text format of Prometheus.
 #[derive(Default)]
-struct Text(String);
+struct MetricsWriter(String);
 
-impl Text {
-    fn begin(&mut self, name: &str, kind: &str, help: &str) {
+impl MetricsWriter {
+    fn write_header(&mut self, name: &str, kind: &str, help: &str) {
         // Writing to a string cannot fail.
         let _ = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
     }
 
-    fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
+    fn write_sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
         let labels: Vec<_> =
             labels.iter().map(|(name, value)| format!("{name}=\"{value}\"")).collect();
         let _ = match labels.is_empty() {
@@ -79,129 +79,145 @@ impl Text {
         };
     }
 
-    fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
-        self.begin(name, "gauge", help);
-        self.sample(name, &[], value);
+    fn write_gauge(&mut self, name: &str, help: &str, value: impl Display) {
+        self.write_header(name, "gauge", help);
+        self.write_sample(name, &[], value);
     }
 
-    fn release(&mut self) {
+    fn write_build_info(&mut self) {
         let labels = [("version", build_info::VERSION), ("commit", build_info::COMMIT)];
-        self.begin("zabkeeper_build_info", "gauge", "The release and the commit of this node.");
-        self.sample("zabkeeper_build_info", &labels, 1);
+        self.write_header(
+            "zabkeeper_build_info",
+            "gauge",
+            "The release and the commit of this node.",
+        );
+        self.write_sample("zabkeeper_build_info", &labels, 1);
     }
 
-    fn serving(&mut self, serving: bool) {
-        self.gauge("zabkeeper_serving", "1 if the node serves clients.", u8::from(serving));
+    fn write_serving(&mut self, serving: bool) {
+        self.write_gauge("zabkeeper_serving", "1 if the node serves clients.", u8::from(serving));
     }
 
     /// Writes the metrics of the node's current state.
-    fn state(&mut self, observation: &Observation) {
+    fn write_node_state(&mut self, observation: &Observation) {
         let status = &observation.status;
         let name = "zabkeeper_ensemble_info";
-        self.begin(name, "gauge", "The id of the ensemble, as a label. Empty until it has formed.");
+        self.write_header(
+            name,
+            "gauge",
+            "The id of the ensemble, as a label. Empty until it has formed.",
+        );
         let ensemble = status.membership.cluster().map(|id| id.to_string()).unwrap_or_default();
-        self.sample(name, &[("ensemble", &ensemble)], 1);
+        self.write_sample(name, &[("ensemble", &ensemble)], 1);
         let name = "zabkeeper_role";
-        self.begin(name, "gauge", "The role of the node, as a label. The value is always 1.");
-        self.sample(name, &[("role", role(status))], 1);
-        self.serving(status.role.is_serving());
+        self.write_header(
+            name,
+            "gauge",
+            "The role of the node, as a label. The value is always 1.",
+        );
+        self.write_sample(name, &[("role", role_name(status))], 1);
+        self.write_serving(status.role.is_serving());
         let (name, epoch) = ("zabkeeper_epoch", status.current.get());
-        self.begin(name, "gauge", "The epoch. It grows with each new leader.");
+        self.write_header(name, "gauge", "The epoch. It grows with each new leader.");
         // A new node has epoch 0 until it has received the state of the ensemble. Omit the metric
         // until then: a jump from 0 to the current epoch would look like many changes of the
         // leader.
         if epoch > 0 {
-            self.sample(name, &[], epoch);
+            self.write_sample(name, &[], epoch);
         }
         let help = "The revision of the node's state. It grows with each write.";
-        self.gauge("zabkeeper_revision", help, status.revision.get());
-        if let Some(led) = status.led {
+        self.write_gauge("zabkeeper_revision", help, status.revision.get());
+        if let Some(state_age) = status.led {
             let help = "Time since the node last heard a leader while it was up to date. Local reads \
                         may miss the writes of this period.";
-            self.gauge("zabkeeper_state_age_seconds", help, seconds(led));
+            self.write_gauge("zabkeeper_state_age_seconds", help, to_seconds(state_age));
         }
         let help = "The longest turn of the event loop in the last 10 to 20 s. Nothing is answered meanwhile.";
-        self.gauge("zabkeeper_turn_longest_seconds", help, seconds(status.longest_turn));
+        self.write_gauge("zabkeeper_turn_longest_seconds", help, to_seconds(status.longest_turn));
         let name = "zabkeeper_members";
-        self.begin(name, "gauge", "Members of the ensemble by kind.");
+        self.write_header(name, "gauge", "Members of the ensemble by kind.");
         for (kind, label) in [(MemberKind::Voter, "voter"), (MemberKind::Learner, "learner")] {
             let members = status.membership.members().values();
-            self.sample(
+            self.write_sample(
                 name,
                 &[("kind", label)],
                 members.filter(|member| member.kind == kind).count(),
             );
         }
         let name = "zabkeeper_follower_lag_entries";
-        self.begin(name, "gauge", "Log entries that a follower lacks. Only the leader reports it.");
+        self.write_header(
+            name,
+            "gauge",
+            "Log entries that a follower lacks. Only the leader reports it.",
+        );
         for follower in &status.followers {
-            self.sample(name, &[("follower", &follower.node.to_string())], follower.lag);
+            self.write_sample(name, &[("follower", &follower.node.to_string())], follower.lag);
         }
         let name = "zabkeeper_follower_ready";
         let help = "1 if a follower is up to date, 0 if it is catching up or absent. Only the leader reports it.";
-        self.begin(name, "gauge", help);
+        self.write_header(name, "gauge", help);
         for (follower, ready) in follower_readiness(status) {
-            self.sample(name, &[("follower", &follower.to_string())], u8::from(ready));
+            self.write_sample(name, &[("follower", &follower.to_string())], u8::from(ready));
         }
         let name = "zabkeeper_problem";
-        self.begin(name, "gauge", "1 for each problem that `zabkeeper status` shows.");
-        let present: Vec<_> = status.obstacles.iter().map(problem).collect();
-        for label in PROBLEMS {
-            self.sample(name, &[("problem", label)], u8::from(present.contains(&label)));
+        self.write_header(name, "gauge", "1 for each problem that `zabkeeper status` shows.");
+        let active: Vec<_> = status.obstacles.iter().map(problem_label).collect();
+        for label in PROBLEM_LABELS {
+            self.write_sample(name, &[("problem", label)], u8::from(active.contains(&label)));
         }
         if let Some(disk) = observation.disk {
             let help = "Free space on the file system of the data directory.";
-            self.gauge("zabkeeper_disk_free_bytes", help, disk.free);
+            self.write_gauge("zabkeeper_disk_free_bytes", help, disk.free);
             let help = "Size of the file system of the data directory.";
-            self.gauge("zabkeeper_disk_size_bytes", help, disk.size);
+            self.write_gauge("zabkeeper_disk_size_bytes", help, disk.size);
         }
         for (gauge, value) in &observation.gauges {
-            let Meaning { unit, help, .. } = gauge.meaning();
-            let name = named(gauge.meaning().name);
+            let MetricInfo { unit, help, .. } = gauge.info();
+            let name = metric_name(gauge.info().name);
             let name = if *unit == Unit::Bytes { format!("{name}_bytes") } else { name };
-            self.gauge(&name, help, value);
+            self.write_gauge(&name, help, value);
         }
     }
 
-    fn counters(&mut self, metrics: &Metrics) {
+    fn write_counters(&mut self, metrics: &Metrics) {
         for (counter, count) in metrics.counters() {
-            let Meaning { name, unit, help } = counter.meaning();
-            if FAMILIES.iter().any(|(prefix, ..)| name.starts_with(prefix)) {
+            let MetricInfo { name, unit, help } = counter.info();
+            if COUNTER_FAMILIES.iter().any(|(prefix, ..)| name.starts_with(prefix)) {
                 continue;
             }
             let name = match unit {
-                Unit::Bytes => format!("{}_bytes", named(&name.replace("bytes_", ""))),
-                _ => named(name),
+                Unit::Bytes => format!("{}_bytes", metric_name(&name.replace("bytes_", ""))),
+                _ => metric_name(name),
             };
-            self.begin(&format!("{name}_total"), "counter", help);
-            self.sample(&format!("{name}_total"), &[], count);
+            self.write_header(&format!("{name}_total"), "counter", help);
+            self.write_sample(&format!("{name}_total"), &[], count);
         }
-        for (prefix, name, help, labels) in FAMILIES {
-            self.begin(name, "counter", help);
+        for (prefix, name, help, labels) in COUNTER_FAMILIES {
+            self.write_header(name, "counter", help);
             for (counter, count) in metrics.counters() {
-                if let Some(values) = counter.meaning().name.strip_prefix(prefix) {
+                if let Some(values) = counter.info().name.strip_prefix(prefix) {
                     let values = values.splitn(labels.len(), '_');
                     let labels: Vec<_> = labels.iter().copied().zip(values).collect();
-                    self.sample(name, &labels, count);
+                    self.write_sample(name, &labels, count);
                 }
             }
         }
     }
 
-    fn histogram(&mut self, meaning: &Meaning, spans: &Spans) {
-        let name = format!("{}_seconds", named(meaning.name));
-        self.begin(&name, "histogram", meaning.help);
-        let buckets: Vec<_> = spans.buckets().collect();
-        for power in BOUNDS {
-            let upto = u128::from(1_u64 << power);
-            let below = buckets.iter().filter(|(end, _)| end.as_micros() < upto);
+    fn write_histogram(&mut self, info: &MetricInfo, histogram: &DurationHistogram) {
+        let name = format!("{}_seconds", metric_name(info.name));
+        self.write_header(&name, "histogram", info.help);
+        let buckets: Vec<_> = histogram.buckets().collect();
+        for exponent in BUCKET_EXPONENTS {
+            let upper_micros = u128::from(1_u64 << exponent);
+            let below = buckets.iter().filter(|(end, _)| end.as_micros() < upper_micros);
             let count: u64 = below.map(|(_, count)| count).sum();
-            let bound = (upto as f64 / 1e6).to_string();
-            self.sample(&format!("{name}_bucket"), &[("le", &bound)], count);
+            let bound = (upper_micros as f64 / 1e6).to_string();
+            self.write_sample(&format!("{name}_bucket"), &[("le", &bound)], count);
         }
-        self.sample(&format!("{name}_bucket"), &[("le", "+Inf")], spans.count());
-        self.sample(&format!("{name}_sum"), &[], spans.sum().as_secs_f64());
-        self.sample(&format!("{name}_count"), &[], spans.count());
+        self.write_sample(&format!("{name}_bucket"), &[("le", "+Inf")], histogram.count());
+        self.write_sample(&format!("{name}_sum"), &[], histogram.sum().as_secs_f64());
+        self.write_sample(&format!("{name}_count"), &[], histogram.count());
     }
 }
 
@@ -218,7 +234,7 @@ fn follower_readiness(status: &Status) -> BTreeMap<NodeId, bool> {
 }
 
 /// The labels of all problems that the status of a node can report.
-const PROBLEMS: [&str; 9] = [
+const PROBLEM_LABELS: [&str; 9] = [
     "forming",
     "no_leader",
     "catching_up",
@@ -230,26 +246,26 @@ const PROBLEMS: [&str; 9] = [
     "ensemble_full",
 ];
 
-fn problem(obstacle: &Obstacle) -> &'static str {
-    match obstacle {
-        Obstacle::Forming { .. } => "forming",
-        Obstacle::NoLeader { .. } => "no_leader",
-        Obstacle::CatchingUp { .. } | Obstacle::Installing { .. } => "catching_up",
-        Obstacle::TakingOver { .. } => "taking_over",
-        Obstacle::Disk { .. } => "slow_disk",
-        Obstacle::Halted => "halted",
-        Obstacle::DiskFull => "disk_full",
-        Obstacle::StateFull => "state_full",
-        Obstacle::EnsembleFull => "ensemble_full",
+fn problem_label(issue: &HealthIssue) -> &'static str {
+    match issue {
+        HealthIssue::Forming { .. } => "forming",
+        HealthIssue::NoLeader { .. } => "no_leader",
+        HealthIssue::CatchingUp { .. } | HealthIssue::Installing { .. } => "catching_up",
+        HealthIssue::TakingOver { .. } => "taking_over",
+        HealthIssue::Disk { .. } => "slow_disk",
+        HealthIssue::Halted => "halted",
+        HealthIssue::DiskFull => "disk_full",
+        HealthIssue::StateFull => "state_full",
+        HealthIssue::EnsembleFull => "ensemble_full",
     }
 }
 
-fn named(name: &str) -> String {
+fn metric_name(name: &str) -> String {
     format!("zabkeeper_{}", name.replace('.', "_"))
 }
 
-fn seconds(span: Micros) -> f64 {
-    span.get() as f64 / 1e6
+fn to_seconds(duration: Micros) -> f64 {
+    duration.get() as f64 / 1e6
 }
 
 #[cfg(test)]
@@ -266,9 +282,9 @@ mod tests {
         metrics.add(Counter::RequestWriteDone, 3);
         metrics.add(Counter::LossSlowDisk, 1);
         for micros in [31, 32, 40_000, 20_000_000] {
-            metrics.took(Span::DiskFlush, Micros::new(micros));
+            metrics.record_duration(Timer::DiskFlush, Micros::new(micros));
         }
-        let text = text(&Seen::Ended(ExitReason::Stopped), &metrics);
+        let text = render(&NodeState::Exited(ExitReason::Stopped), &metrics);
         for line in [
             "zabkeeper_up 0",
             "# TYPE zabkeeper_peer_sent_bytes_total counter",

@@ -1,8 +1,8 @@
 //! The paths of the admin port.
 
-use super::node::Seen;
-use super::reply::{self, Problem, Reply};
-use super::{Shared, api, changes, health, prometheus, safe_to_stop, save};
+use super::node::NodeState;
+use super::response::{self, HttpError, HttpResponse};
+use super::{PortState, api, changes, download, health, prometheus, safe_to_stop};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::{Body, Incoming};
 use hyper::{Method, Request, StatusCode};
@@ -14,41 +14,41 @@ use tokio::time::timeout;
 
 const MAX_BODY_BYTES: usize = 64 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-const API_DESCRIPTION: &str = include_str!("openapi.json");
+const OPENAPI_JSON: &str = include_str!("openapi.json");
 pub(super) const BACKUP_PATH: &str = "/v1/backup";
 /// The paths for monitoring. They wait for no other node.
 pub(super) const PROBE_PATHS: [&str; 4] = ["/livez", "/readyz", "/metrics", "/v1/health"];
 /// All paths. The error message for an unknown path lists them.
-const PATHS: &str = "/, /metrics, /livez, /readyz, /v1/openapi.json, /v1/status, /v1/health, \
+const KNOWN_PATHS: &str = "/, /metrics, /livez, /readyz, /v1/openapi.json, /v1/status, /v1/health, \
                      /v1/history, /v1/topology, /v1/tasks, /v1/changes, /v1/safe-to-stop, /v1/backup";
 
 /// The query parameters in the URL of a request.
-pub(super) type Query = BTreeMap<String, String>;
+pub(super) type QueryParams = BTreeMap<String, String>;
 
-pub(super) async fn answer(
-    shared: &Arc<Shared>,
-    from: SocketAddr,
+pub(super) async fn route_request(
+    state: &Arc<PortState>,
+    client_addr: SocketAddr,
     request: Request<Incoming>,
-) -> Reply {
+) -> HttpResponse {
     let (parts, body) = request.into_parts();
     let path = parts.uri.path();
     let query = parts.uri.query().unwrap_or_default().as_bytes();
-    let query: Query = form_urlencoded::parse(query).into_owned().collect();
-    let task = path.strip_prefix("/v1/tasks/");
-    if path == "/v1/changes" || task.is_some() {
-        let (allowed, name) =
-            if task.is_some() { (Method::DELETE, "DELETE") } else { (Method::POST, "POST") };
+    let query: QueryParams = form_urlencoded::parse(query).into_owned().collect();
+    let task_id = path.strip_prefix("/v1/tasks/");
+    if path == "/v1/changes" || task_id.is_some() {
+        let (allowed, allowed_name) =
+            if task_id.is_some() { (Method::DELETE, "DELETE") } else { (Method::POST, "POST") };
         if parts.method != allowed {
-            return reply::wrong_method(name);
+            return response::method_not_allowed(allowed_name);
         }
-        if let Err(problem) = shared.access.require_token(&parts).await {
-            return reply::json(Err(problem));
+        if let Err(error) = state.access.require_token(&parts).await {
+            return response::json(Err(error));
         }
-        return reply::json(match task {
-            Some(id) => changes::cancel(shared, id).await,
-            None => match read(body).await {
-                Ok(body) => changes::begin(shared, &body).await,
-                Err(problem) => Err(problem),
+        return response::json(match task_id {
+            Some(id) => changes::cancel_change(state, id).await,
+            None => match read_body(body).await {
+                Ok(body) => changes::begin_change(state, &body).await,
+                Err(error) => Err(error),
             },
         });
     }
@@ -58,59 +58,61 @@ pub(super) async fn answer(
         Method::OPTIONS => PROBE_PATHS.contains(&path),
         _ => false,
     };
-    if !is_read && PATHS.split(", ").any(|known| known == path) {
-        return reply::wrong_method("GET");
+    if !is_read && KNOWN_PATHS.split(", ").any(|known| known == path) {
+        return response::method_not_allowed("GET");
     }
-    let node = &shared.node;
+    let node = &state.node;
     match path {
-        "/" => reply::page(include_str!("page.html")),
-        "/metrics" => match node.running() {
+        "/" => response::html_page(include_str!("page.html")),
+        "/metrics" => match node.attached_node() {
             Some(running) => {
-                let seen = node.look().await;
-                reply::metrics(prometheus::text(&seen, &running.handle.metrics()))
+                let node_state = node.current_state().await;
+                response::metrics(prometheus::render(&node_state, &running.handle.metrics()))
             }
-            None => reply::metrics(prometheus::starting()),
+            None => response::metrics(prometheus::render_starting()),
         },
-        "/livez" => checked(&health::live(&node.look().await)),
-        "/readyz" => checked(&health::ready(&node.look().await)),
-        "/v1/openapi.json" => reply::json_text(API_DESCRIPTION),
-        BACKUP_PATH => match shared.access.require_token_or_local(from, &parts).await {
-            Ok(()) => save::backup(shared).await,
-            Err(problem) => reply::json(Err(problem)),
+        "/livez" => health_response(&health::check_liveness(&node.current_state().await)),
+        "/readyz" => health_response(&health::check_readiness(&node.current_state().await)),
+        "/v1/openapi.json" => response::static_json(OPENAPI_JSON),
+        BACKUP_PATH => match state.access.require_token_or_local(client_addr, &parts).await {
+            Ok(()) => download::get_backup(state).await,
+            Err(error) => response::json(Err(error)),
         },
-        "/v1/status" => reply::json(api::status(shared).await),
-        "/v1/health" => reply::json(Ok(api::health(&node.look().await))),
-        "/v1/history" => reply::json(api::history(shared).await),
-        "/v1/topology" => reply::json(api::topology(shared, &query).await),
-        "/v1/tasks" => reply::json(changes::tasks(shared, &query).await),
-        "/v1/safe-to-stop" => reply::json(safe_to_stop::check(shared, &query).await),
+        "/v1/status" => response::json(api::get_status(state).await),
+        "/v1/health" => response::json(Ok(api::get_health(&node.current_state().await))),
+        "/v1/history" => response::json(api::get_history(state).await),
+        "/v1/topology" => response::json(api::get_topology(state, &query).await),
+        "/v1/tasks" => response::json(changes::get_tasks(state, &query).await),
+        "/v1/safe-to-stop" => response::json(safe_to_stop::get_safe_to_stop(state, &query).await),
         _ => {
-            let text = format!("no such path; there are {PATHS}");
-            reply::json(Err(Problem::new(StatusCode::NOT_FOUND, text)))
+            let text = format!("no such path; there are {KNOWN_PATHS}");
+            response::json(Err(HttpError::new(StatusCode::NOT_FOUND, text)))
         }
     }
 }
 
-fn checked(health: &health::Health) -> Reply {
+fn health_response(health: &health::HealthCheck) -> HttpResponse {
     let status = if health.passed { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    reply::text(status, health.text())
+    response::plain_text(status, health.to_text())
 }
 
 /// The status of the node, or the reason why it does not answer.
-pub(super) fn present(seen: &Seen) -> Result<&zabkeeper_core::zab::Status, Problem> {
-    match seen {
-        Seen::Running(observation) => Ok(&observation.status),
+pub(super) fn require_status(
+    node_state: &NodeState,
+) -> Result<&zabkeeper_core::zab::Status, HttpError> {
+    match node_state {
+        NodeState::Running(observation) => Ok(&observation.status),
         _ => {
-            let text = health::ready(seen).reasons.join("; ");
-            Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, text))
+            let text = health::check_readiness(node_state).reasons.join("; ");
+            Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, text))
         }
     }
 }
 
-async fn read(body: Incoming) -> Result<Vec<u8>, Problem> {
+async fn read_body(body: Incoming) -> Result<Vec<u8>, HttpError> {
     let too_large = || {
         let text = format!("the body of a request may have at most {MAX_BODY_BYTES} bytes");
-        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, text)
+        HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, text)
     };
     // Check the declared length first: reading would invite the client to send the body.
     if body.size_hint().lower() > MAX_BODY_BYTES as u64 {
@@ -119,8 +121,8 @@ async fn read(body: Incoming) -> Result<Vec<u8>, Problem> {
     match timeout(BODY_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect()).await {
         Ok(Ok(body)) => Ok(body.to_bytes().to_vec()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large()),
-        Ok(Err(error)) => Err(Problem::invalid(format!("cannot read the request: {error}"))),
-        Err(_) => Err(Problem::new(StatusCode::REQUEST_TIMEOUT, "the request is incomplete")),
+        Ok(Err(error)) => Err(HttpError::invalid(format!("cannot read the request: {error}"))),
+        Err(_) => Err(HttpError::new(StatusCode::REQUEST_TIMEOUT, "the request is incomplete")),
     }
 }
 
@@ -141,8 +143,8 @@ mod tests {
     }
 
     #[test]
-    fn the_api_description_suits_code_generators() {
-        let description: Value = serde_json::from_str(API_DESCRIPTION).unwrap();
+    fn openapi_description_follows_code_generator_rules() {
+        let description: Value = serde_json::from_str(OPENAPI_JSON).unwrap();
         check_schemas(&description);
         assert_eq!(description["components"]["securitySchemes"]["token"]["scheme"], "bearer");
         for operations in description["paths"].as_object().unwrap().values() {

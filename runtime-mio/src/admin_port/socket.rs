@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
 
 #[derive(Debug)]
-pub(super) struct Socket {
+pub(super) struct HttpSocket {
     /// Shared, so that a request can check whether its client is still connected.
     stream: Arc<TcpStream>,
     write_timeout: Duration,
@@ -20,7 +20,7 @@ pub(super) struct Socket {
     stall_timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl Socket {
+impl HttpSocket {
     pub(super) const fn new(stream: Arc<TcpStream>, write_timeout: Duration) -> Self {
         Self { stream, write_timeout, stall_timer: None }
     }
@@ -34,7 +34,7 @@ impl Socket {
     }
 }
 
-impl AsyncRead for Socket {
+impl AsyncRead for HttpSocket {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -50,7 +50,7 @@ impl AsyncRead for Socket {
     }
 }
 
-impl AsyncWrite for Socket {
+impl AsyncWrite for HttpSocket {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -94,8 +94,8 @@ mod tests {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
             let stream = Arc::new(listener.accept().await.unwrap().0);
-            assert!(!Socket::is_closed_by_client(&stream));
-            let mut socket = Socket::new(stream, Duration::from_millis(50));
+            assert!(!HttpSocket::is_closed_by_client(&stream));
+            let mut socket = HttpSocket::new(stream, Duration::from_millis(50));
             let error = loop {
                 let write = poll_fn(|cx| Pin::new(&mut socket).poll_write(cx, &[0; 1 << 16]));
                 if let Err(error) = write.await {

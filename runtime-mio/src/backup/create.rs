@@ -2,43 +2,45 @@
 
 use super::RestoreFailure;
 use crate::config::ServerConfig;
-use crate::storage::{self, Bootstrap, OpenError};
+use crate::storage::{self, BootstrapConfig, OpenError};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
-use zabkeeper_core::words::{
-    ClusterId, Digest, Epoch, Incarnation, Life, Revision, Txid, Version, WallTime,
+use zabkeeper_core::types::{
+    BootToken, ClusterId, Digest, Epoch, Incarnation, Revision, Txid, Version, WallTime,
 };
-use zabkeeper_core::zab::{Addresses, Base, Item, Membership, Position, Promise, Record};
+use zabkeeper_core::zab::{
+    Addresses, EpochPromise, LogBase, Membership, Position, Record, SnapshotItem,
+};
 
 /// If the saved revision is higher than the clock (in microseconds since 1970), the new ensemble
 /// begins this many revisions after the saved one.
-const SKIPPED: u64 = 1_000_000_000;
+const REVISION_GAP: u64 = 1_000_000_000;
 /// Identifies the snapshot that contains the restored state.
-const STAGE: u64 = 1;
+const SNAPSHOT_ID: u64 = 1;
 
 /// The state from which the new ensemble continues.
-pub(super) struct Start {
+pub(super) struct InitialState {
     /// The highest known epoch of the old ensemble.
     pub epoch: Epoch,
     pub revision: Revision,
     /// The wall-clock time of the last change that the state contains.
     pub time: WallTime,
-    pub level: Version,
+    pub feature_level: Version,
     pub digest: Digest,
 }
 
 /// Fails if a node has used the configured directory. Ignores the remains of an interrupted
 /// `restore` or `recover`.
-pub(super) fn check_unused(config: &ServerConfig) -> Result<(), RestoreFailure> {
+pub(super) fn check_dir_unused(config: &ServerConfig) -> Result<(), RestoreFailure> {
     let dir = &config.data_dir;
     if let Err(error) = std::fs::read_dir(dir)
         && error.kind() != ErrorKind::NotFound
     {
         return Err(RestoreFailure::Open(OpenError::io("list", dir)(error)));
     }
-    match storage::is_used(dir) && !storage::is_partial(dir) {
+    match storage::has_node_data(dir) && !storage::has_unfinished_restore(dir) {
         true => Err(RestoreFailure::Used(dir.clone())),
         false => Ok(()),
     }
@@ -49,72 +51,74 @@ pub(super) fn check_unused(config: &ServerConfig) -> Result<(), RestoreFailure> 
 /// backup may be restored twice. So use the microseconds since 1970, which grow faster than the
 /// revisions of any ensemble.
 fn first_revision(saved: Revision) -> Revision {
-    let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let clock = u64::try_from(clock.as_micros()).unwrap_or_default();
+    let now_micros = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now_micros = u64::try_from(now_micros.as_micros()).unwrap_or_default();
     // Prefer the clock, because with the saved revision, all restores of the same backup would
     // begin at the same revision.
     let saved = saved.get();
-    Revision::new(if clock > saved { clock } else { saved.saturating_add(SKIPPED) })
+    Revision::new(if now_micros > saved { now_micros } else { saved.saturating_add(REVISION_GAP) })
 }
 
 /// Creates the data directory of a node that is the only member of a new ensemble. `next_part`
 /// returns the elements of the state, and `None` after the last ones. Returns the new ensemble, and
 /// the revision at which it begins.
-pub(super) fn create(
+pub(super) fn create_data_dir(
     config: &ServerConfig,
-    start: &Start,
-    mut next_part: impl FnMut() -> Result<Option<Vec<Item>>, RestoreFailure>,
+    initial: &InitialState,
+    mut next_part: impl FnMut() -> Result<Option<Vec<SnapshotItem>>, RestoreFailure>,
 ) -> Result<(ClusterId, Revision), RestoreFailure> {
-    check_unused(config)?;
+    check_dir_unused(config)?;
     // The new ensemble begins with an epoch that is higher than all known epochs of the old
     // ensemble.
-    let epoch = Epoch::new(start.epoch.get().saturating_add(1));
+    let epoch = Epoch::new(initial.epoch.get().saturating_add(1));
     let at = Position {
         txid: Txid::first(epoch),
-        revision: first_revision(start.revision),
-        time: start.time,
-        chain: start.digest,
+        revision: first_revision(initial.revision),
+        time: initial.time,
+        chain: initial.digest,
     };
-    let bootstrap = Bootstrap {
+    let bootstrap = BootstrapConfig {
         node: config.node,
         membership: Arc::clone(&config.membership),
         incarnation: Incarnation::new(rand::random()),
         secret: rand::random(),
-        life: Life::new(rand::random()),
+        life: BootToken::new(rand::random()),
     };
-    let opened = storage::open_to_restore(&config.data_dir, &config.storage, &bootstrap);
+    let opened = storage::open_for_restore(&config.data_dir, &config.storage, &bootstrap);
     let mut store = opened.map_err(RestoreFailure::Open)?;
-    let write = RestoreFailure::Write;
-    let mut stage = || -> Result<(), RestoreFailure> {
-        store.states().stage_open(STAGE).map_err(write)?;
+    let write_error = RestoreFailure::Write;
+    let mut write_snapshot = || -> Result<(), RestoreFailure> {
+        store.generations().begin_snapshot(SNAPSHOT_ID).map_err(write_error)?;
         while let Some(items) = next_part()? {
-            store.states().stage(STAGE, &items).map_err(write)?;
+            store.generations().stage_part(SNAPSHOT_ID, &items).map_err(write_error)?;
         }
-        store.states().seal(STAGE, at, start.digest).map_err(write)
+        store.generations().seal_snapshot(SNAPSHOT_ID, at, initial.digest).map_err(write_error)
     };
-    if let Err(failure) = stage() {
+    if let Err(failure) = write_snapshot() {
         // Free the disk space of the incomplete state.
-        store.states().stage_drop(STAGE);
+        store.generations().discard_snapshot(SNAPSHOT_ID);
         return Err(failure);
     }
 
     let cluster = ClusterId::new(rand::random());
-    let own = config.membership.members().get(&config.node).cloned();
-    let mut own = own.ok_or_else(|| write("the node is not among its members".to_owned()))?;
-    own.incarnation = Some(bootstrap.incarnation);
-    own.addresses.set(Addresses::REQUEST, config.request_addr.as_str());
-    let members = BTreeMap::from([(config.node, own)]);
-    let membership = Arc::new(Membership::new(at.txid, cluster, members).with_level(start.level));
-    let base = Base { at, membership };
+    let member = config.membership.members().get(&config.node).cloned();
+    let mut member =
+        member.ok_or_else(|| write_error("the node is not among its members".to_owned()))?;
+    member.incarnation = Some(bootstrap.incarnation);
+    member.addresses.set(Addresses::REQUEST, config.request_addr.as_str());
+    let members = BTreeMap::from([(config.node, member)]);
+    let membership =
+        Arc::new(Membership::new(at.txid, cluster, members).with_level(initial.feature_level));
+    let base = LogBase { at, membership };
     for record in [
-        Record::Promise(Promise { epoch, leader: config.node }),
-        Record::Install { base, stage: STAGE, digest: start.digest },
+        Record::Promise(EpochPromise { epoch, leader: config.node }),
+        Record::Install { base, stage: SNAPSHOT_ID, digest: initial.digest },
         Record::Enter(epoch),
         Record::Commit(at.txid),
     ] {
-        store.append(&record).map_err(write)?;
+        store.append(&record).map_err(write_error)?;
     }
-    store.close().map_err(|error| write(error.to_string()))?;
-    storage::complete(&config.data_dir).map_err(RestoreFailure::Open)?;
+    store.close().map_err(|error| write_error(error.to_string()))?;
+    storage::finish_restore(&config.data_dir).map_err(RestoreFailure::Open)?;
     Ok((cluster, at.revision))
 }

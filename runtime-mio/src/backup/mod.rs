@@ -1,6 +1,6 @@
 //! Backups: files with the whole state of an ensemble at one revision.
 //!
-//! A file begins with [`MAGIC`], and continues with blocks:
+//! A file begins with [`FILE_MAGIC`], and continues with blocks:
 //!
 //! | size in bytes | content |
 //! | --- | --- |
@@ -16,33 +16,36 @@ mod create;
 mod reader;
 mod recover;
 mod restore;
-mod stopped;
+mod stopped_node;
 mod writer;
 
-pub use reader::Reader;
-pub use recover::{Recovery, RecoveryError};
-pub use restore::{RestoreFailure, Restored, keys, restore};
-pub use stopped::{StoppedNode, StoppedNodeError, StoredKeys};
-pub use writer::Writer;
+pub use reader::BackupReader;
+pub use recover::{EnsembleRecovery, RecoveryError};
+pub use restore::{RestoreFailure, RestoredEnsemble, read_keys, restore};
+pub use stopped_node::{StoppedNode, StoppedNodeError, StoredKeys};
+pub use writer::BackupWriter;
 
 use crate::server::StateCopy;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
-use zabkeeper_core::words::{Digest, NodeId, Version};
+use zabkeeper_core::types::{Digest, NodeId, Version};
 use zabkeeper_core::zab::{Membership, Position};
 
+#[doc(hidden)]
+pub use crate::v0_1::aliases::backup::*;
+
 /// The first bytes of a backup file.
-pub const MAGIC: &[u8; 19] = b"zabkeeper backup 1\n";
+pub const FILE_MAGIC: &[u8; 19] = b"zabkeeper backup 1\n";
 /// Maximum size of a block's content in bytes.
-const BLOCK: usize = 64 << 20;
+const MAX_BLOCK_BYTES: usize = 64 << 20;
 
 /// The first block of a backup, which describes the saved state.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 #[allow(missing_docs, reason = "the names describe the fields")]
-pub struct Head {
+pub struct BackupHeader {
     pub revision: u64,
     /// The epoch and counter of the last entry that the state contains.
     pub last: (u64, u64),
@@ -61,23 +64,25 @@ pub struct Head {
 
 /// The last block of a backup.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-struct End {
-    elements: u64,
+struct BackupTrailer {
+    #[serde(rename = "elements")]
+    element_count: u64,
 }
 
-impl Head {
+impl BackupHeader {
     /// Creates the head for a backup of a running node.
-    pub fn of(copy: &StateCopy, status: &zabkeeper_core::zab::Status) -> Self {
-        Self::new(status.node, copy.at(), copy.digest(), &status.membership)
+    pub fn for_running_node(copy: &StateCopy, status: &zabkeeper_core::zab::Status) -> Self {
+        Self::new(status.node, copy.position(), copy.digest(), &status.membership)
     }
 
     /// Creates the head for a backup of a stopped node.
-    pub fn of_stopped(node: &StoppedNode, digest: Digest) -> Self {
-        Self::new(node.node(), node.last(), digest, &node.membership())
+    pub fn for_stopped_node(node: &StoppedNode, digest: Digest) -> Self {
+        Self::new(node.node(), node.last_position(), digest, &node.membership())
     }
 
     fn new(node: NodeId, at: Position, digest: Digest, membership: &Membership) -> Self {
-        let text = |(purpose, address): (&str, &str)| (purpose.to_owned(), address.to_owned());
+        let to_owned_pair =
+            |(purpose, address): (&str, &str)| (purpose.to_owned(), address.to_owned());
         let members = membership.members().iter();
         Self {
             revision: at.revision.get(),
@@ -89,13 +94,13 @@ impl Head {
             node: node.to_string(),
             members: members
                 .map(|(node, member)| {
-                    (node.to_string(), member.addresses.iter().map(text).collect())
+                    (node.to_string(), member.addresses.iter().map(to_owned_pair).collect())
                 })
                 .collect(),
         }
     }
 
-    fn level(&self) -> Option<Version> {
+    fn feature_level(&self) -> Option<Version> {
         self.feature_level.try_into().ok().map(Version::new)
     }
 }
@@ -124,8 +129,8 @@ pub enum BackupError {
 }
 
 impl BackupError {
-    fn damaged(offset: u64, what: impl fmt::Display) -> Self {
-        Self::Damaged { offset, what: what.to_string() }
+    fn damaged(offset: u64, description: impl fmt::Display) -> Self {
+        Self::Damaged { offset, what: description.to_string() }
     }
 }
 

@@ -1,24 +1,24 @@
 //! Creates a new ensemble from the nodes that remain after a majority was lost for good.
 
-use super::create::{Start, check_unused, create};
-use super::{RestoreFailure, Restored, StoppedNode, StoppedNodeError};
+use super::create::{InitialState, check_dir_unused, create_data_dir};
+use super::{RestoreFailure, RestoredEnsemble, StoppedNode, StoppedNodeError};
 use crate::config::ServerConfig;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zabkeeper_core::replica::App;
-use zabkeeper_core::words::{ConnId, NodeId, Revision};
+use zabkeeper_core::types::{ConnId, NodeId, Revision};
 use zabkeeper_core::zab::Membership;
 
 /// The id of the snapshot that this module reads. A running node uses the id of the connection that
 /// receives the snapshot, but here, any id works.
-const READER: ConnId = ConnId::new(0);
+const SNAPSHOT_READER_ID: ConnId = ConnId::new(0);
 /// Approximate number of bytes of the state that are copied at a time.
-const PART: usize = 1 << 20;
+const SNAPSHOT_PART_BYTES: usize = 1 << 20;
 
 /// The remaining nodes of an ensemble, with the data in their directories.
-pub struct Recovery {
+pub struct EnsembleRecovery {
     /// The node with the most complete log. It has every committed entry that any remaining node
     /// has.
     newest: StoppedNode,
@@ -74,7 +74,7 @@ impl fmt::Display for RecoveryError {
                 f,
                 "{} are a majority: start them, and replace the others with `zabkeeper member replace`. \
                  Nothing is lost. If all nodes have new addresses, add --new-addresses",
-                names(nodes)
+                join_node_ids(nodes)
             ),
             Self::Create(error) => write!(f, "{error}"),
         }
@@ -84,33 +84,34 @@ impl fmt::Display for RecoveryError {
 impl std::error::Error for RecoveryError {}
 
 /// Nodes as text: `n1, n2`.
-fn names(nodes: &[NodeId]) -> String {
+fn join_node_ids(nodes: &[NodeId]) -> String {
     nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
 }
 
-impl Recovery {
+impl EnsembleRecovery {
     /// Reads and compares the directories of the remaining nodes, and changes nothing.
-    pub fn compare<P: AsRef<Path>>(dirs: &[P]) -> Result<Self, RecoveryError> {
-        let mut found: BTreeMap<NodeId, StoppedNode> = BTreeMap::new();
+    pub fn from_dirs<P: AsRef<Path>>(dirs: &[P]) -> Result<Self, RecoveryError> {
+        let mut nodes_by_id: BTreeMap<NodeId, StoppedNode> = BTreeMap::new();
         for dir in dirs {
             let node = StoppedNode::open(dir.as_ref()).map_err(RecoveryError::Node)?;
             let cluster = node.membership().cluster();
             if cluster.is_none() {
                 return Err(RecoveryError::Empty(node.dir().to_path_buf()));
             }
-            let foreign = found.values().find(|other| other.membership().cluster() != cluster);
+            let foreign =
+                nodes_by_id.values().find(|other| other.membership().cluster() != cluster);
             if let Some(other) = foreign {
                 let (one, other) = (other.dir().to_path_buf(), node.dir().to_path_buf());
                 return Err(RecoveryError::DifferentEnsembles(one, other));
             }
             let dir = node.dir().to_path_buf();
-            if let Some(before) = found.insert(node.node(), node) {
-                let before_dir = before.dir().to_path_buf();
-                return Err(RecoveryError::SameNode(before.node(), before_dir, dir));
+            if let Some(duplicate) = nodes_by_id.insert(node.node(), node) {
+                let duplicate_dir = duplicate.dir().to_path_buf();
+                return Err(RecoveryError::SameNode(duplicate.node(), duplicate_dir, dir));
             }
         }
-        let mut nodes: Vec<StoppedNode> = found.into_values().collect();
-        nodes.sort_by_key(|node| std::cmp::Reverse(node.standing()));
+        let mut nodes: Vec<StoppedNode> = nodes_by_id.into_values().collect();
+        nodes.sort_by_key(|node| std::cmp::Reverse(node.log_rank()));
         if nodes.is_empty() {
             return Err(RecoveryError::NoNode);
         }
@@ -127,7 +128,7 @@ impl Recovery {
     }
 
     /// The node whose state the new ensemble receives.
-    pub const fn newest(&self) -> &StoppedNode {
+    pub const fn newest_node(&self) -> &StoppedNode {
         &self.newest
     }
 
@@ -138,14 +139,14 @@ impl Recovery {
 
     /// The last revision that is known to be committed. Later revisions may or may not have been
     /// acknowledged.
-    pub fn committed(&self) -> Revision {
-        self.nodes().map(StoppedNode::committed).max().unwrap_or_default()
+    pub fn committed_revision(&self) -> Revision {
+        self.nodes().map(StoppedNode::committed_revision).max().unwrap_or_default()
     }
 
     /// The members of the old ensemble whose directories are missing.
-    pub fn missing(&self) -> Vec<NodeId> {
+    pub fn missing_nodes(&self) -> Vec<NodeId> {
         let members = self.memberships.iter().flat_map(|it| it.members().keys().copied());
-        let mut missing: Vec<NodeId> = members.filter(|node| !self.has(*node)).collect();
+        let mut missing: Vec<NodeId> = members.filter(|node| !self.has_node(*node)).collect();
         missing.sort_unstable();
         missing.dedup();
         missing
@@ -153,53 +154,56 @@ impl Recovery {
 
     /// True if the missing nodes may have acknowledged writes that none of the remaining nodes has.
     pub fn may_lack_writes(&self) -> bool {
-        self.memberships.iter().any(|members| members.is_quorum(|node| !self.has(node)))
+        self.memberships.iter().any(|members| members.is_quorum(|node| !self.has_node(node)))
     }
 
     /// True if the remaining nodes form a majority, so that they can continue without any recovery.
     pub fn is_majority(&self) -> bool {
-        self.memberships.iter().all(|members| members.is_quorum(|node| self.has(node)))
+        self.memberships.iter().all(|members| members.is_quorum(|node| self.has_node(node)))
     }
 
-    fn has(&self, node: NodeId) -> bool {
+    fn has_node(&self, node: NodeId) -> bool {
         self.nodes().any(|it| it.node() == node)
     }
 
     /// Fails if the remaining nodes need no recovery, or if the new data directory already contains
     /// a node's data.
-    pub fn check(&self, config: &ServerConfig) -> Result<(), RecoveryError> {
+    pub fn check_preconditions(&self, config: &ServerConfig) -> Result<(), RecoveryError> {
         if self.is_majority() && !self.majority_allowed {
             let nodes = self.nodes().map(StoppedNode::node).collect();
             return Err(RecoveryError::Majority(nodes));
         }
-        check_unused(config).map_err(RecoveryError::Create)
+        check_dir_unused(config).map_err(RecoveryError::Create)
     }
 
     /// Copies the state of the node with the most complete log to a new data directory. The node of
     /// this directory is the only member of a new ensemble, which other nodes can join.
-    pub fn create(&self, config: &ServerConfig) -> Result<Restored, RecoveryError> {
-        self.check(config)?;
+    pub fn create_data_dir(
+        &self,
+        config: &ServerConfig,
+    ) -> Result<RestoredEnsemble, RecoveryError> {
+        self.check_preconditions(config)?;
         let newest = &self.newest;
-        let mut tree = newest.state().map_err(RecoveryError::Node)?;
-        let at = newest.last();
-        let start = Start {
-            epoch: newest.standing().0.max(at.txid.epoch()),
+        let mut tree = newest.load_tree().map_err(RecoveryError::Node)?;
+        let at = newest.last_position();
+        let initial = InitialState {
+            epoch: newest.log_rank().0.max(at.txid.epoch()),
             revision: at.revision,
             time: at.time,
-            level: newest.level(),
+            feature_level: newest.feature_level(),
             digest: tree.digest(),
         };
-        tree.open_snapshot(READER);
-        let mut ended = false;
-        let created = create(config, &start, || {
-            if ended {
+        tree.open_snapshot(SNAPSHOT_READER_ID);
+        let mut reached_end = false;
+        let created = create_data_dir(config, &initial, || {
+            if reached_end {
                 return Ok(None);
             }
-            let (items, is_last) = tree.read_snapshot(READER, PART);
-            ended = is_last;
+            let (items, is_last) = tree.read_snapshot(SNAPSHOT_READER_ID, SNAPSHOT_PART_BYTES);
+            reached_end = is_last;
             Ok(Some(items))
         });
         let (cluster, revision) = created.map_err(RecoveryError::Create)?;
-        Ok(Restored { cluster, keys: tree.len(), revision })
+        Ok(RestoredEnsemble { cluster, keys: tree.len(), revision })
     }
 }

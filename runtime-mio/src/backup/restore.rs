@@ -1,20 +1,20 @@
 //! Creates a data directory from a backup, for the first node of a new ensemble.
 
-use super::create::{Start, check_unused, create};
-use super::{BackupError, Reader};
+use super::create::{InitialState, check_dir_unused, create_data_dir};
+use super::{BackupError, BackupReader};
 use crate::config::ServerConfig;
 use crate::storage::OpenError;
 use std::fmt;
 use std::io::Read;
 use std::path::PathBuf;
 use zabkeeper_core::replica::{App, LoadError};
-use zabkeeper_core::store::{Answer, Found, Path, Query, Tree};
-use zabkeeper_core::words::{ClusterId, Digest, Epoch, Revision, WallTime};
+use zabkeeper_core::store::{Answer, KeyValue, Path, Query, Tree};
+use zabkeeper_core::types::{ClusterId, Digest, Epoch, Revision, WallTime};
 
 /// The ensemble that was created from a backup or from stopped nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
-pub struct Restored {
+pub struct RestoredEnsemble {
     /// The new id of the ensemble, chosen at random.
     pub cluster: ClusterId,
     /// Number of keys, including the root.
@@ -72,45 +72,45 @@ impl From<BackupError> for RestoreFailure {
 }
 
 /// Reads a whole backup into memory, and verifies it.
-pub(super) fn load<R: Read>(reader: &mut Reader<R>) -> Result<Tree, RestoreFailure> {
+pub(super) fn load_tree<R: Read>(reader: &mut BackupReader<R>) -> Result<Tree, RestoreFailure> {
     let mut tree = Tree::empty();
     while let Some(items) = reader.next_part()? {
         for item in items {
             tree.load(&item.key, &item.value).map_err(RestoreFailure::Load)?;
         }
     }
-    let head = reader.head();
-    tree.finish_load(Revision::new(head.revision)).map_err(RestoreFailure::Load)?;
-    match tree.digest() == Digest::new(head.digest) {
+    let header = reader.header();
+    tree.finish_load(Revision::new(header.revision)).map_err(RestoreFailure::Load)?;
+    match tree.digest() == Digest::new(header.digest) {
         true => Ok(tree),
         false => Err(RestoreFailure::Digest),
     }
 }
 
 /// Reads and verifies a whole backup. Returns all keys in ascending order, with their values.
-pub fn keys<R: Read>(reader: &mut Reader<R>) -> Result<Vec<Found>, RestoreFailure> {
-    Ok(list(&load(reader)?))
+pub fn read_keys<R: Read>(reader: &mut BackupReader<R>) -> Result<Vec<KeyValue>, RestoreFailure> {
+    Ok(list_all_keys(&load_tree(reader)?))
 }
 
 /// All keys in ascending order, with their values. Includes the root only if it has a value.
-pub(super) fn list(tree: &Tree) -> Vec<Found> {
-    let (mut all, mut after) = (Vec::new(), None);
+pub(super) fn list_all_keys(tree: &Tree) -> Vec<KeyValue> {
+    let (mut entries, mut after) = (Vec::new(), None);
     // A listing contains only the keys below the root, so read the root separately.
-    let has_value = |root: &Found| root.value.as_ref().is_some_and(|value| !value.is_empty());
+    let has_value = |root: &KeyValue| root.value.as_ref().is_some_and(|value| !value.is_empty());
     if let Answer::Node(root) = tree.query(&Query::Get { path: Path::root() }) {
-        all.extend(root.filter(has_value));
+        entries.extend(root.filter(has_value));
     }
     loop {
         let (path, recursive, limit, values) = (Path::root(), true, 1_000, true);
         let Answer::List(Some(page)) =
             tree.query(&Query::List { path, recursive, after, limit, values })
         else {
-            return all;
+            return entries;
         };
-        after = page.nodes.last().map(|found| found.path.clone());
-        all.extend(page.nodes);
+        after = page.nodes.last().map(|entry| entry.path.clone());
+        entries.extend(page.nodes);
         if !page.more {
-            return all;
+            return entries;
         }
     }
 }
@@ -119,30 +119,30 @@ pub(super) fn list(tree: &Tree) -> Vec<Found> {
 /// which other nodes can join. Calls `open` twice: first to verify the whole backup, and then to
 /// restore it.
 pub fn restore<R: Read>(
-    open: impl Fn() -> Result<Reader<R>, BackupError>,
+    open: impl Fn() -> Result<BackupReader<R>, BackupError>,
     config: &ServerConfig,
-) -> Result<Restored, RestoreFailure> {
-    check_unused(config)?;
+) -> Result<RestoredEnsemble, RestoreFailure> {
+    check_dir_unused(config)?;
     let mut reader = open()?;
-    let tree = load(&mut reader)?;
-    let head = reader.head().clone();
+    let tree = load_tree(&mut reader)?;
+    let header = reader.header().clone();
     let (keys, digest) = (tree.len(), tree.digest());
     drop(tree);
     let fingerprint = reader.fingerprint();
 
     let mut reader = open()?;
-    if *reader.head() != head {
+    if *reader.header() != header {
         return Err(BackupError::Changed.into());
     }
-    let level = head.level().filter(|level| *level <= config.core.versions.newest());
+    let level = header.feature_level().filter(|level| *level <= config.core.versions.newest());
     let level = level.ok_or_else(|| {
-        BackupError::Newer(format!("it has the feature level {}", head.feature_level))
+        BackupError::Newer(format!("it has the feature level {}", header.feature_level))
     })?;
-    let start = Start {
-        epoch: Epoch::new(head.last.0),
-        revision: Revision::new(head.revision),
-        time: WallTime::from_millis(head.time_ms),
-        level,
+    let initial = InitialState {
+        epoch: Epoch::new(header.last.0),
+        revision: Revision::new(header.revision),
+        time: WallTime::from_millis(header.time_ms),
+        feature_level: level,
         digest,
     };
     let next_part = || match reader.next_part() {
@@ -151,6 +151,6 @@ pub fn restore<R: Read>(
         Err(BackupError::Damaged { .. }) => Err(BackupError::Changed.into()),
         part => Ok(part?),
     };
-    let (cluster, revision) = create(config, &start, next_part)?;
-    Ok(Restored { cluster, keys, revision })
+    let (cluster, revision) = create_data_dir(config, &initial, next_part)?;
+    Ok(RestoredEnsemble { cluster, keys, revision })
 }

@@ -7,25 +7,25 @@ use std::cell::Cell;
 use std::sync::Arc;
 use zabkeeper_core::replica::App;
 use zabkeeper_core::store::{Command, Path, Tree};
-use zabkeeper_core::words::{ConnId, Moment, Revision, WallTime};
+use zabkeeper_core::types::{ConnId, EntryMeta, Revision, WallTime};
 use zabkeeper_core::zab::Member;
 
 /// A backup of a state with one key.
-fn backup(value: &str) -> Vec<u8> {
+fn backup_with_value(value: &str) -> Vec<u8> {
     let mut tree = Tree::empty();
-    let moment = Moment { revision: Revision::new(1), time: WallTime::default() };
+    let meta = EntryMeta { revision: Revision::new(1), time: WallTime::default() };
     let path = Path::parse("key").unwrap();
-    tree.apply(moment, &Command::Set { path, value: value.as_bytes().into() }.encode());
+    tree.apply(meta, &Command::Set { path, value: value.as_bytes().into() }.encode());
     let head = serde_json::json!({
         "revision": 1, "last": [1, 1], "time_ms": 0, "digest": tree.digest().get(),
         "feature_level": 1, "cluster": null, "node": "n1",
     });
     let reader = ConnId::new(1);
     tree.open_snapshot(reader);
-    let mut writer = Writer::default();
-    let mut file = writer.head(&serde_json::from_value(head).unwrap());
-    file.extend(writer.elements(&tree.read_snapshot(reader, usize::MAX).0));
-    file.extend(writer.end());
+    let mut writer = BackupWriter::default();
+    let mut file = writer.encode_header(&serde_json::from_value(head).unwrap());
+    file.extend(writer.encode_elements(&tree.read_snapshot(reader, usize::MAX).0));
+    file.extend(writer.encode_trailer());
     file
 }
 
@@ -38,61 +38,66 @@ fn config(dir: &std::path::Path) -> ServerConfig {
 
 /// Restores a backup from a file whose content changes from `first` to `second` after the file was
 /// verified.
-fn restore_from(
+fn restore_changing_file(
     first: &[u8],
     second: &[u8],
     config: &ServerConfig,
-) -> Result<Restored, RestoreFailure> {
+) -> Result<RestoredEnsemble, RestoreFailure> {
     let verified = Cell::new(false);
-    let open = || Reader::new(if verified.replace(true) { second } else { first });
+    let open = || BackupReader::new(if verified.replace(true) { second } else { first });
     restore(open, config)
 }
 
 #[test]
 fn no_node_starts_in_a_directory_until_its_restore_has_succeeded() {
     let dir = tempfile::tempdir().unwrap();
-    let (config, file) = (config(dir.path()), backup("one"));
-    let interrupted = restore_from(&file, &file[..file.len() - 1], &config).unwrap_err();
-    assert!(matches!(interrupted, RestoreFailure::Backup(_)), "{interrupted}");
+    let (config, file) = (config(dir.path()), backup_with_value("one"));
+    let error = restore_changing_file(&file, &file[..file.len() - 1], &config).unwrap_err();
+    assert!(matches!(error, RestoreFailure::Backup(_)), "{error}");
 
-    let bootstrap = storage::Bootstrap {
+    let bootstrap = storage::BootstrapConfig {
         node: config.node,
         membership: config.membership.clone(),
-        incarnation: zabkeeper_core::words::Incarnation::new(1),
+        incarnation: zabkeeper_core::types::Incarnation::new(1),
         secret: 1,
-        life: zabkeeper_core::words::Life::new(1),
+        life: zabkeeper_core::types::BootToken::new(1),
     };
     let open = || storage::open(&config.data_dir, &config.storage, &bootstrap);
-    let refused = open().map(|_| ()).unwrap_err();
-    assert!(matches!(refused, OpenError::Partial(_)), "{refused}");
+    let error = open().map(|_| ()).unwrap_err();
+    assert!(matches!(error, OpenError::Partial(_)), "{error}");
     assert!(StoppedNode::open(&config.data_dir).is_err());
 
-    let restored = restore_from(&file, &file, &config).unwrap();
+    let restored = restore_changing_file(&file, &file, &config).unwrap();
     assert_eq!(restored.keys, 2);
     let mut items = open().unwrap().items;
     assert!(items.next_element().unwrap().is_some());
-    let used = restore_from(&file, &file, &config).unwrap_err();
-    assert!(matches!(used, RestoreFailure::Used(_)), "{used}");
+    let error = restore_changing_file(&file, &file, &config).unwrap_err();
+    assert!(matches!(error, RestoreFailure::Used(_)), "{error}");
 }
 
 #[test]
 fn a_backup_that_is_replaced_during_the_restore_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let config = config(dir.path());
-    let refused = restore_from(&backup("one"), &backup("two"), &config).unwrap_err();
-    assert!(matches!(refused, RestoreFailure::Backup(BackupError::Changed)), "{refused}");
+    let error =
+        restore_changing_file(&backup_with_value("one"), &backup_with_value("two"), &config)
+            .unwrap_err();
+    assert!(matches!(error, RestoreFailure::Backup(BackupError::Changed)), "{error}");
     assert!(!config.data_dir.exists());
 }
 
 #[test]
 fn a_backup_that_is_overwritten_after_its_head_was_read_is_refused() {
     let dir = tempfile::tempdir().unwrap();
-    let (config, first) = (config(dir.path()), backup("one"));
-    let head = Reader::new(&first[..]).unwrap().head().clone();
-    let items = Reader::new(&backup("two")[..]).unwrap().next_part().unwrap().unwrap();
-    let mut writer = Writer::default();
-    let mixed = [writer.head(&head), writer.elements(&items), writer.end()].concat();
-    let refused = restore_from(&first, &mixed, &config).unwrap_err();
-    assert!(matches!(refused, RestoreFailure::Backup(BackupError::Changed)), "{refused}");
-    restore_from(&first, &first, &config).unwrap();
+    let (config, first) = (config(dir.path()), backup_with_value("one"));
+    let head = BackupReader::new(&first[..]).unwrap().header().clone();
+    let items =
+        BackupReader::new(&backup_with_value("two")[..]).unwrap().next_part().unwrap().unwrap();
+    let mut writer = BackupWriter::default();
+    let mixed =
+        [writer.encode_header(&head), writer.encode_elements(&items), writer.encode_trailer()]
+            .concat();
+    let error = restore_changing_file(&first, &mixed, &config).unwrap_err();
+    assert!(matches!(error, RestoreFailure::Backup(BackupError::Changed)), "{error}");
+    restore_changing_file(&first, &first, &config).unwrap();
 }

@@ -1,8 +1,8 @@
 //! The fields `AdminAddr` and `AdminTokenFile` of a server's configuration file.
 
-use super::file::{beside, parse, read};
-use super::json::{Fields, Json};
-use super::{ConfigError, Problem, TOP_FIELDS};
+use super::file::{parse_json, read_config, resolve_relative_to};
+use super::json::{JsonValue, ObjectFields};
+use super::{ConfigError, ConfigErrorKind, ROOT_FIELDS};
 use crate::text;
 use std::fs::File;
 use std::io::{self, Read};
@@ -31,16 +31,23 @@ impl AdminConfig {
     /// Reads the admin port's configuration from a server's configuration file. Returns `None` if
     /// the file has no `AdminAddr`.
     pub fn load(path: &Path) -> Result<Option<Self>, ConfigError> {
-        Self::load_with(path, None)
+        Self::load_with_default_addr(path, None)
     }
 
     /// Like [`Self::load`], but uses the address `addr` if the file has no `AdminAddr`.
-    pub fn load_with(path: &Path, addr: Option<&str>) -> Result<Option<Self>, ConfigError> {
+    pub fn load_with_default_addr(
+        path: &Path,
+        addr: Option<&str>,
+    ) -> Result<Option<Self>, ConfigError> {
         let file = path.display().to_string();
-        let mut config = Self::parse_with(&file, &read(path)?, addr)?;
+        let mut config = Self::parse_with_default_addr(&file, &read_config(path)?, addr)?;
         if let Some(token) = config.as_mut().and_then(|config| config.token_file.as_mut()) {
-            *token = beside(path, token).map_err(|why| {
-                ConfigError::new(&file, "AdminTokenFile", Problem::Contradiction(why.to_owned()))
+            *token = resolve_relative_to(path, token).map_err(|why| {
+                ConfigError::new(
+                    &file,
+                    "AdminTokenFile",
+                    ConfigErrorKind::Contradiction(why.to_owned()),
+                )
             })?;
         }
         Ok(config)
@@ -60,28 +67,34 @@ impl AdminConfig {
 
     /// Parses the text of a server's configuration file. `file` is its name in error messages.
     pub fn parse(file: &str, text: &str) -> Result<Option<Self>, ConfigError> {
-        Self::parse_with(file, text, None)
+        Self::parse_with_default_addr(file, text, None)
     }
 
-    fn parse_with(file: &str, text: &str, addr: Option<&str>) -> Result<Option<Self>, ConfigError> {
-        let mut top = Fields::new(file, "", parse(file, text)?, &TOP_FIELDS)?;
-        let token_file = top.text("AdminTokenFile")?.map(PathBuf::from);
-        let addr = match top.take("AdminAddr") {
+    fn parse_with_default_addr(
+        file: &str,
+        text: &str,
+        addr: Option<&str>,
+    ) -> Result<Option<Self>, ConfigError> {
+        let mut root = ObjectFields::new(file, "", parse_json(file, text)?, &ROOT_FIELDS)?;
+        let token_file = root.take_string("AdminTokenFile")?.map(PathBuf::from);
+        let addr = match root.take("AdminAddr") {
             None => addr.map(str::to_owned),
-            Some(Json::Text(addr)) => Some(addr),
-            Some(Json::Number(Some(port))) => Some(port.to_string()),
-            Some(other) => return Err(top.wrong_type("AdminAddr", "a port or an address", &other)),
+            Some(JsonValue::Text(addr)) => Some(addr),
+            Some(JsonValue::Number(Some(port))) => Some(port.to_string()),
+            Some(other) => {
+                return Err(root.type_error("AdminAddr", "a port or an address", &other));
+            }
         };
         let Some(addr) = addr else {
             if token_file.is_some() {
-                let problem = Problem::Missing("AdminTokenFile has no effect without it");
-                return Err(top.error("AdminAddr", problem));
+                let problem = ConfigErrorKind::Missing("AdminTokenFile has no effect without it");
+                return Err(root.error("AdminAddr", problem));
             }
             return Ok(None);
         };
-        match listening_address(&addr) {
+        match parse_listen_address(&addr) {
             Ok(addr) => Ok(Some(Self { addr, token_file })),
-            Err(why) => Err(top.error("AdminAddr", Problem::Address { text: addr, why })),
+            Err(why) => Err(root.error("AdminAddr", ConfigErrorKind::Address { text: addr, why })),
         }
     }
 }
@@ -102,7 +115,7 @@ fn read_single_line(file: &Path) -> io::Result<String> {
 
 /// Reads an address to listen on, as `host:port`. If the host is missing, uses the loopback
 /// address.
-pub fn listening_address(text: &str) -> Result<String, &'static str> {
+pub fn parse_listen_address(text: &str) -> Result<String, &'static str> {
     let (host, port) = text.trim().rsplit_once(':').unwrap_or(("", text.trim()));
     let host = if host.is_empty() { "127.0.0.1" } else { host };
     if host.contains(['/', ' ']) {

@@ -7,14 +7,14 @@ use std::fmt;
 pub struct ConfigError {
     file: String,
     field: String,
-    problem: Problem,
+    problem: ConfigErrorKind,
 }
 
 /// The kind of an error.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 #[allow(missing_docs, reason = "the names describe the fields")]
-pub enum Problem {
+pub enum ConfigErrorKind {
     /// The file cannot be read.
     Unreadable(String),
     /// The file is not valid JSON.
@@ -40,7 +40,7 @@ pub enum Problem {
 }
 
 impl ConfigError {
-    pub(super) fn new(file: &str, field: &str, problem: Problem) -> Self {
+    pub(super) fn new(file: &str, field: &str, problem: ConfigErrorKind) -> Self {
         Self { file: file.to_owned(), field: field.to_owned(), problem }
     }
 
@@ -51,7 +51,7 @@ impl ConfigError {
     }
 
     /// The kind of the error.
-    pub fn problem(&self) -> &Problem {
+    pub fn problem(&self) -> &ConfigErrorKind {
         &self.problem
     }
 }
@@ -63,21 +63,23 @@ impl fmt::Display for ConfigError {
             field => write!(f, "{}: {field}: ", self.file)?,
         }
         match &self.problem {
-            Problem::Unreadable(why) => write!(f, "the file cannot be read: {why}"),
-            Problem::Syntax(why) => write!(f, "the file is not valid JSON: {why}"),
-            Problem::Unknown(known) => {
+            ConfigErrorKind::Unreadable(why) => write!(f, "the file cannot be read: {why}"),
+            ConfigErrorKind::Syntax(why) => write!(f, "the file is not valid JSON: {why}"),
+            ConfigErrorKind::Unknown(known) => {
                 write!(f, "there is no such field; the fields here are {known}")
             }
-            Problem::Twice => write!(f, "the field is given twice; keep one of them"),
-            Problem::Missing(what) => write!(f, "the field is missing; {what}"),
-            Problem::Type { wanted, got } => write!(f, "expected {wanted}, found {got}"),
-            Problem::Range { least, most } => {
-                write!(f, "expected a whole number from {least} to {most}")
+            ConfigErrorKind::Twice => write!(f, "the field is given twice; keep one of them"),
+            ConfigErrorKind::Missing(message) => write!(f, "the field is missing; {message}"),
+            ConfigErrorKind::Type { wanted: expected, got } => {
+                write!(f, "expected {expected}, found {got}")
             }
-            Problem::Address { text, why } => {
+            ConfigErrorKind::Range { least: min, most: max } => {
+                write!(f, "expected a whole number from {min} to {max}")
+            }
+            ConfigErrorKind::Address { text, why } => {
                 write!(f, "\"{text}\" is not an address: {why}; write it as \"host:port\"")
             }
-            Problem::Contradiction(what) => f.write_str(what),
+            ConfigErrorKind::Contradiction(message) => f.write_str(message),
         }
     }
 }

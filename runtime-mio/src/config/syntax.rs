@@ -6,28 +6,28 @@ use crate::text;
 const MAX_CONTEXT_CHARS: usize = 60;
 
 /// Describes the parser's error, and quotes the line of `text` that contains it.
-pub(super) fn explain(text: &str, error: &serde_json::Error) -> String {
+pub(super) fn explain_syntax_error(text: &str, error: &serde_json::Error) -> String {
     // If the parser fails at a line break, it reports column 0 of the next line.
-    let (number, column) = match error.column() {
+    let (line_number, column) = match error.column() {
         0 => (error.line().saturating_sub(1), usize::MAX),
         column => (error.line(), column - 1),
     };
-    let line = text.lines().nth(number.saturating_sub(1)).unwrap_or_default();
+    let line = text.lines().nth(line_number.saturating_sub(1)).unwrap_or_default();
     let (before, after) = line.split_at(line.floor_char_boundary(column));
     let hint = match after {
         "" => String::new(),
-        _ => text::json_hint(text, error.line(), error.column()),
+        _ => text::json_confusable_hint(text, error.line(), error.column()),
     };
     let problem = if ["//", "/*", "#"].iter().any(|start| after.starts_with(start)) {
-        format!("JSON allows no comments; remove the one in line {number}")
+        format!("JSON allows no comments; remove the one in line {line_number}")
     } else if hint.is_empty() && has_unpaired_quote(line) {
-        format!("a quote is missing in line {number}")
+        format!("a quote is missing in line {line_number}")
     } else if error.is_eof() {
         return error.to_string();
     } else {
         format!("{error}{hint}")
     };
-    format!("{problem}\n  {number} | {}", excerpt(before, after))
+    format!("{problem}\n  {line_number} | {}", excerpt(before, after))
 }
 
 fn has_unpaired_quote(line: &str) -> bool {
@@ -47,36 +47,39 @@ fn excerpt(before: &str, after: &str) -> String {
 mod tests {
     use super::*;
 
-    fn explained(text: &str) -> String {
-        explain(text, &serde_json::from_str::<serde_json::Value>(text).unwrap_err())
+    fn explain_text(text: &str) -> String {
+        explain_syntax_error(text, &serde_json::from_str::<serde_json::Value>(text).unwrap_err())
     }
 
     #[test]
     fn a_missing_quote_is_shown_in_its_line() {
         for line in [r#""a": "b:1"#, r#""a: "b:1""#, r#""a": b:1""#, r#""a": "b\"1, "c": "d""#] {
-            for end in ["\n", "\r\n"] {
+            for newline in ["\n", "\r\n"] {
                 let expected = format!("a quote is missing in line 2\n  2 | {line}");
-                assert_eq!(explained(&format!("{{{end}\t{line}{end}{end}}}")), expected);
+                assert_eq!(
+                    explain_text(&format!("{{{newline}\t{line}{newline}{newline}}}")),
+                    expected
+                );
             }
         }
     }
 
     #[test]
-    fn a_comment_is_named() {
+    fn comment_is_reported_with_its_line() {
         for line in ["// one \"", "# one", "\"a\": 1, /* one */", "\"a\": \"b\" // one"] {
             let expected =
                 format!("JSON allows no comments; remove the one in line 2\n  2 | {line}");
-            assert_eq!(explained(&format!("{{\n{line}\n}}")), expected);
+            assert_eq!(explain_text(&format!("{{\n{line}\n}}")), expected);
         }
     }
 
     #[test]
     fn other_errors_quote_a_short_part_of_the_line() {
         let text = format!("[{}x{}]", "1,".repeat(1000), ",1".repeat(1000));
-        let message = explained(&text);
+        let message = explain_text(&text);
         assert!(message.starts_with("expected value at line 1 column 2002\n"), "{message}");
         assert!(message.contains("1,x,1") && message.len() < 200, "{message}");
-        assert!(explained("{\"a\": “b\"}").contains("a typographic quotation mark"));
-        assert_eq!(explained(""), "EOF while parsing a value at line 1 column 0");
+        assert!(explain_text("{\"a\": “b\"}").contains("a typographic quotation mark"));
+        assert_eq!(explain_text(""), "EOF while parsing a value at line 1 column 0");
     }
 }

@@ -1,22 +1,22 @@
 use super::*;
 use zabkeeper_core::zab::{Limits, MemberKind};
 
-const HOST: &str =
+const HOST_JSON: &str =
     r#""Host": {"ElectionAddr": "a:5001", "MessageAddr": "a:5002", "RequestAddr": "a:5003"}"#;
-const PEER_B: &str = r#"{"ElectionAddr": "b:5001", "MessageAddr": "b:5002"}"#;
-const PEER_C: &str = r#"{"ElectionAddr": "c:5001", "MessageAddr": "c:5002"}"#;
+const PEER_B_JSON: &str = r#"{"ElectionAddr": "b:5001", "MessageAddr": "b:5002"}"#;
+const PEER_C_JSON: &str = r#"{"ElectionAddr": "c:5001", "MessageAddr": "c:5002"}"#;
 
-fn server(text: &str) -> Result<ServerConfig, ConfigError> {
+fn parse_server(text: &str) -> Result<ServerConfig, ConfigError> {
     ServerConfig::parse("node.json", text)
 }
 
-fn with_peers(peers: &str) -> Result<ServerConfig, ConfigError> {
-    server(&format!("{{{HOST}, \"Peer\": [{peers}]}}"))
+fn parse_with_peers(peers: &str) -> Result<ServerConfig, ConfigError> {
+    parse_server(&format!("{{{HOST_JSON}, \"Peer\": [{peers}]}}"))
 }
 
 #[test]
-fn gometas_file_is_read_unchanged() {
-    let config = server(
+fn gometa_config_parses_unchanged() {
+    let config = parse_server(
         r#"{
     "Host" : {
             "ElectionAddr" : "localhost:5001",
@@ -34,24 +34,24 @@ fn gometas_file_is_read_unchanged() {
     assert_eq!(config.request_addr, "localhost:5003");
     assert_eq!(config.data_dir, PathBuf::from("zabkeeper-data/1"));
     let addrs: Vec<_> = config.membership.members().values().collect();
-    assert_eq!(addrs[1].election(), "localhost:6001");
-    assert_eq!(addrs[2].message(), "localhost:7002");
+    assert_eq!(addrs[1].election_addr(), "localhost:6001");
+    assert_eq!(addrs[2].message_addr(), "localhost:7002");
     assert!(addrs.iter().all(|member| member.kind == MemberKind::Voter));
 }
 
 #[test]
-fn the_file_of_a_gometa_watcher_names_the_nodes_to_join() {
+fn gometa_watcher_peers_become_join_endpoints() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("watcher.json");
     let peer = r#"{"ElectionAddr": "d:1", "MessageAddr": "d:2", "RequestAddr": "d:9"}"#;
-    std::fs::write(&file, format!(r#"{{{HOST}, "Peer": [{PEER_B}, {peer}]}}"#)).unwrap();
+    std::fs::write(&file, format!(r#"{{{HOST_JSON}, "Peer": [{PEER_B_JSON}, {peer}]}}"#)).unwrap();
     let config = JoinConfig::load_learner(&file, None).unwrap();
     // The entry of `b` has no client address, so its message port plus 1 is used.
     assert_eq!(config.endpoints, ["b:5003", "d:9"]);
     assert_eq!(config.server.membership.members().len(), 1);
     assert_eq!(config.server.data_dir, dir.path().join("zabkeeper-data/joined"));
     assert!(JoinConfig::load(&file, None).unwrap().endpoints.is_empty());
-    std::fs::write(&file, format!(r#"{{{HOST}, "Peer": []}}"#)).unwrap();
+    std::fs::write(&file, format!(r#"{{{HOST_JSON}, "Peer": []}}"#)).unwrap();
     let error = JoinConfig::load_learner(&file, None).unwrap_err().to_string();
     assert!(error.contains("Join: the field is missing; a learner joins"), "{error}");
 }
@@ -67,15 +67,18 @@ fn paths_in_a_file_are_relative_to_the_file() {
         )
     };
     let file = dir.join("node.json");
-    let placed = |data: &str| {
+    let load_data_dir = |data: &str| {
         std::fs::write(&file, text(data)).unwrap();
         ServerConfig::load(&file).map(|config| config.data_dir)
     };
-    assert_eq!(placed("").unwrap(), dir.join("zabkeeper-data/1"));
-    assert_eq!(placed(r#", "DataDir": ".""#).unwrap(), dir);
-    assert_eq!(placed(r#", "DataDir": "../zk""#).unwrap(), dir.join("../zk"));
-    assert_eq!(placed(r#", "DataDir": "/var/lib/zk""#).unwrap(), PathBuf::from("/var/lib/zk"));
-    let empty = placed(r#", "DataDir": " ""#).unwrap_err();
+    assert_eq!(load_data_dir("").unwrap(), dir.join("zabkeeper-data/1"));
+    assert_eq!(load_data_dir(r#", "DataDir": ".""#).unwrap(), dir);
+    assert_eq!(load_data_dir(r#", "DataDir": "../zk""#).unwrap(), dir.join("../zk"));
+    assert_eq!(
+        load_data_dir(r#", "DataDir": "/var/lib/zk""#).unwrap(),
+        PathBuf::from("/var/lib/zk")
+    );
+    let empty = load_data_dir(r#", "DataDir": " ""#).unwrap_err();
     assert!(empty.field() == "DataDir" && empty.to_string().contains("empty"), "{empty}");
 
     // A configuration that is read from a pipe has no directory from which a relative path could be
@@ -89,28 +92,28 @@ fn paths_in_a_file_are_relative_to_the_file() {
 }
 
 #[test]
-fn every_node_of_an_ensemble_finds_the_same_members() {
-    let all = [("a", 1), ("b", 2), ("c", 3)];
-    let configs = all.map(|(own, id)| {
+fn membership_is_independent_of_peer_order() {
+    let nodes = [("a", 1), ("b", 2), ("c", 3)];
+    let digests = nodes.map(|(own, id)| {
         let node = |name: &str| {
             format!(r#"{{"ElectionAddr": "{name}:1", "MessageAddr": "{name}:2", "RequestAddr": "{name}:3"}}"#)
         };
         // Each node has its own configuration file, which lists all nodes, including the node
         // itself. The order of the nodes differs between the files.
-        let mut names = all.map(|(name, _)| node(name));
+        let mut names = nodes.map(|(name, _)| node(name));
         names.rotate_left(id as usize);
         let text = format!("{{\"Host\": {}, \"Peer\": [{}]}}", node(own), names.join(","));
-        let config = server(&text).unwrap();
+        let config = parse_server(&text).unwrap();
         assert_eq!(config.node, NodeId::new(id));
         config.membership.list_digest()
     });
-    assert_eq!(configs[0], configs[1]);
-    assert_eq!(configs[0], configs[2]);
+    assert_eq!(digests[0], digests[1]);
+    assert_eq!(digests[0], digests[2]);
 }
 
 #[test]
-fn ids_and_tuning_can_be_given() {
-    let config = server(
+fn ids_timeouts_and_limits_are_parsed() {
+    let config = parse_server(
         r#"{"host": {"electionaddr": "Z:1", "MESSAGEADDR": "z:2", "RequestAddr": "[::1]:3", "id": 7,
                      "ListenIp": "0.0.0.0"},
             "Peer": [{"ElectionAddr": "a:1", "MessageAddr": "a:2", "Id": 9}],
@@ -129,17 +132,17 @@ fn ids_and_tuning_can_be_given() {
 }
 
 #[test]
-fn mistakes_in_a_server_s_file_are_explained() {
-    let peers = |peers: &str| format!("{{{HOST}, \"Peer\": [{peers}]}}");
-    let extra = |extra: &str| format!("{{{HOST}, \"Peer\": [{PEER_B}], {extra}}}");
+fn server_config_errors_name_field_and_cause() {
+    let peers = |peers: &str| format!("{{{HOST_JSON}, \"Peer\": [{peers}]}}");
+    let extra = |extra: &str| format!("{{{HOST_JSON}, \"Peer\": [{PEER_B_JSON}], {extra}}}");
     let host = |host: &str| format!(r#"{{"Host": {{{host}}}, "Peer": []}}"#);
     let own = r#""ElectionAddr": "a:1", "MessageAddr": "a:2""#;
     let table = [
         ("{".to_owned(), "", "not valid JSON"),
         ("[]".to_owned(), "", "expected an object, found a list"),
         ("{}".to_owned(), "Host", "the field is missing"),
-        (format!("{{{HOST}}}"), "Peer", "write [] for an ensemble of one"),
-        (format!("{{{HOST}, \"Peer\": {{}}}}"), "Peer", "expected a list"),
+        (format!("{{{HOST_JSON}}}"), "Peer", "write [] for an ensemble of one"),
+        (format!("{{{HOST_JSON}, \"Peer\": {{}}}}"), "Peer", "expected a list"),
         (extra(r#""Peers": []"#), "Peers", "the fields here are Host, Peer"),
         (extra(r#""peer": []"#), "peer", "given twice"),
         (extra(r#""DataDir": 5"#), "DataDir", "expected a string in quotes, found a number"),
@@ -160,7 +163,7 @@ fn mistakes_in_a_server_s_file_are_explained() {
         (peers(r#"{"ElectionAddr": "b:1"}"#), "Peer[0].MessageAddr", "is missing"),
         (peers("5"), "Peer[0]", "expected an object"),
         (
-            peers(&format!(r#"{PEER_B}, {{"ElectionAddr": "b:5001", "MessageAddr": "b:9"}}"#)),
+            peers(&format!(r#"{PEER_B_JSON}, {{"ElectionAddr": "b:5001", "MessageAddr": "b:9"}}"#)),
             "Peer[1].MessageAddr",
             "Peer[0] has the same ElectionAddr, but the MessageAddr b:5002",
         ),
@@ -216,20 +219,20 @@ fn mistakes_in_a_server_s_file_are_explained() {
         ),
         (extra(r#""Limits": {"Clients": "9"}"#), "Limits.Clients", "found a string"),
     ];
-    for (text, field, says) in table {
-        let error = server(&text).expect_err(&text);
+    for (text, field, expected_text) in table {
+        let error = parse_server(&text).expect_err(&text);
         assert_eq!(error.field(), field, "{text}\n{error}");
         let message = error.to_string();
         assert!(message.starts_with("node.json: "), "{message}");
-        assert!(message.contains(says), "{message}\nlacks: {says}");
+        assert!(message.contains(expected_text), "{message}\nlacks: {expected_text}");
     }
 }
 
 #[test]
-fn more_nodes_than_an_ensemble_can_have_are_refused() {
+fn more_than_max_members_is_rejected() {
     let peers = |count: usize| {
         let peer = |host| format!(r#"{{"ElectionAddr": "h{host}:1", "MessageAddr": "h{host}:2"}}"#);
-        with_peers(&(0..count).map(peer).collect::<Vec<_>>().join(","))
+        parse_with_peers(&(0..count).map(peer).collect::<Vec<_>>().join(","))
     };
     assert!(peers(MAX_MEMBERS - 1).is_ok());
     let error = peers(MAX_MEMBERS).unwrap_err();
@@ -237,22 +240,22 @@ fn more_nodes_than_an_ensemble_can_have_are_refused() {
 }
 
 #[test]
-fn a_file_that_cannot_be_read_is_named() {
+fn unreadable_file_error_names_the_path() {
     let error = ServerConfig::load(Path::new("/nonexistent/node.json")).unwrap_err();
     assert!(error.to_string().starts_with("/nonexistent/node.json: the file cannot be read"));
 }
 
 #[test]
-fn naming_the_own_node_among_the_peers_does_no_harm() {
+fn own_entry_in_peer_list_is_ignored() {
     let own = r#"{"ElectionAddr": "a:5001", "MessageAddr": "a:5002"}"#;
-    let with = with_peers(&format!("{PEER_C}, {own}, {PEER_B}")).unwrap();
-    let without = with_peers(&format!("{PEER_B}, {PEER_C}")).unwrap();
-    assert_eq!(with.membership, without.membership);
-    assert_eq!(with_peers("").unwrap().membership.members().len(), 1);
+    let with_self = parse_with_peers(&format!("{PEER_C_JSON}, {own}, {PEER_B_JSON}")).unwrap();
+    let without_self = parse_with_peers(&format!("{PEER_B_JSON}, {PEER_C_JSON}")).unwrap();
+    assert_eq!(with_self.membership, without_self.membership);
+    assert_eq!(parse_with_peers("").unwrap().membership.members().len(), 1);
 }
 
 #[test]
-fn a_clients_file_lists_where_nodes_answer() {
+fn client_config_lists_endpoints() {
     let parse = |text| ClientConfig::parse("client.json", text);
     let config = parse(r#"{"Peer": [{"RequestAddr": "a:1"}, {"RequestAddr": "b:1"}]}"#).unwrap();
     assert_eq!(config.endpoints, ["a:1", "b:1"]);
@@ -269,21 +272,22 @@ fn a_clients_file_lists_where_nodes_answer() {
 }
 
 #[test]
-fn a_server_s_file_gives_clients_its_address() {
-    let text = format!(r#"{{{HOST}, "Peer": [{PEER_B}, {PEER_C}], "DataDir": "x"}}"#);
+fn server_config_is_accepted_as_client_config() {
+    let text =
+        format!(r#"{{{HOST_JSON}, "Peer": [{PEER_B_JSON}, {PEER_C_JSON}], "DataDir": "x"}}"#);
     let config = ClientConfig::parse("node.json", &text).unwrap();
     assert_eq!((config.endpoints, config.silent), (vec!["a:5003".to_owned()], 2));
 }
 
 #[test]
-fn a_mark_of_the_byte_order_is_skipped() {
-    let marked = |text: &str| format!("\u{feff}{text}");
+fn byte_order_mark_is_skipped() {
+    let with_bom = |text: &str| format!("\u{feff}{text}");
     let file = r#"{"Peer": [{"RequestAddr": "a:1"}]}"#;
-    assert_eq!(ClientConfig::parse("c", &marked(file)), ClientConfig::parse("c", file));
+    assert_eq!(ClientConfig::parse("c", &with_bom(file)), ClientConfig::parse("c", file));
 }
 
 /// Parses a default in the manual's table of limits, such as `4,096`, `64 MiB` or `10,000 ms`.
-fn number(text: &str) -> Option<u64> {
+fn parse_documented_default(text: &str) -> Option<u64> {
     let (digits, unit) = text.split_once(' ').unwrap_or((text, ""));
     let unit = match unit.split(' ').next() {
         Some("MiB") => 1 << 20,
@@ -294,36 +298,38 @@ fn number(text: &str) -> Option<u64> {
 }
 
 #[test]
-fn the_table_of_limits_names_every_limit_and_its_default() {
-    let place = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operations.md");
-    let text = std::fs::read_to_string(place).unwrap();
+fn manual_lists_every_limit_with_its_default() {
+    let doc_path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operations.md");
+    let text = std::fs::read_to_string(doc_path).unwrap();
     let section = text.split("### Limits").nth(1).expect("there is such a section");
     let config = |limits: &str| {
-        server(&format!("{{{HOST}, \"Peer\": [{PEER_B}], \"Limits\": {{{limits}}}}}"))
+        parse_server(&format!(
+            "{{{HOST_JSON}, \"Peer\": [{PEER_B_JSON}], \"Limits\": {{{limits}}}}}"
+        ))
     };
     let default = format!("{:?}", config("").unwrap());
-    let (mut named, mut compared) = (Vec::new(), 0);
+    let (mut documented, mut compared) = (Vec::new(), 0);
     let rows = section.lines().skip_while(|line| !line.starts_with('|'));
     for row in rows.take_while(|line| line.starts_with('|')).skip(2) {
         let cells: Vec<&str> = row.split('|').map(str::trim).collect();
         let names: Vec<&str> = cells[1].split('`').skip(1).step_by(2).collect();
-        for (name, value) in names.iter().zip(cells[2].split(", ").map(number)) {
+        for (name, value) in names.iter().zip(cells[2].split(", ").map(parse_documented_default)) {
             let Some(value) = value else { continue };
-            let set = config(&format!("\"{name}\": {value}")).unwrap();
-            assert_eq!(format!("{set:?}"), default, "{name} is not {value} by default");
+            let configured = config(&format!("\"{name}\": {value}")).unwrap();
+            assert_eq!(format!("{configured:?}"), default, "{name} is not {value} by default");
             compared += 1;
         }
-        named.extend(names);
+        documented.extend(names);
     }
     assert!(compared >= 14, "{compared} defaults were compared");
     // The error for an unknown field lists the known ones.
-    let told = config("\"Unheard\": 1").unwrap_err().to_string();
-    let known = told.split("the fields here are ").nth(1).expect("the names");
+    let error_text = config("\"Unheard\": 1").unwrap_err().to_string();
+    let known = error_text.split("the fields here are ").nth(1).expect("the names");
     for name in known.split(|c: char| !c.is_alphanumeric()).filter(|name| !name.is_empty()) {
-        assert!(named.contains(&name), "{name} is not in the table");
+        assert!(documented.contains(&name), "{name} is not in the table");
     }
-    let sent = |name: &&str| known.contains(*name);
-    assert!(named.iter().all(sent), "a limit of the table is not in the configuration");
+    let is_known = |name: &&str| known.contains(*name);
+    assert!(documented.iter().all(is_known), "a limit of the table is not in the configuration");
 }
 
 #[test]

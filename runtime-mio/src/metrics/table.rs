@@ -1,6 +1,6 @@
 //! The table of all counters, measured durations and gauges. To add one, add a row.
 
-use super::{Meaning, Unit};
+use super::{MetricInfo, Unit};
 
 macro_rules! table {
     ($(#[$about:meta])* $table:ident { $($row:ident $name:literal $unit:ident $help:literal)* }) => {
@@ -16,9 +16,9 @@ macro_rules! table {
             pub const ALL: &[Self] = &[$(Self::$row,)*];
 
             /// The name, unit and explanation of this metric.
-            pub const fn meaning(self) -> &'static Meaning {
+            pub const fn info(self) -> &'static MetricInfo {
                 match self {
-                    $(Self::$row => &Meaning { name: $name, unit: Unit::$unit, help: $help },)*
+                    $(Self::$row => &MetricInfo { name: $name, unit: Unit::$unit, help: $help },)*
                 }
             }
         }
@@ -152,7 +152,7 @@ table! {
     /// An operation whose duration a node measures.
     /// [`Metrics::spans`](crate::metrics::Metrics::spans) returns the distribution of the
     /// durations.
-    Span {
+    Timer {
         Turn "turn.length" Seconds "Duration of event loop turns, without idle time."
         DiskFlush "disk.flush" Seconds "Time until journal records are durable."
         ClientRead "client.read" Seconds "Time from accepting a read to sending its reply."

@@ -1,6 +1,6 @@
 //! One request and its reply on a blocking connection, for threads other than the event loop.
 
-use super::resolve::resolve_within;
+use super::resolve::resolve_with_timeout;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
@@ -44,10 +44,10 @@ pub(crate) fn exchange<T>(
 /// `timeout` applies to the name lookup, and to each address of the name.
 pub(crate) fn connect(address: &str, timeout: Duration) -> io::Result<TcpStream> {
     let mut error = io::Error::new(ErrorKind::NotFound, "the name has no address");
-    for resolved in resolve_within(address, timeout)? {
+    for resolved in resolve_with_timeout(address, timeout)? {
         match TcpStream::connect_timeout(&resolved, timeout) {
             Ok(stream) => return Ok(stream),
-            Err(failed) => error = failed,
+            Err(connect_error) => error = connect_error,
         }
     }
     Err(error)

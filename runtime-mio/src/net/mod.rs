@@ -4,5 +4,7 @@ mod exchange;
 mod resolve;
 
 pub(crate) use exchange::{connect, exchange};
-pub(crate) use resolve::{Names, Resolver, canonical, resolve_now, resolve_within};
-pub(crate) use zabkeeper_client::parts::{Conn, Drained};
+pub(crate) use resolve::{
+    NameCache, ResolveFn, canonical_addr, resolve_blocking, resolve_with_timeout,
+};
+pub(crate) use zabkeeper_client::parts::{Conn, ReadStatus};

@@ -1,60 +1,60 @@
 //! Connects the event loop to the storage threads. Commands are submitted together, once or twice
 //! per turn, so that they share a flush.
 
-use super::cx::Cx;
-use crate::metrics::{Counter, Span};
-use crate::storage::{Completion, Failure, StorageCommand, StorageHandle};
+use super::context::Context;
+use crate::metrics::{Counter, Timer};
+use crate::storage::{StorageCommand, StorageCompletion, StorageFailure, StorageHandle};
 use std::collections::VecDeque;
-use zabkeeper_core::words::{Instant, WriteId};
+use zabkeeper_core::types::{Instant, WriteId};
 use zabkeeper_core::zab::{Event, Record};
 
 /// Maximum number of parts of a checkpoint that are submitted together.
-const PARTS: usize = 2;
+const MAX_BATCHED_CHECKPOINT_PARTS: usize = 2;
 
 /// The event loop's interface to the disk.
-pub(super) struct Disk {
+pub(super) struct DiskQueue {
     storage: StorageHandle,
-    to_store: Vec<StorageCommand>,
+    pending_commands: Vec<StorageCommand>,
     /// For each submission that is not flushed yet, the id of its last record and the time at which
     /// it was submitted.
     unflushed: VecDeque<(WriteId, Instant)>,
 }
 
-impl Disk {
+impl DiskQueue {
     pub(super) fn new(storage: StorageHandle) -> Self {
-        Self { storage, to_store: Vec::new(), unflushed: VecDeque::new() }
+        Self { storage, pending_commands: Vec::new(), unflushed: VecDeque::new() }
     }
 
-    /// Collects a command for the next [`Disk::hand_over`].
-    pub(super) fn store(&mut self, command: StorageCommand) {
-        self.to_store.push(command);
+    /// Collects a command for the next [`DiskQueue::submit_pending`].
+    pub(super) fn enqueue(&mut self, command: StorageCommand) {
+        self.pending_commands.push(command);
     }
 
     /// True if there are commands to submit.
-    pub(super) fn is_busy(&self) -> bool {
-        !self.to_store.is_empty()
+    pub(super) fn has_pending_commands(&self) -> bool {
+        !self.pending_commands.is_empty()
     }
 
     /// Submits the collected commands to the storage threads.
-    pub(super) fn hand_over(&mut self, cx: &Cx) {
-        if !self.is_busy() {
+    pub(super) fn submit_pending(&mut self, cx: &Context) {
+        if !self.has_pending_commands() {
             return;
         }
-        let (mut records, mut entries, mut last) = (0, 0, None);
-        for command in &self.to_store {
+        let (mut records, mut entries, mut last_id) = (0, 0, None);
+        for command in &self.pending_commands {
             let StorageCommand::Persist { id, record } = command else { continue };
             records += 1;
-            last = Some(*id);
+            last_id = Some(*id);
             if let Record::Append { entries: appended, .. } = record {
                 entries += appended.len() as u64;
             }
         }
-        if let Some(last) = last {
-            cx.report.metrics().add(Counter::DiskRecords, records);
-            cx.report.metrics().add(Counter::DiskEntries, entries);
-            self.unflushed.push_back((last, cx.now.at));
+        if let Some(last_id) = last_id {
+            cx.telemetry.metrics().add(Counter::DiskRecords, records);
+            cx.telemetry.metrics().add(Counter::DiskEntries, entries);
+            self.unflushed.push_back((last_id, cx.now.at));
         }
-        self.to_store.drain(..).for_each(|command| self.storage.submit_one(command));
+        self.pending_commands.drain(..).for_each(|command| self.storage.submit_one(command));
     }
 
     /// Number of bytes that were submitted to the storage threads, but are not stored yet.
@@ -64,53 +64,60 @@ impl Disk {
 
     /// True if further parts of a checkpoint would only wait in memory.
     pub(super) fn has_checkpoint_backlog(&self) -> bool {
-        let is_part = |it: &&StorageCommand| matches!(it, StorageCommand::CheckpointPart { .. });
+        let is_part =
+            |command: &&StorageCommand| matches!(command, StorageCommand::CheckpointPart { .. });
         self.storage.has_checkpoint_backlog()
-            || self.to_store.iter().filter(is_part).count() >= PARTS
+            || self.pending_commands.iter().filter(is_part).count() >= MAX_BATCHED_CHECKPOINT_PARTS
     }
 
     /// The storage's reports since the last call, as events for the node. A failure of the storage
     /// is returned as an `Err`.
-    pub(super) fn completed(
+    pub(super) fn take_completions(
         &mut self,
-        cx: &Cx,
-    ) -> impl Iterator<Item = Result<Event, Failure>> + use<> {
-        let completions = self.storage.completions();
+        cx: &Context,
+    ) -> impl Iterator<Item = Result<Event, StorageFailure>> + use<> {
+        let completions = self.storage.take_completions();
         for completion in &completions {
             match completion {
-                Completion::Persisted(id) => self.flushed(cx, *id),
-                Completion::Checkpointed(_) => cx.report.metrics().tally(Counter::DiskCheckpoints),
+                StorageCompletion::Persisted(id) => self.on_flushed(cx, *id),
+                StorageCompletion::Checkpointed(_) => {
+                    cx.telemetry.metrics().increment(Counter::DiskCheckpoints)
+                }
                 _ => {}
             }
         }
-        completions.into_iter().map(event)
+        completions.into_iter().map(to_event)
     }
 
     /// Updates the metrics after a flush of the journal up to the record `id`.
-    fn flushed(&mut self, cx: &Cx, id: WriteId) {
-        cx.report.metrics().tally(Counter::DiskFlushes);
-        while let Some((_, since)) = self.unflushed.pop_front_if(|(last, _)| *last <= id) {
-            cx.report.metrics().took(Span::DiskFlush, cx.now.at.since(since));
+    fn on_flushed(&mut self, cx: &Context, id: WriteId) {
+        cx.telemetry.metrics().increment(Counter::DiskFlushes);
+        while let Some((_, submitted_at)) =
+            self.unflushed.pop_front_if(|(last_id, _)| *last_id <= id)
+        {
+            cx.telemetry.metrics().record_duration(Timer::DiskFlush, cx.now.at.since(submitted_at));
         }
     }
 
     /// Submits the collected commands, and waits until the storage threads have finished their work
     /// and ended. Returns the first failure of the storage, if any.
-    pub(super) fn stop(mut self, cx: &Cx) -> Option<Failure> {
-        self.hand_over(cx);
-        self.storage.stop().into_iter().find_map(|it| event(it).err())
+    pub(super) fn stop(mut self, cx: &Context) -> Option<StorageFailure> {
+        self.submit_pending(cx);
+        self.storage.stop().into_iter().find_map(|it| to_event(it).err())
     }
 }
 
-fn event(completion: Completion) -> Result<Event, Failure> {
+fn to_event(completion: StorageCompletion) -> Result<Event, StorageFailure> {
     Ok(match completion {
-        Completion::Persisted(id) => Event::Persisted(id),
-        Completion::Checkpointed(at) => Event::Checkpointed(at),
-        Completion::Staged { stage, parts } => Event::Staged { stage, parts },
-        Completion::Sealed(stage) => Event::Sealed(stage),
-        Completion::SpaceShort(short) => Event::SpaceShort(short),
-        Completion::LogRead { conn, from, entries } => Event::LogRead { conn, from, entries },
-        Completion::Progress(bytes) => Event::StateProgress(bytes),
-        Completion::Failed(failure) => return Err(failure),
+        StorageCompletion::Persisted(id) => Event::Persisted(id),
+        StorageCompletion::Checkpointed(at) => Event::Checkpointed(at),
+        StorageCompletion::Staged { stage, parts } => Event::Staged { stage, parts },
+        StorageCompletion::Sealed(stage) => Event::Sealed(stage),
+        StorageCompletion::SpaceShort(is_short) => Event::SpaceShort(is_short),
+        StorageCompletion::LogRead { conn, from, entries } => {
+            Event::LogRead { conn, from, entries }
+        }
+        StorageCompletion::Progress(bytes) => Event::StateProgress(bytes),
+        StorageCompletion::Failed(failure) => return Err(failure),
     })
 }

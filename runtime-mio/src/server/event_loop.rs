@@ -16,15 +16,15 @@
 //! Reading and writing are limited, and the core's actions only fill buffers and queues. So each
 //! turn is short, regardless of how much clients send.
 //!
-//! Each port has a handler in the table [`PORTS`]. The handlers and the disk share a [`Cx`].
+//! Each port has a handler in the table [`PORT_SPECS`]. The handlers and the disk share a [`Context`].
 
-use super::copies::Copies;
-use super::cx::Cx;
-use super::disk::Disk;
-use super::ports::{self, Handler, Handlers, PORTS, Rank, Row};
-use super::sockets::{Accepted, Listeners};
-use super::turn::Phase;
-use super::{Call, ExitReason};
+use super::backup::BackupTracker;
+use super::context::Context;
+use super::disk::DiskQueue;
+use super::loop_timing::LoopPhase;
+use super::ports::{self, PORT_SPECS, PortClass, PortHandler, PortHandlers, PortSpec};
+use super::sockets::{AcceptResult, Listeners};
+use super::{ExitReason, LoopRequest};
 use crate::metrics::Counter;
 use crate::storage::StorageCommand;
 use mio::Events;
@@ -33,43 +33,42 @@ use std::mem;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 use zabkeeper_client::parts::Clock;
-use zabkeeper_core::replica::{Input, News, Outputs};
-use zabkeeper_core::service::Load;
+use zabkeeper_core::replica::{ClientOutput, Input, Outputs};
+use zabkeeper_core::service::NodeBacklog;
 use zabkeeper_core::store::Tree;
-use zabkeeper_core::words::{End, Instant, Micros, RefuseReason};
+use zabkeeper_core::types::{Instant, Micros, RefuseReason, RequestResult};
 use zabkeeper_core::zab::{Action, Event, HaltReason};
 
 /// Interval at which connections are checked for missed deadlines.
-const SWEEP: Micros = Micros::millis(100);
+const SWEEP_INTERVAL: Micros = Micros::millis(100);
 /// Maximum time for which a stopping server waits for pending answers.
-const DRAIN: Micros = Micros::millis(1_000);
+const DRAIN_TIMEOUT: Micros = Micros::millis(1_000);
 /// A stopping server refuses new requests. It closes its connections once no request has arrived
 /// for this duration. If it closed them earlier, clients could not know whether their last requests
 /// were executed.
-const LINGER: Micros = Micros::millis(50);
+const SHUTDOWN_LINGER: Micros = Micros::millis(50);
 /// Maximum number of attempts to send the last answers to clients. Each attempt takes a few
 /// milliseconds at most.
-const LAST_WRITES: usize = 200;
+const MAX_FINAL_WRITE_ATTEMPTS: usize = 200;
 
 /// The event loop, with all data that its thread owns.
 pub(super) struct EventLoop {
     clock: Clock,
-    pub(super) cx: Cx,
+    pub(super) cx: Context,
     listeners: Listeners,
-    pub(super) handlers: Handlers,
-    disk: Disk,
+    pub(super) handlers: PortHandlers,
+    disk: DiskQueue,
     outputs: Outputs<Tree>,
-    calls: Receiver<Call>,
-    copies: Copies,
-    sweep_at: Option<Instant>,
-    /// True once a stop was requested.
-    stopping: bool,
+    inbox: Receiver<LoopRequest>,
+    backup: BackupTracker,
+    next_sweep_at: Option<Instant>,
+    is_stopping: bool,
     /// The time at which a stopping server stops waiting for its clients.
-    stop_by: Option<Instant>,
+    drain_deadline: Option<Instant>,
     /// The time at which a stopping server may end if no further request arrives, and the number of
     /// requests that had arrived when this time was set.
-    quiet_at: (Instant, u64),
-    exit: Option<ExitReason>,
+    linger: (Instant, u64),
+    exit_reason: Option<ExitReason>,
 }
 
 impl EventLoop {
@@ -77,11 +76,11 @@ impl EventLoop {
     /// executes.
     pub(super) fn new(
         clock: Clock,
-        cx: Cx,
-        (listeners, handlers): (Listeners, Handlers),
-        disk: Disk,
+        cx: Context,
+        (listeners, handlers): (Listeners, PortHandlers),
+        disk: DiskQueue,
         outputs: Outputs<Tree>,
-        calls: Receiver<Call>,
+        inbox: Receiver<LoopRequest>,
     ) -> Self {
         Self {
             clock,
@@ -90,36 +89,36 @@ impl EventLoop {
             handlers,
             disk,
             outputs,
-            calls,
-            copies: Copies::default(),
-            sweep_at: None,
-            stopping: false,
-            stop_by: None,
-            quiet_at: (Instant::default(), 0),
-            exit: None,
+            inbox,
+            backup: BackupTracker::default(),
+            next_sweep_at: None,
+            is_stopping: false,
+            drain_deadline: None,
+            linger: (Instant::default(), 0),
+            exit_reason: None,
         }
     }
 
     /// Runs until the node stops, and returns the reason.
     pub(super) fn run(mut self) -> ExitReason {
         let mut events = Events::with_capacity(1024);
-        self.look();
-        self.execute();
-        self.settle();
-        self.look();
+        self.refresh_clock();
+        self.process_outputs();
+        self.drain_events();
+        self.refresh_clock();
         let reason = loop {
-            if let Some(reason) = self.exit.take() {
+            if let Some(reason) = self.exit_reason.take() {
                 break reason;
             }
-            if let Err(error) = self.turn(&mut events) {
-                self.exit = Some(ExitReason::Failed(format!("cannot wait: {error}")));
+            if let Err(error) = self.run_iteration(&mut events) {
+                self.exit_reason = Some(ExitReason::Failed(format!("cannot wait: {error}")));
             }
         };
-        self.send_last_answers();
-        let Self { cx, listeners, handlers, disk, calls, .. } = self;
+        self.flush_final_replies();
+        let Self { cx, listeners, handlers, disk, inbox, .. } = self;
         // Close the connections first, because the storage threads may take minutes to finish on a
         // slow disk.
-        drop((listeners, handlers, calls));
+        drop((listeners, handlers, inbox));
         if matches!(reason, ExitReason::Halted(HaltReason::StateStoreStalled)) {
             // The storage thread hangs, so do not wait for it.
             return reason;
@@ -130,82 +129,86 @@ impl EventLoop {
         }
     }
 
-    fn turn(&mut self, events: &mut Events) -> io::Result<()> {
-        self.wait(events)?;
-        self.look();
-        self.cx.report.begin_turn(self.cx.now);
-        if self.dispatch(events) {
-            self.cx.names.take_answers(self.cx.now.at);
-            self.take_calls();
+    fn run_iteration(&mut self, events: &mut Events) -> io::Result<()> {
+        self.wait_for_events(events)?;
+        self.refresh_clock();
+        self.cx.telemetry.begin_iteration(self.cx.now);
+        if self.dispatch_events(events) {
+            self.cx.name_cache.process_results(self.cx.now.at);
+            self.process_inbox();
         }
-        self.read(Rank::Nodes);
+        self.read_ports(PortClass::Nodes);
         // Submit disk writes now only if no messages to peers are waiting. Such messages are sent
         // first, so that the other nodes can begin their own disk writes.
-        if !self.handlers.peers.is_dirty() {
-            self.disk.hand_over(&self.cx);
+        if !self.handlers.peers.has_pending_writes() {
+            self.disk.submit_pending(&self.cx);
         }
-        if self.handlers.clients.unread() > 0 {
-            self.tick();
-            if self.handlers.clients.is_crowded() {
-                self.write(Rank::Nodes);
+        if self.handlers.clients.unread_connections() > 0 {
+            self.maybe_tick();
+            if self.handlers.clients.has_large_read_backlog() {
+                self.write_ports(PortClass::Nodes);
             }
         }
-        self.end(Phase::Peers);
-        self.read(Rank::Clients);
-        self.settle();
+        self.end_phase(LoopPhase::Peers);
+        self.read_ports(PortClass::Clients);
+        self.drain_events();
         // Update the time, because reading from clients may have taken long, and new proposals
         // contain the time of day.
-        self.look();
-        self.cx.report.mark(Phase::Clients, self.cx.now);
-        self.take_completions();
-        self.tick();
-        self.submit();
-        self.end(Phase::Core);
-        self.write(Rank::Nodes);
+        self.refresh_clock();
+        self.cx.telemetry.end_phase(LoopPhase::Clients, self.cx.now);
+        self.process_completions();
+        self.maybe_tick();
+        self.submit_requests();
+        self.end_phase(LoopPhase::Core);
+        self.write_ports(PortClass::Nodes);
         // Write to peers before submitting to the disk. Otherwise, the storage thread may take the
         // processor immediately, and delay the messages to peers.
-        self.disk.hand_over(&self.cx);
-        self.write(Rank::Clients);
-        self.sweep();
-        self.handlers.clients.tell_callers();
-        self.wind_up();
-        self.end(Phase::Write);
-        self.cx.report.end_turn(self.cx.now);
+        self.disk.submit_pending(&self.cx);
+        self.write_ports(PortClass::Clients);
+        self.maybe_sweep();
+        self.handlers.clients.complete_local_requests();
+        self.continue_shutdown();
+        self.end_phase(LoopPhase::Write);
+        self.cx.telemetry.end_iteration(self.cx.now);
         Ok(())
     }
 
     /// Ends a phase of the turn. Updates the time and the backlog (`load`) for the next phase.
-    fn end(&mut self, phase: Phase) {
-        self.cx.now.at = self.clock.at();
-        self.cx.load = self.load();
-        self.cx.report.mark(phase, self.cx.now);
+    fn end_phase(&mut self, phase: LoopPhase) {
+        self.cx.now.at = self.clock.monotonic();
+        self.cx.load = self.current_load();
+        self.cx.telemetry.end_phase(phase, self.cx.now);
     }
 
     /// Updates the time and the backlog (`load`) that the handlers see.
-    fn look(&mut self) {
+    fn refresh_clock(&mut self) {
         self.cx.now = self.clock.now();
-        self.cx.load = self.load();
+        self.cx.load = self.current_load();
     }
 
-    fn load(&self) -> Load {
-        Load {
-            disk: self.disk.queued_bytes(),
-            waiting: self.cx.replica.node().waiting_bytes(),
-            put_off: self.cx.replica.put_off(),
-            cut_off: !self.cx.replica.node().is_serving(),
+    fn current_load(&self) -> NodeBacklog {
+        NodeBacklog {
+            disk_bytes: self.disk.queued_bytes(),
+            pending_write_bytes: self.cx.replica.node().pending_write_bytes(),
+            deferred_reads: self.cx.replica.deferred_reads(),
+            is_leaderless: !self.cx.replica.node().is_serving(),
         }
     }
 
     /// Waits until there is something to do.
-    fn wait(&mut self, events: &mut Events) -> io::Result<()> {
+    fn wait_for_events(&mut self, events: &mut Events) -> io::Result<()> {
         let Self { cx, handlers, .. } = self;
         cx.replica.pause_checkpoints(self.disk.has_checkpoint_backlog());
-        let busy = PORTS.iter().any(|row| (row.handler)(handlers).is_busy(cx));
-        let timeout = if busy || self.listeners.is_busy() || self.disk.is_busy() {
+        let is_busy = PORT_SPECS.iter().any(|spec| (spec.handler)(handlers).has_pending_work(cx));
+        let timeout = if is_busy
+            || self.listeners.has_pending_accepts()
+            || self.disk.has_pending_commands()
+        {
             Some(Duration::ZERO)
         } else {
-            let quiet_at = self.stop_by.map(|by| by.min(self.quiet_at.0));
-            let next = Instant::earliest([self.cx.replica.deadline(), self.sweep_at, quiet_at]);
+            let shutdown_at = self.drain_deadline.map(|deadline| deadline.min(self.linger.0));
+            let next =
+                Instant::earliest([self.cx.replica.deadline(), self.next_sweep_at, shutdown_at]);
             // The end of the last turn has updated the time. Round up to milliseconds, the
             // precision of poll timeouts, so that a wait never ends too early.
             next.map(|at| Duration::from_millis(at.since(self.cx.now.at).get().div_ceil(1000)))
@@ -220,14 +223,16 @@ impl EventLoop {
 
     /// Passes the events of sockets to their handlers. Returns true if another thread has woken the
     /// loop.
-    fn dispatch(&mut self, events: &Events) -> bool {
+    fn dispatch_events(&mut self, events: &Events) -> bool {
         let mut is_woken = false;
         for event in events {
-            match ports::owner(event.token()) {
+            match ports::decode_token(event.token()) {
                 None => is_woken = true,
-                Some((row, ports::ITSELF)) if row.accepts > 0 => self.listeners.wake(row.port),
-                Some((row, conn)) => {
-                    (row.handler)(&mut self.handlers).reported(&mut self.cx, conn, event);
+                Some((spec, ports::LISTENER_CONN_ID)) if spec.max_accepts > 0 => {
+                    self.listeners.mark_ready(spec.port)
+                }
+                Some((spec, conn)) => {
+                    (spec.handler)(&mut self.handlers).on_ready(&mut self.cx, conn, event);
                 }
             }
         }
@@ -236,30 +241,32 @@ impl EventLoop {
 
     /// Accepts connections and processes input, either on all ports for nodes or on all ports for
     /// clients.
-    fn read(&mut self, rank: Rank) {
-        for row in PORTS.iter().filter(|row| row.rank == rank) {
-            if self.listeners.is_busy() {
-                self.accept(row);
+    fn read_ports(&mut self, class: PortClass) {
+        for spec in PORT_SPECS.iter().filter(|spec| spec.class == class) {
+            if self.listeners.has_pending_accepts() {
+                self.accept_connections(spec);
             }
-            (row.handler)(&mut self.handlers).begin(&mut self.cx);
-            while (row.handler)(&mut self.handlers).read(&mut self.cx) {
-                self.settle();
+            (spec.handler)(&mut self.handlers).begin_iteration(&mut self.cx);
+            while (spec.handler)(&mut self.handlers).read(&mut self.cx) {
+                self.drain_events();
             }
         }
     }
 
     #[cold]
-    fn accept(&mut self, row: &Row) {
-        for _ in 0..row.accepts {
-            match self.listeners.accept(&mut self.cx, row.port) {
-                Accepted::Conn(stream, from) => {
-                    (row.handler)(&mut self.handlers).accept(&mut self.cx, stream, from);
-                    self.settle();
+    fn accept_connections(&mut self, spec: &PortSpec) {
+        for _ in 0..spec.max_accepts {
+            match self.listeners.accept(&mut self.cx, spec.port) {
+                AcceptResult::Connection(stream, from) => {
+                    (spec.handler)(&mut self.handlers).accept(&mut self.cx, stream, from);
+                    self.drain_events();
                 }
-                Accepted::Nobody => return,
-                Accepted::NoDescriptor => {
-                    if row.rank == Rank::Nodes && self.handlers.clients.shed(&mut self.cx) {
-                        self.listeners.wake(row.port);
+                AcceptResult::Nothing => return,
+                AcceptResult::NoDescriptor => {
+                    if spec.class == PortClass::Nodes
+                        && self.handlers.clients.evict_one(&mut self.cx)
+                    {
+                        self.listeners.mark_ready(spec.port);
                     }
                     return;
                 }
@@ -267,179 +274,187 @@ impl EventLoop {
         }
     }
 
-    fn write(&mut self, rank: Rank) {
-        for row in PORTS.iter().filter(|row| row.rank == rank) {
-            (row.handler)(&mut self.handlers).write(&mut self.cx);
-            self.settle();
+    fn write_ports(&mut self, class: PortClass) {
+        for spec in PORT_SPECS.iter().filter(|spec| spec.class == class) {
+            (spec.handler)(&mut self.handlers).write(&mut self.cx);
+            self.drain_events();
         }
     }
 
     /// If a check is due, closes connections that are too slow. Then schedules the next check.
-    fn sweep(&mut self) {
+    fn maybe_sweep(&mut self) {
         let now = self.cx.now.at;
-        if self.sweep_at.is_some_and(|at| at <= now) {
-            self.sweep_at = None;
+        if self.next_sweep_at.is_some_and(|at| at <= now) {
+            self.next_sweep_at = None;
             self.listeners.resume();
-            for row in &PORTS {
-                (row.handler)(&mut self.handlers).sweep(&mut self.cx);
-                self.settle();
+            for spec in &PORT_SPECS {
+                (spec.handler)(&mut self.handlers).sweep_timeouts(&mut self.cx);
+                self.drain_events();
             }
         }
-        let soon = now.after(SWEEP);
-        if self.sweep_at.is_some_and(|at| at <= soon) {
+        let next_regular = now.after(SWEEP_INTERVAL);
+        if self.next_sweep_at.is_some_and(|at| at <= next_regular) {
             return;
         }
-        let paused = self.listeners.is_paused().then_some(soon);
-        let next = PORTS.iter().map(|row| (row.handler)(&mut self.handlers).next_sweep(soon));
-        self.sweep_at = next.chain([paused, self.sweep_at]).flatten().min();
+        let resume_at = self.listeners.is_paused().then_some(next_regular);
+        let next = PORT_SPECS
+            .iter()
+            .map(|spec| (spec.handler)(&mut self.handlers).next_sweep_at(next_regular));
+        self.next_sweep_at = next.chain([resume_at, self.next_sweep_at]).flatten().min();
     }
 
     // Methods that pass input to the node and execute its actions.
 
     /// Runs the node's timers if one is due.
-    fn tick(&mut self) {
+    fn maybe_tick(&mut self) {
         if self.cx.replica.deadline().is_some_and(|at| at <= self.cx.now.at) {
-            if self.cx.replica.takes_long() {
-                self.write(Rank::Nodes);
+            if self.cx.replica.is_next_apply_slow() {
+                self.write_ports(PortClass::Nodes);
             }
-            self.step(Event::Tick);
+            self.handle_event(Event::Tick);
         }
     }
 
     /// Passes the requests of this turn to the node.
-    fn submit(&mut self) {
-        self.cx.replica.keep_alive(self.cx.now, self.handlers.clients.take_signs());
-        let forgotten = self.handlers.clients.take_forgotten();
-        if !forgotten.is_empty() {
-            self.step(Event::Forget(forgotten));
+    fn submit_requests(&mut self) {
+        self.cx.replica.keep_alive(self.cx.now, self.handlers.clients.take_keepalives());
+        let cancelled = self.handlers.clients.take_cancelled();
+        if !cancelled.is_empty() {
+            self.handle_event(Event::Forget(cancelled));
         }
         let requests = self.handlers.clients.take_requests();
-        if self.exit.is_some() {
+        if self.exit_reason.is_some() {
             // The node has halted, so refuse these requests: they are certainly not executed.
             for request in requests {
-                let refused = End::Refused(RefuseReason::Stopping);
-                self.handlers.clients.answered(request.ticket, refused);
+                let refused = RequestResult::Refused(RefuseReason::Stopping);
+                self.handlers.clients.on_result(request.ticket, refused);
             }
         } else if !requests.is_empty() {
             self.cx.replica.handle(self.cx.now, Input::Requests(requests), &mut self.outputs);
-            self.execute();
-            self.settle();
+            self.process_outputs();
+            self.drain_events();
         }
-        self.handlers.clients.tell_callers();
+        self.handlers.clients.complete_local_requests();
     }
 
-    fn step(&mut self, event: Event) {
-        self.cx.events.push_back(event);
-        self.settle();
+    fn handle_event(&mut self, event: Event) {
+        self.cx.pending_events.push_back(event);
+        self.drain_events();
     }
 
     /// Passes events to the node and executes its actions, until no events are left.
     #[inline]
-    fn settle(&mut self) {
-        while let Some(event) = self.cx.events.pop_front() {
-            if self.exit.is_some() {
+    fn drain_events(&mut self) {
+        while let Some(event) = self.cx.pending_events.pop_front() {
+            if self.exit_reason.is_some() {
                 return;
             }
             self.cx.replica.handle(self.cx.now, Input::Event(event), &mut self.outputs);
-            self.execute();
+            self.process_outputs();
         }
     }
 
     /// Executes the node's actions. Then passes replies and applied changes to the clients.
-    fn execute(&mut self) {
+    fn process_outputs(&mut self) {
         let mut actions = mem::take(&mut self.outputs.actions);
         for action in actions.drain(..) {
-            self.act(action);
+            self.execute_action(action);
             // Once the node has halted, skip its remaining actions, because no further messages may
             // be sent. Clients still get their answers.
-            if self.exit.is_some() {
+            if self.exit_reason.is_some() {
                 break;
             }
         }
         self.outputs.actions = actions;
-        let Outputs { news, effects, .. } = &mut self.outputs;
+        let Outputs { news: client_outputs, effects, .. } = &mut self.outputs;
         let clients = &mut self.handlers.clients;
-        for news in news.drain(..) {
-            match news {
-                News::Reply(ticket, end) => clients.answered(ticket, end),
-                News::Applied(revision, did) => clients.applied(revision, &effects[did]),
-                News::Installed(revision) => {
-                    clients.installed(revision);
-                    self.copies.replaced();
+        for output in client_outputs.drain(..) {
+            match output {
+                ClientOutput::Reply(request_id, result) => clients.on_result(request_id, result),
+                ClientOutput::Applied(revision, effect_range) => {
+                    clients.on_applied(revision, &effects[effect_range])
+                }
+                ClientOutput::Installed(revision) => {
+                    clients.on_snapshot_installed(revision);
+                    self.backup.on_snapshot_installed();
                 }
             }
         }
         effects.clear();
     }
 
-    fn act(&mut self, action: Action) {
-        let Self { cx, handlers: Handlers { votes, peers, .. }, disk, .. } = self;
+    fn execute_action(&mut self, action: Action) {
+        let Self { cx, handlers: PortHandlers { election: votes, peers, .. }, disk, .. } = self;
         match action {
-            Action::Notify { to, vote } => votes.send(cx, to, vote),
-            Action::NotifyRejected { to, why } => votes.reject(cx, to, &why),
-            Action::Connect(to) => peers.dial(cx, to),
+            Action::Notify { to, vote } => votes.send_vote(cx, to, vote),
+            Action::NotifyRejected { to, why } => votes.send_rejection(cx, to, &why),
+            Action::Connect(to) => peers.connect(cx, to),
             Action::Send { to, msg } => peers.send(cx, &to, &msg),
-            Action::Speak { conn, version } => peers.speak(conn, version),
+            Action::Speak { conn, version } => peers.set_version(conn, version),
             Action::Close { conn, why } => peers.close(cx, conn, &why),
-            Action::Persist { id, record } => disk.store(StorageCommand::Persist { id, record }),
-            Action::KeepLog(keep) => disk.store(StorageCommand::KeepLog(keep)),
+            Action::Persist { id, record } => disk.enqueue(StorageCommand::Persist { id, record }),
+            Action::KeepLog(retention) => disk.enqueue(StorageCommand::KeepLog(retention)),
             Action::ReadLog { conn, after, upto, max_bytes } => {
-                disk.store(StorageCommand::ReadLog { conn, after, upto, max_bytes });
+                disk.enqueue(StorageCommand::ReadLog { conn, after, upto, max_bytes });
             }
-            Action::StageOpen(stage) => disk.store(StorageCommand::StageOpen(stage)),
-            Action::Stage { stage, items } => disk.store(StorageCommand::Stage { stage, items }),
+            Action::StageOpen(stage) => disk.enqueue(StorageCommand::StageOpen(stage)),
+            Action::Stage { stage, items } => disk.enqueue(StorageCommand::Stage { stage, items }),
             Action::Seal { stage, at, digest } => {
-                disk.store(StorageCommand::Seal { stage, at, digest });
+                disk.enqueue(StorageCommand::Seal { stage, at, digest });
             }
-            Action::StageDrop(stage) => disk.store(StorageCommand::StageDrop(stage)),
+            Action::StageDrop(stage) => disk.enqueue(StorageCommand::StageDrop(stage)),
             Action::CheckpointPart { at, changes } => {
-                disk.store(StorageCommand::CheckpointPart { at, changes });
+                disk.enqueue(StorageCommand::CheckpointPart { at, changes });
                 cx.replica.pause_checkpoints(disk.has_checkpoint_backlog());
             }
-            Action::Checkpoint(checkpoint) => disk.store(StorageCommand::Checkpoint(checkpoint)),
-            Action::Note(note) => cx.note(&note),
+            Action::Checkpoint(checkpoint) => disk.enqueue(StorageCommand::Checkpoint(checkpoint)),
+            Action::Note(note) => cx.log_note(&note),
             Action::Halt(reason) => {
-                log::log!(crate::notes::halt_level(&reason), "{} halts: {reason}", cx.shared.node);
-                self.exit.get_or_insert(ExitReason::Halted(reason));
+                log::log!(
+                    crate::event_log::halt_level(&reason),
+                    "{} halts: {reason}",
+                    cx.shared.node
+                );
+                self.exit_reason.get_or_insert(ExitReason::Halted(reason));
             }
         }
     }
 
     // Methods that handle completed disk writes, calls from other threads, and the end of the loop.
 
-    fn take_completions(&mut self) {
-        for completed in self.disk.completed(&self.cx) {
+    fn process_completions(&mut self) {
+        for completed in self.disk.take_completions(&self.cx) {
             match completed {
-                Ok(event) => self.step(event),
+                Ok(event) => self.handle_event(event),
                 Err(failure) => {
                     log::error!("{}: {failure}", self.cx.shared.node);
-                    self.step(Event::StorageFailed);
-                    self.exit = Some(ExitReason::StorageFailed(failure));
+                    self.handle_event(Event::StorageFailed);
+                    self.exit_reason = Some(ExitReason::StorageFailed(failure));
                     return;
                 }
             }
         }
     }
 
-    fn take_calls(&mut self) {
-        while let Ok(call) = self.calls.try_recv() {
+    fn process_inbox(&mut self) {
+        while let Ok(call) = self.inbox.try_recv() {
             match call {
-                Call::Status(answer) => drop(answer.try_send(self.cx.status())),
-                Call::Copy(call) => self.copies.call(&mut self.cx.replica, call),
-                Call::Observe(answer) => drop(answer.try_send(self.observe())),
-                Call::Probed(results) => {
+                LoopRequest::Status(reply_sender) => drop(reply_sender.try_send(self.cx.status())),
+                LoopRequest::Copy(call) => self.backup.handle_request(&mut self.cx.replica, call),
+                LoopRequest::Observe(reply_sender) => drop(reply_sender.try_send(self.observe())),
+                LoopRequest::ProbeResults(results) => {
                     self.cx.replica.handle_probes(self.cx.now, &results, &mut self.outputs);
-                    self.execute();
-                    self.settle();
+                    self.process_outputs();
+                    self.drain_events();
                 }
-                Call::Stop if self.stopping => {}
-                Call::Stop => {
-                    self.stopping = true;
-                    self.step(Event::TransferLeadership(None));
+                LoopRequest::Stop if self.is_stopping => {}
+                LoopRequest::Stop => {
+                    self.is_stopping = true;
+                    self.handle_event(Event::TransferLeadership(None));
                 }
-                Call::Request { op, wait, answer } => {
-                    if let Some(answer) = answer.taken() {
-                        self.handlers.clients.call(&self.cx, op, wait, answer);
+                LoopRequest::Request { op, timeout, reply_sender } => {
+                    if let Some(reply_sender) = reply_sender.into_sender() {
+                        self.handlers.clients.submit_local(&self.cx, op, timeout, reply_sender);
                     }
                 }
             }
@@ -447,11 +462,11 @@ impl EventLoop {
     }
 
     /// Sends the answers that are left when the loop ends, as far as the sockets accept them.
-    fn send_last_answers(&mut self) {
+    fn flush_final_replies(&mut self) {
         let clients = &mut self.handlers.clients;
-        clients.tell_callers();
-        for _ in 0..LAST_WRITES {
-            if clients.is_settled() {
+        clients.complete_local_requests();
+        for _ in 0..MAX_FINAL_WRITE_ATTEMPTS {
+            if clients.is_drained() {
                 return;
             }
             clients.write(&mut self.cx);
@@ -460,20 +475,23 @@ impl EventLoop {
 
     /// Ends the loop after a stop request, once no answers are pending or the time is up. A leader
     /// first transfers its leadership, so that its clients need not wait for an election.
-    fn wind_up(&mut self) {
-        if self.stopping && self.stop_by.is_none() && !self.cx.replica.node().is_transferring() {
-            self.stop_by = Some(self.cx.now.at.after(DRAIN));
+    fn continue_shutdown(&mut self) {
+        if self.is_stopping
+            && self.drain_deadline.is_none()
+            && !self.cx.replica.node().is_transferring()
+        {
+            self.drain_deadline = Some(self.cx.now.at.after(DRAIN_TIMEOUT));
             self.handlers.clients.stop();
         }
-        let Some(by) = self.stop_by else { return };
+        let Some(deadline) = self.drain_deadline else { return };
         let (clients, now) = (&self.handlers.clients, self.cx.now.at);
-        let requests = self.cx.report.metrics().count(Counter::ClientRequests);
-        if requests != self.quiet_at.1 || !clients.is_settled() {
-            self.quiet_at = (now.after(LINGER), requests);
+        let requests = self.cx.telemetry.metrics().count(Counter::ClientRequests);
+        if requests != self.linger.1 || !clients.is_drained() {
+            self.linger = (now.after(SHUTDOWN_LINGER), requests);
         }
-        let is_quiet = clients.is_settled() && (clients.is_deserted() || self.quiet_at.0 <= now);
-        if is_quiet || by <= now {
-            self.exit.get_or_insert(ExitReason::Stopped);
+        let is_quiet = clients.is_drained() && (clients.is_empty() || self.linger.0 <= now);
+        if is_quiet || deadline <= now {
+            self.exit_reason.get_or_insert(ExitReason::Stopped);
         }
     }
 }

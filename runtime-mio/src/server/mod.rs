@@ -7,40 +7,40 @@
 //! - `event_loop`: the order of work in a turn, and the execution of the node's actions
 //! - `ports`: the table of ports, whose handlers are `votes`, `peers` and `clients`
 //! - `disk`: the interface to the storage threads
-//! - `report`: log lines, metrics and status for the operator
-//! - `cx`: the context that all parts share
+//! - `telemetry`: log lines, metrics and status for the operator
+//! - `context`: the context that all parts share
 //!
 //! The exit codes of a node's process are in [`exit_code`].
 
-mod callers;
+mod address_change;
+mod backup;
+mod client_sockets;
 mod clients;
-mod copies;
-mod cx;
+mod codec;
+mod context;
 mod diagnostics;
 mod disk;
 mod event_loop;
 mod join;
-mod lanes;
-mod links;
-mod moved;
+mod latency;
+mod local_requests;
+mod loop_timing;
 mod observation;
 mod peer;
 mod peers;
 mod ports;
 mod prober;
-mod report;
 mod resources;
+mod send_queue;
 mod sockets;
 mod start;
-mod turn;
+mod telemetry;
 mod votes;
-mod waits;
-mod wire;
 
-pub use copies::{CopyError, StateCopy};
-pub use join::Joining;
-use observation::{DiskProbe, disk_space};
+pub use backup::{CopyError, StateCopy};
+pub use join::JoiningNode;
 pub use observation::{DiskSpace, LogLine, Observation};
+use observation::{DiskSpaceProbe, disk_space};
 pub use sockets::Sockets;
 pub use start::StartError;
 pub(crate) use start::load_state;
@@ -48,10 +48,10 @@ pub(crate) use start::load_state;
 use crate::config::{JoinConfig, ServerConfig};
 use crate::exit_code;
 use crate::metrics::Metrics;
-use crate::storage::Failure;
-use copies::CopyCall;
+use crate::storage::StorageFailure;
+use backup::CopyRequest;
 use mio::Waker;
-use start::Prepared;
+use start::PreparedServer;
 use std::any::Any;
 use std::fmt;
 use std::net::SocketAddr;
@@ -62,11 +62,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use zabkeeper_core::store::{Answer, Op};
-use zabkeeper_core::words::{End, Micros, NodeId, RefuseReason};
+use zabkeeper_core::types::{Micros, NodeId, RefuseReason, RequestResult};
 use zabkeeper_core::zab::{HaltReason, ProbeResult, Status};
 
+#[doc(hidden)]
+pub use crate::v0_1::aliases::server::*;
+
 /// Maximum number of queued requests from this process. If the queue is full, callers block.
-const CALLS: usize = 1024;
+const INBOX_CAPACITY: usize = 1024;
 
 /// A running node. Dropping this value stops the node, and waits until its thread has ended.
 #[derive(Debug)]
@@ -78,9 +81,9 @@ pub struct Server {
 /// A handle to a running node, for any thread.
 #[derive(Clone, Debug)]
 pub struct Handle {
-    calls: SyncSender<Call>,
+    inbox_sender: SyncSender<LoopRequest>,
     waker: Arc<Waker>,
-    shared: Arc<Shared>,
+    shared: Arc<ServerShared>,
 }
 
 /// The reason why a node no longer runs.
@@ -92,60 +95,59 @@ pub enum ExitReason {
     /// The node halted, because the protocol forbids it to continue.
     Halted(HaltReason),
     /// The disk failed, or contains damaged data.
-    StorageFailed(Failure),
+    StorageFailed(StorageFailure),
     /// An unexpected error, such as a bug.
     Failed(String),
 }
 
 /// The error returned by calls to a node that no longer runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct NotRunning;
+pub struct NotRunningError;
 
 /// Data shared by the event loop and the handles.
 #[derive(Debug)]
-struct Shared {
+struct ServerShared {
     node: NodeId,
-    /// Maximum size of a command in bytes.
-    command_bytes: usize,
+    max_command_bytes: usize,
     max_state_bytes: usize,
     metrics: Arc<Metrics>,
     data_dir: PathBuf,
-    disk_probe: Arc<DiskProbe>,
+    disk_probe: Arc<DiskSpaceProbe>,
     /// See [`Sockets::local_request_addr`].
     local_request_addr: SocketAddr,
-    exit: Mutex<Option<ExitReason>>,
+    exit_reason: Mutex<Option<ExitReason>>,
 }
 
 /// Pause before retrying a request that was refused because there was no leader.
-const RETRY: Duration = Duration::from_millis(20);
+const NO_LEADER_RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// A request from another thread of this process to the event loop.
 #[derive(Debug)]
-enum Call {
-    Request { op: Op, wait: Micros, answer: Caller },
+enum LoopRequest {
+    Request { op: Op, timeout: Micros, reply_sender: ReplyGuard },
     Status(SyncSender<Status>),
     Observe(SyncSender<Observation>),
-    Copy(CopyCall),
-    Probed(Vec<ProbeResult>),
+    Copy(CopyRequest),
+    ProbeResults(Vec<ProbeResult>),
     Stop,
 }
 
 /// A caller that waits for the answer to a request. If the event loop ends before it takes the
 /// request, the caller receives a refusal, because the request was certainly not executed.
 #[derive(Debug)]
-struct Caller(Option<SyncSender<End<Answer>>>);
+struct ReplyGuard(Option<SyncSender<RequestResult<Answer>>>);
 
-impl Caller {
+impl ReplyGuard {
     /// Records that the event loop has taken the request. Returns the channel for the answer.
-    fn taken(mut self) -> Option<SyncSender<End<Answer>>> {
+    fn into_sender(mut self) -> Option<SyncSender<RequestResult<Answer>>> {
         self.0.take()
     }
 }
 
-impl Drop for Caller {
+impl Drop for ReplyGuard {
     fn drop(&mut self) {
-        if let Some(answer) = &self.0 {
-            let _ = answer.try_send(End::Refused(RefuseReason::Stopping));
+        if let Some(reply_sender) = &self.0 {
+            let _ = reply_sender.try_send(RequestResult::Refused(RefuseReason::Stopping));
         }
     }
 }
@@ -166,25 +168,27 @@ impl Server {
     /// Like [`Server::start_with_sockets`], for a node that has data and whose configuration may
     /// contain `Join`. The node stops if these addresses belong to another ensemble.
     pub fn start_member(config: JoinConfig, sockets: Sockets) -> Result<Self, StartError> {
-        let (calls, inbox) = sync_channel(CALLS);
-        let Prepared { event_loop, waker, shared, moved, prober } =
+        let (inbox_sender, inbox) = sync_channel(INBOX_CAPACITY);
+        let PreparedServer { event_loop, waker, shared, address_change, prober } =
             start::prepare(config, sockets, inbox)?;
-        let handle = Handle { calls, waker, shared: Arc::clone(&shared) };
-        prober.spawn(handle.clone()).map_err(StartError::thread)?;
-        if let Some(moved) = moved {
-            moved.record(handle.clone()).map_err(StartError::thread)?;
+        let handle = Handle { inbox_sender, waker, shared: Arc::clone(&shared) };
+        prober.spawn(handle.clone()).map_err(StartError::spawn_failed)?;
+        if let Some(address_change) = address_change {
+            address_change.spawn_recorder(handle.clone()).map_err(StartError::spawn_failed)?;
         }
         let name = format!("node {}", shared.node);
         let thread = std::thread::Builder::new()
             .name(name)
             .spawn(move || {
-                // Catch a panic, so that `Handle::exited` reports that the node has ended.
+                // Catch a panic, so that `Handle::exit_reason` reports that the node has ended.
                 let run = AssertUnwindSafe(|| event_loop.run());
-                let reason = catch_unwind(run).unwrap_or_else(|panic| panicked(&*panic));
-                *shared.exit.lock().unwrap_or_else(PoisonError::into_inner) = Some(reason.clone());
+                let reason =
+                    catch_unwind(run).unwrap_or_else(|panic| panic_to_exit_reason(&*panic));
+                *shared.exit_reason.lock().unwrap_or_else(PoisonError::into_inner) =
+                    Some(reason.clone());
                 reason
             })
-            .map_err(StartError::thread)?;
+            .map_err(StartError::spawn_failed)?;
         Ok(Self { handle, thread: Some(thread) })
     }
 
@@ -208,13 +212,13 @@ impl Server {
     fn join(&mut self) -> ExitReason {
         match self.thread.take().map(JoinHandle::join) {
             Some(Ok(reason)) => reason,
-            Some(Err(panic)) => panicked(&*panic),
+            Some(Err(panic)) => panic_to_exit_reason(&*panic),
             None => ExitReason::Stopped,
         }
     }
 }
 
-fn panicked(panic: &(dyn Any + Send)) -> ExitReason {
+fn panic_to_exit_reason(panic: &(dyn Any + Send)) -> ExitReason {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
     ExitReason::Failed(format!("a bug in the node: {text}"))
@@ -241,59 +245,63 @@ impl Handle {
     /// Executes `op` on the node. If there is no leader, waits for one. Returns after about
     /// `timeout` at the latest. The result of a write is `Unknown` if it is uncertain whether the
     /// write was executed, for example because the leader did not answer in time.
-    pub fn request(&self, op: Op, timeout: Duration) -> End<Answer> {
-        let begin = Instant::now();
+    pub fn request(&self, op: Op, timeout: Duration) -> RequestResult<Answer> {
+        let started_at = Instant::now();
         loop {
             // The node waits for a leader only briefly, and then refuses the request. A refused
             // request was not executed, so it is safe to repeat it.
-            let end = self.request_once(op.clone(), timeout.saturating_sub(begin.elapsed()));
-            let waits = matches!(end, End::Refused(RefuseReason::NoLeader));
-            if !waits || begin.elapsed() + RETRY >= timeout {
-                return end;
+            let result =
+                self.request_once(op.clone(), timeout.saturating_sub(started_at.elapsed()));
+            let has_no_leader = matches!(result, RequestResult::Refused(RefuseReason::NoLeader));
+            if !has_no_leader || started_at.elapsed() + NO_LEADER_RETRY_DELAY >= timeout {
+                return result;
             }
-            std::thread::sleep(RETRY);
+            std::thread::sleep(NO_LEADER_RETRY_DELAY);
         }
     }
 
-    fn request_once(&self, op: Op, timeout: Duration) -> End<Answer> {
-        let may_be_done = matches!(op, Op::Write(_));
-        let (answer, result) = sync_channel(1);
-        let wait = Micros::new(u64::try_from(timeout.as_micros()).unwrap_or(u64::MAX));
-        let answer = Caller(Some(answer));
-        if self.call(Call::Request { op, wait, answer }).is_err() {
-            return End::Refused(RefuseReason::Stopping);
+    fn request_once(&self, op: Op, timeout: Duration) -> RequestResult<Answer> {
+        let is_write = matches!(op, Op::Write(_));
+        let (reply_sender, reply_receiver) = sync_channel(1);
+        let timeout_micros = Micros::new(u64::try_from(timeout.as_micros()).unwrap_or(u64::MAX));
+        let reply_sender = ReplyGuard(Some(reply_sender));
+        if self
+            .send_request(LoopRequest::Request { op, timeout: timeout_micros, reply_sender })
+            .is_err()
+        {
+            return RequestResult::Refused(RefuseReason::Stopping);
         }
-        result.recv().unwrap_or(if may_be_done {
-            End::Unknown
+        reply_receiver.recv().unwrap_or(if is_write {
+            RequestResult::Unknown
         } else {
-            End::Refused(RefuseReason::Stopping)
+            RequestResult::Refused(RefuseReason::Stopping)
         })
     }
 
     /// The current status of the node.
-    pub fn status(&self) -> Result<Status, NotRunning> {
-        let (answer, status) = sync_channel(1);
-        self.call(Call::Status(answer))?;
-        status.recv().map_err(|_| NotRunning)
+    pub fn status(&self) -> Result<Status, NotRunningError> {
+        let (reply_sender, status) = sync_channel(1);
+        self.send_request(LoopRequest::Status(reply_sender))?;
+        status.recv().map_err(|_| NotRunningError)
     }
 
     /// The current state of the node, in more detail than [`Self::status`]. `None` if the node does
-    /// not answer within `timeout`, or no longer runs: see [`Handle::exited`].
+    /// not answer within `timeout`, or no longer runs: see [`Handle::exit_reason`].
     pub fn observe(&self, timeout: Duration) -> Option<Observation> {
-        let (answer, observation) = sync_channel(1);
+        let (reply_sender, observation) = sync_channel(1);
         // If the queue is full, do not wait, but treat the node as not answering.
-        self.calls.try_send(Call::Observe(answer)).ok()?;
+        self.inbox_sender.try_send(LoopRequest::Observe(reply_sender)).ok()?;
         let _ = self.waker.wake();
         let mut observation = observation.recv_timeout(timeout).ok()?;
         let dir = self.shared.data_dir.clone();
-        observation.disk = self.shared.disk_probe.space(move || disk_space(&dir));
+        observation.disk = self.shared.disk_probe.query_space(move || disk_space(&dir));
         Some(observation)
     }
 
     /// True if the event loop has ended. The storage threads may still write to the disk.
-    pub(crate) fn is_closing(&self) -> bool {
-        let call = Call::Observe(sync_channel(1).0);
-        let sent = self.calls.try_send(call);
+    pub(crate) fn has_loop_ended(&self) -> bool {
+        let request = LoopRequest::Observe(sync_channel(1).0);
+        let sent = self.inbox_sender.try_send(request);
         // The event loop takes calls only when it is woken, so the queue would otherwise fill up.
         let _ = self.waker.wake();
         matches!(sent, Err(TrySendError::Disconnected(_)))
@@ -302,12 +310,12 @@ impl Handle {
     /// Asks the node to stop; see [`Server::stop`].
     pub fn stop(&self) {
         // Ignore errors: they mean that the node has already stopped.
-        let _ = self.call(Call::Stop);
+        let _ = self.send_request(LoopRequest::Stop);
     }
 
     /// The reason why the node no longer runs. `None` while it runs.
-    pub fn exited(&self) -> Option<ExitReason> {
-        self.shared.exit.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub fn exit_reason(&self) -> Option<ExitReason> {
+        self.shared.exit_reason.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// The node's counters and measurements since its start. They are updated while the node runs.
@@ -315,8 +323,8 @@ impl Handle {
         Arc::clone(&self.shared.metrics)
     }
 
-    fn call(&self, call: Call) -> Result<(), NotRunning> {
-        self.calls.send(call).map_err(|_| NotRunning)?;
+    fn send_request(&self, call: LoopRequest) -> Result<(), NotRunningError> {
+        self.inbox_sender.send(call).map_err(|_| NotRunningError)?;
         // Ignore a failed wake-up: the call is already in the queue, and the event loop takes it
         // after the next wake-up.
         let _ = self.waker.wake();
@@ -328,10 +336,10 @@ impl ExitReason {
     /// The exit code for a process whose node ended for this reason.
     pub fn exit_code(&self) -> u8 {
         match self {
-            Self::Stopped => exit_code::DONE,
-            Self::Failed(_) => exit_code::OTHER,
-            Self::StorageFailed(Failure::Damaged(_)) => exit_code::DAMAGED,
-            Self::StorageFailed(Failure::Refused(_))
+            Self::Stopped => exit_code::SUCCESS,
+            Self::Failed(_) => exit_code::OTHER_FAILURE,
+            Self::StorageFailed(StorageFailure::Damaged(_)) => exit_code::DATA_DAMAGED,
+            Self::StorageFailed(StorageFailure::Refused(_))
             | Self::Halted(HaltReason::Storage | HaltReason::StateStoreStalled) => {
                 exit_code::DISK_FAILED
             }
@@ -340,7 +348,7 @@ impl ExitReason {
                 | HaltReason::OldDisk
                 | HaltReason::TwinOfMember { .. },
             ) => exit_code::WRONG_DISK,
-            Self::Halted(HaltReason::ForeignPeer { .. }) => exit_code::DAMAGED,
+            Self::Halted(HaltReason::ForeignPeer { .. }) => exit_code::DATA_DAMAGED,
             Self::Halted(HaltReason::NotMember) => exit_code::REMOVED,
             Self::Halted(HaltReason::Unsupported { .. }) => exit_code::NEWER_DATA,
             Self::Halted(_) => exit_code::HALTED,
@@ -359,10 +367,10 @@ impl fmt::Display for ExitReason {
     }
 }
 
-impl fmt::Display for NotRunning {
+impl fmt::Display for NotRunningError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the node does not run any more")
     }
 }
 
-impl std::error::Error for NotRunning {}
+impl std::error::Error for NotRunningError {}

@@ -1,66 +1,66 @@
 //! One connection between nodes.
 
-use super::lanes::{AHEAD, Waiting};
+use super::send_queue::{MAX_SOCKET_BACKLOG_BYTES, SendQueue};
 use crate::net::Conn;
 use std::io;
-use zabkeeper_core::words::{Instant, Micros, NodeId, Version};
-use zabkeeper_proto::pieces::Assembly;
+use zabkeeper_core::types::{Instant, Micros, NodeId, Version};
+use zabkeeper_proto::fragments::Reassembler;
 
 /// A connection to another node. A node that has connected, but has not identified itself yet, is
 /// called a stranger.
-pub(super) struct Peer {
+pub(super) struct PeerConn {
     pub(super) conn: Conn,
-    waiting: Waiting,
+    send_queue: SendQueue,
     /// The pieces of a long message that have arrived so far.
-    pub(super) assembly: Assembly,
+    pub(super) reassembler: Reassembler,
     /// The protocol version for messages to the node at the other end of the connection.
     pub(super) version: Version,
-    pub(super) stage: Stage,
+    pub(super) stage: PeerStage,
     /// True if the connection is in the list of connections with data to write.
-    pub(super) dirty: bool,
-    since: Instant,
+    pub(super) is_dirty: bool,
+    opened_at: Instant,
 }
 
 /// The progress in setting up a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Stage {
+pub(super) enum PeerStage {
     /// This node is trying to connect.
-    Dialling(NodeId),
+    Connecting(NodeId),
     /// The other side has connected, but has not sent a message yet.
-    Stranger,
+    Unidentified,
     Open,
 }
 
-impl Peer {
-    pub(super) fn new(conn: Conn, stage: Stage, since: Instant) -> Self {
-        let (waiting, assembly) = (Waiting::default(), Assembly::default());
+impl PeerConn {
+    pub(super) fn new(conn: Conn, stage: PeerStage, opened_at: Instant) -> Self {
+        let (send_queue, reassembler) = (SendQueue::default(), Reassembler::default());
         let version = Version::FIRST;
-        Self { conn, waiting, assembly, version, stage, dirty: false, since }
+        Self { conn, send_queue, reassembler, version, stage, is_dirty: false, opened_at }
     }
 
     /// Sets the options that only a connected socket accepts.
-    pub(super) fn tune(&self) -> io::Result<()> {
-        self.conn.tune()?;
-        self.conn.hold_back(AHEAD)
+    pub(super) fn set_socket_options(&self) -> io::Result<()> {
+        self.conn.set_socket_options()?;
+        self.conn.limit_kernel_backlog(MAX_SOCKET_BACKLOG_BYTES)
     }
 
     /// Number of bytes that wait to be written to the socket.
     pub(super) fn backlog(&self) -> usize {
-        self.conn.backlog() + self.waiting.len()
+        self.conn.unsent_len() + self.send_queue.len()
     }
 
-    /// Queues a frame, ahead of others if `overtakes` is true.
-    pub(super) fn put(&mut self, frame: &[u8], overtakes: bool) {
-        self.waiting.put(&mut self.conn, frame, overtakes);
+    /// Queues a frame, ahead of others if `is_urgent` is true.
+    pub(super) fn enqueue(&mut self, frame: &[u8], is_urgent: bool) {
+        self.send_queue.push(&mut self.conn, frame, is_urgent);
     }
 
     /// Writes as much as the socket accepts.
     pub(super) fn write(&mut self) -> io::Result<()> {
-        self.waiting.write(&mut self.conn)
+        self.send_queue.write(&mut self.conn)
     }
 
-    /// True if the connection has not reached [`Stage::Open`] within `patience`.
-    pub(super) fn is_overdue(&self, now: Instant, patience: Micros) -> bool {
-        self.stage != Stage::Open && now.since(self.since) > patience
+    /// True if the connection has not reached [`PeerStage::Open`] within `timeout`.
+    pub(super) fn is_overdue(&self, now: Instant, timeout: Micros) -> bool {
+        self.stage != PeerStage::Open && now.since(self.opened_at) > timeout
     }
 }

@@ -1,53 +1,53 @@
-//! The ports on which a node listens. A new port needs a row in [`PORTS`], an address in the
+//! The ports on which a node listens. A new port needs a row in [`PORT_SPECS`], an address in the
 //! configuration, and a handler.
 
-use super::clients::Clients;
-use super::cx::Cx;
-use super::peers::Peers;
-use super::votes::Votes;
+use super::clients::ClientHandler;
+use super::context::Context;
+use super::peers::PeerHandler;
+use super::votes::ElectionHandler;
 use crate::config::ServerConfig;
 use mio::Token;
 use mio::event::Event;
 use mio::net::TcpStream;
 use std::net::SocketAddr;
-use zabkeeper_core::words::{ConnId, Instant};
+use zabkeeper_core::types::{ConnId, Instant};
 use zabkeeper_core::zab::Member;
 
 /// All ports, in the order in which each turn serves them.
-pub(super) static PORTS: [Row; 3] = [
-    Row {
+pub(super) static PORT_SPECS: [PortSpec; 3] = [
+    PortSpec {
         port: Port::Election,
-        key: "ElectionAddr",
+        config_key: "ElectionAddr",
         purpose: "election, UDP",
-        addr: |_, own| own.election(),
-        rank: Rank::Nodes,
-        accepts: 0,
-        handler: |all| &mut all.votes,
+        configured_addr: |_, own| own.election_addr(),
+        class: PortClass::Nodes,
+        max_accepts: 0,
+        handler: |handlers| &mut handlers.election,
     },
-    Row {
+    PortSpec {
         port: Port::Messages,
-        key: "MessageAddr",
+        config_key: "MessageAddr",
         purpose: "messages",
-        addr: |_, own| own.message(),
-        rank: Rank::Nodes,
+        configured_addr: |_, own| own.message_addr(),
+        class: PortClass::Nodes,
         // The number of unidentified connections is limited: beyond the limit, each new connection
         // displaces an older one. Accept only a quarter of the limit per turn, so that a new peer
         // has several turns to identify itself.
-        accepts: 16,
-        handler: |all| &mut all.peers,
+        max_accepts: 16,
+        handler: |handlers| &mut handlers.peers,
     },
-    Row {
+    PortSpec {
         port: Port::Requests,
-        key: "RequestAddr",
+        config_key: "RequestAddr",
         purpose: "requests",
-        addr: |config, _| &config.request_addr,
-        rank: Rank::Clients,
-        accepts: 64,
-        handler: |all| &mut all.clients,
+        configured_addr: |config, _| &config.request_addr,
+        class: PortClass::Clients,
+        max_accepts: 64,
+        handler: |handlers| &mut handlers.clients,
     },
 ];
 
-/// A port. The value is its index in [`PORTS`].
+/// A port. The value is its index in [`PORT_SPECS`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Port {
     Election,
@@ -57,7 +57,7 @@ pub(super) enum Port {
 
 /// Who connects to a port. The event loop serves the ports for nodes first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Rank {
+pub(super) enum PortClass {
     /// Other nodes. They are served first. If no file descriptor is free for a node's connection, a
     /// client is disconnected.
     Nodes,
@@ -66,78 +66,79 @@ pub(super) enum Rank {
 }
 
 /// The properties of a port.
-pub(super) struct Row {
+pub(super) struct PortSpec {
     pub(super) port: Port,
     /// The key of the port's address in the configuration.
-    pub(super) key: &'static str,
+    pub(super) config_key: &'static str,
     /// The purpose of the port, as shown in the log.
     pub(super) purpose: &'static str,
     /// Returns the port's address as `host:port`, from the configuration or from the node's own
     /// entry in the membership.
-    pub(super) addr: for<'a> fn(&'a ServerConfig, &'a Member) -> &'a str,
-    pub(super) rank: Rank,
+    pub(super) configured_addr: for<'a> fn(&'a ServerConfig, &'a Member) -> &'a str,
+    pub(super) class: PortClass,
     /// Maximum number of connections accepted per turn. 0 for UDP, which has no connections.
-    pub(super) accepts: usize,
-    pub(super) handler: fn(&mut Handlers) -> &mut dyn Handler,
+    pub(super) max_accepts: usize,
+    pub(super) handler: fn(&mut PortHandlers) -> &mut dyn PortHandler,
 }
 
-pub(super) struct Handlers {
-    pub(super) votes: Votes,
-    pub(super) peers: Peers,
-    pub(super) clients: Clients,
+pub(super) struct PortHandlers {
+    pub(super) election: ElectionHandler,
+    pub(super) peers: PeerHandler,
+    pub(super) clients: ClientHandler,
 }
 
 /// The handler of a port, which owns the port's connections and their buffers. It adds events for
-/// the node to [`Cx::events`], and the event loop passes them to the node after each call.
-pub(super) trait Handler {
+/// the node to [`Context::pending_events`], and the event loop passes them to the node after each call.
+pub(super) trait PortHandler {
     /// Takes over a new connection.
-    fn accept(&mut self, cx: &mut Cx, stream: TcpStream, from: SocketAddr);
+    fn accept(&mut self, cx: &mut Context, stream: TcpStream, from: SocketAddr);
 
     /// Handles an event of a connection or, for UDP, of the port itself.
-    fn reported(&mut self, cx: &mut Cx, conn: ConnId, event: &Event);
+    fn on_ready(&mut self, cx: &mut Context, conn: ConnId, event: &Event);
 
     /// Prepares to read input in a new turn of the event loop.
-    fn begin(&mut self, cx: &mut Cx);
+    fn begin_iteration(&mut self, cx: &mut Context);
 
     /// Processes a small part of the input. Returns false if nothing is left for this turn.
-    fn read(&mut self, cx: &mut Cx) -> bool;
+    fn read(&mut self, cx: &mut Context) -> bool;
 
     /// Writes queued data, as far as the sockets and the time limit of the turn allow.
-    fn write(&mut self, cx: &mut Cx);
+    fn write(&mut self, cx: &mut Context);
 
     /// True if the next turn has work to do even if no event arrives.
-    fn is_busy(&self, cx: &Cx) -> bool;
+    fn has_pending_work(&self, cx: &Context) -> bool;
 
     /// Closes connections that are idle or too slow.
-    fn sweep(&mut self, cx: &mut Cx);
+    fn sweep_timeouts(&mut self, cx: &mut Context);
 
-    /// The time at which [`Self::sweep`] must be called next, or `None` if there is nothing to
-    /// check. `soon` is the time of the next regular check. If no check is needed by then, a later
+    /// The time at which [`Self::sweep_timeouts`] must be called next, or `None` if there is nothing to
+    /// check. `next_regular` is the time of the next regular check. If no check is needed by then, a later
     /// time may be returned.
-    fn next_sweep(&self, soon: Instant) -> Option<Instant>;
+    fn next_sweep_at(&self, next_regular: Instant) -> Option<Instant>;
 }
 
 /// The connection id that stands for the port itself.
-pub(super) const ITSELF: ConnId = ConnId::new(0);
+pub(super) const LISTENER_CONN_ID: ConnId = ConnId::new(0);
 /// The token of the waker, with which other threads wake the event loop.
-pub(super) const WAKER: Token = Token(usize::MAX);
+pub(super) const WAKER_TOKEN: Token = Token(usize::MAX);
 /// Number of low bits in a token that contain the connection id. The higher bits contain the port.
-const CONN_BITS: u32 = usize::BITS - 3;
+const CONN_ID_BITS: u32 = usize::BITS - 3;
 
-const _: () = assert!(PORTS.len() < WAKER.0 >> CONN_BITS, "the last number is the waker's");
+const _: () =
+    assert!(PORT_SPECS.len() < WAKER_TOKEN.0 >> CONN_ID_BITS, "the last number is the waker's");
 
 impl Port {
     /// The token of a connection, or of the port itself.
     #[allow(clippy::cast_possible_truncation, reason = "connections are numbered far below 2^61")]
     pub(super) const fn token(self, conn: ConnId) -> Token {
-        Token((self as usize) << CONN_BITS | conn.get() as usize)
+        Token((self as usize) << CONN_ID_BITS | conn.get() as usize)
     }
 }
 
 /// The port and the connection to which a token belongs. `None` for the waker.
-pub(super) fn owner(token: Token) -> Option<(&'static Row, ConnId)> {
-    let conn = token.0 & !(usize::MAX << CONN_BITS);
-    Some((PORTS.get(token.0 >> CONN_BITS)?, ConnId::new(conn as u64)))
+pub(super) fn decode_token(token: Token) -> Option<(&'static PortSpec, ConnId)> {
+    let conn = token.0 & !(usize::MAX << CONN_ID_BITS);
+    Some((PORT_SPECS.get(token.0 >> CONN_ID_BITS)?, ConnId::new(conn as u64)))
 }
 
 #[cfg(test)]
@@ -145,14 +146,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_token_leads_back_to_its_port_and_connection() {
-        for (index, row) in PORTS.iter().enumerate() {
-            assert_eq!(row.port as usize, index, "{}", row.key);
+    fn token_round_trips_port_and_connection() {
+        for (index, spec) in PORT_SPECS.iter().enumerate() {
+            assert_eq!(spec.port as usize, index, "{}", spec.config_key);
             for conn in [0, 1, (1 << 61) - 1].map(ConnId::new) {
-                let (found, of) = owner(row.port.token(conn)).unwrap();
-                assert_eq!((found.port, of), (row.port, conn));
+                let (decoded_spec, decoded_conn) = decode_token(spec.port.token(conn)).unwrap();
+                assert_eq!((decoded_spec.port, decoded_conn), (spec.port, conn));
             }
         }
-        assert!(owner(WAKER).is_none());
+        assert!(decode_token(WAKER_TOKEN).is_none());
     }
 }

@@ -1,16 +1,16 @@
 //! Sends the probes with which a node detects that it belongs to the wrong ensemble. The core
 //! judges the replies.
 
-use super::{Call, Handle};
+use super::{Handle, LoopRequest};
 use crate::config::ServerConfig;
-use crate::net::{exchange, resolve_within};
+use crate::net::{exchange, resolve_with_timeout};
 use crate::storage;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 use zabkeeper_core::store::{Answer, Op};
-use zabkeeper_core::words::End;
+use zabkeeper_core::types::RequestResult;
 use zabkeeper_core::zab::{
     MAX_VOTERS, Member, Probe, ProbeOrigin, ProbeReply, ProbeResult, RoleStatus, SenderRecord,
     Status,
@@ -41,7 +41,11 @@ pub(super) struct ProbeTarget {
 
 impl ProbeTarget {
     pub(super) fn new(origin: ProbeOrigin, member: &Member) -> Self {
-        Self { origin, message_addr: member.message().into(), client_addr: member.request().into() }
+        Self {
+            origin,
+            message_addr: member.message_addr().into(),
+            client_addr: member.client_addr().into(),
+        }
     }
 
     /// One target for each address of a name in `Join`, which may stand for all nodes.
@@ -49,7 +53,7 @@ impl ProbeTarget {
         if !self.message_addr.is_empty() {
             return vec![self.clone()];
         }
-        let addresses = resolve_within(&self.client_addr, PROBE_TIMEOUT).unwrap_or_default();
+        let addresses = resolve_with_timeout(&self.client_addr, PROBE_TIMEOUT).unwrap_or_default();
         let addresses = addresses.into_iter().take(MAX_VOTERS);
         addresses.map(|address| Self { client_addr: address.to_string(), ..self.clone() }).collect()
     }
@@ -74,8 +78,8 @@ impl ProbeTarget {
             &ClientRequest { id: 1, timeout_ms: 0, op: Op::Status },
             &mut request,
         );
-        let decode = |frame: &frame::Frame<'_>| match client::decode_reply(frame).ok()?.end {
-            End::Done { answer: Answer::Status(status), .. } => Some(status),
+        let decode = |frame: &frame::Frame<'_>| match client::decode_reply(frame).ok()?.result {
+            RequestResult::Done { answer: Answer::Status(status), .. } => Some(status),
             _ => None,
         };
         let kind = frame::Kind::Reply;
@@ -92,11 +96,11 @@ impl ProbeTarget {
 }
 
 /// Decides which nodes to probe, and when.
-pub(super) struct Prober {
+pub(super) struct ClusterProber {
     /// The other nodes in `Peer` or `Join`.
-    configured: Vec<ProbeTarget>,
+    configured_targets: Vec<ProbeTarget>,
     /// The addresses in `Join`, in the format of [`JOIN_FILE`].
-    join: String,
+    join_addresses: String,
     invitations: Receiver<Vec<ProbeTarget>>,
     data_dir: PathBuf,
     /// True once the first round has begun.
@@ -104,24 +108,24 @@ pub(super) struct Prober {
     leaderless_since: Option<Instant>,
 }
 
-impl Prober {
+impl ClusterProber {
     /// Also returns the sender for the members of invitations. The prober ends when it is dropped.
     pub(super) fn new(
         config: &ServerConfig,
-        join: &[String],
+        join_endpoints: &[String],
     ) -> (Self, SyncSender<Vec<ProbeTarget>>) {
         let origin = ProbeOrigin::Configuration;
         let peers = config.membership.members().iter().filter(|(node, _)| **node != config.node);
         let peers = peers.map(|(_, member)| ProbeTarget::new(origin, member));
-        let join_targets = join.iter().map(|address| ProbeTarget {
+        let join_targets = join_endpoints.iter().map(|address| ProbeTarget {
             origin,
             message_addr: String::new(),
             client_addr: address.clone(),
         });
         let (sender, invitations) = sync_channel(1);
         let prober = Self {
-            configured: peers.chain(join_targets).collect(),
-            join: join.join("\n"),
+            configured_targets: peers.chain(join_targets).collect(),
+            join_addresses: join_endpoints.join("\n"),
             invitations,
             data_dir: config.data_dir.clone(),
             has_started: false,
@@ -136,7 +140,7 @@ impl Prober {
             return Vec::new();
         }
         let conflicting = self.take_conflicting_peers();
-        self.probe(status, conflicting)
+        self.run_round(status, conflicting)
     }
 
     pub(super) fn spawn(self, handle: Handle) -> io::Result<()> {
@@ -147,8 +151,10 @@ impl Prober {
     fn run(mut self, handle: &Handle) {
         let mut invited = Vec::new();
         while let Ok(status) = handle.status() {
-            let results = self.probe(&status, invited);
-            if !results.is_empty() && handle.call(Call::Probed(results)).is_err() {
+            let results = self.run_round(&status, invited);
+            if !results.is_empty()
+                && handle.send_request(LoopRequest::ProbeResults(results)).is_err()
+            {
                 return;
             }
             thread::sleep(MIN_PROBE_INTERVAL);
@@ -161,7 +167,7 @@ impl Prober {
     }
 
     /// Runs one round, which also probes `invited`.
-    fn probe(&mut self, status: &Status, mut invited: Vec<ProbeTarget>) -> Vec<ProbeResult> {
+    fn run_round(&mut self, status: &Status, mut invited: Vec<ProbeTarget>) -> Vec<ProbeResult> {
         let Some(probe) = Probe::new(status) else { return Vec::new() };
         invited.truncate(MAX_VOTERS);
         let mut targets = invited.clone();
@@ -177,7 +183,7 @@ impl Prober {
         }
         let contradicts = |result: &ProbeResult| {
             let is_newer = result.reply.cluster == status.membership.cluster()
-                && result.reply.membership > status.membership.version();
+                && result.reply.membership_version > status.membership.version();
             is_newer || result.reply.sender == SenderRecord::OtherDisk
         };
         if is_sole_voter(status) && !invited.is_empty() && results.iter().any(contradicts) {
@@ -189,22 +195,22 @@ impl Prober {
     /// Once an operator has changed the members, the configuration may name machines that have gone
     /// to another ensemble since. That must not stop a running node, or all voters at a restart.
     fn must_verify_configuration(&self, status: &Status, is_first_round: bool) -> bool {
-        let is_edited = || self.saved_join().is_some_and(|saved| saved != self.join);
+        let is_edited = || self.read_saved_join().is_some_and(|saved| saved != self.join_addresses);
         status.membership.changes().is_empty()
             || is_first_round && (is_sole_voter(status) || is_edited())
     }
 
-    fn saved_join(&self) -> Option<String> {
+    fn read_saved_join(&self) -> Option<String> {
         fs::read_to_string(self.data_dir.join(JOIN_FILE)).ok()
     }
 
     fn save_join(&self) {
-        if self.saved_join().as_ref() != Some(&self.join) {
-            self.save(JOIN_FILE, &self.join);
+        if self.read_saved_join().as_ref() != Some(&self.join_addresses) {
+            self.save_file(JOIN_FILE, &self.join_addresses);
         }
     }
 
-    fn save(&self, name: &str, text: &str) {
+    fn save_file(&self, name: &str, text: &str) {
         if let Err(error) = storage::replace_file(&self.data_dir, name, text) {
             log::warn!("cannot write {}: {error}", self.data_dir.join(name).display());
         }
@@ -216,14 +222,14 @@ impl Prober {
         let is_member = |target: &ProbeTarget| {
             let mut others = members.members().iter().filter(|(node, _)| **node != status.node);
             others.any(|(_, member)| {
-                member.message() == target.message_addr
-                    || !target.client_addr.is_empty() && member.request() == target.client_addr
+                member.message_addr() == target.message_addr
+                    || !target.client_addr.is_empty() && member.client_addr() == target.client_addr
             })
         };
-        if self.configured.iter().any(is_member) {
+        if self.configured_targets.iter().any(is_member) {
             return Vec::new();
         }
-        self.configured.iter().flat_map(ProbeTarget::resolve).collect()
+        self.configured_targets.iter().flat_map(ProbeTarget::resolve).collect()
     }
 
     fn voters_while_leaderless(&mut self, status: &Status) -> Vec<ProbeTarget> {
@@ -242,7 +248,7 @@ impl Prober {
 
     fn save_conflicting_peers(&self, peers: &[ProbeTarget]) {
         let line = |peer: &ProbeTarget| format!("{} {}\n", peer.message_addr, peer.client_addr);
-        self.save(CONFLICT_FILE, &peers.iter().map(line).collect::<String>());
+        self.save_file(CONFLICT_FILE, &peers.iter().map(line).collect::<String>());
     }
 
     /// Reads and removes the file. The next round writes it again if the conflict persists.

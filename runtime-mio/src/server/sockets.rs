@@ -1,24 +1,24 @@
 //! The sockets on which a node listens. They are bound before the node starts.
 
 use super::StartError;
-use super::cx::Cx;
-use super::ports::{ITSELF, PORTS, Port, Row};
+use super::context::Context;
+use super::ports::{LISTENER_CONN_ID, PORT_SPECS, Port, PortSpec};
 use crate::config::ServerConfig;
 use crate::metrics::Counter;
-use crate::net::{canonical, resolve_now};
+use crate::net::{canonical_addr, resolve_blocking};
 use log::Level;
 use mio::net::{TcpListener as Listener, TcpStream};
 use mio::{Interest, Registry};
 use socket2::SockRef;
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
-use zabkeeper_core::words::NodeId;
+use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::Member;
 
 /// Maximum number of connections that wait to be accepted. After a fail-over, thousands of clients
 /// connect at the same time. If the queue is full, TCP delays further connections by a second or
 /// more. The system may set a lower limit (`net.core.somaxconn`).
-const BACKLOG: i32 = 4096;
+const ACCEPT_BACKLOG: i32 = 4096;
 
 /// The bound sockets of a node that does not run yet.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub struct Sockets {
     listeners: Vec<(Port, TcpListener)>,
     /// The configured addresses of a node that has just joined an ensemble. The ensemble may have
     /// recorded older ones.
-    pub(super) joined_with: Option<Member>,
+    pub(super) configured_member: Option<Member>,
 }
 
 impl Sockets {
@@ -36,19 +36,19 @@ impl Sockets {
     pub fn bind(config: &ServerConfig) -> Result<Self, StartError> {
         let own = config.membership.members().get(&config.node);
         let own = own.ok_or(StartError::NotMember(config.node))?;
-        let place = |row: &Row| {
-            let (field, name) = (row.key, (row.addr)(config, own));
+        let addr_of = |spec: &PortSpec| {
+            let (field, name) = (spec.config_key, (spec.configured_addr)(config, own));
             // If `ListenIp` is configured, use only the port of the address, because this machine
             // may be unable to resolve the host name.
             let port = || name.rsplit_once(':')?.1.parse().ok();
             if let (Some(ip), Some(port)) = (config.listen_ip, port()) {
-                return Ok(canonical(SocketAddr::new(ip, port)));
+                return Ok(canonical_addr(SocketAddr::new(ip, port)));
             }
             let addr = name.to_owned();
-            resolve_now(name).map_err(|error| StartError::Resolve { field, addr, error })
+            resolve_blocking(name).map_err(|error| StartError::Resolve { field, addr, error })
         };
-        Self::open(place, |row, addr, error| {
-            let (field, addr) = (row.key, addr.to_string());
+        Self::bind_all(addr_of, |spec, addr, error| {
+            let (field, addr) = (spec.config_key, addr.to_string());
             StartError::Bind { field, addr, error }
         })
     }
@@ -56,23 +56,24 @@ impl Sockets {
     /// Binds free ports of the loopback interface. For an ensemble within one process, bind the
     /// sockets of all nodes first, so that all addresses are known before any node starts.
     pub fn loopback() -> io::Result<Self> {
-        Self::open(|_| Ok((Ipv4Addr::LOCALHOST, 0).into()), |_, _, error| error)
+        Self::bind_all(|_| Ok((Ipv4Addr::LOCALHOST, 0).into()), |_, _, error| error)
     }
 
-    fn open<E>(
-        place: impl Fn(&Row) -> Result<SocketAddr, E>,
-        failed: impl Fn(&Row, SocketAddr, io::Error) -> E,
+    fn bind_all<E>(
+        addr_of: impl Fn(&PortSpec) -> Result<SocketAddr, E>,
+        to_error: impl Fn(&PortSpec, SocketAddr, io::Error) -> E,
     ) -> Result<Self, E> {
-        let [election, others @ ..] = &PORTS;
-        let addr = place(election)?;
-        let votes = UdpSocket::bind(addr).map_err(|error| failed(election, addr, error))?;
-        let listen = |row: &Row| {
-            let addr = place(row)?;
-            let listener = listen(addr).map_err(|error| failed(row, addr, error))?;
-            Ok((row.port, listener))
+        let [election, others @ ..] = &PORT_SPECS;
+        let addr = addr_of(election)?;
+        let election_socket =
+            UdpSocket::bind(addr).map_err(|error| to_error(election, addr, error))?;
+        let listen = |spec: &PortSpec| {
+            let addr = addr_of(spec)?;
+            let listener = listen(addr).map_err(|error| to_error(spec, addr, error))?;
+            Ok((spec.port, listener))
         };
         let listeners = others.iter().map(listen).collect::<Result<_, E>>()?;
-        Ok(Self { election: votes, listeners, joined_with: None })
+        Ok(Self { election: election_socket, listeners, configured_member: None })
     }
 
     /// The address to which votes are sent, over UDP.
@@ -110,7 +111,7 @@ impl Sockets {
 
     /// The listener for client connections. While a node waits to be added to an ensemble, it uses
     /// this listener to answer operators.
-    pub(super) fn requests(&self) -> Option<&TcpListener> {
+    pub(super) fn request_listener(&self) -> Option<&TcpListener> {
         let mut listeners = self.listeners.iter();
         listeners.find(|(port, _)| *port == Port::Requests).map(|(_, listener)| listener)
     }
@@ -124,26 +125,34 @@ impl Sockets {
 
     /// Logs the IP addresses on which the node listens, because the configuration may contain host
     /// names instead. Returns the election address.
-    pub(super) fn tell(&self, node: NodeId) -> io::Result<SocketAddr> {
-        let one = |row: &Row| Ok(format!("{} ({})", self.addr(row.port)?, row.purpose));
-        let all = PORTS.iter().map(one).collect::<io::Result<Vec<_>>>()?;
-        log::info!("{node}: listens on {}", all.join(", "));
+    pub(super) fn log_addresses(&self, node: NodeId) -> io::Result<SocketAddr> {
+        let describe =
+            |spec: &PortSpec| Ok(format!("{} ({})", self.addr(spec.port)?, spec.purpose));
+        let descriptions = PORT_SPECS.iter().map(describe).collect::<io::Result<Vec<_>>>()?;
+        log::info!("{node}: listens on {}", descriptions.join(", "));
         self.election_addr()
     }
 
     /// Registers the sockets for events. Returns the election socket and the listeners.
-    pub(super) fn watch(self, registry: &Registry) -> io::Result<(mio::net::UdpSocket, Listeners)> {
+    pub(super) fn register(
+        self,
+        registry: &Registry,
+    ) -> io::Result<(mio::net::UdpSocket, Listeners)> {
         self.election.set_nonblocking(true)?;
         let mut election = mio::net::UdpSocket::from_std(self.election);
-        registry.register(&mut election, Port::Election.token(ITSELF), Interest::READABLE)?;
-        let mut all = Vec::new();
+        registry.register(
+            &mut election,
+            Port::Election.token(LISTENER_CONN_ID),
+            Interest::READABLE,
+        )?;
+        let mut listeners = Vec::new();
         for (port, listener) in self.listeners {
             listener.set_nonblocking(true)?;
             let mut socket = Listener::from_std(listener);
-            registry.register(&mut socket, port.token(ITSELF), Interest::READABLE)?;
-            all.push(Listening { port, socket, state: State::Dry });
+            registry.register(&mut socket, port.token(LISTENER_CONN_ID), Interest::READABLE)?;
+            listeners.push(PortListener { port, socket, state: AcceptState::Idle });
         }
-        Ok((election, Listeners { all }))
+        Ok((election, Listeners { listeners }))
     }
 }
 
@@ -151,24 +160,24 @@ impl Sockets {
 /// backlog.
 fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
     let listener = TcpListener::bind(addr)?;
-    SockRef::from(&listener).listen(BACKLOG)?;
+    SockRef::from(&listener).listen(ACCEPT_BACKLOG)?;
     Ok(listener)
 }
 
 pub(super) struct Listeners {
-    all: Vec<Listening>,
+    listeners: Vec<PortListener>,
 }
 
-struct Listening {
+struct PortListener {
     port: Port,
     socket: Listener,
-    state: State,
+    state: AcceptState,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum State {
+enum AcceptState {
     /// No connection waits to be accepted. An event will report the next one.
-    Dry,
+    Idle,
     /// Connections may be waiting.
     Ready,
     /// A connection could not be accepted. The node tries again at the next regular check of the
@@ -176,61 +185,67 @@ enum State {
     Paused,
 }
 
-pub(super) enum Accepted {
-    Conn(TcpStream, SocketAddr),
+pub(super) enum AcceptResult {
+    Connection(TcpStream, SocketAddr),
     /// No connection was accepted, because none is waiting or an error occurred.
-    Nobody,
+    Nothing,
     /// A connection waits, but there is no free descriptor for it.
     NoDescriptor,
 }
 
 impl Listeners {
     /// Records that connections may be waiting at a port.
-    pub(super) fn wake(&mut self, port: Port) {
-        for it in self.all.iter_mut().filter(|it| it.port == port) {
-            it.state = State::Ready;
+    pub(super) fn mark_ready(&mut self, port: Port) {
+        for listener in self.listeners.iter_mut().filter(|listener| listener.port == port) {
+            listener.state = AcceptState::Ready;
         }
     }
 
     /// Accepts the next connection of a port.
-    pub(super) fn accept(&mut self, cx: &mut Cx, port: Port) -> Accepted {
-        let ready = |it: &&mut Listening| it.port == port && it.state == State::Ready;
-        let Some(it) = self.all.iter_mut().find(ready) else { return Accepted::Nobody };
-        let error = match it.socket.accept() {
-            Ok((stream, from)) => return Accepted::Conn(stream, canonical(from)),
+    pub(super) fn accept(&mut self, cx: &mut Context, port: Port) -> AcceptResult {
+        let is_ready = |listener: &&mut PortListener| {
+            listener.port == port && listener.state == AcceptState::Ready
+        };
+        let Some(listener) = self.listeners.iter_mut().find(is_ready) else {
+            return AcceptResult::Nothing;
+        };
+        let error = match listener.socket.accept() {
+            Ok((stream, from)) => return AcceptResult::Connection(stream, canonical_addr(from)),
             Err(error) => error,
         };
         match error.kind() {
-            ErrorKind::WouldBlock => it.state = State::Dry,
+            ErrorKind::WouldBlock => listener.state = AcceptState::Idle,
             // Keep the state `Ready`, because other connections may be waiting.
             ErrorKind::Interrupted | ErrorKind::ConnectionAborted => {}
             _ => {
-                it.state = State::Paused;
+                listener.state = AcceptState::Paused;
                 let text = format!("cannot accept connections: {error}");
-                cx.report.complain(Counter::AcceptFailed, Level::Error, cx.now, &text);
+                cx.telemetry.log_and_count(Counter::AcceptFailed, Level::Error, cx.now, &text);
                 let code = error.raw_os_error();
                 if [libc::EMFILE, libc::ENFILE].map(Some).contains(&code) {
-                    return Accepted::NoDescriptor;
+                    return AcceptResult::NoDescriptor;
                 }
             }
         }
-        Accepted::Nobody
+        AcceptResult::Nothing
     }
 
     /// True if connections may be waiting.
-    pub(super) fn is_busy(&self) -> bool {
-        self.all.iter().any(|it| it.state == State::Ready)
+    pub(super) fn has_pending_accepts(&self) -> bool {
+        self.listeners.iter().any(|it| it.state == AcceptState::Ready)
     }
 
     /// True if a port could not accept a connection, and must try again later.
     pub(super) fn is_paused(&self) -> bool {
-        self.all.iter().any(|it| it.state == State::Paused)
+        self.listeners.iter().any(|it| it.state == AcceptState::Paused)
     }
 
     /// Lets ports that could not accept a connection try again.
     pub(super) fn resume(&mut self) {
-        for it in self.all.iter_mut().filter(|it| it.state == State::Paused) {
-            it.state = State::Ready;
+        for listener in
+            self.listeners.iter_mut().filter(|listener| listener.state == AcceptState::Paused)
+        {
+            listener.state = AcceptState::Ready;
         }
     }
 }
@@ -242,7 +257,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn a_burst_of_connections_waits_for_no_resend() {
+    fn connection_burst_fits_accept_backlog() {
         let sockets = Sockets::loopback().unwrap();
         for addr in [sockets.request_addr(), sockets.message_addr()].map(Result::unwrap) {
             // If the queue is full, TCP repeats the connection request only after one second. The

@@ -1,23 +1,23 @@
 //! Builds an event loop from a configuration: sockets, disk, state and node, in this order.
 
-use super::clients::Clients;
-use super::cx::Cx;
+use super::address_change::AddressChange;
+use super::clients::ClientHandler;
+use super::context::Context;
 use super::diagnostics::Diagnostics;
-use super::disk::Disk;
+use super::disk::DiskQueue;
 use super::event_loop::EventLoop;
-use super::moved::Moved;
-use super::peers::Peers;
-use super::ports::{Handlers, WAKER};
-use super::prober::Prober;
-use super::report::Report;
-use super::votes::Votes;
-use super::{Call, Shared, Sockets, join, resources};
-use crate::config::{CLIENTS_MEMORY_MIN, JoinConfig, NetLimits, ServerConfig};
+use super::peers::PeerHandler;
+use super::ports::{PortHandlers, WAKER_TOKEN};
+use super::prober::ClusterProber;
+use super::telemetry::Telemetry;
+use super::votes::ElectionHandler;
+use super::{LoopRequest, ServerShared, Sockets, join, resources};
+use crate::config::{JoinConfig, MIN_CLIENT_MEMORY_BYTES, NetLimits, ServerConfig};
+use crate::event_log::format_members;
 use crate::exit_code;
 use crate::metrics::Metrics;
-use crate::net::Names;
-use crate::notes::member_list;
-use crate::storage::{self, Bootstrap, OpenError, Opened, StorageThread};
+use crate::net::NameCache;
+use crate::storage::{self, BootstrapConfig, OpenError, OpenedStorage, StorageThread};
 use mio::{Poll, Waker};
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -26,10 +26,10 @@ use std::sync::{Arc, Mutex};
 use std::{fmt, io};
 use zabkeeper_client::parts::Clock;
 use zabkeeper_core::replica::{App, LoadError, Replica};
-use zabkeeper_core::service::{Limits, Load, Service};
+use zabkeeper_core::service::{Limits, NodeBacklog, Service};
 use zabkeeper_core::store::Tree;
-use zabkeeper_core::words::{Digest, Incarnation, Life, NodeId, Ticket, Txid};
-use zabkeeper_core::zab::{Joined, Member, Membership, Position, RestoreError};
+use zabkeeper_core::types::{BootToken, Digest, Incarnation, NodeId, RequestId, Txid};
+use zabkeeper_core::zab::{JoinInfo, Member, Membership, Position, RestoreError};
 
 /// The reason why a node cannot start.
 #[derive(Debug)]
@@ -86,19 +86,19 @@ pub enum StartError {
 }
 
 impl StartError {
-    pub(super) fn thread(error: io::Error) -> Self {
-        let what = "start a thread";
-        Self::System { what, error }
+    pub(super) fn spawn_failed(error: io::Error) -> Self {
+        let operation = "start a thread";
+        Self::System { what: operation, error }
     }
 
-    fn poll(error: io::Error) -> Self {
-        let what = "watch the sockets";
-        Self::System { what, error }
+    fn poll_failed(error: io::Error) -> Self {
+        let operation = "watch the sockets";
+        Self::System { what: operation, error }
     }
 
     /// True if a later attempt may succeed with the same configuration. After a boot, addresses and
     /// names may not be available immediately.
-    pub fn may_pass(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         match self {
             Self::Bind { error, .. } => error.kind() == io::ErrorKind::AddrNotAvailable,
             Self::Resolve { .. } => true,
@@ -129,9 +129,9 @@ impl StartError {
 
 impl fmt::Display for StartError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let damaged = "the data directory is damaged; keep it, and do not start this node with it \
+        let damaged_hint = "the data directory is damaged; keep it, and do not start this node with it \
                        again";
-        let newer = "the data directory is that of a newer release: start that one";
+        let newer_hint = "the data directory is that of a newer release: start that one";
         match self {
             Self::NotMember(node) => write!(f, "{node} is not among the configured members"),
             Self::Joining(dir) => write!(
@@ -169,16 +169,18 @@ impl fmt::Display for StartError {
             ),
             Self::Storage(error) => write!(f, "{error}"),
             Self::State { error: error @ LoadError::Unsupported(_), .. } => {
-                write!(f, "{error}; {newer}")
+                write!(f, "{error}; {newer_hint}")
             }
-            Self::Restore(error @ RestoreError::Unsupported(_)) => write!(f, "{error}; {newer}"),
-            Self::State { at, error } => write!(f, "{damaged}: the state at {at}: {error}"),
+            Self::Restore(error @ RestoreError::Unsupported(_)) => {
+                write!(f, "{error}; {newer_hint}")
+            }
+            Self::State { at, error } => write!(f, "{damaged_hint}: the state at {at}: {error}"),
             Self::StateDigest { at, stored, found } => write!(
                 f,
-                "{damaged}: the state at {at} was stored with the digest {stored} and has {found}"
+                "{damaged_hint}: the state at {at} was stored with the digest {stored} and has {found}"
             ),
-            Self::Restore(error) => write!(f, "{damaged}: {error}"),
-            Self::System { what, error } => write!(f, "cannot {what}: {error}"),
+            Self::Restore(error) => write!(f, "{damaged_hint}: {error}"),
+            Self::System { what: operation, error } => write!(f, "cannot {operation}: {error}"),
         }
     }
 }
@@ -192,160 +194,166 @@ impl From<OpenError> for StartError {
 }
 
 /// A node that is ready to run.
-pub(super) struct Prepared {
+pub(super) struct PreparedServer {
     pub(super) event_loop: EventLoop,
     pub(super) waker: Arc<Waker>,
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<ServerShared>,
     /// The addresses that the ensemble must record, if the configured addresses have changed.
-    pub(super) moved: Option<Moved>,
-    pub(super) prober: Prober,
+    pub(super) address_change: Option<AddressChange>,
+    pub(super) prober: ClusterProber,
 }
 
 /// Builds the event loop. The node sends and answers nothing before the loop runs.
 pub(super) fn prepare(
     JoinConfig { server: config, endpoints }: JoinConfig,
     sockets: Sockets,
-    calls: Receiver<Call>,
-) -> Result<Prepared, StartError> {
+    inbox: Receiver<LoopRequest>,
+) -> Result<PreparedServer, StartError> {
     let clock = Clock::start();
-    let mut config = fit(config);
-    config.data_dir = storage::absolute(config.data_dir);
-    let pending = match storage::is_used(&config.data_dir) {
+    let mut config = fit_to_resources(config);
+    config.data_dir = storage::absolute_path(config.data_dir);
+    let pending_id = match storage::has_node_data(&config.data_dir) {
         true => None,
-        false => join::pending(&config.data_dir)?,
+        false => join::read_pending_id(&config.data_dir)?,
     };
-    if pending.is_some() && config.membership.cluster().is_none() {
+    if pending_id.is_some() && config.membership.cluster().is_none() {
         return Err(StartError::Joining(config.data_dir));
     }
-    let (mut prober, invitations) = Prober::new(&config, &endpoints);
-    let bootstrap = Bootstrap {
+    let (mut prober, invitations) = ClusterProber::new(&config, &endpoints);
+    let bootstrap = BootstrapConfig {
         node: config.node,
         membership: Arc::clone(&config.membership),
-        incarnation: pending.unwrap_or_else(|| Incarnation::new(rand::random())),
+        incarnation: pending_id.unwrap_or_else(|| Incarnation::new(rand::random())),
         secret: rand::random(),
-        life: Life::new(rand::random()),
+        life: BootToken::new(rand::random()),
     };
     let opened = storage::open(&config.data_dir, &config.storage, &bootstrap)?;
-    let Opened { store, recovered, digest, items, created, joined } = opened;
+    let OpenedStorage { store, recovered, digest, items, created, joined } = opened;
     config.core.joined = joined;
-    join::forget(&config.data_dir);
-    let configured = sockets.joined_with.clone();
+    join::remove_id_files(&config.data_dir);
+    let configured = sockets.configured_member.clone();
     let configured = configured.or_else(|| config.membership.members().get(&config.node).cloned());
     // Use the node id in the data directory, not the configured one. If the configuration contains
     // no ids, the nodes are numbered in the order of their addresses, so a new address can change
     // the configured id.
     config.node = recovered.identity.node;
     config.core.node = config.node;
-    let own = sockets.tell(config.node).map_err(StartError::poll)?;
-    tell_start(&config, &recovered, created && joined.is_none());
+    let election_addr = sockets.log_addresses(config.node).map_err(StartError::poll_failed)?;
+    log_data_dir(&config, &recovered, created && joined.is_none());
     let app = load_state(items, digest, recovered.applied)?;
     let (mut replica, mut outputs) =
         Replica::restore(config.core.clone(), recovered, app, rand::random(), clock.now())
             .map_err(StartError::Restore)?;
-    replica.share_limits();
-    let probed = prober.probe_before_start(&replica.status());
-    replica.handle_probes(clock.now(), &probed, &mut outputs);
+    replica.share_step_limits();
+    let probe_results = prober.probe_before_start(&replica.status());
+    replica.handle_probes(clock.now(), &probe_results, &mut outputs);
     let members = replica.node().ensemble().latest();
-    let disk = replica.node().status().incarnation;
-    let moved = configured.as_ref().and_then(|own| Moved::detect(&config, own, disk, members));
-    let configured = configured.filter(|_| moved.is_none());
-    tell_ensemble((config.node, joined), configured.as_ref(), members);
+    let incarnation = replica.node().status().incarnation;
+    let address_change = configured
+        .as_ref()
+        .and_then(|member| AddressChange::detect(&config, member, incarnation, members));
+    let configured = configured.filter(|_| address_change.is_none());
+    log_ensemble((config.node, joined), configured.as_ref(), members);
 
-    let poll = Poll::new().map_err(StartError::poll)?;
-    let waker = Arc::new(Waker::new(poll.registry(), WAKER).map_err(StartError::poll)?);
-    let local_request_addr = sockets.local_request_addr().map_err(StartError::poll)?;
-    let election = sockets.clone_election().map_err(StartError::poll)?;
-    let (votes, listeners) = sockets.watch(poll.registry()).map_err(StartError::poll)?;
+    let poll = Poll::new().map_err(StartError::poll_failed)?;
+    let waker =
+        Arc::new(Waker::new(poll.registry(), WAKER_TOKEN).map_err(StartError::poll_failed)?);
+    let local_request_addr = sockets.local_request_addr().map_err(StartError::poll_failed)?;
+    let election = sockets.clone_election().map_err(StartError::poll_failed)?;
+    let (election_socket, listeners) =
+        sockets.register(poll.registry()).map_err(StartError::poll_failed)?;
     let notify = {
         let waker = Arc::clone(&waker);
         // Ignore errors. Waking the event loop only fails if the system lacks resources, and a
         // later call will succeed.
         move || drop(waker.wake())
     };
-    let names = Names::new(own, &config.request_addr, notify.clone());
-    let storage = StorageThread::spawn(store, notify).map_err(StartError::thread)?;
+    let name_cache = NameCache::new(election_addr, &config.request_addr, notify.clone());
+    let storage = StorageThread::spawn(store, notify).map_err(StartError::spawn_failed)?;
     let metrics = Arc::new(Metrics::default());
-    let shared = Arc::new(Shared {
+    let shared = Arc::new(ServerShared {
         node: config.node,
-        command_bytes: config.core.limits.command_bytes,
+        max_command_bytes: config.core.limits.command_bytes,
         max_state_bytes: config.core.limits.state_bytes,
         metrics: Arc::clone(&metrics),
         data_dir: config.data_dir.clone(),
         disk_probe: Arc::default(),
         local_request_addr,
-        exit: Mutex::new(None),
+        exit_reason: Mutex::new(None),
     });
     let diagnostics =
-        Diagnostics::new(Arc::clone(&shared), election, names.resolver(), &mut replica);
+        Diagnostics::new(Arc::clone(&shared), election, name_cache.resolver(), &mut replica);
     let net = &config.net;
-    let handlers = Handlers {
-        votes: Votes::new(votes, invitations),
-        peers: Peers::new(net.peer_buffer, config.core.timeouts.init),
-        clients: Clients::new(Service::new(service_limits(net), Ticket::new(0))),
+    let handlers = PortHandlers {
+        election: ElectionHandler::new(election_socket, invitations),
+        peers: PeerHandler::new(net.peer_buffer, config.core.timeouts.init),
+        clients: ClientHandler::new(Service::new(service_limits(net), RequestId::new(0))),
     };
-    let cx = Cx {
+    let cx = Context {
         now: clock.now(),
-        load: Load::default(),
+        load: NodeBacklog::default(),
         poll,
-        names,
-        report: Report::new(config.node, metrics),
+        name_cache,
+        telemetry: Telemetry::new(config.node, metrics),
         diagnostics,
         replica,
-        events: VecDeque::new(),
+        pending_events: VecDeque::new(),
         shared: Arc::clone(&shared),
     };
-    let disk = Disk::new(storage);
-    let event_loop = EventLoop::new(clock, cx, (listeners, handlers), disk, outputs, calls);
-    Ok(Prepared { event_loop, waker, shared, moved, prober })
+    let disk = DiskQueue::new(storage);
+    let event_loop = EventLoop::new(clock, cx, (listeners, handlers), disk, outputs, inbox);
+    Ok(PreparedServer { event_loop, waker, shared, address_change, prober })
 }
 
-/// Limits the tree to 1/`TREE_SHARE` of the memory, unless the configuration sets a limit. The
+/// Limits the tree to 1/`TREE_MEMORY_DIVISOR` of the memory, unless the configuration sets a limit. The
 /// fraction is small because a follower briefly holds two trees when it installs a snapshot.
-const TREE_SHARE: u64 = 3;
-/// Limits all client connections together to 1/`CLIENTS_SHARE` of the memory.
-const CLIENTS_SHARE: u64 = 8;
+const TREE_MEMORY_DIVISOR: u64 = 3;
+/// Limits all client connections together to 1/`CLIENT_MEMORY_DIVISOR` of the memory.
+const CLIENT_MEMORY_DIVISOR: u64 = 8;
 /// On a small file system, limits each journal segment, and the log between two checkpoints, to
-/// 1/`DISK_SHARE` of the file system's size.
-const DISK_SHARE: u64 = 64;
-/// `DISK_SHARE` never reduces the limit for the log between two checkpoints below this number of
+/// 1/`DISK_SIZE_DIVISOR` of the file system's size.
+const DISK_SIZE_DIVISOR: u64 = 64;
+/// `DISK_SIZE_DIVISOR` never reduces the limit for the log between two checkpoints below this number of
 /// bytes.
-const CHECKPOINT_MIN: usize = 2 << 20;
+const MIN_CHECKPOINT_BYTES: usize = 2 << 20;
 
 /// Adapts the configuration to the descriptors, memory and disk space available to this process.
-fn fit(mut config: ServerConfig) -> ServerConfig {
+fn fit_to_resources(mut config: ServerConfig) -> ServerConfig {
     let node = config.node;
-    let descriptors = resources::raise_descriptors();
+    let fd_limit = resources::raise_fd_limit();
     let net = &mut config.net;
-    let places = resources::places(net.clients, descriptors);
-    if places < net.clients {
+    let max_clients = resources::max_clients(net.clients, fd_limit);
+    if max_clients < net.clients {
         log::warn!(
-            "{node}: {places} clients may connect, not {}: this process may have {} descriptors, and \
+            "{node}: {max_clients} clients may connect, not {}: this process may have {} descriptors, and \
              keeps some for its disk and for peers; see `ulimit -Hn`, LimitNOFILE",
             net.clients,
-            descriptors.unwrap_or(usize::MAX)
+            fd_limit.unwrap_or(usize::MAX)
         );
-        net.clients = places;
+        net.clients = max_clients;
     }
-    let memory = resources::memory();
-    let share = |of: u64| memory.map(|all| usize::try_from(all / of).unwrap_or(usize::MAX));
-    if let Some(most) = share(CLIENTS_SHARE) {
-        net.clients_memory = net.clients_memory.min(most.max(CLIENTS_MEMORY_MIN));
+    let memory = resources::memory_limit();
+    let memory_share =
+        |divisor: u64| memory.map(|total| usize::try_from(total / divisor).unwrap_or(usize::MAX));
+    if let Some(limit) = memory_share(CLIENT_MEMORY_DIVISOR) {
+        net.clients_memory = net.clients_memory.min(limit.max(MIN_CLIENT_MEMORY_BYTES));
     }
-    let state = &mut config.core.limits.state_bytes;
-    if *state == usize::MAX
-        && let Some(most) = share(TREE_SHARE)
+    let max_state_bytes = &mut config.core.limits.state_bytes;
+    if *max_state_bytes == usize::MAX
+        && let Some(limit) = memory_share(TREE_MEMORY_DIVISOR)
     {
-        *state = most;
+        *max_state_bytes = limit;
     }
-    let (bytes, limits) = (storage::size(&config.data_dir), &mut config.core.limits);
-    if let Some(bytes) = bytes {
-        let share = usize::try_from(bytes / DISK_SHARE).unwrap_or(usize::MAX);
-        limits.checkpoint_bytes = limits.checkpoint_bytes.min(share.max(CHECKPOINT_MIN));
-        config.storage.journal.fit(bytes / DISK_SHARE);
+    let (disk_bytes, limits) =
+        (storage::file_system_bytes(&config.data_dir), &mut config.core.limits);
+    if let Some(disk_bytes) = disk_bytes {
+        let disk_share = usize::try_from(disk_bytes / DISK_SIZE_DIVISOR).unwrap_or(usize::MAX);
+        limits.checkpoint_bytes = limits.checkpoint_bytes.min(disk_share.max(MIN_CHECKPOINT_BYTES));
+        config.storage.journal.limit_segment_bytes(disk_bytes / DISK_SIZE_DIVISOR);
     }
-    let state = limits.state_bytes;
+    let max_state_bytes = limits.state_bytes;
     log::info!(
-        "{node}: memory limits: {state} bytes for keys, {} bytes for clients",
+        "{node}: memory limits: {max_state_bytes} bytes for keys, {} bytes for clients",
         net.clients_memory
     );
     config
@@ -369,10 +377,14 @@ fn service_limits(net: &NetLimits) -> Limits {
 }
 
 /// Logs what the data directory contains when the node starts.
-fn tell_start(config: &ServerConfig, recovered: &zabkeeper_core::zab::Recovered, created: bool) {
+fn log_data_dir(
+    config: &ServerConfig,
+    recovered: &zabkeeper_core::zab::RecoveredState,
+    created: bool,
+) {
     let node = config.node;
     let dir = std::path::absolute(&config.data_dir).unwrap_or_else(|_| config.data_dir.clone());
-    if let Some(why) = storage::volatile(&dir) {
+    if let Some(why) = storage::volatility_reason(&dir) {
         log::warn!(
             "{node}: a power cut loses everything in {}: {why}. Put DataDir on a disk, unless this is \
              a test",
@@ -402,26 +414,28 @@ fn tell_start(config: &ServerConfig, recovered: &zabkeeper_core::zab::Recovered,
 
 /// Logs the members. Warns if this node's addresses in the log differ from the configured ones, or
 /// if the number of voters is even.
-fn tell_ensemble(
-    (node, joined): (NodeId, Option<Joined>),
+fn log_ensemble(
+    (node, joined): (NodeId, Option<JoinInfo>),
     configured: Option<&Member>,
     membership: &Membership,
 ) {
-    let members = member_list(membership);
+    let members = format_members(membership);
     match membership.cluster().or(joined.map(|joined| joined.cluster)) {
         Some(cluster) => log::info!("{node}: ensemble {cluster} {members}"),
         None => log::info!("{node}: not in an ensemble yet; configured to form one with {members}"),
     }
-    let places = |member: &Member| [member.election().to_owned(), member.message().to_owned()];
-    let known = membership.members().get(&node).map(places);
-    if let (Some(known), Some(own)) = (known, configured.map(places))
-        && known != own
+    let addrs_of =
+        |member: &Member| [member.election_addr().to_owned(), member.message_addr().to_owned()];
+    let recorded_addrs = membership.members().get(&node).map(addrs_of);
+    if let (Some(recorded_addrs), Some(configured_addrs)) =
+        (recorded_addrs, configured.map(addrs_of))
+        && recorded_addrs != configured_addrs
     {
         log::warn!(
             "{node}: the other nodes connect to {}, as recorded in the log, but the configuration says \
              {}: both must reach this node",
-            known.join(" and "),
-            own.join(" and ")
+            recorded_addrs.join(" and "),
+            configured_addrs.join(" and ")
         );
     }
     let voters = membership.voters().count();
@@ -432,16 +446,16 @@ fn tell_ensemble(
 
 /// Loads the application's state from the disk, and verifies its digest.
 pub(crate) fn load_state(
-    mut items: storage::Items,
+    mut items: storage::StateIter,
     stored: Digest,
     applied: Position,
 ) -> Result<Tree, StartError> {
     let (mut tree, at) = (Tree::empty(), applied.txid);
-    let state = |error| StartError::State { at, error };
+    let state_error = |error| StartError::State { at, error };
     while let Some((key, value)) = items.read_next()? {
-        tree.load(key, value).map_err(state)?;
+        tree.load(key, value).map_err(state_error)?;
     }
-    tree.finish_load(applied.revision).map_err(state)?;
+    tree.finish_load(applied.revision).map_err(state_error)?;
     let found = tree.digest();
     if found != stored {
         return Err(StartError::StateDigest { at, stored, found });

@@ -1,8 +1,8 @@
 //! Encodes and decodes the payloads of journal records.
 
-use super::past::Cuts;
-use super::summary::Head;
-use zabkeeper_core::words::{Digest, Epoch, Revision, Txid, WallTime};
+use super::archive::Truncations;
+use super::segment_head::HeadRecord;
+use zabkeeper_core::types::{Digest, Epoch, Revision, Txid, WallTime};
 use zabkeeper_core::zab::{Position, Record};
 use zabkeeper_proto::DecodeError;
 use zabkeeper_proto::record::{self, SegmentHead};
@@ -18,38 +18,40 @@ pub(crate) fn decode_record(bytes: &[u8]) -> Result<Record, DecodeError> {
 /// Encodes a segment's head. The storage's own fields come first: the generation of the state, the
 /// start of the log, and its truncations. The protocol's state follows, with an empty log, because
 /// the entries are in earlier segments.
-pub(crate) fn encode_head(head: &Head) -> Vec<u8> {
-    let pair = |txid: Txid| [txid.epoch().get(), txid.counter()];
-    let Cuts { since, at, cuts } = &head.cuts;
+pub(crate) fn encode_head(head: &HeadRecord) -> Vec<u8> {
+    let txid_numbers = |txid: Txid| [txid.epoch().get(), txid.counter()];
+    let Truncations { start_lsn, log_end, points } = &head.truncations;
     let mut numbers = vec![head.generation];
-    numbers.extend(pair(head.base));
-    numbers.extend([*since, cuts.len() as u64]);
-    numbers.extend(position_numbers(at));
-    numbers.extend(cuts.iter().flat_map(|(lsn, to)| [*lsn, to.epoch().get(), to.counter()]));
+    numbers.extend(txid_numbers(head.log_base));
+    numbers.extend([*start_lsn, points.len() as u64]);
+    numbers.extend(position_to_numbers(log_end));
+    numbers.extend(points.iter().flat_map(|(lsn, to)| [*lsn, to.epoch().get(), to.counter()]));
     let mut bytes: Vec<u8> = numbers.iter().flat_map(|n| n.to_le_bytes()).collect();
-    let part = SegmentHead {
+    let protocol_head = SegmentHead {
         identity: head.identity,
-        initial: head.initial.clone(),
+        initial_membership: head.initial_membership.clone(),
         promise: head.promise,
-        current: head.current,
+        current_epoch: head.current_epoch,
         committed: head.committed,
-        base: head.start.clone(),
-        last: head.start.at,
-        lives: head.lives.clone(),
-        entered: head.entered,
+        base: head.log_end.clone(),
+        last: head.log_end.at,
+        boot_tokens: head.boot_tokens.clone(),
+        has_entered_epoch: head.has_entered_epoch,
     };
-    record::encode_head(&part, &mut bytes);
+    record::encode_head(&protocol_head, &mut bytes);
     bytes
 }
 
 /// A log position as numbers: epoch, counter, revision, time in milliseconds, and chain digest.
-pub(crate) fn position_numbers(at: &Position) -> [u64; 5] {
+pub(crate) fn position_to_numbers(at: &Position) -> [u64; 5] {
     let (txid, time) = (at.txid, at.time.as_millis());
     [txid.epoch().get(), txid.counter(), at.revision.get(), time, at.chain.get()]
 }
 
-/// Converts the result of [`position_numbers`] back to a position.
-pub(crate) fn to_position([epoch, counter, revision, time, chain]: [u64; 5]) -> Option<Position> {
+/// Converts the result of [`position_to_numbers`] back to a position.
+pub(crate) fn position_from_numbers(
+    [epoch, counter, revision, time, chain]: [u64; 5],
+) -> Option<Position> {
     Some(Position {
         txid: Txid::new(Epoch::new(epoch), counter)?,
         revision: Revision::new(revision),
@@ -58,42 +60,44 @@ pub(crate) fn to_position([epoch, counter, revision, time, chain]: [u64; 5]) -> 
     })
 }
 
-pub(crate) fn decode_head(bytes: &[u8]) -> Result<Head, DecodeError> {
-    let number = |bytes: &mut &[u8]| {
+pub(crate) fn decode_head(bytes: &[u8]) -> Result<HeadRecord, DecodeError> {
+    let read_u64 = |bytes: &mut &[u8]| {
         let (raw, rest) = bytes.split_first_chunk()?;
         *bytes = rest;
         Some(u64::from_le_bytes(*raw))
     };
-    let mut part = bytes;
-    let mut next = || number(&mut part).ok_or(DecodeError::Missing("generation, base or cuts"));
-    let txid = |epoch, counter| {
+    let mut rest = bytes;
+    let mut next_u64 =
+        || read_u64(&mut rest).ok_or(DecodeError::Missing("generation, base or cuts"));
+    let to_txid = |epoch, counter| {
         Txid::new(Epoch::new(epoch), counter).ok_or(DecodeError::Invalid("base or cuts"))
     };
-    let generation = next()?;
-    let base = txid(next()?, next()?)?;
-    let (since, count) = (next()?, next()?);
-    let at = to_position([next()?, next()?, next()?, next()?, next()?]);
-    let at = at.ok_or(DecodeError::Invalid("cuts"))?;
-    let mut cuts = Vec::new();
+    let generation = next_u64()?;
+    let base = to_txid(next_u64()?, next_u64()?)?;
+    let (start_lsn, count) = (next_u64()?, next_u64()?);
+    let log_end =
+        position_from_numbers([next_u64()?, next_u64()?, next_u64()?, next_u64()?, next_u64()?]);
+    let log_end = log_end.ok_or(DecodeError::Invalid("cuts"))?;
+    let mut points = Vec::new();
     for _ in 0..count {
-        cuts.push((next()?, txid(next()?, next()?)?));
+        points.push((next_u64()?, to_txid(next_u64()?, next_u64()?)?));
     }
-    let cuts = Cuts { since, at, cuts };
-    let part = record::decode_head(part)?;
-    if part.base.at != part.last {
+    let truncations = Truncations { start_lsn, log_end, points };
+    let protocol_head = record::decode_head(rest)?;
+    if protocol_head.base.at != protocol_head.last {
         return Err(DecodeError::Invalid("base"));
     }
-    Ok(Head {
-        identity: part.identity,
-        initial: part.initial,
-        promise: part.promise,
-        current: part.current,
-        committed: part.committed,
-        lives: part.lives,
-        entered: part.entered,
+    Ok(HeadRecord {
+        identity: protocol_head.identity,
+        initial_membership: protocol_head.initial_membership,
+        promise: protocol_head.promise,
+        current_epoch: protocol_head.current_epoch,
+        committed: protocol_head.committed,
+        boot_tokens: protocol_head.boot_tokens,
+        has_entered_epoch: protocol_head.has_entered_epoch,
         generation,
-        base,
-        cuts,
-        start: part.base,
+        log_base: base,
+        truncations,
+        log_end: protocol_head.base,
     })
 }

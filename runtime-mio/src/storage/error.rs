@@ -1,10 +1,10 @@
 //! Errors of the storage. Their texts say what is wrong, where, and what to do about it.
 
-use super::place::circumstances;
+use super::files::file_system_hint;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, io};
-use zabkeeper_core::words::NodeId;
+use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::{MemberKind, Membership};
 
 /// A reason why a data directory cannot be opened.
@@ -13,7 +13,7 @@ use zabkeeper_core::zab::{MemberKind, Membership};
 pub enum OpenError {
     /// The stored data is damaged. The node must not vote, because it may have lost acknowledged
     /// entries.
-    Damaged(Damage),
+    Damaged(Corruption),
     /// Another process uses the directory.
     InUse {
         /// The data directory.
@@ -81,7 +81,7 @@ pub enum OpenError {
 
 /// A description of damaged data.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Damage {
+pub struct Corruption {
     /// The kind of damage.
     pub what: String,
     /// The file or directory, relative to the data directory.
@@ -90,18 +90,18 @@ pub struct Damage {
     pub offset: Option<u64>,
 }
 
-impl Damage {
-    pub(crate) fn new(what: impl Into<String>, file: impl Into<String>) -> Self {
-        Self { what: what.into(), file: file.into(), offset: None }
+impl Corruption {
+    pub(crate) fn new(description: impl Into<String>, file: impl Into<String>) -> Self {
+        Self { what: description.into(), file: file.into(), offset: None }
     }
 
-    pub(crate) fn at(mut self, offset: u64) -> Self {
+    pub(crate) fn with_offset(mut self, offset: u64) -> Self {
         self.offset = Some(offset);
         self
     }
 }
 
-impl fmt::Display for Damage {
+impl fmt::Display for Corruption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.file)?;
         if let Some(offset) = self.offset {
@@ -112,16 +112,19 @@ impl fmt::Display for Damage {
 }
 
 impl OpenError {
-    pub(crate) fn io(what: &'static str, path: impl AsRef<Path>) -> impl FnOnce(io::Error) -> Self {
+    pub(crate) fn io(
+        operation: &'static str,
+        path: impl AsRef<Path>,
+    ) -> impl FnOnce(io::Error) -> Self {
         let path = path.as_ref().to_path_buf();
-        move |source| Self::Io { what, path, source }
+        move |source| Self::Io { what: operation, path, source }
     }
 
     /// Converts this error into a description of damage, for callers that can only report damage.
-    pub(crate) fn to_damage(&self) -> Damage {
+    pub(crate) fn to_corruption(&self) -> Corruption {
         match self {
-            Self::Damaged(damage) => damage.clone(),
-            other => Damage::new(other.to_string(), "."),
+            Self::Damaged(corruption) => corruption.clone(),
+            other => Corruption::new(other.to_string(), "."),
         }
     }
 
@@ -133,23 +136,23 @@ impl OpenError {
         }
     }
 
-    pub(crate) fn from_io(what: &'static str, path: &Path, error: io::Error) -> Self {
-        error.downcast().unwrap_or_else(|error| Self::io(what, path)(error))
+    pub(crate) fn from_io(operation: &'static str, path: &Path, error: io::Error) -> Self {
+        error.downcast().unwrap_or_else(|error| Self::io(operation, path)(error))
     }
 }
 
-impl From<Damage> for OpenError {
-    fn from(damage: Damage) -> Self {
-        Self::Damaged(damage)
+impl From<Corruption> for OpenError {
+    fn from(corruption: Corruption) -> Self {
+        Self::Damaged(corruption)
     }
 }
 
 impl fmt::Display for OpenError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Damaged(damage) => write!(
+            Self::Damaged(corruption) => write!(
                 f,
-                "the store is damaged: {damage}. This node must not vote with it. Nothing was \
+                "the store is damaged: {corruption}. This node must not vote with it. Nothing was \
                  changed: keep a copy of the directory, check the disk, and restore this node from \
                  the others under a new id; do not delete the directory and start again under the \
                  same id"
@@ -176,8 +179,8 @@ impl fmt::Display for OpenError {
                  of Peer, and run `zabkeeper member add`. If all nodes have new addresses, see \
                  `zabkeeper recover --help`",
                 dir.display(),
-                Members(stored),
-                Members(configured)
+                MemberList(stored),
+                MemberList(configured)
             ),
             Self::Version { file, found, supported } => write!(
                 f,
@@ -185,14 +188,14 @@ impl fmt::Display for OpenError {
                  release that wrote it",
                 file.display()
             ),
-            Self::Unsupported { file, offset, why } => write!(
+            Self::Unsupported { file, offset, why: reason } => write!(
                 f,
-                "{file} at byte {offset}: an undamaged record that this release cannot read ({why}); \
+                "{file} at byte {offset}: an undamaged record that this release cannot read ({reason}); \
                  start the newer release that wrote it"
             ),
-            Self::Settings { file, why } => write!(
+            Self::Settings { file, why: reason } => write!(
                 f,
-                "{} was made with other settings than this release has ({why}); start the release \
+                "{} was made with other settings than this release has ({reason}); start the release \
                  that wrote it",
                 file.display()
             ),
@@ -213,7 +216,7 @@ impl fmt::Display for OpenError {
                 // Add the explanation only to errors with an OS error code. Errors from the
                 // function `about` have no such code, and already contain the explanation.
                 if source.raw_os_error().is_some() {
-                    f.write_str(&circumstances(path, source))?;
+                    f.write_str(&file_system_hint(path, source))?;
                 }
                 match source.kind() {
                     io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
@@ -248,43 +251,43 @@ impl std::error::Error for OpenError {
 
 /// The reason why the storage stopped.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Failure {
+pub enum StorageFailure {
     /// The disk or a system call failed. Contains the error message.
     Refused(String),
     /// The stored data is damaged, so the next start would fail, too.
-    Damaged(Damage),
+    Damaged(Corruption),
 }
 
-impl From<String> for Failure {
-    fn from(why: String) -> Self {
-        Self::Refused(why)
+impl From<String> for StorageFailure {
+    fn from(reason: String) -> Self {
+        Self::Refused(reason)
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for StorageFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Refused(why) => write!(
+            Self::Refused(reason) => write!(
                 f,
-                "the disk failed: {why}; make sure that it is healthy, then start the node again"
+                "the disk failed: {reason}; make sure that it is healthy, then start the node again"
             ),
-            Self::Damaged(damage) => write!(f, "{}", OpenError::from(damage.clone())),
+            Self::Damaged(corruption) => write!(f, "{}", OpenError::from(corruption.clone())),
         }
     }
 }
 
-impl std::error::Error for Failure {}
+impl std::error::Error for StorageFailure {}
 
 /// Formats a list of members for messages.
-pub(super) struct Members<'a>(pub(super) &'a Membership);
+pub(super) struct MemberList<'a>(pub(super) &'a Membership);
 
-impl fmt::Display for Members<'_> {
+impl fmt::Display for MemberList<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "[")?;
         for (index, (id, member)) in self.0.members().iter().enumerate() {
             let comma = if index > 0 { ", " } else { "" };
             let learner = if member.kind == MemberKind::Voter { "" } else { " (learner)" };
-            write!(f, "{comma}{id} {}/{}{learner}", member.election(), member.message())?;
+            write!(f, "{comma}{id} {}/{}{learner}", member.election_addr(), member.message_addr())?;
         }
         write!(f, "]")
     }

@@ -1,9 +1,9 @@
 //! The interface between the journal and the file system. Tests replace the file system with a
 //! directory in memory that simulates power cuts.
 
-use super::blocks::{BLOCK, Blocks, WholeBlocks};
-use super::patience::{insist, patiently};
-use super::place::{about, private};
+use super::direct_io::{AlignedWriter, BLOCK_BYTES, BlockFile};
+use super::files::{private_open_options, with_path};
+use super::retry::{retry_on_disk_full, retry_on_fd_limit};
 use rustix::fs::{Advice, OFlags, fadvise, fcntl_getfl, fcntl_setfl};
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -11,9 +11,12 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+#[doc(hidden)]
+pub use crate::v0_1::aliases::storage_fs::*;
+
 /// A directory of journal files. Creating, renaming or removing a file becomes durable only with
-/// [`Fs::sync_names`]. Clones refer to the same directory.
-pub trait Fs: Clone + Send + 'static {
+/// [`JournalFs::sync_names`]. Clones refer to the same directory.
+pub trait JournalFs: Clone + Send + 'static {
     /// An open file.
     type File: JournalFile;
 
@@ -23,13 +26,13 @@ pub trait Fs: Clone + Send + 'static {
     /// The whole content of a file.
     fn read(&self, name: &str) -> io::Result<Vec<u8>>;
 
-    /// The first `most` bytes of a file, or the whole file if it is shorter.
-    fn read_first(&self, name: &str, most: usize) -> io::Result<Vec<u8>>;
+    /// The first `max_bytes` bytes of a file, or the whole file if it is shorter.
+    fn read_first(&self, name: &str, max_bytes: usize) -> io::Result<Vec<u8>>;
 
-    /// At most `most` bytes of a file, beginning at `offset`.
-    fn read_part(&self, name: &str, offset: u64, most: usize) -> io::Result<Vec<u8>> {
+    /// At most `max_bytes` bytes of a file, beginning at `offset`.
+    fn read_part(&self, name: &str, offset: u64, max_bytes: usize) -> io::Result<Vec<u8>> {
         let skipped = usize::try_from(offset).unwrap_or(usize::MAX);
-        Ok(self.read(name)?.into_iter().skip(skipped).take(most).collect())
+        Ok(self.read(name)?.into_iter().skip(skipped).take(max_bytes).collect())
     }
 
     /// Creates a file that contains `size` zero bytes and whose blocks are allocated. Replaces a
@@ -72,13 +75,13 @@ impl DirFs {
     }
 }
 
-impl Fs for DirFs {
+impl JournalFs for DirFs {
     type File = DirFile;
 
     fn names(&self) -> io::Result<Vec<String>> {
-        let names = || -> io::Result<Vec<String>> {
+        let list_names = || -> io::Result<Vec<String>> {
             let mut names = Vec::new();
-            for entry in patiently(|| std::fs::read_dir(&self.dir))? {
+            for entry in retry_on_fd_limit(|| std::fs::read_dir(&self.dir))? {
                 // All journal files have UTF-8 names, so skip files with other names.
                 if let Ok(name) = entry?.file_name().into_string() {
                     names.push(name);
@@ -87,67 +90,69 @@ impl Fs for DirFs {
             names.sort_unstable();
             Ok(names)
         };
-        names().map_err(about(&self.dir))
+        list_names().map_err(with_path(&self.dir))
     }
 
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         let path = self.dir.join(name);
-        patiently(|| std::fs::read(&path)).map_err(about(path))
+        retry_on_fd_limit(|| std::fs::read(&path)).map_err(with_path(path))
     }
 
-    fn read_first(&self, name: &str, most: usize) -> io::Result<Vec<u8>> {
-        self.read_part(name, 0, most)
+    fn read_first(&self, name: &str, max_bytes: usize) -> io::Result<Vec<u8>> {
+        self.read_part(name, 0, max_bytes)
     }
 
-    fn read_part(&self, name: &str, offset: u64, most: usize) -> io::Result<Vec<u8>> {
+    fn read_part(&self, name: &str, offset: u64, max_bytes: usize) -> io::Result<Vec<u8>> {
         let path = self.dir.join(name);
         let read = || -> io::Result<Vec<u8>> {
             let mut bytes = Vec::new();
-            let mut file = patiently(|| File::open(&path))?;
+            let mut file = retry_on_fd_limit(|| File::open(&path))?;
             file.seek(SeekFrom::Start(offset))?;
-            file.take(most as u64).read_to_end(&mut bytes)?;
+            file.take(max_bytes as u64).read_to_end(&mut bytes)?;
             Ok(bytes)
         };
-        read().map_err(about(&path))
+        read().map_err(with_path(&path))
     }
 
     fn create(&self, name: &str, size: u64) -> io::Result<DirFile> {
-        const CHUNK: usize = 64 << 10;
+        const ZERO_CHUNK_BYTES: usize = 64 << 10;
         let path = self.dir.join(name);
-        let make = || -> io::Result<File> {
-            let mut options = private();
+        let create_file = || -> io::Result<File> {
+            let mut options = private_open_options();
             options.read(true).write(true).create(true).truncate(true);
-            let file = patiently(|| options.open(&path))?;
+            let file = retry_on_fd_limit(|| options.open(&path))?;
             // Write real zeros instead of leaving a hole or reserving space. Later flushes then
             // have no metadata to write.
-            let zeros = vec![0; CHUNK.min(usize::try_from(size).unwrap_or(CHUNK))];
-            let mut at = 0;
-            while at < size {
-                let room = usize::try_from(size - at).unwrap_or(usize::MAX);
-                let part = zeros.get(..room).unwrap_or(&zeros);
-                file.write_all_at(part, at)?;
-                at += part.len() as u64;
+            let zeros =
+                vec![0; ZERO_CHUNK_BYTES.min(usize::try_from(size).unwrap_or(ZERO_CHUNK_BYTES))];
+            let mut offset = 0;
+            while offset < size {
+                let remaining = usize::try_from(size - offset).unwrap_or(usize::MAX);
+                let part = zeros.get(..remaining).unwrap_or(&zeros);
+                file.write_all_at(part, offset)?;
+                offset += part.len() as u64;
             }
             Ok(file)
         };
-        let file = make().map_err(about(&path))?;
+        let file = create_file().map_err(with_path(&path))?;
         DirFile::new(file, path)
     }
 
     fn open(&self, name: &str) -> io::Result<DirFile> {
         let path = self.dir.join(name);
-        let opened = patiently(|| private().read(true).write(true).open(&path));
-        DirFile::new(opened.map_err(about(&path))?, path)
+        let opened =
+            retry_on_fd_limit(|| private_open_options().read(true).write(true).open(&path));
+        DirFile::new(opened.map_err(with_path(&path))?, path)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let to = self.dir.join(to);
-        insist(|| std::fs::rename(self.dir.join(from), &to)).map_err(about(to))
+        retry_on_disk_full(|| std::fs::rename(self.dir.join(from), &to)).map_err(with_path(to))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         let path = self.dir.join(name);
-        std::fs::remove_file(&path).map_err(about(path))
+        std::fs::remove_file(&path).map_err(with_path(path))
     }
 
     fn sync_names(&self) -> io::Result<()> {
@@ -162,21 +167,21 @@ pub struct DirFile {
     /// The path under which the file was opened. The file may have been renamed since then.
     path: PathBuf,
     /// The buffer for writes that bypass the page cache. `None` if writes go through the cache.
-    blocks: Option<Blocks>,
+    direct_writer: Option<AlignedWriter>,
 }
 
 impl DirFile {
     /// Wraps an open file. Writes bypass the page cache if the file system supports that and the
-    /// file's size is a multiple of [`BLOCK`].
+    /// file's size is a multiple of [`BLOCK_BYTES`].
     fn new(file: File, path: PathBuf) -> io::Result<Self> {
-        let whole = file.metadata()?.len().is_multiple_of(BLOCK as u64);
-        let mut opened = Self { file, path, blocks: None };
-        if whole {
-            match past_cache(&opened.file, true) {
-                Err(error) if is_unable(&error) => {}
-                set => {
-                    set?;
-                    opened.blocks = Some(Blocks::default());
+        let is_aligned = file.metadata()?.len().is_multiple_of(BLOCK_BYTES as u64);
+        let mut opened = Self { file, path, direct_writer: None };
+        if is_aligned {
+            match set_direct_io(&opened.file, true) {
+                Err(error) if is_unsupported(&error) => {}
+                result => {
+                    result?;
+                    opened.direct_writer = Some(AlignedWriter::default());
                 }
             }
         }
@@ -186,17 +191,17 @@ impl DirFile {
 
 /// True if an error means that the file system does not support the operation, such as an
 /// `O_DIRECT` write of blocks that are too small.
-fn is_unable(error: &io::Error) -> bool {
+fn is_unsupported(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported)
 }
 
-/// Sets `O_DIRECT` if `past` is true, so that writes bypass the page cache. Otherwise, clears
+/// Sets `O_DIRECT` if `enabled` is true, so that writes bypass the page cache. Otherwise, clears
 /// `O_DIRECT`.
-fn past_cache(file: &File, past: bool) -> io::Result<()> {
-    let before = fcntl_getfl(file)?;
-    let mut flags = before;
-    flags.set(OFlags::DIRECT, past);
-    if flags != before {
+fn set_direct_io(file: &File, enabled: bool) -> io::Result<()> {
+    let old_flags = fcntl_getfl(file)?;
+    let mut flags = old_flags;
+    flags.set(OFlags::DIRECT, enabled);
+    if flags != old_flags {
         fcntl_setfl(file, flags)?;
     }
     Ok(())
@@ -204,32 +209,32 @@ fn past_cache(file: &File, past: bool) -> io::Result<()> {
 
 /// Writes `bytes` with `O_DIRECT`. Returns false if the file system does not support such writes. A
 /// part of `bytes` may have been written nevertheless.
-fn write_past(
-    blocks: &mut Blocks,
-    file: &mut impl WholeBlocks,
+fn try_write_direct(
+    writer: &mut AlignedWriter,
+    file: &mut impl BlockFile,
     bytes: &[u8],
     offset: u64,
 ) -> io::Result<bool> {
-    match blocks.write_at(file, bytes, offset) {
-        Err(error) if is_unable(&error) => Ok(false),
-        written => written.map(|()| true),
+    match writer.write_at(file, bytes, offset) {
+        Err(error) if is_unsupported(&error) => Ok(false),
+        result => result.map(|()| true),
     }
 }
 
 impl DirFile {
     /// The file's current path, for messages.
-    fn place(&self) -> PathBuf {
+    fn current_path(&self) -> PathBuf {
         let link = format!("/proc/self/fd/{}", self.file.as_raw_fd());
         std::fs::read_link(link).unwrap_or_else(|_| self.path.clone())
     }
 
-    fn write_either_way(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        if let Some(blocks) = &mut self.blocks {
-            if write_past(blocks, &mut self.file, bytes, offset)? {
+    fn write_direct_or_buffered(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        if let Some(writer) = &mut self.direct_writer {
+            if try_write_direct(writer, &mut self.file, bytes, offset)? {
                 return Ok(());
             }
-            past_cache(&self.file, false)?;
-            self.blocks = None;
+            set_direct_io(&self.file, false)?;
+            self.direct_writer = None;
             log::debug!("journal files are written through the page cache here");
         }
         self.file.write_all_at(bytes, offset)
@@ -238,21 +243,22 @@ impl DirFile {
 
 impl JournalFile for DirFile {
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.write_either_way(bytes, offset).map_err(|error| about(self.place())(error))
+        self.write_direct_or_buffered(bytes, offset)
+            .map_err(|error| with_path(self.current_path())(error))
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        self.file.sync_data().map_err(|error| about(self.place())(error))
+        self.file.sync_data().map_err(|error| with_path(self.current_path())(error))
     }
 }
 
-impl WholeBlocks for File {
+impl BlockFile for File {
     fn read(&mut self, block: &mut [u8], offset: u64) -> io::Result<()> {
         // Read without `O_DIRECT`. If another thread forks during a direct read, the data may not
         // arrive in `block`; see `open(2)`.
-        past_cache(self, false)?;
+        set_direct_io(self, false)?;
         let read = self.read_exact_at(block, offset);
-        past_cache(self, true)?;
+        set_direct_io(self, true)?;
         read
     }
 
@@ -266,19 +272,19 @@ impl WholeBlocks for File {
 /// If a write of an earlier process failed, the page cache may contain data that never reached the
 /// disk. Linux marks such pages as clean, so a later flush ignores them and succeeds.
 ///
-/// Skips files in `dir` whose names do not satisfy `is_own`, because this process may lack the
+/// Skips files in `dir` whose names do not satisfy `is_node_file`, because this process may lack the
 /// permission to read them. In subdirectories, includes all files.
-pub(crate) fn forget_pages(dir: &Path, is_own: fn(&str) -> bool) -> io::Result<()> {
-    for entry in patiently(|| std::fs::read_dir(dir))? {
+pub(crate) fn drop_page_cache(dir: &Path, is_node_file: fn(&str) -> bool) -> io::Result<()> {
+    for entry in retry_on_fd_limit(|| std::fs::read_dir(dir))? {
         let entry = entry?;
         let kind = entry.file_type()?;
-        if !entry.file_name().to_str().is_some_and(is_own) {
+        if !entry.file_name().to_str().is_some_and(is_node_file) {
             continue;
         }
         if kind.is_dir() {
-            forget_pages(&entry.path(), |_| true)?;
+            drop_page_cache(&entry.path(), |_| true)?;
         } else if kind.is_file() {
-            let file = patiently(|| File::open(entry.path()))?;
+            let file = retry_on_fd_limit(|| File::open(entry.path()))?;
             // Dirty pages cannot be dropped, so write them to the disk first.
             file.sync_data()?;
             fadvise(file, 0, None, Advice::DontNeed)?;
@@ -291,10 +297,10 @@ pub(crate) fn forget_pages(dir: &Path, is_own: fn(&str) -> bool) -> io::Result<(
 /// system cannot do that, only logs a warning. This concerns some network and FUSE file systems,
 /// which docs/operations.md lists as not supported.
 pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
-    let sync = || match patiently(|| File::open(dir))?.sync_all() {
-        Err(error) if is_unable(&error) => {
-            static TOLD: std::sync::Once = std::sync::Once::new();
-            TOLD.call_once(|| {
+    let sync = || match retry_on_fd_limit(|| File::open(dir))?.sync_all() {
+        Err(error) if is_unsupported(&error) => {
+            static WARN_ONCE: std::sync::Once = std::sync::Once::new();
+            WARN_ONCE.call_once(|| {
                 log::warn!(
                     "{}: this file system cannot flush directories, so that a power cut may lose \
                      whole files. Put the data on a local disk with ext4 or xfs",
@@ -303,9 +309,9 @@ pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
             });
             Ok(())
         }
-        done => done,
+        result => result,
     };
-    sync().map_err(about(dir))
+    sync().map_err(with_path(dir))
 }
 
 #[cfg(test)]
@@ -315,7 +321,7 @@ mod tests {
     use std::os::unix::fs::OpenOptionsExt;
 
     /// Writes pieces of many sizes, reopens the file in between, and checks its content.
-    fn written(dir: &Path, size: u64) -> DirFile {
+    fn write_and_verify(dir: &Path, size: u64) -> DirFile {
         let fs = DirFs::new(dir);
         let mut file = fs.create("a", size).unwrap();
         let mut expected = Vec::new();
@@ -336,15 +342,18 @@ mod tests {
     #[test]
     fn direct_and_cached_writes_give_the_same_file() {
         let dir = tempfile::tempdir().unwrap();
-        written(dir.path(), 64 << 10);
-        let odd = written(dir.path(), (64 << 10) + 512);
-        assert!(odd.blocks.is_none(), "a part of a block cannot be written past the cache");
+        write_and_verify(dir.path(), 64 << 10);
+        let unaligned = write_and_verify(dir.path(), (64 << 10) + 512);
+        assert!(
+            unaligned.direct_writer.is_none(),
+            "a part of a block cannot be written past the cache"
+        );
     }
 
     /// A file whose writes always fail with the given error.
-    struct Refusing(rustix::io::Errno);
+    struct FailingFile(rustix::io::Errno);
 
-    impl WholeBlocks for Refusing {
+    impl BlockFile for FailingFile {
         fn read(&mut self, _: &mut [u8], _: u64) -> io::Result<()> {
             Ok(())
         }
@@ -355,9 +364,11 @@ mod tests {
     }
 
     #[test]
-    fn direct_writes_depend_on_the_block_size() {
+    fn only_unsupported_direct_writes_fall_back() {
         use rustix::io::Errno;
-        let write = |error| write_past(&mut Blocks::default(), &mut Refusing(error), b"x", 9);
+        let write = |error| {
+            try_write_direct(&mut AlignedWriter::default(), &mut FailingFile(error), b"x", 9)
+        };
         assert!(!write(Errno::INVAL).unwrap() && !write(Errno::OPNOTSUPP).unwrap());
         assert!(write(Errno::IO).is_err() && write(Errno::NOSPC).is_err());
     }
@@ -369,7 +380,7 @@ mod tests {
     }
 
     /// True if the first page of a file is in memory.
-    fn is_in_memory(path: &Path) -> bool {
+    fn is_in_page_cache(path: &Path) -> bool {
         use rustix::io::{ReadWriteFlags, preadv2};
         let mut byte = [0];
         let mut parts = [io::IoSliceMut::new(&mut byte)];
@@ -389,25 +400,25 @@ mod tests {
         // with a successful flush, which also marks the pages as clean.
         File::open(&path).unwrap().sync_all().unwrap();
         // The first calls may load the code of the test from the disk.
-        assert!((0..100).any(|_| is_in_memory(&path)));
+        assert!((0..100).any(|_| is_in_page_cache(&path)));
         // If the kernel does not count reads, a fast disk can hide that the page was missing.
-        let is_forgotten = (0..100).any(|_| {
-            forget_pages(dir.path(), |_| true).unwrap();
-            !is_in_memory(&path)
+        let is_evicted = (0..100).any(|_| {
+            drop_page_cache(dir.path(), |_| true).unwrap();
+            !is_in_page_cache(&path)
         });
-        let of_memory = rustix::fs::statfs(dir.path()).unwrap().f_type == 0x0102_1994;
-        assert!(of_memory || is_forgotten, "the next reader must ask the disk");
+        let is_tmpfs = rustix::fs::statfs(dir.path()).unwrap().f_type == 0x0102_1994;
+        assert!(is_tmpfs || is_evicted, "the next reader must ask the disk");
         assert_eq!(std::fs::read(&path).unwrap(), vec![7; 64 << 10]);
     }
 
     #[test]
     fn files_are_written_directly_where_that_is_possible() {
         let dir = tempfile::tempdir().unwrap();
-        let file = written(dir.path(), 64 << 10);
+        let file = write_and_verify(dir.path(), 64 << 10);
         let mut options = OpenOptions::new();
         options.write(true).custom_flags(OFlags::DIRECT.bits().try_into().unwrap());
-        assert_eq!(file.blocks.is_some(), options.open(dir.path().join("a")).is_ok());
+        assert_eq!(file.direct_writer.is_some(), options.open(dir.path().join("a")).is_ok());
         let flags = fcntl_getfl(&file.file).unwrap();
-        assert_eq!(file.blocks.is_some(), flags.contains(OFlags::DIRECT));
+        assert_eq!(file.direct_writer.is_some(), flags.contains(OFlags::DIRECT));
     }
 }

@@ -10,26 +10,26 @@
 //! record confirms the flushes before it. Without this confirmation, recovery would mistake damage
 //! to flushed records for an interrupted write.
 //!
-//! Segments that neither the log nor a follower needs are recycled. [`Segment::startable`] explains
+//! Segments that neither the log nor a follower needs are recycled. [`SegmentInfo::can_start_recovery`] explains
 //! with which segments recovery can begin.
 
+use super::archive::{self, ArchivePurge, SegmentMap, SharedSegmentMap, archive_name};
 use super::codec;
 use super::error::OpenError;
-use super::fs::{Fs, JournalFile};
-use super::past::{self, Give, Map, SharedMap, past_name};
-use super::patience::insist;
-use super::place::is_full;
-use super::segment::{self, HEADER, Header, Kind};
-use super::summary::{Head, Summary};
+use super::files::is_disk_full;
+use super::fs::{JournalFile, JournalFs};
+use super::retry::retry_on_disk_full;
+use super::segment::{self, HEADER_BYTES, RecordKind, SegmentHeader};
+use super::segment_head::{HeadRecord, HeadTracker};
 use std::path::Path;
 use std::{io, mem};
-use zabkeeper_core::words::Txid;
-use zabkeeper_core::zab::{Keep, Position, Record};
+use zabkeeper_core::types::Txid;
+use zabkeeper_core::zab::{Position, Record, Retention};
 
 /// Maximum number of recycled segments kept for reuse. With default options, the log between two
 /// checkpoints usually occupies at most three segments, so a checkpoint rarely frees more than
 /// three.
-const SPARES: usize = 3;
+const MAX_SPARE_FILES: usize = 3;
 
 /// Options for the journal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,9 +42,10 @@ pub struct JournalOptions {
 impl JournalOptions {
     /// Limits the size of segments to about `bytes`, for a small file system. The limit never falls
     /// below 4 MiB, so that a record with a large value still fits into a segment of normal size.
-    pub(crate) fn fit(&mut self, bytes: u64) {
-        const LEAST: u64 = 4 << 20;
-        self.segment_bytes = self.segment_bytes.min(bytes.next_multiple_of(4096).max(LEAST));
+    pub(crate) fn limit_segment_bytes(&mut self, bytes: u64) {
+        const MIN_SEGMENT_BYTES: u64 = 4 << 20;
+        self.segment_bytes =
+            self.segment_bytes.min(bytes.next_multiple_of(4096).max(MIN_SEGMENT_BYTES));
     }
 }
 
@@ -56,60 +57,59 @@ impl Default for JournalOptions {
 
 /// A segment that exists on disk.
 #[derive(Clone, Debug)]
-pub(crate) struct Segment {
+pub(crate) struct SegmentInfo {
     pub number: u64,
     pub size: u64,
     /// The position at which the log ended when the segment was started.
-    pub start: Position,
+    pub log_start: Position,
     /// The LSN of the segment's first byte.
-    pub lsn: u64,
+    pub start_lsn: u64,
     /// True if recovery can begin with this segment once the log is pruned up to `start`. False
     /// after a truncation to a position before `start`, because recovery then needs entries from
     /// earlier segments.
-    pub startable: bool,
+    pub can_start_recovery: bool,
 }
 
 /// A journal open for writing. It must not be used after an error.
-pub struct Journal<F: Fs> {
+pub struct Journal<F: JournalFs> {
     pub(crate) fs: F,
     pub(crate) options: JournalOptions,
-    pub(crate) summary: Summary,
+    pub(crate) head_tracker: HeadTracker,
     /// The segments that recovery needs, oldest first. The last segment is being written.
-    pub(crate) segments: Vec<Segment>,
+    pub(crate) segments: Vec<SegmentInfo>,
     /// Older segments that are kept for followers, oldest first.
-    pub(crate) past: Vec<Segment>,
+    pub(crate) archived: Vec<SegmentInfo>,
     /// Limits for the pruned log entries that are kept for followers.
-    pub(crate) keep: Keep,
+    pub(crate) retention: Retention,
     /// The list of segments, shared with the reader of the log.
-    pub(crate) map: SharedMap,
-    pub(crate) spares: Vec<String>,
+    pub(crate) segment_map: SharedSegmentMap,
+    pub(crate) spare_files: Vec<String>,
     pub(crate) file: F::File,
-    pub(crate) header: Header,
+    pub(crate) header: SegmentHeader,
     /// The LSN up to which everything is durable.
-    pub(crate) durable: u64,
-    /// The bytes after `durable`, which are not flushed yet.
+    pub(crate) durable_lsn: u64,
+    /// The bytes after `durable_lsn`, which are not flushed yet.
     pub(crate) buffer: Vec<u8>,
-    /// True if `buffer` contains records that will be acknowledged after the flush.
-    pub(crate) claims: bool,
+    pub(crate) has_records_to_ack: bool,
     /// True if the last flush contained records that were acknowledged, and no record on disk
     /// confirms that flush yet.
-    pub(crate) unwitnessed: bool,
+    pub(crate) has_unconfirmed_flush: bool,
     /// Reusable buffer for the payload of a record.
-    pub(crate) payload: Vec<u8>,
+    pub(crate) payload_buffer: Vec<u8>,
     /// The start of the log according to all appended records, flushed or not.
-    pub(crate) base: Txid,
+    pub(crate) log_base: Txid,
     /// The start of the log according to the flushed records.
-    pub(crate) durable_base: Txid,
+    pub(crate) durable_log_base: Txid,
 }
 
-impl<F: Fs> Journal<F> {
+impl<F: JournalFs> Journal<F> {
     /// Writes the first segment of a new journal. Until this segment exists, the directory counts
     /// as uninitialised.
     pub(crate) fn initialise(
         fs: &F,
         dir: &Path,
         options: JournalOptions,
-        head: &Head,
+        head: &HeadRecord,
         secret: u64,
     ) -> Result<(), OpenError> {
         // Check that the members can be decoded. If they could not, the directory could never be
@@ -118,34 +118,34 @@ impl<F: Fs> Journal<F> {
             let error = io::Error::new(io::ErrorKind::InvalidInput, "no proper list of members");
             return Err(OpenError::io("initialise", dir)(error));
         }
-        make_segment(fs, options, (head, secret), 1, 0, None, 0)
+        create_segment(fs, options, (head, secret), 1, 0, None, 0)
             .map(drop)
             .map_err(OpenError::io("initialise", dir))
     }
 
     /// Buffers a record for the next flush. Writes and flushes only if the segment is full.
     pub fn append(&mut self, record: &Record) -> io::Result<()> {
-        let mut payload = mem::take(&mut self.payload);
+        let mut payload = mem::take(&mut self.payload_buffer);
         payload.clear();
         codec::encode_record(record, &mut payload);
         debug_assert_eq!(codec::decode_record(&payload).as_ref(), Ok(record));
-        self.make_room(segment::framed(payload.len()))?;
-        self.summary
-            .apply(record, self.end())
+        self.roll_segment_if_full(segment::framed_size(payload.len()))?;
+        self.head_tracker
+            .apply(record, self.end_lsn())
             .map_err(|error| io::Error::other(format!("a record cannot be written: {error}")))?;
         if let Record::Truncate(_) | Record::Install { .. } = record {
-            note_truncation(&mut self.segments, record);
-            self.publish();
+            mark_truncated_segments(&mut self.segments, record);
+            self.publish_segment_map();
         }
         if let Record::Prune(base) | Record::Install { base, .. } = record {
-            self.base = base.at.txid;
+            self.log_base = base.at.txid;
         }
         // `Commit` records are never acknowledged and may be lost, so their flush needs no
         // confirmation.
-        self.claims |= !matches!(record, Record::Commit(_));
-        self.push(Kind::Record, &payload);
-        payload.shrink_to(BUFFER_KEPT);
-        self.payload = payload;
+        self.has_records_to_ack |= !matches!(record, Record::Commit(_));
+        self.buffer_record(RecordKind::Record, &payload);
+        payload.shrink_to(RETAINED_BUFFER_BYTES);
+        self.payload_buffer = payload;
         Ok(())
     }
 
@@ -155,50 +155,58 @@ impl<F: Fs> Journal<F> {
         if self.buffer.is_empty() {
             return Ok(());
         }
-        self.with_space(|journal| {
-            journal.file.write_at(&journal.buffer, journal.durable - journal.header.start)?;
+        self.retry_with_archive_purge(|journal| {
+            journal
+                .file
+                .write_at(&journal.buffer, journal.durable_lsn - journal.header.start_lsn)?;
             journal.file.sync()
         })?;
-        self.durable = self.end();
-        self.durable_base = self.base;
-        self.unwitnessed = mem::take(&mut self.claims);
+        self.durable_lsn = self.end_lsn();
+        self.durable_log_base = self.log_base;
+        self.has_unconfirmed_flush = mem::take(&mut self.has_records_to_ack);
         self.buffer.clear();
-        self.buffer.shrink_to(BUFFER_KEPT);
+        self.buffer.shrink_to(RETAINED_BUFFER_BYTES);
         Ok(())
     }
 
-    /// Closes the journal. A final `Mark` record confirms that all earlier records were flushed. If
+    /// Closes the journal. A final `FlushMark` record confirms that all earlier records were flushed. If
     /// these records are damaged later, recovery cannot mistake the damage for an interrupted
     /// write.
     pub fn close(mut self) -> io::Result<()> {
-        self.mark()
+        self.confirm_flush()
     }
 
     /// Sets which pruned log entries are kept for followers.
-    pub fn keep(&mut self, keep: Keep) {
-        self.keep = keep;
+    pub fn set_retention(&mut self, retention: Retention) {
+        self.retention = retention;
     }
 
     /// Processes the segments that end before the durable start of the log: renames those that
     /// followers may need, and recycles the others. Begins with the oldest segment, so that a crash
     /// leaves no gap in the segment numbers.
-    pub fn trim(&mut self) -> io::Result<()> {
-        let first = |s: &Segment| s.startable && s.start.txid <= self.durable_base;
-        let left = self.segments.iter().rposition(first).unwrap_or(0);
-        if left == 0 {
+    pub fn archive_old_segments(&mut self) -> io::Result<()> {
+        let is_recovery_start =
+            |s: &SegmentInfo| s.can_start_recovery && s.log_start.txid <= self.durable_log_base;
+        let obsolete_count = self.segments.iter().rposition(is_recovery_start).unwrap_or(0);
+        if obsolete_count == 0 {
             return Ok(());
         }
-        let before = self.past.len();
-        self.past.extend(self.segments.drain(..left));
+        let already_archived = self.archived.len();
+        self.archived.extend(self.segments.drain(..obsolete_count));
         let Some(next) = self.segments.first() else { return Ok(()) };
-        let unwanted = past::unwanted(&self.past, next, self.keep, &self.summary.head().cuts);
-        let unwanted: Vec<Segment> = self.past.drain(..unwanted).collect();
-        self.publish();
-        for (index, segment) in unwanted.iter().enumerate() {
-            self.give_back(segment, index < before)?;
+        let expired_count = archive::count_expired(
+            &self.archived,
+            next,
+            self.retention,
+            &self.head_tracker.head().truncations,
+        );
+        let expired: Vec<SegmentInfo> = self.archived.drain(..expired_count).collect();
+        self.publish_segment_map();
+        for (index, segment) in expired.iter().enumerate() {
+            self.recycle_segment(segment, index < already_archived)?;
         }
-        for segment in self.past.iter().skip(before.saturating_sub(unwanted.len())) {
-            self.fs.rename(&segment_name(segment.number), &past_name(segment.number))?;
+        for segment in self.archived.iter().skip(already_archived.saturating_sub(expired.len())) {
+            self.fs.rename(&segment_name(segment.number), &archive_name(segment.number))?;
             self.fs.sync_names()?;
         }
         Ok(())
@@ -206,25 +214,30 @@ impl<F: Fs> Journal<F> {
 
     /// Removes old segments that are kept for followers, oldest first. After an error, segments
     /// that still exist stay in the list.
-    pub(crate) fn forget_past(&mut self, give: Give) -> io::Result<()> {
-        let count = match (give, self.segments.first()) {
-            (Give::Unpinned, Some(next)) => {
-                let pinned = Keep { bytes: 0, ..self.keep };
-                past::unwanted(&self.past, next, pinned, &self.summary.head().cuts)
+    pub(crate) fn purge_archive(&mut self, purge: ArchivePurge) -> io::Result<()> {
+        let count = match (purge, self.segments.first()) {
+            (ArchivePurge::Unpinned, Some(next)) => {
+                let pinned_only = Retention { bytes: 0, ..self.retention };
+                archive::count_expired(
+                    &self.archived,
+                    next,
+                    pinned_only,
+                    &self.head_tracker.head().truncations,
+                )
             }
-            _ => self.past.len(),
+            _ => self.archived.len(),
         };
         if count == 0 {
             return Ok(());
         }
-        let rest = self.past.split_off(count);
-        let going = mem::replace(&mut self.past, rest);
-        self.publish();
-        for (index, segment) in going.iter().enumerate() {
-            match self.fs.remove(&past_name(segment.number)) {
+        let rest = self.archived.split_off(count);
+        let purged = mem::replace(&mut self.archived, rest);
+        self.publish_segment_map();
+        for (index, segment) in purged.iter().enumerate() {
+            match self.fs.remove(&archive_name(segment.number)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    self.past.splice(..0, going.into_iter().skip(index));
-                    self.publish();
+                    self.archived.splice(..0, purged.into_iter().skip(index));
+                    self.publish_segment_map();
                     return Err(error);
                 }
                 _ => {}
@@ -233,181 +246,190 @@ impl<F: Fs> Journal<F> {
         Ok(())
     }
 
-    /// Turns a segment into a spare file, or removes it. `past` is true if the segment was kept
+    /// Turns a segment into a spare file, or removes it. `is_archived` is true if the segment was kept
     /// only for followers. Recovery ignores such segments, so renaming or removing them need not be
     /// durable.
-    fn give_back(&mut self, segment: &Segment, past: bool) -> io::Result<()> {
-        let name = if past { past_name } else { segment_name }(segment.number);
-        if self.spares.len() < SPARES && segment.size == self.options.segment_bytes {
+    fn recycle_segment(&mut self, segment: &SegmentInfo, is_archived: bool) -> io::Result<()> {
+        let name = if is_archived { archive_name } else { segment_name }(segment.number);
+        if self.spare_files.len() < MAX_SPARE_FILES && segment.size == self.options.segment_bytes {
             let spare = spare_name(segment.number);
             self.fs.rename(&name, &spare)?;
-            self.spares.push(spare);
+            self.spare_files.push(spare);
         } else {
             self.fs.remove(&name)?;
         }
-        if past { Ok(()) } else { self.fs.sync_names() }
+        if is_archived { Ok(()) } else { self.fs.sync_names() }
     }
 
     /// Publishes the list of segments to the reader of the log.
-    pub(crate) fn publish(&self) {
-        let segments = self.past.iter().chain(&self.segments).cloned().collect();
-        let (cuts, origin) = (self.summary.head().cuts.clone(), self.header.origin());
-        self.map.publish(Map { segments, cuts, origin });
+    pub(crate) fn publish_segment_map(&self) {
+        let segments = self.archived.iter().chain(&self.segments).cloned().collect();
+        let (truncations, journal_id) =
+            (self.head_tracker.head().truncations.clone(), self.header.journal_id());
+        self.segment_map.publish(SegmentMap { segments, truncations, journal_id });
     }
 
     /// Name and size of the spare file to create now, or `None`. No spare is created until half of
     /// the current segment is used, so that little-used directories stay small.
-    pub(crate) fn wanted_spare(&self) -> Option<(String, u64)> {
-        let half = self.header.start + self.header.size / 2;
-        let wanted = self.spares.is_empty() && self.end() > half;
-        wanted.then(|| (ahead_name(self.header.number + 1), self.options.segment_bytes))
+    pub(crate) fn next_spare_to_create(&self) -> Option<(String, u64)> {
+        let midpoint_lsn = self.header.start_lsn + self.header.file_bytes / 2;
+        let needs_spare = self.spare_files.is_empty() && self.end_lsn() > midpoint_lsn;
+        needs_spare.then(|| (preallocated_name(self.header.number + 1), self.options.segment_bytes))
     }
 
     /// Accepts a finished and flushed spare file.
     pub(crate) fn add_spare(&mut self, name: String) {
-        self.spares.push(name);
+        self.spare_files.push(name);
     }
 
     /// Number of bytes that were appended but are not flushed yet.
-    pub fn unflushed(&self) -> usize {
+    pub fn unflushed_bytes(&self) -> usize {
         self.buffer.len()
     }
 
     /// True if records of the last flush may have been acknowledged, but nothing on disk confirms
     /// that flush. Recovery would mistake damage to these records for an interrupted write.
-    pub(crate) fn lacks_witness(&self) -> bool {
-        self.unwitnessed
+    pub(crate) fn has_unconfirmed_flush(&self) -> bool {
+        self.has_unconfirmed_flush
     }
 
-    /// Flushes the journal. Then writes a `Mark` record that confirms the flush, if the segment has
+    /// Flushes the journal. Then writes a `FlushMark` record that confirms the flush, if the segment has
     /// room for one.
-    pub(crate) fn mark(&mut self) -> io::Result<()> {
+    pub(crate) fn confirm_flush(&mut self) -> io::Result<()> {
         self.flush()?;
-        self.unwitnessed = false;
-        if self.room() >= segment::framed(0) as u64 {
-            self.push(Kind::Mark, &[]);
+        self.has_unconfirmed_flush = false;
+        if self.remaining_bytes() >= segment::framed_size(0) as u64 {
+            self.buffer_record(RecordKind::FlushMark, &[]);
         }
         self.flush()
     }
 
-    fn push(&mut self, kind: Kind, payload: &[u8]) {
-        let (seed, lsn) = (self.header.seed(), self.end());
-        segment::frame(seed, kind, lsn, self.durable, payload, &mut self.buffer);
+    fn buffer_record(&mut self, kind: RecordKind, payload: &[u8]) {
+        let (seed, lsn) = (self.header.checksum_seed(), self.end_lsn());
+        segment::write_frame(seed, kind, lsn, self.durable_lsn, payload, &mut self.buffer);
     }
 
-    fn end(&self) -> u64 {
-        self.durable + self.buffer.len() as u64
+    fn end_lsn(&self) -> u64 {
+        self.durable_lsn + self.buffer.len() as u64
     }
 
     /// Number of bytes left for records in the current segment, excluding the space for its final
     /// `Seal` record.
-    fn room(&self) -> u64 {
-        let end = self.header.start + self.header.size - segment::framed(0) as u64;
-        end.saturating_sub(self.end())
+    fn remaining_bytes(&self) -> u64 {
+        let limit_lsn =
+            self.header.start_lsn + self.header.file_bytes - segment::framed_size(0) as u64;
+        limit_lsn.saturating_sub(self.end_lsn())
     }
 
-    /// Starts a new segment if a record of `size` bytes does not fit into the current one.
-    fn make_room(&mut self, size: usize) -> io::Result<()> {
-        if self.room() >= size as u64 {
+    /// Starts a new segment if a record of `record_bytes` bytes does not fit into the current one.
+    fn roll_segment_if_full(&mut self, record_bytes: usize) -> io::Result<()> {
+        if self.remaining_bytes() >= record_bytes as u64 {
             return Ok(());
         }
         // Flush first, because recovery takes the existence of a segment as proof that everything
         // before it is durable.
         self.flush()?;
-        let mut spare = self.spares.pop();
-        let made = self.with_space(|journal| {
-            let made = journal.make_next(spare.clone(), size);
-            if made.is_err() {
+        let mut spare = self.spare_files.pop();
+        let next = self.retry_with_archive_purge(|journal| {
+            let result = journal.create_next_segment(spare.clone(), record_bytes);
+            if result.is_err() {
                 // Remove the spare file, because it may be partly overwritten.
                 let _ = spare.take().map(|spare| journal.fs.remove(&spare));
             }
-            made
+            result
         })?;
-        self.segments.push(Segment {
-            number: made.header.number,
-            size: made.header.size,
-            start: self.summary.last(),
-            lsn: made.header.start,
-            startable: true,
+        self.segments.push(SegmentInfo {
+            number: next.header.number,
+            size: next.header.file_bytes,
+            log_start: self.head_tracker.last_position(),
+            start_lsn: next.header.start_lsn,
+            can_start_recovery: true,
         });
-        self.publish();
+        self.publish_segment_map();
         // Write a `Seal` record at the end of the old segment. It proves that a further segment
         // exists, so recovery notices if the new segment's file is lost.
         let mut seal = Vec::new();
-        let (old, seed, end) = (self.header, self.header.seed(), self.durable);
-        segment::frame(seed, Kind::Seal, end, end, &[], &mut seal);
-        self.with_space(|journal| {
-            journal.file.write_at(&seal, end - old.start)?;
+        let (old_header, seed, end_lsn) =
+            (self.header, self.header.checksum_seed(), self.durable_lsn);
+        segment::write_frame(seed, RecordKind::Seal, end_lsn, end_lsn, &[], &mut seal);
+        self.retry_with_archive_purge(|journal| {
+            journal.file.write_at(&seal, end_lsn - old_header.start_lsn)?;
             journal.file.sync()
         })?;
-        (self.file, self.header, self.durable) = (made.file, made.header, made.end);
+        (self.file, self.header, self.durable_lsn) = (next.file, next.header, next.end_lsn);
         Ok(())
     }
 
     /// Runs `write`. If the disk is full, removes the old segments that are kept for followers, and
     /// repeats `write` until there is enough space.
-    fn with_space<T>(
+    fn retry_with_archive_purge<T>(
         &mut self,
         mut write: impl FnMut(&mut Self) -> io::Result<T>,
     ) -> io::Result<T> {
         match write(self) {
-            Err(error) if is_full(&error) => {
-                if !self.past.is_empty() {
+            Err(error) if is_disk_full(&error) => {
+                if !self.archived.is_empty() {
                     log::warn!("the disk is full: removing the log that is kept for followers");
-                    if let Err(error) = self.forget_past(Give::Whole) {
+                    if let Err(error) = self.purge_archive(ArchivePurge::All) {
                         log::warn!("cannot remove old segments of the journal: {error}");
                     }
                 }
-                insist(|| write(self))
+                retry_on_disk_full(|| write(self))
             }
-            done => done,
+            result => result,
         }
     }
 
     /// Creates the segment that follows the current one.
-    fn make_next(&mut self, spare: Option<String>, size: usize) -> io::Result<Made<F::File>> {
-        if let Some(oldest) = self.past.first().or(self.segments.first()) {
-            self.summary.forget_cuts(oldest.lsn, oldest.start);
+    fn create_next_segment(
+        &mut self,
+        spare: Option<String>,
+        record_bytes: usize,
+    ) -> io::Result<NewSegment<F::File>> {
+        if let Some(oldest) = self.archived.first().or(self.segments.first()) {
+            self.head_tracker.forget_truncations(oldest.start_lsn, oldest.log_start);
         }
-        let (number, head) = (self.header.number + 1, (self.summary.head(), self.header.secret));
-        make_segment(&self.fs, self.options, head, number, self.durable, spare, size)
+        let (number, head) =
+            (self.header.number + 1, (self.head_tracker.head(), self.header.secret));
+        create_segment(&self.fs, self.options, head, number, self.durable_lsn, spare, record_bytes)
     }
 }
 
 /// Marks the segments with which recovery cannot begin after a truncation. See
-/// [`Segment::startable`].
-pub(crate) fn note_truncation(segments: &mut [Segment], record: &Record) {
+/// [`SegmentInfo::can_start_recovery`].
+pub(crate) fn mark_truncated_segments(segments: &mut [SegmentInfo], record: &Record) {
     if let Record::Truncate(to) = record {
-        let beyond = segments.iter_mut().filter(|s| s.start.txid > to.txid);
-        beyond.for_each(|segment| segment.startable = false);
+        let truncated = segments.iter_mut().filter(|s| s.log_start.txid > to.txid);
+        truncated.for_each(|segment| segment.can_start_recovery = false);
     }
 }
 
 /// A new segment, open for writing.
-struct Made<T> {
+struct NewSegment<T> {
     file: T,
-    header: Header,
+    header: SegmentHeader,
     /// The LSN after the segment's head.
-    end: u64,
+    end_lsn: u64,
 }
 
-/// Creates segment `number`, which begins at the LSN `start` and has room for a record of `size`
+/// Creates segment `number`, which begins at the LSN `start_lsn` and has room for a record of `record_bytes`
 /// bytes. The file is complete and durable before it gets its final name.
-fn make_segment<F: Fs>(
+fn create_segment<F: JournalFs>(
     fs: &F,
     options: JournalOptions,
-    (head, secret): (&Head, u64),
+    (head, secret): (&HeadRecord, u64),
     number: u64,
-    start: u64,
+    start_lsn: u64,
     spare: Option<String>,
-    size: usize,
-) -> io::Result<Made<F::File>> {
+    record_bytes: usize,
+) -> io::Result<NewSegment<F::File>> {
     let incarnation = head.identity.incarnation.get();
     let payload = codec::encode_head(head);
-    let needed = HEADER + segment::framed(payload.len()) + size + segment::framed(0);
-    let needed = needed as u64;
-    let fits = needed <= options.segment_bytes;
-    let (name, mut file, bytes) = match spare {
+    let needed_bytes =
+        HEADER_BYTES + segment::framed_size(payload.len()) + record_bytes + segment::framed_size(0);
+    let needed_bytes = needed_bytes as u64;
+    let fits = needed_bytes <= options.segment_bytes;
+    let (name, mut file, file_bytes) = match spare {
         Some(spare) if fits => {
             let file = fs.open(&spare)?;
             (spare, file, options.segment_bytes)
@@ -416,34 +438,41 @@ fn make_segment<F: Fs>(
             if let Some(unused) = unused {
                 fs.remove(&unused)?;
             }
-            let bytes = needed.next_multiple_of(4096).max(options.segment_bytes);
+            let file_bytes = needed_bytes.next_multiple_of(4096).max(options.segment_bytes);
             let name = spare_name(number);
             // After an error, remove the incomplete file. If the disk is full, a merge of tables
             // may need this space in order to free more.
-            let file = fs.create(&name, bytes).inspect_err(|_| drop(fs.remove(&name)))?;
-            (name, file, bytes)
+            let file = fs.create(&name, file_bytes).inspect_err(|_| drop(fs.remove(&name)))?;
+            (name, file, file_bytes)
         }
     };
-    let header = Header { number, start, incarnation, secret, size: bytes };
-    let mut begin = header.encode().to_vec();
-    let lsn = start + HEADER as u64;
-    segment::frame(header.seed(), Kind::Head, lsn, start, &payload, &mut begin);
-    file.write_at(&begin, 0)?;
+    let header = SegmentHeader { number, start_lsn, incarnation, secret, file_bytes };
+    let mut prefix = header.encode().to_vec();
+    let lsn = start_lsn + HEADER_BYTES as u64;
+    segment::write_frame(
+        header.checksum_seed(),
+        RecordKind::Head,
+        lsn,
+        start_lsn,
+        &payload,
+        &mut prefix,
+    );
+    file.write_at(&prefix, 0)?;
     file.sync()?;
     fs.rename(&name, &segment_name(number))?;
     fs.sync_names()?;
-    Ok(Made { file, header, end: start + begin.len() as u64 })
+    Ok(NewSegment { file, header, end_lsn: start_lsn + prefix.len() as u64 })
 }
 
 /// Capacity in bytes to which a buffer shrinks after a large batch.
-const BUFFER_KEPT: usize = 256 << 10;
+const RETAINED_BUFFER_BYTES: usize = 256 << 10;
 
 pub(crate) fn segment_name(number: u64) -> String {
     format!("journal-{number:010}.zkj")
 }
 
 /// Parses the name of a segment file. `None` for other files.
-pub(crate) fn segment_number(name: &str) -> Option<u64> {
+pub(crate) fn parse_segment_name(name: &str) -> Option<u64> {
     let digits = name.strip_prefix("journal-")?.strip_suffix(".zkj")?;
     let number = digits.parse().ok()?;
     (segment_name(number) == name).then_some(number)
@@ -455,11 +484,11 @@ fn spare_name(number: u64) -> String {
 }
 
 /// The name of a spare file that another thread creates in advance.
-fn ahead_name(number: u64) -> String {
+fn preallocated_name(number: u64) -> String {
     format!("spare-ahead-{number:010}.zkj")
 }
 
 /// True if this is the name of a spare file. Spare files contain no data that is needed.
-pub(crate) fn is_spare(name: &str) -> bool {
+pub(crate) fn is_spare_name(name: &str) -> bool {
     name.starts_with("spare-") && name.ends_with(".zkj")
 }

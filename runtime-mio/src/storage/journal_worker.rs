@@ -1,76 +1,75 @@
 //! The thread that writes the journal. It writes all waiting records together and flushes them
 //! once.
 
-use super::fs::Fs;
+use super::archive::ArchivePurge;
+use super::fs::JournalFs;
 use super::journal::Journal;
-use super::past::Give;
-use super::spares::Spares;
+use super::prealloc::Preallocator;
 use super::state_worker::StateJob;
-use super::thread::{Completion, Shared};
+use super::thread::{StorageCompletion, StorageShared};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
-use zabkeeper_core::words::WriteId;
-use zabkeeper_core::zab::{Keep, Record};
+use zabkeeper_core::types::WriteId;
+use zabkeeper_core::zab::{Record, Retention};
 
 /// Approximate limit for the bytes of records in one flush.
-const GROUP_BYTES: usize = 4 << 20;
+const MAX_BATCH_BYTES: usize = 4 << 20;
 
-/// Like [`GROUP_BYTES`], but applies after a flush that took longer than [`SLOW`]. If flushes take
+/// Like [`MAX_BATCH_BYTES`], but applies after a flush that took longer than [`SLOW_FLUSH_THRESHOLD`]. If flushes take
 /// long, fewer and larger ones increase the throughput.
-const SLOW_GROUP_BYTES: usize = 16 << 20;
-const SLOW: Duration = Duration::from_millis(50);
+const MAX_SLOW_BATCH_BYTES: usize = 16 << 20;
+const SLOW_FLUSH_THRESHOLD: Duration = Duration::from_millis(50);
 
 /// If no job arrives for this time after a flush, the thread writes a `Mark` record, which confirms
 /// that flush. Usually, the core writes a commit record earlier, which confirms the flush as well.
-const QUIET: Duration = Duration::from_millis(100);
+const FLUSH_CONFIRM_DELAY: Duration = Duration::from_millis(100);
 
 /// A job for the journal thread.
-pub(super) enum Job {
+pub(super) enum JournalJob {
     /// Write a record of `bytes` bytes.
     Persist { id: WriteId, record: Record, bytes: usize },
     /// Set which pruned log entries stay on disk for followers.
-    Keep(Keep),
+    SetRetention(Retention),
     /// Delete old segments, because disk space is short.
-    Give(Give),
+    PurgeArchive(ArchivePurge),
 }
 
-pub(super) struct JournalWorker<F: Fs> {
+pub(super) struct JournalWorker<F: JournalFs> {
     journal: Journal<F>,
-    spares: Spares,
-    states: Sender<StateJob>,
-    shared: Arc<Shared>,
-    /// Limit for the bytes of the next flush.
-    group: usize,
+    preallocator: Preallocator,
+    state_jobs: Sender<StateJob>,
+    shared: Arc<StorageShared>,
+    max_batch_bytes: usize,
 }
 
-impl<F: Fs> JournalWorker<F> {
+impl<F: JournalFs> JournalWorker<F> {
     pub(super) fn new(
         journal: Journal<F>,
-        spares: Spares,
-        states: Sender<StateJob>,
-        shared: Arc<Shared>,
+        preallocator: Preallocator,
+        state_jobs: Sender<StateJob>,
+        shared: Arc<StorageShared>,
     ) -> Self {
-        Self { journal, spares, states, shared, group: GROUP_BYTES }
+        Self { journal, preallocator, state_jobs, shared, max_batch_bytes: MAX_BATCH_BYTES }
     }
 
-    pub(super) fn run(mut self, jobs: &Receiver<Job>) -> Result<(), String> {
-        while let Some(first) = self.next(jobs)? {
-            self.group(first, jobs)?;
+    pub(super) fn run(mut self, jobs: &Receiver<JournalJob>) -> Result<(), String> {
+        while let Some(first) = self.next_job(jobs)? {
+            self.write_batch(first, jobs)?;
         }
         self.journal.close().map_err(|error| error.to_string())
     }
 
-    /// Waits for the next job. If none arrives within [`QUIET`], writes a `Mark` record that
+    /// Waits for the next job. If none arrives within [`FLUSH_CONFIRM_DELAY`], writes a `Mark` record that
     /// confirms the last flush.
-    fn next(&mut self, jobs: &Receiver<Job>) -> Result<Option<Job>, String> {
-        if self.journal.lacks_witness() {
-            match jobs.recv_timeout(QUIET) {
+    fn next_job(&mut self, jobs: &Receiver<JournalJob>) -> Result<Option<JournalJob>, String> {
+        if self.journal.has_unconfirmed_flush() {
+            match jobs.recv_timeout(FLUSH_CONFIRM_DELAY) {
                 Ok(job) => return Ok(Some(job)),
                 Err(RecvTimeoutError::Disconnected) => return Ok(None),
                 Err(RecvTimeoutError::Timeout) => {
-                    self.journal.mark().map_err(|error| error.to_string())?;
+                    self.journal.confirm_flush().map_err(|error| error.to_string())?;
                 }
             }
         }
@@ -78,66 +77,74 @@ impl<F: Fs> JournalWorker<F> {
     }
 
     /// Writes all waiting records, flushes them together, and reports that they are durable.
-    fn group(&mut self, first: Job, jobs: &Receiver<Job>) -> Result<(), String> {
-        let text = |error: std::io::Error| error.to_string();
-        let mut stored = 0;
-        let mut installed = None;
-        let mut last = None;
+    fn write_batch(
+        &mut self,
+        first: JournalJob,
+        jobs: &Receiver<JournalJob>,
+    ) -> Result<(), String> {
+        let to_message = |error: std::io::Error| error.to_string();
+        let mut batch_bytes = 0;
+        let mut installed_generation = None;
+        let mut last_write_id = None;
         let mut next = Some(first);
-        self.provide();
+        self.preallocate_segment();
         while let Some(job) = next {
-            last = match job {
-                Job::Keep(keep) => {
-                    self.journal.keep(keep);
-                    last
+            last_write_id = match job {
+                JournalJob::SetRetention(retention) => {
+                    self.journal.set_retention(retention);
+                    last_write_id
                 }
-                Job::Give(give) => {
-                    if let Err(error) = self.journal.forget_past(give) {
+                JournalJob::PurgeArchive(purge) => {
+                    if let Err(error) = self.journal.purge_archive(purge) {
                         log::warn!("cannot remove old segments of the journal: {error}");
                     }
-                    self.shared.giving.store(false, Ordering::Relaxed);
-                    last
+                    self.shared.is_purge_pending.store(false, Ordering::Relaxed);
+                    last_write_id
                 }
-                Job::Persist { id, record, bytes } => {
-                    self.journal.append(&record).map_err(text)?;
-                    stored += bytes;
-                    if let Record::Install { stage, .. } = record {
-                        installed = Some(stage);
+                JournalJob::Persist { id, record, bytes } => {
+                    self.journal.append(&record).map_err(to_message)?;
+                    batch_bytes += bytes;
+                    if let Record::Install { stage: generation, .. } = record {
+                        installed_generation = Some(generation);
                     }
                     Some(id)
                 }
             };
-            next = match self.journal.unflushed() < self.group {
+            next = match self.journal.unflushed_bytes() < self.max_batch_bytes {
                 true => jobs.try_recv().ok(),
                 false => None,
             };
         }
-        let begun = Instant::now();
-        self.journal.flush().map_err(text)?;
-        self.group = if begun.elapsed() > SLOW { SLOW_GROUP_BYTES } else { GROUP_BYTES };
-        self.shared.stored(stored);
-        if let Some(last) = last {
-            self.shared.complete(Completion::Persisted(last));
+        let started_at = Instant::now();
+        self.journal.flush().map_err(to_message)?;
+        self.max_batch_bytes = if started_at.elapsed() > SLOW_FLUSH_THRESHOLD {
+            MAX_SLOW_BATCH_BYTES
+        } else {
+            MAX_BATCH_BYTES
+        };
+        self.shared.on_stored(batch_bytes);
+        if let Some(last_write_id) = last_write_id {
+            self.shared.push_completion(StorageCompletion::Persisted(last_write_id));
         }
-        if let Some(generation) = installed {
+        if let Some(generation) = installed_generation {
             // If sending fails, the state thread has already ended and reported the reason. So
             // ignore the error.
-            let _ = self.states.send(StateJob::Retire(generation));
+            let _ = self.state_jobs.send(StateJob::RemoveOlderThan(generation));
         }
-        self.journal.trim().map_err(text)
+        self.journal.archive_old_segments().map_err(to_message)
     }
 
     /// Prepares the next segment before the current one is full.
-    fn provide(&mut self) {
-        match self.spares.take() {
+    fn preallocate_segment(&mut self) {
+        match self.preallocator.try_take_result() {
             Some(Ok(name)) => self.journal.add_spare(name),
             // Only log this error: without a spare file, the journal creates the next segment
             // itself.
             Some(Err(error)) => log::warn!("cannot make a journal segment ahead of time: {error}"),
             None => {}
         }
-        if let Some((name, size)) = self.journal.wanted_spare() {
-            self.spares.order(name, size);
+        if let Some((name, size)) = self.journal.next_spare_to_create() {
+            self.preallocator.request(name, size);
         }
     }
 }

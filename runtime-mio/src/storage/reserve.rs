@@ -2,8 +2,8 @@
 //! node needs the space to start, to write deletions to the journal, and to merge tables, which
 //! removes deleted values.
 
-use super::place::private;
-use super::space::{Room, room};
+use super::files::private_open_options;
+use super::free_space::{FreeSpace, query_free_space};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 use std::collections::BTreeMap;
@@ -14,29 +14,28 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The name of the reserve file.
-pub(crate) const NAME: &str = "reserve";
+pub(crate) const RESERVE_FILE_NAME: &str = "reserve";
 /// Maximum size of the reserve in bytes: enough for a journal segment, a merge, and a few small
 /// checkpoints.
-const MOST: u64 = 32 << 20;
-/// On a small file system, the reserve takes 1/`SHARE` of the total space.
-const SHARE: u64 = 10;
+const MAX_RESERVE_BYTES: u64 = 32 << 20;
+/// On a small file system, the reserve takes 1/`RESERVE_SIZE_DIVISOR` of the total space.
+const RESERVE_SIZE_DIVISOR: u64 = 10;
 /// Number of bytes freed at a time. If the whole reserve were freed in one step, another program
 /// could take all of it before the node uses it.
-const STEP: u64 = 1 << 18;
+const RELEASE_STEP_BYTES: u64 = 1 << 18;
 /// Bytes that stay free for small writes when the reserve is refilled.
-const LEFT: u64 = 1 << 16;
+const REFILL_HEADROOM_BYTES: u64 = 1 << 16;
 
 /// Time after each use of the reserve during which [`fill_if_unused`] does not refill it.
-const IN_USE: Duration = Duration::from_secs(1);
+const REFILL_DELAY: Duration = Duration::from_secs(1);
 
 /// Lets only one thread at a time change the size of a reserve. Contains the time at which the
 /// reserve of each data directory was last used.
-static RESIZING: Mutex<BTreeMap<PathBuf, Instant>> = Mutex::new(BTreeMap::new());
+static LAST_USED_AT: Mutex<BTreeMap<PathBuf, Instant>> = Mutex::new(BTreeMap::new());
 
 /// The purpose for which the reserve is used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Use {
+pub(crate) enum ReserveUse {
     /// Writing the journal. This use must leave half of the reserve for merges and for the next
     /// start.
     Journal,
@@ -44,52 +43,56 @@ pub(crate) enum Use {
     /// next start.
     State,
     /// Starting the node. This use may take the whole reserve.
-    Start,
+    Startup,
 }
 
-impl Use {
-    /// Number of bytes that this use must leave in a reserve of `whole` bytes.
-    fn leaves(self, whole: u64) -> u64 {
+impl ReserveUse {
+    /// Number of bytes that this use must leave in a reserve of `reserve_bytes` bytes.
+    fn min_remaining_bytes(self, reserve_bytes: u64) -> u64 {
         match self {
-            Self::Journal => whole / 2,
-            Self::State => whole / 4,
-            Self::Start => 0,
+            Self::Journal => reserve_bytes / 2,
+            Self::State => reserve_bytes / 4,
+            Self::Startup => 0,
         }
     }
 }
 
-/// Size of the full reserve on a file system of `bytes` bytes.
-fn whole(bytes: u64) -> u64 {
-    MOST.min(bytes / SHARE)
+/// Size of the full reserve on a file system of `file_system_bytes` bytes.
+fn target_size(file_system_bytes: u64) -> u64 {
+    MAX_RESERVE_BYTES.min(file_system_bytes / RESERVE_SIZE_DIVISOR)
 }
 
 /// True if the data directory `dir` has a reserve file that is smaller than it should be. If a disk
-/// quota applies, this can be the only sign that space is short. `bytes` is the size of the file
+/// quota applies, this can be the only sign that space is short. `file_system_bytes` is the size of the file
 /// system.
-pub(crate) fn is_incomplete(dir: &Path, bytes: u64) -> bool {
-    fs::metadata(dir.join(NAME)).is_ok_and(|file| file.len() < whole(bytes))
+pub(crate) fn is_incomplete(dir: &Path, file_system_bytes: u64) -> bool {
+    fs::metadata(dir.join(RESERVE_FILE_NAME))
+        .is_ok_and(|file| file.len() < target_size(file_system_bytes))
 }
 
-/// Frees a part of the reserve for the purpose `by`. Returns false if nothing was freed, for
+/// Frees a part of the reserve for the purpose `reserve_use`. Returns false if nothing was freed, for
 /// example because the rest is kept for other uses.
-pub(crate) fn spend(dir: &Path, by: Use) -> bool {
-    let mut used = RESIZING.lock().unwrap_or_else(PoisonError::into_inner);
-    let least = room(dir).ok().flatten().map_or(0, |room| by.leaves(whole(room.whole)));
-    let path = dir.join(NAME);
+pub(crate) fn release_step(dir: &Path, reserve_use: ReserveUse) -> bool {
+    let mut last_used_at = LAST_USED_AT.lock().unwrap_or_else(PoisonError::into_inner);
+    let min_size = query_free_space(dir)
+        .ok()
+        .flatten()
+        .map_or(0, |space| reserve_use.min_remaining_bytes(target_size(space.total_bytes)));
+    let path = dir.join(RESERVE_FILE_NAME);
     let shrink = || -> io::Result<bool> {
-        let file = private().write(true).open(&path)?;
+        let file = private_open_options().write(true).open(&path)?;
         let size = file.metadata()?.len();
-        if size > least {
-            file.set_len(size.saturating_sub(STEP))?;
+        if size > min_size {
+            file.set_len(size.saturating_sub(RELEASE_STEP_BYTES))?;
         }
-        Ok(size > least)
+        Ok(size > min_size)
     };
     // If this use may take the whole reserve, remove the file in two cases. An empty file still
     // occupies an inode. A file that cannot be opened, for example because the process has no free
     // file descriptor, can only be freed as a whole.
-    let freed = shrink().unwrap_or(false) || least == 0 && fs::remove_file(&path).is_ok();
+    let freed = shrink().unwrap_or(false) || min_size == 0 && fs::remove_file(&path).is_ok();
     if freed {
-        used.insert(dir.to_path_buf(), Instant::now());
+        last_used_at.insert(dir.to_path_buf(), Instant::now());
     }
     freed
 }
@@ -99,8 +102,8 @@ pub(crate) fn spend(dir: &Path, by: Use) -> bool {
 /// removed. So call this function only when the node starts, and then call [`refill`] to create the
 /// reserve again.
 pub(crate) fn remove_sparse(dir: &Path) {
-    let _resizing = RESIZING.lock().unwrap_or_else(PoisonError::into_inner);
-    let path = dir.join(NAME);
+    let _guard = LAST_USED_AT.lock().unwrap_or_else(PoisonError::into_inner);
+    let path = dir.join(RESERVE_FILE_NAME);
     if fs::metadata(&path).is_ok_and(|file| file.blocks() * 512 < file.len())
         && let Err(error) = fs::remove_file(&path)
     {
@@ -110,89 +113,95 @@ pub(crate) fn remove_sparse(dir: &Path) {
 
 /// Refills the reserve immediately, before another program takes the free space.
 pub(crate) fn refill(dir: &Path) {
-    if let Ok(Some(room)) = room(dir) {
-        fill(dir, room);
+    if let Ok(Some(space)) = query_free_space(dir) {
+        fill(dir, space);
     }
 }
 
 /// Enlarges the reserve as far as the free space allows. Returns true if the reserve is complete.
-pub(crate) fn fill(dir: &Path, room: Room) -> bool {
-    let _resizing = RESIZING.lock().unwrap_or_else(PoisonError::into_inner);
-    enlarge(dir, room)
+pub(crate) fn fill(dir: &Path, space: FreeSpace) -> bool {
+    let _guard = LAST_USED_AT.lock().unwrap_or_else(PoisonError::into_inner);
+    enlarge(dir, space)
 }
 
 /// Like [`fill`], but does not enlarge a reserve that was used recently. Otherwise, the reserve
 /// could take back the freed space before the thread that needs it has written its data.
-pub(crate) fn fill_if_unused(dir: &Path, room: Room) -> bool {
-    let used = RESIZING.lock().unwrap_or_else(PoisonError::into_inner);
-    let in_use = used.get(dir).is_some_and(|at| at.elapsed() < IN_USE);
-    enlarge(dir, if in_use { Room { free: 0, ..room } } else { room })
+pub(crate) fn fill_if_unused(dir: &Path, space: FreeSpace) -> bool {
+    let last_used_at = LAST_USED_AT.lock().unwrap_or_else(PoisonError::into_inner);
+    let in_use = last_used_at.get(dir).is_some_and(|at| at.elapsed() < REFILL_DELAY);
+    enlarge(dir, if in_use { FreeSpace { free_bytes: 0, ..space } } else { space })
 }
 
-/// Does the work of [`fill`]. The caller must hold the lock [`RESIZING`].
-fn enlarge(dir: &Path, room: Room) -> bool {
-    let path = dir.join(NAME);
-    let wanted = whole(room.whole);
+/// Does the work of [`fill`]. The caller must hold the lock [`LAST_USED_AT`].
+fn enlarge(dir: &Path, space: FreeSpace) -> bool {
+    let path = dir.join(RESERVE_FILE_NAME);
+    let target = target_size(space.total_bytes);
     let size = fs::metadata(&path).map_or(0, |file| file.len());
-    let more = wanted.saturating_sub(size).min(room.free.saturating_sub(LEFT));
-    if more == 0 {
-        return size >= wanted;
+    let added_bytes =
+        target.saturating_sub(size).min(space.free_bytes.saturating_sub(REFILL_HEADROOM_BYTES));
+    if added_bytes == 0 {
+        return size >= target;
     }
     let grow = || -> io::Result<()> {
-        let file = private().write(true).create(true).truncate(false).open(&path)?;
-        let taken = take(&file, size, size + more);
-        if taken.is_err() {
+        let file = private_open_options().write(true).create(true).truncate(false).open(&path)?;
+        let result = allocate_range(&file, size, size + added_bytes);
+        if result.is_err() {
             file.set_len(size)?;
         }
-        taken
+        result
     };
-    let grown = grow();
-    if let Err(error) = &grown {
+    let result = grow();
+    if let Err(error) = &result {
         log::debug!("the reserve {} cannot be filled: {error}", path.display());
     }
-    grown.is_ok() && size + more >= wanted
+    result.is_ok() && size + added_bytes >= target
 }
 
-/// Frees space for the start of the node if the disk is full. First calls `relieve`, which removes
+/// Frees space for the start of the node if the disk is full. First calls `remove_dispensable`, which removes
 /// dispensable data. If that is not enough, frees one part of the reserve.
-pub(crate) fn make_room(dir: &Path, relieve: impl FnOnce()) {
-    let is_full = || room(dir).is_ok_and(|room| room.is_some_and(|room| room.free < STEP));
-    if is_full() {
-        relieve();
-        if is_full() {
-            spend(dir, Use::Start);
+pub(crate) fn free_space_for_startup(dir: &Path, remove_dispensable: impl FnOnce()) {
+    let is_disk_full = || {
+        query_free_space(dir)
+            .is_ok_and(|space| space.is_some_and(|space| space.free_bytes < RELEASE_STEP_BYTES))
+    };
+    if is_disk_full() {
+        remove_dispensable();
+        if is_disk_full() {
+            release_step(dir, ReserveUse::Startup);
         }
     }
 }
 
 /// Allocates the file's bytes from `from` to `to`. Some file systems do not support that, or report
 /// success without allocating anything. In that case, writes data that cannot be compressed.
-fn take(file: &File, from: u64, to: u64) -> io::Result<()> {
-    const PART: usize = 1 << 16;
+fn allocate_range(file: &File, from: u64, to: u64) -> io::Result<()> {
+    const WRITE_CHUNK_BYTES: usize = 1 << 16;
     // Allocate each step separately, so that it can be freed separately: btrfs frees only whole
     // allocations.
-    let mut steps = (from..to).step_by(STEP as usize);
-    let allocated =
-        steps.try_for_each(|at| fallocate(file, FallocateFlags::empty(), at, STEP.min(to - at)));
+    let mut steps = (from..to).step_by(RELEASE_STEP_BYTES as usize);
+    let allocated = steps.try_for_each(|offset| {
+        fallocate(file, FallocateFlags::empty(), offset, RELEASE_STEP_BYTES.min(to - offset))
+    });
     if let Err(error @ (Errno::NOSPC | Errno::DQUOT)) = allocated {
         return Err(error.into());
     }
     if allocated.is_ok() && file.metadata()?.blocks() * 512 >= to {
         return Ok(());
     }
-    let mut part = [0; PART];
-    let (mut at, mut state) = (from, to | 1);
-    while at < to {
-        for word in part.chunks_exact_mut(8) {
+    let mut chunk = [0; WRITE_CHUNK_BYTES];
+    let (mut offset, mut rng_state) = (from, to | 1);
+    while offset < to {
+        for slot in chunk.chunks_exact_mut(8) {
             // Generate random numbers (xorshift), because file systems cannot compress them.
-            state ^= state << 13;
-            state ^= state >> 7;
-            state ^= state << 17;
-            word.copy_from_slice(&state.to_le_bytes());
+            rng_state ^= rng_state << 13;
+            rng_state ^= rng_state >> 7;
+            rng_state ^= rng_state << 17;
+            slot.copy_from_slice(&rng_state.to_le_bytes());
         }
-        let length = PART.min(usize::try_from(to - at).unwrap_or(PART));
-        file.write_all_at(&part[..length], at)?;
-        at += length as u64;
+        let length =
+            WRITE_CHUNK_BYTES.min(usize::try_from(to - offset).unwrap_or(WRITE_CHUNK_BYTES));
+        file.write_all_at(&chunk[..length], offset)?;
+        offset += length as u64;
     }
     Ok(())
 }
@@ -201,57 +210,68 @@ fn take(file: &File, from: u64, to: u64) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    const ROOM: Room = Room { free: 1 << 30, whole: 160 << 20, inodes: 1 << 20 };
+    const AMPLE_SPACE: FreeSpace =
+        FreeSpace { free_bytes: 1 << 30, total_bytes: 160 << 20, free_inodes: 1 << 20 };
 
-    /// Number of bytes that the reserve occupies on disk, rounded down to a multiple of [`STEP`],
+    /// Number of bytes that the reserve occupies on disk, rounded down to a multiple of [`RELEASE_STEP_BYTES`],
     /// because the file system may use an additional block for metadata.
-    fn blocks(dir: &Path) -> u64 {
-        fs::metadata(dir.join(NAME)).map_or(0, |file| file.blocks() * 512 / STEP * STEP)
+    fn allocated_bytes(dir: &Path) -> u64 {
+        fs::metadata(dir.join(RESERVE_FILE_NAME))
+            .map_or(0, |file| file.blocks() * 512 / RELEASE_STEP_BYTES * RELEASE_STEP_BYTES)
     }
 
     #[test]
-    fn the_reserve_holds_real_blocks_and_frees_them_bit_by_bit() {
+    fn reserve_allocates_blocks_and_releases_them_in_steps() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(fill(dir.path(), ROOM));
-        assert!(blocks(dir.path()) >= 16 << 20);
-        assert!(spend(dir.path(), Use::Start));
-        assert_eq!(blocks(dir.path()), (16 << 20) - STEP);
-        assert!(fill(dir.path(), ROOM) && blocks(dir.path()) >= 16 << 20);
+        assert!(fill(dir.path(), AMPLE_SPACE));
+        assert!(allocated_bytes(dir.path()) >= 16 << 20);
+        assert!(release_step(dir.path(), ReserveUse::Startup));
+        assert_eq!(allocated_bytes(dir.path()), (16 << 20) - RELEASE_STEP_BYTES);
+        assert!(fill(dir.path(), AMPLE_SPACE) && allocated_bytes(dir.path()) >= 16 << 20);
         // The reserve is freed in 64 steps. One more call removes the empty file.
-        assert_eq!((0..99).take_while(|_| spend(dir.path(), Use::Start)).count(), 65);
-        assert_eq!(blocks(dir.path()), 0);
-        // The reserve grows only as long as `LEFT` bytes stay free on the disk.
-        assert!(!fill(dir.path(), Room { free: LEFT, ..ROOM }));
-        assert_eq!(blocks(dir.path()), 0);
-        assert!(!fill(dir.path(), Room { free: 5 * STEP + LEFT, ..ROOM }));
-        assert_eq!(blocks(dir.path()), 5 * STEP);
+        assert_eq!(
+            (0..99).take_while(|_| release_step(dir.path(), ReserveUse::Startup)).count(),
+            65
+        );
+        assert_eq!(allocated_bytes(dir.path()), 0);
+        // The reserve grows only as long as `REFILL_HEADROOM_BYTES` bytes stay free on the disk.
+        assert!(!fill(dir.path(), FreeSpace { free_bytes: REFILL_HEADROOM_BYTES, ..AMPLE_SPACE }));
+        assert_eq!(allocated_bytes(dir.path()), 0);
+        assert!(!fill(
+            dir.path(),
+            FreeSpace { free_bytes: 5 * RELEASE_STEP_BYTES + REFILL_HEADROOM_BYTES, ..AMPLE_SPACE }
+        ));
+        assert_eq!(allocated_bytes(dir.path()), 5 * RELEASE_STEP_BYTES);
     }
 
     #[test]
     fn the_reserve_is_not_refilled_until_a_second_after_its_last_use() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(fill_if_unused(dir.path(), ROOM));
-        let begun = Instant::now();
-        assert!(spend(dir.path(), Use::Start));
-        let refilled = fill_if_unused(dir.path(), ROOM);
-        assert!(!refilled || begun.elapsed() >= IN_USE);
-        let earlier = Instant::now().checked_sub(IN_USE).unwrap();
-        RESIZING.lock().unwrap().insert(dir.path().to_path_buf(), earlier);
-        assert!(fill_if_unused(dir.path(), ROOM) && blocks(dir.path()) >= 16 << 20);
+        assert!(fill_if_unused(dir.path(), AMPLE_SPACE));
+        let started_at = Instant::now();
+        assert!(release_step(dir.path(), ReserveUse::Startup));
+        let refilled = fill_if_unused(dir.path(), AMPLE_SPACE);
+        assert!(!refilled || started_at.elapsed() >= REFILL_DELAY);
+        let earlier = Instant::now().checked_sub(REFILL_DELAY).unwrap();
+        LAST_USED_AT.lock().unwrap().insert(dir.path().to_path_buf(), earlier);
+        assert!(fill_if_unused(dir.path(), AMPLE_SPACE) && allocated_bytes(dir.path()) >= 16 << 20);
     }
 
     #[test]
     fn each_use_leaves_space_for_the_more_important_ones() {
-        let leaves = [Use::Journal, Use::State, Use::Start].map(|by| by.leaves(whole(ROOM.whole)));
-        assert_eq!(leaves, [8 << 20, 4 << 20, 0]);
+        let remaining =
+            [ReserveUse::Journal, ReserveUse::State, ReserveUse::Startup].map(|reserve_use| {
+                reserve_use.min_remaining_bytes(target_size(AMPLE_SPACE.total_bytes))
+            });
+        assert_eq!(remaining, [8 << 20, 4 << 20, 0]);
     }
 
     #[test]
-    fn where_space_cannot_be_set_aside_it_is_written() {
+    fn sparse_file_gets_allocated_blocks() {
         let file = tempfile::tempfile().unwrap();
         // The file has its full size, but no blocks yet.
         file.set_len(1 << 20).unwrap();
-        take(&file, 0, 1 << 20).unwrap();
+        allocate_range(&file, 0, 1 << 20).unwrap();
         assert!(file.metadata().unwrap().blocks() * 512 >= 1 << 20);
     }
 }

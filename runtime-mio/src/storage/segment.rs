@@ -16,54 +16,57 @@
 //! ```
 //! All numbers are little-endian. Records begin at multiples of eight bytes.
 
-/// The format version of segment files that this release writes and reads.
-pub const VERSION: u32 = 2;
-/// Size of a segment's header in bytes.
-pub const HEADER: usize = 64;
-/// Size of a record's frame in bytes, which precedes the payload.
-pub const FRAME: usize = 32;
-/// Records begin at multiples of this number of bytes.
-pub const ALIGN: usize = 8;
+#[doc(hidden)]
+pub use crate::v0_1::aliases::storage_segment::*;
 
-const MAGIC: [u8; 8] = *b"zkjourn\0";
+/// The format version of segment files that this release writes and reads.
+pub const FORMAT_VERSION: u32 = 2;
+/// Size of a segment's header in bytes.
+pub const HEADER_BYTES: usize = 64;
+/// Size of a record's frame in bytes, which precedes the payload.
+pub const FRAME_HEADER_BYTES: usize = 32;
+/// Records begin at multiples of this number of bytes.
+pub const RECORD_ALIGN_BYTES: usize = 8;
+
+const SEGMENT_MAGIC: [u8; 8] = *b"zkjourn\0";
 const RECORD_MAGIC: [u8; 4] = [0xd7, b'z', b'k', b'r'];
-const CRC_AT: usize = 28;
+const CRC_OFFSET: usize = 28;
 
 /// The kind of a record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Kind {
+pub(crate) enum RecordKind {
     /// The protocol's state at the start of the segment. The first record of each segment has this
     /// kind, and no other record has it.
     Head,
     /// A record of the protocol.
     Record,
     /// An empty record. Its frame confirms how far the journal was flushed.
-    Mark,
+    FlushMark,
     /// An empty record at the end of a segment. It proves that a further segment exists.
     Seal,
     /// A kind that only a newer release knows.
-    Newer(u32),
+    Unknown(u32),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Header {
+pub(crate) struct SegmentHeader {
     /// The segment's number, as in the file's name.
     pub number: u64,
     /// The LSN of the header's first byte. Everything before this LSN was durable when the header
     /// was written.
-    pub start: u64,
+    pub start_lsn: u64,
     /// The random number that identifies the data directory.
     pub incarnation: u64,
     /// A random secret on which the checksums of all records depend.
     pub secret: u64,
     /// Size of the segment file in bytes, which never changes.
-    pub size: u64,
+    pub file_bytes: u64,
 }
 
 /// Identifies a journal. All segments of one journal have the same origin, and different journals
 /// have different origins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Origin {
+pub(crate) struct JournalId {
     incarnation: u64,
     secret: u64,
 }
@@ -72,152 +75,162 @@ pub(crate) struct Origin {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum HeaderError {
     /// The bytes are not a header, or the header is damaged.
-    Damaged,
+    Corrupt,
     /// The header has another format version.
-    Version(u32),
+    UnsupportedVersion(u32),
 }
 
 /// A record found in a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Found<'a> {
-    pub kind: Kind,
+pub(crate) struct FramedRecord<'a> {
+    pub kind: RecordKind,
     /// The LSN up to which everything was known to be durable when the record was written.
-    pub flushed: u64,
+    pub flushed_lsn: u64,
     pub payload: &'a [u8],
     /// Number of bytes that the record occupies in the file.
-    pub size: usize,
+    pub framed_bytes: usize,
 }
 
-impl Header {
-    pub(crate) fn encode(&self) -> [u8; HEADER] {
-        let mut bytes = [0; HEADER];
-        bytes[..8].copy_from_slice(&MAGIC);
-        bytes[8..12].copy_from_slice(&VERSION.to_le_bytes());
+impl SegmentHeader {
+    pub(crate) fn encode(&self) -> [u8; HEADER_BYTES] {
+        let mut bytes = [0; HEADER_BYTES];
+        bytes[..8].copy_from_slice(&SEGMENT_MAGIC);
+        bytes[8..12].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
         bytes[16..24].copy_from_slice(&self.number.to_le_bytes());
-        bytes[24..32].copy_from_slice(&self.start.to_le_bytes());
+        bytes[24..32].copy_from_slice(&self.start_lsn.to_le_bytes());
         bytes[32..40].copy_from_slice(&self.incarnation.to_le_bytes());
-        bytes[40..48].copy_from_slice(&self.size.to_le_bytes());
+        bytes[40..48].copy_from_slice(&self.file_bytes.to_le_bytes());
         bytes[48..56].copy_from_slice(&self.secret.to_le_bytes());
-        let crc = crc32c::crc32c(&bytes[..HEADER - 4]);
-        bytes[HEADER - 4..].copy_from_slice(&crc.to_le_bytes());
+        let crc = crc32c::crc32c(&bytes[..HEADER_BYTES - 4]);
+        bytes[HEADER_BYTES - 4..].copy_from_slice(&crc.to_le_bytes());
         bytes
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, HeaderError> {
-        let Some((body, crc)) = bytes.get(..HEADER).and_then(|b| b.split_at_checked(HEADER - 4))
+        let Some((body, crc)) =
+            bytes.get(..HEADER_BYTES).and_then(|b| b.split_at_checked(HEADER_BYTES - 4))
         else {
-            return Err(HeaderError::Damaged);
+            return Err(HeaderError::Corrupt);
         };
-        if body.get(..8) != Some(&MAGIC) || crc != crc32c::crc32c(body).to_le_bytes() {
-            return Err(HeaderError::Damaged);
+        if body.get(..8) != Some(&SEGMENT_MAGIC) || crc != crc32c::crc32c(body).to_le_bytes() {
+            return Err(HeaderError::Corrupt);
         }
         // The version and the checksum are at the same offsets in every format, so the version of
         // an unknown format is readable, too.
         match u32_at(body, 8) {
-            VERSION => Ok(Self {
+            FORMAT_VERSION => Ok(Self {
                 number: u64_at(body, 16),
-                start: u64_at(body, 24),
+                start_lsn: u64_at(body, 24),
                 incarnation: u64_at(body, 32),
-                size: u64_at(body, 40),
+                file_bytes: u64_at(body, 40),
                 secret: u64_at(body, 48),
             }),
-            other => Err(HeaderError::Version(other)),
+            other => Err(HeaderError::UnsupportedVersion(other)),
         }
     }
 
     /// The journal to which the segment belongs.
-    pub(crate) fn origin(&self) -> Origin {
-        Origin { incarnation: self.incarnation, secret: self.secret }
+    pub(crate) fn journal_id(&self) -> JournalId {
+        JournalId { incarnation: self.incarnation, secret: self.secret }
     }
 
     /// The initial value for the checksums of this segment's records.
-    pub(crate) fn seed(&self) -> u32 {
+    pub(crate) fn checksum_seed(&self) -> u32 {
         crc32c::crc32c(&self.secret.to_le_bytes())
     }
 }
 
-/// Number of bytes that a record with a payload of `payload` bytes occupies.
-pub(crate) const fn framed(payload: usize) -> usize {
-    (FRAME + payload).next_multiple_of(ALIGN)
+/// Number of bytes that a record with a payload of `payload_bytes` bytes occupies.
+pub(crate) const fn framed_size(payload_bytes: usize) -> usize {
+    (FRAME_HEADER_BYTES + payload_bytes).next_multiple_of(RECORD_ALIGN_BYTES)
 }
 
 /// Appends a record to a buffer. `lsn` is the record's byte position in the journal.
-pub(crate) fn frame(
+pub(crate) fn write_frame(
     seed: u32,
-    kind: Kind,
+    kind: RecordKind,
     lsn: u64,
-    flushed: u64,
+    flushed_lsn: u64,
     payload: &[u8],
     out: &mut Vec<u8>,
 ) {
     let start = out.len();
     let length = u32::try_from(payload.len()).expect("records are far below 4 GiB");
     let kind: u32 = match kind {
-        Kind::Head => 1,
-        Kind::Record => 2,
-        Kind::Mark => 3,
-        Kind::Seal => 4,
-        Kind::Newer(kind) => kind,
+        RecordKind::Head => 1,
+        RecordKind::Record => 2,
+        RecordKind::FlushMark => 3,
+        RecordKind::Seal => 4,
+        RecordKind::Unknown(kind) => kind,
     };
     out.extend_from_slice(&RECORD_MAGIC);
     out.extend_from_slice(&length.to_le_bytes());
     out.extend_from_slice(&lsn.to_le_bytes());
-    out.extend_from_slice(&flushed.to_le_bytes());
+    out.extend_from_slice(&flushed_lsn.to_le_bytes());
     out.extend_from_slice(&kind.to_le_bytes());
     out.extend_from_slice(&[0; 4]);
     out.extend_from_slice(payload);
-    out.resize(start + framed(payload.len()), 0);
+    out.resize(start + framed_size(payload.len()), 0);
     let record = &mut out[start..];
     let crc = checksum(seed, record);
-    record[CRC_AT..FRAME].copy_from_slice(&crc.to_le_bytes());
+    record[CRC_OFFSET..FRAME_HEADER_BYTES].copy_from_slice(&crc.to_le_bytes());
 }
 
 /// Reads the record at `offset` of a segment. `None` if there is no complete, undamaged record.
-pub(crate) fn record_at<'a>(bytes: &'a [u8], offset: usize, header: &Header) -> Option<Found<'a>> {
+pub(crate) fn record_at<'a>(
+    bytes: &'a [u8],
+    offset: usize,
+    header: &SegmentHeader,
+) -> Option<FramedRecord<'a>> {
     let rest = bytes.get(offset..)?;
-    if rest.len() < FRAME || rest.get(..4)? != RECORD_MAGIC {
+    if rest.len() < FRAME_HEADER_BYTES || rest.get(..4)? != RECORD_MAGIC {
         return None;
     }
     let length = u32_at(rest, 4) as usize;
-    let size = framed(length);
+    let size = framed_size(length);
     let record = rest.get(..size)?;
-    let lsn = header.start.checked_add(offset as u64)?;
-    let flushed = u64_at(record, 16);
-    if u64_at(record, 8) != lsn || flushed > lsn {
+    let lsn = header.start_lsn.checked_add(offset as u64)?;
+    let flushed_lsn = u64_at(record, 16);
+    if u64_at(record, 8) != lsn || flushed_lsn > lsn {
         return None;
     }
     let kind = match u32_at(record, 24) {
-        1 => Kind::Head,
-        2 => Kind::Record,
-        3 => Kind::Mark,
-        4 => Kind::Seal,
-        newer => Kind::Newer(newer),
+        1 => RecordKind::Head,
+        2 => RecordKind::Record,
+        3 => RecordKind::FlushMark,
+        4 => RecordKind::Seal,
+        unknown => RecordKind::Unknown(unknown),
     };
-    if u32_at(record, CRC_AT) != checksum(header.seed(), record) {
+    if u32_at(record, CRC_OFFSET) != checksum(header.checksum_seed(), record) {
         return None;
     }
-    Some(Found { kind, flushed, payload: record.get(FRAME..FRAME + length)?, size })
+    Some(FramedRecord {
+        kind,
+        flushed_lsn,
+        payload: record.get(FRAME_HEADER_BYTES..FRAME_HEADER_BYTES + length)?,
+        framed_bytes: size,
+    })
 }
 
 /// The checksum of a record. It covers everything except the checksum field.
 fn checksum(seed: u32, record: &[u8]) -> u32 {
-    let head = crc32c::crc32c_append(seed, &record[..CRC_AT]);
-    crc32c::crc32c_append(head, &record[FRAME..])
+    let prefix_crc = crc32c::crc32c_append(seed, &record[..CRC_OFFSET]);
+    crc32c::crc32c_append(prefix_crc, &record[FRAME_HEADER_BYTES..])
 }
 
-/// Reads the number at offset `at`. Returns 0 if `bytes` is too short, so callers must check the
+/// Reads the number at offset `offset`. Returns 0 if `bytes` is too short, so callers must check the
 /// length.
-fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(array(bytes, at))
+fn u32_at(bytes: &[u8], offset: usize) -> u32 {
+    u32::from_le_bytes(array_at(bytes, offset))
 }
 
-fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(array(bytes, at))
+fn u64_at(bytes: &[u8], offset: usize) -> u64 {
+    u64::from_le_bytes(array_at(bytes, offset))
 }
 
-fn array<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
+fn array_at<const N: usize>(bytes: &[u8], offset: usize) -> [u8; N] {
     let mut raw = [0; N];
-    if let Some(part) = bytes.get(at..at + N) {
+    if let Some(part) = bytes.get(offset..offset + N) {
         raw.copy_from_slice(part);
     }
     raw
@@ -227,19 +240,27 @@ fn array<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
 mod tests {
     use super::*;
 
-    const HEADER_OF_TEST: Header =
-        Header { number: 3, start: 4096, incarnation: 77, secret: 77, size: 8192 };
+    const TEST_HEADER: SegmentHeader =
+        SegmentHeader { number: 3, start_lsn: 4096, incarnation: 77, secret: 77, file_bytes: 8192 };
 
     fn segment() -> Vec<u8> {
-        let mut bytes = HEADER_OF_TEST.encode().to_vec();
-        let lsn = HEADER_OF_TEST.start + HEADER as u64;
-        frame(HEADER_OF_TEST.seed(), Kind::Record, lsn, 4096, b"metadata", &mut bytes);
+        let mut bytes = TEST_HEADER.encode().to_vec();
+        let lsn = TEST_HEADER.start_lsn + HEADER_BYTES as u64;
+        write_frame(
+            TEST_HEADER.checksum_seed(),
+            RecordKind::Record,
+            lsn,
+            4096,
+            b"metadata",
+            &mut bytes,
+        );
         bytes
     }
 
     #[test]
     fn the_format_is_frozen() {
-        let hex: String = segment()[HEADER - 4..].iter().map(|b| format!("{b:02x}")).collect();
+        let hex: String =
+            segment()[HEADER_BYTES - 4..].iter().map(|b| format!("{b:02x}")).collect();
         assert_eq!(
             hex,
             "63f95019d77a6b720800000040100000000000000010000000000000020000003660cab16d65746164617461"
@@ -247,15 +268,15 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_of_a_segment_is_seen() {
-        let whole = segment();
+    fn every_flipped_bit_is_detected() {
+        let intact = segment();
         let read = |bytes: &[u8]| {
-            let header = Header::decode(bytes).ok()?;
-            record_at(bytes, HEADER, &header).map(|found| found.payload.to_vec())
+            let header = SegmentHeader::decode(bytes).ok()?;
+            record_at(bytes, HEADER_BYTES, &header).map(|record| record.payload.to_vec())
         };
-        assert_eq!(read(&whole).as_deref(), Some(b"metadata".as_slice()));
-        for bit in 0..whole.len() * 8 {
-            let mut bytes = whole.clone();
+        assert_eq!(read(&intact).as_deref(), Some(b"metadata".as_slice()));
+        for bit in 0..intact.len() * 8 {
+            let mut bytes = intact.clone();
             bytes[bit / 8] ^= 1 << (bit % 8);
             assert_eq!(read(&bytes), None, "bit {bit}");
         }
@@ -264,9 +285,9 @@ mod tests {
     #[test]
     fn a_record_is_valid_only_at_its_position_on_its_disk() {
         let bytes = segment();
-        let moved = Header { start: HEADER_OF_TEST.start + 8, ..HEADER_OF_TEST };
-        assert_eq!(record_at(&bytes, HEADER, &moved), None);
-        let other_disk = Header { secret: 78, ..HEADER_OF_TEST };
-        assert_eq!(record_at(&bytes, HEADER, &other_disk), None);
+        let moved = SegmentHeader { start_lsn: TEST_HEADER.start_lsn + 8, ..TEST_HEADER };
+        assert_eq!(record_at(&bytes, HEADER_BYTES, &moved), None);
+        let other_disk = SegmentHeader { secret: 78, ..TEST_HEADER };
+        assert_eq!(record_at(&bytes, HEADER_BYTES, &other_disk), None);
     }
 }

@@ -12,117 +12,127 @@
 //! Merging reduces the number of tables. The new tables replace the old ones, again through an
 //! atomic write of the catalogue. Tables that are not in the catalogue can be deleted.
 
-use super::catalogue::{Catalogue, Meta};
-use super::error::{Damage, Failure, OpenError};
-use super::fold::{self, Fold, Stopped};
+use super::compaction::{self, Compaction, CompactionError};
+use super::error::{Corruption, OpenError, StorageFailure};
+use super::files::{create_private_dir, is_disk_full, with_path};
+use super::flush_size::FlushPacer;
+use super::free_space::{FreeSpace, query_free_space};
 use super::fs::sync_dir;
-use super::items::{self, Items};
-use super::merge::Merge;
-use super::pace::Pace;
-use super::patience::{insist, patiently, refill};
-use super::place::{about, is_full, private_dir};
+use super::items::{self, StateIter};
+use super::manifest::{Manifest, StateMeta};
+use super::merge_iter::MergeIter;
 use super::reserve;
-use super::shelf::Shelf;
-use super::space::{Room, room};
-use super::table::{Table, Writer, table_name, table_number};
+use super::retry::{refill_reserve, retry_on_disk_full, retry_on_fd_limit};
+use super::sled_manifest::SledManifest;
+use super::table::{TableMeta, TableWriter, parse_table_name, table_name};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, io};
-use zabkeeper_core::words::{Digest, Payload, Txid};
-use zabkeeper_core::zab::{Change, Checkpoint, Position};
+use zabkeeper_core::types::{Digest, Payload, Txid};
+use zabkeeper_core::zab::{Checkpoint, ItemChange, Position};
 
 /// Time until a failed merge is retried. Merges fail for lack of space, for example.
-const RETRY: Duration = Duration::from_secs(3);
+const COMPACTION_RETRY_DELAY: Duration = Duration::from_secs(3);
 /// With at least this many tables, a failed merge is retried after the next checkpoint, even before
-/// [`RETRY`] has passed, because the catalogue is already half full.
-const MANY: usize = 500;
+/// [`COMPACTION_RETRY_DELAY`] has passed, because the catalogue is already half full.
+const URGENT_TABLE_COUNT: usize = 500;
 
 /// One generation of the stored state. It must not be used after an error.
 pub(crate) struct StateStore {
     dir: PathBuf,
     name: String,
-    shelf: Shelf,
-    pace: Pace,
-    catalogue: Catalogue,
+    manifest_store: SledManifest,
+    pacer: FlushPacer,
+    manifest: Manifest,
     /// Number of tables that form the base (see the `fold` module). The catalogue lists these
     /// tables first.
-    base: usize,
-    /// The number of the next new table.
-    next: u64,
-    fold: Option<Fold>,
+    base_len: usize,
+    next_table_number: u64,
+    compaction: Option<Compaction>,
     /// The time from which a failed merge may be retried.
-    retry_at: Option<Instant>,
+    compaction_retry_at: Option<Instant>,
     /// True from a failed merge until a merge of all tables succeeds. Until then, further failures
     /// are not logged.
-    failing: bool,
+    is_compaction_failing: bool,
     /// True from a failed merge until further elements are removed or a merge of all tables
-    /// succeeds. While `stuck` is true, an incomplete file of reserved disk space is no reason to
+    /// succeeds. While `is_compaction_stuck` is true, an incomplete file of reserved disk space is no reason to
     /// begin another merge, because that merge would probably fail, too.
-    stuck: bool,
+    is_compaction_stuck: bool,
     /// The configured number of bytes that should be free on the file system.
-    free_bytes: u64,
+    min_free_bytes: u64,
     /// A checkpoint that arrives in parts: the last log entry that it contains, and the tables
     /// written so far.
-    coming: Option<(Txid, Row)>,
+    partial_checkpoint: Option<(Txid, TableSeries)>,
     /// Size in bytes of the tables that the last checkpoint added.
-    added: u64,
+    last_checkpoint_bytes: u64,
     /// True if elements were removed since the last merge of all tables. Also true after a start,
     /// when this is not known.
-    removed: bool,
+    has_deletions: bool,
 }
 
 /// A series of tables that is being written. Each table is sorted, so unsorted elements need
 /// several tables. A new base is also split into parts, so that a later merge needs little space.
 #[derive(Default)]
-pub(crate) struct Row {
-    done: Vec<Table>,
+pub(crate) struct TableSeries {
+    finished: Vec<TableMeta>,
     /// The current table, and its last key.
-    open: Option<(Writer, Payload)>,
+    current: Option<(TableWriter, Payload)>,
 }
 
 impl StateStore {
     /// Creates an empty generation. It becomes valid with [`Self::seal`].
-    pub(crate) fn create(parent: &Path, generation: u64, pace: Pace) -> Result<Self, OpenError> {
+    pub(crate) fn create(
+        parent: &Path,
+        generation: u64,
+        pacer: FlushPacer,
+    ) -> Result<Self, OpenError> {
         let name = generation_name(generation);
         let dir = parent.join(&name);
         if dir.exists() {
             fs::remove_dir_all(&dir).map_err(OpenError::io("remove", &dir))?;
         }
-        private_dir(&dir).map_err(OpenError::io("create", &dir))?;
-        let shelf = Shelf::open(&dir, &name)?;
-        let meta = Meta { generation, applied: Position::ZERO, digest: Digest::ZERO };
-        let catalogue = Catalogue { meta, tables: Vec::new() };
-        Ok(Self::new(dir, name, shelf, pace, catalogue, 0))
+        create_private_dir(&dir).map_err(OpenError::io("create", &dir))?;
+        let manifest_store = SledManifest::open(&dir, &name)?;
+        let meta = StateMeta { generation, applied: Position::ZERO, digest: Digest::ZERO };
+        let manifest = Manifest { meta, tables: Vec::new() };
+        Ok(Self::new(dir, name, manifest_store, pacer, manifest, 0))
     }
 
     /// Opens the generation that the journal names.
-    pub(crate) fn open(parent: &Path, generation: u64, pace: Pace) -> Result<Self, OpenError> {
+    pub(crate) fn open(
+        parent: &Path,
+        generation: u64,
+        pacer: FlushPacer,
+    ) -> Result<Self, OpenError> {
         let name = generation_name(generation);
         let dir = parent.join(&name);
         for file in ["conf", "db"] {
             // Check the files first. sled would create missing ones, and turn a lost state into an
             // empty one.
             if !dir.join(file).is_file() {
-                return Err(Damage::new("this file is missing", format!("{name}/{file}")).into());
+                return Err(
+                    Corruption::new("this file is missing", format!("{name}/{file}")).into()
+                );
             }
         }
-        let shelf = Shelf::open(&dir, &name)?;
-        let catalogue = shelf.read()?;
-        let catalogue =
-            catalogue.ok_or_else(|| Damage::new("the state's position is missing", &name))?;
-        let catalogue = Catalogue::decode(&catalogue, &dir, &name)?;
-        if catalogue.meta.generation != generation {
-            let what = format!("this is generation {}, moved here", catalogue.meta.generation);
-            return Err(Damage::new(what, name).into());
+        let manifest_store = SledManifest::open(&dir, &name)?;
+        let manifest = manifest_store.read()?;
+        let manifest =
+            manifest.ok_or_else(|| Corruption::new("the state's position is missing", &name))?;
+        let manifest = Manifest::decode(&manifest, &dir, &name)?;
+        if manifest.meta.generation != generation {
+            let description =
+                format!("this is generation {}, moved here", manifest.meta.generation);
+            return Err(Corruption::new(description, name).into());
         }
-        let base = fold::base(&dir, &catalogue.tables)?;
-        let mut store = Self::new(dir, name, shelf, pace, catalogue, base);
+        let base_len = compaction::count_base_tables(&dir, &manifest.tables)?;
+        let mut store = Self::new(dir, name, manifest_store, pacer, manifest, base_len);
         // Open all tables to detect missing files.
         store.items()?;
-        store.shelf.probe()?;
-        store.shelf.sync_files().map_err(OpenError::io("flush", &store.dir))?;
+        store.manifest_store.verify_flush()?;
+        store.manifest_store.sync_files().map_err(OpenError::io("flush", &store.dir))?;
         sync_dir(parent).map_err(OpenError::io("flush", parent))?;
         Ok(store)
     }
@@ -130,288 +140,316 @@ impl StateStore {
     fn new(
         dir: PathBuf,
         name: String,
-        shelf: Shelf,
-        pace: Pace,
-        catalogue: Catalogue,
-        base: usize,
+        manifest_store: SledManifest,
+        pacer: FlushPacer,
+        manifest: Manifest,
+        base_len: usize,
     ) -> Self {
-        let next = catalogue.tables.iter().map(|table| table.number).max().unwrap_or(0) + 1;
+        let next_table_number =
+            manifest.tables.iter().map(|table| table.number).max().unwrap_or(0) + 1;
         Self {
             dir,
             name,
-            shelf,
-            pace,
-            catalogue,
-            base,
-            next,
-            fold: None,
-            retry_at: None,
-            failing: false,
-            stuck: false,
-            free_bytes: 0,
-            coming: None,
-            added: 0,
-            removed: true,
+            manifest_store,
+            pacer,
+            manifest,
+            base_len,
+            next_table_number,
+            compaction: None,
+            compaction_retry_at: None,
+            is_compaction_failing: false,
+            is_compaction_stuck: false,
+            min_free_bytes: 0,
+            partial_checkpoint: None,
+            last_checkpoint_bytes: 0,
+            has_deletions: true,
         }
     }
 
-    /// Replaces the [`Pace`], which determines the size of the store's flushes.
-    pub(crate) fn at_pace(self, pace: Pace) -> Self {
-        Self { pace, ..self }
+    /// Replaces the [`FlushPacer`], which determines the size of the store's flushes.
+    pub(crate) fn with_pacer(self, pacer: FlushPacer) -> Self {
+        Self { pacer, ..self }
     }
 
     /// Sets the configured number of bytes that should be free on the file system.
-    pub(crate) fn with_free_bytes(self, free_bytes: u64) -> Self {
-        Self { free_bytes, ..self }
+    pub(crate) fn with_min_free_bytes(self, min_free_bytes: u64) -> Self {
+        Self { min_free_bytes, ..self }
     }
 
-    /// The [`Pace`], which determines the size of the store's flushes.
-    pub(crate) fn pace(&self) -> &Pace {
-        &self.pace
+    /// The [`FlushPacer`], which determines the size of the store's flushes.
+    pub(crate) fn pacer(&self) -> &FlushPacer {
+        &self.pacer
     }
 
-    pub(crate) fn meta(&self) -> Meta {
-        self.catalogue.meta
+    pub(crate) fn meta(&self) -> StateMeta {
+        self.manifest.meta
     }
 
     /// All stored elements.
-    pub(crate) fn items(&self) -> Result<Items, OpenError> {
-        Ok(Items::new(Merge::open(&self.dir, &self.catalogue.tables)?))
+    pub(crate) fn items(&self) -> Result<StateIter, OpenError> {
+        Ok(StateIter::new(MergeIter::open(&self.dir, &self.manifest.tables)?))
     }
 
-    /// Writes elements to the tables in `row`. The keys must be in strictly ascending order. Begins
+    /// Writes elements to the tables in `series`. The keys must be in strictly ascending order. Begins
     /// a new table if the first key does not follow the last key of the current table.
-    pub(crate) fn write<'a>(
+    pub(crate) fn write_elements<'a>(
         &mut self,
-        row: &mut Row,
+        series: &mut TableSeries,
         elements: impl IntoIterator<Item = (&'a Payload, Option<&'a Payload>)>,
     ) -> Result<(), String> {
         // The first tables of a state become its base, which is split into parts.
-        let in_parts = self.catalogue.tables.is_empty();
+        let is_base = self.manifest.tables.is_empty();
         let mut elements = elements.into_iter().peekable();
-        while let Some((first, _)) = elements.peek().copied() {
-            if row.open.as_ref().is_some_and(|(_, last)| last >= first) {
-                self.end_table(row)?;
+        while let Some((first_key, _)) = elements.peek().copied() {
+            if series.current.as_ref().is_some_and(|(_, last_key)| last_key >= first_key) {
+                self.finish_table(series)?;
             }
-            let mut writer = match row.open.take() {
+            let mut writer = match series.current.take() {
                 Some((writer, _)) => writer,
                 None => self.begin_table()?,
             };
-            let before = row.done.iter().map(|table| table.bytes).sum();
-            let most = if in_parts { fold::next_part(before) } else { u64::MAX };
-            let mut last = first;
-            while writer.bytes() < most
+            let preceding_bytes = series.finished.iter().map(|table| table.file_bytes).sum();
+            let max_bytes =
+                if is_base { compaction::next_part_bytes(preceding_bytes) } else { u64::MAX };
+            let mut last_key = first_key;
+            while writer.file_bytes() < max_bytes
                 && let Some((key, value)) = elements.next()
             {
                 if writer.push((key, value.map(Payload::as_slice))) {
-                    self.with_space(|| writer.write())?;
+                    self.retry_with_compaction(|| writer.write())?;
                 }
-                last = key;
+                last_key = key;
             }
-            let is_full = writer.bytes() >= most;
-            row.open = Some((writer, last.clone()));
+            let is_full = writer.file_bytes() >= max_bytes;
+            series.current = Some((writer, last_key.clone()));
             if is_full {
-                self.end_table(row)?;
+                self.finish_table(series)?;
             }
         }
         Ok(())
     }
 
-    fn begin_table(&mut self) -> Result<Writer, String> {
-        let number = self.next;
-        self.next += 1;
-        let (dir, pace) = (self.dir.clone(), self.pace.clone());
-        self.with_space(|| Writer::create(&dir, number, &pace))
+    fn begin_table(&mut self) -> Result<TableWriter, String> {
+        let number = self.next_table_number;
+        self.next_table_number += 1;
+        let (dir, pacer) = (self.dir.clone(), self.pacer.clone());
+        self.retry_with_compaction(|| TableWriter::create(&dir, number, &pacer))
     }
 
-    fn end_table(&mut self, row: &mut Row) -> Result<(), String> {
-        if let Some((mut writer, _)) = row.open.take() {
-            self.with_space(|| writer.write())?;
-            row.done.push(writer.finish().map_err(|error| self.failed(error))?);
+    fn finish_table(&mut self, series: &mut TableSeries) -> Result<(), String> {
+        if let Some((mut writer, _)) = series.current.take() {
+            self.retry_with_compaction(|| writer.write())?;
+            series.finished.push(writer.finish().map_err(|error| self.error_message(error))?);
         }
         Ok(())
     }
 
     /// Runs `write`. If the disk is full, merges all tables to remove old values, and then repeats
     /// `write` until there is enough space.
-    fn with_space<T>(&mut self, mut write: impl FnMut() -> io::Result<T>) -> Result<T, String> {
-        let mut written = write();
-        if written.as_ref().is_err_and(is_full) {
+    fn retry_with_compaction<T>(
+        &mut self,
+        mut write: impl FnMut() -> io::Result<T>,
+    ) -> Result<T, String> {
+        let mut result = write();
+        if result.as_ref().is_err_and(is_disk_full) {
             // The write may belong to a checkpoint that removes elements. These removals are in
             // none of the merged tables yet, so another merge is necessary later.
-            let (removed, stuck) = (self.removed, self.stuck);
-            self.merge_all()?;
-            (self.removed, self.stuck) = (self.removed || removed, self.stuck && stuck);
-            written = insist(write);
+            let (has_deletions, is_compaction_stuck) =
+                (self.has_deletions, self.is_compaction_stuck);
+            self.compact_all()?;
+            (self.has_deletions, self.is_compaction_stuck) = (
+                self.has_deletions || has_deletions,
+                self.is_compaction_stuck && is_compaction_stuck,
+            );
+            result = retry_on_disk_full(write);
         }
-        written.map_err(|error| self.failed(error))
+        result.map_err(|error| self.error_message(error))
     }
 
     /// Finishes a series of tables and returns them. Their contents are durable. Their names become
     /// durable with the next flush of the directory.
-    fn finish(&mut self, mut row: Row) -> Result<Vec<Table>, String> {
-        self.end_table(&mut row)?;
-        Ok(row.done)
+    fn finish_series(&mut self, mut series: TableSeries) -> Result<Vec<TableMeta>, String> {
+        self.finish_table(&mut series)?;
+        Ok(series.finished)
     }
 
-    /// Completes a new generation from the tables in `row`, and makes it durable. `meta` contains
+    /// Completes a new generation from the tables in `series`, and makes it durable. `meta` contains
     /// its position and digest.
-    pub(crate) fn seal(&mut self, parent: &Path, meta: Meta, row: Row) -> Result<(), String> {
-        let tables = self.finish(row)?;
-        self.base = tables.len();
-        self.publish(Catalogue { meta, tables })?;
+    pub(crate) fn seal(
+        &mut self,
+        parent: &Path,
+        meta: StateMeta,
+        series: TableSeries,
+    ) -> Result<(), String> {
+        let tables = self.finish_series(series)?;
+        self.base_len = tables.len();
+        self.write_manifest(Manifest { meta, tables })?;
         let sync = || -> io::Result<()> {
-            self.shelf.sync_files()?;
+            self.manifest_store.sync_files()?;
             sync_dir(parent)
         };
-        sync().map_err(|error| self.failed(error))
+        sync().map_err(|error| self.error_message(error))
     }
 
     /// Writes some of the next checkpoint's changes. They take effect only with
     /// [`Self::checkpoint`], which writes the remaining changes.
-    pub(crate) fn checkpoint_part(&mut self, at: Txid, changes: &[Change]) -> Result<(), String> {
-        let (of, mut row) = self.coming.take().unwrap_or_else(|| (at, Row::default()));
-        if of != at {
-            return Err(format!("{}: a checkpoint at {at} amid one at {of}", self.name));
+    pub(crate) fn checkpoint_part(
+        &mut self,
+        at: Txid,
+        changes: &[ItemChange],
+    ) -> Result<(), String> {
+        let (pending_at, mut series) =
+            self.partial_checkpoint.take().unwrap_or_else(|| (at, TableSeries::default()));
+        if pending_at != at {
+            return Err(format!("{}: a checkpoint at {at} amid one at {pending_at}", self.name));
         }
         if changes.iter().any(|change| change.value.is_none()) {
-            (self.removed, self.stuck) = (true, false);
+            (self.has_deletions, self.is_compaction_stuck) = (true, false);
         }
         let elements = changes.iter().map(|change| (&change.key, change.value.as_ref()));
         if changes.is_sorted_by(|a, b| a.key < b.key) {
-            self.write(&mut row, elements)?;
+            self.write_elements(&mut series, elements)?;
         } else {
             // If a key occurs twice, the last change to it applies.
             let sorted: BTreeMap<_, _> = elements.collect();
-            self.write(&mut row, sorted)?;
+            self.write_elements(&mut series, sorted)?;
         }
-        self.coming = Some((at, row));
+        self.partial_checkpoint = Some((at, series));
         Ok(())
     }
 
     /// Advances the state to the log position of `checkpoint`, atomically and durably.
     pub(crate) fn checkpoint(&mut self, checkpoint: &Checkpoint) -> Result<(), String> {
-        let meta = Meta {
-            generation: self.catalogue.meta.generation,
+        let meta = StateMeta {
+            generation: self.manifest.meta.generation,
             applied: checkpoint.at,
             digest: checkpoint.digest,
         };
         self.checkpoint_part(checkpoint.at.txid, &checkpoint.changes)?;
-        let (_, row) = self.coming.take().unwrap_or_default();
-        let new = self.finish(row)?;
-        if !new.is_empty() {
-            sync_dir(&self.dir).map_err(|error| self.failed(error))?;
+        let (_, series) = self.partial_checkpoint.take().unwrap_or_default();
+        let new_tables = self.finish_series(series)?;
+        if !new_tables.is_empty() {
+            sync_dir(&self.dir).map_err(|error| self.error_message(error))?;
         }
-        self.added = new.iter().map(|table| table.bytes).sum();
-        if self.catalogue.tables.is_empty() {
-            self.base = fold::base(&self.dir, &new).map_err(|error| error.to_string())?;
+        self.last_checkpoint_bytes = new_tables.iter().map(|table| table.file_bytes).sum();
+        if self.manifest.tables.is_empty() {
+            self.base_len = compaction::count_base_tables(&self.dir, &new_tables)
+                .map_err(|error| error.to_string())?;
         }
-        let tables = [self.catalogue.tables.as_slice(), &new].concat();
-        self.publish(Catalogue { meta, tables })
+        let tables = [self.manifest.tables.as_slice(), &new_tables].concat();
+        self.write_manifest(Manifest { meta, tables })
     }
 
     /// Runs the next step of a merge if there are too many tables. Returns true if another step
     /// should follow. Does nothing between the parts of a checkpoint, because the next part will
     /// arrive soon.
-    pub(crate) fn fold(&mut self) -> Result<bool, Failure> {
+    pub(crate) fn compact_step(&mut self) -> Result<bool, StorageFailure> {
         // If there are very many tables, retry a failed merge without waiting, because the
         // catalogue has little space left for more tables.
-        let waits = self.retry_at.is_some_and(|at| Instant::now() < at);
-        if self.coming.is_some() || waits && self.catalogue.tables.len() < MANY {
+        let is_postponed = self.compaction_retry_at.is_some_and(|at| Instant::now() < at);
+        if self.partial_checkpoint.is_some()
+            || is_postponed && self.manifest.tables.len() < URGENT_TABLE_COUNT
+        {
             return Ok(false);
         }
-        self.retry_at = None;
-        match self.fold_on() {
-            Ok(more) => Ok(more),
-            Err(Stopped::Refused(why)) => {
-                self.put_off(&why);
+        self.compaction_retry_at = None;
+        match self.advance_compaction() {
+            Ok(has_more) => Ok(has_more),
+            Err(CompactionError::Retryable(reason)) => {
+                self.postpone_compaction(&reason);
                 Ok(false)
             }
-            Err(Stopped::Damaged(damage)) => Err(Failure::Damaged(damage)),
-            Err(Stopped::Failed(why)) => Err(Failure::Refused(why)),
+            Err(CompactionError::Corrupt(corruption)) => Err(StorageFailure::Damaged(corruption)),
+            Err(CompactionError::Fatal(reason)) => Err(StorageFailure::Refused(reason)),
         }
     }
 
     /// Time until a failed merge is retried. `None` if the last merge did not fail, or if a
     /// checkpoint is arriving in parts.
-    pub(crate) fn retries_in(&self) -> Option<Duration> {
-        let retry_at = self.retry_at.filter(|_| self.coming.is_none());
-        retry_at.map(|at| at.saturating_duration_since(Instant::now()))
+    pub(crate) fn compaction_retry_delay(&self) -> Option<Duration> {
+        let compaction_retry_at =
+            self.compaction_retry_at.filter(|_| self.partial_checkpoint.is_none());
+        compaction_retry_at.map(|at| at.saturating_duration_since(Instant::now()))
     }
 
     /// True if free space is so scarce that tables must be merged before the next checkpoint.
-    pub(crate) fn is_tight(&self) -> bool {
-        self.room().is_some_and(Room::is_tight)
+    pub(crate) fn needs_compaction_first(&self) -> bool {
+        self.free_space().is_some_and(FreeSpace::needs_compaction_first)
     }
 
-    fn room(&self) -> Option<Room> {
-        room(&self.dir).ok().flatten()
+    fn free_space(&self) -> Option<FreeSpace> {
+        query_free_space(&self.dir).ok().flatten()
     }
 
-    fn fold_on(&mut self) -> Result<bool, Stopped> {
-        let Some(mut fold) = self.fold.take() else {
-            self.fold = self.next_fold()?;
-            return Ok(self.fold.is_some());
+    fn advance_compaction(&mut self) -> Result<bool, CompactionError> {
+        let Some(mut compaction) = self.compaction.take() else {
+            self.compaction = self.start_next_compaction()?;
+            return Ok(self.compaction.is_some());
         };
-        fold.begin_step(self.catalogue.tables.len(), self.added);
-        let whole = fold.is_whole();
-        while let Some(change) = fold.advance(&mut self.next)? {
-            let ends = change.ends;
-            self.replace(change).map_err(Stopped::Failed)?;
-            if ends {
-                self.base = fold::base(&self.dir, &self.catalogue.tables)?;
-                (self.failing, self.stuck) = (self.failing && !whole, self.stuck && !whole);
+        compaction.begin_step(self.manifest.tables.len(), self.last_checkpoint_bytes);
+        let is_full_compaction = compaction.is_full();
+        while let Some(edit) = compaction.advance(&mut self.next_table_number)? {
+            let is_final = edit.is_final;
+            self.apply_edit(edit).map_err(CompactionError::Fatal)?;
+            if is_final {
+                self.base_len = compaction::count_base_tables(&self.dir, &self.manifest.tables)?;
+                (self.is_compaction_failing, self.is_compaction_stuck) = (
+                    self.is_compaction_failing && !is_full_compaction,
+                    self.is_compaction_stuck && !is_full_compaction,
+                );
                 return Ok(true);
             }
         }
-        self.pace.wrote(0);
-        self.fold = Some(fold);
+        self.pacer.report_progress(0);
+        self.compaction = Some(compaction);
         Ok(true)
     }
 
     /// Begins the next merge, if one is due. When space is short, a merge is due as soon as there
     /// are removed elements.
-    fn next_fold(&mut self) -> Result<Option<Fold>, Stopped> {
-        let tables = &self.catalogue.tables;
-        let mut room = self.room();
-        if let (Some(room), Some(data_dir)) = (&mut room, self.dir.parent())
-            && self.free_bytes > 0
-            && !self.stuck
-            && reserve::is_incomplete(data_dir, room.whole)
+    fn start_next_compaction(&mut self) -> Result<Option<Compaction>, CompactionError> {
+        let tables = &self.manifest.tables;
+        let mut space = self.free_space();
+        if let (Some(space), Some(data_dir)) = (&mut space, self.dir.parent())
+            && self.min_free_bytes > 0
+            && !self.is_compaction_stuck
+            && reserve::is_incomplete(data_dir, space.total_bytes)
         {
-            room.free = 0;
+            space.free_bytes = 0;
         }
-        let is_short = room.is_some_and(|room| room.is_short(self.free_bytes));
-        let removed = self.removed && tables.len() > 1 && is_short;
-        let free = room.map_or(u64::MAX, |room| room.free);
-        let due = || fold::due(tables, self.base, free);
-        let Some(mut range) = removed.then_some(0..tables.len()).or_else(due) else {
+        let is_short = space.is_some_and(|space| space.is_short(self.min_free_bytes));
+        let should_drop_deletions = self.has_deletions && tables.len() > 1 && is_short;
+        let free = space.map_or(u64::MAX, |space| space.free_bytes);
+        let pick = || compaction::pick_tables(tables, self.base_len, free);
+        let Some(mut range) = should_drop_deletions.then_some(0..tables.len()).or_else(pick) else {
             return Ok(None);
         };
-        if self.failing
+        if self.is_compaction_failing
             && range.start == 0
-            && let Some(newer) = self.small_newer()
+            && let Some(newer) = self.pick_small_newer_tables()
         {
             range = newer;
         }
-        let whole = range.start == 0;
-        let old = tables.get(range).unwrap_or_default();
-        let fold = Fold::begin(&self.dir, old, whole, &self.pace.aside())?;
-        self.removed &= !whole;
-        Ok(Some(fold))
+        let is_full_compaction = range.start == 0;
+        let inputs = tables.get(range).unwrap_or_default();
+        let compaction =
+            Compaction::begin(&self.dir, inputs, is_full_compaction, &self.pacer.for_background())?;
+        self.has_deletions &= !is_full_compaction;
+        Ok(Some(compaction))
     }
 
     /// Selects as many of the newest tables as fit into one part of a new base, but none from the
     /// current base. Merging them needs no more free space than a merge of all tables, which writes
     /// one part at a time. `None` if fewer than two tables fit.
-    fn small_newer(&self) -> Option<Range<usize>> {
-        let tables = &self.catalogue.tables;
-        let most = fold::part(tables.iter().map(|table| table.bytes).sum());
+    fn pick_small_newer_tables(&self) -> Option<Range<usize>> {
+        let tables = &self.manifest.tables;
+        let max_bytes =
+            compaction::target_part_bytes(tables.iter().map(|table| table.file_bytes).sum());
         let mut bytes = 0;
-        let newer = tables.iter().skip(self.base.max(1)).rev();
+        let newer = tables.iter().skip(self.base_len.max(1)).rev();
         let fits = newer.take_while(|table| {
-            bytes += table.bytes;
-            bytes <= most
+            bytes += table.file_bytes;
+            bytes <= max_bytes
         });
         let count = fits.count();
         (count > 1).then(|| tables.len() - count..tables.len())
@@ -419,155 +457,163 @@ impl StateStore {
 
     /// If the file system has too little space for a second copy of the state, merges all tables,
     /// provided that this can free space.
-    pub(crate) fn make_room_for_copy(&mut self) -> Result<(), String> {
-        let bytes: u64 = self.catalogue.tables.iter().map(|table| table.bytes).sum();
-        match self.room() {
-            Some(room)
-                if (self.fold.is_some() || self.base < self.catalogue.tables.len())
-                    && room.free < bytes + self.free_bytes =>
+    pub(crate) fn free_space_for_snapshot(&mut self) -> Result<(), String> {
+        let bytes: u64 = self.manifest.tables.iter().map(|table| table.file_bytes).sum();
+        match self.free_space() {
+            Some(space)
+                if (self.compaction.is_some() || self.base_len < self.manifest.tables.len())
+                    && space.free_bytes < bytes + self.min_free_bytes =>
             {
-                self.merge_all()
+                self.compact_all()
             }
             _ => Ok(()),
         }
     }
 
-    /// Frees space by merging tables immediately: first the tables that [`Self::small_newer`]
+    /// Frees space by merging tables immediately: first the tables that [`Self::pick_small_newer_tables`]
     /// selects, then all tables. If a system call fails, further merges are postponed.
-    fn merge_all(&mut self) -> Result<(), String> {
-        if let Some(newer) = self.small_newer() {
-            self.merge_now(newer)?;
+    fn compact_all(&mut self) -> Result<(), String> {
+        if let Some(newer) = self.pick_small_newer_tables() {
+            self.compact_range(newer)?;
         }
-        if self.retry_at.is_none_or(|at| at <= Instant::now()) {
-            self.merge_now(0..self.catalogue.tables.len())?;
+        if self.compaction_retry_at.is_none_or(|at| at <= Instant::now()) {
+            self.compact_range(0..self.manifest.tables.len())?;
         }
         Ok(())
     }
 
-    fn merge_now(&mut self, range: Range<usize>) -> Result<(), String> {
-        self.fold = None;
+    fn compact_range(&mut self, range: Range<usize>) -> Result<(), String> {
+        self.compaction = None;
         if range.len() < 2 {
             return Ok(());
         }
-        let whole = range.start == 0;
-        let merge = || -> Result<(), Stopped> {
-            let (pace, old) = (self.pace.aside(), self.catalogue.tables.get(range));
-            self.fold = Some(Fold::begin(&self.dir, old.unwrap_or_default(), whole, &pace)?);
-            while self.fold.is_some() {
-                self.fold_on()?;
+        let is_full_compaction = range.start == 0;
+        let compact = || -> Result<(), CompactionError> {
+            let (pacer, inputs) = (self.pacer.for_background(), self.manifest.tables.get(range));
+            self.compaction = Some(Compaction::begin(
+                &self.dir,
+                inputs.unwrap_or_default(),
+                is_full_compaction,
+                &pacer,
+            )?);
+            while self.compaction.is_some() {
+                self.advance_compaction()?;
             }
             Ok(())
         };
-        match merge() {
-            Err(Stopped::Refused(why)) => self.put_off(&why),
-            Err(Stopped::Failed(why)) => return Err(why),
-            Err(Stopped::Damaged(damage)) => return Err(damage.to_string()),
-            Ok(()) => self.removed &= !whole,
+        match compact() {
+            Err(CompactionError::Retryable(reason)) => self.postpone_compaction(&reason),
+            Err(CompactionError::Fatal(reason)) => return Err(reason),
+            Err(CompactionError::Corrupt(corruption)) => return Err(corruption.to_string()),
+            Ok(()) => self.has_deletions &= !is_full_compaction,
         }
         Ok(())
     }
 
     /// Adds the new tables of a merge to the state, and removes the old tables that they replace.
-    fn replace(&mut self, change: fold::Change) -> Result<(), String> {
-        if change.new.is_empty() && change.gone.is_empty() {
+    fn apply_edit(&mut self, edit: compaction::ManifestEdit) -> Result<(), String> {
+        if edit.added.is_empty() && edit.removed.is_empty() {
             // The list of tables is unchanged, so skip the write. sled would not flush an unchanged
             // value, and the missing flush would be treated as an error.
             return Ok(());
         }
-        let mut tables = self.catalogue.tables.clone();
-        let after = tables.iter().position(|table| table.number == change.after);
-        let after = after.ok_or("a merge of tables that are no part of the state")? + 1;
-        tables.splice(after..after, change.new);
-        tables.retain(|table| !change.gone.contains(table));
-        self.publish(Catalogue { meta: self.catalogue.meta, tables })?;
-        for table in change.gone {
+        let mut tables = self.manifest.tables.clone();
+        let insert_index = tables.iter().position(|table| table.number == edit.insert_after);
+        let insert_index =
+            insert_index.ok_or("a merge of tables that are no part of the state")? + 1;
+        tables.splice(insert_index..insert_index, edit.added);
+        tables.retain(|table| !edit.removed.contains(table));
+        self.write_manifest(Manifest { meta: self.manifest.meta, tables })?;
+        for table in edit.removed {
             let path = self.dir.join(table_name(table.number));
-            fs::remove_file(path).map_err(|error| self.failed(error))?;
+            fs::remove_file(path).map_err(|error| self.error_message(error))?;
         }
-        refill();
+        refill_reserve();
         Ok(())
     }
 
     /// Postpones the next merge after a failure. New tables that the failed merge has already added
     /// to the catalogue stay in use.
-    fn put_off(&mut self, why: &str) {
-        refill();
-        self.retry_at = Some(Instant::now() + RETRY);
-        (self.removed, self.stuck) = (true, true);
+    fn postpone_compaction(&mut self, reason: &str) {
+        refill_reserve();
+        self.compaction_retry_at = Some(Instant::now() + COMPACTION_RETRY_DELAY);
+        (self.has_deletions, self.is_compaction_stuck) = (true, true);
         // Ignore damage here, since the next merge will find and report it.
-        self.base = fold::base(&self.dir, &self.catalogue.tables).unwrap_or(0);
-        if !std::mem::replace(&mut self.failing, true) {
+        self.base_len =
+            compaction::count_base_tables(&self.dir, &self.manifest.tables).unwrap_or(0);
+        if !std::mem::replace(&mut self.is_compaction_failing, true) {
             log::warn!(
-                "the tables in {} cannot be merged: {why}. Nothing is lost, and the node tries again \
+                "the tables in {} cannot be merged: {reason}. Nothing is lost, and the node tries again \
                  every {} s. Until then, old values stay on the disk: free space there",
                 self.dir.display(),
-                RETRY.as_secs()
+                COMPACTION_RETRY_DELAY.as_secs()
             );
         }
     }
 
-    /// Reads all elements. Returns their number and the sum of their digests. Calls `goes_on`
-    /// regularly, and returns `None` as soon as `goes_on` returns false.
-    pub(crate) fn tally(
+    /// Reads all elements. Returns their number and the sum of their digests. Calls `should_continue`
+    /// regularly, and returns `None` as soon as `should_continue` returns false.
+    pub(crate) fn count_and_digest(
         &self,
-        goes_on: &mut dyn FnMut() -> bool,
+        should_continue: &mut dyn FnMut() -> bool,
     ) -> Result<Option<(u64, Digest)>, OpenError> {
-        const PIECE: usize = 1 << 20;
+        const PROGRESS_INTERVAL_BYTES: usize = 1 << 20;
         let mut count = 0;
-        let mut sum = Digest::ZERO;
-        let mut piece = 0;
+        let mut digest_sum = Digest::ZERO;
+        let mut bytes_since_progress = 0;
         let mut elements = self.items()?;
         while let Some((key, value)) = elements.read_next()? {
             count += 1;
-            sum = sum.plus(items::digest(key, value));
-            piece += key.len() + value.len();
-            if piece >= PIECE || count % 1024 == 0 {
-                piece = 0;
-                self.pace.wrote(0);
-                if !goes_on() {
+            digest_sum = digest_sum.plus(items::element_digest(key, value));
+            bytes_since_progress += key.len() + value.len();
+            if bytes_since_progress >= PROGRESS_INTERVAL_BYTES || count % 1024 == 0 {
+                bytes_since_progress = 0;
+                self.pacer.report_progress(0);
+                if !should_continue() {
                     return Ok(None);
                 }
             }
         }
-        Ok(Some((count, sum)))
+        Ok(Some((count, digest_sum)))
     }
 
     /// Deletes the generation from the disk.
     pub(crate) fn destroy(self) -> io::Result<()> {
-        let Self { dir, shelf, fold, .. } = self;
-        drop((shelf, fold));
-        patiently(|| fs::remove_dir_all(&dir))
+        let Self { dir, manifest_store, compaction, .. } = self;
+        drop((manifest_store, compaction));
+        retry_on_fd_limit(|| fs::remove_dir_all(&dir))
     }
 
     /// Replaces the catalogue. All tables in the new catalogue must be durable, unless the
     /// generation is not in use yet.
-    fn publish(&mut self, catalogue: Catalogue) -> Result<(), String> {
-        self.shelf.write(&catalogue.encode())?;
-        self.pace.wrote(0);
-        self.catalogue = catalogue;
+    fn write_manifest(&mut self, manifest: Manifest) -> Result<(), String> {
+        self.manifest_store.write(&manifest.encode())?;
+        self.pacer.report_progress(0);
+        self.manifest = manifest;
         Ok(())
     }
 
     /// Removes tables that are not in the catalogue. Such tables exist if a process ended while it
     /// wrote or removed them.
-    pub(crate) fn remove_unnamed(&self) -> Result<(), OpenError> {
-        self.try_remove_unnamed().map_err(OpenError::io("remove old tables in", &self.dir))
+    pub(crate) fn remove_orphaned_tables(&self) -> Result<(), OpenError> {
+        self.try_remove_orphaned_tables().map_err(OpenError::io("remove old tables in", &self.dir))
     }
 
-    fn try_remove_unnamed(&self) -> io::Result<()> {
-        for entry in patiently(|| fs::read_dir(&self.dir))? {
+    fn try_remove_orphaned_tables(&self) -> io::Result<()> {
+        for entry in retry_on_fd_limit(|| fs::read_dir(&self.dir))? {
             let entry = entry?;
-            let number = entry.file_name().to_str().and_then(table_number);
-            let named = |number| self.catalogue.tables.iter().any(|table| table.number == number);
-            if number.is_some_and(|number| !named(number)) {
+            let number = entry.file_name().to_str().and_then(parse_table_name);
+            let is_in_manifest =
+                |number| self.manifest.tables.iter().any(|table| table.number == number);
+            if number.is_some_and(|number| !is_in_manifest(number)) {
                 fs::remove_file(entry.path())?;
             }
         }
         Ok(())
     }
 
-    fn failed(&self, error: io::Error) -> String {
-        about(&self.dir)(error).to_string()
+    fn error_message(&self, error: io::Error) -> String {
+        with_path(&self.dir)(error).to_string()
     }
 }
 

@@ -1,95 +1,106 @@
 //! The thread that writes the application's state, so that checkpoints and incoming snapshots do
 //! not delay the journal.
 
-use super::error::Failure;
-use super::staging::States;
-use super::thread::{Completion, Shared};
+use super::error::StorageFailure;
+use super::generations::Generations;
+use super::thread::{StorageCompletion, StorageShared};
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
-use zabkeeper_core::words::{Digest, Txid};
-use zabkeeper_core::zab::{Change, Checkpoint, Item, Position};
+use zabkeeper_core::types::{Digest, Txid};
+use zabkeeper_core::zab::{Checkpoint, ItemChange, Position, SnapshotItem};
 
 /// Interval between progress reports while a snapshot is being made durable and verified.
-const PROGRESS: Duration = Duration::from_millis(100);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A job for the state thread. Each `usize` is the size in bytes of the job's data.
 pub(super) enum StateJob {
-    Open(u64),
-    Add(u64, Vec<Item>, usize),
-    Drop(u64),
-    CheckpointPart(Txid, Vec<Change>, usize),
+    BeginSnapshot(u64),
+    WriteSnapshotPart(u64, Vec<SnapshotItem>, usize),
+    DiscardSnapshot(u64),
+    CheckpointPart(Txid, Vec<ItemChange>, usize),
     Checkpoint(Checkpoint, usize),
-    Seal { stage: u64, at: Position, digest: Digest },
-    Adopt(u64),
-    Retire(u64),
+    SealSnapshot { snapshot_id: u64, at: Position, digest: Digest },
+    AdoptSnapshot(u64),
+    RemoveOlderThan(u64),
 }
 
 /// Runs the jobs of the state thread, and merges tables between the jobs.
-pub(super) fn run_states(
-    mut states: States,
+pub(super) fn run_state_worker(
+    mut generations: Generations,
     jobs: &Receiver<StateJob>,
-    shared: &Shared,
-) -> Result<(), Failure> {
+    shared: &StorageShared,
+) -> Result<(), StorageFailure> {
     // Assume that a merge is due, because the previous process of this node may have ended during a
     // merge and left many tables.
-    let mut merging = true;
+    let mut is_compacting = true;
     loop {
         // Waiting jobs take precedence over a merge, but one merge step follows each job.
         // Otherwise, a steady stream of jobs could delay the merge forever. Between the parts of a
-        // checkpoint or snapshot, `fold` does nothing.
-        let pause = if merging { Some(Duration::ZERO) } else { states.retries_in() };
-        let job = match pause {
+        // checkpoint or snapshot, `compact_step` does nothing.
+        let timeout =
+            if is_compacting { Some(Duration::ZERO) } else { generations.compaction_retry_delay() };
+        let job = match timeout {
             None => jobs.recv().map_err(|_| RecvTimeoutError::Disconnected),
-            Some(pause) => jobs.recv_timeout(pause),
+            Some(timeout) => jobs.recv_timeout(timeout),
         };
         match job {
-            Ok(job) => run_state_job(&mut states, job, shared)?,
+            Ok(job) => run_state_job(&mut generations, job, shared)?,
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
         }
-        merging = states.fold()?;
+        is_compacting = generations.compact_step()?;
         // While disk space is scarce, continue merging before the next job, because merges remove
         // old values.
-        while merging && states.is_tight() && !shared.stop.load(Ordering::Relaxed) {
-            merging = states.fold()?;
+        while is_compacting
+            && generations.needs_compaction_first()
+            && !shared.is_stopping.load(Ordering::Relaxed)
+        {
+            is_compacting = generations.compact_step()?;
         }
     }
 }
 
-fn run_state_job(states: &mut States, job: StateJob, shared: &Shared) -> Result<(), String> {
+fn run_state_job(
+    generations: &mut Generations,
+    job: StateJob,
+    shared: &StorageShared,
+) -> Result<(), String> {
     match job {
         // The snapshot was discarded after this job was submitted, so there is nothing to begin.
-        StateJob::Open(stage) if !shared.wants(stage) => {}
-        StateJob::Open(stage) => {
+        StateJob::BeginSnapshot(snapshot_id) if !shared.wants_snapshot(snapshot_id) => {}
+        StateJob::BeginSnapshot(snapshot_id) => {
             // Report an error of this call even if the snapshot was discarded, because the call
             // changes the current state.
-            states.make_room_for_copy()?;
-            shared.write_snapshot(stage, || states.stage_open(stage))?;
+            generations.free_space_for_snapshot()?;
+            shared.write_snapshot(snapshot_id, || generations.begin_snapshot(snapshot_id))?;
         }
-        StateJob::Add(stage, items, bytes) => {
+        StateJob::WriteSnapshotPart(snapshot_id, items, bytes) => {
             // Do not write parts of a snapshot that was discarded after this job was submitted.
-            let parts = match shared.wants(stage) {
-                true => shared.write_snapshot(stage, || states.stage(stage, &items))?,
+            let parts = match shared.wants_snapshot(snapshot_id) {
+                true => shared
+                    .write_snapshot(snapshot_id, || generations.stage_part(snapshot_id, &items))?,
                 false => None,
             };
-            shared.stored(bytes);
+            shared.on_stored(bytes);
             if let Some(parts) = parts {
-                shared.complete(Completion::Staged { stage, parts });
+                shared.push_completion(StorageCompletion::Staged { stage: snapshot_id, parts });
             }
         }
-        StateJob::Drop(stage) => states.stage_drop(stage),
-        StateJob::Seal { stage, at, digest } => seal(states, stage, at, digest, shared)?,
-        StateJob::Adopt(stage) => _ = states.adopt(stage)?,
-        StateJob::Retire(generation) => states.retire(generation),
+        StateJob::DiscardSnapshot(snapshot_id) => generations.discard_snapshot(snapshot_id),
+        StateJob::SealSnapshot { snapshot_id, at, digest } => {
+            seal_snapshot(generations, snapshot_id, at, digest, shared)?
+        }
+        StateJob::AdoptSnapshot(snapshot_id) => _ = generations.adopt_snapshot(snapshot_id)?,
+        StateJob::RemoveOlderThan(generation) => generations.remove_older_than(generation),
         StateJob::CheckpointPart(at, changes, bytes) => {
-            states.checkpoint_part(at, &changes)?;
-            shared.stored_part(bytes);
+            generations.checkpoint_part(at, &changes)?;
+            shared.on_checkpoint_part_stored(bytes);
         }
         StateJob::Checkpoint(checkpoint, bytes) => {
-            states.checkpoint(&checkpoint)?;
-            shared.stored(bytes);
-            shared.complete(Completion::Checkpointed(checkpoint.at.txid));
+            generations.checkpoint(&checkpoint)?;
+            shared.on_stored(bytes);
+            shared.push_completion(StorageCompletion::Checkpointed(checkpoint.at.txid));
         }
     }
     Ok(())
@@ -97,28 +108,28 @@ fn run_state_job(states: &mut States, job: StateJob, shared: &Shared) -> Result<
 
 /// Makes a received snapshot durable. Does nothing if the snapshot was discarded, because some of
 /// its parts may not have been written.
-fn seal(
-    states: &mut States,
-    stage: u64,
+fn seal_snapshot(
+    generations: &mut Generations,
+    snapshot_id: u64,
     at: Position,
     digest: Digest,
-    shared: &Shared,
+    shared: &StorageShared,
 ) -> Result<(), String> {
-    let mut told = Instant::now();
-    let mut goes_on = |parts| {
-        if told.elapsed() >= PROGRESS {
-            told = Instant::now();
-            shared.complete(Completion::Staged { stage, parts });
+    let mut last_report_at = Instant::now();
+    let mut should_continue = |parts| {
+        if last_report_at.elapsed() >= PROGRESS_INTERVAL {
+            last_report_at = Instant::now();
+            shared.push_completion(StorageCompletion::Staged { stage: snapshot_id, parts });
         }
-        shared.wants(stage)
+        shared.wants_snapshot(snapshot_id)
     };
-    let mut seal = || states.seal_slowly(stage, at, digest, &mut goes_on);
-    if shared.wants(stage)
-        && shared.write_snapshot(stage, &mut seal)? == Some(true)
-        && let Some(generation) = states.sealed(stage)
+    let mut seal = || generations.seal_with_progress(snapshot_id, at, digest, &mut should_continue);
+    if shared.wants_snapshot(snapshot_id)
+        && shared.write_snapshot(snapshot_id, &mut seal)? == Some(true)
+        && let Some(generation) = generations.sealed_generation(snapshot_id)
     {
-        *shared.sealed() = Some((stage, generation));
-        shared.complete(Completion::Sealed(stage));
+        *shared.lock_sealed_snapshot() = Some((snapshot_id, generation));
+        shared.push_completion(StorageCompletion::Sealed(snapshot_id));
     }
     Ok(())
 }

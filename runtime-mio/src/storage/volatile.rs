@@ -4,24 +4,24 @@ use std::fs;
 use std::path::Path;
 
 /// The reason why a power cut would erase the data in `dir`. `None` if no such reason is known.
-pub(crate) fn volatile(dir: &Path) -> Option<&'static str> {
+pub(crate) fn volatility_reason(dir: &Path) -> Option<&'static str> {
     let mounts = fs::read_to_string("/proc/self/mountinfo").ok()?;
-    of_mounts(&mounts, &fs::canonicalize(dir).ok()?)
+    volatility_from_mounts(&mounts, &fs::canonicalize(dir).ok()?)
 }
 
-/// Like [`volatile`], but takes the text of `/proc/self/mountinfo`. Of the mount points that
+/// Like [`volatility_reason`], but takes the text of `/proc/self/mountinfo`. Of the mount points that
 /// contain `dir`, the deepest one counts. If several file systems are mounted there, the last one
 /// hides the others.
-fn of_mounts(mounts: &str, dir: &Path) -> Option<&'static str> {
+fn volatility_from_mounts(mounts: &str, dir: &Path) -> Option<&'static str> {
     let mounts = mounts.lines().filter_map(|line| {
         let (mount, file_system) = line.split_once(" - ")?;
-        let at = mount.split(' ').nth(4)?.replace("\\040", " ");
-        let depth = Path::new(&at).components().count();
-        dir.starts_with(&at).then_some((depth, file_system))
+        let mount_point = mount.split(' ').nth(4)?.replace("\\040", " ");
+        let depth = Path::new(&mount_point).components().count();
+        dir.starts_with(&mount_point).then_some((depth, file_system))
     });
     let (_, file_system) = mounts.max_by_key(|(depth, _)| *depth)?;
-    let mut words = file_system.split(' ');
-    let (kind, options) = (words.next()?, words.nth(1).unwrap_or_default());
+    let mut fields = file_system.split(' ');
+    let (kind, options) = (fields.next()?, fields.nth(1).unwrap_or_default());
     match kind {
         "tmpfs" | "ramfs" => Some("it is on a tmpfs, which is in memory"),
         "overlay" if options.split(',').any(|option| option == "volatile") => {
@@ -45,7 +45,7 @@ mod tests {
 33 22 0:28 / /plain rw - tmpfs tmpfs rw
 34 22 0:29 / /plain rw - overlay overlay rw,lowerdir=/l,upperdir=/u,workdir=/w
 ";
-        let is_volatile = |dir: &str| of_mounts(mounts, Path::new(dir)).is_some();
+        let is_volatile = |dir: &str| volatility_from_mounts(mounts, Path::new(dir)).is_some();
         for (dir, expected) in [
             ("/var/lib/zabkeeper", false),
             ("/run/zabkeeper", true),

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use zabkeeper_core::store::{Answer, Command, Op, Path, Query};
-use zabkeeper_core::words::{End, NodeId, ReadLevel, Revision};
+use zabkeeper_core::types::{NodeId, ReadLevel, RequestResult, Revision};
 use zabkeeper_core::zab::{Member, Membership, RoleStatus};
 use zabkeeper_proto::client::{self, ClientReply, ClientRequest};
 use zabkeeper_proto::frame;
@@ -18,35 +18,35 @@ use zabkeeper_runtime_mio::config::ServerConfig;
 use zabkeeper_runtime_mio::server::{Server, Sockets};
 
 /// Time limit for every step of a test. It is long enough for a slow machine.
-pub(crate) const LONG: Duration = Duration::from_secs(30);
+pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Addrs {
+pub(crate) struct NodeAddrs {
     pub(crate) election: SocketAddr,
     pub(crate) message: SocketAddr,
     pub(crate) request: SocketAddr,
 }
 
-pub(crate) struct Ensemble {
+pub(crate) struct TestEnsemble {
     pub(crate) servers: Vec<Server>,
-    pub(crate) addrs: Vec<Addrs>,
+    pub(crate) addrs: Vec<NodeAddrs>,
     pub(crate) membership: Arc<Membership>,
     pub(crate) dir: TempDir,
 }
 
-impl Ensemble {
-    /// Starts `count` nodes. `tune` can change the configuration of each node.
-    pub(crate) fn start(count: u32, tune: impl Fn(&mut ServerConfig)) -> Self {
+impl TestEnsemble {
+    /// Starts `count` nodes. `configure` can change the configuration of each node.
+    pub(crate) fn start(count: u32, configure: impl Fn(&mut ServerConfig)) -> Self {
         // `RUST_LOG=debug` shows the logs of the nodes.
         let _ = env_logger::builder().is_test(true).try_init();
         let dir = tempfile::tempdir().unwrap();
         let sockets: Vec<Sockets> = (0..count).map(|_| Sockets::loopback().unwrap()).collect();
-        let addrs: Vec<Addrs> = sockets.iter().map(addrs).collect();
-        let membership = membership(&addrs);
+        let addrs: Vec<NodeAddrs> = sockets.iter().map(addrs_of).collect();
+        let membership = membership_of(&addrs);
         let mut servers = Vec::new();
         for (id, sockets) in (1..).zip(sockets) {
-            let mut config = config(&dir, id, &membership, &sockets);
-            tune(&mut config);
+            let mut config = node_config(&dir, id, &membership, &sockets);
+            configure(&mut config);
             servers.push(Server::start_with_sockets(config, sockets).unwrap());
         }
         Self { servers, addrs, membership, dir }
@@ -54,20 +54,20 @@ impl Ensemble {
 
     /// Writes a key through the node with this index.
     pub(crate) fn set(&self, index: usize, key: &str, value: &[u8]) {
-        match self.servers[index].handle().request(set(key, value), LONG) {
-            End::Done { answer: Answer::Written(Ok(_)), .. } => {}
+        match self.servers[index].handle().request(set_op(key, value), STEP_TIMEOUT) {
+            RequestResult::Done { answer: Answer::Written(Ok(_)), .. } => {}
             other => panic!("writing {key} ended as {other:?}"),
         }
     }
 
     /// Reads a key through the node with this index.
     pub(crate) fn get(&self, index: usize, key: &str) -> Option<Vec<u8>> {
-        value_of(self.servers[index].handle().request(get(key), LONG))
+        value_of(self.servers[index].handle().request(get_op(key), STEP_TIMEOUT))
     }
 
     /// Returns the value of the counter `name` of the node with this index.
-    pub(crate) fn count(&self, index: usize, name: &str) -> u64 {
-        count(&self.servers[index], name)
+    pub(crate) fn counter_value(&self, index: usize, name: &str) -> u64 {
+        counter_value(&self.servers[index], name)
     }
 
     /// Stops all nodes cleanly.
@@ -81,8 +81,8 @@ impl Ensemble {
     }
 }
 
-pub(crate) fn addrs(sockets: &Sockets) -> Addrs {
-    Addrs {
+pub(crate) fn addrs_of(sockets: &Sockets) -> NodeAddrs {
+    NodeAddrs {
         election: sockets.election_addr().unwrap(),
         message: sockets.message_addr().unwrap(),
         request: sockets.request_addr().unwrap(),
@@ -90,7 +90,7 @@ pub(crate) fn addrs(sockets: &Sockets) -> Addrs {
 }
 
 /// The membership of an ensemble with these addresses. The node ids start at 1.
-pub(crate) fn membership(addrs: &[Addrs]) -> Arc<Membership> {
+pub(crate) fn membership_of(addrs: &[NodeAddrs]) -> Arc<Membership> {
     let members: BTreeMap<NodeId, Member> = (1..)
         .zip(addrs)
         .map(|(id, addrs)| {
@@ -101,24 +101,24 @@ pub(crate) fn membership(addrs: &[Addrs]) -> Arc<Membership> {
     Arc::new(Membership::initial(members))
 }
 
-pub(crate) fn config(
+pub(crate) fn node_config(
     dir: &TempDir,
     id: u32,
     membership: &Arc<Membership>,
     sockets: &Sockets,
 ) -> ServerConfig {
-    let request_addr = addrs(sockets).request.to_string();
+    let request_addr = addrs_of(sockets).request.to_string();
     let data_dir = dir.path().join(id.to_string());
     ServerConfig::new(NodeId::new(id), membership.clone(), request_addr, data_dir)
 }
 
-pub(crate) fn count(server: &Server, name: &str) -> u64 {
+pub(crate) fn counter_value(server: &Server, name: &str) -> u64 {
     let metrics = server.handle().metrics();
-    let found = metrics.counters().find(|(counter, _)| counter.meaning().name == name);
+    let found = metrics.counters().find(|(counter, _)| counter.info().name == name);
     found.unwrap_or_else(|| panic!("nothing is counted as {name}")).1
 }
 
-pub(crate) fn serves(server: &Server) -> bool {
+pub(crate) fn is_serving(server: &Server) -> bool {
     match server.handle().status().unwrap().role {
         RoleStatus::Following { serving, .. } => serving,
         RoleStatus::Leading { established } => established,
@@ -126,36 +126,36 @@ pub(crate) fn serves(server: &Server) -> bool {
     }
 }
 
-/// Calls `done` repeatedly until it returns true. Panics after a time limit.
-pub(crate) fn eventually(what: &str, mut done: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !done() {
-        assert!(begun.elapsed() < LONG, "in vain waited until {what}");
+/// Calls `condition` repeatedly until it returns true. Panics after a time limit.
+pub(crate) fn eventually(description: &str, mut condition: impl FnMut() -> bool) {
+    let started_at = Instant::now();
+    while !condition() {
+        assert!(started_at.elapsed() < STEP_TIMEOUT, "in vain waited until {description}");
         std::thread::sleep(Duration::from_millis(10));
     }
 }
 
-pub(crate) fn set(key: &str, value: &[u8]) -> Op {
+pub(crate) fn set_op(key: &str, value: &[u8]) -> Op {
     Op::Write(Command::Set { path: Path::parse(key).unwrap(), value: value.into() })
 }
 
-pub(crate) fn get(key: &str) -> Op {
-    read(key, ReadLevel::Linearizable)
+pub(crate) fn get_op(key: &str) -> Op {
+    read_op(key, ReadLevel::Linearizable)
 }
 
-pub(crate) fn get_local(key: &str) -> Op {
-    read(key, ReadLevel::Local(Revision::ZERO))
+pub(crate) fn local_get_op(key: &str) -> Op {
+    read_op(key, ReadLevel::Local(Revision::ZERO))
 }
 
-fn read(key: &str, level: ReadLevel) -> Op {
+fn read_op(key: &str, level: ReadLevel) -> Op {
     let path = Path::parse(key).unwrap();
     Op::Read { query: Query::Get { path }, level }
 }
 
 /// Extracts the value from the result of a `get`. Returns `None` if the key does not exist.
-pub(crate) fn value_of(result: End<Answer>) -> Option<Vec<u8>> {
+pub(crate) fn value_of(result: RequestResult<Answer>) -> Option<Vec<u8>> {
     match result {
-        End::Done { answer: Answer::Node(found), .. } => {
+        RequestResult::Done { answer: Answer::Node(found), .. } => {
             found.map(|found| found.value.unwrap().to_vec())
         }
         other => panic!("reading ended as {other:?}"),
@@ -163,21 +163,21 @@ pub(crate) fn value_of(result: End<Answer>) -> Option<Vec<u8>> {
 }
 
 /// A client connection that sends and receives raw bytes.
-pub(crate) struct Wire {
+pub(crate) struct RawClient {
     pub(crate) stream: TcpStream,
     unread: Vec<u8>,
 }
 
-impl Wire {
+impl RawClient {
     pub(crate) fn connect(addr: SocketAddr) -> Self {
         let stream = TcpStream::connect(addr).unwrap();
-        stream.set_read_timeout(Some(LONG)).unwrap();
-        stream.set_write_timeout(Some(LONG)).unwrap();
+        stream.set_read_timeout(Some(STEP_TIMEOUT)).unwrap();
+        stream.set_write_timeout(Some(STEP_TIMEOUT)).unwrap();
         Self { stream, unread: Vec::new() }
     }
 
     pub(crate) fn send(&mut self, id: u64, op: Op) {
-        self.stream.write_all(&request(id, op)).unwrap();
+        self.stream.write_all(&encode_request(id, op)).unwrap();
     }
 
     pub(crate) fn receive(&mut self) -> ClientReply {
@@ -185,37 +185,37 @@ impl Wire {
             let limit = frame::MAX_REPLY_BODY;
             if let Some(found) = frame::parse(&self.unread, frame::Kind::Reply, limit).unwrap() {
                 let reply = client::decode_reply(&found).unwrap();
-                let size = found.consumed();
+                let size = found.encoded_len();
                 self.unread.drain(..size);
                 return reply;
             }
-            let mut part = vec![0; 64 << 10];
-            let count = self.stream.read(&mut part).unwrap();
+            let mut chunk = vec![0; 64 << 10];
+            let count = self.stream.read(&mut chunk).unwrap();
             assert_ne!(count, 0, "the server closed the connection");
-            self.unread.extend_from_slice(&part[..count]);
+            self.unread.extend_from_slice(&chunk[..count]);
         }
     }
 
-    pub(crate) fn ask(&mut self, id: u64, op: Op) -> End<Answer> {
+    pub(crate) fn call(&mut self, id: u64, op: Op) -> RequestResult<Answer> {
         self.send(id, op);
         let reply = self.receive();
         assert_eq!(reply.id, id);
-        reply.end
+        reply.result
     }
 }
 
-pub(crate) fn request(id: u64, op: Op) -> Vec<u8> {
+pub(crate) fn encode_request(id: u64, op: Op) -> Vec<u8> {
     let mut bytes = Vec::new();
-    let timeout_ms = u32::try_from(LONG.as_millis()).unwrap();
+    let timeout_ms = u32::try_from(STEP_TIMEOUT.as_millis()).unwrap();
     client::encode_request(&ClientRequest { id, timeout_ms, op }, &mut bytes);
     bytes
 }
 
 /// Sends bytes to a port, and waits until the server closes the connection. Returns the server's
 /// reply.
-pub(crate) fn send_and_be_closed(to: SocketAddr, bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn send_until_closed(to: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(to).unwrap();
-    stream.set_read_timeout(Some(LONG)).unwrap();
+    stream.set_read_timeout(Some(STEP_TIMEOUT)).unwrap();
     // Ignore errors, because the server may close the connection before it has read all bytes.
     let _ = stream.write_all(bytes);
     let mut rest = Vec::new();

@@ -5,26 +5,33 @@
 //! Linearizability therefore needs only two checks: each answer must match the committed order at
 //! its revision, and the revisions must agree with the times at which calls began and ended.
 //!
-//! A second checker, which does not use revisions, is in [`super::linear`].
+//! A second checker, which does not use revisions, is in [`super::linearizability`].
 
-use super::order::{Order, plain};
-use super::sessions::same;
-use super::{Check, ensure};
-use crate::callers::clients::{Call, Clients};
+use super::global_log::{GlobalLog, without_session_seq};
+use super::sessions::is_same_answer;
+use super::{CheckResult, ensure};
+use crate::clients::history::{CallHistory, ClientCall};
 use crate::run::plan::OpKind;
 use zabkeeper_core::store::{Answer, Command};
-use zabkeeper_core::words::{End, Revision};
-use zabkeeper_core::zab::Body;
+use zabkeeper_core::types::{RequestResult, Revision};
+use zabkeeper_core::zab::EntryBody;
 
 /// Checks a node's answer to a call.
-pub fn answered(call: &Call, ending: &End<Answer>, order: &Order) -> Check {
-    match ending {
-        End::Done { revision, answer: answer @ (Answer::Written(_) | Answer::Transacted(_)) } => {
-            let committed = order.numbered(*revision).and_then(|entry| match &entry.body {
-                Body::Command(bytes) => Command::decode(bytes).ok(),
+pub fn check_answer(
+    call: &ClientCall,
+    result: &RequestResult<Answer>,
+    log: &GlobalLog,
+) -> CheckResult {
+    match result {
+        RequestResult::Done {
+            revision,
+            answer: answer @ (Answer::Written(_) | Answer::Transacted(_)),
+        } => {
+            let committed = log.entry_at_revision(*revision).and_then(|entry| match &entry.body {
+                EntryBody::Command(bytes) => Command::decode(bytes).ok(),
                 _ => None,
             });
-            let committed = committed.map(|command| plain(command).encode());
+            let committed = committed.map(|command| without_session_seq(command).encode());
             ensure!(
                 committed.is_some() && committed == call.command,
                 "AnsweredIsCommitted (26)",
@@ -32,84 +39,86 @@ pub fn answered(call: &Call, ending: &End<Answer>, order: &Order) -> Check {
                 call.op
             );
             ensure!(
-                order.answer(*revision).is_some_and(|first| same(first, answer)),
+                log.answer(*revision).is_some_and(|first| is_same_answer(first, answer)),
                 "AnsweredIsCommitted (26)",
                 "{:?} at {revision} led to {:?}, the client is told {answer:?}",
                 call.op,
-                order.answer(*revision)
+                log.answer(*revision)
             );
         }
         // A write that the session refused must not have taken effect.
-        End::Done { answer: Answer::Session(Err(_)), .. } => refused(call, order)?,
-        End::Done { revision: applied, answer } => {
+        RequestResult::Done { answer: Answer::Session(Err(_)), .. } => {
+            check_not_committed(call, log)?
+        }
+        RequestResult::Done { revision: applied, answer } => {
             ensure!(
-                *applied == Revision::ZERO || order.numbered(*applied).is_some(),
+                *applied == Revision::ZERO || log.entry_at_revision(*applied).is_some(),
                 "NoUncommittedRead (22)",
                 "{:?} is answered from a state at {applied}, which is not committed",
                 call.op
             );
             ensure!(
-                order.explains(&call.query, *applied, answer),
+                log.is_correct_answer(&call.query, *applied, answer),
                 "NoUncommittedRead (22)",
                 "{:?} at {applied} is not what the client of {:?} is told: {answer:?}",
                 call.query,
                 call.op
             );
         }
-        End::Refused(_) => refused(call, order)?,
-        End::Invalid(why) => {
+        RequestResult::Refused(_) => check_not_committed(call, log)?,
+        RequestResult::Invalid(why) => {
             ensure!(false, "requests make sense", "{:?} is invalid: {why}", call.op)
         }
-        End::Unknown => {}
+        RequestResult::Unknown => {}
     }
     Ok(())
 }
 
 /// Checks the result that a client receives: the order of revisions must agree with the order of
 /// calls.
-pub fn ended(call: &Call, ending: &End<Answer>) -> Check {
-    match ending {
-        End::Done { revision, answer: Answer::Written(_) | Answer::Transacted(_) } => {
+pub fn check_real_time_order(call: &ClientCall, result: &RequestResult<Answer>) -> CheckResult {
+    match result {
+        RequestResult::Done { revision, answer: Answer::Written(_) | Answer::Transacted(_) } => {
             ensure!(
-                *revision > call.floor,
+                *revision > call.min_revision,
                 "Linearizable (23)",
                 "{:?} became {revision}, but {} had been answered before it was asked",
                 call.op,
-                call.floor
+                call.min_revision
             );
         }
-        End::Done { answer: Answer::Session(Err(_)), .. } => {}
-        End::Done { revision: applied, .. } => {
+        RequestResult::Done { answer: Answer::Session(Err(_)), .. } => {}
+        RequestResult::Done { revision: applied, .. } => {
             ensure!(
-                *applied >= call.floor,
+                *applied >= call.min_revision,
                 "Linearizable (23)",
                 "{:?} saw {applied}, but {} had been answered before, or so long before as it allows",
                 call.op,
-                call.floor
+                call.min_revision
             );
             ensure!(
-                *applied >= call.seen,
+                *applied >= call.seen_revision,
                 "SessionMonotone (25)",
                 "{:?} saw {applied}, but its client had seen {}",
                 call.op,
-                call.seen
+                call.seen_revision
             );
         }
-        End::Refused(_) | End::Invalid(_) | End::Unknown => {}
+        RequestResult::Refused(_) | RequestResult::Invalid(_) | RequestResult::Unknown => {}
     }
     Ok(())
 }
 
 /// Checks that a call ends only once and before its deadline. `now` is the time of its end.
-pub fn ends_once(call: &Call, now: u64) -> Check {
+pub fn check_ends_once(call: &ClientCall, now: u64) -> CheckResult {
     ensure!(
-        call.ended.is_none(),
+        call.outcome.is_none(),
         "one end a request",
         "{:?} ends again, after {:?}",
         call.op,
-        call.ended
+        call.outcome
     );
-    let deadline = call.asked.map(|asked| asked + call.op.patience);
+    let deadline = call.started_at.map(|started_at| started_at + call.op.timeout);
     ensure!(
         deadline.is_some_and(|deadline| now <= deadline),
         "one end a request",
@@ -120,42 +129,45 @@ pub fn ends_once(call: &Call, now: u64) -> Check {
 }
 
 /// Checks that a call has ended by its deadline.
-pub fn ended_in_time(call: &Call) -> Check {
+pub fn check_ended_by_deadline(call: &ClientCall) -> CheckResult {
     ensure!(
-        call.ended.is_some(),
+        call.outcome.is_some(),
         "one end a request",
         "{:?} of {:?} has not ended at its deadline",
         call.op,
-        call.asked
+        call.started_at
     );
     Ok(())
 }
 
 /// Checks at the end of a run that no refused request took effect.
-pub fn refused_never_done(clients: &Clients, order: &Order) -> Check {
-    for call in clients.calls.iter().filter(|call| !call.judged) {
-        let not_done = |end: &End<Answer>| {
-            matches!(end, End::Refused(_) | End::Done { answer: Answer::Session(_), .. })
+pub fn check_refused_calls(clients: &CallHistory, log: &GlobalLog) -> CheckResult {
+    for call in clients.calls.iter().filter(|call| !call.from_old_ensemble) {
+        let is_refusal = |result: &RequestResult<Answer>| {
+            matches!(
+                result,
+                RequestResult::Refused(_) | RequestResult::Done { answer: Answer::Session(_), .. }
+            )
         };
-        if call.ended.as_ref().is_some_and(|(_, end)| not_done(end)) {
-            refused(call, order)?;
+        if call.outcome.as_ref().is_some_and(|(_, result)| is_refusal(result)) {
+            check_not_committed(call, log)?;
         }
     }
     Ok(())
 }
 
-fn refused(call: &Call, order: &Order) -> Check {
+fn check_not_committed(call: &ClientCall, log: &GlobalLog) -> CheckResult {
     // Skip deletions, and calls with key 0. Another call may have the same command, so it would be
     // unclear which of the two was committed.
     let unique = call.op.kind != OpKind::Delete && call.op.key > 0;
     if let (Some(command), true) = (&call.command, unique) {
-        let done = order.command(command);
+        let committed_as = log.txid_of_command(command);
         ensure!(
-            done.is_none(),
+            committed_as.is_none(),
             "AnsweredIsCommitted (26)",
             "{:?} was refused, but it is committed as {:?}",
             call.op,
-            done
+            committed_as
         );
     }
     Ok(())

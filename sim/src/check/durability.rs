@@ -2,31 +2,37 @@
 //! DurableBeforeAck (14), AckStaysTrue (15), NoOldAck (16). The data that supports a claim must be
 //! durable before the message is sent.
 
-use super::order::Order;
-use super::quorum::holds;
-use super::{Check, ensure};
+use super::global_log::GlobalLog;
+use super::quorum::has_history;
+use super::{CheckResult, ensure};
 use crate::world::host::Host;
 use std::collections::BTreeMap;
-use zabkeeper_core::words::{Epoch, NodeId, Txid};
-use zabkeeper_core::zab::{EpochAck, Message, Position, Stance, Vote};
+use zabkeeper_core::types::{Epoch, NodeId, Txid};
+use zabkeeper_core::zab::{EpochAck, Message, PeerState, Position, Vote};
 
 /// Latest acknowledgement that each node has sent.
 #[derive(Debug, Default)]
-pub struct Durability {
-    acked: BTreeMap<NodeId, (Epoch, Position)>,
+pub struct DurabilityChecker {
+    last_acks: BTreeMap<NodeId, (Epoch, Position)>,
 }
 
-impl Durability {
+impl DurabilityChecker {
     /// Checks the claims in a message to a peer.
-    pub fn sent(&mut self, host: &Host, to: NodeId, msg: &Message, order: &Order) -> Check {
+    pub fn on_send(
+        &mut self,
+        host: &Host,
+        to: NodeId,
+        msg: &Message,
+        log: &GlobalLog,
+    ) -> CheckResult {
         match msg {
-            Message::Ack { epoch, upto } => self.ack(host, *epoch, *upto, "ACK", order),
+            Message::Ack { epoch, upto } => self.check_ack(host, *epoch, *upto, "ACK", log),
             Message::NewLeaderAck { epoch, end, .. } => {
-                self.ack(host, *epoch, *end, "NEW-LEADER-ACK", order)
+                self.check_ack(host, *epoch, *end, "NEW-LEADER-ACK", log)
             }
-            Message::EpochAck(ack) => epoch_ack(host, to, ack),
+            Message::EpochAck(ack) => check_epoch_ack(host, to, ack),
             Message::LeaderInfo { epoch, .. } => {
-                let durable = host.disk.image.promise;
+                let durable = host.disk.journal_state.promise;
                 ensure!(
                     durable.is_some_and(|p| p.epoch == *epoch && p.leader == host.id),
                     "DurableBeforeAck (14)",
@@ -36,7 +42,7 @@ impl Durability {
                 Ok(())
             }
             Message::Pong { epoch, .. } => {
-                let promised = host.issued.promise.map_or(Epoch::ZERO, |p| p.epoch);
+                let promised = host.issued_journal.promise.map_or(Epoch::ZERO, |p| p.epoch);
                 ensure!(
                     promised == *epoch,
                     "NoOldAck (16)",
@@ -46,17 +52,17 @@ impl Durability {
                 Ok(())
             }
             Message::LogEntriesAck { upto } => {
-                let ends = host.disk.image.log.last().txid;
+                let last_durable = host.disk.journal_state.log.last().txid;
                 ensure!(
-                    *upto <= ends,
+                    *upto <= last_durable,
                     "DurableBeforeAck (14)",
-                    "{} has {upto} of the history, it says, but its disk ends at {ends}",
+                    "{} has {upto} of the history, it says, but its disk ends at {last_durable}",
                     host.id
                 );
                 Ok(())
             }
             Message::SnapshotChunkAck { upto, done: false } => {
-                let staged = host.disk.staged_in_part();
+                let staged = host.disk.durable_stage_bytes();
                 ensure!(
                     staged.is_none_or(|staged| *upto <= staged),
                     "DurableBeforeAck (14)",
@@ -65,14 +71,15 @@ impl Durability {
                 );
                 Ok(())
             }
-            Message::Commit { upto, .. } => committed(host, *upto, "COMMIT", order),
-            Message::UpToDate { commit, .. } => committed(host, *commit, "UP-TO-DATE", order),
-            Message::Ping { commit, .. } => committed(host, *commit, "PING", order),
+            Message::Commit { upto, .. } => check_committed(host, *upto, "COMMIT", log),
+            Message::UpToDate { commit, .. } => check_committed(host, *commit, "UP-TO-DATE", log),
+            Message::Ping { commit, .. } => check_committed(host, *commit, "PING", log),
             // The read index may name an entry that is in the leader's log but not committed yet.
             // Reads with this index wait until the entry is committed.
             Message::ReadIndexAck { index, .. } => {
                 ensure!(
-                    *index <= host.issued.log.last().txid && order.proposed_at(*index).is_some(),
+                    *index <= host.issued_journal.log.last().txid
+                        && log.proposed_position(*index).is_some(),
                     "NoUncommittedRead (22)",
                     "{} has reads wait for {index}, which it has not logged",
                     host.id
@@ -81,7 +88,7 @@ impl Durability {
             }
             Message::Snapshot(head) => {
                 ensure!(
-                    order.committed_at(head.at.txid) == Some(head.at),
+                    log.committed_position(head.at.txid) == Some(head.at),
                     "TruncSafe (19)",
                     "{} sends a snapshot at {}, which is not committed so",
                     host.id,
@@ -93,33 +100,40 @@ impl Durability {
         }
     }
 
-    fn ack(&mut self, host: &Host, epoch: Epoch, upto: Txid, what: &str, order: &Order) -> Check {
-        let promised = host.issued.promise.map_or(Epoch::ZERO, |promise| promise.epoch);
+    fn check_ack(
+        &mut self,
+        host: &Host,
+        epoch: Epoch,
+        upto: Txid,
+        kind: &str,
+        log: &GlobalLog,
+    ) -> CheckResult {
+        let promised = host.issued_journal.promise.map_or(Epoch::ZERO, |promise| promise.epoch);
         ensure!(
             epoch >= promised,
             "NoOldAck (16)",
-            "{} sends {what} for {epoch} after it promised {promised}",
+            "{} sends {kind} for {epoch} after it promised {promised}",
             host.id
         );
-        let disk = &host.disk.image;
+        let journal = &host.disk.journal_state;
         ensure!(
-            disk.current == epoch,
+            journal.current == epoch,
             "DurableBeforeAck (14)",
-            "{} sends {what} for {epoch} but its disk is in {}",
+            "{} sends {kind} for {epoch} but its disk is in {}",
             host.id,
-            disk.current
+            journal.current
         );
-        let at = order.proposed_at(upto);
+        let at = log.proposed_position(upto);
         ensure!(
-            at.is_some_and(|at| holds(disk, at)),
+            at.is_some_and(|at| has_history(journal, at)),
             "DurableBeforeAck (14)",
-            "{} sends {what} up to {upto} but its disk ends at {}",
+            "{} sends {kind} up to {upto} but its disk ends at {}",
             host.id,
-            disk.log.last().txid
+            journal.log.last().txid
         );
-        let told = self.acked.entry(host.id).or_insert((epoch, Position::ZERO));
-        if let Some(at) = at.filter(|at| (epoch, at.txid) > (told.0, told.1.txid)) {
-            *told = (epoch, at);
+        let last_ack = self.last_acks.entry(host.id).or_insert((epoch, Position::ZERO));
+        if let Some(at) = at.filter(|at| (epoch, at.txid) > (last_ack.0, last_ack.1.txid)) {
+            *last_ack = (epoch, at);
         }
         Ok(())
     }
@@ -127,33 +141,33 @@ impl Durability {
     /// Checks that a node's disk still holds all entries that the node acknowledged. A node that
     /// has promised a newer epoch since then is exempt, because the leader of that epoch may
     /// truncate the node's log.
-    pub fn still_there(&mut self, host: &Host, order: &Order) -> Check {
-        let Some((epoch, at)) = self.acked.get(&host.id).copied() else { return Ok(()) };
-        let promised = host.disk.image.promise.map_or(Epoch::ZERO, |promise| promise.epoch);
+    pub fn check_acks_still_durable(&mut self, host: &Host, log: &GlobalLog) -> CheckResult {
+        let Some((epoch, at)) = self.last_acks.get(&host.id).copied() else { return Ok(()) };
+        let promised = host.disk.journal_state.promise.map_or(Epoch::ZERO, |promise| promise.epoch);
         if promised > epoch {
-            self.acked.remove(&host.id);
+            self.last_acks.remove(&host.id);
             return Ok(());
         }
         ensure!(
-            order.proposed_at(at.txid) == Some(at) && holds(&host.disk.image, at),
+            log.proposed_position(at.txid) == Some(at) && has_history(&host.disk.journal_state, at),
             "AckStaysTrue (15)",
             "{} acknowledged {} in {epoch}, but its disk ends at {} now",
             host.id,
             at.txid,
-            host.disk.image.log.last().txid
+            host.disk.journal_state.log.last().txid
         );
         Ok(())
     }
 
     /// Forgets the acknowledgements of a wiped disk.
-    pub fn wiped(&mut self, node: NodeId) {
-        self.acked.remove(&node);
+    pub fn on_disk_wiped(&mut self, node: NodeId) {
+        self.last_acks.remove(&node);
     }
 }
 
-fn epoch_ack(host: &Host, to: NodeId, ack: &EpochAck) -> Check {
-    let disk = &host.disk.image;
-    let promise = disk.promise;
+fn check_epoch_ack(host: &Host, to: NodeId, ack: &EpochAck) -> CheckResult {
+    let journal = &host.disk.journal_state;
+    let promise = journal.promise;
     ensure!(
         !ack.counted || promise.is_some_and(|p| p.epoch == ack.epoch && p.leader == to),
         "DurableBeforeAck (14)",
@@ -162,43 +176,43 @@ fn epoch_ack(host: &Host, to: NodeId, ack: &EpochAck) -> Check {
         ack.epoch
     );
     ensure!(
-        ack.last == disk.log.last() && ack.current == disk.current,
+        ack.last == journal.log.last() && ack.current == journal.current,
         "DurableBeforeAck (14)",
         "{} reports its history as {} in {} but its disk ends at {} in {}",
         host.id,
         ack.last.txid,
         ack.current,
-        disk.log.last().txid,
-        disk.current
+        journal.log.last().txid,
+        journal.current
     );
     Ok(())
 }
 
-fn committed(host: &Host, upto: Txid, what: &str, order: &Order) -> Check {
+fn check_committed(host: &Host, upto: Txid, kind: &str, log: &GlobalLog) -> CheckResult {
     ensure!(
-        order.committed_at(upto).is_some(),
+        log.committed_position(upto).is_some(),
         "TotalOrder (2)",
-        "{} sends {what} of {upto}, which is not committed",
+        "{} sends {kind} of {upto}, which is not committed",
         host.id
     );
     Ok(())
 }
 
 /// Checks that a candidate's vote for itself matches its durable state.
-pub fn vote_is_durable(host: &Host, vote: &Vote) -> Check {
-    if vote.stance != Stance::Looking || vote.candidate.node != host.id {
+pub fn check_vote_durable(host: &Host, vote: &Vote) -> CheckResult {
+    if vote.stance != PeerState::Looking || vote.candidate.node != host.id {
         return Ok(());
     }
-    let disk = &host.disk.image;
+    let journal = &host.disk.journal_state;
     ensure!(
-        vote.candidate.epoch == disk.current && vote.candidate.txid == disk.log.last().txid,
+        vote.candidate.epoch == journal.current && vote.candidate.txid == journal.log.last().txid,
         "DurableBeforeAck (14)",
         "{} stands for election with {} in {} but its disk ends at {} in {}",
         host.id,
         vote.candidate.txid,
         vote.candidate.epoch,
-        disk.log.last().txid,
-        disk.current
+        journal.log.last().txid,
+        journal.current
     );
     Ok(())
 }

@@ -1,23 +1,23 @@
 //! Small work never waits behind large work: a node keeps memory for small requests, and starts only
 //! a few large deletions at a time.
 
-use super::{Check, ensure};
+use super::{CheckResult, ensure};
 use std::collections::BTreeMap;
 use zabkeeper_core::replica::{App, ClientRequest, Request};
 use zabkeeper_core::service::Service;
 use zabkeeper_core::store::{Answer, Command, Query, Step, Tree};
-use zabkeeper_core::words::Ticket;
+use zabkeeper_core::types::RequestId;
 
 /// Checks that no connection waits for a small part of the memory that is still free.
-pub fn small_requests_get_memory(service: &Service) -> Check {
+pub fn check_small_requests_get_memory(service: &Service) -> CheckResult {
     let Some(bytes) = service.smallest_memory_wait() else { return Ok(()) };
     let memory = service.limits().memory;
-    let free = (memory - memory / 8).saturating_sub(service.used());
+    let free = (memory - memory / 8).saturating_sub(service.used_bytes());
     ensure!(
         bytes > free / 10,
         "small work does not wait behind large work",
         "a client waits for {bytes} bytes while {free} are free: {}",
-        service.memory()
+        service.describe_memory()
     );
     Ok(())
 }
@@ -25,21 +25,23 @@ pub fn small_requests_get_memory(service: &Service) -> Check {
 /// The transactions in progress at one node that delete many keys, with the numbers of these keys.
 #[derive(Debug, Default)]
 pub struct LargeDeletions {
-    in_progress: BTreeMap<Ticket, usize>,
+    in_progress: BTreeMap<RequestId, usize>,
 }
 
 impl LargeDeletions {
     /// Checks the requests that a service has just started.
-    pub fn started(
+    pub fn on_requests_started(
         &mut self,
         service: &Service,
         tree: &Tree,
         requests: &[ClientRequest<Query>],
-    ) -> Check {
+    ) -> CheckResult {
         let batch = service.limits().batch;
         // Calls of the process itself have no connection, and are not limited.
-        let is_open = |ticket: Ticket| matches!(service.asker(ticket), Some((Some(_), _)));
-        self.in_progress.retain(|ticket, _| is_open(*ticket));
+        let is_open = |request_id: RequestId| {
+            matches!(service.request_origin(request_id), Some((Some(_), _)))
+        };
+        self.in_progress.retain(|request_id, _| is_open(*request_id));
         for request in requests {
             let keys = deleted_children(tree, &request.request);
             if keys > batch / 2 && is_open(request.ticket) {

@@ -1,13 +1,13 @@
 //! Start of the quiet period: chooses the nodes that must recover, and how the other nodes fail.
 
-use crate::check::Check;
-use crate::check::quorum::{in_force, is_quorum, voters};
-use crate::world::dice::Dice;
+use crate::check::CheckResult;
+use crate::check::quorum::{active_memberships, is_quorum, voters};
 use crate::world::host::Host;
-use crate::world::{Occur, World};
+use crate::world::rng::RngExt;
+use crate::world::{World, WorldEvent};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use zabkeeper_core::words::{NodeId, Rng};
+use zabkeeper_core::types::{NodeId, Rng};
 use zabkeeper_core::zab::Membership;
 
 impl World {
@@ -18,79 +18,91 @@ impl World {
     ///   only if all nodes take part.
     /// - A process has yet to handle a requested membership change, which may need any node.
     ///
-    /// If `bare` is true, the nodes need only be a quorum of the committed membership. Most voters
+    /// If `committed_only` is true, the nodes need only be a quorum of the committed membership. Most voters
     /// of an uncommitted or planned membership may then be lost.
-    pub(super) fn choose_core(&self, rng: &mut Rng, bare: bool) -> BTreeSet<NodeId> {
-        let memberships = match bare {
-            true => vec![self.checks.order.membership().clone()],
-            false => self.memberships_to_come(),
+    pub(super) fn choose_healthy_nodes(
+        &self,
+        rng: &mut Rng,
+        committed_only: bool,
+    ) -> BTreeSet<NodeId> {
+        let memberships = match committed_only {
+            true => vec![self.checks.log.membership().clone()],
+            false => self.relevant_memberships(),
         };
         let is_member = |host: &&Host| {
-            !host.wiped && memberships.iter().any(|known| known.members().contains_key(&host.id))
+            !host.disk_replaced
+                && memberships.iter().any(|membership| membership.members().contains_key(&host.id))
         };
-        let mut sound: Vec<NodeId> =
+        let mut intact: Vec<NodeId> =
             self.hosts.iter().filter(is_member).map(|host| host.id).collect();
-        rng.shuffle(&mut sound);
+        rng.shuffle(&mut intact);
         // A node with an uncommitted membership is the most likely one to obstruct an election.
         if rng.split(1).chance(700_000) {
-            sound.sort_by_key(|node| !self.has_uncommitted_membership(*node));
+            intact.sort_by_key(|node| !self.has_uncommitted_membership(*node));
         }
-        let all = sound.iter().copied().collect();
-        let quorum = voters(self.checks.order.membership()).count() / 2 + 1;
+        let all = intact.iter().copied().collect();
+        let quorum = voters(self.checks.log.membership()).count() / 2 + 1;
         let size = match rng.chance(600_000) {
             true => quorum,
-            false => rng.between(quorum as u64, sound.len() as u64) as usize,
+            false => rng.between(quorum as u64, intact.len() as u64) as usize,
         };
-        let mut core = BTreeSet::new();
-        for node in sound {
-            let enough = |known: &Arc<Membership>| is_quorum(known, true, |id| core.contains(&id));
-            if core.len() >= size && memberships.iter().all(enough) {
+        let mut healthy = BTreeSet::new();
+        for node in intact {
+            let has_quorum = |membership: &Arc<Membership>| {
+                is_quorum(membership, true, |id| healthy.contains(&id))
+            };
+            if healthy.len() >= size && memberships.iter().all(has_quorum) {
                 break;
             }
-            core.insert(node);
+            healthy.insert(node);
         }
-        let formed = core.iter().any(|node| self.host(*node).formed);
-        if formed && !self.hosts.iter().any(Host::has_queued_change) { core } else { all }
+        let formed = healthy.iter().any(|node| self.host(*node).formation_is_durable);
+        if formed && !self.hosts.iter().any(Host::has_queued_change) { healthy } else { all }
     }
 
     fn has_uncommitted_membership(&self, node: NodeId) -> bool {
-        let log = &self.host(node).disk.image.log;
+        let log = &self.host(node).disk.journal_state.log;
         let newest = log.membership_at(log.last().txid).version();
-        self.checks.order.committed_at(newest).is_none()
+        self.checks.log.committed_position(newest).is_none()
     }
 
     /// True if the disks of these nodes allow them to elect one of them: for each membership in
     /// force at the candidate, the nodes with no longer history must be a quorum.
     pub(super) fn can_elect(&self, nodes: &BTreeSet<NodeId>) -> bool {
-        let history = |host: &Host| (host.disk.image.current, host.disk.image.log.last().txid);
+        let history = |host: &Host| {
+            (host.disk.journal_state.current, host.disk.journal_state.log.last().txid)
+        };
         nodes.iter().map(|node| self.host(*node)).any(|candidate| {
             let supports =
                 |node| nodes.contains(&node) && history(self.host(node)) <= history(candidate);
-            let memberships = in_force(candidate, &candidate.disk.image);
-            memberships.iter().any(|known| known.is_voter(candidate.id))
-                && memberships.iter().all(|known| is_quorum(known, true, supports))
+            let memberships = active_memberships(candidate, &candidate.disk.journal_state);
+            memberships.iter().any(|membership| membership.is_voter(candidate.id))
+                && memberships.iter().all(|membership| is_quorum(membership, true, supports))
         })
     }
 
     /// Memberships whose quorums may be needed to elect a leader or to commit an entry. The
     /// previous membership is included until a quorum has recorded on disk that the current one is
     /// committed.
-    pub(crate) fn memberships_to_come(&self) -> Vec<Arc<Membership>> {
-        let committed = self.checks.order.membership();
-        let records = |node| self.host(node).disk.image.committed >= committed.version();
-        let settled = is_quorum(committed, true, records);
-        let before = self.checks.order.memberships().iter().rev().nth(1).filter(|_| !settled);
+    pub(crate) fn relevant_memberships(&self) -> Vec<Arc<Membership>> {
+        let committed = self.checks.log.membership();
+        let has_recorded_commit =
+            |node| self.host(node).disk.journal_state.committed >= committed.version();
+        let commit_is_recorded = is_quorum(committed, true, has_recorded_commit);
+        let previous =
+            self.checks.log.memberships().iter().rev().nth(1).filter(|_| !commit_is_recorded);
         let logs = self
             .hosts
             .iter()
-            .filter(|host| !host.foreign && !host.twin)
-            .map(|host| &host.issued.log);
+            .filter(|host| !host.has_foreign_disk && !host.is_twin)
+            .map(|host| &host.issued_journal.log);
         let newest = logs.map(|log| log.membership_at(log.last().txid));
-        let newer = newest.filter(|known| known.version() > committed.version());
-        let all = newer.chain(before.cloned()).chain([committed.clone()]);
+        let newer = newest.filter(|membership| membership.version() > committed.version());
+        let all = newer.chain(previous.cloned()).chain([committed.clone()]);
         let all: Vec<Arc<Membership>> = all.collect();
-        let changing = all.iter().filter(|known| known.changes().running().is_some());
-        let changed = changing.map(|known| Arc::new(known.finish_change(known.version())));
+        let changing = all.iter().filter(|membership| membership.changes().running().is_some());
+        let changed =
+            changing.map(|membership| Arc::new(membership.finish_change(membership.version())));
         changed.chain(all.iter().cloned()).collect()
     }
 
@@ -98,16 +110,16 @@ impl World {
         let now = self.now;
         let host = self.host_mut(node);
         (host.disk.stalled_until, host.disk.store_stalled_until) = (0, 0);
-        host.pace.recover();
-        host.space.free();
-        host.disk.failing = false;
-        host.crash_after = None;
-        let boot = host.boots;
-        let wait = rng.between(0, 500_000);
+        host.disk_speed.end_slowdown();
+        host.free_space.free();
+        host.disk.fail_next_flush = false;
+        host.planned_crash = None;
+        let boot = host.boot_count;
+        let delay = rng.between(0, 500_000);
         match &host.process {
-            None => self.queue.push(now + wait, Occur::Start { node, boot }),
-            Some(process) if process.paused.is_some() => {
-                self.queue.push(now + wait, Occur::Resume { node, boot });
+            None => self.queue.push(now + delay, WorldEvent::StartProcess { node, boot }),
+            Some(process) if process.paused_inputs.is_some() => {
+                self.queue.push(now + delay, WorldEvent::ResumeProcess { node, boot });
             }
             Some(_) => {}
         }
@@ -115,35 +127,35 @@ impl World {
     }
 
     /// Injects a random, permanent fault into a node that need not recover.
-    pub(super) fn doom_node(&mut self, node: NodeId, rng: &mut Rng) -> Check {
+    pub(super) fn fail_node_permanently(&mut self, node: NodeId, rng: &mut Rng) -> CheckResult {
         let others: Vec<NodeId> =
             self.hosts.iter().map(|h| h.id).filter(|id| *id != node).collect();
-        let (mut deaf, mut mute) = (false, false);
+        let (mut cut_inbound, mut cut_outbound) = (false, false);
         if self.host(node).process.is_none() {
-            return self.kill_for_good(node);
+            return self.kill_permanently(node);
         }
-        match rng.weighted(&[3, 1, 2, 2, 1, 1]) {
-            0 => return self.kill_for_good(node),
-            1 => (deaf, mute) = (true, true),
-            2 => deaf = true,
-            3 => mute = true,
-            4 => self.pause(node, u64::MAX / 4),
+        match rng.weighted_index(&[3, 1, 2, 2, 1, 1]) {
+            0 => return self.kill_permanently(node),
+            1 => (cut_inbound, cut_outbound) = (true, true),
+            2 => cut_inbound = true,
+            3 => cut_outbound = true,
+            4 => self.pause_process(node, u64::MAX / 4),
             _ => self.host_mut(node).disk.stalled_until = u64::MAX / 4,
         }
         for other in others {
-            if deaf {
+            if cut_inbound {
                 self.net.cut(other, node);
             }
-            if mute {
+            if cut_outbound {
                 self.net.cut(node, other);
             }
         }
         Ok(())
     }
 
-    fn kill_for_good(&mut self, node: NodeId) -> Check {
-        self.kill(node)?;
-        self.host_mut(node).boots += 1;
+    fn kill_permanently(&mut self, node: NodeId) -> CheckResult {
+        self.kill_process(node)?;
+        self.host_mut(node).boot_count += 1;
         Ok(())
     }
 }

@@ -1,10 +1,10 @@
 //! A follower reports the keepalive of a session before it passes on a request of this session.
 //! Otherwise, the leader could confirm a session just before it ends the session.
 
-use super::{Check, ensure};
+use super::{CheckResult, ensure};
 use std::collections::{BTreeMap, BTreeSet};
 use zabkeeper_core::store::Command;
-use zabkeeper_core::words::{NodeId, SessionId};
+use zabkeeper_core::types::{NodeId, SessionId};
 use zabkeeper_core::zab::Message;
 
 /// The sessions that each follower has reported on its current connection to a leader.
@@ -15,7 +15,7 @@ pub struct KeepaliveReports {
 
 impl KeepaliveReports {
     /// Checks a message that a node sends.
-    pub fn sent(&mut self, node: NodeId, msg: &Message) -> Check {
+    pub fn on_send(&mut self, node: NodeId, msg: &Message) -> CheckResult {
         match msg {
             Message::FollowerInfo(_) => drop(self.reported.remove(&node)),
             Message::Report { report } => {
@@ -24,11 +24,11 @@ impl KeepaliveReports {
             Message::Forward { requests } => {
                 let reported = self.reported.entry(node).or_default();
                 for request in requests {
-                    if let Ok(Command::Numbered(number, _)) = Command::decode(&request.body) {
+                    if let Ok(Command::Numbered(seq, _)) = Command::decode(&request.body) {
                         ensure!(
-                            reported.contains(&number.by.session),
+                            reported.contains(&seq.by.session),
                             "keepalives precede requests",
-                            "{node} forwards {number:?}, and has not reported its session"
+                            "{node} forwards {seq:?}, and has not reported its session"
                         );
                     }
                 }

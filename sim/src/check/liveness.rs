@@ -5,361 +5,394 @@
 //! If the faults of all nodes ended, some bugs would stay hidden. For example, a node that can send
 //! but not receive might keep the others from working.
 
-use crate::callers::calls::PROBER;
 use crate::check::quorum::{is_quorum, voters};
-use crate::check::{Check, Violation};
-use crate::run::options::Options;
-use crate::run::plan::{Op, OpKind};
-use crate::world::dice::{Dice, Stream, stream};
-use crate::world::{Occur, World};
+use crate::check::{CheckResult, Violation};
+use crate::clients::calls::PROBE_CLIENT_ID;
+use crate::run::options::SimOptions;
+use crate::run::plan::{OpKind, PlannedOp};
+use crate::world::rng::{RngExt, RngStream, stream_rng};
+use crate::world::{World, WorldEvent};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use zabkeeper_core::words::{End, Epoch, NodeId, Txid};
+use zabkeeper_core::types::{Epoch, NodeId, RequestResult, Txid};
 use zabkeeper_core::zab::{Log, Membership, RoleStatus};
 
 /// State of the quiet period.
 #[derive(Debug)]
-pub struct Quiet {
+pub struct QuietPeriod {
     /// The nodes without faults, which must recover.
-    pub core: BTreeSet<NodeId>,
+    pub healthy: BTreeSet<NodeId>,
     /// True if the core lacks a quorum of an uncommitted or planned membership. It must then
     /// recover only if its disks allow it to elect a leader.
-    partial: bool,
-    since: u64,
+    lacks_new_quorum: bool,
+    started_at: u64,
     /// Time and epoch of the last complete recovery, in which all nodes without faults and all
     /// clients had recovered.
-    settled: Option<(u64, Epoch)>,
+    recovered: Option<(u64, Epoch)>,
     /// True if the nodes without faults recovered under a leader that is not one of them. Such a
     /// leader may fail later, and then another node must take over.
-    led_from_outside: bool,
+    has_faulty_leader: bool,
     /// Number of times that the time limit for the recovery was restarted.
-    given_way: usize,
+    deadline_resets: usize,
     /// True if a leader disconnected a follower that was too slow. The follower then has to join
     /// again.
-    fell_behind: bool,
+    follower_dropped: bool,
     /// Number of times that the deadline was extended because a slow link was still busy.
-    crawled: usize,
+    deadline_extensions: usize,
     /// True once the nodes without faults have recovered, even if clients still wait.
-    served: bool,
+    nodes_recovered: bool,
     /// Version of the membership at the last complete recovery.
-    members: Txid,
+    membership_version: Txid,
     probes: BTreeMap<(NodeId, bool), usize>,
 }
 
 /// Chance, in parts per million, that the core is chosen without regard to membership changes.
-const BARE_CORE_PPM: u32 = 500_000;
+const COMMITTED_QUORUM_ONLY_PPM: u32 = 500_000;
 
 /// Microseconds between two checks of the cluster.
-const LOOK: u64 = 20_000;
+const RECOVERY_POLL_MICROS: u64 = 20_000;
 
 /// Identifies the test write of the client that may use any node. Every other test request goes to
 /// one particular node.
-const ANYWHERE: (NodeId, bool) = (NodeId::new(0), true);
+const ANY_NODE_PROBE: (NodeId, bool) = (NodeId::new(0), true);
 
 /// Additional time for a client to find a working node, in microseconds. It is enough for two
 /// failed probes and a successful one.
-const FAILOVER: u64 = 20_000_000;
+const CLIENT_FAILOVER_MICROS: u64 = 20_000_000;
 
 /// Timeout of a probe in microseconds.
-const PATIENCE: u64 = 5_000_000;
+const PROBE_TIMEOUT_MICROS: u64 = 5_000_000;
 
 /// Maximum number of times that the deadline is extended because a slow link is busy.
-const CRAWLS: usize = 4;
+const MAX_DEADLINE_EXTENSIONS: usize = 4;
 
 /// Requests from before the quiet period can use up the txids of an epoch, or delay followers. The
 /// time limit is then restarted, until the total number of restarts reaches this value plus the
 /// number of nodes without faults.
-const LATE: usize = 40;
+const MAX_EXTRA_DEADLINE_RESETS: usize = 40;
 
 impl World {
     /// Ends the faults and starts the quiet period.
-    pub(crate) fn quieten(&mut self) -> Check {
-        let mut rng = stream(self.plan.seed, Stream::Quiet);
-        self.net.calm_down(rng.chance(400_000));
-        self.net.links.recover();
-        let bare = rng.split(0).chance(BARE_CORE_PPM);
-        let core = self.choose_core(&mut rng, bare);
-        let has_quorum =
-            |known: &Arc<Membership>| is_quorum(known, true, |node| core.contains(&node));
-        let partial = bare && !self.memberships_to_come().iter().all(has_quorum);
-        if partial {
-            self.mark("quiet without a quorum of the new voters");
+    pub(crate) fn start_quiet_period(&mut self) -> CheckResult {
+        let mut rng = stream_rng(self.plan.seed, RngStream::QuietPeriod);
+        self.net.end_faults(rng.chance(400_000));
+        self.net.link_speeds.end_slowdown();
+        let committed_only = rng.split(0).chance(COMMITTED_QUORUM_ONLY_PPM);
+        let healthy = self.choose_healthy_nodes(&mut rng, committed_only);
+        let has_quorum = |membership: &Arc<Membership>| {
+            is_quorum(membership, true, |node| healthy.contains(&node))
+        };
+        let lacks_new_quorum =
+            committed_only && !self.relevant_memberships().iter().all(has_quorum);
+        if lacks_new_quorum {
+            self.count_event("quiet without a quorum of the new voters");
         }
-        self.tell(0, || format!("quiet: the core is {core:?}"));
+        self.trace_event(0, || format!("quiet: the core is {healthy:?}"));
         let nodes: Vec<NodeId> = self.hosts.iter().map(|host| host.id).collect();
         for a in &nodes {
             for b in nodes.iter().filter(|b| *b != a) {
                 self.net.heal_fully(*a, *b, self.now, &mut self.queue);
             }
         }
-        self.quiet = Some(Quiet {
-            core: core.clone(),
-            partial,
+        self.quiet_period = Some(QuietPeriod {
+            healthy: healthy.clone(),
+            lacks_new_quorum,
             // The time limit starts when the messages in transit on slow links have arrived.
-            since: self.now.max(self.net.busy_until()),
-            settled: None,
-            led_from_outside: false,
-            given_way: 0,
-            fell_behind: false,
-            crawled: 0,
-            served: false,
-            members: Txid::ZERO,
+            started_at: self.now.max(self.net.busy_until()),
+            recovered: None,
+            has_faulty_leader: false,
+            deadline_resets: 0,
+            follower_dropped: false,
+            deadline_extensions: 0,
+            nodes_recovered: false,
+            membership_version: Txid::ZERO,
             probes: BTreeMap::new(),
         });
         for node in &nodes {
-            self.see_guests_off(*node);
-            if self.doors(*node).is_some_and(|doors| doors.service.is_stopping()) {
+            self.close_hostile_clients(*node);
+            if self
+                .connections_mut(*node)
+                .is_some_and(|connections| connections.service.is_stopping())
+            {
                 self.lose_power(*node, 1_000)?;
             }
         }
         for node in nodes {
-            match core.contains(&node) || self.host(node).twin {
+            match healthy.contains(&node) || self.host(node).is_twin {
                 true => self.heal_node(node, &mut rng),
-                false => self.doom_node(node, &mut rng)?,
+                false => self.fail_node_permanently(node, &mut rng)?,
             }
         }
         if rng.chance(400_000) {
-            let back = rng.between(0, 1) as u32;
-            self.rates.hostile = true;
-            for to in core {
-                self.queue.push(self.now, Occur::Echo { to, back, until: u64::MAX });
+            let epochs_back = rng.between(0, 1) as u32;
+            self.action_rates.has_forgeries = true;
+            for to in healthy {
+                self.queue
+                    .push(self.now, WorldEvent::ReplayVotes { to, epochs_back, until: u64::MAX });
             }
         }
-        self.queue.push(self.now + LOOK, Occur::Look);
+        self.queue.push(self.now + RECOVERY_POLL_MICROS, WorldEvent::CheckRecovery);
         Ok(())
     }
 
-    /// Removes former members from `Quiet::core`, the set of nodes that must recover. Returns true
+    /// Removes former members from `QuietPeriod::healthy`, the set of nodes that must recover. Returns true
     /// if the membership has changed since the last complete recovery.
-    fn follow_members(&mut self) -> bool {
-        let (committed, all) = (self.checks.order.membership(), self.checks.order.memberships());
-        let Some(quiet) = &mut self.quiet else { return false };
+    fn drop_removed_members(&mut self) -> bool {
+        let (committed, all) = (self.checks.log.membership(), self.checks.log.memberships());
+        let Some(quiet) = &mut self.quiet_period else { return false };
         // Only former members leave the set of nodes that must recover. A node that was never a
         // member may still join the ensemble.
-        quiet.core.retain(|node| {
-            let has = |known: &Arc<Membership>| known.members().contains_key(node);
-            has(committed) || !all.iter().any(has)
+        quiet.healthy.retain(|node| {
+            let is_member = |membership: &Arc<Membership>| membership.members().contains_key(node);
+            is_member(committed) || !all.iter().any(is_member)
         });
-        quiet.settled.is_some() && committed.version() != quiet.members
+        quiet.recovered.is_some() && committed.version() != quiet.membership_version
     }
 
     /// Checks whether the nodes without faults have recovered. The run succeeds if they then keep
     /// their leader for a while.
-    pub(crate) fn look(&mut self) -> Check {
+    pub(crate) fn poll_recovery(&mut self) -> CheckResult {
         let result = self.check_recovery();
-        let is_hopeless = |quiet: &Quiet| quiet.partial && !self.can_elect(&quiet.core);
-        if result.is_err() && self.quiet.as_ref().is_some_and(is_hopeless) {
-            self.mark("a change of the members needs voters that are lost");
-            self.end();
+        let is_hopeless =
+            |quiet: &QuietPeriod| quiet.lacks_new_quorum && !self.can_elect(&quiet.healthy);
+        if result.is_err() && self.quiet_period.as_ref().is_some_and(is_hopeless) {
+            self.count_event("a change of the members needs voters that are lost");
+            self.end_run();
             return Ok(());
         }
         result
     }
 
-    fn check_recovery(&mut self) -> Check {
-        if self.has_spares() && self.follow_members() {
-            return self.settle_again();
+    fn check_recovery(&mut self) -> CheckResult {
+        if self.has_spares() && self.drop_removed_members() {
+            return self.reset_recovery_deadline();
         }
-        let pending = self.pending();
-        if let Some(quiet) = &mut self.quiet {
-            quiet.served |= pending.is_none();
+        let blocker = self.unrecovered_reason();
+        if let Some(quiet) = &mut self.quiet_period {
+            quiet.nodes_recovered |= blocker.is_none();
         }
-        let Some(quiet) = &self.quiet else { return Ok(()) };
-        let (since, settled) = (quiet.since, quiet.settled);
+        let Some(quiet) = &self.quiet_period else { return Ok(()) };
+        let (started_at, recovered) = (quiet.started_at, quiet.recovered);
         let timeouts = &self.plan.options.timeouts;
         // After the nodes have recovered, clients get additional time, because they may still be
         // trying faulty nodes.
-        let (name, bound) = match quiet.served {
-            false => ("liveness (L1, L3, L4)", self.bound()),
-            true => ("liveness (L7): clients get through", self.bound() + FAILOVER),
+        let (name, limit) = match quiet.nodes_recovered {
+            false => ("liveness (L1, L3, L4)", self.recovery_limit()),
+            true => (
+                "liveness (L7): clients get through",
+                self.recovery_limit() + CLIENT_FAILOVER_MICROS,
+            ),
         };
-        let pending = pending.or_else(|| self.clients_pending());
-        let epoch = self.checks.epochs.newest().map_or(Epoch::ZERO, |(epoch, _)| epoch);
-        match (pending, settled) {
+        let blocker = blocker.or_else(|| self.unrecovered_clients_reason());
+        let epoch = self.checks.epochs.newest_leader().map_or(Epoch::ZERO, |(epoch, _)| epoch);
+        match (blocker, recovered) {
             (None, None) => {
-                let took = (self.now.saturating_sub(since)) / 1_000;
-                self.tell(0, || format!("recovered after {took} ms"));
-                self.mark(bucket(took));
-                let leader = self.checks.epochs.newest().map(|(_, leader)| leader);
-                let members = self.checks.order.membership().version();
-                if let Some(quiet) = &mut self.quiet {
-                    quiet.members = members;
-                    quiet.settled = Some((self.now, epoch));
-                    quiet.led_from_outside =
-                        leader.is_some_and(|leader| !quiet.core.contains(&leader));
+                let took_millis = (self.now.saturating_sub(started_at)) / 1_000;
+                self.trace_event(0, || format!("recovered after {took_millis} ms"));
+                self.count_event(recovery_time_bucket(took_millis));
+                let leader = self.checks.epochs.newest_leader().map(|(_, leader)| leader);
+                let version = self.checks.log.membership().version();
+                if let Some(quiet) = &mut self.quiet_period {
+                    quiet.membership_version = version;
+                    quiet.recovered = Some((self.now, epoch));
+                    quiet.has_faulty_leader =
+                        leader.is_some_and(|leader| !quiet.healthy.contains(&leader));
                 }
             }
             // L2: after the recovery, the epoch must not change unless another election is needed,
             // for example because a voter has promised a later epoch.
-            (_, Some((at, settled_epoch))) => {
-                let leader = self.checks.epochs.newest().map(|(_, leader)| leader);
-                let outside = leader.is_some_and(|leader| !quiet.core.contains(&leader));
-                if outside || quiet.led_from_outside {
-                    self.end();
+            (_, Some((at, recovered_epoch))) => {
+                let leader = self.checks.epochs.newest_leader().map(|(_, leader)| leader);
+                let leader_is_faulty =
+                    leader.is_some_and(|leader| !quiet.healthy.contains(&leader));
+                if leader_is_faulty || quiet.has_faulty_leader {
+                    self.end_run();
                     return Ok(());
                 }
-                let unled = self.unled();
-                if epoch != settled_epoch || unled.is_some() {
-                    let needed = self.locked_out(settled_epoch)
-                        || self.epoch_is_full(settled_epoch)
-                        || epoch == settled_epoch && self.fell_behind();
-                    if needed {
-                        return self.settle_again();
+                let leaderless = self.leaderless_reason();
+                if epoch != recovered_epoch || leaderless.is_some() {
+                    let election_needed = self.has_locked_out_node(recovered_epoch)
+                        || self.is_epoch_exhausted(recovered_epoch)
+                        || epoch == recovered_epoch && self.take_follower_dropped();
+                    if election_needed {
+                        return self.reset_recovery_deadline();
                     }
-                    let what = format!(
-                        "the core had recovered in {settled_epoch}, now it is {epoch}: {}",
-                        unled.unwrap_or_default()
+                    let detail = format!(
+                        "the core had recovered in {recovered_epoch}, now it is {epoch}: {}",
+                        leaderless.unwrap_or_default()
                     );
-                    return Err(Violation::new("liveness (L2): stays settled", what));
+                    return Err(Violation::new("liveness (L2): stays settled", detail));
                 }
-                if self.now > at + 3 * timeouts.sync && !self.awaits_expiry(at + self.bound())? {
-                    self.end();
+                if self.now > at + 3 * timeouts.sync
+                    && !self.awaits_expiry(at + self.recovery_limit())?
+                {
+                    self.end_run();
                     return Ok(());
                 }
             }
             (Some(why), None) => {
-                if self.now > since + bound && self.unled().is_some() && self.epoch_is_full(epoch) {
-                    return self.settle_again();
+                if self.now > started_at + limit
+                    && self.leaderless_reason().is_some()
+                    && self.is_epoch_exhausted(epoch)
+                {
+                    return self.reset_recovery_deadline();
                 }
-                if self.now > since + bound && self.crawls() {
+                if self.now > started_at + limit && self.maybe_extend_deadline() {
                     return Ok(());
                 }
-                if self.now > since + bound {
-                    let waited = (self.now - since) / 1_000;
+                if self.now > started_at + limit {
+                    let waited = (self.now - started_at) / 1_000;
                     let memory = self.memory_of_clients();
-                    let what =
+                    let detail =
                         format!("after {waited} ms of quiet {why}. Memory of clients: {memory}");
-                    return Err(Violation::new(name, what));
+                    return Err(Violation::new(name, detail));
                 }
-                self.probe();
+                self.send_probe_calls();
             }
         }
-        self.queue.push(self.now + LOOK, Occur::Look);
+        self.queue.push(self.now + RECOVERY_POLL_MICROS, WorldEvent::CheckRecovery);
         Ok(())
     }
 
     /// Describes the memory that each node uses for its clients.
     fn memory_of_clients(&mut self) -> String {
         let nodes: Vec<NodeId> = self.hosts.iter().map(|host| host.id).collect();
-        let memory = |node| Some(format!("{node}: {}", self.doors(node)?.service.memory()));
+        let memory = |node| {
+            Some(format!("{node}: {}", self.connections_mut(node)?.service.describe_memory()))
+        };
         nodes.into_iter().filter_map(memory).collect::<Vec<_>>().join("; ")
     }
 
     /// Time limit for the recovery in microseconds.
-    fn bound(&self) -> u64 {
-        let t = &self.plan.options.timeouts;
-        let election = 2 * (t.sync + t.resend_max + t.finalize) + 2 * t.init;
+    fn recovery_limit(&self) -> u64 {
+        let timeouts = &self.plan.options.timeouts;
+        let election =
+            2 * (timeouts.sync + timeouts.resend_max + timeouts.finalize) + 2 * timeouts.init;
         election
-            + 2 * t.disk
+            + 2 * timeouts.disk
             + 5_000_000
-            + self.plan.options.moving()
+            + self.plan.options.transfer_allowance()
             + 20 * self.plan.options.net.latency_max
-            + self.backlog()
+            + self.backlog_micros()
     }
 
     /// Time in microseconds to replicate all client requests. It includes the elections that are
     /// needed when the txids of an epoch are used up.
-    fn backlog(&self) -> u64 {
-        const ENTRY: usize = 200;
-        let Options { limits, net, disk, timeouts, service, .. } = &self.plan.options;
-        let of_one = service.as_ref().map_or(u64::MAX, |service| service.requests as u64);
-        let at_once = (limits.window_bytes / ENTRY).min(limits.pending_requests) as u64;
-        let at_once = at_once.min(of_one).max(1);
-        let all = self.plan.ops.len() as u64;
+    fn backlog_micros(&self) -> u64 {
+        const ENTRY_BYTES: usize = 200;
+        let SimOptions { limits, net, disk, timeouts, service, .. } = &self.plan.options;
+        let per_client = service.as_ref().map_or(u64::MAX, |service| service.requests as u64);
+        let in_flight = (limits.window_bytes / ENTRY_BYTES).min(limits.pending_requests) as u64;
+        let in_flight = in_flight.min(per_client).max(1);
+        let op_count = self.plan.ops.len() as u64;
         let election = timeouts.sync + timeouts.finalize + 10 * net.latency_max;
-        all * 2 * net.latency_max / at_once
-            + all * disk.flush_max
-                / disk.batch.clamp(1, (limits.message_bytes / ENTRY).max(1) as u64)
-            + all / limits.counter_max.max(1) * election
+        op_count * 2 * net.latency_max / in_flight
+            + op_count * disk.flush_max
+                / disk.batch.clamp(1, (limits.message_bytes / ENTRY_BYTES).max(1) as u64)
+            + op_count / limits.counter_max.max(1) * election
     }
 
-    /// True if a running node outside `Quiet::core` has promised an epoch later than `settled`, so
-    /// that another election is needed. This excuse is accepted only while `Quiet::given_way` is
+    /// True if a running node outside `QuietPeriod::healthy` has promised an epoch later than `epoch`, so
+    /// that another election is needed. This excuse is accepted only while `QuietPeriod::deadline_resets` is
     /// below the number of nodes in the core. After that, endless elections count as a violation.
-    fn locked_out(&self, settled: Epoch) -> bool {
-        let may = |quiet: &&Quiet| quiet.given_way < quiet.core.len();
-        let Some(quiet) = self.quiet.as_ref().filter(may) else { return false };
-        let outside = self.hosts.iter().filter(|host| !quiet.core.contains(&host.id));
-        let mut promises = outside.filter_map(|host| Some(host.process.as_ref()?.status.accepted));
-        promises.any(|promised| promised > settled)
+    fn has_locked_out_node(&self, epoch: Epoch) -> bool {
+        let resets_remain = |quiet: &&QuietPeriod| quiet.deadline_resets < quiet.healthy.len();
+        let Some(quiet) = self.quiet_period.as_ref().filter(resets_remain) else { return false };
+        let faulty = self.hosts.iter().filter(|host| !quiet.healthy.contains(&host.id));
+        let mut promises = faulty.filter_map(|host| Some(host.process.as_ref()?.status.accepted));
+        promises.any(|promised| promised > epoch)
     }
 
-    /// True if client requests have used up all txids of the epoch `settled`, so that a new epoch
+    /// True if client requests have used up all txids of the epoch `epoch`, so that a new epoch
     /// must begin or has begun already. Always false after the maximum number of restarts of the
     /// time limit, so that endless elections count as a violation.
-    fn epoch_is_full(&self, settled: Epoch) -> bool {
-        let full = self.plan.options.limits.counter_max;
-        let end = Txid::new(settled, u64::MAX).unwrap_or_default();
+    fn is_epoch_exhausted(&self, epoch: Epoch) -> bool {
+        let counter_max = self.plan.options.limits.counter_max;
+        let end = Txid::new(epoch, u64::MAX).unwrap_or_default();
         let is_full = |log: &Log| {
-            log.floor(end).is_some_and(|at| at.txid.epoch() == settled && at.txid.counter() >= full)
+            log.floor(end)
+                .is_some_and(|at| at.txid.epoch() == epoch && at.txid.counter() >= counter_max)
         };
         // Nodes may have pruned the last entry of the epoch, so the committed history is searched
         // as well.
-        let next = settled.next().unwrap_or(settled);
-        let last = self.checks.order.committed_before(next).txid;
-        let committed = last.epoch() == settled && last.counter() >= full;
-        (committed || self.hosts.iter().any(|host| is_full(&host.issued.log)))
-            && self.quiet.as_ref().is_some_and(|quiet| quiet.given_way < quiet.core.len() + LATE)
+        let next = epoch.next().unwrap_or(epoch);
+        let last = self.checks.log.committed_before(next).txid;
+        let committed = last.epoch() == epoch && last.counter() >= counter_max;
+        (committed || self.hosts.iter().any(|host| is_full(&host.issued_journal.log)))
+            && self.quiet_period.as_ref().is_some_and(|quiet| {
+                quiet.deadline_resets < quiet.healthy.len() + MAX_EXTRA_DEADLINE_RESETS
+            })
     }
 
     /// Extends the deadline if a slow link is still busy with old requests, because
     /// acknowledgements queue behind them. The time limit then starts when the link is idle.
-    fn crawls(&mut self) -> bool {
-        let busy = self.net.busy_until();
-        let Some(quiet) = self.quiet.as_mut().filter(|quiet| quiet.crawled < CRAWLS) else {
+    fn maybe_extend_deadline(&mut self) -> bool {
+        let busy_until = self.net.busy_until();
+        let Some(quiet) = self
+            .quiet_period
+            .as_mut()
+            .filter(|quiet| quiet.deadline_extensions < MAX_DEADLINE_EXTENSIONS)
+        else {
             return false;
         };
-        let crawls = busy > self.now + PATIENCE;
-        if crawls {
-            quiet.crawled += 1;
-            quiet.since = busy;
-            self.queue.push(busy, Occur::Look);
+        let is_backlogged = busy_until > self.now + PROBE_TIMEOUT_MICROS;
+        if is_backlogged {
+            quiet.deadline_extensions += 1;
+            quiet.started_at = busy_until;
+            self.queue.push(busy_until, WorldEvent::CheckRecovery);
         }
-        crawls
+        is_backlogged
     }
 
     /// Records that a leader disconnected a slow follower. The log entries that the follower needed
     /// were already deleted.
-    pub(crate) fn note_too_slow(&mut self) {
-        if let Some(quiet) = &mut self.quiet {
-            quiet.fell_behind = true;
+    pub(crate) fn record_follower_dropped(&mut self) {
+        if let Some(quiet) = &mut self.quiet_period {
+            quiet.follower_dropped = true;
         }
     }
 
-    fn fell_behind(&mut self) -> bool {
-        let few = |quiet: &&mut Quiet| quiet.given_way < quiet.core.len() + LATE;
-        let quiet = self.quiet.as_mut().filter(few);
-        quiet.is_some_and(|quiet| std::mem::take(&mut quiet.fell_behind))
+    fn take_follower_dropped(&mut self) -> bool {
+        let resets_remain = |quiet: &&mut QuietPeriod| {
+            quiet.deadline_resets < quiet.healthy.len() + MAX_EXTRA_DEADLINE_RESETS
+        };
+        let quiet = self.quiet_period.as_mut().filter(resets_remain);
+        quiet.is_some_and(|quiet| std::mem::take(&mut quiet.follower_dropped))
     }
 
     /// Restarts the time limit of the recovery, because an election was needed or the members
     /// changed.
-    fn settle_again(&mut self) -> Check {
+    fn reset_recovery_deadline(&mut self) -> CheckResult {
         let now = self.now;
-        self.tell(0, || "a full epoch, or a voter that was locked out or too slow".to_string());
-        self.mark("recovered again after a needed election");
-        if let Some(quiet) = &mut self.quiet {
-            (quiet.settled, quiet.since, quiet.served) = (None, now, false);
-            quiet.given_way += 1;
+        self.trace_event(0, || {
+            "a full epoch, or a voter that was locked out or too slow".to_string()
+        });
+        self.count_event("recovered again after a needed election");
+        if let Some(quiet) = &mut self.quiet_period {
+            (quiet.recovered, quiet.started_at, quiet.nodes_recovered) = (None, now, false);
+            quiet.deadline_resets += 1;
             quiet.probes.clear();
         }
-        self.queue.push(now + LOOK, Occur::Look);
+        self.queue.push(now + RECOVERY_POLL_MICROS, WorldEvent::CheckRecovery);
         Ok(())
     }
 
     /// The nodes without faults that are members of the ensemble. Other nodes without faults may
     /// still join it.
-    fn required<'a>(&'a self, quiet: &'a Quiet) -> impl Iterator<Item = NodeId> + Clone + 'a {
-        let members = self.checks.order.membership().members();
-        quiet.core.iter().copied().filter(|node| members.contains_key(node))
+    fn healthy_members<'a>(
+        &'a self,
+        quiet: &'a QuietPeriod,
+    ) -> impl Iterator<Item = NodeId> + Clone + 'a {
+        let members = self.checks.log.membership().members();
+        quiet.healthy.iter().copied().filter(|node| members.contains_key(node))
     }
 
     /// Reason why the nodes without faults do not all follow the same leader in the same epoch, or
     /// `None` if they do.
-    fn unled(&self) -> Option<String> {
-        let quiet = self.quiet.as_ref()?;
+    fn leaderless_reason(&self) -> Option<String> {
+        let quiet = self.quiet_period.as_ref()?;
         let mut leaders = BTreeSet::new();
-        for node in self.required(quiet) {
+        for node in self.healthy_members(quiet) {
             let Some(process) = &self.host(node).process else {
                 return Some(format!("{node} is not running"));
             };
@@ -376,96 +409,100 @@ impl World {
     }
 
     /// Reason why the nodes without faults have not recovered yet, or `None` if they have.
-    pub(crate) fn pending(&self) -> Option<String> {
-        let quiet = self.quiet.as_ref()?;
-        if let Some(unled) = self.unled() {
-            return Some(unled);
+    pub(crate) fn unrecovered_reason(&self) -> Option<String> {
+        let quiet = self.quiet_period.as_ref()?;
+        if let Some(leaderless) = self.leaderless_reason() {
+            return Some(leaderless);
         }
         let mut positions = BTreeSet::new();
-        for process in self.required(quiet).filter_map(|node| self.host(node).process.as_ref()) {
+        for process in
+            self.healthy_members(quiet).filter_map(|node| self.host(node).process.as_ref())
+        {
             let status = &process.status;
             positions.insert((status.committed, status.applied, status.digest));
             // Ignore calls of the client that may use any node. The client may have tried other
             // nodes first, so its call may have reached this node only a moment ago.
             let is_late = |call: &&Option<usize>| {
-                call.is_none_or(|call| self.clients.calls[call].op.client != PROBER)
+                call.is_none_or(|call| self.history.calls[call].op.client != PROBE_CLIENT_ID)
             };
-            if let Some(call) = process.tickets.values().find(is_late) {
+            if let Some(call) = process.pending_requests.values().find(is_late) {
                 return Some(format!("{} has not answered call {call:?}", status.node));
             }
         }
         if positions.len() != 1 {
             return Some(format!("the nodes stand at {positions:?}"));
         }
-        if let Some(change) = self.unfinished_change(&quiet.core) {
+        if let Some(change) = self.unfinished_change(&quiet.healthy) {
             return Some(change);
         }
-        if let Some(twin) = self.running_twin(&quiet.core) {
+        if let Some(twin) = self.running_twin(&quiet.healthy) {
             return Some(twin);
         }
-        let mut unproven = self.required(quiet).flat_map(|node| [(node, true), (node, false)]);
-        let unproven = unproven.find(|probe| !self.probe_succeeded(*probe));
-        let (node, write) = unproven?;
-        let what = if write { "write" } else { "read" };
-        Some(format!("no new {what} through {node} succeeded"))
+        let mut untested =
+            self.healthy_members(quiet).flat_map(|node| [(node, true), (node, false)]);
+        let untested = untested.find(|probe| !self.probe_succeeded(*probe));
+        let (node, is_write) = untested?;
+        let kind = if is_write { "write" } else { "read" };
+        Some(format!("no new {kind} through {node} succeeded"))
     }
 
     /// Describes a membership change that is still in progress although it waits only for nodes
     /// without faults. Also reports a leader that is no longer a voter.
-    fn unfinished_change(&self, core: &BTreeSet<NodeId>) -> Option<String> {
-        let (_, leader) = self.checks.epochs.newest()?;
-        let mut voters = voters(self.checks.order.membership());
-        if core.contains(&leader) && !voters.any(|node| node == leader) {
+    fn unfinished_change(&self, healthy: &BTreeSet<NodeId>) -> Option<String> {
+        let (_, leader) = self.checks.epochs.newest_leader()?;
+        let mut voters = voters(self.checks.log.membership());
+        if healthy.contains(&leader) && !voters.any(|node| node == leader) {
             return Some(format!("{leader} leads, though it is no voter any more"));
         }
         let status = &self.host(leader).process.as_ref()?.status;
         let change = status.membership.changes().status.as_ref()?;
-        let waits = change.waiting_for.iter().all(|node| core.contains(node));
-        waits.then(|| format!("the members are still changing: {change:?}"))
+        let waits_for_healthy = change.waiting_for.iter().all(|node| healthy.contains(node));
+        waits_for_healthy.then(|| format!("the members are still changing: {change:?}"))
     }
 
     /// Reason why the production clients have not recovered yet, or `None` if they have.
-    fn clients_pending(&self) -> Option<String> {
+    fn unrecovered_clients_reason(&self) -> Option<String> {
         self.plan.options.clients.as_ref()?;
-        if !self.probe_succeeded(ANYWHERE) {
+        if !self.probe_succeeded(ANY_NODE_PROBE) {
             return Some("no new write of a client that knows all nodes succeeded".to_string());
         }
-        let waiting = self.sessions.waiting().map(|client| format!("client {client} still waits"));
-        waiting.or_else(|| self.sessions.unheard(&self.checks.order))
+        let waiting =
+            self.clients.waiting_client().map(|client| format!("client {client} still waits"));
+        waiting.or_else(|| self.clients.unreported_changes(&self.checks.log))
     }
 
     fn probe_succeeded(&self, probe: (NodeId, bool)) -> bool {
-        let quiet = self.quiet.as_ref();
+        let quiet = self.quiet_period.as_ref();
         let call = quiet.and_then(|quiet| quiet.probes.get(&probe));
-        call.and_then(|call| self.clients.calls[*call].ended.as_ref())
-            .is_some_and(|(_, ending)| matches!(ending, End::Done { .. }))
+        call.and_then(|call| self.history.calls[*call].outcome.as_ref())
+            .is_some_and(|(_, result)| matches!(result, RequestResult::Done { .. }))
     }
 
     /// Sends a write and a read through each node without faults, and repeats them until they
     /// succeed.
-    fn probe(&mut self) {
-        let Some(quiet) = &self.quiet else { return };
-        let core = self.required(quiet).flat_map(|node| [(node, true), (node, false)]);
-        let anywhere = self.plan.options.clients.as_ref().map(|_| ANYWHERE);
-        let wanted: Vec<(NodeId, bool)> = core.chain(anywhere).collect();
+    fn send_probe_calls(&mut self) {
+        let Some(quiet) = &self.quiet_period else { return };
+        let per_node = self.healthy_members(quiet).flat_map(|node| [(node, true), (node, false)]);
+        let any_node = self.plan.options.clients.as_ref().map(|_| ANY_NODE_PROBE);
+        let wanted: Vec<(NodeId, bool)> = per_node.chain(any_node).collect();
         for probe in wanted {
-            let last = self.quiet.as_ref().and_then(|quiet| quiet.probes.get(&probe));
-            let open = last.is_some_and(|call| self.clients.calls[*call].ended.is_none());
-            if open || self.probe_succeeded(probe) {
+            let last = self.quiet_period.as_ref().and_then(|quiet| quiet.probes.get(&probe));
+            let in_flight = last.is_some_and(|call| self.history.calls[*call].outcome.is_none());
+            if in_flight || self.probe_succeeded(probe) {
                 continue;
             }
-            let (node, write) = probe;
-            let call = self.clients.add(Op {
+            let (node, is_write) = probe;
+            let call = self.history.add(PlannedOp {
                 at: self.now,
-                client: PROBER + node.get(),
+                client: PROBE_CLIENT_ID + node.get(),
                 node: node.get().max(1),
-                kind: if write { OpKind::Set } else { OpKind::Get },
+                kind: if is_write { OpKind::Set } else { OpKind::Get },
                 key: 1,
                 size: 0,
-                patience: PATIENCE,
+                timeout: PROBE_TIMEOUT_MICROS,
             });
-            self.queue.push(self.now, Occur::Ask(vec![call]));
-            if let Some(quiet) = &mut self.quiet {
+            self.queue.push(self.now, WorldEvent::StartCalls(vec![call]));
+            if let Some(quiet) = &mut self.quiet_period {
                 quiet.probes.insert(probe, call);
             }
         }
@@ -474,7 +511,7 @@ impl World {
 
 /// Describes the range to which a recovery time belongs. The summary of a run counts the recoveries
 /// in each range.
-fn bucket(millis: u64) -> &'static str {
+fn recovery_time_bucket(millis: u64) -> &'static str {
     match millis {
         0..=499 => "recovered within 0.5 s",
         500..=1_999 => "recovered within 2 s",

@@ -3,21 +3,21 @@
 //! (42), NewVotersHaveLog (43).
 
 use super::quorum::{is_quorum, known_committed};
-use super::{Check, ensure};
+use super::{CheckResult, ensure};
 use crate::world::host::Host;
-use crate::world::place;
+use crate::world::host_index;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use zabkeeper_core::words::{NodeId, Txid};
+use zabkeeper_core::types::{NodeId, Txid};
 use zabkeeper_core::zab::{
-    ChangeOutcome, Entry, Image, Member, MemberKind, Membership, Recorded, RoleStatus,
-    SnapshotHead, Status, TargetRole,
+    ChangeOutcome, Entry, JournalState, Member, MemberKind, Membership, RecordedToken, RoleStatus,
+    SnapshotHeader, Status, TargetRole,
 };
 
 /// Checks that a node does not use a higher feature level than the committed one.
-pub(super) fn level_is_committed(host: &Host) -> Check {
+pub(super) fn check_level_committed(host: &Host) -> CheckResult {
     let Some(process) = &host.process else { return Ok(()) };
-    let applied = process.replica.app().level();
+    let applied = process.replica.app().feature_level();
     let committed = process.replica.node().ensemble().committed().level();
     ensure!(
         applied <= committed,
@@ -31,19 +31,23 @@ pub(super) fn level_is_committed(host: &Host) -> Check {
 /// Checks a membership that a leader proposes. A node that becomes a voter must have entered the
 /// leader's epoch, and may lack at most one flow-control window of the committed entries.
 /// Otherwise, writes would have to wait for this node as soon as an old voter stops.
-pub(super) fn new_voters_have_log(hosts: &[Host], leader: &Host, committed: &[Entry]) -> Check {
+pub(super) fn check_new_voters_have_log(
+    hosts: &[Host],
+    leader: &Host,
+    committed: &[Entry],
+) -> CheckResult {
     let Some(process) = &leader.process else { return Ok(()) };
     let ensemble = process.replica.node().ensemble();
     let proposed = ensemble.latest().version();
-    let has_log = |image: &Image| {
+    let has_log = |journal: &JournalState| {
         let is_missing =
-            |entry: &&Entry| image.log.last().txid < entry.txid && entry.txid < proposed;
+            |entry: &&Entry| journal.log.last().txid < entry.txid && entry.txid < proposed;
         let missing_bytes: usize = committed.iter().filter(is_missing).map(Entry::size).sum();
-        image.current >= proposed.epoch() && missing_bytes <= leader.config.limits.window_bytes
+        journal.current >= proposed.epoch() && missing_bytes <= leader.config.limits.window_bytes
     };
     for node in ensemble.latest().voters().filter(|node| !ensemble.committed().is_voter(*node)) {
         ensure!(
-            hosts[place(node)].ever().any(has_log),
+            hosts[host_index(node)].quorum_journals().any(has_log),
             "NewVotersHaveLog (43)",
             "{} proposes {node} as a voter before it has the log",
             leader.id
@@ -53,11 +57,11 @@ pub(super) fn new_voters_have_log(hosts: &[Host], leader: &Host, committed: &[En
 }
 
 /// Checks that a snapshot carries the last membership that was committed up to its position.
-pub(super) fn snapshot_is_current(
+pub(super) fn check_snapshot_membership(
     committed: &[Arc<Membership>],
     leader: NodeId,
-    head: &SnapshotHead,
-) -> Check {
+    head: &SnapshotHeader,
+) -> CheckResult {
     let (at, sent) = (head.at.txid, head.membership.version());
     let mut versions = committed.iter().map(|members| members.version());
     let missed = versions.rfind(|version| sent < *version && *version <= at);
@@ -71,23 +75,24 @@ pub(super) fn snapshot_is_current(
 
 /// Last recorded *life* of each member. A life is a random number that a node chooses at each
 /// start.
-pub(super) fn lives(members: &Membership) -> BTreeMap<NodeId, Recorded> {
+pub(super) fn boot_tokens(members: &Membership) -> BTreeMap<NodeId, RecordedToken> {
     members.members().iter().filter_map(|(node, member)| Some((*node, member.life?))).collect()
 }
 
 /// Checks a new membership against the committed ones in `before`. The new membership must contain
 /// the last recorded *life* of each member. A life is a random number that a node chooses at each
 /// start and stores on its disk. A disk that lacks the recorded life is an old copy.
-pub(super) fn succeeds(
+pub(super) fn check_successor(
     before: &[Arc<Membership>],
-    recorded: &BTreeMap<NodeId, Recorded>,
+    recorded: &BTreeMap<NodeId, RecordedToken>,
     next: &Membership,
-) -> Check {
+) -> CheckResult {
     let Some(last) = before.last().filter(|last| last.cluster().is_some()) else { return Ok(()) };
-    for (node, life) in recorded {
-        let kept = next.members().get(node).is_none_or(|member| member.life == Some(*life));
+    for (node, boot_token) in recorded {
+        let has_token =
+            next.members().get(node).is_none_or(|member| member.life == Some(*boot_token));
         ensure!(
-            kept,
+            has_token,
             "OldDisksStayKnown (41)",
             "the members in {} do not contain the last life of {node}'s disk",
             next.version()
@@ -95,9 +100,9 @@ pub(super) fn succeeds(
     }
     let mut addresses = BTreeSet::new();
     for (node, member) in next.members() {
-        for known in before.iter().filter_map(|known| known.members().get(node)) {
+        for earlier in before.iter().filter_map(|earlier| earlier.members().get(node)) {
             ensure!(
-                known.incarnation.is_none() || known.incarnation == member.incarnation,
+                earlier.incarnation.is_none() || earlier.incarnation == member.incarnation,
                 "OneDirectoryPerNodeId (37)",
                 "{node} is a member with another directory than in an earlier membership"
             );
@@ -110,10 +115,13 @@ pub(super) fn succeeds(
                 next.version()
             );
         }
-        role_follows(last, next, *node, member)?;
+        check_role_change(last, next, *node, member)?;
     }
     let cancelled = |next: &Membership| {
-        next.changes().recent.last().is_some_and(|it| it.outcome == ChangeOutcome::Cancelled)
+        next.changes()
+            .recent
+            .last()
+            .is_some_and(|record| record.outcome == ChangeOutcome::Cancelled)
     };
     for node in last.members().keys().filter(|node| !next.members().contains_key(node)) {
         let is_expected = last.changes().targets.get(node) == Some(&TargetRole::Removed);
@@ -132,20 +140,20 @@ pub(super) fn succeeds(
 ///
 /// Otherwise, a membership in which the node is not a voter must be committed, and a quorum of that
 /// membership must have recorded the commit on disk.
-pub(crate) fn needs_no_more(
+pub(crate) fn check_vote_not_needed(
     hosts: &[Host],
     committed: &[Arc<Membership>],
     removed: NodeId,
-) -> Check {
-    let votes = |members: &Membership| {
+) -> CheckResult {
+    let is_voter = |members: &Membership| {
         members.members().get(&removed).is_some_and(|member| member.kind == MemberKind::Voter)
     };
-    if !committed.iter().any(|members| votes(members)) {
+    if !committed.iter().any(|members| is_voter(members)) {
         return Ok(());
     }
-    let mut without = committed.iter().rev().take_while(|members| !votes(members));
+    let mut without_voter = committed.iter().rev().take_while(|members| !is_voter(members));
     ensure!(
-        without.any(|members| is_recorded(hosts, members)),
+        without_voter.any(|members| is_commit_recorded(hosts, members)),
         "DoneIsDurable (40)",
         "{removed} leaves before a quorum has recorded that it no longer votes"
     );
@@ -154,12 +162,12 @@ pub(crate) fn needs_no_more(
 
 /// Checks that a leader reports a change as complete only when operators may stop the removed
 /// nodes.
-pub(super) fn done_is_durable(hosts: &[Host], status: &Status) -> Check {
+pub(super) fn check_done_is_durable(hosts: &[Host], status: &Status) -> CheckResult {
     let changes = status.membership.changes();
     let leads = status.role == RoleStatus::Leading { established: true };
     let reports_done = leads && changes.status.is_none() && !changes.recent.is_empty();
     ensure!(
-        !reports_done || is_recorded(hosts, &status.membership),
+        !reports_done || is_commit_recorded(hosts, &status.membership),
         "DoneIsDurable (40)",
         "{} reports a change as complete before a quorum has recorded its commit",
         status.node
@@ -168,25 +176,26 @@ pub(super) fn done_is_durable(hosts: &[Host], status: &Status) -> Check {
 }
 
 /// True if a quorum of `members` has recorded on disk that this membership is committed.
-fn is_recorded(hosts: &[Host], members: &Membership) -> bool {
+fn is_commit_recorded(hosts: &[Host], members: &Membership) -> bool {
     is_quorum(members, true, |node| {
-        let host = &hosts[place(node)];
-        let stored = if host.wiped { Txid::ZERO } else { host.disk.state.at.txid };
-        host.ever().any(|image| known_committed(image, stored) >= members.version())
+        let host = &hosts[host_index(node)];
+        let stored = if host.disk_replaced { Txid::ZERO } else { host.disk.state.at.txid };
+        host.quorum_journals().any(|journal| known_committed(journal, stored) >= members.version())
     })
 }
 
 /// Checks that a membership that a node considers committed was really committed, with the same
 /// feature level.
-pub(super) fn is_committed(
+pub(super) fn check_committed(
     committed: &[Arc<Membership>],
     node: NodeId,
     members: &Membership,
-) -> Check {
-    let mut known = committed.iter().rev();
-    let known = known.find(|known| known.version() == members.version());
+) -> CheckResult {
+    let mut earlier = committed.iter().rev();
+    let earlier = earlier.find(|earlier| earlier.version() == members.version());
     ensure!(
-        members.version().is_zero() || known.is_some_and(|it| it.level() == members.level()),
+        members.version().is_zero()
+            || earlier.is_some_and(|record| record.level() == members.level()),
         "ConfigMonotone (27)",
         "{node} holds the members in {} at level {} to be committed, which they are not",
         members.version(),
@@ -196,7 +205,12 @@ pub(super) fn is_committed(
 }
 
 /// Checks that the role of a member changes only if the membership change in progress requires it.
-fn role_follows(last: &Membership, next: &Membership, node: NodeId, member: &Member) -> Check {
+fn check_role_change(
+    last: &Membership,
+    next: &Membership,
+    node: NodeId,
+    member: &Member,
+) -> CheckResult {
     let before = last.members().get(&node).map_or(MemberKind::Learner, |member| member.kind);
     let target = match member.kind {
         MemberKind::Voter => TargetRole::Voter,

@@ -7,25 +7,25 @@ pub mod durability;
 pub mod epochs;
 mod expiry;
 pub mod fairness;
+pub mod global_log;
 mod healing;
 pub mod keepalives;
 pub mod lifetimes;
-pub mod linear;
+pub mod linearizability;
 pub mod liveness;
 pub(crate) mod members;
-pub mod order;
 pub mod progress;
 pub mod quorum;
-pub mod rounds;
+pub mod read_rounds;
 pub mod sessions;
 pub mod transfers;
 pub mod watches;
 
 use crate::world::host::Host;
-use crate::world::place;
+use crate::world::host_index;
 use std::fmt;
 use std::sync::Arc;
-use zabkeeper_core::words::NodeId;
+use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::{Membership, Message, Note, Record, RoleStatus, Status, Vote};
 
 /// Violation of an invariant.
@@ -34,24 +34,24 @@ pub struct Violation {
     /// Name and number of the invariant.
     pub invariant: &'static str,
     /// Description of the violation.
-    pub what: String,
+    pub detail: String,
 }
 
 impl Violation {
     /// Creates a violation of `invariant`.
-    pub fn new(invariant: &'static str, what: impl Into<String>) -> Self {
-        Self { invariant, what: what.into() }
+    pub fn new(invariant: &'static str, detail: impl Into<String>) -> Self {
+        Self { invariant, detail: detail.into() }
     }
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.invariant, self.what)
+        write!(f, "{}: {}", self.invariant, self.detail)
     }
 }
 
 /// Result of a check: `Err` if an invariant is violated.
-pub type Check = Result<(), Violation>;
+pub type CheckResult = Result<(), Violation>;
 
 /// Fails with a [`Violation`] unless the condition holds.
 macro_rules! ensure {
@@ -64,7 +64,7 @@ macro_rules! ensure {
 pub(crate) use ensure;
 
 /// True if a node with this status answers clients.
-pub fn serves(status: &Status) -> bool {
+pub fn is_serving(status: &Status) -> bool {
     match status.role {
         RoleStatus::Following { serving, .. } => serving,
         RoleStatus::Leading { established } => established,
@@ -75,82 +75,87 @@ pub fn serves(status: &Status) -> bool {
 /// Past events of a run, which the checks compare with new events.
 #[derive(Debug)]
 #[allow(missing_docs, reason = "the names describe the fields")]
-pub struct Checks {
+pub struct InvariantChecker {
     /// Proposed and committed entries.
-    pub order: order::Order,
-    pub epochs: epochs::Epochs,
+    pub log: global_log::GlobalLog,
+    pub epochs: epochs::EpochChecker,
     /// Acknowledgements that the nodes have sent.
-    pub durability: durability::Durability,
+    pub durability: durability::DurabilityChecker,
     /// Last entry that each process considers committed, and last entry that it has applied.
-    pub progress: progress::Progress,
+    pub progress: progress::ProgressChecker,
     /// Heartbeat rounds that confirm linearizable reads.
-    pub rounds: rounds::Rounds,
-    pub transfers: transfers::Transfers,
+    pub read_rounds: read_rounds::ReadRoundChecker,
+    pub transfers: transfers::TransferChecker,
     keepalives: keepalives::KeepaliveReports,
 }
 
-impl Checks {
+impl InvariantChecker {
     /// Creates the checks for an ensemble with these initial members.
     pub fn new(initial: Arc<Membership>) -> Self {
         Self {
-            order: order::Order::new(initial),
-            epochs: epochs::Epochs::default(),
-            durability: durability::Durability::default(),
-            progress: progress::Progress::default(),
-            rounds: rounds::Rounds::default(),
-            transfers: transfers::Transfers::default(),
+            log: global_log::GlobalLog::new(initial),
+            epochs: epochs::EpochChecker::default(),
+            durability: durability::DurabilityChecker::default(),
+            progress: progress::ProgressChecker::default(),
+            read_rounds: read_rounds::ReadRoundChecker::default(),
+            transfers: transfers::TransferChecker::default(),
             keepalives: keepalives::KeepaliveReports::default(),
         }
     }
 
     /// Checks a record that a process is about to add to its journal. Must be called before the
     /// record is added to `host.issued`.
-    pub fn issued(&mut self, host: &Host, record: &Record, now: u64) -> Check {
-        if host.twin {
+    pub fn on_record_issued(&mut self, host: &Host, record: &Record, now: u64) -> CheckResult {
+        if host.is_twin {
             return Ok(());
         }
-        progress::cut_safe(host, record, &self.order)?;
+        progress::check_truncation(host, record, &self.log)?;
         // A node that promised an epoch to itself does not always lead it. After a power cut, the
         // node may instead follow another node that leads this epoch.
-        let claims = host.issued.promise.is_some_and(|promise| promise.leader == host.id);
+        let promised_itself =
+            host.issued_journal.promise.is_some_and(|promise| promise.leader == host.id);
         let role = host.process.as_ref().map(|process| &process.status.role);
-        let leads = claims && matches!(role, Some(RoleStatus::Leading { .. }));
+        let leads = promised_itself && matches!(role, Some(RoleStatus::Leading { .. }));
         if let (Record::Enter(epoch), true) = (record, leads) {
-            self.epochs.begins(host, *epoch)?;
+            self.epochs.check_may_lead(host, *epoch)?;
         }
         if let Record::Install { .. } = record {
-            self.order.lifetimes.installed(host.id, host.boots, now);
+            self.log.ttls.on_snapshot_installed(host.id, host.boot_count, now);
         }
         if let Record::Append { entries, .. } = record {
             for entry in entries {
-                self.epochs.entry_has_reign(host.id, entry)?;
-                self.order.proposed(host.id, entry, now)?;
-                self.order.lifetimes.logged(host.id, host.boots, entry.txid, now);
+                self.epochs.check_epoch_established(host.id, entry)?;
+                self.log.on_proposed(host.id, entry, now)?;
+                self.log.ttls.on_logged(host.id, host.boot_count, entry.txid, now);
             }
         }
         Ok(())
     }
 
     /// Checks a transition that a node reports, such as its election.
-    pub fn noted(&mut self, hosts: &[Host], node: NodeId, note: &Note) -> Check {
-        if hosts[place(node)].twin {
+    pub fn on_note(&mut self, hosts: &[Host], node: NodeId, note: &Note) -> CheckResult {
+        if hosts[host_index(node)].is_twin {
             return Ok(());
         }
         if let Note::Established { epoch, last } = note {
-            self.epochs.established(hosts, node, *epoch, *last, &self.order)?;
+            self.epochs.on_established(hosts, node, *epoch, *last, &self.log)?;
         }
         if let Note::MembershipProposed(_) = note {
-            members::new_voters_have_log(hosts, &hosts[place(node)], self.order.entries())?;
+            members::check_new_voters_have_log(
+                hosts,
+                &hosts[host_index(node)],
+                self.log.entries(),
+            )?;
         }
         if let Note::Elected { leader, round } = note {
-            self.epochs.elected(hosts, node, *leader, *round)?;
+            self.epochs.on_elected(hosts, node, *leader, *round)?;
         }
         if let Note::LeadershipTransferred { to, .. } = note
             && *to == node
         {
-            self.epochs.transferred(node, hosts[place(node)].round().next());
+            self.epochs.record_transfer(node, hosts[host_index(node)].round().next());
         }
-        self.transfers.noted(hosts, node, note)?;
+        self.transfers.on_note(hosts, node, note)?;
         if let Note::PeerFault { fault, .. } = note {
             ensure!(false, "no peer breaks the protocol", "{node} complains of {fault:?}");
         }
@@ -159,79 +164,85 @@ impl Checks {
 
     /// Checks a process after it has handled an event. `host.issued` must already include the
     /// records that the process issued for this event.
-    pub fn stepped(&mut self, hosts: &[Host], host: &Host, status: &Status, now: u64) -> Check {
-        if host.twin {
+    pub fn on_step(
+        &mut self,
+        hosts: &[Host],
+        host: &Host,
+        status: &Status,
+        now: u64,
+    ) -> CheckResult {
+        if host.is_twin {
             return Ok(());
         }
-        if serves(status) && status.applied == status.committed {
-            self.order.lifetimes.caught_up(host.id, host.boots, now);
+        if is_serving(status) && status.applied == status.committed {
+            self.log.ttls.on_caught_up(host.id, host.boot_count, now);
         }
         ensure!(
-            !(host.wiped && serves(status)),
+            !(host.disk_replaced && is_serving(status)),
             "LostDiskCounts (32)",
             "{} serves with a disk that is not the one that acknowledged",
             host.id
         );
-        if host.foreign {
+        if host.has_foreign_disk {
             return Ok(());
         }
-        let before = self.order.committed().txid;
-        self.order.extend(host, status)?;
-        if self.order.committed().txid > before {
-            quorum::commit_has_quorum(hosts, &self.order, before)?;
-            quorum::committed_never_lost(hosts, &self.order)?;
+        let before = self.log.last_committed().txid;
+        self.log.check_and_extend(host, status)?;
+        if self.log.last_committed().txid > before {
+            quorum::check_commit_has_quorum(hosts, &self.log, before)?;
+            quorum::check_committed_never_lost(hosts, &self.log)?;
         }
-        members::level_is_committed(host)?;
-        members::done_is_durable(hosts, status)?;
-        members::is_committed(self.order.memberships(), host.id, &status.membership)?;
-        self.progress.stepped(host, status)?;
-        self.order.digest(host.id, status)?;
-        bounds::within(host, status)
+        members::check_level_committed(host)?;
+        members::check_done_is_durable(hosts, status)?;
+        members::check_committed(self.log.memberships(), host.id, &status.membership)?;
+        self.progress.on_step(host, status)?;
+        self.log.check_digest(host.id, status)?;
+        bounds::check_request_limits(host, status)
     }
 
     /// Checks a disk after a flush or a power cut has changed its contents.
-    pub fn disk_changed(&mut self, hosts: &[Host], host: &Host) -> Check {
-        if host.twin {
+    pub fn on_disk_changed(&mut self, hosts: &[Host], host: &Host) -> CheckResult {
+        if host.is_twin {
             return Ok(());
         }
-        self.epochs.disk_changed(host)?;
-        self.durability.still_there(host, &self.order)?;
-        quorum::committed_never_lost(hosts, &self.order)
+        self.epochs.on_disk_changed(host)?;
+        self.durability.check_acks_still_durable(host, &self.log)?;
+        quorum::check_committed_never_lost(hosts, &self.log)
     }
 
     /// Forgets the promises and acknowledgements of a machine whose disk was wiped.
-    pub fn wiped(&mut self, node: NodeId) {
-        self.epochs.wiped(node);
-        self.durability.wiped(node);
+    pub fn on_disk_wiped(&mut self, node: NodeId) {
+        self.epochs.on_disk_wiped(node);
+        self.durability.on_disk_wiped(node);
     }
 
     /// Checks a process that starts.
-    pub fn started(&mut self, host: &Host, status: &Status) -> Check {
-        self.progress.started(host, status)
+    pub fn on_start(&mut self, host: &Host, status: &Status) -> CheckResult {
+        self.progress.on_start(host, status)
     }
 
     /// Checks a message that a process sends to a peer.
-    pub fn sent(&mut self, host: &Host, to: NodeId, msg: &Message) -> Check {
-        if host.twin {
+    pub fn on_send(&mut self, host: &Host, to: NodeId, msg: &Message) -> CheckResult {
+        if host.is_twin {
             return Ok(());
         }
-        self.epochs.sent(host, to, msg)?;
-        self.transfers.sent(host, to, msg)?;
-        self.keepalives.sent(host.id, msg)?;
+        self.epochs.on_send(host, to, msg)?;
+        self.transfers.on_send(host, to, msg)?;
+        self.keepalives.on_send(host.id, msg)?;
         if let Message::Snapshot(head) = msg
-            && !host.foreign
+            && !host.has_foreign_disk
         {
-            members::snapshot_is_current(self.order.memberships(), host.id, head)?;
+            members::check_snapshot_membership(self.log.memberships(), host.id, head)?;
         }
-        self.durability.sent(host, to, msg, &self.order)
+        self.durability.on_send(host, to, msg, &self.log)
     }
 
     /// Checks a vote that a process sends.
-    pub fn voted(&mut self, host: &Host, vote: &Vote) -> Check {
-        if host.twin {
+    pub fn on_vote(&mut self, host: &Host, vote: &Vote) -> CheckResult {
+        if host.is_twin {
             return Ok(());
         }
-        self.epochs.voted(vote);
-        durability::vote_is_durable(host, vote)
+        self.epochs.record_vote(vote);
+        durability::check_vote_durable(host, vote)
     }
 }

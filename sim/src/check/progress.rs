@@ -1,23 +1,23 @@
 //! Monotone progress: CommitMonotone and AppliedMonotone (18), TruncSafe (19).
 
-use super::order::Order;
-use super::{Check, ensure};
+use super::global_log::GlobalLog;
+use super::{CheckResult, ensure};
 use crate::world::host::Host;
 use std::collections::BTreeMap;
-use zabkeeper_core::words::{Epoch, NodeId, Txid};
+use zabkeeper_core::types::{Epoch, NodeId, Txid};
 use zabkeeper_core::zab::{Record, Status};
 
 /// Last entry that each running process considers committed, and last entry that it has applied.
 #[derive(Debug, Default)]
-pub struct Progress {
-    reached: BTreeMap<NodeId, (Txid, Txid)>,
+pub struct ProgressChecker {
+    committed_and_applied: BTreeMap<NodeId, (Txid, Txid)>,
     /// Last entry that each process knew to be committed before it handled the current event.
-    before: BTreeMap<NodeId, Txid>,
+    previous_commit: BTreeMap<NodeId, Txid>,
 }
 
-impl Progress {
+impl ProgressChecker {
     /// Checks that a process does not start with an older state than the one in its state store.
-    pub fn started(&mut self, host: &Host, status: &Status) -> Check {
+    pub fn on_start(&mut self, host: &Host, status: &Status) -> CheckResult {
         ensure!(
             status.applied >= host.disk.state.at.txid,
             "AppliedMonotone (18)",
@@ -26,13 +26,14 @@ impl Progress {
             status.applied,
             host.disk.state.at.txid
         );
-        self.reached.insert(host.id, (status.committed, status.applied));
+        self.committed_and_applied.insert(host.id, (status.committed, status.applied));
         Ok(())
     }
 
     /// Checks the progress of a process after it has handled an event.
-    pub fn stepped(&mut self, host: &Host, status: &Status) -> Check {
-        let (committed, applied) = self.reached.get(&host.id).copied().unwrap_or_default();
+    pub fn on_step(&mut self, host: &Host, status: &Status) -> CheckResult {
+        let (committed, applied) =
+            self.committed_and_applied.get(&host.id).copied().unwrap_or_default();
         ensure!(
             status.committed >= committed,
             "CommitMonotone (18)",
@@ -47,7 +48,7 @@ impl Progress {
             host.id,
             status.applied
         );
-        let disk = &host.disk.image.log;
+        let disk = &host.disk.journal_state.log;
         ensure!(
             status.applied <= disk.last().txid,
             "AppliedMonotone (18)",
@@ -67,7 +68,8 @@ impl Progress {
         // Until the ensemble has formed, a quorum needs all voters. A node must consider the
         // ensemble formed as soon as it considers the first membership committed.
         let forming = status.membership.version().is_zero();
-        let formed = forming.then(|| host.issued.log.membership_at(status.committed).version());
+        let formed =
+            forming.then(|| host.issued_journal.log.membership_at(status.committed).version());
         ensure!(
             formed.is_none_or(Txid::is_zero),
             "what is committed is in force",
@@ -76,22 +78,28 @@ impl Progress {
             status.committed,
             formed
         );
-        self.before.insert(host.id, committed);
-        self.reached.insert(host.id, (status.committed, status.applied));
+        self.previous_commit.insert(host.id, committed);
+        self.committed_and_applied.insert(host.id, (status.committed, status.applied));
         Ok(())
     }
 
     /// Checks the message with which a leader allows a follower to serve clients. The message must
     /// tell the follower which entries on its disk are committed. Otherwise, the follower would
     /// learn this only with the next commit, which may be much later.
-    pub fn let_in(&self, leader: NodeId, follower: &Host, epoch: Epoch, told: Txid) -> Check {
-        let image = &follower.disk.image;
-        let known = self.before.get(&leader).copied().unwrap_or_default();
-        let holds = known.min(image.log.last().txid);
+    pub fn check_up_to_date(
+        &self,
+        leader: NodeId,
+        follower: &Host,
+        epoch: Epoch,
+        commit_sent: Txid,
+    ) -> CheckResult {
+        let journal = &follower.disk.journal_state;
+        let known = self.previous_commit.get(&leader).copied().unwrap_or_default();
+        let expected = known.min(journal.log.last().txid);
         ensure!(
-            image.current != epoch || told >= holds,
+            journal.current != epoch || commit_sent >= expected,
             "a follower that joins learns the commit",
-            "{leader} tells {} that {told} is committed; it knows {known}, and the disk there has {holds}",
+            "{leader} tells {} that {commit_sent} is committed; it knows {known}, and the disk there has {expected}",
             follower.id
         );
         Ok(())
@@ -100,15 +108,15 @@ impl Progress {
 
 /// Checks that a truncation removes no committed entry, and that a snapshot replaces a log only if
 /// the snapshot is newer than the last entry of the log.
-pub fn cut_safe(host: &Host, record: &Record, order: &Order) -> Check {
-    let last = host.issued.log.last().txid;
+pub fn check_truncation(host: &Host, record: &Record, log: &GlobalLog) -> CheckResult {
+    let last = host.issued_journal.log.last().txid;
     match record {
         Record::Truncate(to) => {
             let lost = host
-                .issued
+                .issued_journal
                 .log
-                .after(to.txid)
-                .find(|entry| order.committed_at(entry.txid) == Some(entry.position()));
+                .entries_after(to.txid)
+                .find(|entry| log.committed_position(entry.txid) == Some(entry.position()));
             ensure!(
                 lost.is_none(),
                 "TruncSafe (19)",

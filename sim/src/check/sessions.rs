@@ -2,53 +2,53 @@
 //! in order. In addition, a session must not end too early, and the entry that ends a session must
 //! delete its keys. The checks do not use the session code of the store.
 
-use super::{Check, ensure};
+use super::{CheckResult, ensure};
 use std::collections::{BTreeMap, BTreeSet};
 use zabkeeper_core::replica::App;
 use zabkeeper_core::store::{
-    Answer, Command, Effect, Found, Number, Owner, Path, Query, Secret, SessionCommand,
-    SessionError, Stat, Stepped, Transacted, Tree,
+    Answer, Command, Effect, KeyValue, Owner, Path, Query, Secret, SessionCommand, SessionError,
+    SessionSeq, Stat, StepResult, Tree, TxnResult,
 };
-use zabkeeper_core::words::{Revision, SessionId, Txid};
+use zabkeeper_core::types::{Revision, SessionId, Txid};
 use zabkeeper_core::zab::Entry;
 
-/// A clock may run fast by up to 1/`DRIFT` of the elapsed time, see
+/// A clock may run fast by up to 1/`DRIFT_DIVISOR` of the elapsed time, see
 /// [`Options::drift_ppm`](crate::run::options::Options).
-const DRIFT: u64 = 20;
+const DRIFT_DIVISOR: u64 = 20;
 
 /// Recorded state of all sessions.
 #[derive(Clone, Debug, Default)]
-pub struct Sessions {
-    open: BTreeMap<SessionId, Open>,
+pub struct SessionChecker {
+    open: BTreeMap<SessionId, OpenSession>,
     /// For each open session, the time before which it must not end.
-    lives: BTreeMap<SessionId, u64>,
+    lease_ends: BTreeMap<SessionId, u64>,
     /// Time at which each command that opens, attaches or ends a session was first proposed.
-    asked: BTreeMap<Txid, u64>,
+    proposal_times: BTreeMap<Txid, u64>,
     /// Time at which the end of each session was proposed.
-    ended: BTreeMap<SessionId, u64>,
+    end_times: BTreeMap<SessionId, u64>,
     /// Answer to each command of a session, by session and sequence number of the command.
-    done: BTreeMap<(SessionId, u64), Answer>,
+    answers: BTreeMap<(SessionId, u64), Answer>,
     /// Numbers that occur in generated key names, by the parent key and the revision that created
     /// the parent.
-    named: BTreeMap<(Path, Revision), BTreeSet<String>>,
+    sequential_suffixes: BTreeMap<(Path, Revision), BTreeSet<String>>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Open {
+struct OpenSession {
     secret: Secret,
-    since: Revision,
-    last: u64,
+    attached_at: Revision,
+    last_seq: u64,
     /// Lowest sequence number of a command whose answer the client may still await.
-    awaits: u64,
+    first_awaited_seq: u64,
     /// Earliest time at which a leader may end the session for lack of keepalives.
-    expires: u64,
+    expires_at: u64,
     /// Longest timeout that the session has had, in milliseconds.
     timeout_millis: u64,
 }
 
 /// Applied entry and its results.
 #[allow(missing_docs, reason = "the names describe the fields")]
-pub struct Applied<'a> {
+pub struct AppliedEntry<'a> {
     pub entry: &'a Entry,
     /// Answer to the command in the entry.
     pub answer: &'a Answer,
@@ -57,14 +57,14 @@ pub struct Applied<'a> {
     pub tree: &'a Tree,
 }
 
-impl Sessions {
+impl SessionChecker {
     /// Records the time until which a client relies on its session. Checks that the session has not
     /// ended earlier.
-    pub fn lives(&mut self, session: SessionId, until: u64) -> Check {
-        let known = self.lives.entry(session).or_default();
-        *known = until.max(*known);
-        match self.ended.get(&session) {
-            Some(ended) => outlived(session, *ended, until),
+    pub fn record_lease(&mut self, session: SessionId, until: u64) -> CheckResult {
+        let lease_end = self.lease_ends.entry(session).or_default();
+        *lease_end = until.max(*lease_end);
+        match self.end_times.get(&session) {
+            Some(ended_at) => check_not_ended_early(session, *ended_at, until),
             None => Ok(()),
         }
     }
@@ -75,26 +75,30 @@ impl Sessions {
     }
 
     /// Records the proposal of a command that opens, attaches or ends a session.
-    pub fn proposed(&mut self, at: Txid, now: u64) {
-        self.asked.entry(at).or_insert(now);
+    pub fn on_proposed(&mut self, at: Txid, now: u64) {
+        self.proposal_times.entry(at).or_insert(now);
     }
 
     /// Checks a committed command.
-    pub fn apply(&mut self, command: &Command, did: &Applied<'_>) -> Check {
+    pub fn apply(&mut self, command: &Command, applied: &AppliedEntry<'_>) -> CheckResult {
         match command {
-            Command::Session(command) => self.about(*command, did),
-            Command::Numbered(number, command) => self.numbered(*number, command, did),
+            Command::Session(command) => self.check_session_command(*command, applied),
+            Command::Numbered(seq, command) => self.check_numbered_command(*seq, command, applied),
             Command::Reap { .. } => Ok(()),
-            command => self.carried_out(command, did),
+            command => self.check_atomicity(command, applied),
         }
     }
 
-    fn about(&mut self, command: SessionCommand, did: &Applied<'_>) -> Check {
-        let at = did.entry.revision;
-        let Answer::Session(answer) = did.answer else {
-            return wrong("a command about a session is answered by the session", did);
+    fn check_session_command(
+        &mut self,
+        command: SessionCommand,
+        applied: &AppliedEntry<'_>,
+    ) -> CheckResult {
+        let at = applied.entry.revision;
+        let Answer::Session(answer) = applied.answer else {
+            return violation("a command about a session is answered by the session", applied);
         };
-        let asked = self.asked.get(&did.entry.txid).copied().unwrap_or_default();
+        let proposed_at = self.proposal_times.get(&applied.entry.txid).copied().unwrap_or_default();
         match command {
             SessionCommand::Open { secret, timeout, .. } => {
                 let id = SessionId::new(at.get());
@@ -102,139 +106,152 @@ impl Sessions {
                 // the timeout. This does not harm clients, because their leases are even shorter.
                 let timeout_millis = timeout;
                 let timeout = timeout * 1000;
-                let expires = asked + timeout - timeout / DRIFT;
+                let expires_at = proposed_at + timeout - timeout / DRIFT_DIVISOR;
                 self.open.insert(
                     id,
-                    Open { secret, since: at, last: 0, awaits: 1, expires, timeout_millis },
+                    OpenSession {
+                        secret,
+                        attached_at: at,
+                        last_seq: 0,
+                        first_awaited_seq: 1,
+                        expires_at,
+                        timeout_millis,
+                    },
                 );
-                expect(answer.map(|info| info.attachment.session), Ok(id), did)
+                expect_answer(answer.map(|info| info.attachment.session), Ok(id), applied)
             }
             SessionCommand::Attach { session: id, secret, upto, timeout } => {
                 let Some(open) = self.open.get_mut(&id) else {
-                    return expect(answer.map(|_| ()), Err(SessionError::Gone), did);
+                    return expect_answer(answer.map(|_| ()), Err(SessionError::Gone), applied);
                 };
                 // A client may still hold a session of an earlier ensemble. A session of this
                 // ensemble may have the same id but a different secret.
                 if open.secret != secret {
-                    return expect(answer.map(|_| ()), Err(SessionError::Denied), did);
+                    return expect_answer(answer.map(|_| ()), Err(SessionError::Denied), applied);
                 }
-                if open.since > upto {
-                    return expect(answer.map(|_| ()), Err(SessionError::Moved), did);
+                if open.attached_at > upto {
+                    return expect_answer(answer.map(|_| ()), Err(SessionError::Moved), applied);
                 }
-                open.since = at;
+                open.attached_at = at;
                 open.timeout_millis = timeout.max(open.timeout_millis);
-                expect(answer.map(|info| info.attachment.since), Ok(at), did)
+                expect_answer(answer.map(|info| info.attachment.since), Ok(at), applied)
             }
             SessionCommand::End(by) => match self.open.get(&by.session).copied() {
-                None => expect(answer.map(|_| ()), Err(SessionError::Gone), did),
-                Some(open) if open.since != by.since => {
-                    expect(answer.map(|_| ()), Err(SessionError::Moved), did)
+                None => expect_answer(answer.map(|_| ()), Err(SessionError::Gone), applied),
+                Some(open) if open.attached_at != by.since => {
+                    expect_answer(answer.map(|_| ()), Err(SessionError::Moved), applied)
                 }
                 Some(open) => {
                     self.open.remove(&by.session);
-                    expect(answer.map(|_| ()), Ok(()), did)?;
-                    self.ended.insert(by.session, asked);
-                    let until = self.lives.remove(&by.session).unwrap_or_default();
-                    outlived(by.session, asked, until)?;
+                    expect_answer(answer.map(|_| ()), Ok(()), applied)?;
+                    self.end_times.insert(by.session, proposed_at);
+                    let until = self.lease_ends.remove(&by.session).unwrap_or_default();
+                    check_not_ended_early(by.session, proposed_at, until)?;
                     // A node submits the end of a session whose id no client has received. Only the
                     // leader's own proposals, which have no origin, must wait for the timeout.
-                    if did.entry.origin.is_none() {
-                        outlived(by.session, asked, open.expires)?;
+                    if applied.entry.origin.is_none() {
+                        check_not_ended_early(by.session, proposed_at, open.expires_at)?;
                     }
-                    leaves_nothing(by.session, did)
+                    check_no_ephemeral_keys(by.session, applied)
                 }
             },
         }
     }
 
-    fn numbered(&mut self, number: Number, command: &Command, did: &Applied<'_>) -> Check {
-        let id = number.by.session;
+    fn check_numbered_command(
+        &mut self,
+        seq: SessionSeq,
+        command: &Command,
+        applied: &AppliedEntry<'_>,
+    ) -> CheckResult {
+        let id = seq.by.session;
         let refused = match self.open.get_mut(&id) {
             None => Some(SessionError::Gone),
-            Some(open) if open.since != number.by.since => Some(SessionError::Moved),
-            Some(open) if number.sequence > open.last + 1 => Some(SessionError::Gap),
-            Some(open) if number.sequence <= open.last => {
-                let first = self.done.get(&(id, number.sequence));
+            Some(open) if open.attached_at != seq.by.since => Some(SessionError::Moved),
+            Some(open) if seq.sequence > open.last_seq + 1 => Some(SessionError::Gap),
+            Some(open) if seq.sequence <= open.last_seq => {
+                let first = self.answers.get(&(id, seq.sequence));
                 let forgotten = Answer::Session(Err(SessionError::Answered));
                 ensure!(
-                    did.effects.is_empty()
-                        && (*did.answer == forgotten
-                            || first.is_some_and(|it| same(it, did.answer))),
+                    applied.effects.is_empty()
+                        && (*applied.answer == forgotten
+                            || first.is_some_and(|first| is_same_answer(first, applied.answer))),
                     "SessionExactlyOnce (24)",
-                    "{number:?} was answered {first:?}, and now did {:?}: {:?}",
-                    did.effects,
-                    did.answer
+                    "{seq:?} was answered {first:?}, and now did {:?}: {:?}",
+                    applied.effects,
+                    applied.answer
                 );
                 ensure!(
-                    number.sequence < open.awaits || *did.answer != forgotten,
+                    seq.sequence < open.first_awaited_seq || *applied.answer != forgotten,
                     "SessionExactlyOnce (24)",
-                    "the answer to {number:?} is forgotten, though its client awaits it"
+                    "the answer to {seq:?} is forgotten, though its client awaits it"
                 );
                 return Ok(());
             }
             // The session has too many stored answers. The client may send the command again, with
             // the same sequence number.
-            Some(_) if *did.answer == Answer::Session(Err(SessionError::Full)) => {
+            Some(_) if *applied.answer == Answer::Session(Err(SessionError::Full)) => {
                 Some(SessionError::Full)
             }
             Some(open) => {
-                open.last += 1;
-                open.awaits = open.awaits.max(number.awaits);
+                open.last_seq += 1;
+                open.first_awaited_seq = open.first_awaited_seq.max(seq.awaits);
                 None
             }
         };
         if let Some(why) = refused {
             ensure!(
-                did.effects.is_empty() && *did.answer == Answer::Session(Err(why)),
+                applied.effects.is_empty() && *applied.answer == Answer::Session(Err(why)),
                 "SessionExactlyOnce (24)",
-                "{number:?} should be refused as {why:?}, and did {:?}: {:?}",
-                did.effects,
-                did.answer
+                "{seq:?} should be refused as {why:?}, and did {:?}: {:?}",
+                applied.effects,
+                applied.answer
             );
             return Ok(());
         }
-        self.done.insert((id, number.sequence), did.answer.clone());
-        self.carried_out(command, did)
+        self.answers.insert((id, seq.sequence), applied.answer.clone());
+        self.check_atomicity(command, applied)
     }
 
     /// Checks that a command that changes the tree is carried out completely or not at all.
-    fn carried_out(&mut self, command: &Command, did: &Applied<'_>) -> Check {
-        let failed = match did.answer {
+    fn check_atomicity(&mut self, command: &Command, applied: &AppliedEntry<'_>) -> CheckResult {
+        let failed = match applied.answer {
             Answer::Written(outcome) => {
                 outcome.is_err() && !matches!(command, Command::Clear { .. })
             }
             Answer::Transacted(done) => done.steps.is_err(),
-            _ => return wrong("a command of the tree has an outcome", did),
+            _ => return violation("a command of the tree has an outcome", applied),
         };
         ensure!(
-            !failed || did.effects.is_empty(),
+            !failed || applied.effects.is_empty(),
             "all or nothing",
             "{command:?} led to {:?}, and changed {:?}",
-            did.answer,
-            did.effects
+            applied.answer,
+            applied.effects
         );
-        let Answer::Transacted(Transacted { steps: Ok(steps), .. }) = did.answer else {
+        let Answer::Transacted(TxnResult { steps: Ok(steps), .. }) = applied.answer else {
             return Ok(());
         };
         for step in steps {
-            if let Stepped::Named(path, _) = step {
-                self.name_is_new(path, did)?;
+            if let StepResult::Named(path, _) = step {
+                self.check_suffix_increases(path, applied)?;
             }
         }
         Ok(())
     }
 
     /// Checks that numbers in generated names only increase, even after deletions.
-    fn name_is_new(&mut self, path: &Path, did: &Applied<'_>) -> Check {
-        let above = path.parent().unwrap_or_default();
-        let Some(Found { stat: Stat { created, .. }, .. }) = found(did.tree, &above) else {
+    fn check_suffix_increases(&mut self, path: &Path, applied: &AppliedEntry<'_>) -> CheckResult {
+        let parent = path.parent().unwrap_or_default();
+        let Some(KeyValue { stat: Stat { created, .. }, .. }) = get_key(applied.tree, &parent)
+        else {
             return Ok(());
         };
         // A generated name consists of a prefix and a number of ten digits. The prefix can end with
         // digits as well, so exactly the last ten are compared.
         let name = path.name();
         let digits = name.get(name.len().saturating_sub(10)..).unwrap_or(name).to_owned();
-        let names = self.named.entry((above, created)).or_default();
+        let names = self.sequential_suffixes.entry((parent, created)).or_default();
         ensure!(
             names.last().is_none_or(|last| *last < digits),
             "numbers in names rise",
@@ -245,7 +262,7 @@ impl Sessions {
     }
 }
 
-fn found(tree: &Tree, path: &Path) -> Option<Found> {
+fn get_key(tree: &Tree, path: &Path) -> Option<KeyValue> {
     match tree.query(&Query::Get { path: path.clone() }) {
         Answer::Node(found) => found,
         _ => None,
@@ -253,17 +270,17 @@ fn found(tree: &Tree, path: &Path) -> Option<Found> {
 }
 
 /// Checks that a session did not end while its client could still rely on it.
-fn outlived(id: SessionId, ended: u64, until: u64) -> Check {
+fn check_not_ended_early(id: SessionId, ended_at: u64, until: u64) -> CheckResult {
     ensure!(
-        ended >= until,
+        ended_at >= until,
         "a session ends after its time",
-        "{id} ends {ended}, and its client holds that it lives until {until}"
+        "{id} ends {ended_at}, and its client holds that it lives until {until}"
     );
     Ok(())
 }
 
 /// Checks that no key of an ended session is left.
-fn leaves_nothing(id: SessionId, did: &Applied<'_>) -> Check {
+fn check_no_ephemeral_keys(id: SessionId, applied: &AppliedEntry<'_>) -> CheckResult {
     let query = Query::List {
         path: Path::root(),
         recursive: true,
@@ -271,44 +288,44 @@ fn leaves_nothing(id: SessionId, did: &Applied<'_>) -> Check {
         limit: u32::MAX,
         values: false,
     };
-    let Answer::List(Some(page)) = did.tree.query(&query) else { return Ok(()) };
-    let left = page.nodes.iter().find(|found| found.stat.owner == Owner::Session(id));
-    ensure!(left.is_none(), "what ends with a session ends with it", "{id} left {left:?}");
+    let Answer::List(Some(page)) = applied.tree.query(&query) else { return Ok(()) };
+    let leftover = page.nodes.iter().find(|found| found.stat.owner == Owner::Session(id));
+    ensure!(leftover.is_none(), "what ends with a session ends with it", "{id} left {leftover:?}");
     Ok(())
 }
 
 /// True if two answers to a command are equal. Ignores the values that a transaction has read,
 /// because the store omits them when it repeats an answer.
-pub(crate) fn same(first: &Answer, again: &Answer) -> bool {
-    let bare = |answer: &Answer| {
+pub(crate) fn is_same_answer(first: &Answer, repeated: &Answer) -> bool {
+    let without_values = |answer: &Answer| {
         let mut answer = answer.clone();
-        if let Answer::Transacted(Transacted { steps: Ok(steps), .. }) = &mut answer {
+        if let Answer::Transacted(TxnResult { steps: Ok(steps), .. }) = &mut answer {
             for step in steps {
-                if let Stepped::Got(Some(found)) = step {
+                if let StepResult::Got(Some(found)) = step {
                     found.value = None;
                 }
             }
         }
         answer
     };
-    first == again || bare(first) == bare(again)
+    first == repeated || without_values(first) == without_values(repeated)
 }
 
-fn wrong(rule: &'static str, did: &Applied<'_>) -> Check {
-    ensure!(false, rule, "{:?} led to {:?}", did.entry, did.answer);
+fn violation(rule: &'static str, applied: &AppliedEntry<'_>) -> CheckResult {
+    ensure!(false, rule, "{:?} led to {:?}", applied.entry, applied.answer);
     Ok(())
 }
 
-fn expect<T: PartialEq + std::fmt::Debug>(
-    got: Result<T, SessionError>,
+fn expect_answer<T: PartialEq + std::fmt::Debug>(
+    actual: Result<T, SessionError>,
     expected: Result<T, SessionError>,
-    did: &Applied<'_>,
-) -> Check {
+    applied: &AppliedEntry<'_>,
+) -> CheckResult {
     ensure!(
-        got == expected,
+        actual == expected,
         "sessions are what was said of them",
-        "{:?} led to {got:?}, not to {expected:?}",
-        did.entry
+        "{:?} led to {actual:?}, not to {expected:?}",
+        applied.entry
     );
     Ok(())
 }

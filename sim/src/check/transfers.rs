@@ -1,24 +1,24 @@
 //! Checks leadership transfers: the successor must have all entries of the epoch that the transfer
 //! ends, and a transfer must not delay writes for long: TransferEndsInTime (70).
 
-use super::{Check, ensure};
+use super::{CheckResult, ensure};
 use crate::world::host::Host;
-use crate::world::place;
+use crate::world::host_index;
 use std::collections::{BTreeMap, BTreeSet};
 use zabkeeper_core::replica::Input;
 use zabkeeper_core::store::Query;
-use zabkeeper_core::words::{Epoch, Instant, NodeId, Txid};
-use zabkeeper_core::zab::{Action, Body, Event, LeaveReason, Message, Node, Note, Record};
+use zabkeeper_core::types::{Epoch, Instant, NodeId, Txid};
+use zabkeeper_core::zab::{Action, EntryBody, Event, LeaveReason, Message, Node, Note, Record};
 
-/// The facts from before a step that [`Transfers::stepped`] needs.
+/// The facts from before a step that [`TransferChecker::on_step`] needs.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct TransferState {
+pub(crate) struct PreStepState {
     is_transferring: bool,
     is_tick: bool,
 }
 
-impl TransferState {
-    pub(crate) fn before(node: &Node, input: &Input<Query>) -> Self {
+impl PreStepState {
+    pub(crate) fn capture(node: &Node, input: &Input<Query>) -> Self {
         let is_tick = matches!(input, Input::Event(Event::Tick));
         Self { is_transferring: node.is_transferring(), is_tick }
     }
@@ -26,13 +26,13 @@ impl TransferState {
 
 /// Leadership transfers in progress.
 #[derive(Debug, Default)]
-pub struct Transfers {
+pub struct TransferChecker {
     /// For each node that leadership was transferred to, the epoch that the transfer ended. An
     /// element is removed when its node leads or looks for a leader.
     successors: BTreeMap<NodeId, Epoch>,
     /// The epochs in which a transfer has failed. Their leaders continued to propose entries, so a
     /// successor that took over too late may lack some.
-    failed: BTreeSet<Epoch>,
+    failed_epochs: BTreeSet<Epoch>,
     /// The last entry that each follower has acknowledged in each epoch.
     acknowledged: BTreeMap<(NodeId, Epoch), Txid>,
     /// For each epoch whose leader no longer votes, the time of the leader's first tick since then,
@@ -40,20 +40,22 @@ pub struct Transfers {
     removed_since: BTreeMap<Epoch, Instant>,
 }
 
-impl Transfers {
+impl TransferChecker {
     /// Checks the step of a leader. Writes wait during a transfer, so the leader must not prolong
     /// it with commands of its own. A leader that no longer votes has time for only one transfer.
-    pub(crate) fn stepped(
+    pub(crate) fn on_step(
         &mut self,
         host: &Host,
-        before: TransferState,
+        before: PreStepState,
         actions: &[Action],
         now: Instant,
-    ) -> Check {
+    ) -> CheckResult {
         let Some(node) = host.process.as_ref().map(|process| process.replica.node()) else {
             return Ok(());
         };
-        let Some(epoch) = node.reigns().filter(|_| node.is_established()) else { return Ok(()) };
+        let Some(epoch) = node.leader_epoch().filter(|_| node.is_established()) else {
+            return Ok(());
+        };
         ensure!(
             !(before.is_transferring && node.is_transferring() && actions.iter().any(logs_command)),
             "TransferEndsInTime (70)",
@@ -76,7 +78,7 @@ impl Transfers {
     }
 
     /// Checks that a leader names only a successor that has acknowledged the leader's whole log.
-    pub fn sent(&mut self, host: &Host, to: NodeId, msg: &Message) -> Check {
+    pub fn on_send(&mut self, host: &Host, to: NodeId, msg: &Message) -> CheckResult {
         match *msg {
             Message::Ack { epoch, upto } | Message::NewLeaderAck { epoch, end: upto, .. } => {
                 let acknowledged = self.acknowledged.entry((host.id, epoch)).or_default();
@@ -84,7 +86,7 @@ impl Transfers {
             }
             Message::LeaderTransfer { epoch, successor } if successor == to => {
                 let acknowledged = self.acknowledged.get(&(to, epoch)).copied().unwrap_or_default();
-                let last = host.issued.log.last().txid;
+                let last = host.issued_journal.log.last().txid;
                 ensure!(
                     acknowledged >= last,
                     "a successor is up to date",
@@ -98,25 +100,27 @@ impl Transfers {
     }
 
     /// Checks a transition of a node.
-    pub fn noted(&mut self, hosts: &[Host], node: NodeId, note: &Note) -> Check {
+    pub fn on_note(&mut self, hosts: &[Host], node: NodeId, note: &Note) -> CheckResult {
         match note {
             Note::LeadershipTransferred { epoch, to }
-                if *to == node && !self.failed.contains(epoch) =>
+                if *to == node && !self.failed_epochs.contains(epoch) =>
             {
                 self.successors.insert(node, *epoch);
             }
             Note::TransferFailed { .. } => {
-                let epoch = hosts[place(node)].issued.current;
-                self.successors.retain(|_, ended| *ended != epoch);
-                self.failed.insert(epoch);
+                let epoch = hosts[host_index(node)].issued_journal.current;
+                self.successors.retain(|_, ended_epoch| *ended_epoch != epoch);
+                self.failed_epochs.insert(epoch);
             }
             Note::SteppedDown { why: LeaveReason::Behind(other), .. } => {
-                let Some(ended) = self.successors.remove(&node) else { return Ok(()) };
-                let host = &hosts[place(*other)];
+                let Some(ended_epoch) = self.successors.remove(&node) else { return Ok(()) };
+                let host = &hosts[host_index(*other)];
                 ensure!(
-                    host.issued.current > ended || host.wiped || host.foreign,
+                    host.issued_journal.current > ended_epoch
+                        || host.disk_replaced
+                        || host.has_foreign_disk,
                     "a successor is up to date",
-                    "{node} was to lead after {ended}, but lacks entries of it that {other} has"
+                    "{node} was to lead after {ended_epoch}, but lacks entries of it that {other} has"
                 );
             }
             Note::Looking { .. } | Note::Established { .. } | Note::LeftLeader { .. } => {
@@ -132,5 +136,5 @@ fn logs_command(action: &Action) -> bool {
     let Action::Persist { record: Record::Append { entries, .. }, .. } = action else {
         return false;
     };
-    entries.iter().any(|entry| matches!(entry.body, Body::Command(_)))
+    entries.iter().any(|entry| matches!(entry.body, EntryBody::Command(_)))
 }

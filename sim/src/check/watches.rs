@@ -2,124 +2,138 @@
 //! WatchOrder (36): a watch reports a change before any answer on the same connection shows that
 //! change.
 
-use super::order::Order;
-use super::{Check, ensure};
+use super::global_log::GlobalLog;
+use super::{CheckResult, ensure};
 use std::collections::BTreeMap;
-use zabkeeper_core::client::Heard;
-use zabkeeper_core::store::{Answer, Path, Reach, Then, Told, Watch};
-use zabkeeper_core::words::{End, Payload, Revision};
+use zabkeeper_core::client::WatchEvent;
+use zabkeeper_core::store::{Answer, Path, RevisionChanges, Watch, WatchScope, WatchStatus};
+use zabkeeper_core::types::{Payload, RequestResult, Revision};
 
 /// Events that a watch has reported, and the state that follows from them.
 #[derive(Clone, Debug)]
-pub struct Hearing {
+pub struct WatchChecker {
     watch: Watch,
     /// Revision up to which the watch has reported all changes; `None` before the watch was first
     /// set.
-    upto: Option<Revision>,
-    /// True from [`Heard::Lost`] to [`Heard::Whole`]: the watch has missed changes, and therefore
+    reported_upto: Option<Revision>,
+    /// True from [`WatchEvent::Lost`] to [`WatchEvent::Whole`]: the watch has missed changes, and therefore
     /// reports the whole current state in several parts.
-    reads: bool,
+    is_resyncing: bool,
     /// True if the complete state follows from the reported events. False if they only describe the
     /// changes since the watch was set.
-    knows: bool,
+    has_full_state: bool,
     /// True after a new ensemble has replaced the old one, until the watch reports that changes
     /// were lost. It must report this before any other event.
-    misses: bool,
+    must_report_loss: bool,
     /// Keys that exist according to the watch, with their versions and values.
-    there: BTreeMap<Path, (u64, Option<Payload>)>,
+    keys: BTreeMap<Path, (u64, Option<Payload>)>,
 }
 
-impl Hearing {
+impl WatchChecker {
     /// Begins to check a watch that must report all changes after this revision.
     pub fn new(watch: Watch, after: Option<Revision>) -> Self {
-        let knows = after == Some(Revision::ZERO);
-        Self { watch, upto: after, reads: false, knows, misses: false, there: BTreeMap::new() }
+        let has_full_state = after == Some(Revision::ZERO);
+        Self {
+            watch,
+            reported_upto: after,
+            is_resyncing: false,
+            has_full_state,
+            must_report_loss: false,
+            keys: BTreeMap::new(),
+        }
     }
 
     /// Resets the checks of the watch, because a new ensemble has replaced the old one. The
     /// revisions of the new ensemble start at zero.
-    pub fn start_over(&mut self) {
-        self.misses |= self.upto.take().is_some();
-        (self.reads, self.knows) = (false, false);
-        self.there.clear();
+    pub fn reset(&mut self) {
+        self.must_report_loss |= self.reported_upto.take().is_some();
+        (self.is_resyncing, self.has_full_state) = (false, false);
+        self.keys.clear();
     }
 
     /// Checks an event that the watch reports.
-    pub fn hear(&mut self, heard: Heard, order: &Order) -> Check {
-        self.misses &= !matches!(heard, Heard::Lost(_));
+    pub fn on_event(&mut self, event: WatchEvent, log: &GlobalLog) -> CheckResult {
+        self.must_report_loss &= !matches!(event, WatchEvent::Lost(_));
         ensure!(
-            !self.misses,
+            !self.must_report_loss,
             "WatchComplete (35)",
-            "a watch {:?} goes on in another ensemble, and hears {heard:?}",
+            "a watch {:?} goes on in another ensemble, and hears {event:?}",
             self.watch
         );
-        match heard {
-            Heard::Changes(told) => self.changed(&told, order)?,
-            Heard::Upto(revision) => self.reach(revision, order)?,
-            Heard::Lost(revision) => {
-                self.upto = self.upto.max(Some(revision));
-                (self.reads, self.knows) = (true, true);
-                self.there.clear();
+        match event {
+            WatchEvent::Changes(changes) => self.on_changes(&changes, log)?,
+            WatchEvent::Upto(revision) => self.advance_to(revision, log)?,
+            WatchEvent::Lost(revision) => {
+                self.reported_upto = self.reported_upto.max(Some(revision));
+                (self.is_resyncing, self.has_full_state) = (true, true);
+                self.keys.clear();
             }
-            Heard::State(nodes) => {
+            WatchEvent::State(nodes) => {
                 let nodes = nodes.into_iter().map(|it| (it.path, (it.stat.version, it.value)));
-                self.there.extend(nodes);
+                self.keys.extend(nodes);
             }
-            Heard::Whole => self.reads = false,
+            WatchEvent::Whole => self.is_resyncing = false,
         }
         Ok(())
     }
 
-    fn changed(&mut self, told: &Told, order: &Order) -> Check {
-        let Told { revision, effects } = told;
-        self.reach(Revision::new(revision.get() - 1), order)?;
-        let did = order.effects().get(revision).map(|did| self.watch.of(did));
+    fn on_changes(&mut self, changes: &RevisionChanges, log: &GlobalLog) -> CheckResult {
+        let RevisionChanges { revision, effects } = changes;
+        self.advance_to(Revision::new(revision.get() - 1), log)?;
+        let expected =
+            log.effects().get(revision).map(|expected| self.watch.filter_effects(expected));
         ensure!(
-            did.as_ref() == Some(effects) && self.upto < Some(*revision),
+            expected.as_ref() == Some(effects) && self.reported_upto < Some(*revision),
             "WatchComplete (35)",
-            "a watch {:?} that knows all up to {:?} hears of {effects:?} at {revision}, which did {did:?}",
+            "a watch {:?} that knows all up to {:?} hears of {effects:?} at {revision}, which did {expected:?}",
             self.watch,
-            self.upto
+            self.reported_upto
         );
-        self.upto = Some(*revision);
+        self.reported_upto = Some(*revision);
         for effect in &**effects {
             match effect.after {
                 Some(version) => {
-                    self.there.insert(effect.path(), (version, effect.value.clone()));
+                    self.keys.insert(effect.path(), (version, effect.value.clone()));
                 }
-                None => drop(self.there.remove(&effect.path())),
+                None => drop(self.keys.remove(&effect.path())),
             }
         }
         Ok(())
     }
 
     /// Checks that the watch has missed no change up to this entry.
-    fn reach(&mut self, revision: Revision, order: &Order) -> Check {
-        if let Some(missed) = self.missed(revision, order) {
-            let what = format!("a watch {:?} was never told of {missed}", self.watch);
-            return Err(super::Violation::new("WatchComplete (35)", what));
+    fn advance_to(&mut self, revision: Revision, log: &GlobalLog) -> CheckResult {
+        if let Some(missed) = self.first_missed(revision, log) {
+            let detail = format!("a watch {:?} was never told of {missed}", self.watch);
+            return Err(super::Violation::new("WatchComplete (35)", detail));
         }
-        self.upto = self.upto.max(Some(revision));
+        self.reported_upto = self.reported_upto.max(Some(revision));
         Ok(())
     }
 
     /// First entry up to `upto` that the watch should have reported but has not.
-    fn missed(&self, upto: Revision, order: &Order) -> Option<Revision> {
-        let after = self.upto.filter(|after| *after < upto)?;
-        let since = order.effects().range(Revision::new(after.get() + 1)..=upto);
-        let mut heard = since.filter(|(_, did)| !self.watch.of(did).is_empty());
-        heard.next().map(|(revision, _)| *revision)
+    fn first_missed(&self, upto: Revision, log: &GlobalLog) -> Option<Revision> {
+        let after = self.reported_upto.filter(|after| *after < upto)?;
+        let later = log.effects().range(Revision::new(after.get() + 1)..=upto);
+        let mut unreported =
+            later.filter(|(_, effects)| !self.watch.filter_effects(effects).is_empty());
+        unreported.next().map(|(revision, _)| *revision)
     }
 
-    /// Checks an answer on a connection. `set` is true while the watch is set on this connection.
+    /// Checks an answer on a connection. `is_set` is true while the watch is set on this connection.
     /// During that time, the watch must have reported all changes that an answer shows.
-    pub fn is_told_first(&self, set: &mut bool, end: &End<Answer>, order: &Order) -> Check {
-        let End::Done { revision, answer } = end else { return Ok(()) };
+    pub fn check_watch_order(
+        &self,
+        is_set: &mut bool,
+        result: &RequestResult<Answer>,
+        log: &GlobalLog,
+    ) -> CheckResult {
+        let RequestResult::Done { revision, answer } = result else { return Ok(()) };
         if let Answer::Changes(changes) = answer {
-            *set = changes.then != Then::Ask;
+            *is_set = changes.then != WatchStatus::Ask;
             return Ok(());
         }
-        let missed = self.missed(*revision, order).filter(|_| *set);
+        let missed = self.first_missed(*revision, log).filter(|_| *is_set);
         ensure!(
             missed.is_none(),
             "WatchOrder (36)",
@@ -130,39 +144,42 @@ impl Hearing {
     }
 
     /// Describes what the watch has yet to report. Returns `None` if it is up to date.
-    pub fn lacks(&self, order: &Order) -> Option<String> {
-        let last = order.committed().revision;
-        let missed = self.missed(last, order);
-        let waits = self.upto.is_none() || self.reads || missed.is_some();
-        waits.then(|| format!("a watch {:?} has not heard of {missed:?}", self.watch))
+    pub fn unreported(&self, log: &GlobalLog) -> Option<String> {
+        let last = log.last_committed().revision;
+        let missed = self.first_missed(last, log);
+        let is_behind = self.reported_upto.is_none() || self.is_resyncing || missed.is_some();
+        is_behind.then(|| format!("a watch {:?} has not heard of {missed:?}", self.watch))
     }
 
     /// Checks that the state that results from the watch's events equals the committed state.
-    pub fn agrees(&self, order: &Order) -> Check {
-        if !self.knows || self.lacks(order).is_some() {
+    pub fn check_final_state(&self, log: &GlobalLog) -> CheckResult {
+        if !self.has_full_state || self.unreported(log).is_some() {
             return Ok(());
         }
-        let Watch { path, reach, .. } = &self.watch;
-        let last = order.committed().revision;
-        let is_meant = |key: &Path| match reach {
-            Reach::Node => key == path,
-            Reach::Children => key.parent().as_ref() == Some(path),
-            Reach::Subtree => key.starts_with(path),
+        let Watch { path, reach: scope, .. } = &self.watch;
+        let last = log.last_committed().revision;
+        let in_scope = |key: &Path| match scope {
+            WatchScope::Node => key == path,
+            WatchScope::Children => key.parent().as_ref() == Some(path),
+            WatchScope::Subtree => key.starts_with(path),
         };
         // The root exists from the start, so no watch reports its creation.
-        let meant = |key: &Path| !key.is_root() && is_meant(key);
-        let there = order.nodes(last).filter(|found| meant(&found.path));
-        let there: BTreeMap<_, _> = there
-            .map(|it| {
-                (it.path.clone(), (it.stat.version, it.value.clone().filter(|_| self.watch.values)))
+        let is_watched = |key: &Path| !key.is_root() && in_scope(key);
+        let committed = log.keys_at(last).filter(|found| is_watched(&found.path));
+        let committed: BTreeMap<_, _> = committed
+            .map(|key| {
+                (
+                    key.path.clone(),
+                    (key.stat.version, key.value.clone().filter(|_| self.watch.values)),
+                )
             })
             .collect();
-        let mut heard = self.there.clone();
-        heard.remove(&Path::root());
+        let mut reported = self.keys.clone();
+        reported.remove(&Path::root());
         ensure!(
-            heard == there,
+            reported == committed,
             "WatchComplete (35)",
-            "by what the watch {:?} heard there is {heard:?}, but it is {there:?}",
+            "by what the watch {:?} heard there is {reported:?}, but it is {committed:?}",
             self.watch
         );
         Ok(())

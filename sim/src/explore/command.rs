@@ -1,8 +1,8 @@
 //! Command line of the exhaustive search.
 
 use super::{
-    Begin, Budget, Change, Ending, Limits, Orders, Progress, Scenario, Verdict, explore,
-    explore_change, sessions,
+    Budget, EndReason, ExtraOrderings, InitialState, Scenario, SearchLimits, SearchResult,
+    SearchStats, VoterChange, explore, explore_change, sessions,
 };
 use crate::check::Violation;
 use crate::run::mutants;
@@ -33,17 +33,17 @@ use zabkeeper_core::mutants::Mutant;
 pub struct Args {
     /// Searches another part of the core instead of an ensemble
     #[command(subcommand)]
-    pub instead: Option<sessions::command::Instead>,
+    pub instead: Option<sessions::command::OtherSearch>,
     /// Number of nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=5))]
     pub nodes: u8,
     /// Initial state
-    #[arg(long, value_enum, default_value_t = Begin::Established)]
-    pub from: Begin,
+    #[arg(long, value_enum, default_value_t = InitialState::Established)]
+    pub from: InitialState,
     /// During the search, change the voters from the first list to the second. For example,
     /// 1,2,3:2,3,4 replaces voter 1 with node 4
     #[arg(long, value_name = "VOTERS:VOTERS", conflicts_with_all = ["nodes", "from"])]
-    pub change: Option<Change>,
+    pub change: Option<VoterChange>,
     /// With --change: number of other membership changes to request before that change is complete
     #[arg(long, default_value_t = 0, requires = "change")]
     pub requests: u8,
@@ -69,12 +69,12 @@ pub struct Args {
     pub all_dials: bool,
     /// Options that all searches share
     #[command(flatten)]
-    pub how: How,
+    pub how: SearchArgs,
 }
 
 /// Options that all searches share.
 #[derive(Clone, Debug, clap::Args)]
-pub struct How {
+pub struct SearchArgs {
     /// Inject this bug into the core
     #[arg(long)]
     pub mutant: Option<String>,
@@ -88,7 +88,7 @@ pub struct How {
 
 /// Runs the search and prints its result. Returns true if there is no violation.
 pub fn run(args: &Args) -> Result<bool, String> {
-    if let Some(sessions::command::Instead::Session(args)) = &args.instead {
+    if let Some(sessions::command::OtherSearch::Session(args)) = &args.instead {
         return sessions::command::run(args);
     }
     let budget = Budget {
@@ -97,63 +97,73 @@ pub fn run(args: &Args) -> Result<bool, String> {
         losses: args.losses,
         timeouts: args.timeouts,
     };
-    let orders = Orders { all_votes: args.all_votes, all_dials: args.all_dials };
+    let orderings = ExtraOrderings { all_votes: args.all_votes, all_dials: args.all_dials };
     let mutant = args.how.mutant()?;
-    let scenario = Scenario { nodes: args.nodes, from: args.from, budget, orders, mutant };
+    let scenario =
+        Scenario { nodes: args.nodes, initial_state: args.from, budget, orderings, mutant };
     let Some(change) = args.change.clone() else {
-        return args.how.print(&scenario, |limits, tell| explore(&scenario, limits, tell));
+        return args.how.run_and_print(&scenario, |limits, on_progress| {
+            explore(&scenario, limits, on_progress)
+        });
     };
-    let change = Change { requests: args.requests, ..change };
+    let change = VoterChange { extra_requests: args.requests, ..change };
     let nodes = (&change.before | &change.after).len() as u8;
     let title = format!("{change}; {}", Scenario { nodes, ..scenario });
-    args.how.print(&title, |limits, tell| explore_change(&change, &scenario, limits, tell))
+    args.how.run_and_print(&title, |limits, on_progress| {
+        explore_change(&change, &scenario, limits, on_progress)
+    })
 }
 
-impl How {
+impl SearchArgs {
     /// Returns the bug to inject, if any.
     pub(super) fn mutant(&self) -> Result<Option<Mutant>, String> {
-        let known = |name: &String| mutants::by_name(name).ok_or_else(|| unknown(name));
-        self.mutant.as_ref().map(known).transpose()
+        let lookup =
+            |name: &String| mutants::by_name(name).ok_or_else(|| unknown_mutant_error(name));
+        self.mutant.as_ref().map(lookup).transpose()
     }
 
     /// Runs a search and prints its progress and result. Returns true if there is no violation.
     #[expect(clippy::disallowed_methods, reason = "tells the rate of the search")]
-    pub(super) fn print(
+    pub(super) fn run_and_print(
         &self,
-        what: &impl fmt::Display,
-        search: impl FnOnce(Limits, &mut dyn FnMut(&Progress)) -> Result<Verdict, Violation>,
+        title: &impl fmt::Display,
+        search: impl FnOnce(
+            SearchLimits,
+            &mut dyn FnMut(&SearchStats),
+        ) -> Result<SearchResult, Violation>,
     ) -> Result<bool, String> {
-        println!("{what}, at most {} states, {} threads", self.max_states, self.jobs);
-        let limits = Limits { states: self.max_states, jobs: self.jobs };
+        println!("{title}, at most {} states, {} threads", self.max_states, self.jobs);
+        let limits = SearchLimits { max_states: self.max_states, jobs: self.jobs };
         let start = Instant::now();
-        let mut told = start;
+        let mut last_report_at = start;
         let verdict = search(limits, &mut |progress| {
-            if told.elapsed() >= Duration::from_secs(2) {
-                told = Instant::now();
+            if last_report_at.elapsed() >= Duration::from_secs(2) {
+                last_report_at = Instant::now();
                 let rate = progress.states as f64 / start.elapsed().as_secs_f64();
                 println!("{progress}, {} to expand, {rate:.0} states/s", progress.frontier);
             }
         })
         .map_err(|violation| format!("there is no state to begin in: {violation}"))?;
-        let wall = start.elapsed().as_secs_f64();
-        let rate = verdict.progress.states as f64 / wall;
-        println!("{}, {wall:.1} s, {rate:.0} states/s", verdict.progress);
+        let seconds = start.elapsed().as_secs_f64();
+        let rate = verdict.stats.states as f64 / seconds;
+        println!("{}, {seconds:.1} s, {rate:.0} states/s", verdict.stats);
         println!("{verdict}");
-        Ok(!matches!(verdict.ending, Ending::Violated(_)))
+        Ok(!matches!(verdict.end_reason, EndReason::Violated(_)))
     }
 }
 
-fn unknown(name: &str) -> String {
-    let names: Vec<String> = mutants::ALL.iter().map(|(mutant, _)| format!("{mutant:?}")).collect();
+fn unknown_mutant_error(name: &str) -> String {
+    let names: Vec<String> =
+        mutants::ALL_MUTANTS.iter().map(|(mutant, _)| format!("{mutant:?}")).collect();
     format!("{name} is not a planted bug; these are: {}", names.join(", "))
 }
 
 impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Budget { proposals, crashes, losses, timeouts } = self.budget;
-        let from = match self.from {
-            Begin::Boot => "empty disks",
-            Begin::Established => "an established leader",
+        let from = match self.initial_state {
+            InitialState::Boot => "empty disks",
+            InitialState::Established => "an established leader",
         };
         write!(
             f,
@@ -168,18 +178,18 @@ impl fmt::Display for Scenario {
     }
 }
 
-impl fmt::Display for Verdict {
+impl fmt::Display for SearchResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let left = self.progress.frontier;
-        match &self.ending {
-            Ending::Exhausted => {
+        let remaining = self.stats.frontier;
+        match &self.end_reason {
+            EndReason::Exhausted => {
                 write!(f, "exhausted: no other state can be reached; no violation")
             }
-            Ending::Full => write!(
+            EndReason::StateLimitReached => write!(
                 f,
-                "not exhausted: {left} states wait to be expanded (--max-states); no violation so far"
+                "not exhausted: {remaining} states wait to be expanded (--max-states); no violation so far"
             ),
-            Ending::Violated(violation) => {
+            EndReason::Violated(violation) => {
                 writeln!(f, "VIOLATION of {violation}")?;
                 write!(f, "a shortest way there, {} steps:", self.trace.len())?;
                 let mut lines = (1..).zip(&self.trace);
@@ -189,9 +199,9 @@ impl fmt::Display for Verdict {
     }
 }
 
-impl fmt::Display for Progress {
+impl fmt::Display for SearchStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { states, transitions, dead_ends, stuck, depth, .. } = self;
+        let Self { states, transitions, dead_ends, stuck_states: stuck, depth, .. } = self;
         write!(
             f,
             "{states} states, {transitions} transitions, depth {depth}, {dead_ends} dead ends"

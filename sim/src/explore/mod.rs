@@ -16,30 +16,30 @@
 
 mod check;
 pub mod command;
+mod fingerprint;
 mod members;
-mod print;
 mod search;
 pub mod sessions;
 mod step;
 mod trace;
-mod turn;
+mod transition;
 mod world;
 
-pub use members::Change;
-pub use search::{Ending, Limits, Progress};
-pub use world::{Budget, Orders};
+pub use members::VoterChange;
+pub use search::{EndReason, SearchLimits, SearchStats};
+pub use world::{Budget, ExtraOrderings};
 
 use crate::check::Violation;
-use crate::run::guarded;
-use search::{Search, State};
+use crate::run::catch_as_violation;
+use search::{Search, SearchState};
 use step::Step;
-use turn::Turns;
+use transition::TransitionCache;
 use world::World;
 use zabkeeper_core::mutants::Mutant;
 
 /// Initial state of a search.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
-pub enum Begin {
+pub enum InitialState {
     /// Nodes that have just started with empty disks.
     Boot,
     /// An established leader that all other nodes follow.
@@ -52,85 +52,91 @@ pub struct Scenario {
     /// Number of nodes.
     pub nodes: u8,
     /// Initial state.
-    pub from: Begin,
+    pub initial_state: InitialState,
     /// Number of times that each kind of event may happen.
     pub budget: Budget,
     /// Additional orders of events that the search tries.
-    pub orders: Orders,
+    pub orderings: ExtraOrderings,
     /// Bug to inject into the core, if any.
     pub mutant: Option<Mutant>,
 }
 
 /// Result of a search.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Verdict {
+pub struct SearchResult {
     /// Reason why the search ended.
-    pub ending: Ending,
+    pub end_reason: EndReason,
     /// Statistics of the search, such as the number of states.
-    pub progress: Progress,
+    pub stats: SearchStats,
     /// Steps that lead to the violation, one line of text each. Empty if there is no violation.
     pub trace: Vec<String>,
 }
 
-/// Searches all states. Calls `tell` with the progress from time to time. Returns an error if the
+/// Searches all states. Calls `on_progress` with the progress from time to time. Returns an error if the
 /// initial state cannot be reached.
 pub fn explore(
     scenario: &Scenario,
-    limits: Limits,
-    tell: impl FnMut(&Progress),
-) -> Result<Verdict, Violation> {
-    search(scenario, root(scenario)?, limits, tell)
+    limits: SearchLimits,
+    on_progress: impl FnMut(&SearchStats),
+) -> Result<SearchResult, Violation> {
+    search(scenario, build_root(scenario)?, limits, on_progress)
 }
 
 /// Searches all states that an ensemble can reach during a change of its voters. The search begins
 /// after the leader has logged the change and the new members have caught up. `scenario.nodes` and
-/// `scenario.from` are ignored.
+/// `scenario.initial_state` are ignored.
 pub fn explore_change(
-    change: &Change,
+    change: &VoterChange,
     scenario: &Scenario,
-    limits: Limits,
-    tell: impl FnMut(&Progress),
-) -> Result<Verdict, Violation> {
+    limits: SearchLimits,
+    on_progress: impl FnMut(&SearchStats),
+) -> Result<SearchResult, Violation> {
     let nodes = change.before.len() as u8;
-    let before = Scenario { nodes, from: Begin::Established, ..*scenario };
-    let root = change.begin(root(&before)?, &Turns::new(None, scenario.orders))?;
-    search(scenario, root, limits, tell)
+    let before = Scenario { nodes, initial_state: InitialState::Established, ..*scenario };
+    let root = change
+        .initial_state(build_root(&before)?, &TransitionCache::new(None, scenario.orderings))?;
+    search(scenario, root, limits, on_progress)
 }
 
 fn search(
     scenario: &Scenario,
     root: World,
-    limits: Limits,
-    tell: impl FnMut(&Progress),
-) -> Result<Verdict, Violation> {
-    let turns = Turns::new(scenario.mutant, scenario.orders);
-    let (ending, progress, steps) = Search::new(&turns, limits).run(&root, tell);
-    let trace = trace::trace(root, &steps, &turns);
-    Ok(Verdict { ending, progress, trace })
+    limits: SearchLimits,
+    on_progress: impl FnMut(&SearchStats),
+) -> Result<SearchResult, Violation> {
+    let cache = TransitionCache::new(scenario.mutant, scenario.orderings);
+    let (end_reason, stats, steps) = Search::new(&cache, limits).run(&root, on_progress);
+    let trace = trace::describe_steps(root, &steps, &cache);
+    Ok(SearchResult { end_reason, stats, trace })
 }
 
 /// Computes the initial state without an injected bug. The bug, if any, is only active in the
 /// search itself.
-fn root(scenario: &Scenario) -> Result<World, Violation> {
-    let turns = Turns::new(None, scenario.orders);
-    let mut world = settle(World::empty(scenario.nodes), scenario.from, &turns)?;
-    world.left = scenario.budget;
+fn build_root(scenario: &Scenario) -> Result<World, Violation> {
+    let cache = TransitionCache::new(None, scenario.orderings);
+    let mut world =
+        run_to_initial_state(World::empty(scenario.nodes), scenario.initial_state, &cache)?;
+    world.budget = scenario.budget;
     Ok(world)
 }
 
-/// Brings the nodes into the initial state of the search. For [`Begin::Boot`], only starts the
-/// nodes. For [`Begin::Established`], takes steps until none is possible. Rotates through the
+/// Brings the nodes into the initial state of the search. For [`InitialState::Boot`], only starts the
+/// nodes. For [`InitialState::Established`], takes steps until none is possible. Rotates through the
 /// possible steps, because two nodes could otherwise answer each other's votes endlessly while no
 /// other node runs.
-fn settle(mut world: World, from: Begin, turns: &Turns) -> Result<World, Violation> {
-    for turn in 0.. {
-        let steps = world.steps();
-        let step = match from {
-            Begin::Boot => steps.iter().find(|step| matches!(step, Step::Start(_))),
-            Begin::Established => steps.get(turn % steps.len().max(1)),
+fn run_to_initial_state(
+    mut world: World,
+    initial_state: InitialState,
+    cache: &TransitionCache,
+) -> Result<World, Violation> {
+    for iteration in 0.. {
+        let steps = world.enabled_steps();
+        let step = match initial_state {
+            InitialState::Boot => steps.iter().find(|step| matches!(step, Step::Start(_))),
+            InitialState::Established => steps.get(iteration % steps.len().max(1)),
         };
         let Some(step) = step.copied() else { break };
-        world = guarded(|| world.after(step, turns))?;
+        world = catch_as_violation(|| world.successor(step, cache))?;
     }
     Ok(world)
 }

@@ -5,72 +5,72 @@
 //! successors, in the order of the batch. Counts and traces are therefore the same in every run,
 //! with any number of threads.
 
-use super::print::print;
-use crate::check::{Check, Violation};
-use crate::run::guarded;
+use super::fingerprint::fingerprint;
+use crate::check::{CheckResult, Violation};
+use crate::run::catch_as_violation;
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 use std::thread;
 
 /// Number of states in a batch. The threads compute the successors of the whole batch before the
 /// search adds any of them.
-const BATCH: usize = 1 << 14;
+const STATES_PER_BATCH: usize = 1 << 14;
 
 /// Fingerprints of visited states.
 #[expect(clippy::disallowed_types, reason = "never iterated; a tree would take twice the time")]
-type Known = std::collections::HashSet<u128, BuildHasherDefault<Plain>>;
+type VisitedSet = std::collections::HashSet<u128, BuildHasherDefault<IdentityHasher>>;
 
 /// State of a search: everything that determines the next events and their checks.
-pub(super) trait State: Clone + Hash + Send + Sync {
+pub(super) trait SearchState: Clone + Hash + Send + Sync {
     /// Step from one state to the next.
     type Step: Copy + Send + Sync;
     /// Parameters that are the same for all states.
-    type Rules: Sync;
+    type Context: Sync;
     /// Pools that keep a single copy of each value that several states contain.
-    type Parts: Default + Sync;
+    type Pools: Default + Sync;
 
     /// Returns all possible next steps. Their order must be the same in every run.
-    fn steps(&self) -> Vec<Self::Step>;
+    fn enabled_steps(&self) -> Vec<Self::Step>;
 
-    fn after(&self, step: Self::Step, rules: &Self::Rules) -> Result<Self, Violation>;
+    fn successor(&self, step: Self::Step, cx: &Self::Context) -> Result<Self, Violation>;
 
     /// Called for a state without possible steps. If only the passage of time can change this
     /// state, returns the step that lets time pass.
-    fn stuck(&self) -> Option<Self::Step> {
+    fn timeout_step(&self) -> Option<Self::Step> {
         None
     }
 
     /// Checks that a state without possible steps can continue after time has passed.
-    fn ends_with_time(&self, _rules: &Self::Rules) -> Check {
+    fn check_liveness(&self, _cx: &Self::Context) -> CheckResult {
         Ok(())
     }
 
     /// Replaces values in the state with equal copies from the pools, so that states share memory.
-    fn share(&mut self, _parts: &mut Self::Parts) {}
+    fn intern(&mut self, _pools: &mut Self::Pools) {}
 }
 
 /// Limits of a search.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
+pub struct SearchLimits {
     /// Maximum number of states to visit.
-    pub states: usize,
+    pub max_states: usize,
     /// Number of threads.
     pub jobs: usize,
 }
 
 /// Reason for the end of a search.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Ending {
+pub enum EndReason {
     /// All states were visited.
     Exhausted,
     /// The maximum number of states was reached.
-    Full,
+    StateLimitReached,
     /// A step violated an invariant.
     Violated(Violation),
 }
 
 /// Statistics of a search so far.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Progress {
+pub struct SearchStats {
     /// Number of different states.
     pub states: usize,
     /// Number of steps that the search has taken, including steps to states that it had already
@@ -80,7 +80,7 @@ pub struct Progress {
     pub dead_ends: usize,
     /// Number of states that have neither a next step nor a leader that serves a quorum. Only
     /// expired timeouts can change such a state.
-    pub stuck: usize,
+    pub stuck_states: usize,
     /// Maximum distance of a state from the first state, in steps.
     pub depth: usize,
     /// Number of known states whose successors have not been computed yet.
@@ -88,83 +88,83 @@ pub struct Progress {
 }
 
 /// Search in progress.
-pub(super) struct Search<'a, S: State> {
-    rules: &'a S::Rules,
-    limits: Limits,
-    known: Known,
+pub(super) struct Search<'a, S: SearchState> {
+    cx: &'a S::Context,
+    limits: SearchLimits,
+    visited: VisitedSet,
     /// For each state except the first: its parent, and the step that leads from the parent to this
     /// state.
     parents: Vec<(u32, S::Step)>,
-    progress: Progress,
-    parts: S::Parts,
+    stats: SearchStats,
+    pools: S::Pools,
 }
 
 /// Successors of a state: the number of possible steps, and the new states to which they lead.
-struct Successors<S: State> {
-    steps: usize,
-    stuck: bool,
-    found: Vec<Found<S>>,
+struct Successors<S: SearchState> {
+    step_count: usize,
+    is_stuck: bool,
+    edges: Vec<Edge<S>>,
 }
 
 /// A step, and the state to which it leads.
-struct Found<S: State> {
+struct Edge<S: SearchState> {
     step: S::Step,
     next: Result<(u128, S), Violation>,
 }
 
-impl<'a, S: State> Search<'a, S> {
-    pub(super) fn new(rules: &'a S::Rules, limits: Limits) -> Self {
-        let (known, parents) = (Known::default(), Vec::new());
-        let (progress, parts) = (Progress::default(), S::Parts::default());
-        Self { rules, limits, known, parents, progress, parts }
+impl<'a, S: SearchState> Search<'a, S> {
+    pub(super) fn new(cx: &'a S::Context, limits: SearchLimits) -> Self {
+        let (visited, parents) = (VisitedSet::default(), Vec::new());
+        let (stats, pools) = (SearchStats::default(), S::Pools::default());
+        Self { cx, limits, visited, parents, stats, pools }
     }
 
-    /// Visits every state that can be reached from `root`. Calls `tell` with the progress from time
+    /// Visits every state that can be reached from `root`. Calls `on_progress` with the progress from time
     /// to time. If there is a violation, returns the steps that lead to it.
     pub(super) fn run(
         &mut self,
         root: &S,
-        mut tell: impl FnMut(&Progress),
-    ) -> (Ending, Progress, Vec<S::Step>) {
-        self.known.insert(print(root));
+        mut on_progress: impl FnMut(&SearchStats),
+    ) -> (EndReason, SearchStats, Vec<S::Step>) {
+        self.visited.insert(fingerprint(root));
         let mut level = vec![root.clone()];
-        let mut first = 0;
+        let mut first_index = 0;
         while !level.is_empty() {
             let mut next = Vec::new();
             let mut rest = level.into_iter();
             loop {
-                let batch: Vec<S> = rest.by_ref().take(BATCH).collect();
+                let batch: Vec<S> = rest.by_ref().take(STATES_PER_BATCH).collect();
                 if batch.is_empty() {
                     break;
                 }
-                let found = self.expand(&batch);
-                for (parent, found) in (first..).zip(found) {
-                    if let Some(ending) = self.add(parent, found, &mut next) {
-                        let steps = self.steps_to(&ending, parent);
-                        return (ending, self.progress(next.len() + rest.len()), steps);
+                let successors = self.expand(&batch);
+                for (parent, successors) in (first_index..).zip(successors) {
+                    if let Some(end_reason) = self.add_successors(parent, successors, &mut next) {
+                        let steps = self.path_to_violation(&end_reason, parent);
+                        return (end_reason, self.stats(next.len() + rest.len()), steps);
                     }
                 }
-                first += batch.len() as u32;
-                tell(&self.progress(next.len() + rest.len()));
+                first_index += batch.len() as u32;
+                on_progress(&self.stats(next.len() + rest.len()));
             }
             level = next;
-            self.progress.depth += usize::from(!level.is_empty());
+            self.stats.depth += usize::from(!level.is_empty());
         }
-        (Ending::Exhausted, self.progress(0), Vec::new())
+        (EndReason::Exhausted, self.stats(0), Vec::new())
     }
 
-    fn progress(&self, frontier: usize) -> Progress {
-        Progress { states: self.known.len(), frontier, ..self.progress }
+    fn stats(&self, frontier: usize) -> SearchStats {
+        SearchStats { states: self.visited.len(), frontier, ..self.stats }
     }
 
     /// Computes the new successors of every state in a batch. The results are in the order of the
     /// batch.
     fn expand(&self, batch: &[S]) -> Vec<Successors<S>> {
-        let share = batch.len().div_ceil(self.limits.jobs.max(1)).max(64);
-        let expand = |share: &[S]| share.iter().map(|state| self.successors(state)).collect();
+        let chunk_size = batch.len().div_ceil(self.limits.jobs.max(1)).max(64);
+        let expand = |chunk: &[S]| chunk.iter().map(|state| self.successors(state)).collect();
         thread::scope(|scope| {
-            let shares = batch.chunks(share);
-            let threads: Vec<_> = shares.map(|share| scope.spawn(move || expand(share))).collect();
+            let chunks = batch.chunks(chunk_size);
+            let threads: Vec<_> = chunks.map(|chunk| scope.spawn(move || expand(chunk))).collect();
             let lists = threads.into_iter().map(|thread| {
                 let list: Vec<Successors<S>> = thread.join().expect("panics are caught");
                 list
@@ -174,58 +174,59 @@ impl<'a, S: State> Search<'a, S> {
     }
 
     fn successors(&self, state: &S) -> Successors<S> {
-        let steps = state.steps();
+        let steps = state.enabled_steps();
         let count = steps.len();
-        let stuck = if steps.is_empty() { state.stuck() } else { None };
-        let found = steps.into_iter().filter_map(|step| {
-            let next = guarded(|| state.after(step, self.rules));
-            let next = next.map(|next| (print(&next), next));
-            let known = next.as_ref().is_ok_and(|(print, _)| self.known.contains(print));
-            (!known).then_some(Found { step, next })
+        let is_stuck = if steps.is_empty() { state.timeout_step() } else { None };
+        let edges = steps.into_iter().filter_map(|step| {
+            let next = catch_as_violation(|| state.successor(step, self.cx));
+            let next = next.map(|next| (fingerprint(&next), next));
+            let is_visited =
+                next.as_ref().is_ok_and(|(fingerprint, _)| self.visited.contains(fingerprint));
+            (!is_visited).then_some(Edge { step, next })
         });
-        let mut found: Vec<Found<S>> = found.collect();
-        if let Some(step) = stuck
-            && let Err(violation) = guarded(|| state.ends_with_time(self.rules))
+        let mut edges: Vec<Edge<S>> = edges.collect();
+        if let Some(step) = is_stuck
+            && let Err(violation) = catch_as_violation(|| state.check_liveness(self.cx))
         {
-            found.push(Found { step, next: Err(violation) });
+            edges.push(Edge { step, next: Err(violation) });
         }
-        Successors { steps: count, stuck: stuck.is_some(), found }
+        Successors { step_count: count, is_stuck: is_stuck.is_some(), edges }
     }
 
     /// Adds the new successors of a state. Returns the reason to end the search, if there is one.
-    fn add(
+    fn add_successors(
         &mut self,
         parent: u32,
-        Successors { steps, stuck, found }: Successors<S>,
+        Successors { step_count, is_stuck, edges }: Successors<S>,
         next: &mut Vec<S>,
-    ) -> Option<Ending> {
-        self.progress.transitions += steps;
-        self.progress.dead_ends += usize::from(steps == 0);
-        self.progress.stuck += usize::from(stuck);
-        for Found { step, next: state } in found {
-            let (print, mut state) = match state {
+    ) -> Option<EndReason> {
+        self.stats.transitions += step_count;
+        self.stats.dead_ends += usize::from(step_count == 0);
+        self.stats.stuck_states += usize::from(is_stuck);
+        for Edge { step, next: state } in edges {
+            let (fingerprint, mut state) = match state {
                 Ok(state) => state,
                 Err(violation) => {
                     self.parents.push((parent, step));
-                    return Some(Ending::Violated(violation));
+                    return Some(EndReason::Violated(violation));
                 }
             };
-            if !self.known.insert(print) {
+            if !self.visited.insert(fingerprint) {
                 continue;
             }
             self.parents.push((parent, step));
-            state.share(&mut self.parts);
+            state.intern(&mut self.pools);
             next.push(state);
-            if self.known.len() >= self.limits.states {
-                return Some(Ending::Full);
+            if self.visited.len() >= self.limits.max_states {
+                return Some(EndReason::StateLimitReached);
             }
         }
         None
     }
 
     /// Returns the shortest sequence of steps that leads to the violation that was just found.
-    fn steps_to(&self, ending: &Ending, parent: u32) -> Vec<S::Step> {
-        let Ending::Violated(_) = ending else { return Vec::new() };
+    fn path_to_violation(&self, end_reason: &EndReason, parent: u32) -> Vec<S::Step> {
+        let EndReason::Violated(_) = end_reason else { return Vec::new() };
         let mut steps: Vec<S::Step> =
             self.parents.last().map(|(_, step)| *step).into_iter().collect();
         let mut state = parent;
@@ -241,9 +242,9 @@ impl<'a, S: State> Search<'a, S> {
 
 /// Hasher that returns fingerprints unchanged, because they are already evenly distributed.
 #[derive(Default)]
-struct Plain(u64);
+struct IdentityHasher(u64);
 
-impl Hasher for Plain {
+impl Hasher for IdentityHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -254,7 +255,7 @@ impl Hasher for Plain {
         }
     }
 
-    fn write_u128(&mut self, print: u128) {
-        self.0 = print as u64;
+    fn write_u128(&mut self, fingerprint: u128) {
+        self.0 = fingerprint as u64;
     }
 }

@@ -1,14 +1,16 @@
 //! Possible steps of a state, and their effects.
 
-use super::members::changes_members;
-use super::print::Shared;
-use super::search::State;
-use super::turn::{Input, Turns};
-use super::world::{Budget, Fate, Flow, Link, Machine, PRESENT, Parts, World};
-use crate::check::{Check, Violation};
+use super::fingerprint::Fingerprinted;
+use super::members::has_pending_change;
+use super::search::SearchState;
+use super::transition::{MachineInput, TransitionCache};
+use super::world::{
+    Budget, ChannelState, FROZEN_NOW, Link, Machine, World, WorldPools, WriteOutcome,
+};
+use crate::check::{CheckResult, Violation};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use zabkeeper_core::words::{ConnId, Instant, NodeId, Ticket, Txid};
+use zabkeeper_core::types::{ConnId, Instant, NodeId, RequestId, Txid};
 use zabkeeper_core::zab::{
     Action, Event, HaltReason, Message, Node, Position, RoleStatus, Submission, Upcall, Vote,
 };
@@ -23,11 +25,11 @@ pub(super) enum Step {
     /// The next message in one direction of a connection arrives.
     Deliver(u16, u8),
     /// The receiver learns that one direction of a connection has ended.
-    End(u16, u8),
+    NotifyClosed(u16, u8),
     /// The next datagram in transit from one node to another arrives.
-    Vote(u8, u8),
+    DeliverVote(u8, u8),
     /// A connection from one node to another opens.
-    Dial(u8, u8),
+    Connect(u8, u8),
     /// A machine starts.
     Start(u8),
     /// A client sends a write to a leader.
@@ -35,30 +37,30 @@ pub(super) enum Step {
     /// A machine loses power after its disk has completed the given number of pending writes.
     Crash(u8, u8),
     /// A connection breaks.
-    Cut(u16),
+    BreakConnection(u16),
     /// The next datagram in transit from one node to another is lost.
-    Lose(u8, u8),
+    LoseVote(u8, u8),
     /// All timeouts of a node expire.
-    Expire(u8),
+    ExpireTimeouts(u8),
     /// The timer of a leader fires, and the leader proceeds with a membership change.
-    Continue(u8),
+    AdvanceChange(u8),
     /// An operator requests another membership change from a leader.
-    Request(u8),
+    RequestChange(u8),
 }
 
 /// Maximum number of rounds in which all timeouts expire. After that, there must be a leader.
-const WAITS: usize = 20;
+const MAX_TIMEOUT_ROUNDS: usize = 20;
 /// Maximum number of steps between two rounds in which all timeouts expire.
-const STEPS: usize = 5_000;
+const MAX_STEPS_PER_ROUND: usize = 5_000;
 
-impl State for World {
+impl SearchState for World {
     type Step = Step;
-    type Rules = Turns;
-    type Parts = Parts;
+    type Context = TransitionCache;
+    type Pools = WorldPools;
 
-    fn steps(&self) -> Vec<Step> {
+    fn enabled_steps(&self) -> Vec<Step> {
         let mut steps = Vec::new();
-        let up = |node: u8| self.machines[usize::from(node)].node.is_some();
+        let is_up = |node: u8| self.machines[usize::from(node)].node.is_some();
         for (i, machine) in (0..).zip(&self.machines) {
             let Some(node) = &machine.node else {
                 if !self.may_stay_off(machine.id) {
@@ -66,305 +68,352 @@ impl State for World {
                 }
                 continue;
             };
-            if node.deadline().is_some_and(|at| at <= PRESENT) {
+            if node.deadline().is_some_and(|at| at <= FROZEN_NOW) {
                 steps.push(Step::Tick(i));
             }
-            let pending = machine.pending.len() as u8;
+            let pending = machine.pending_writes.len() as u8;
             steps.extend((1..=pending).map(|writes| Step::Flush(i, writes)));
         }
         for (conn, link) in &self.links {
-            for (way, flow) in (0..).zip(&link.ways) {
-                if !flow.queue.is_empty() {
-                    steps.push(Step::Deliver(conn.get() as u16, way));
+            for (direction, channel) in (0..).zip(&link.channels) {
+                if !channel.queue.is_empty() {
+                    steps.push(Step::Deliver(conn.get() as u16, direction));
                 }
-                if flow.can_end() {
-                    steps.push(Step::End(conn.get() as u16, way));
+                if channel.can_notify_closed() {
+                    steps.push(Step::NotifyClosed(conn.get() as u16, direction));
                 }
             }
         }
-        steps.extend(self.votes.keys().map(|(from, to)| Step::Vote(*from, *to)));
-        let dials = self.dials.iter().filter(|(_, to)| up(*to));
-        steps.extend(dials.map(|(from, to)| Step::Dial(*from, *to)));
-        self.push_budgeted(&mut steps);
+        steps.extend(self.votes_in_flight.keys().map(|(from, to)| Step::DeliverVote(*from, *to)));
+        let dials = self.pending_connects.iter().filter(|(_, to)| is_up(*to));
+        steps.extend(dials.map(|(from, to)| Step::Connect(*from, *to)));
+        self.push_budgeted_steps(&mut steps);
         steps
     }
 
-    fn after(&self, step: Step, turns: &Turns) -> Result<Self, Violation> {
+    fn successor(&self, step: Step, cache: &TransitionCache) -> Result<Self, Violation> {
         let mut next = self.clone();
-        next.take(step, turns)?;
-        while let Some(step) = next.prompt(turns) {
-            next.take(step, turns)?;
+        next.apply_step(step, cache)?;
+        while let Some(step) = next.eager_step(cache) {
+            next.apply_step(step, cache)?;
         }
-        next.seal();
+        next.refresh_fingerprints();
         Ok(next)
     }
 
     /// If no leader serves a quorum, returns a step that lets timeouts expire. Nothing else can
     /// change this state, because it has no possible steps.
-    fn stuck(&self) -> Option<Step> {
-        (!self.serves()).then_some(Step::Expire(0))
+    fn timeout_step(&self) -> Option<Step> {
+        (!self.has_serving_leader()).then_some(Step::ExpireTimeouts(0))
     }
 
     /// Checks that there is a serving leader after some rounds in which all timeouts of all nodes
     /// expire.
-    fn ends_with_time(&self, turns: &Turns) -> Check {
+    fn check_liveness(&self, cache: &TransitionCache) -> CheckResult {
         let mut world = self.clone();
-        for _ in 0..WAITS {
+        for _ in 0..MAX_TIMEOUT_ROUNDS {
             for i in 0..world.machines.len() as u8 {
-                world.left = Budget { proposals: 0, crashes: 0, losses: 0, timeouts: 1 };
-                world = world.after(Step::Expire(i), turns)?;
+                world.budget = Budget { proposals: 0, crashes: 0, losses: 0, timeouts: 1 };
+                world = world.successor(Step::ExpireTimeouts(i), cache)?;
             }
-            let mut rest = 0..STEPS;
-            while let (Some(_), Some(step)) = (rest.next(), world.steps().first()) {
-                world = world.after(*step, turns)?;
+            let mut steps_left = 0..MAX_STEPS_PER_ROUND;
+            while let (Some(_), Some(step)) = (steps_left.next(), world.enabled_steps().first()) {
+                world = world.successor(*step, cache)?;
             }
-            if world.serves() {
+            if world.has_serving_leader() {
                 return Ok(());
             }
         }
-        let what = format!("all have waited in vain {WAITS} times, and nobody leads");
-        Err(Violation::new("a state without a leader ends with time", what))
+        let message =
+            format!("all have waited in vain {MAX_TIMEOUT_ROUNDS} times, and nobody leads");
+        Err(Violation::new("a state without a leader ends with time", message))
     }
 
-    fn share(&mut self, parts: &mut Parts) {
-        self.links.values_mut().for_each(|link| parts.links.share(link));
-        self.votes.values_mut().for_each(|queue| parts.votes.share(queue));
-        parts.histories.share(&mut self.history);
+    fn intern(&mut self, pools: &mut WorldPools) {
+        self.links.values_mut().for_each(|link| pools.links.intern(link));
+        self.votes_in_flight.values_mut().for_each(|queue| pools.votes.intern(queue));
+        pools.histories.intern(&mut self.history);
     }
 }
 
 impl World {
     pub(super) fn machine(&self, id: NodeId) -> &Machine {
-        &self.machines[place(id)]
+        &self.machines[machine_index(id)]
     }
 
     /// Adds the possible steps that count against the budget.
-    fn push_budgeted(&self, steps: &mut Vec<Step>) {
-        let left = self.left;
+    fn push_budgeted_steps(&self, steps: &mut Vec<Step>) {
+        let budget = self.budget;
         for (i, machine) in (0..).zip(&self.machines) {
             let Some(node) = &machine.node else { continue };
-            if left.proposals > 0 && node.is_established() {
+            if budget.proposals > 0 && node.is_established() {
                 steps.push(Step::Propose(i));
             }
-            if left.crashes > 0 {
-                steps.extend((0..=machine.pending.len() as u8).map(|keep| Step::Crash(i, keep)));
+            if budget.crashes > 0 {
+                steps.extend(
+                    (0..=machine.pending_writes.len() as u8).map(|flushed| Step::Crash(i, flushed)),
+                );
             }
-            if left.timeouts > 0 {
-                steps.push(Step::Expire(i));
+            if budget.timeouts > 0 {
+                steps.push(Step::ExpireTimeouts(i));
             }
-            if self.changes > 0 && node.is_established() && changes_members(node) {
-                steps.push(Step::Continue(i));
+            if self.leader_ticks_left > 0 && node.is_established() && has_pending_change(node) {
+                steps.push(Step::AdvanceChange(i));
             }
-            if self.requests > 0 && node.is_established() && node.ensemble().pending().is_some() {
-                steps.push(Step::Request(i));
+            if self.extra_requests_left > 0
+                && node.is_established()
+                && node.ensemble().pending().is_some()
+            {
+                steps.push(Step::RequestChange(i));
             }
         }
-        if left.losses > 0 {
-            let alive = |link: &Link| {
-                link.ways.iter().any(|way| match way.state {
-                    Flow::Open => true,
-                    Flow::Closed => !way.queue.is_empty(),
-                    Flow::Broken | Flow::Done => false,
+        if budget.losses > 0 {
+            let is_alive = |link: &Link| {
+                link.channels.iter().any(|channel| match channel.state {
+                    ChannelState::Open => true,
+                    ChannelState::Closed => !channel.queue.is_empty(),
+                    ChannelState::Broken | ChannelState::Done => false,
                 })
             };
-            let links = self.links.iter().filter(|(_, link)| alive(link));
-            steps.extend(links.map(|(conn, _)| Step::Cut(conn.get() as u16)));
-            steps.extend(self.votes.keys().map(|(from, to)| Step::Lose(*from, *to)));
+            let links = self.links.iter().filter(|(_, link)| is_alive(link));
+            steps.extend(links.map(|(conn, _)| Step::BreakConnection(conn.get() as u16)));
+            steps.extend(self.votes_in_flight.keys().map(|(from, to)| Step::LoseVote(*from, *to)));
         }
     }
 
     /// Returns a step that the search takes as soon as it is possible, because a delay would not
     /// affect the invariants. Such a step opens a connection, or lets a follower connect again.
-    pub(super) fn prompt(&self, turns: &Turns) -> Option<Step> {
-        if turns.orders.all_dials {
+    pub(super) fn eager_step(&self, cache: &TransitionCache) -> Option<Step> {
+        if cache.orderings.all_dials {
             return None;
         }
-        let up = |node: u8| self.machines[usize::from(node)].node.as_ref();
-        let dial = self.dials.iter().find(|(_, to)| up(*to).is_some());
-        let redials = |node: &Node| {
-            node.deadline().is_some_and(|at| at <= PRESENT)
+        let running_node = |node: u8| self.machines[usize::from(node)].node.as_ref();
+        let dial = self.pending_connects.iter().find(|(_, to)| running_node(*to).is_some());
+        let wants_reconnect = |node: &Node| {
+            node.deadline().is_some_and(|at| at <= FROZEN_NOW)
                 && matches!(node.status().role, RoleStatus::Following { .. })
         };
         let nodes = (0..).zip(&self.machines);
-        let mut due = nodes.filter(|(_, m)| m.node.as_ref().is_some_and(redials));
-        dial.map(|(from, to)| Step::Dial(*from, *to)).or_else(|| Some(Step::Tick(due.next()?.0)))
+        let mut reconnecting = nodes.filter(|(_, m)| m.node.as_ref().is_some_and(wants_reconnect));
+        dial.map(|(from, to)| Step::Connect(*from, *to))
+            .or_else(|| Some(Step::Tick(reconnecting.next()?.0)))
     }
 
     /// Takes a step, and checks the invariants.
-    pub(super) fn take(&mut self, step: Step, turns: &Turns) -> Check {
+    pub(super) fn apply_step(&mut self, step: Step, cache: &TransitionCache) -> CheckResult {
         match step {
-            Step::Tick(i) => self.event(i, Event::Tick, turns),
-            Step::Expire(i) => {
-                self.left.timeouts -= 1;
-                self.turn(i, &Input::Expire, turns)
+            Step::Tick(i) => self.handle_event(i, Event::Tick, cache),
+            Step::ExpireTimeouts(i) => {
+                self.budget.timeouts -= 1;
+                self.handle_input(i, &MachineInput::ExpireTimeouts, cache)
             }
-            Step::Flush(i, writes) => self.turn(i, &Input::Flush(writes), turns),
-            Step::Deliver(conn, way) => self.deliver(ConnId::new(conn.into()), way, turns),
-            Step::End(conn, way) => self.end(ConnId::new(conn.into()), way, turns),
-            Step::Vote(from, to) => match self.pop_vote(from, to) {
-                Some(vote) => self.event(to, Event::Notified(vote), turns),
+            Step::Flush(i, writes) => self.handle_input(i, &MachineInput::Flush(writes), cache),
+            Step::Deliver(conn, direction) => {
+                self.deliver(ConnId::new(conn.into()), direction, cache)
+            }
+            Step::NotifyClosed(conn, direction) => {
+                self.notify_closed(ConnId::new(conn.into()), direction, cache)
+            }
+            Step::DeliverVote(from, to) => match self.pop_vote(from, to) {
+                Some(vote) => self.handle_event(to, Event::Notified(vote), cache),
                 None => Ok(()),
             },
-            Step::Lose(from, to) => {
-                self.left.losses -= 1;
+            Step::LoseVote(from, to) => {
+                self.budget.losses -= 1;
                 self.pop_vote(from, to);
                 Ok(())
             }
-            Step::Dial(from, to) => self.dial(from, to, turns),
-            Step::Start(i) => self.turn(i, &Input::Start, turns),
-            Step::Continue(i) => {
-                self.changes -= 1;
-                self.event(i, Event::Tick, turns)
+            Step::Connect(from, to) => self.connect(from, to, cache),
+            Step::Start(i) => self.handle_input(i, &MachineInput::Start, cache),
+            Step::AdvanceChange(i) => {
+                self.leader_ticks_left -= 1;
+                self.handle_event(i, Event::Tick, cache)
             }
-            Step::Request(i) => {
-                self.requests -= 1;
-                self.request_another(i, turns)
+            Step::RequestChange(i) => {
+                self.extra_requests_left -= 1;
+                self.request_extra_change(i, cache)
             }
-            Step::Propose(i) => self.propose(i, turns),
-            Step::Crash(i, keep) => self.crash(i, keep, turns),
-            Step::Cut(conn) => {
-                self.left.losses -= 1;
-                self.cut(ConnId::new(conn.into()));
+            Step::Propose(i) => self.propose(i, cache),
+            Step::Crash(i, flushed) => self.crash(i, flushed, cache),
+            Step::BreakConnection(conn) => {
+                self.budget.losses -= 1;
+                self.break_connection(ConnId::new(conn.into()));
                 Ok(())
             }
         }
     }
 
-    fn dial(&mut self, from: u8, to: u8, turns: &Turns) -> Check {
-        self.dials.remove(&(from, to));
-        let conn = self.free_conn(from, to);
-        self.links.insert(conn, Shared::new(Link::open(from, to)));
-        self.event(to, Event::Accepted(conn), turns)?;
+    fn connect(&mut self, from: u8, to: u8, cache: &TransitionCache) -> CheckResult {
+        self.pending_connects.remove(&(from, to));
+        let conn = self.unused_conn_id(from, to);
+        self.links.insert(conn, Fingerprinted::new(Link::open(from, to)));
+        self.handle_event(to, Event::Accepted(conn), cache)?;
         let to = self.machines[usize::from(to)].id;
-        self.event(from, Event::Connected { conn, to }, turns)
+        self.handle_event(from, Event::Connected { conn, to }, cache)
     }
 
-    fn cut(&mut self, conn: ConnId) {
+    fn break_connection(&mut self, conn: ConnId) {
         let Some(link) = self.links.get_mut(&conn) else { return };
-        for way in link.open().ways.iter_mut().filter(|way| way.state != Flow::Done) {
-            way.state = Flow::Broken;
+        for channel in link
+            .make_mut()
+            .channels
+            .iter_mut()
+            .filter(|channel| channel.state != ChannelState::Done)
+        {
+            channel.state = ChannelState::Broken;
         }
     }
 
     fn pop_vote(&mut self, from: u8, to: u8) -> Option<Vote> {
-        let queue = self.votes.get_mut(&(from, to))?.open();
+        let queue = self.votes_in_flight.get_mut(&(from, to))?.make_mut();
         let vote = queue.pop_front();
         if queue.is_empty() {
-            self.votes.remove(&(from, to));
+            self.votes_in_flight.remove(&(from, to));
         }
         vote
     }
 
-    fn deliver(&mut self, conn: ConnId, way: u8, turns: &Turns) -> Check {
+    fn deliver(&mut self, conn: ConnId, direction: u8, cache: &TransitionCache) -> CheckResult {
         let Some(link) = self.links.get_mut(&conn) else { return Ok(()) };
-        let to = link.ends[usize::from(1 - way)];
-        let Some(msg) = link.open().ways[usize::from(way)].queue.pop_front() else { return Ok(()) };
-        self.event(to, Event::Received { conn, msg: Message::clone(&msg) }, turns)
+        let to = link.ends[usize::from(1 - direction)];
+        let Some(msg) = link.make_mut().channels[usize::from(direction)].queue.pop_front() else {
+            return Ok(());
+        };
+        self.handle_event(to, Event::Received { conn, msg: Message::clone(&msg) }, cache)
     }
 
-    fn end(&mut self, conn: ConnId, way: u8, turns: &Turns) -> Check {
+    fn notify_closed(
+        &mut self,
+        conn: ConnId,
+        direction: u8,
+        cache: &TransitionCache,
+    ) -> CheckResult {
         let Some(link) = self.links.get_mut(&conn) else { return Ok(()) };
-        let to = link.ends[usize::from(1 - way)];
-        link.open().ways[usize::from(way)].finish();
-        if link.is_forgotten() {
+        let to = link.ends[usize::from(1 - direction)];
+        link.make_mut().channels[usize::from(direction)].finish();
+        if link.is_finished() {
             self.links.remove(&conn);
         }
-        self.event(to, Event::Closed(conn), turns)
+        self.handle_event(to, Event::Closed(conn), cache)
     }
 
-    fn propose(&mut self, i: u8, turns: &Turns) -> Check {
-        self.left.proposals -= 1;
-        let writes = &mut self.history.open().writes;
+    fn propose(&mut self, i: u8, cache: &TransitionCache) -> CheckResult {
+        self.budget.proposals -= 1;
+        let writes = &mut self.history.make_mut().write_outcomes;
         let number = writes.len() as u8;
-        writes.push(Fate::Open);
+        writes.push(WriteOutcome::Open);
         let submission = Submission {
-            ticket: Ticket::new(number.into()),
+            ticket: RequestId::new(number.into()),
             body: [number].as_slice().into(),
             deadline: Instant::from_micros(u64::MAX),
             grows: false,
         };
-        self.event(i, Event::Submit(vec![submission]), turns)
+        self.handle_event(i, Event::Submit(vec![submission]), cache)
     }
 
-    fn crash(&mut self, i: u8, keep: u8, turns: &Turns) -> Check {
-        self.left.crashes -= 1;
-        self.turn(i, &Input::Crash(keep), turns)?;
-        self.votes.retain(|(_, to), _| *to != i);
-        self.dials.retain(|(from, _)| *from != i);
+    fn crash(&mut self, i: u8, flushed: u8, cache: &TransitionCache) -> CheckResult {
+        self.budget.crashes -= 1;
+        self.handle_input(i, &MachineInput::Crash(flushed), cache)?;
+        self.votes_in_flight.retain(|(_, to), _| *to != i);
+        self.pending_connects.retain(|(from, _)| *from != i);
         let conns: Vec<ConnId> =
             self.links.iter().filter(|(_, l)| l.ends.contains(&i)).map(|(conn, _)| *conn).collect();
         for conn in conns {
-            self.leave(i, conn, Flow::Broken);
+            self.close_at(i, conn, ChannelState::Broken);
         }
         Ok(())
     }
 
-    fn leave(&mut self, i: u8, conn: ConnId, how: Flow) {
+    fn close_at(&mut self, i: u8, conn: ConnId, state: ChannelState) {
         let Some(link) = self.links.get_mut(&conn) else { return };
-        link.open().leave(i, how);
-        if link.is_forgotten() {
+        link.make_mut().close_at(i, state);
+        if link.is_finished() {
             self.links.remove(&conn);
         }
     }
 
-    pub(super) fn event(&mut self, i: u8, event: Event, turns: &Turns) -> Check {
-        self.turn(i, &Input::Event(Box::new(event)), turns)
+    pub(super) fn handle_event(
+        &mut self,
+        i: u8,
+        event: Event,
+        cache: &TransitionCache,
+    ) -> CheckResult {
+        self.handle_input(i, &MachineInput::Event(Box::new(event)), cache)
     }
 
     /// Gives an input to a machine. Then checks the resulting actions, and carries them out.
-    fn turn(&mut self, i: u8, input: &Input, turns: &Turns) -> Check {
+    fn handle_input(
+        &mut self,
+        i: u8,
+        input: &MachineInput,
+        cache: &TransitionCache,
+    ) -> CheckResult {
         let before = self.machines[usize::from(i)].clone();
         let id = before.id;
-        let turn = turns.take(&before, input)?;
-        self.machines[usize::from(i)] = turn.machine.clone();
-        if let Input::Flush(_) | Input::Crash(_) = input {
-            self.check_disk(&turn.machine)?;
+        let transition = cache.get_or_compute(&before, input)?;
+        self.machines[usize::from(i)] = transition.machine.clone();
+        if let MachineInput::Flush(_) | MachineInput::Crash(_) = input {
+            self.check_disk(&transition.machine)?;
         }
-        for action in &turn.out.actions {
+        for action in &transition.output.actions {
             match action {
                 Action::Note(note) => self.check_note(id, note)?,
                 Action::Persist { record, .. } => self.check_record(&before, record)?,
                 _ => {}
             }
         }
-        self.check_reign(id, turn.reigns)?;
-        self.extend(id, turn.committed)?;
-        self.answer(id, turn.applied, &turn.out.upcalls)?;
-        turn.out.actions.iter().try_for_each(|action| self.act(i, id, action, turns))
+        self.check_unique_leader(id, transition.led_epoch)?;
+        self.extend_committed(id, transition.committed_after)?;
+        self.check_upcalls(id, transition.applied_before, &transition.output.upcalls)?;
+        transition
+            .output
+            .actions
+            .iter()
+            .try_for_each(|action| self.perform_action(i, id, action, cache))
     }
 
-    fn answer(&mut self, id: NodeId, applied: Txid, upcalls: &[Upcall]) -> Check {
+    fn check_upcalls(&mut self, id: NodeId, applied: Txid, upcalls: &[Upcall]) -> CheckResult {
         let mut applied = applied;
         for upcall in upcalls {
             match upcall {
-                Upcall::Deliver { at: Position { txid, .. }, ticket, .. } => {
+                Upcall::Deliver { at: Position { txid, .. }, ticket: request_id, .. } => {
                     self.check_delivery(id, applied, *txid)?;
                     applied = *txid;
-                    if let Some(ticket) = ticket {
-                        self.check_answer(id, *ticket, Fate::Done(*txid))?;
+                    if let Some(request_id) = request_id {
+                        self.check_answer(id, *request_id, WriteOutcome::Done(*txid))?;
                     }
                 }
-                Upcall::Refuse { ticket, .. } => self.check_answer(id, *ticket, Fate::Refused)?,
-                Upcall::Unknown(ticket) => self.check_answer(id, *ticket, Fate::Unknown)?,
+                Upcall::Refuse { ticket: request_id, .. } => {
+                    self.check_answer(id, *request_id, WriteOutcome::Refused)?
+                }
+                Upcall::Unknown(request_id) => {
+                    self.check_answer(id, *request_id, WriteOutcome::Unknown)?
+                }
                 other => {
-                    let what = format!("{id} asks its application for {other:?}");
-                    return Err(Violation::new("outside of what is explored", what));
+                    let message = format!("{id} asks its application for {other:?}");
+                    return Err(Violation::new("outside of what is explored", message));
                 }
             }
         }
         Ok(())
     }
 
-    fn act(&mut self, i: u8, id: NodeId, action: &Action, turns: &Turns) -> Check {
+    fn perform_action(
+        &mut self,
+        i: u8,
+        id: NodeId,
+        action: &Action,
+        cache: &TransitionCache,
+    ) -> CheckResult {
         match action {
             Action::Notify { to, vote } => {
-                let to = place(*to) as u8;
+                let to = machine_index(*to) as u8;
                 if self.machines[usize::from(to)].node.is_some() {
-                    let empty = || Shared::new(VecDeque::new());
-                    let queue = self.votes.entry((i, to)).or_insert_with(empty);
+                    let empty = || Fingerprinted::new(VecDeque::new());
+                    let queue = self.votes_in_flight.entry((i, to)).or_insert_with(empty);
                     if queue.back() != Some(vote) {
-                        let queue = queue.open();
-                        if !turns.orders.all_votes {
+                        let queue = queue.make_mut();
+                        if !cache.orderings.all_votes {
                             queue.clear();
                         }
                         queue.push_back(vote.clone());
@@ -372,18 +421,18 @@ impl World {
                 }
             }
             Action::Connect(to) => {
-                self.dials.insert((i, place(*to) as u8));
+                self.pending_connects.insert((i, machine_index(*to) as u8));
             }
             Action::Send { to, msg } => {
                 let msg = Arc::new(msg.clone());
                 to.iter().try_for_each(|conn| self.send(i, id, *conn, &msg))?;
             }
-            Action::Close { conn, .. } => self.leave(i, *conn, Flow::Closed),
+            Action::Close { conn, .. } => self.close_at(i, *conn, ChannelState::Closed),
             Action::Halt(HaltReason::NotMember) => self.check_removed(id)?,
-            Action::NotifyRejected { to, why } => self.notify(id, *to, why, turns)?,
+            Action::NotifyRejected { to, why } => self.deliver_rejection(id, *to, why, cache)?,
             Action::Halt(why) => {
-                let what = format!("{id} halts without cause: {why}");
-                return Err(Violation::new("no needless halt", what));
+                let message = format!("{id} halts without cause: {why}");
+                return Err(Violation::new("no needless halt", message));
             }
             Action::Note(_) | Action::Persist { .. } | Action::Speak { .. } => {}
             other @ (Action::KeepLog(_)
@@ -394,27 +443,27 @@ impl World {
             | Action::StageDrop(_)
             | Action::CheckpointPart { .. }
             | Action::Checkpoint(_)) => {
-                let what = format!("{id} wants {other:?}");
-                return Err(Violation::new("outside of what is explored", what));
+                let message = format!("{id} wants {other:?}");
+                return Err(Violation::new("outside of what is explored", message));
             }
         }
         Ok(())
     }
 
-    fn send(&mut self, i: u8, id: NodeId, conn: ConnId, msg: &Arc<Message>) -> Check {
+    fn send(&mut self, i: u8, id: NodeId, conn: ConnId, msg: &Arc<Message>) -> CheckResult {
         let Some(link) = self.links.get(&conn) else { return Ok(()) };
-        let from = link.way_from(i);
+        let from = link.direction_from(i);
         let to = self.machines[usize::from(link.ends[1 - from])].id;
         self.check_message(id, to, msg)?;
         if let Some(link) = self.links.get_mut(&conn)
-            && link.ways[from].state == Flow::Open
+            && link.channels[from].state == ChannelState::Open
         {
-            link.open().ways[from].queue.push_back(msg.clone());
+            link.make_mut().channels[from].queue.push_back(msg.clone());
         }
         Ok(())
     }
 }
 
-pub(super) fn place(id: NodeId) -> usize {
+pub(super) fn machine_index(id: NodeId) -> usize {
     id.get() as usize - 1
 }

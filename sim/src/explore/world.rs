@@ -1,23 +1,23 @@
 //! State of the search: machines, messages in transit, and the past events that the checks need.
 
-use super::print::{Copies, Shared};
+use super::fingerprint::{Fingerprinted, InternPool};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
-use zabkeeper_core::words::{
-    ConnId, Epoch, Incarnation, Instant, Life, ListDigest, Micros, NodeId, Txid,
+use zabkeeper_core::types::{
+    BootToken, ConnId, Epoch, Incarnation, Instant, MemberListDigest, Micros, NodeId, Txid,
 };
 use zabkeeper_core::zab::{
-    Base, Config, Identity, Image, Joined, Lives, Member, Membership, Message, Node, Position,
-    Record, Vote,
+    BootTokens, Config, Identity, JoinInfo, JournalState, LogBase, Member, Membership, Message,
+    Node, Position, Record, Vote,
 };
 
 /// Current time of all nodes in every state. It never advances, so that equivalent states compare
 /// equal: see [`Node::rebase`].
-pub(super) const PRESENT: Instant = Instant::from_micros(1_000_000_000);
+pub(super) const FROZEN_NOW: Instant = Instant::from_micros(1_000_000_000);
 
 /// Duration that is longer than all timeouts of a node.
-pub(super) const LONG: Micros = Micros::millis(100_000);
+pub(super) const BEYOND_ALL_TIMEOUTS: Micros = Micros::millis(100_000);
 
 /// Maximum number of events of some kinds. [`Change`](super::Change) limits further kinds. The
 /// number of other events is not limited.
@@ -35,7 +35,7 @@ pub struct Budget {
 
 /// Additional orders of events that a search can try.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Orders {
+pub struct ExtraOrderings {
     /// If true, all datagrams that are not lost arrive. Otherwise, a new datagram replaces an older
     /// one that is still in transit between the same sender and receiver.
     pub all_votes: bool,
@@ -47,29 +47,29 @@ pub struct Orders {
 /// State of the search: everything that determines the next steps and their checks.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct World {
-    pub(super) machines: Vec<Shared<Machine>>,
+    pub(super) machines: Vec<Fingerprinted<Machine>>,
     /// Connections, including those that only one end still considers open.
-    pub(super) links: BTreeMap<ConnId, Shared<Link>>,
+    pub(super) links: BTreeMap<ConnId, Fingerprinted<Link>>,
     /// Datagrams in transit from one node to another, in the order of sending.
-    pub(super) votes: BTreeMap<(u8, u8), Shared<VecDeque<Vote>>>,
+    pub(super) votes_in_flight: BTreeMap<(u8, u8), Fingerprinted<VecDeque<Vote>>>,
     /// Pending connection attempts: the node that connects, and its peer.
-    pub(super) dials: BTreeSet<(u8, u8)>,
-    pub(super) left: Budget,
+    pub(super) pending_connects: BTreeSet<(u8, u8)>,
+    pub(super) budget: Budget,
     /// Remaining number of times that a leader's timer may fire and advance a membership change.
-    pub(super) changes: u8,
+    pub(super) leader_ticks_left: u8,
     /// Number of additional membership changes that may still be requested while one is in
     /// progress.
-    pub(super) requests: u8,
-    pub(super) history: Shared<History>,
+    pub(super) extra_requests_left: u8,
+    pub(super) history: Fingerprinted<History>,
 }
 
-/// Pools of values that several states share. Machines need no pool, because the cache in `turn.rs`
+/// Pools of values that several states share. Machines need no pool, because the cache in `transition.rs`
 /// already shares them.
 #[derive(Debug, Default)]
-pub(super) struct Parts {
-    pub(super) links: Copies<Link>,
-    pub(super) votes: Copies<VecDeque<Vote>>,
-    pub(super) histories: Copies<History>,
+pub(super) struct WorldPools {
+    pub(super) links: InternPool<Link>,
+    pub(super) votes: InternPool<VecDeque<Vote>>,
+    pub(super) histories: InternPool<History>,
 }
 
 /// A machine consists of its disk and, while it has power, its node.
@@ -78,17 +78,16 @@ pub(super) struct Machine {
     pub(super) id: NodeId,
     pub(super) node: Option<Node>,
     /// Durable content of the journal.
-    pub(super) disk: Image,
+    pub(super) disk: JournalState,
     /// Journal records that are not durable yet, oldest first.
-    pub(super) pending: VecDeque<Record>,
+    pub(super) pending_writes: VecDeque<Record>,
     /// Content of the journal, including the records that are not durable yet.
-    pub(super) issued: Image,
-    /// Number of times that the machine has started.
-    pub(super) lives: u8,
+    pub(super) issued_journal: JournalState,
+    pub(super) boot_count: u8,
     /// Last position that the node has acknowledged, with the epoch of the acknowledgement.
-    pub(super) acked: Option<(Epoch, Position)>,
+    pub(super) last_acked: Option<(Epoch, Position)>,
     /// The ensemble that the machine joined. `None` for the initial members.
-    pub(super) joined: Option<Joined>,
+    pub(super) joined: Option<JoinInfo>,
 }
 
 /// Connection between two machines.
@@ -96,20 +95,20 @@ pub(super) struct Machine {
 pub(super) struct Link {
     /// Machine that opened the connection, and machine that accepted it.
     pub(super) ends: [u8; 2],
-    /// Traffic in each direction: `ways[i]` carries the messages that `ends[i]` sends.
-    pub(super) ways: [Way; 2],
+    /// Traffic in each direction: `channels[i]` carries the messages that `ends[i]` sends.
+    pub(super) channels: [Channel; 2],
 }
 
 /// One direction of a connection.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Way {
+pub(super) struct Channel {
     pub(super) queue: VecDeque<Arc<Message>>,
-    pub(super) state: Flow,
+    pub(super) state: ChannelState,
 }
 
 /// State of one direction of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) enum Flow {
+pub(super) enum ChannelState {
     Open,
     /// The sender has closed the connection. The receiver still gets all messages in transit, and
     /// then learns that the connection has ended.
@@ -125,23 +124,23 @@ pub(super) enum Flow {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct History {
     /// Committed entries in order.
-    pub(super) order: Vec<Committed>,
+    pub(super) committed: Vec<CommittedEntry>,
     /// For each epoch, the established leader, and the end of the epoch's initial history.
-    pub(super) established: BTreeMap<Epoch, (NodeId, Position)>,
+    pub(super) established_epochs: BTreeMap<Epoch, (NodeId, Position)>,
     /// Result of each write from the point of view of its client.
-    pub(super) writes: Vec<Fate>,
+    pub(super) write_outcomes: Vec<WriteOutcome>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Committed {
-    pub(super) at: Position,
+pub(super) struct CommittedEntry {
+    pub(super) position: Position,
     /// Id of the client's write. `None` if the entry is not a write.
-    pub(super) write: Option<u8>,
+    pub(super) write_id: Option<u8>,
 }
 
 /// What a client knows about the result of its write.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) enum Fate {
+pub(super) enum WriteOutcome {
     Open,
     Done(Txid),
     Refused,
@@ -151,118 +150,124 @@ pub(super) enum Fate {
 impl World {
     /// Creates the machines `1..=nodes` with empty disks and without power.
     pub(super) fn empty(nodes: u8) -> Self {
-        let members = (1..=nodes).map(|id| (NodeId::new(id.into()), member(id)));
+        let members = (1..=nodes).map(|id| (NodeId::new(id.into()), make_member(id)));
         let membership = Arc::new(Membership::initial(members.collect()));
         let ids = (1..=nodes).map(|id| NodeId::new(id.into()));
-        let machines = ids.map(|id| Shared::new(Machine::blank(id, membership.clone(), None)));
+        let machines = ids
+            .map(|id| Fingerprinted::new(Machine::with_empty_disk(id, membership.clone(), None)));
         Self {
             machines: machines.collect(),
             links: BTreeMap::new(),
-            votes: BTreeMap::new(),
-            dials: BTreeSet::new(),
-            left: Budget { proposals: 0, crashes: 0, losses: 0, timeouts: 0 },
-            changes: 0,
-            requests: 0,
-            history: Shared::new(History::default()),
+            votes_in_flight: BTreeMap::new(),
+            pending_connects: BTreeSet::new(),
+            budget: Budget { proposals: 0, crashes: 0, losses: 0, timeouts: 0 },
+            leader_ticks_left: 0,
+            extra_requests_left: 0,
+            history: Fingerprinted::new(History::default()),
         }
     }
 
     /// Computes the fingerprints of those parts of the state that have changed.
-    pub(super) fn seal(&mut self) {
-        self.links.values_mut().for_each(Shared::seal);
-        self.votes.values_mut().for_each(Shared::seal);
-        self.history.seal();
+    pub(super) fn refresh_fingerprints(&mut self) {
+        self.links.values_mut().for_each(Fingerprinted::refresh_fingerprint);
+        self.votes_in_flight.values_mut().for_each(Fingerprinted::refresh_fingerprint);
+        self.history.refresh_fingerprint();
     }
 
     /// Returns the lowest free id for a connection between these nodes.
-    pub(super) fn free_conn(&self, from: u8, to: u8) -> ConnId {
+    pub(super) fn unused_conn_id(&self, from: u8, to: u8) -> ConnId {
         let base = u64::from(from + 1) * 100 + u64::from(to + 1) * 10;
         let mut ids = (base..).map(ConnId::new);
         ids.find(|id| !self.links.contains_key(id)).unwrap_or_default()
     }
 }
 
-/// The hash omits `issued` and `joined`, because other fields determine them: `issued` follows from
+/// The hash omits `issued_journal` and `joined`, because other fields determine them: `issued_journal` follows from
 /// the disk and the pending records, and `joined` from the id.
 impl Hash for Machine {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (self.id, &self.node, &self.disk, &self.pending, self.lives, self.acked).hash(state);
+        (self.id, &self.node, &self.disk, &self.pending_writes, self.boot_count, self.last_acked)
+            .hash(state);
     }
 }
 
 impl Machine {
     /// Creates a machine with an empty disk and without power.
-    pub(super) fn blank(id: NodeId, membership: Arc<Membership>, joined: Option<Joined>) -> Self {
-        let mut disk = Image::new(Base { at: Position::ZERO, membership });
+    pub(super) fn with_empty_disk(
+        id: NodeId,
+        membership: Arc<Membership>,
+        joined: Option<JoinInfo>,
+    ) -> Self {
+        let mut disk = JournalState::new(LogBase { at: Position::ZERO, membership });
         // A real node draws a new random number, its *life*, at each start. Nodes use lives only to
         // recognise copied disks. The search copies no disks, so each machine keeps a single life.
-        disk.lives = Lives::first(Life::new(id.get().into()));
+        disk.lives = BootTokens::first(BootToken::new(id.get().into()));
         Self {
             id,
             node: None,
-            issued: disk.clone(),
+            issued_journal: disk.clone(),
             disk,
-            pending: VecDeque::new(),
-            lives: 0,
-            acked: None,
+            pending_writes: VecDeque::new(),
+            boot_count: 0,
+            last_acked: None,
             joined,
         }
     }
 
-    /// Returns the identity of the machine's disk. `list` is the digest of the node's list of
+    /// Returns the identity of the machine's disk. `list_digest` is the digest of the node's list of
     /// members.
-    pub(super) fn identity(&self, list: ListDigest) -> Identity {
+    pub(super) fn identity(&self, list_digest: MemberListDigest) -> Identity {
         let incarnation = Incarnation::new(self.id.get().into());
-        Identity { list, node: self.id, incarnation }
+        Identity { list: list_digest, node: self.id, incarnation }
     }
 }
 
 impl Link {
     pub(super) fn open(from: u8, to: u8) -> Self {
-        let way = Way { queue: VecDeque::new(), state: Flow::Open };
-        Self { ends: [from, to], ways: [way.clone(), way] }
+        let channel = Channel { queue: VecDeque::new(), state: ChannelState::Open };
+        Self { ends: [from, to], channels: [channel.clone(), channel] }
     }
 
     /// Index of the direction in which `node` sends.
-    pub(super) fn way_from(&self, node: u8) -> usize {
+    pub(super) fn direction_from(&self, node: u8) -> usize {
         usize::from(self.ends[0] != node)
     }
 
     /// Closes the connection at `node`. The node then neither receives nor sends messages on this
     /// connection.
-    pub(super) fn leave(&mut self, node: u8, how: Flow) {
-        let from = self.way_from(node);
-        self.ways[1 - from].finish();
-        let out = &mut self.ways[from];
-        if out.state == Flow::Open {
-            out.state = how;
+    pub(super) fn close_at(&mut self, node: u8, state: ChannelState) {
+        let from = self.direction_from(node);
+        self.channels[1 - from].finish();
+        let outgoing = &mut self.channels[from];
+        if outgoing.state == ChannelState::Open {
+            outgoing.state = state;
         }
     }
 
     /// True if both directions have ended, so that the connection can be removed.
-    pub(super) fn is_forgotten(&self) -> bool {
-        self.ways.iter().all(|way| way.state == Flow::Done)
+    pub(super) fn is_finished(&self) -> bool {
+        self.channels.iter().all(|channel| channel.state == ChannelState::Done)
     }
 }
 
-impl Way {
+impl Channel {
     /// Drops all messages in transit. The receiver accepts no further messages.
     pub(super) fn finish(&mut self) {
         self.queue.clear();
-        self.state = Flow::Done;
+        self.state = ChannelState::Done;
     }
 
     /// True if the receiver can be notified of the end of the connection.
-    pub(super) fn can_end(&self) -> bool {
+    pub(super) fn can_notify_closed(&self) -> bool {
         match self.state {
-            Flow::Open | Flow::Done => false,
-            Flow::Closed => self.queue.is_empty(),
-            Flow::Broken => true,
+            ChannelState::Open | ChannelState::Done => false,
+            ChannelState::Closed => self.queue.is_empty(),
+            ChannelState::Broken => true,
         }
     }
 }
 
-pub(super) fn member(id: u8) -> Member {
+pub(super) fn make_member(id: u8) -> Member {
     let name = format!("n{id}");
     Member::initial(name.clone(), name)
 }
@@ -270,7 +275,7 @@ pub(super) fn member(id: u8) -> Member {
 /// Configuration of a node. Elections and new connections are not delayed, and client requests wait
 /// for a leader without a time limit. Other timeouts expire only in steps that count against the
 /// budget.
-pub(super) fn config(node: NodeId, joined: Option<Joined>) -> Config {
+pub(super) fn node_config(node: NodeId, joined: Option<JoinInfo>) -> Config {
     let mut config = Config::new(node);
     config.joined = joined;
     config.timeouts.finalize = Micros::new(0);

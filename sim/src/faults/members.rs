@@ -1,16 +1,16 @@
 //! Membership changes, as requested by an operator.
 
-use crate::check::Check;
+use crate::check::CheckResult;
 use crate::run::plan::MemberChange;
-use crate::world::dice::Dice;
 use crate::world::disk::Disk;
 use crate::world::host::Host;
-use crate::world::{Occur, World};
+use crate::world::rng::RngExt;
+use crate::world::{World, WorldEvent};
 use std::sync::Arc;
-use zabkeeper_core::words::{ChangeId, Incarnation, NodeId};
+use zabkeeper_core::types::{ChangeId, Incarnation, NodeId};
 use zabkeeper_core::zab::{
-    AdminRequest, Base, CHANGES_SINCE, ChangeRequest, ChangeStep, Event, Identity, Joined, Member,
-    MemberKind, Membership, TargetRole,
+    AdminRequest, ChangeRequest, ChangeStep, Event, Identity, JoinInfo, LogBase,
+    MIN_RECONFIG_LEVEL, Member, MemberKind, Membership, TargetRole,
 };
 
 impl World {
@@ -26,82 +26,93 @@ impl World {
         leader: NodeId,
         change: MemberChange,
         choice: u32,
-    ) -> Check {
+    ) -> CheckResult {
         let Some(process) = &self.host(leader).process else { return Ok(()) };
         let node = process.replica.node();
-        let known = node.ensemble().latest();
+        let membership = node.ensemble().latest();
         let request = match change {
             // An absent node might run an older release. Raising the feature level could then
             // exclude this node from the ensemble forever.
-            _ if known.level() < CHANGES_SINCE && !node.status().absent().is_empty() => {
+            _ if membership.level() < MIN_RECONFIG_LEVEL
+                && !node.status().absent_members().is_empty() =>
+            {
                 return Ok(());
             }
-            _ if known.level() < CHANGES_SINCE => AdminRequest::RaiseLevel(CHANGES_SINCE),
+            _ if membership.level() < MIN_RECONFIG_LEVEL => {
+                AdminRequest::RaiseLevel(MIN_RECONFIG_LEVEL)
+            }
             MemberChange::Cancel => match node.ensemble().committed().changes().running() {
                 Some(running) => AdminRequest::Cancel(running.id),
                 None => return Ok(()),
             },
             change => AdminRequest::Change(ChangeRequest {
                 id: ChangeId::new(self.now),
-                base: known.version(),
-                steps: self.steps(known, change, choice),
+                base: membership.version(),
+                steps: self.change_steps(membership, change, choice),
             }),
         };
         if let Err(why) = node.check_admin(&request) {
-            self.tell(leader.get(), || format!("refuses {request:?}: {why}"));
-            self.mark("change of the members refused");
+            self.trace_event(leader.get(), || format!("refuses {request:?}: {why}"));
+            self.count_event("change of the members refused");
             return Ok(());
         }
-        self.mark(&format!("member change: {change:?}"));
+        self.count_event(&format!("member change: {change:?}"));
         self.deliver(leader, Event::Administer(request))
     }
 
-    fn steps(&self, known: &Membership, change: MemberChange, choice: u32) -> Vec<ChangeStep> {
-        let nodes = |kind| {
-            let members = known.members().iter().filter(move |(_, member)| member.kind == kind);
+    fn change_steps(
+        &self,
+        membership: &Membership,
+        change: MemberChange,
+        choice: u32,
+    ) -> Vec<ChangeStep> {
+        let nodes_of_kind = |kind| {
+            let members =
+                membership.members().iter().filter(move |(_, member)| member.kind == kind);
             members.map(|(node, _)| *node).collect::<Vec<_>>()
         };
-        let (voters, learners) = (nodes(MemberKind::Voter), nodes(MemberKind::Learner));
-        let one = |nodes: &[NodeId]| nodes.get(choice as usize % nodes.len().max(1)).copied();
-        let set = |role| move |node| ChangeStep::SetRole { node, role };
-        let add = |kind, count| self.add(known, kind, count);
+        let (voters, learners) =
+            (nodes_of_kind(MemberKind::Voter), nodes_of_kind(MemberKind::Learner));
+        let pick_one = |nodes: &[NodeId]| nodes.get(choice as usize % nodes.len().max(1)).copied();
+        let set_role = |role| move |node| ChangeStep::SetRole { node, role };
+        let add = |kind, count| self.add_spare_steps(membership, kind, count);
         match change {
             MemberChange::AddVoter => add(MemberKind::Voter, 1),
             MemberChange::AddLearner => add(MemberKind::Learner, 1),
             MemberChange::Remove => {
                 let all = [voters, learners].concat();
-                one(&all).map(set(TargetRole::Removed)).into_iter().collect()
+                pick_one(&all).map(set_role(TargetRole::Removed)).into_iter().collect()
             }
             MemberChange::Replace => {
-                let (old, mut new) = (one(&voters), add(MemberKind::Voter, 1));
+                let (old, mut new) = (pick_one(&voters), add(MemberKind::Voter, 1));
                 // If `choice` is even, the new node takes over the addresses of the old node.
                 if let (Some(old), Some(ChangeStep::Add { addresses, .. })) = (old, new.first_mut())
                     && choice.is_multiple_of(2)
                 {
-                    *addresses = known.members()[&old].addresses.clone();
+                    *addresses = membership.members()[&old].addresses.clone();
                 }
-                old.map(set(TargetRole::Removed)).into_iter().chain(new).collect()
+                old.map(set_role(TargetRole::Removed)).into_iter().chain(new).collect()
             }
             MemberChange::ReplaceAll => {
                 let new = add(MemberKind::Voter, voters.len());
-                voters.into_iter().map(set(TargetRole::Removed)).chain(new).collect()
+                voters.into_iter().map(set_role(TargetRole::Removed)).chain(new).collect()
             }
             MemberChange::ReplaceOthers => {
-                let kept = one(&voters);
-                let others = voters.into_iter().filter(|node| Some(*node) != kept);
+                let survivor = pick_one(&voters);
+                let others = voters.into_iter().filter(|node| Some(*node) != survivor);
                 let others = others.collect::<Vec<_>>();
                 let new = add(MemberKind::Voter, others.len());
-                others.into_iter().map(set(TargetRole::Removed)).chain(new).collect()
+                others.into_iter().map(set_role(TargetRole::Removed)).chain(new).collect()
             }
             MemberChange::Promote => {
-                one(&learners).map(set(TargetRole::Voter)).into_iter().collect()
+                pick_one(&learners).map(set_role(TargetRole::Voter)).into_iter().collect()
             }
             MemberChange::Demote => {
-                one(&voters).map(set(TargetRole::Learner)).into_iter().collect()
+                pick_one(&voters).map(set_role(TargetRole::Learner)).into_iter().collect()
             }
             MemberChange::Cancel => Vec::new(),
             MemberChange::Move => {
-                let moved = one(&[voters, learners].concat());
+                let moved = pick_one(&[voters, learners].concat());
                 let name = |node| (format!("e{node}-{choice}"), format!("m{node}-{choice}"));
                 let addresses = |(election, message)| Member::initial(election, message).addresses;
                 let step =
@@ -116,9 +127,15 @@ impl World {
     ///
     /// Each request names new directories and addresses. So if an entry is lost, the next request
     /// gives the same ids to other nodes.
-    fn add(&self, known: &Membership, kind: MemberKind, count: usize) -> Vec<ChangeStep> {
-        let highest = known.members().last_key_value().map_or(NodeId::new(0), |(node, _)| *node);
-        let used = known.changes().last_id.max(highest).get() as usize;
+    fn add_spare_steps(
+        &self,
+        membership: &Membership,
+        kind: MemberKind,
+        count: usize,
+    ) -> Vec<ChangeStep> {
+        let highest =
+            membership.members().last_key_value().map_or(NodeId::new(0), |(node, _)| *node);
+        let used = membership.changes().last_id.max(highest).get() as usize;
         let step = |host: &Host| {
             let (id, now) = (host.id, self.now);
             let addresses =
@@ -134,24 +151,24 @@ impl World {
         if !self.has_spares() {
             return;
         }
-        let known = self.checks.order.membership().clone();
-        let new = self.hosts.iter().filter(|host| host.spare);
-        let new = new.map(|host| host.id).filter(|node| known.members().contains_key(node));
-        for node in new.collect::<Vec<_>>() {
-            self.tell(node.get(), || "is added to the ensemble".to_string());
-            let membership = Arc::new(known.to_join());
-            let (now, core) = (self.now, self.quiet.as_ref().map(|quiet| &quiet.core));
-            let broken = core.is_some_and(|core| !core.contains(&node));
+        let committed = self.checks.log.membership().clone();
+        let added = self.hosts.iter().filter(|host| host.is_spare);
+        let added = added.map(|host| host.id).filter(|node| committed.members().contains_key(node));
+        for node in added.collect::<Vec<_>>() {
+            self.trace_event(node.get(), || "is added to the ensemble".to_string());
+            let membership = Arc::new(committed.to_initial());
+            let (now, healthy) = (self.now, self.quiet_period.as_ref().map(|quiet| &quiet.healthy));
+            let is_faulty = healthy.is_some_and(|healthy| !healthy.contains(&node));
             let host = self.host_mut(node);
-            let incarnation = known.members()[&node].incarnation.expect("a change names it");
+            let incarnation = committed.members()[&node].incarnation.expect("a change names it");
             let identity = Identity { list: membership.list_digest(), node, incarnation };
-            host.disk = Disk::new(identity, Base { at: Default::default(), membership });
-            host.issued = host.disk.image.clone();
-            host.config.joined = Joined::new(&known);
-            host.spare = false;
-            let (at, boot) = (now + host.rng.magnitude(1_000, 2_000_000), host.boots);
-            if !broken {
-                self.queue.push(at, Occur::Start { node, boot });
+            host.disk = Disk::new(identity, LogBase { at: Default::default(), membership });
+            host.issued_journal = host.disk.journal_state.clone();
+            host.config.joined = JoinInfo::new(&committed);
+            host.is_spare = false;
+            let (at, boot) = (now + host.rng.log_uniform(1_000, 2_000_000), host.boot_count);
+            if !is_faulty {
+                self.queue.push(at, WorldEvent::StartProcess { node, boot });
             }
         }
     }

@@ -15,36 +15,36 @@
 
 #![allow(clippy::disallowed_methods, reason = "real processes live in real time")]
 
-mod caller;
+mod client;
 mod ensemble;
 mod flood;
 mod history;
-mod links;
+mod link_conditions;
+mod nemesis;
+mod resource_usage;
 mod slow_disk;
-mod storm;
+mod slow_links;
 mod tcp;
 mod udp;
-mod vitals;
-mod weather;
 
-pub use history::Counts;
-pub use links::{laggard, large_value};
-pub use vitals::{Held, Mark, Vitals};
+pub use history::RequestCounts;
+pub use resource_usage::{ProcessUsage, ResourceUsage, UsageSample};
+pub use slow_links::{measure_catch_up, measure_large_write};
 
-use caller::Caller;
+use client::WorkloadClient;
 use ensemble::Ensemble;
 use history::History;
+use nemesis::Nemesis;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 use std::{fmt, thread};
-use storm::Storms;
-use zabkeeper_core::words::Rng;
+use zabkeeper_core::types::Rng;
 
 /// Maximum duration of a storm, which is a period with many faults. In short runs, a storm lasts at
 /// most a third of the time for faults.
-const STORM: Duration = Duration::from_secs(8);
+const MAX_FAULT_PHASE_DURATION: Duration = Duration::from_secs(8);
 
 /// Arguments of a run.
 #[derive(Clone, Debug, clap::Args)]
@@ -76,43 +76,43 @@ pub struct Report {
     pub seed: u64,
     /// Number of faults of each kind.
     pub faults: BTreeMap<String, u64>,
-    pub counts: Counts,
+    pub counts: RequestCounts,
     /// Longest time from the end of a storm until clients were served again.
-    pub slowest: Duration,
+    pub max_recovery_time: Duration,
     /// Resources that the daemons used, and periods in which no client was served.
-    pub vitals: Vitals,
-    pub took: Duration,
+    pub resource_usage: ResourceUsage,
+    pub elapsed: Duration,
     /// First violation, if any.
     pub verdict: Result<(), String>,
     /// Directory with the history and the logs. It is only kept after a failure.
-    pub kept: Option<PathBuf>,
+    pub artifacts_dir: Option<PathBuf>,
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let faults: Vec<String> =
-            self.faults.iter().map(|(what, count)| format!("{count} {what}")).collect();
-        let Counts { done, refused, unknown } = self.counts;
+            self.faults.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
+        let RequestCounts { answered, refused, unknown } = self.counts;
         writeln!(
             f,
             "seed {}: {:.1} s; faults: {}",
             self.seed,
-            self.took.as_secs_f64(),
+            self.elapsed.as_secs_f64(),
             faults.join(", ")
         )?;
         writeln!(
             f,
-            "{} operations: {done} answered, {refused} refused, {unknown} of unknown outcome; \
+            "{} operations: {answered} answered, {refused} refused, {unknown} of unknown outcome; \
              served at most {:.1} s after a storm",
-            done + refused + unknown,
-            self.slowest.as_secs_f64()
+            answered + refused + unknown,
+            self.max_recovery_time.as_secs_f64()
         )?;
-        writeln!(f, "{}", self.vitals)?;
+        writeln!(f, "{}", self.resource_usage)?;
         match &self.verdict {
             Ok(()) => write!(f, "linearizable, all nodes agree"),
-            Err(wrong) => write!(f, "VIOLATION: {wrong}"),
+            Err(violation) => write!(f, "VIOLATION: {violation}"),
         }?;
-        match &self.kept {
+        match &self.artifacts_dir {
             Some(dir) => {
                 write!(f, "\nthe history, the faults and the logs are in {}", dir.display())
             }
@@ -124,7 +124,7 @@ impl fmt::Display for Report {
 /// Runs the daemons under faults, and checks the replies. Violations are part of the report.
 /// Returns an error if the run could not be carried out.
 pub fn run(args: &Args) -> Result<Report, String> {
-    let seed = args.seed.unwrap_or_else(draw_seed);
+    let seed = args.seed.unwrap_or_else(random_seed);
     println!("seed {seed}");
     let binary = args.binary.canonicalize().map_err(|error| {
         format!("{}: {error}; build it: cargo build --release", args.binary.display())
@@ -135,67 +135,84 @@ pub fn run(args: &Args) -> Result<Report, String> {
     std::fs::create_dir_all(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
     let rng = Rng::new(seed);
     let history = History::new(start);
-    let (verdict, storms) = {
+    let (verdict, nemesis_results) = {
         let mut ensemble = Ensemble::new(&binary, &dir, &rng.split(1))?;
         let endpoints = ensemble.endpoints();
-        let mut storms = Storms::new(&mut ensemble, &history, &rng.split(2), args.trace);
-        let callers = rng.split(3);
-        let caller = |number| Caller::new(number, &history, &endpoints, &callers);
-        let verdict = live(args, &mut storms, caller).and_then(|()| {
+        let mut nemesis = Nemesis::new(&mut ensemble, &history, &rng.split(2), args.trace);
+        let client_rng = rng.split(3);
+        let new_client = |index| WorkloadClient::new(index, &history, &endpoints, &client_rng);
+        let verdict = run_under_faults(args, &mut nemesis, new_client).and_then(|()| {
             let keys = history.keys();
-            caller(args.clients).read_all(&keys, 10_000_000);
-            storms.agree()?;
-            storms.last_mark();
-            history.judge()
+            new_client(args.clients).read_all(&keys, 10_000_000);
+            nemesis.wait_for_agreement()?;
+            nemesis.sample_final_usage();
+            history.check_linearizable()
         });
-        (verdict, (storms.done, storms.told, storms.slowest, storms.vitals))
+        (
+            verdict,
+            (
+                nemesis.fault_counts,
+                nemesis.fault_log,
+                nemesis.max_recovery_time,
+                nemesis.resource_usage,
+            ),
+        )
     };
-    let (faults, told, slowest, vitals) = storms;
-    let (took, counts) = (start.elapsed(), history.counts());
-    let kept = if verdict.is_ok() {
+    let (faults, fault_log, max_recovery_time, resource_usage) = nemesis_results;
+    let (elapsed, counts) = (start.elapsed(), history.counts());
+    let artifacts_dir = if verdict.is_ok() {
         let _ = std::fs::remove_dir_all(&dir);
         None
     } else {
-        write_down(&dir, &history, &told)?;
+        write_artifacts(&dir, &history, &fault_log)?;
         Some(dir)
     };
-    Ok(Report { seed, faults, counts, slowest, vitals, took, verdict, kept })
+    Ok(Report {
+        seed,
+        faults,
+        counts,
+        max_recovery_time,
+        resource_usage,
+        elapsed,
+        verdict,
+        artifacts_dir,
+    })
 }
 
 /// Runs storms of faults while clients send requests.
-fn live<'a>(
+fn run_under_faults<'a>(
     args: &Args,
-    storms: &mut Storms<'_>,
-    caller: impl Fn(usize) -> Caller<'a> + Sync,
+    nemesis: &mut Nemesis<'_>,
+    new_client: impl Fn(usize) -> WorkloadClient<'a> + Sync,
 ) -> Result<(), String> {
-    storms.form()?;
-    storms.mark(true);
+    nemesis.form_ensemble()?;
+    nemesis.sample_usage(true);
     let stop = AtomicBool::new(false);
     let stop = &stop;
     thread::scope(|scope| {
-        let _stop_at_last = StopAtLast(stop);
-        let callers: Vec<_> = (0..args.clients)
-            .map(|number| {
-                let caller = &caller;
-                scope.spawn(move || caller(number).run(|| stop.load(Ordering::Relaxed)))
+        let _stop_on_drop = StopOnDrop(stop);
+        let client_threads: Vec<_> = (0..args.clients)
+            .map(|index| {
+                let new_client = &new_client;
+                scope.spawn(move || new_client(index).run(|| stop.load(Ordering::Relaxed)))
             })
             .collect();
-        let end = Instant::now() + Duration::from_secs(args.seconds);
-        let storm = STORM.min(Duration::from_secs(args.seconds) / 3);
+        let deadline = Instant::now() + Duration::from_secs(args.seconds);
+        let phase_duration = MAX_FAULT_PHASE_DURATION.min(Duration::from_secs(args.seconds) / 3);
         let mut verdict = Ok(());
-        for count in 0.. {
-            let left = end.saturating_duration_since(Instant::now());
-            if left.is_zero() || verdict.is_err() {
+        for phase in 0.. {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if remaining.is_zero() || verdict.is_err() {
                 break;
             }
-            if args.canary && count < 2 {
-                verdict = storms.lose_the_past(count == 1);
+            if args.canary && phase < 2 {
+                verdict = nemesis.save_or_restore_disks(phase == 1);
             }
-            verdict = verdict.and_then(|()| storms.storm(left.min(storm)));
+            verdict = verdict.and_then(|()| nemesis.run_fault_phase(remaining.min(phase_duration)));
         }
         stop.store(true, Ordering::Relaxed);
-        for caller in callers {
-            if caller.join().is_err() && verdict.is_ok() {
+        for client_thread in client_threads {
+            if client_thread.join().is_err() && verdict.is_ok() {
                 verdict = Err("a client of this program panicked: a bug of its own".to_string());
             }
         }
@@ -204,24 +221,24 @@ fn live<'a>(
 }
 
 /// Tells the clients to stop when this value is dropped, even after a panic.
-struct StopAtLast<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for StopAtLast<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
-fn write_down(dir: &Path, history: &History, told: &[String]) -> Result<(), String> {
+fn write_artifacts(dir: &Path, history: &History, fault_log: &[String]) -> Result<(), String> {
     let write = |name: &str, text: String| {
         let path = dir.join(name);
         std::fs::write(&path, text).map_err(|error| format!("{}: {error}", path.display()))
     };
-    write("history.txt", history.text())?;
-    write("faults.txt", told.join("\n") + "\n")
+    write("history.txt", history.to_text())?;
+    write("faults.txt", fault_log.join("\n") + "\n")
 }
 
-fn draw_seed() -> u64 {
+fn random_seed() -> u64 {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     let nanos = now.map_or(0, |now| now.as_nanos() as u64);
     Rng::new(nanos ^ u64::from(std::process::id())).below(1_000_000)

@@ -1,107 +1,116 @@
 //! Proxy for votes, with a socket at each node's public address. To forward a datagram, the proxy
 //! uses its socket at the sender's public address, so that the receiver sees this address.
 
-use super::weather::{NODES, Weather};
-use crate::world::dice::Dice;
+use super::link_conditions::{NODE_COUNT, NetworkConditions};
+use crate::world::rng::RngExt;
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_core::words::Rng;
+use zabkeeper_core::types::Rng;
 
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum delay of a duplicate datagram, in microseconds.
-const LATE: u64 = 4_000_000;
+const MAX_DUPLICATE_DELAY_MICROS: u64 = 4_000_000;
 
-struct Late {
-    due: Instant,
+struct DelayedDatagram {
+    deliver_at: Instant,
     from: usize,
     to: usize,
     bytes: Vec<u8>,
 }
 
-/// Starts the threads of the proxy. `public[n]` is bound to the public address of node `n`, and
-/// `private[n]` is the address at which the node itself listens.
-pub(super) fn start(
-    public: [UdpSocket; NODES],
-    private: [SocketAddr; NODES],
-    weather: &Arc<Weather>,
+/// Starts the threads of the proxy. `public_sockets[n]` is bound to the public address of node `n`, and
+/// `private_addrs[n]` is the address at which the node itself listens.
+pub(super) fn start_proxy(
+    public_sockets: [UdpSocket; NODE_COUNT],
+    private_addrs: [SocketAddr; NODE_COUNT],
+    network: &Arc<NetworkConditions>,
     rng: Rng,
 ) -> std::io::Result<()> {
-    let public = Arc::new(public);
+    let public_sockets = Arc::new(public_sockets);
     let rng = Arc::new(Mutex::new(rng));
-    let (tell, told) = channel();
-    for to in 0..NODES {
-        public[to].set_read_timeout(Some(LOOK))?;
-        let (public, weather) = (Arc::clone(&public), Arc::clone(weather));
-        let (rng, tell) = (Arc::clone(&rng), tell.clone());
+    let (queue_sender, queue_receiver) = channel();
+    for to in 0..NODE_COUNT {
+        public_sockets[to].set_read_timeout(Some(POLL_INTERVAL))?;
+        let (public_sockets, network) = (Arc::clone(&public_sockets), Arc::clone(network));
+        let (rng, queue_sender) = (Arc::clone(&rng), queue_sender.clone());
         thread::spawn(move || {
-            receive(&public[to], to, &private, &weather, &rng, &tell);
+            receive_loop(&public_sockets[to], to, &private_addrs, &network, &rng, &queue_sender);
         });
     }
-    let weather = Arc::clone(weather);
-    thread::spawn(move || deliver(&told, &public, &private, &weather));
+    let network = Arc::clone(network);
+    thread::spawn(move || deliver_loop(&queue_receiver, &public_sockets, &private_addrs, &network));
     Ok(())
 }
 
-fn receive(
+fn receive_loop(
     socket: &UdpSocket,
     to: usize,
-    private: &[SocketAddr; NODES],
-    weather: &Weather,
+    private_addrs: &[SocketAddr; NODE_COUNT],
+    network: &NetworkConditions,
     rng: &Mutex<Rng>,
-    tell: &Sender<Late>,
+    queue_sender: &Sender<DelayedDatagram>,
 ) {
-    let mut room = vec![0; 64 << 10];
-    while !weather.is_over() {
+    let mut buffer = vec![0; 64 << 10];
+    while !network.is_stopped() {
         // Errors are harmless: either no datagram arrived before the timeout, or the system reports
         // that a datagram sent earlier was not delivered.
-        let Ok((len, sender)) = socket.recv_from(&mut room) else { continue };
-        let Some(from) = private.iter().position(|addr| *addr == sender) else { continue };
-        let path = weather.path(from, to);
+        let Ok((len, sender)) = socket.recv_from(&mut buffer) else { continue };
+        let Some(from) = private_addrs.iter().position(|addr| *addr == sender) else { continue };
+        let link = network.link(from, to);
         let Ok(mut rng) = rng.lock() else { return };
-        if !path.open || rng.chance(path.loss) {
+        if !link.is_open || rng.chance(link.loss_ppm) {
             continue;
         }
-        let mut delays = vec![rng.between(0, path.delay)];
-        if rng.chance(path.twice) {
-            delays.push(rng.magnitude(1, LATE));
+        let mut delays = vec![rng.between(0, link.max_delay_micros)];
+        if rng.chance(link.duplicate_ppm) {
+            delays.push(rng.log_uniform(1, MAX_DUPLICATE_DELAY_MICROS));
         }
         drop(rng);
         for delay in delays {
-            let due = Instant::now() + Duration::from_micros(delay);
-            let _ = tell.send(Late { due, from, to, bytes: room[..len].to_vec() });
+            let deliver_at = Instant::now() + Duration::from_micros(delay);
+            let _ = queue_sender.send(DelayedDatagram {
+                deliver_at,
+                from,
+                to,
+                bytes: buffer[..len].to_vec(),
+            });
         }
     }
 }
 
-fn deliver(
-    told: &Receiver<Late>,
-    public: &[UdpSocket; NODES],
-    private: &[SocketAddr; NODES],
-    weather: &Weather,
+fn deliver_loop(
+    queue_receiver: &Receiver<DelayedDatagram>,
+    public_sockets: &[UdpSocket; NODE_COUNT],
+    private_addrs: &[SocketAddr; NODE_COUNT],
+    network: &NetworkConditions,
 ) {
-    let mut waiting = BTreeMap::new();
+    let mut delayed = BTreeMap::new();
     let mut count = 0u64;
-    while !weather.is_over() {
-        let first = waiting.first_key_value().map(|((due, _), _): (&(Instant, u64), &Late)| *due);
-        let wait = first.map_or(LOOK, |due| due.saturating_duration_since(Instant::now()));
-        match told.recv_timeout(wait.min(LOOK)) {
-            Ok(late) => {
+    while !network.is_stopped() {
+        let earliest = delayed
+            .first_key_value()
+            .map(|((deliver_at, _), _): (&(Instant, u64), &DelayedDatagram)| *deliver_at);
+        let timeout = earliest.map_or(POLL_INTERVAL, |deliver_at| {
+            deliver_at.saturating_duration_since(Instant::now())
+        });
+        match queue_receiver.recv_timeout(timeout.min(POLL_INTERVAL)) {
+            Ok(datagram) => {
                 count += 1;
-                waiting.insert((late.due, count), late);
+                delayed.insert((datagram.deliver_at, count), datagram);
             }
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
-        while let Some(entry) = waiting.first_entry()
+        while let Some(entry) = delayed.first_entry()
             && entry.key().0 <= Instant::now()
         {
-            let Late { from, to, bytes, .. } = entry.remove();
+            let DelayedDatagram { from, to, bytes, .. } = entry.remove();
             // If the node is down, sending fails and the datagram is lost.
-            let _ = public[from].send_to(&bytes, private[to]);
+            let _ = public_sockets[from].send_to(&bytes, private_addrs[to]);
         }
     }
 }

@@ -21,32 +21,32 @@
 //!
 //! Injected faults have their own lines, which begin with `==`.
 
-use crate::report::trace::{Moment, What};
+use crate::report::trace::{TraceEvent, TraceEventKind};
 use std::fmt::Write;
 
-const WIDTH: usize = 22;
+const COLUMN_WIDTH: usize = 22;
 
 /// Creates the timeline of a run from the events in its trace.
-pub fn timeline(moments: &[Moment], nodes: u32) -> String {
+pub fn render_timeline(events: &[TraceEvent], nodes: u32) -> String {
     let mut text = format!("{:<13}", "time");
     for node in 1..=nodes {
-        let _ = write!(text, "{:<WIDTH$}", format!("n{node}"));
+        let _ = write!(text, "{:<COLUMN_WIDTH$}", format!("n{node}"));
     }
     text.push('\n');
-    for moment in moments {
-        let time = format!("+{}.{:06}s", moment.at / 1_000_000, moment.at % 1_000_000);
-        match (&moment.what, moment.node) {
-            (What::World(what), 0) if is_fault(what) => {
-                let _ = writeln!(text, "{time:<13}== {what}");
+    for event in events {
+        let time = format!("+{}.{:06}s", event.at / 1_000_000, event.at % 1_000_000);
+        match (&event.kind, event.node) {
+            (TraceEventKind::World(description), 0) if is_fault(description) => {
+                let _ = writeln!(text, "{time:<13}== {description}");
             }
-            (What::World(what), node) if node > 0 => {
-                if let Some(short) = event(what) {
-                    line(&mut text, &time, node, nodes, &short);
+            (TraceEventKind::World(description), node) if node > 0 => {
+                if let Some(label) = process_event_label(description) {
+                    push_row(&mut text, &time, node, nodes, &label);
                 }
             }
-            (What::Note(note), node) => {
-                if let Some(short) = note_text(note) {
-                    line(&mut text, &time, node, nodes, &short);
+            (TraceEventKind::Note(note), node) => {
+                if let Some(label) = note_label(note) {
+                    push_row(&mut text, &time, node, nodes, &label);
                 }
             }
             _ => {}
@@ -55,23 +55,23 @@ pub fn timeline(moments: &[Moment], nodes: u32) -> String {
     text
 }
 
-fn line(text: &mut String, time: &str, node: u32, nodes: u32, what: &str) {
+fn push_row(text: &mut String, time: &str, node: u32, nodes: u32, description: &str) {
     let _ = write!(text, "{time:<13}");
     for column in 1..=nodes {
-        let cell = if column == node { what } else { "." };
-        let _ = write!(text, "{cell:<WIDTH$}");
+        let cell = if column == node { description } else { "." };
+        let _ = write!(text, "{cell:<COLUMN_WIDTH$}");
     }
     let end = text.trim_end().len();
     text.truncate(end);
     text.push('\n');
 }
 
-fn is_fault(what: &str) -> bool {
-    !what.starts_with("client")
+fn is_fault(description: &str) -> bool {
+    !description.starts_with("client")
 }
 
-fn event(what: &str) -> Option<String> {
-    let short = match what {
+fn process_event_label(description: &str) -> Option<String> {
+    let label = match description {
         "crashes" => "CRASH",
         "starts" => "start",
         "is paused" => "paused",
@@ -80,21 +80,21 @@ fn event(what: &str) -> Option<String> {
         "it gets its disk of another ensemble" => "FOREIGN DISK",
         "an old copy of its disk is put back" => "OLD DISK",
         "a flush fails" => "FLUSH FAILS",
-        halts if halts.starts_with("halts") => "HALT",
-        springs if springs.contains(" springs ") => "ambushed",
+        text if text.starts_with("halts") => "HALT",
+        text if text.contains(" springs ") => "ambushed",
         _ => return None,
     };
-    Some(short.to_string())
+    Some(label.to_string())
 }
 
 /// Returns the text that the timeline shows for a transition, or `None` if the timeline omits it.
-fn note_text(note: &str) -> Option<String> {
+fn note_label(note: &str) -> Option<String> {
     let field = |name: &str| {
         let rest = note.split(&format!("{name}: ")).nth(1)?;
         let end = rest.find([',', ' ', '}', ')']).unwrap_or(rest.len());
         Some(rest.get(..end)?.to_string())
     };
-    let inner = || {
+    let tuple_field = || {
         let rest = note.split_once('(')?.1;
         Some(rest.trim_end_matches(')').to_string())
     };
@@ -103,14 +103,14 @@ fn note_text(note: &str) -> Option<String> {
         "Looking" => format!("looking {}", field("round")?),
         "Elected" => format!("elected {}", field("leader")?),
         "Joins" => format!("joins {} in {}", field("leader")?, field("epoch")?),
-        "EpochProposed" => format!("proposes {}", inner()?),
+        "EpochProposed" => format!("proposes {}", tuple_field()?),
         "EpochAccepted" => format!("promises {} {}", field("epoch")?, field("leader")?),
         "Established" => format!("leads {} from {}", field("epoch")?, field("last")?),
         "Serving" => format!("follows {} in {}", field("leader")?, field("epoch")?),
         "SteppedDown" => format!("gives up: {}", field("why")?),
         "LeftLeader" => format!("leaves: {}", field("why")?),
         "Truncated" => format!("cut to {}", field("to")?),
-        "Installed" => format!("snapshot {}", inner()?),
+        "Installed" => format!("snapshot {}", tuple_field()?),
         "MembershipCommitted" => "formed".to_string(),
         _ => return None,
     })
@@ -124,19 +124,19 @@ mod tests {
 
     #[test]
     fn a_run_has_a_line_for_each_change_of_leader() {
-        let plan = Plan::draw(5);
+        let plan = Plan::generate(5);
         let report = run(&plan, true);
-        let text = timeline(&report.moments, plan.options.nodes);
-        let leads = text.matches("leads e").count();
-        assert_eq!(leads, report.reigns, "{text}");
-        assert!(report.reigns > 0);
+        let text = render_timeline(&report.trace, plan.options.nodes);
+        let leader_lines = text.matches("leads e").count();
+        assert_eq!(leader_lines, report.leader_count, "{text}");
+        assert!(report.leader_count > 0);
     }
 
     #[test]
-    fn notes_become_short() {
+    fn notes_are_abbreviated() {
         let note = "SteppedDown { epoch: Some(e3), why: Silence }";
-        assert_eq!(note_text(note).as_deref(), Some("gives up: Silence"));
-        assert_eq!(note_text("EpochProposed(e4)").as_deref(), Some("proposes e4"));
-        assert_eq!(note_text("Pruned(1.2)"), None);
+        assert_eq!(note_label(note).as_deref(), Some("gives up: Silence"));
+        assert_eq!(note_label("EpochProposed(e4)").as_deref(), Some("proposes e4"));
+        assert_eq!(note_label("Pruned(1.2)"), None);
     }
 }

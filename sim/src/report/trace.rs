@@ -1,6 +1,6 @@
 //! Trace of a run: a hash to compare runs and, on request, text to read.
 
-use crate::report::view::record::Record;
+use crate::report::view::record::Recording;
 use std::hash::{Hash, Hasher};
 
 /// Hasher with a fixed algorithm, so that hashes can be stored and compared later.
@@ -46,25 +46,25 @@ impl Hasher for TraceHash {
 
 /// Event in the trace.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Moment {
+pub struct TraceEvent {
     /// Time of the event in microseconds.
     pub at: u64,
     /// Id of the node, or 0 if the event does not concern a single node.
     pub node: u32,
     /// Description of the event.
-    pub what: What,
+    pub kind: TraceEventKind,
 }
 
 /// Kind and description of an event.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum What {
+pub enum TraceEventKind {
     /// Input to a process.
     Input(String),
     /// Action of a process.
     Action(String),
     /// Message from a process.
     #[allow(missing_docs, reason = "the names describe the fields")]
-    Sent { to: u32, text: String },
+    MessageSent { to: u32, text: String },
     /// Transition of a node.
     Note(String),
     /// Answer to a client.
@@ -73,7 +73,7 @@ pub enum What {
     World(String),
 }
 
-impl What {
+impl TraceEventKind {
     /// Text of the event, without its kind.
     pub fn text(&self) -> &str {
         match self {
@@ -82,12 +82,12 @@ impl What {
             | Self::Note(text)
             | Self::Reply(text)
             | Self::World(text)
-            | Self::Sent { text, .. } => text,
+            | Self::MessageSent { text, .. } => text,
         }
     }
 }
 
-impl std::fmt::Display for Moment {
+impl std::fmt::Display for TraceEvent {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (seconds, micros) = (self.at / 1_000_000, self.at % 1_000_000);
         write!(f, "+{seconds}.{micros:06}s ")?;
@@ -95,13 +95,13 @@ impl std::fmt::Display for Moment {
             0 => write!(f, "   ")?,
             node => write!(f, "n{node} ")?,
         }
-        match &self.what {
-            What::Input(text) => write!(f, "<- {text}"),
-            What::Action(text) => write!(f, "     {text}"),
-            What::Sent { to, text } => write!(f, "     -> n{to} {text}"),
-            What::Note(text) => write!(f, "   * {text}"),
-            What::Reply(text) => write!(f, "     answer {text}"),
-            What::World(text) => write!(f, "== {text}"),
+        match &self.kind {
+            TraceEventKind::Input(text) => write!(f, "<- {text}"),
+            TraceEventKind::Action(text) => write!(f, "     {text}"),
+            TraceEventKind::MessageSent { to, text } => write!(f, "     -> n{to} {text}"),
+            TraceEventKind::Note(text) => write!(f, "   * {text}"),
+            TraceEventKind::Reply(text) => write!(f, "     answer {text}"),
+            TraceEventKind::World(text) => write!(f, "== {text}"),
         }
     }
 }
@@ -113,27 +113,31 @@ pub struct Trace {
     /// Number of times that a node started or handled an input.
     pub steps: u64,
     /// Text of the trace, if it is kept.
-    pub moments: Option<Vec<Moment>>,
+    pub events: Option<Vec<TraceEvent>>,
     /// Data for the diagram, if it is kept.
-    pub view: Option<Box<Record>>,
+    pub diagram: Option<Box<Recording>>,
 }
 
 impl Trace {
-    /// Creates a trace. With `keep`, it includes text and the data for the diagram.
-    pub fn new(keep: bool) -> Self {
-        Self { moments: keep.then(Vec::new), view: keep.then(Box::default), ..Self::default() }
+    /// Creates a trace. With `detailed`, it includes text and the data for the diagram.
+    pub fn new(detailed: bool) -> Self {
+        Self {
+            events: detailed.then(Vec::new),
+            diagram: detailed.then(Box::default),
+            ..Self::default()
+        }
     }
 
     /// Records data for the diagram if the trace includes such data.
-    pub fn see(&mut self, what: impl FnOnce(&mut Record)) {
-        if let Some(view) = &mut self.view {
-            what(view);
+    pub fn record_diagram(&mut self, update: impl FnOnce(&mut Recording)) {
+        if let Some(diagram) = &mut self.diagram {
+            update(diagram);
         }
     }
 
     /// Adds a value to the hash.
-    pub fn feed(&mut self, what: &impl Hash) {
-        what.hash(&mut self.hash);
+    pub fn add_to_hash(&mut self, value: &impl Hash) {
+        value.hash(&mut self.hash);
     }
 
     /// Hash of all values added so far.
@@ -142,9 +146,9 @@ impl Trace {
     }
 
     /// Records an event as text if the trace includes text.
-    pub fn keep(&mut self, at: u64, node: u32, what: impl FnOnce() -> What) {
-        if let Some(moments) = &mut self.moments {
-            moments.push(Moment { at, node, what: what() });
+    pub fn record_event(&mut self, at: u64, node: u32, describe: impl FnOnce() -> TraceEventKind) {
+        if let Some(events) = &mut self.events {
+            events.push(TraceEvent { at, node, kind: describe() });
         }
     }
 }

@@ -3,12 +3,12 @@
 
 use crate::run::plan::Plan;
 use crate::run::run;
-use crate::run::sweep::{Sweep, sweep};
+use crate::run::sweep::{SweepOptions, sweep};
 
 use zabkeeper_core::mutants::Mutant;
 
 /// All mutants, each with its number in `core/src/mutants.rs`.
-pub const ALL: &[(Mutant, &str)] = &[
+pub const ALL_MUTANTS: &[(Mutant, &str)] = &[
     (Mutant::AckAtAppend, "M1"),
     (Mutant::AckHistoryUnflushed, "M2"),
     (Mutant::EnterBeforeHistory, "M3"),
@@ -150,27 +150,27 @@ pub const ALL: &[(Mutant, &str)] = &[
 
 /// Returns the mutant with this name.
 pub fn by_name(name: &str) -> Option<Mutant> {
-    ALL.iter().map(|(mutant, _)| *mutant).find(|mutant| format!("{mutant:?}") == name)
+    ALL_MUTANTS.iter().map(|(mutant, _)| *mutant).find(|mutant| format!("{mutant:?}") == name)
 }
 
 /// Name of a mutant that changes nothing in the core, but makes an invariant check fail. If a sweep
 /// does not report this failure, it would not report real ones either.
-pub const CANARY: &str = "Canary";
+pub const CANARY_MUTANT: &str = "Canary";
 
 /// Result of the search for a seed that detects a mutant.
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "the names describe the fields")]
-pub struct Fate {
+pub struct MutantResult {
     pub name: String,
     /// First seed that detected the mutant, with the violation.
-    pub death: Option<(u64, crate::check::Violation)>,
-    pub seeds: u64,
+    pub detection: Option<(u64, crate::check::Violation)>,
+    pub seeds_tried: u64,
 }
 
-/// Runs up to `budget` seeds until one detects the mutant `name`.
-pub fn hunt(name: &str, from: u64, budget: u64, jobs: usize) -> Fate {
-    let one = |seed| {
-        let mut plan = Plan::draw(seed);
+/// Runs up to `max_seeds` seeds until one detects the mutant `name`.
+pub fn find_killing_seed(name: &str, first_seed: u64, max_seeds: u64, jobs: usize) -> MutantResult {
+    let run_seed = |seed| {
+        let mut plan = Plan::generate(seed);
         plan.mutant = Some(name.to_string());
         let mut report = run(&plan, false);
         // A failure counts only if the seed passes without the mutant.
@@ -180,12 +180,12 @@ pub fn hunt(name: &str, from: u64, budget: u64, jobs: usize) -> Fate {
         }
         report
     };
-    let what = Sweep { from, seeds: budget, jobs, stop_after: 1 };
-    let sum = sweep(&what, one, |_| {});
-    let first = sum.failures.into_iter().next();
-    Fate {
+    let options = SweepOptions { first_seed, seeds: max_seeds, jobs, max_failures: 1 };
+    let summary = sweep(&options, run_seed, |_| {});
+    let first = summary.failures.into_iter().next();
+    MutantResult {
         name: name.to_string(),
-        death: first.and_then(|(seed, report)| Some((seed, report.violation?))),
-        seeds: sum.seeds,
+        detection: first.and_then(|(seed, report)| Some((seed, report.violation?))),
+        seeds_tried: summary.run_count,
     }
 }

@@ -2,20 +2,23 @@
 //! and the rates of the others vary widely. Limits are sometimes generous and sometimes tiny. Such
 //! mixes find bugs that average conditions hide.
 
-use crate::run::climate;
+use crate::run::profiles;
 use crate::run::service::{self, ServiceOptions};
-use crate::world::dice::{Dice, Stream, stream};
-use crate::world::wide::Wide;
+use crate::world::bandwidth::Bandwidth;
+use crate::world::rng::{RngExt, RngStream, stream_rng};
 use serde::{Deserialize, Serialize};
 use zabkeeper_core::client;
-use zabkeeper_core::words::{Micros, NodeId, Rng};
+use zabkeeper_core::types::{Micros, NodeId, Rng};
 use zabkeeper_core::zab::{Config, Limits, Timeouts};
+
+#[doc(hidden)]
+pub use crate::v0_1::aliases::run_options::*;
 
 /// Conditions of a run. They apply until the quiet period at the end, when the faults stop and the
 /// ensemble must recover. Times are in microseconds, and chances in parts per million.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the names describe the fields")]
-pub struct Options {
+pub struct SimOptions {
     /// Number of voters.
     pub nodes: u32,
     /// Time at which the faults end and the quiet period begins.
@@ -40,7 +43,7 @@ pub struct Options {
     /// Bandwidths, and the size of the state. If `None`, the size of a transfer does not affect its
     /// duration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub wide: Option<Wide>,
+    pub wide: Option<Bandwidth>,
 }
 
 /// Options of the production client, see [`client::Config`].
@@ -157,8 +160,8 @@ pub struct LimitOptions {
 /// ensemble, not to each machine; 0 means that the fault never occurs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "the names describe the fields")]
-pub struct Swarm {
-    pub options: Options,
+pub struct SwarmConfig {
+    pub options: SimOptions,
     /// Mean time between faults that cut the power of one machine or stop its process.
     pub crash_gap: u64,
     /// Mean time between faults that cut the power of one machine in the middle of a step.
@@ -171,7 +174,7 @@ pub struct Swarm {
     /// Mean time between faults that break all connections between two nodes.
     pub break_gap: u64,
     /// Mean time between stalls of a disk.
-    pub stall_gap: u64,
+    pub disk_stall_gap: u64,
     /// Mean time between flush failures.
     pub disk_fail_gap: u64,
     /// Mean time between faults that wipe a disk or replace it with a disk of another ensemble.
@@ -181,9 +184,9 @@ pub struct Swarm {
     /// faults affect at most a minority of the disks.
     pub old_disk_gap: u64,
     /// Mean time between jumps of the wall clock.
-    pub wall_gap: u64,
+    pub clock_jump_gap: u64,
     /// Mean time between replays of old votes.
-    pub echo_gap: u64,
+    pub vote_replay_gap: u64,
     /// Mean time between partitions that block connections but not datagrams.
     pub stream_cut_gap: u64,
     /// Mean time between temporary slowdowns of links.
@@ -199,29 +202,29 @@ pub struct Swarm {
     /// Mean time between series of forged votes.
     pub forge_gap: u64,
     /// Mean time between connections from processes outside the ensemble.
-    pub stranger_gap: u64,
+    pub fake_peer_gap: u64,
     pub flood_gap: u64,
     /// Mean time between groups of misbehaving clients.
-    pub guest_gap: u64,
+    pub hostile_client_gap: u64,
     /// True if machines lose power while the ensemble forms.
-    pub birth: bool,
+    pub formation_crashes: bool,
     /// True if two halves of the ensemble are connected only through one node, whose connections
     /// break again and again.
-    pub rivals: bool,
+    pub rival_candidates: bool,
     /// Mean time between faults that a protocol step triggers.
-    pub ambush_gap: u64,
+    pub triggered_fault_gap: u64,
     pub clients: u64,
     /// Number of keys that the clients share.
     pub keys: u64,
     /// Mean time between two requests from the same client.
     pub request_gap: u64,
     /// Longest time that a client waits for an answer.
-    pub patience: u64,
+    pub request_timeout: u64,
     /// Relative frequencies of Set, Add, Delete, linearizable Get, local Get, linearizable List and
     /// local List.
-    pub mix: [u32; 7],
+    pub op_weights: [u32; 7],
     /// Maximum size in bytes of a value that clients write.
-    pub value_max: u64,
+    pub max_value_bytes: u64,
 }
 
 fn is_zero(number: &u64) -> bool {
@@ -239,43 +242,45 @@ fn apply_part() -> usize {
 }
 
 /// Chance, in parts per million, that a seed has a large state and limited bandwidths.
-const WIDE: u32 = 50_000;
+const LIMITED_BANDWIDTH_PPM: u32 = 50_000;
 
-impl Swarm {
+impl SwarmConfig {
     /// Generates the random options of a seed.
-    pub fn draw(seed: u64) -> Self {
-        let mut rng = stream(seed, Stream::Options);
+    pub fn generate(seed: u64) -> Self {
+        let mut rng = stream_rng(seed, RngStream::Options);
         let rng = &mut rng;
         let nodes = *rng.pick(&[1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5]);
-        let duration = rng.magnitude(2_000_000, 40_000_000);
-        let timeouts = draw_timeouts(rng);
-        let net = draw_net(rng, &timeouts);
-        let clients = draw_clients(&mut stream(seed, Stream::Clients), &net);
-        let mut guarded = stream(seed, Stream::Service);
-        let options = Options {
+        let duration = rng.log_uniform(2_000_000, 40_000_000);
+        let timeouts = random_timeouts(rng);
+        let net = random_net(rng, &timeouts);
+        let clients = random_clients(&mut stream_rng(seed, RngStream::Clients), &net);
+        let mut service_rng = stream_rng(seed, RngStream::Service);
+        let options = SimOptions {
             nodes,
             duration,
             net,
-            disk: draw_disk(rng, &timeouts),
+            disk: random_disk(rng, &timeouts),
             drift_ppm: if rng.chance(500_000) { 50_000 } else { 0 },
-            tick_late: if rng.chance(500_000) { rng.magnitude(10, 20_000) } else { 0 },
+            tick_late: if rng.chance(500_000) { rng.log_uniform(10, 20_000) } else { 0 },
             timeouts,
-            limits: draw_limits(rng),
+            limits: random_limits(rng),
             codec: rng.chance(250_000),
             clients,
-            service: guarded.chance(400_000).then(|| ServiceOptions::draw(&mut guarded)),
+            service: service_rng
+                .chance(400_000)
+                .then(|| ServiceOptions::generate(&mut service_rng)),
             wide: None,
         };
-        let mut apart = stream(seed, Stream::Wide);
-        let guest_gap = match options.service.is_some() && guarded.chance(600_000) {
-            true => guarded.magnitude(200_000, 5_000_000),
+        let mut side_rng = stream_rng(seed, RngStream::Bandwidth);
+        let hostile_client_gap = match options.service.is_some() && service_rng.chance(600_000) {
+            true => service_rng.log_uniform(200_000, 5_000_000),
             false => 0,
         };
-        let mut slow = |on: u32, low: u64, high: u64| {
-            if apart.chance(on) { apart.magnitude(low, high) } else { 0 }
+        let mut side_gap = |chance_ppm: u32, low: u64, high: u64| {
+            if side_rng.chance(chance_ppm) { side_rng.log_uniform(low, high) } else { 0 }
         };
-        let mut gap = |on: u32, low: u64, high: u64| {
-            if rng.chance(on) { rng.magnitude(low, high) } else { 0 }
+        let mut gap = |chance_ppm: u32, low: u64, high: u64| {
+            if rng.chance(chance_ppm) { rng.log_uniform(low, high) } else { 0 }
         };
         let swarm = Self {
             crash_gap: gap(600_000, 300_000, 20_000_000),
@@ -284,78 +289,78 @@ impl Swarm {
             pause_gap: gap(400_000, 500_000, 20_000_000),
             partition_gap: gap(500_000, 300_000, 20_000_000),
             break_gap: gap(400_000, 200_000, 10_000_000),
-            stall_gap: gap(300_000, 500_000, 20_000_000),
+            disk_stall_gap: gap(300_000, 500_000, 20_000_000),
             disk_fail_gap: gap(200_000, 1_000_000, 20_000_000),
             wipe_gap: gap(100_000, 5_000_000, 40_000_000),
-            wall_gap: gap(200_000, 1_000_000, 20_000_000),
-            stream_cut_gap: slow(200_000, 500_000, 20_000_000),
-            slow_link_gap: slow(200_000, 500_000, 20_000_000),
-            slow_disk_gap: slow(200_000, 500_000, 20_000_000),
-            store_stall_gap: slow(200_000, 500_000, 20_000_000),
-            full_disk_gap: slow(200_000, 500_000, 10_000_000),
-            suspend_gap: slow(200_000, 500_000, 20_000_000),
-            flood_gap: slow(50_000, 2_000_000, 20_000_000),
-            forge_gap: slow(200_000, 300_000, 10_000_000),
-            stranger_gap: slow(200_000, 300_000, 10_000_000),
-            guest_gap,
-            birth: false,
-            rivals: false,
-            echo_gap: gap(400_000, 300_000, 10_000_000),
-            ambush_gap: gap(600_000, 200_000, 10_000_000),
+            clock_jump_gap: gap(200_000, 1_000_000, 20_000_000),
+            stream_cut_gap: side_gap(200_000, 500_000, 20_000_000),
+            slow_link_gap: side_gap(200_000, 500_000, 20_000_000),
+            slow_disk_gap: side_gap(200_000, 500_000, 20_000_000),
+            store_stall_gap: side_gap(200_000, 500_000, 20_000_000),
+            full_disk_gap: side_gap(200_000, 500_000, 10_000_000),
+            suspend_gap: side_gap(200_000, 500_000, 20_000_000),
+            flood_gap: side_gap(50_000, 2_000_000, 20_000_000),
+            forge_gap: side_gap(200_000, 300_000, 10_000_000),
+            fake_peer_gap: side_gap(200_000, 300_000, 10_000_000),
+            hostile_client_gap,
+            formation_crashes: false,
+            rival_candidates: false,
+            vote_replay_gap: gap(400_000, 300_000, 10_000_000),
+            triggered_fault_gap: gap(600_000, 200_000, 10_000_000),
             old_disk_gap: gap(150_000, 1_000_000, 10_000_000),
             clients: rng.between(1, 6),
             keys: rng.between(1, 8),
-            request_gap: rng.magnitude(4_000, 400_000).max(duration / 300),
-            patience: rng.magnitude(50_000, 5_000_000),
-            mix: [
+            request_gap: rng.log_uniform(4_000, 400_000).max(duration / 300),
+            request_timeout: rng.log_uniform(50_000, 5_000_000),
+            op_weights: [
                 10,
                 rng.between(0, 6) as u32,
                 rng.between(0, 6) as u32,
                 rng.between(0, 10) as u32,
                 rng.between(0, 6) as u32,
-                guarded.between(0, 3) as u32,
-                guarded.between(0, 3) as u32,
+                service_rng.between(0, 3) as u32,
+                service_rng.between(0, 3) as u32,
             ],
-            value_max: rng.magnitude(8, 400),
+            max_value_bytes: rng.log_uniform(8, 400),
             options,
         };
-        if apart.chance(WIDE) {
-            return swarm.into_wide(&mut apart);
+        if side_rng.chance(LIMITED_BANDWIDTH_PPM) {
+            return swarm.into_limited_bandwidth(&mut side_rng);
         }
-        match rng.weighted(&[16, 12, 8, 4]) {
+        match rng.weighted_index(&[16, 12, 8, 4]) {
             0 => swarm,
-            1 => swarm.into_storm(rng),
-            2 => swarm.into_rivals(rng),
-            _ => swarm.into_birth(rng),
+            1 => swarm.into_election_storm(rng),
+            2 => swarm.into_rival_candidates(rng),
+            _ => swarm.into_formation_crashes(rng),
         }
     }
 }
 
-fn draw_timeouts(rng: &mut Rng) -> TimeoutOptions {
+fn random_timeouts(rng: &mut Rng) -> TimeoutOptions {
     let default = TimeoutOptions::from(&Timeouts::default());
-    match rng.weighted(&[4, 3, 2]) {
+    match rng.weighted_index(&[4, 3, 2]) {
         0 => default,
         // Shorter timeouts, so that a run contains more elections.
-        1 => climate::fast(rng.between(2, 6)),
+        1 => profiles::shortened_timeouts(rng.between(2, 6)),
         _ => TimeoutOptions {
-            finalize: rng.magnitude(1_000, 200_000),
-            init: rng.magnitude(800_000, 6_000_000),
-            disk: rng.magnitude(1_000_000, 10_000_000),
-            hold: rng.magnitude(default.sync, 10_000_000),
+            finalize: rng.log_uniform(1_000, 200_000),
+            init: rng.log_uniform(800_000, 6_000_000),
+            disk: rng.log_uniform(1_000_000, 10_000_000),
+            hold: rng.log_uniform(default.sync, 10_000_000),
             ..default
         },
     }
 }
 
-fn draw_net(rng: &mut Rng, timeouts: &TimeoutOptions) -> NetOptions {
-    let latency_min = rng.magnitude(20, 1_000);
+fn random_net(rng: &mut Rng, timeouts: &TimeoutOptions) -> NetOptions {
+    let latency_min = rng.log_uniform(20, 1_000);
     // In some runs, the round-trip time is a large fraction of the timeouts.
-    let latency_max = match rng.weighted(&[5, 2]) {
-        0 => rng.magnitude(latency_min, 8_000),
-        _ => rng.magnitude(latency_min, timeouts.sync / 6),
+    let latency_max = match rng.weighted_index(&[5, 2]) {
+        0 => rng.log_uniform(latency_min, 8_000),
+        _ => rng.log_uniform(latency_min, timeouts.sync / 6),
     };
-    let mut rate = |on: u32, high: u64| {
-        if rng.chance(on) { rng.magnitude(100, high) as u32 } else { 0 }
+    let mut rate = |chance_ppm: u32, high: u64| {
+        if rng.chance(chance_ppm) { rng.log_uniform(100, high) as u32 } else { 0 }
     };
     NetOptions {
         latency_min,
@@ -368,75 +373,75 @@ fn draw_net(rng: &mut Rng, timeouts: &TimeoutOptions) -> NetOptions {
         cut: rate(500_000, 20_000),
         half_open: rate(500_000, 1_000_000),
         refuse: rate(300_000, 500_000),
-        slow_max: rng.magnitude(50_000, 10_000_000),
+        slow_max: rng.log_uniform(50_000, 10_000_000),
     }
 }
 
-fn draw_disk(rng: &mut Rng, timeouts: &TimeoutOptions) -> DiskOptions {
-    let flush_min = rng.magnitude(10, 2_000);
+fn random_disk(rng: &mut Rng, timeouts: &TimeoutOptions) -> DiskOptions {
+    let flush_min = rng.log_uniform(10, 2_000);
     DiskOptions {
         flush_min,
-        flush_max: rng.magnitude(flush_min, 40_000),
-        slow: if rng.chance(400_000) { rng.magnitude(100, 50_000) as u32 } else { 0 },
-        slow_max: rng.magnitude(50_000, timeouts.disk * 2),
-        batch: rng.magnitude(1, 1_000),
+        flush_max: rng.log_uniform(flush_min, 40_000),
+        slow: if rng.chance(400_000) { rng.log_uniform(100, 50_000) as u32 } else { 0 },
+        slow_max: rng.log_uniform(50_000, timeouts.disk * 2),
+        batch: rng.log_uniform(1, 1_000),
     }
 }
 
-fn draw_clients(rng: &mut Rng, net: &NetOptions) -> Option<ClientOptions> {
+fn random_clients(rng: &mut Rng, net: &NetOptions) -> Option<ClientOptions> {
     let default = ClientOptions::default();
     rng.chance(500_000).then(|| {
-        let backoff_min = rng.magnitude(1_000, 50_000);
-        let seated = rng.chance(500_000);
+        let backoff_min = rng.log_uniform(1_000, 50_000);
+        let colocated = rng.chance(500_000);
         // A separate stream of random numbers, so that its use does not affect the seed's other
         // random choices.
-        let mut apart = rng.split(0);
+        let mut side_rng = rng.split(0);
         let session_timeout =
-            if apart.chance(600_000) { apart.magnitude(1_000_000, 6_000_000) } else { 0 };
-        let watchers = if apart.chance(500_000) { apart.below(4) } else { 0 };
-        match rng.weighted(&[2, 3]) {
-            0 => ClientOptions { seated, session_timeout, watchers, ..default },
+            if side_rng.chance(600_000) { side_rng.log_uniform(1_000_000, 6_000_000) } else { 0 };
+        let watchers = if side_rng.chance(500_000) { side_rng.below(4) } else { 0 };
+        match rng.weighted_index(&[2, 3]) {
+            0 => ClientOptions { seated: colocated, session_timeout, watchers, ..default },
             // Shorter timeouts, so that a request tries more nodes before its deadline.
             _ => ClientOptions {
                 // If the timeouts were shorter than a round trip, no attempt would ever succeed.
-                connect_timeout: rng.magnitude(5_000, 500_000).max(3 * net.latency_max),
-                attempt_timeout: rng.magnitude(20_000, 2_000_000).max(3 * net.latency_max),
-                idle_timeout: rng.magnitude(20_000, 2_000_000),
+                connect_timeout: rng.log_uniform(5_000, 500_000).max(3 * net.latency_max),
+                attempt_timeout: rng.log_uniform(20_000, 2_000_000).max(3 * net.latency_max),
+                idle_timeout: rng.log_uniform(20_000, 2_000_000),
                 backoff_min,
-                backoff_max: rng.magnitude(backoff_min, 500_000),
-                margin: rng.magnitude(1_000, 200_000),
+                backoff_max: rng.log_uniform(backoff_min, 500_000),
+                margin: rng.log_uniform(1_000, 200_000),
                 session_timeout,
                 watchers,
-                seated,
+                seated: colocated,
             },
         }
     })
 }
 
-fn draw_limits(rng: &mut Rng) -> LimitOptions {
+fn random_limits(rng: &mut Rng) -> LimitOptions {
     let default = LimitOptions::from(&Limits::default());
     let tiny = |rng: &mut Rng| rng.chance(400_000);
     // A separate stream of random numbers, so that its use does not affect the seed's other random
     // choices.
-    let mut apart = rng.split(0);
+    let mut side_rng = rng.split(0);
     LimitOptions {
         retain_entries: if tiny(rng) {
-            rng.magnitude(1, 60) as usize
+            rng.log_uniform(1, 60) as usize
         } else {
             default.retain_entries
         },
         retain_bytes: if tiny(rng) {
-            rng.magnitude(200, 20_000) as usize
+            rng.log_uniform(200, 20_000) as usize
         } else {
             default.retain_bytes
         },
         checkpoint_entries: if tiny(rng) {
-            rng.magnitude(1, 60) as usize
+            rng.log_uniform(1, 60) as usize
         } else {
             default.checkpoint_entries
         },
         checkpoint_bytes: if tiny(rng) {
-            rng.magnitude(200, 20_000) as usize
+            rng.log_uniform(200, 20_000) as usize
         } else {
             default.checkpoint_bytes
         },
@@ -445,19 +450,23 @@ fn draw_limits(rng: &mut Rng) -> LimitOptions {
         } else {
             default.checkpoint_part
         },
-        read_part: if tiny(&mut apart) { apart.between(1, 3) as usize } else { default.read_part },
-        apply_part: if tiny(&mut apart) {
-            apart.magnitude(1, 300) as usize
+        read_part: if tiny(&mut side_rng) {
+            side_rng.between(1, 3) as usize
+        } else {
+            default.read_part
+        },
+        apply_part: if tiny(&mut side_rng) {
+            side_rng.log_uniform(1, 300) as usize
         } else {
             default.apply_part
         },
         message_bytes: if tiny(rng) {
-            rng.magnitude(100, 4_000) as usize
+            rng.log_uniform(100, 4_000) as usize
         } else {
             default.message_bytes
         },
         window_bytes: if tiny(rng) {
-            rng.magnitude(600, 8_000) as usize
+            rng.log_uniform(600, 8_000) as usize
         } else {
             default.window_bytes
         },
@@ -470,14 +479,14 @@ fn draw_limits(rng: &mut Rng) -> LimitOptions {
         pending_bytes: default.pending_bytes,
         command_bytes: if tiny(rng) { 300 } else { default.command_bytes },
         counter_max: if tiny(rng) { rng.between(20, 80) } else { default.counter_max },
-        journal_bytes: match apart.weighted(&[2, 1, 1]) {
+        journal_bytes: match side_rng.weighted_index(&[2, 1, 1]) {
             0 => 0,
-            1 => apart.magnitude(200, 20_000) as usize,
+            1 => side_rng.log_uniform(200, 20_000) as usize,
             _ => default.journal_bytes,
         },
-        batch_bytes: match apart.weighted(&[2, 1, 1]) {
+        batch_bytes: match side_rng.weighted_index(&[2, 1, 1]) {
             0 => 0,
-            1 => apart.magnitude(50, 2_000) as usize,
+            1 => side_rng.log_uniform(50, 2_000) as usize,
             _ => default.batch_bytes,
         },
     }
@@ -522,10 +531,10 @@ impl From<&Limits> for LimitOptions {
     }
 }
 
-impl Options {
+impl SimOptions {
     /// Options of a run without random faults: default timeouts and limits, and a fast network and
     /// disk.
-    pub fn calm(nodes: u32) -> Self {
+    pub fn fault_free(nodes: u32) -> Self {
         Self {
             nodes,
             duration: 0,
@@ -561,46 +570,46 @@ impl Options {
     }
 
     /// Returns the limits that apply to clients at a node.
-    pub fn service(&self) -> zabkeeper_core::service::Limits {
-        service::limits(self.service.as_ref())
+    pub fn service_limits(&self) -> zabkeeper_core::service::Limits {
+        service::limits_or_default(self.service.as_ref())
     }
 
     /// Configuration of the core for a node.
     pub fn config(&self, node: NodeId) -> Config {
         let mut config = Config::new(node);
-        let t = &self.timeouts;
+        let timeouts = &self.timeouts;
         config.timeouts = Timeouts {
-            resend_min: Micros::new(t.resend_min),
-            resend_max: Micros::new(t.resend_max),
-            finalize: Micros::new(t.finalize),
-            init: Micros::new(t.init),
-            sync: Micros::new(t.sync),
-            ping: Micros::new(t.ping),
-            redial: Micros::new(t.redial),
-            disk: Micros::new(t.disk),
-            hold: Micros::new(t.hold),
+            resend_min: Micros::new(timeouts.resend_min),
+            resend_max: Micros::new(timeouts.resend_max),
+            finalize: Micros::new(timeouts.finalize),
+            init: Micros::new(timeouts.init),
+            sync: Micros::new(timeouts.sync),
+            ping: Micros::new(timeouts.ping),
+            redial: Micros::new(timeouts.redial),
+            disk: Micros::new(timeouts.disk),
+            hold: Micros::new(timeouts.hold),
             settle: Timeouts::default().settle,
         };
-        let l = &self.limits;
+        let limits = &self.limits;
         config.limits = Limits {
-            retain_bytes: l.retain_bytes,
-            retain_entries: l.retain_entries,
-            checkpoint_bytes: l.checkpoint_bytes,
-            checkpoint_entries: l.checkpoint_entries,
-            checkpoint_part: l.checkpoint_part,
-            read_part: l.read_part,
-            apply_part: l.apply_part,
+            retain_bytes: limits.retain_bytes,
+            retain_entries: limits.retain_entries,
+            checkpoint_bytes: limits.checkpoint_bytes,
+            checkpoint_entries: limits.checkpoint_entries,
+            checkpoint_part: limits.checkpoint_part,
+            read_part: limits.read_part,
+            apply_part: limits.apply_part,
             state_bytes: Limits::default().state_bytes,
             state_elements: Limits::default().state_elements,
-            message_bytes: l.message_bytes,
-            window_bytes: l.window_bytes,
-            window_chunks: l.window_chunks,
-            pending_requests: l.pending_requests,
-            pending_bytes: l.pending_bytes,
-            command_bytes: l.command_bytes,
-            counter_max: l.counter_max,
-            journal_bytes: l.journal_bytes,
-            batch_bytes: l.batch_bytes,
+            message_bytes: limits.message_bytes,
+            window_bytes: limits.window_bytes,
+            window_chunks: limits.window_chunks,
+            pending_requests: limits.pending_requests,
+            pending_bytes: limits.pending_bytes,
+            command_bytes: limits.command_bytes,
+            counter_max: limits.counter_max,
+            journal_bytes: limits.journal_bytes,
+            batch_bytes: limits.batch_bytes,
         };
         config
     }

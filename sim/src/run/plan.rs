@@ -1,7 +1,7 @@
 //! Plans. A plan lists all faults and requests of a run. The run depends on the plan alone, so a
 //! plan can be saved, edited, shrunk and replayed.
 
-use crate::run::options::Options;
+use crate::run::options::SimOptions;
 use serde::{Deserialize, Serialize};
 
 /// Complete description of a run.
@@ -13,25 +13,26 @@ pub struct Plan {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mutant: Option<String>,
     /// Timeouts, limits, the number of nodes, and the frequency of random faults.
-    pub options: Options,
+    pub options: SimOptions,
     /// Faults with their times.
-    pub faults: Vec<Planned>,
+    pub faults: Vec<PlannedFault>,
     /// Requests from clients in chronological order.
-    pub ops: Vec<Op>,
+    pub ops: Vec<PlannedOp>,
 }
 
 /// Fault with its time.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Planned {
-    /// Time of the fault in microseconds. If `on` is set, the earliest time of the fault.
+pub struct PlannedFault {
+    /// Time of the fault in microseconds. If `trigger` is set, the earliest time of the fault.
     pub at: u64,
-    /// Event that triggers the fault: the name of a [`Note`], or [`DISMISSED`]. The fault strikes
+    /// Event that triggers the fault: the name of a [`Note`], or [`REMOVED_TRIGGER`]. The fault strikes
     /// when the event occurs at any node after the time `at`. Each occurrence triggers only one
     /// fault.
     ///
     /// [`Note`]: zabkeeper_core::zab::Note
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub on: Option<String>,
+    #[serde(rename = "on")]
+    pub trigger: Option<String>,
     /// Fault to inject.
     pub fault: Fault,
 }
@@ -42,70 +43,189 @@ pub struct Planned {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the fields are nodes and spans as described")]
 pub enum Fault {
-    /// The machine loses power and restarts after `down`.
-    Crash { node: u32, down: u64 },
+    /// The machine loses power and restarts after `downtime`.
+    Crash {
+        node: u32,
+        #[serde(rename = "down")]
+        downtime: u64,
+    },
     /// The machine loses power in the middle of a step, after `actions` actions of that step.
-    CrashInStep { node: u32, actions: u32, down: u64 },
+    CrashInStep {
+        node: u32,
+        actions: u32,
+        #[serde(rename = "down")]
+        downtime: u64,
+    },
     /// The process is asked to stop: it accepts no new requests, and ends after `drain`. It starts
-    /// again `down` later.
-    Stop { node: u32, drain: u64, down: u64 },
+    /// again `downtime` later.
+    #[serde(rename = "Stop")]
+    GracefulStop {
+        node: u32,
+        drain: u64,
+        #[serde(rename = "down")]
+        downtime: u64,
+    },
     /// The node is asked to transfer its leadership to the node `to`, or to any node if `to` is 0.
-    Transfer { node: u32, to: u32 },
-    /// All machines lose power at the same time. Each restarts within `down`.
-    PowerCut { down: u64 },
+    #[serde(rename = "Transfer")]
+    TransferLeadership { node: u32, to: u32 },
+    /// All machines lose power at the same time. Each restarts within `downtime`.
+    PowerCut {
+        #[serde(rename = "down")]
+        downtime: u64,
+    },
     /// The process is paused. When it resumes, it handles all inputs that arrived during the pause.
-    Pause { node: u32, lasts: u64 },
+    Pause {
+        node: u32,
+        #[serde(rename = "lasts")]
+        duration: u64,
+    },
     /// All traffic to the node, from the node, or in both directions is blocked.
-    Isolate { node: u32, inbound: bool, outbound: bool, lasts: u64 },
+    Isolate {
+        node: u32,
+        inbound: bool,
+        outbound: bool,
+        #[serde(rename = "lasts")]
+        duration: u64,
+    },
     /// All messages from the first to the second node of each pair are blocked.
-    Cut { links: Vec<(u32, u32)>, lasts: u64 },
+    #[serde(rename = "Cut")]
+    CutLinks {
+        links: Vec<(u32, u32)>,
+        #[serde(rename = "lasts")]
+        duration: u64,
+    },
     /// All connections between the nodes `a` and `b` break.
-    Break { a: u32, b: u32 },
+    #[serde(rename = "Break")]
+    BreakConnections { a: u32, b: u32 },
     /// Connections carry no data from the first to the second node of each pair. The data waits
     /// until the fault ends, and no new connection opens. Datagrams are delivered.
-    CutStreams { links: Vec<(u32, u32)>, lasts: u64 },
+    CutStreams {
+        links: Vec<(u32, u32)>,
+        #[serde(rename = "lasts")]
+        duration: u64,
+    },
     /// The bandwidth from the first to the second node of each pair is limited to `rate` bytes per
     /// second.
-    SlowLinks { links: Vec<(u32, u32)>, rate: u64, lasts: u64 },
+    SlowLinks {
+        links: Vec<(u32, u32)>,
+        rate: u64,
+        #[serde(rename = "lasts")]
+        duration: u64,
+    },
     /// Each flush takes `latency` longer, and the disk writes at most `rate` bytes per second.
-    SlowDisk { node: u32, latency: u64, rate: u64, lasts: u64 },
+    SlowDisk {
+        node: u32,
+        latency: u64,
+        rate: u64,
+        #[serde(rename = "lasts")]
+        duration: u64,
+    },
     /// The state store completes no operations for a while. The journal continues to work.
-    StoreStall { node: u32, lasts: u64 },
+    StoreStall {
+        node: u32,
+        #[serde(rename = "lasts")]
+        duration: u64,
+    },
     /// Another program fills the disk for a while. The node can still write `reserve` bytes.
-    FullDisk { node: u32, reserve: u64, lasts: u64 },
+    FullDisk {
+        node: u32,
+        reserve: u64,
+        #[serde(rename = "lasts")]
+        duration: u64,
+    },
     /// The node `to` receives forged votes that seem to come from the node `from`. They contain the
     /// real disk id of `from`, but make a false claim.
-    Forge { to: u32, from: u32, forgery: Forgery },
+    #[serde(rename = "Forge")]
+    ForgeVotes { to: u32, from: u32, forgery: VoteForgery },
     /// A process outside the ensemble connects to a node, and pretends to be the node `from`.
-    Stranger { node: u32, from: u32, tale: Tale },
+    #[serde(rename = "Stranger")]
+    FakePeer {
+        node: u32,
+        from: u32,
+        #[serde(rename = "tale")]
+        handshake: FakeHandshake,
+    },
     /// A node receives `count` requests at the same time.
-    Flood { node: u32, kind: FloodKind, count: u32, patience: u64 },
+    Flood {
+        node: u32,
+        kind: FloodKind,
+        count: u32,
+        #[serde(rename = "patience")]
+        timeout: u64,
+    },
     /// `count` misbehaving clients connect to a node, and each sends `requests` requests. If
-    /// `apart` is true, each client has its own address. Otherwise, they share one address.
-    Guests { node: u32, kind: GuestKind, count: u32, requests: u32, apart: bool },
+    /// `distinct_addresses` is true, each client has its own address. Otherwise, they share one address.
+    #[serde(rename = "Guests")]
+    HostileClients {
+        node: u32,
+        kind: HostileKind,
+        count: u32,
+        requests: u32,
+        #[serde(rename = "apart")]
+        distinct_addresses: bool,
+    },
     /// The machine is suspended: its clock stands still, and all events reach it late.
-    Suspend { node: u32, lasts: u64 },
+    Suspend {
+        node: u32,
+        #[serde(rename = "lasts")]
+        duration: u64,
+    },
     /// The disk completes no operations for a while.
-    DiskStall { node: u32, lasts: u64 },
+    DiskStall {
+        node: u32,
+        #[serde(rename = "lasts")]
+        duration: u64,
+    },
     /// The next flush fails. The process ends and is started again after a while.
     DiskFail { node: u32 },
     /// The machine restarts with an empty disk.
-    Wipe { node: u32, down: u64 },
+    #[serde(rename = "Wipe")]
+    WipeDisk {
+        node: u32,
+        #[serde(rename = "down")]
+        downtime: u64,
+    },
     /// The machine restarts with a disk that belongs to another ensemble on the same addresses.
-    ForeignDisk { node: u32, down: u64 },
+    ForeignDisk {
+        node: u32,
+        #[serde(rename = "down")]
+        downtime: u64,
+    },
     /// The machine loses power, and its disk is copied. After `after` microseconds, the copy
     /// replaces the disk, but only if the other nodes can tell that the copy is old.
-    OldDisk { node: u32, down: u64, after: u64 },
+    OldDisk {
+        node: u32,
+        #[serde(rename = "down")]
+        downtime: u64,
+        after: u64,
+    },
     /// The copy from an earlier `OldDisk` fault replaces the disk.
-    PutBack { node: u32, down: u64 },
+    #[serde(rename = "PutBack")]
+    RestoreDiskCopy {
+        node: u32,
+        #[serde(rename = "down")]
+        downtime: u64,
+    },
     /// All machines get new disks and form another ensemble on the same addresses, while the
     /// clients keep sending requests.
-    SetUpAgain { down: u64 },
-    /// Old votes are replayed to the node repeatedly. `back` selects their epoch: 0 is the newest
+    #[serde(rename = "SetUpAgain")]
+    RecreateEnsemble {
+        #[serde(rename = "down")]
+        downtime: u64,
+    },
+    /// Old votes are replayed to the node repeatedly. `epochs_back` selects their epoch: 0 is the newest
     /// epoch with an established leader, 1 the one before it, and so on.
-    Echo { node: u32, back: u32, lasts: u64 },
+    #[serde(rename = "Echo")]
+    ReplayVotes {
+        node: u32,
+        #[serde(rename = "back")]
+        epochs_back: u32,
+        #[serde(rename = "lasts")]
+        duration: u64,
+    },
     /// The wall clock jumps.
-    WallStep { node: u32, millis: i64 },
+    #[serde(rename = "WallStep")]
+    WallClockJump { node: u32, millis: i64 },
     /// An operator requests a membership change from the leader. `choice` selects the affected
     /// nodes.
     ChangeMembers { change: MemberChange, choice: u32 },
@@ -136,9 +256,11 @@ pub enum MemberChange {
 /// Series of forged votes with the same false claim.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the names describe the fields")]
-pub struct Forgery {
-    pub lie: Lie,
-    pub knows: Knows,
+pub struct VoteForgery {
+    #[serde(rename = "lie")]
+    pub claim: ForgedClaim,
+    #[serde(rename = "knows")]
+    pub stamp: ForgedStamp,
     pub count: u32,
     /// Time between two votes in microseconds.
     pub gap: u64,
@@ -146,35 +268,43 @@ pub struct Forgery {
 
 /// What a forged vote claims.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Lie {
+pub enum ForgedClaim {
     /// The vote claims that the sender is a candidate with a longer history than it really has.
-    OwnMore,
+    #[serde(rename = "OwnMore")]
+    SenderInflated,
     /// The vote claims that the sender is a candidate without any history, as if it had lost its
     /// data.
-    OwnLess,
+    #[serde(rename = "OwnLess")]
+    SenderEmpty,
     /// The vote is for the receiver, and claims that the receiver has a longer history than it
     /// really has.
-    YoursMore,
+    #[serde(rename = "YoursMore")]
+    ReceiverInflated,
     /// The vote is for a third node, and claims that the third node has a longer history than it
     /// really has.
-    OthersMore,
+    #[serde(rename = "OthersMore")]
+    ThirdNodeInflated,
     /// The vote claims that the sender is in a round far later than the current one.
     FarRound,
     /// The vote claims that the sender is in the last possible round.
     LastRound,
     /// The vote claims that the sender leads an epoch that does not exist yet.
-    Leads,
+    #[serde(rename = "Leads")]
+    FalseLeader,
 }
 
 /// What a forger knows about the stamps by which nodes recognise old datagrams.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Knows {
+pub enum ForgedStamp {
     /// The forger knows no stamp and guesses one.
-    Nothing,
+    #[serde(rename = "Nothing")]
+    Guessed,
     /// The forger reuses the stamp of an earlier datagram from the sender.
-    Old,
+    #[serde(rename = "Old")]
+    Reused,
     /// The forger sees the sender's datagrams, and uses a later sequence number.
-    Present {
+    #[serde(rename = "Present")]
+    Advanced {
         /// How far the forged sequence number is ahead of the sender's real one.
         ahead: u64,
     },
@@ -184,22 +314,26 @@ pub enum Knows {
 /// the ensemble. It pretends to be a follower. The first message of a real follower is a
 /// `FollowerInfo`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Tale {
+pub enum FakeHandshake {
     /// Nothing: the stranger connects and stays silent.
     Silence,
     /// A `FollowerInfo` that claims a promise for an epoch far in the future.
-    Promised {
+    #[serde(rename = "Promised")]
+    FuturePromise {
         /// Number of epochs by which the claimed promise is ahead of the real follower's promise.
         ahead: u64,
     },
     /// A `FollowerInfo` with the id of a different disk.
     OtherDisk,
     /// A `FollowerInfo` from a process that runs on a copy of the real follower's disk.
-    Cloned,
+    #[serde(rename = "Cloned")]
+    ClonedDisk,
     /// A valid `FollowerInfo`, followed by an acknowledgement of the receiver's whole log.
-    Acknowledged,
+    #[serde(rename = "Acknowledged")]
+    FalseAck,
     /// An acknowledgement without a `FollowerInfo` before it.
-    OutOfTurn,
+    #[serde(rename = "OutOfTurn")]
+    AckWithoutInfo,
 }
 
 /// Kind of the requests in a flood.
@@ -210,36 +344,46 @@ pub enum FloodKind {
     /// Linearizable reads.
     Reads,
     /// Local reads.
-    Local,
+    #[serde(rename = "Local")]
+    LocalReads,
     /// Local reads that wait for a revision that will never exist.
-    Future,
+    #[serde(rename = "Future")]
+    FutureReads,
     /// Writes of many keys below one parent, followed by several commands that delete them.
-    Bulk,
+    #[serde(rename = "Bulk")]
+    BulkKeys,
 }
 
 /// Behaviour of a misbehaving client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum GuestKind {
+pub enum HostileKind {
     /// Sends nothing.
     Silent,
     /// Begins a request and does not finish it.
     Unfinished,
     /// Sends requests, but never reads the replies.
-    Deaf,
+    #[serde(rename = "Deaf")]
+    NeverReading,
     /// Sends requests, and reads the replies slowly.
-    Slow,
+    #[serde(rename = "Slow")]
+    SlowReading,
     /// Requests the status of the node.
-    Curious,
+    #[serde(rename = "Curious")]
+    StatusPolling,
     /// Sends many reads without waiting for the replies.
-    Eager,
+    #[serde(rename = "Eager")]
+    Pipelining,
     /// Sends invalid requests.
-    Confused,
+    #[serde(rename = "Confused")]
+    InvalidRequests,
     /// Watches one key many times, and then writes a large value to it.
-    Watching,
+    #[serde(rename = "Watching")]
+    WatchingLarge,
     /// Watches one key many times, and then writes a small value to it.
     WatchingSmall,
     /// Asks for keys with thousands of path segments.
-    Deep,
+    #[serde(rename = "Deep")]
+    DeepPaths,
     /// Sends transactions with hundreds of tiny checks and steps.
     Transacting,
     /// Sets watches above and beside a key that is hundreds of levels deep, and then writes to it.
@@ -250,17 +394,18 @@ pub enum GuestKind {
     Deleting,
 }
 
-/// Value of [`Planned::on`] for faults that strike when a node learns that it was removed.
-pub const DISMISSED: &str = "Dismissed";
+/// Value of [`PlannedFault::trigger`] for faults that strike when a node learns that it was removed.
+pub const REMOVED_TRIGGER: &str = "Dismissed";
 
 /// Number of spare machines in a run that changes the members.
-const SPARES: u32 = 6;
+const SPARE_MACHINES: u32 = 6;
 
 impl Plan {
     /// Number of machines, including spare ones for new members.
-    pub fn machines(&self) -> u32 {
-        let changes = |planned: &Planned| matches!(planned.fault, Fault::ChangeMembers { .. });
-        let spares = if self.faults.iter().any(changes) { SPARES } else { 0 };
+    pub fn machine_count(&self) -> u32 {
+        let changes_members =
+            |planned: &PlannedFault| matches!(planned.fault, Fault::ChangeMembers { .. });
+        let spares = if self.faults.iter().any(changes_members) { SPARE_MACHINES } else { 0 };
         self.options.nodes + spares
     }
 }
@@ -271,33 +416,33 @@ impl Fault {
     pub fn class(&self) -> &'static str {
         match self {
             Self::Crash { .. } => "crash",
-            Self::Stop { .. } => "stop",
-            Self::Transfer { .. } => "leadership transfer",
+            Self::GracefulStop { .. } => "stop",
+            Self::TransferLeadership { .. } => "leadership transfer",
             Self::CrashInStep { .. } => "crash in a step",
             Self::PowerCut { .. } => "power cut",
             Self::Pause { .. } => "pause",
             Self::Isolate { .. } => "isolation",
-            Self::Cut { .. } => "partition",
-            Self::Break { .. } => "broken connections",
+            Self::CutLinks { .. } => "partition",
+            Self::BreakConnections { .. } => "broken connections",
             Self::CutStreams { .. } => "cut connections",
             Self::SlowLinks { .. } => "slow links",
             Self::SlowDisk { .. } => "slow disk",
             Self::StoreStall { .. } => "state store stall",
             Self::FullDisk { .. } => "full disk",
             Self::Suspend { .. } => "suspended machine",
-            Self::Forge { .. } => "forged votes",
-            Self::Stranger { .. } => "stranger",
+            Self::ForgeVotes { .. } => "forged votes",
+            Self::FakePeer { .. } => "stranger",
             Self::Flood { .. } => "flood",
-            Self::Guests { .. } => "guests",
+            Self::HostileClients { .. } => "guests",
             Self::DiskStall { .. } => "disk stall",
             Self::DiskFail { .. } => "disk failure",
-            Self::Wipe { .. } => "wiped disk",
+            Self::WipeDisk { .. } => "wiped disk",
             Self::ForeignDisk { .. } => "disk of another ensemble",
             Self::OldDisk { .. } => "copied disk",
-            Self::PutBack { .. } => "old disk",
-            Self::SetUpAgain { .. } => "set up again",
-            Self::Echo { .. } => "echoes of old votes",
-            Self::WallStep { .. } => "wall clock step",
+            Self::RestoreDiskCopy { .. } => "old disk",
+            Self::RecreateEnsemble { .. } => "set up again",
+            Self::ReplayVotes { .. } => "echoes of old votes",
+            Self::WallClockJump { .. } => "wall clock step",
             Self::ChangeMembers { .. } => "change of the members",
         }
     }
@@ -305,7 +450,7 @@ impl Fault {
 
 /// Request of a client.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Op {
+pub struct PlannedOp {
     /// Time of the request in microseconds.
     pub at: u64,
     /// Client that sends the request.
@@ -319,7 +464,8 @@ pub struct Op {
     /// Size of a written value in bytes.
     pub size: u32,
     /// Longest time that the client waits for an answer, in microseconds.
-    pub patience: u64,
+    #[serde(rename = "patience")]
+    pub timeout: u64,
 }
 
 /// Operation of a request.
@@ -332,11 +478,13 @@ pub enum OpKind {
     /// A linearizable read.
     Get,
     /// A read of the node's own state, which may be old. Some clients limit the age of this state.
-    Peek,
+    #[serde(rename = "Peek")]
+    LocalGet,
     /// A linearizable listing.
     List,
     /// A local listing, which may return an old state.
-    PeekList,
+    #[serde(rename = "PeekList")]
+    LocalList,
     /// A transaction on keys that the linearizability search ignores.
     Transact,
 }
@@ -349,33 +497,33 @@ impl OpKind {
 
     /// True if the operation reads the local state of the node, which may be old.
     pub fn is_local(self) -> bool {
-        matches!(self, Self::Peek | Self::PeekList)
+        matches!(self, Self::LocalGet | Self::LocalList)
     }
 }
 
 /// Lowest key that transactions use. The linearizability search ignores this key and all higher
 /// ones, because it checks each key separately, but a transaction can use several keys.
-pub const TRANSACTED: u32 = 1_000;
+pub const FIRST_TXN_KEY: u32 = 1_000;
 
 /// Each transaction on this key creates a new key below it, which expires after three seconds.
-pub(crate) const EXPIRING: u32 = 1_170;
+pub(crate) const EXPIRING_KEY: u32 = 1_170;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_plan_survives_its_json() {
+    fn plan_round_trips_through_json() {
         for seed in 0..50 {
-            let plan = Plan::draw(seed);
+            let plan = Plan::generate(seed);
             let text = serde_json::to_string(&plan).expect("plans are plain data");
             assert_eq!(serde_json::from_str::<Plan>(&text).expect("its own text"), plan);
         }
     }
 
     #[test]
-    fn the_same_seed_means_the_same_plan() {
-        assert_eq!(Plan::draw(7), Plan::draw(7));
-        assert_ne!(Plan::draw(7), Plan::draw(8));
+    fn same_seed_gives_same_plan() {
+        assert_eq!(Plan::generate(7), Plan::generate(7));
+        assert_ne!(Plan::generate(7), Plan::generate(8));
     }
 }

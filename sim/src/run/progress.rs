@@ -7,40 +7,44 @@ use std::time::{Duration, Instant};
 
 /// Progress display of a run.
 #[derive(Debug)]
-pub struct Progress {
+pub struct ProgressBar {
     start: Instant,
-    live: bool,
-    told: Mutex<Instant>,
+    is_terminal: bool,
+    last_shown_at: Mutex<Instant>,
 }
 
 /// Width of the bar in characters.
-const WIDTH: u64 = 30;
+const BAR_WIDTH_CHARS: u64 = 30;
 
-impl Default for Progress {
+impl Default for ProgressBar {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl Progress {
+impl ProgressBar {
     /// Starts the display and its clock.
     #[expect(clippy::disallowed_methods, reason = "measures the wall time of a run")]
     pub fn new() -> Self {
         let start = Instant::now();
-        Self { start, live: std::io::stderr().is_terminal(), told: Mutex::new(start) }
+        Self {
+            start,
+            is_terminal: std::io::stderr().is_terminal(),
+            last_shown_at: Mutex::new(start),
+        }
     }
 
     /// Shows that `done` of `total` seeds have run. Does nothing if the last update was too recent.
     pub fn show(&self, done: u64, total: u64, failed: u64) {
-        let pause = Duration::from_millis(if self.live { 100 } else { 10_000 });
-        let Ok(mut told) = self.told.try_lock() else { return };
-        let since = told.elapsed();
-        if since < pause {
+        let interval = Duration::from_millis(if self.is_terminal { 100 } else { 10_000 });
+        let Ok(mut last_shown_at) = self.last_shown_at.try_lock() else { return };
+        let elapsed = last_shown_at.elapsed();
+        if elapsed < interval {
             return;
         }
-        *told += since;
-        let line = line(done, total, failed, self.start.elapsed());
-        if self.live {
+        *last_shown_at += elapsed;
+        let line = format_line(done, total, failed, self.start.elapsed());
+        if self.is_terminal {
             eprint!("\r{line}  ");
             let _ = std::io::stderr().flush();
         } else {
@@ -50,24 +54,26 @@ impl Progress {
 
     /// Prints a message on a separate line below the progress bar.
     pub fn print(&self, line: &str) {
-        self.end();
+        self.finish();
         eprintln!("{line}");
     }
 
     /// Ends the line that contains the progress bar.
-    pub fn end(&self) {
-        if self.live {
+    pub fn finish(&self) {
+        if self.is_terminal {
             eprintln!();
         }
     }
 }
 
-fn line(done: u64, total: u64, failed: u64, passed: Duration) -> String {
-    let rate = done as f64 / passed.as_secs_f64().max(0.001);
-    let full = (done * WIDTH / total.max(1)).min(WIDTH) as usize;
-    let bar = format!("{}{}", "#".repeat(full), ".".repeat(WIDTH as usize - full));
-    let left = total.saturating_sub(done) as f64 / rate.max(0.001);
-    format!("[{bar}] {done}/{total} seeds, {rate:.0}/s, {left:.0} s left, {failed} failed")
+fn format_line(done: u64, total: u64, failed: u64, elapsed: Duration) -> String {
+    let rate = done as f64 / elapsed.as_secs_f64().max(0.001);
+    let filled = (done * BAR_WIDTH_CHARS / total.max(1)).min(BAR_WIDTH_CHARS) as usize;
+    let bar = format!("{}{}", "#".repeat(filled), ".".repeat(BAR_WIDTH_CHARS as usize - filled));
+    let remaining_secs = total.saturating_sub(done) as f64 / rate.max(0.001);
+    format!(
+        "[{bar}] {done}/{total} seeds, {rate:.0}/s, {remaining_secs:.0} s left, {failed} failed"
+    )
 }
 
 #[cfg(test)]
@@ -77,9 +83,9 @@ mod tests {
     #[test]
     fn the_progress_line_shows_the_remaining_time() {
         assert_eq!(
-            line(500, 2000, 1, Duration::from_secs(5)),
+            format_line(500, 2000, 1, Duration::from_secs(5)),
             "[#######.......................] 500/2000 seeds, 100/s, 15 s left, 1 failed"
         );
-        assert!(line(0, 0, 0, Duration::ZERO).contains("0/0 seeds"));
+        assert!(format_line(0, 0, 0, Duration::ZERO).contains("0/0 seeds"));
     }
 }

@@ -1,9 +1,9 @@
 //! Limits that the simulated nodes set for their clients.
 
-use crate::world::dice::Dice;
+use crate::world::rng::RngExt;
 use serde::{Deserialize, Serialize};
 use zabkeeper_core::service::Limits;
-use zabkeeper_core::words::{Micros, Rng};
+use zabkeeper_core::types::{Micros, Rng};
 
 /// Values for the [`Limits`] of a node. They are so small that a few clients can reach them. Times
 /// are in microseconds.
@@ -25,7 +25,7 @@ pub struct ServiceOptions {
 
 impl ServiceOptions {
     /// Chooses random limits that a few misbehaving clients can reach.
-    pub fn draw(rng: &mut Rng) -> Self {
+    pub fn generate(rng: &mut Rng) -> Self {
         // In half of the runs, the memory limit allows more watches than a node may notify in one
         // turn. In the other runs, the limit is usually lower. In most runs, there is enough memory
         // for several of the largest requests, as on a real node.
@@ -33,7 +33,7 @@ impl ServiceOptions {
             true => (100_000, 400_000),
             false => (20_000, 200_000),
         };
-        let mut size = |low: u64, high: u64| rng.magnitude(low, high) as usize;
+        let mut size = |low: u64, high: u64| rng.log_uniform(low, high) as usize;
         Self {
             clients: size(12, 48),
             controls: size(1, 8),
@@ -43,9 +43,9 @@ impl ServiceOptions {
             rate: size(10, 1_000),
             batch: size(4, 64),
             disk: size(2_000, 1_000_000),
-            stall: rng.magnitude(200_000, 5_000_000),
-            request: rng.magnitude(200_000, 5_000_000),
-            idle: rng.magnitude(1_000_000, 20_000_000),
+            stall: rng.log_uniform(200_000, 5_000_000),
+            request: rng.log_uniform(200_000, 5_000_000),
+            idle: rng.log_uniform(1_000_000, 20_000_000),
         }
     }
 
@@ -69,6 +69,6 @@ impl ServiceOptions {
 }
 
 /// Returns the limits that the options specify, or the defaults if there are no options.
-pub fn limits(options: Option<&ServiceOptions>) -> Limits {
+pub fn limits_or_default(options: Option<&ServiceOptions>) -> Limits {
     options.map_or_else(Limits::default, ServiceOptions::limits)
 }

@@ -5,50 +5,53 @@
 //! and tries each smaller plan with several seeds.
 
 use crate::run::plan::Plan;
-use crate::run::{Report, run};
+use crate::run::{RunReport, run};
 
 /// The result of shrinking.
 #[derive(Clone, Debug)]
-pub struct Shrunk {
+pub struct ShrinkResult {
     /// Smallest failing plan found.
     pub plan: Plan,
     /// Result of the run with the smallest failing plan.
-    pub report: Report,
+    pub report: RunReport,
     /// Number of plans tried.
     pub tries: usize,
 }
 
-/// Shrinks a failing plan in at most `budget` runs. Returns `None` if the plan does not fail.
-pub fn shrink(plan: &Plan, budget: usize) -> Option<Shrunk> {
+/// Shrinks a failing plan in at most `max_tries` runs. Returns `None` if the plan does not fail.
+pub fn shrink(plan: &Plan, max_tries: usize) -> Option<ShrinkResult> {
     let report = run(plan, false);
     let invariant = report.violation.as_ref()?.invariant;
-    let best = Shrunk { plan: plan.clone(), report, tries: 0 };
-    let mut search = Search { best, invariant, budget, luck: 1 };
-    search.cut_the_end();
-    while search.pass() && search.best.tries < search.budget {}
-    search.luck = LUCK;
-    while search.steps() > READABLE && search.pass() && search.best.tries < search.budget {}
-    Some(search.best)
+    let best = ShrinkResult { plan: plan.clone(), report, tries: 0 };
+    let mut shrinker = Shrinker { best, invariant, max_tries, seeds_per_plan: 1 };
+    shrinker.truncate_after_violation();
+    while shrinker.shrink_once() && shrinker.best.tries < shrinker.max_tries {}
+    shrinker.seeds_per_plan = SEEDS_PER_RETRY;
+    while shrinker.plan_size() > MAX_READABLE_ITEMS
+        && shrinker.shrink_once()
+        && shrinker.best.tries < shrinker.max_tries
+    {}
+    Some(shrinker.best)
 }
 
 /// Maximum number of faults and requests in a readable plan.
-const READABLE: usize = 20;
+const MAX_READABLE_ITEMS: usize = 20;
 
 /// Number of seeds tried for each smaller plan when the search is repeated. Some plans fail only
 /// with certain seeds.
-const LUCK: u64 = 8;
+const SEEDS_PER_RETRY: u64 = 8;
 
-struct Search {
-    best: Shrunk,
+struct Shrinker {
+    best: ShrinkResult,
     invariant: &'static str,
-    budget: usize,
-    /// Number of seeds tried for each smaller plan: first 1, then `LUCK` if the plan is still too
+    max_tries: usize,
+    /// Number of seeds tried for each smaller plan: first 1, then `SEEDS_PER_RETRY` if the plan is still too
     /// long.
-    luck: u64,
+    seeds_per_plan: u64,
 }
 
-impl Search {
-    fn steps(&self) -> usize {
+impl Shrinker {
+    fn plan_size(&self) -> usize {
         self.best.plan.faults.len() + self.best.plan.ops.len()
     }
 
@@ -56,116 +59,116 @@ impl Search {
     ///
     /// The fate of a message depends on the seed and on the number of earlier messages. A plan with
     /// fewer requests may therefore fail only with another seed.
-    fn attempt(&mut self, mut plan: Plan) -> bool {
+    fn try_plan(&mut self, mut plan: Plan) -> bool {
         if plan == self.best.plan {
             return false;
         }
-        (0..self.luck).any(|_| {
-            let same = self.fails(&plan);
+        (0..self.seeds_per_plan).any(|_| {
+            let reproduces = self.keep_if_failing(&plan);
             plan.seed = plan.seed.wrapping_add(1);
-            same
+            reproduces
         })
     }
 
     /// Runs the plan, and keeps it if it violates the same invariant.
-    fn fails(&mut self, plan: &Plan) -> bool {
-        if self.best.tries >= self.budget {
+    fn keep_if_failing(&mut self, plan: &Plan) -> bool {
+        if self.best.tries >= self.max_tries {
             return false;
         }
         self.best.tries += 1;
         let report = run(plan, false);
-        let same = report.violation.as_ref().is_some_and(|v| v.invariant == self.invariant);
-        if same {
+        let reproduces = report.violation.as_ref().is_some_and(|v| v.invariant == self.invariant);
+        if reproduces {
             self.best.plan = plan.clone();
             self.best.report = report;
         }
-        same
+        reproduces
     }
 
-    fn with(&mut self, change: impl FnOnce(&mut Plan)) -> bool {
+    fn try_change(&mut self, change: impl FnOnce(&mut Plan)) -> bool {
         let mut plan = self.best.plan.clone();
         change(&mut plan);
-        self.attempt(plan)
+        self.try_plan(plan)
     }
 
     /// Tries each way to shrink the plan once. Returns true if the plan became smaller.
-    fn pass(&mut self) -> bool {
-        let mut smaller = self.cut_the_end();
+    fn shrink_once(&mut self) -> bool {
+        let mut has_shrunk = self.truncate_after_violation();
         let mut classes: Vec<&str> =
             self.best.plan.faults.iter().map(|planned| planned.fault.class()).collect();
         classes.sort_unstable();
         classes.dedup();
         for class in classes {
-            smaller |= self.with(|plan| plan.faults.retain(|p| p.fault.class() != class));
+            has_shrunk |= self.try_change(|plan| plan.faults.retain(|p| p.fault.class() != class));
         }
-        for calm in CHANCES {
-            smaller |= self.with(calm);
+        for simplify in OPTION_SIMPLIFIERS {
+            has_shrunk |= self.try_change(simplify);
         }
-        smaller |= self.halve(
+        has_shrunk |= self.delete_chunks(
             |plan| plan.faults.len(),
             |plan, from, to| {
                 plan.faults.drain(from..to);
             },
         );
-        smaller |= self.halve(
+        has_shrunk |= self.delete_chunks(
             |plan| plan.ops.len(),
             |plan, from, to| {
                 plan.ops.drain(from..to);
             },
         );
-        smaller
+        has_shrunk
     }
 
     /// Drops the faults and requests that come after the violation. Then tries to begin the quiet
     /// period earlier.
-    fn cut_the_end(&mut self) -> bool {
-        let end = self.best.report.time + 1;
-        let mut smaller = self.with(|plan| {
+    fn truncate_after_violation(&mut self) -> bool {
+        let end = self.best.report.virtual_micros + 1;
+        let mut has_shrunk = self.try_change(|plan| {
             plan.faults.retain(|planned| planned.at <= end);
             plan.ops.retain(|op| op.at <= end);
             plan.options.duration = plan.options.duration.min(end);
         });
         let mut duration = self.best.plan.options.duration / 2;
         while duration > 1_000
-            && self.with(|plan| {
+            && self.try_change(|plan| {
                 plan.options.duration = duration;
                 plan.faults.retain(|planned| planned.at <= duration);
                 plan.ops.retain(|op| op.at <= duration);
             })
         {
-            smaller = true;
+            has_shrunk = true;
             duration /= 2;
         }
-        smaller
+        has_shrunk
     }
 
     /// Tries to delete parts of a list: first halves, then smaller pieces down to single elements.
-    fn halve(
+    fn delete_chunks(
         &mut self,
         length: impl Fn(&Plan) -> usize,
         delete: impl Fn(&mut Plan, usize, usize),
     ) -> bool {
-        let mut smaller = false;
-        let mut piece = length(&self.best.plan).div_ceil(2);
-        while piece > 0 && self.best.tries < self.budget {
+        let mut has_shrunk = false;
+        let mut chunk = length(&self.best.plan).div_ceil(2);
+        while chunk > 0 && self.best.tries < self.max_tries {
             let mut from = 0;
             while from < length(&self.best.plan) {
-                let to = (from + piece).min(length(&self.best.plan));
-                if self.with(|plan| delete(plan, from, to)) {
-                    smaller = true;
+                let to = (from + chunk).min(length(&self.best.plan));
+                if self.try_change(|plan| delete(plan, from, to)) {
+                    has_shrunk = true;
                 } else {
                     from = to;
                 }
             }
-            piece /= 2;
+            chunk /= 2;
         }
-        smaller
+        has_shrunk
     }
 }
 
 /// Changes with which the search simplifies the options of a plan. Each change disables one kind of
 /// random fault or one feature.
-const CHANCES: [fn(&mut Plan); 13] = [
+const OPTION_SIMPLIFIERS: [fn(&mut Plan); 13] = [
     |plan| plan.options.net.slow = 0,
     |plan| plan.options.net.lose = 0,
     |plan| plan.options.net.twice = 0,

@@ -1,41 +1,41 @@
 //! Sweeps: runs of many seeds on several threads. The runs are independent of each other. Threads
 //! share only the seed counter and the summary.
 
-use crate::run::Report;
+use crate::run::RunReport;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// Summary of many runs.
 #[derive(Clone, Debug, Default)]
-pub struct Summary {
+pub struct SweepSummary {
     /// Number of runs.
-    pub seeds: u64,
+    pub run_count: u64,
     /// Number of steps that the processes executed.
     pub steps: u64,
     /// Virtual time in microseconds.
-    pub time: u64,
+    pub virtual_micros: u64,
     /// Number of committed entries.
     pub committed: u64,
     /// Number of established leaders.
-    pub reigns: u64,
+    pub leader_count: u64,
     /// Number of times that each transition and fault occurred.
-    pub marks: BTreeMap<String, u64>,
+    pub event_counts: BTreeMap<String, u64>,
     /// Peak usage of each limit in percent, and the maxima of some other measurements, each with
     /// the seed that reached it.
     pub peaks: BTreeMap<&'static str, (u64, u64)>,
     /// Failed runs by seed. Only the first few for each invariant are kept.
-    pub failures: BTreeMap<u64, Report>,
+    pub failures: BTreeMap<u64, RunReport>,
     /// Number of failed runs.
-    pub failed: u64,
+    pub failure_count: u64,
 }
 
 /// Number of failures that a summary keeps for each invariant.
-const KEPT: usize = 3;
+const MAX_FAILURES_PER_INVARIANT: usize = 3;
 
 /// Events that occur at least ten times in a sweep of two thousand seeds. If an event disappears
 /// after a change to the code, the simulation has stopped testing it.
-const EXPECTED: &[&str] = &[
+const EXPECTED_EVENTS: &[&str] = &[
     "Elected",
     "EpochAccepted",
     "EpochProposed",
@@ -82,19 +82,19 @@ const EXPECTED: &[&str] = &[
     "client: a transaction was undone",
     "client: waits for the disk",
     "client: all places are taken",
-    "client: dropped, Stuck",
-    "client: dropped, Unfinished",
+    "client: dropped, SlowReader",
+    "client: dropped, IncompleteRequest",
     "client: dropped, Idle",
-    "client: dropped, Greedy",
+    "client: dropped, MemoryPressure",
     "guests: Silent",
     "guests: Unfinished",
-    "guests: Deaf",
-    "guests: Slow",
-    "guests: Curious",
-    "guests: Eager",
-    "guests: Confused",
-    "guests: Deep",
-    "guests: Watching",
+    "guests: NeverReading",
+    "guests: SlowReading",
+    "guests: StatusPolling",
+    "guests: Pipelining",
+    "guests: InvalidRequests",
+    "guests: DeepPaths",
+    "guests: WatchingLarge",
     "guests: Transacting",
     "guests: WritingDeep",
     "guests: Uploading",
@@ -115,18 +115,18 @@ const EXPECTED: &[&str] = &[
     "fault: leadership transfer",
     "forged: FarRound",
     "forged: LastRound",
-    "forged: Leads",
-    "forged: OthersMore",
-    "forged: OwnLess",
-    "forged: OwnMore",
-    "forged: YoursMore",
+    "forged: FalseLeader",
+    "forged: ThirdNodeInflated",
+    "forged: SenderEmpty",
+    "forged: SenderInflated",
+    "forged: ReceiverInflated",
     "flood: many keys, and their deletion",
     "net: heartbeats that overtook",
-    "stranger: Acknowledged",
-    "stranger: Cloned",
+    "stranger: FalseAck",
+    "stranger: ClonedDisk",
     "stranger: OtherDisk",
-    "stranger: OutOfTurn",
-    "stranger: Promised",
+    "stranger: AckWithoutInfo",
+    "stranger: FuturePromise",
     "stranger: Silence",
     "a stranger is found out",
     "fault: disk failure",
@@ -160,30 +160,36 @@ const EXPECTED: &[&str] = &[
     "reads put off",
 ];
 
-impl Summary {
+impl SweepSummary {
     /// Returns the expected events that did not occur. After a few thousand seeds, there should be
     /// none.
-    pub fn unseen(&self) -> Vec<&'static str> {
-        EXPECTED.iter().copied().filter(|mark| !self.marks.contains_key(*mark)).collect()
+    pub fn missing_events(&self) -> Vec<&'static str> {
+        EXPECTED_EVENTS
+            .iter()
+            .copied()
+            .filter(|name| !self.event_counts.contains_key(*name))
+            .collect()
     }
 
-    fn add(&mut self, mut report: Report) {
-        self.seeds += 1;
+    fn add(&mut self, mut report: RunReport) {
+        self.run_count += 1;
         self.steps += report.steps;
-        self.time += report.time;
+        self.virtual_micros += report.virtual_micros;
         self.committed += report.committed as u64;
-        self.reigns += report.reigns as u64;
-        for (mark, count) in std::mem::take(&mut report.marks) {
-            *self.marks.entry(mark).or_default() += count;
+        self.leader_count += report.leader_count as u64;
+        for (name, count) in std::mem::take(&mut report.event_counts) {
+            *self.event_counts.entry(name).or_default() += count;
         }
-        for (what, value) in std::mem::take(&mut report.peaks) {
-            let peak = self.peaks.entry(what).or_default();
+        for (name, value) in std::mem::take(&mut report.peaks) {
+            let peak = self.peaks.entry(name).or_default();
             *peak = (value, report.seed).max(*peak);
         }
         let Some(violation) = &report.violation else { return };
-        self.failed += 1;
-        let same = self.failures.values().filter_map(|kept| kept.violation.as_ref());
-        if same.filter(|kept| kept.invariant == violation.invariant).count() < KEPT {
+        self.failure_count += 1;
+        let violations = self.failures.values().filter_map(|earlier| earlier.violation.as_ref());
+        if violations.filter(|earlier| earlier.invariant == violation.invariant).count()
+            < MAX_FAILURES_PER_INVARIANT
+        {
             self.failures.insert(report.seed, report);
         }
     }
@@ -191,41 +197,41 @@ impl Summary {
 
 /// The seeds that a sweep runs, and its options.
 #[derive(Clone, Debug)]
-pub struct Sweep {
+pub struct SweepOptions {
     /// First seed.
-    pub from: u64,
+    pub first_seed: u64,
     /// Number of seeds.
     pub seeds: u64,
     /// Number of threads.
     pub jobs: usize,
     /// Number of failures after which the sweep stops; 0 for no limit.
-    pub stop_after: u64,
+    pub max_failures: u64,
 }
 
-/// Runs the seeds. `one` runs a single seed, and `progress` receives the summary after each run.
+/// Runs the seeds. `run_seed` runs a single seed, and `progress` receives the summary after each run.
 pub fn sweep(
-    sweep: &Sweep,
-    one: impl Fn(u64) -> Report + Sync,
-    progress: impl Fn(&Summary) + Sync,
-) -> Summary {
-    let next = AtomicU64::new(sweep.from);
+    options: &SweepOptions,
+    run_seed: impl Fn(u64) -> RunReport + Sync,
+    progress: impl Fn(&SweepSummary) + Sync,
+) -> SweepSummary {
+    let next = AtomicU64::new(options.first_seed);
     let stop = AtomicBool::new(false);
-    let total = Mutex::new(Summary::default());
+    let total = Mutex::new(SweepSummary::default());
     std::thread::scope(|scope| {
-        for _ in 0..sweep.jobs.max(1) {
+        for _ in 0..options.jobs.max(1) {
             scope.spawn(|| {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed - sweep.from >= sweep.seeds || stop.load(Ordering::Relaxed) {
+                    if seed - options.first_seed >= options.seeds || stop.load(Ordering::Relaxed) {
                         break;
                     }
-                    let report = one(seed);
-                    let Ok(mut sum) = total.lock() else { break };
-                    sum.add(report);
-                    if sweep.stop_after > 0 && sum.failed >= sweep.stop_after {
+                    let report = run_seed(seed);
+                    let Ok(mut summary) = total.lock() else { break };
+                    summary.add(report);
+                    if options.max_failures > 0 && summary.failure_count >= options.max_failures {
                         stop.store(true, Ordering::Relaxed);
                     }
-                    progress(&sum);
+                    progress(&summary);
                 }
             });
         }

@@ -1,54 +1,54 @@
 //! Connections and messages that arrive at a machine.
 
-use crate::check::Check;
+use crate::check::CheckResult;
 use crate::world::net::{Packet, client_of};
-use crate::world::{Occur, World};
-use zabkeeper_core::words::NodeId;
+use crate::world::{World, WorldEvent};
+use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::Event;
 
 impl World {
-    pub(super) fn dial(
+    pub(super) fn on_connect_attempt(
         &mut self,
         from: NodeId,
         boot: u64,
         to: NodeId,
         refused: bool,
-        patience: u64,
-    ) -> Check {
-        if !self.is_life(from, boot) {
+        timeout: u64,
+    ) -> CheckResult {
+        if !self.is_running(from, boot) {
             return Ok(());
         }
-        let silent = self.net.is_stream_cut(from, to) || self.net.is_stream_cut(to, from);
-        let calm = self.quiet.is_some();
-        if !silent && self.host(to).process.is_none() {
-            self.queue.push(self.now + 100, Occur::DialRefused { from, boot, to });
+        let is_cut = self.net.is_stream_cut(from, to) || self.net.is_stream_cut(to, from);
+        let is_quiet = self.quiet_period.is_some();
+        if !is_cut && self.host(to).process.is_none() {
+            self.queue.push(self.now + 100, WorldEvent::ConnectRefused { from, boot, to });
             return Ok(());
         }
-        if silent || refused && !calm {
-            let wait = if silent { patience } else { 100 };
-            self.queue.push(self.now + wait, Occur::DialFailed { from, boot, to });
+        if is_cut || refused && !is_quiet {
+            let delay = if is_cut { timeout } else { 100 };
+            self.queue.push(self.now + delay, WorldEvent::ConnectFailed { from, boot, to });
             return Ok(());
         }
-        let to_boot = self.host(to).boots;
+        let to_boot = self.host(to).boot_count;
         let [_, conn] = self.net.open((from, boot), (to, to_boot), self.now, &mut self.queue);
         self.deliver(to, Event::Accepted(conn))
     }
 
-    pub(super) fn arrive(&mut self, pipe: u64, end: usize) -> Check {
-        let Some((end, packet)) = self.net.arrive(pipe, end, self.now, &mut self.queue) else {
+    pub(super) fn on_packet(&mut self, pipe: u64, end: usize) -> CheckResult {
+        let Some((end, packet)) = self.net.take_packet(pipe, end, self.now, &mut self.queue) else {
             return Ok(());
         };
         if let Some(client) = client_of(end.node) {
-            return self.hear(client, &end, packet);
+            return self.on_packet_to_client(client, &end, packet);
         }
-        if !self.is_life(end.node, end.boot) {
-            if let Packet::Message(sent, _) = packet {
-                self.trace.see(|view| view.lost(sent));
+        if !self.is_running(end.node, end.boot) {
+            if let Packet::Message(seq, _) = packet {
+                self.trace.record_diagram(|view| view.on_message_lost(seq));
             }
             return Ok(());
         }
         if client_of(end.peer).is_some() {
-            return self.at_door(&end, packet);
+            return self.on_client_packet(&end, packet);
         }
         let conn = end.conn;
         let event = match packet {
@@ -56,8 +56,8 @@ impl World {
                 Some(to) => Event::Connected { conn, to },
                 None => return Ok(()),
             },
-            Packet::Message(sent, msg) => {
-                self.arrived(end.node, sent);
+            Packet::Message(seq, msg) => {
+                self.trace_arrival(end.node, seq);
                 Event::Received { conn, msg }
             }
             Packet::Request(_) | Packet::Reply(_) => return Ok(()),
@@ -67,12 +67,12 @@ impl World {
     }
 
     /// Informs a node that a part of a long message has arrived.
-    pub(super) fn part(&mut self, pipe: u64, end: usize) -> Check {
-        let Some((node, boot, conn)) = self.net.part(pipe, end) else { return Ok(()) };
-        if !self.is_life(node, boot) {
+    pub(super) fn on_partial_packet(&mut self, pipe: u64, end: usize) -> CheckResult {
+        let Some((node, boot, conn)) = self.net.partial_receiver(pipe, end) else { return Ok(()) };
+        if !self.is_running(node, boot) {
             return Ok(());
         }
-        self.mark("net: part of a message");
+        self.count_event("net: part of a message");
         self.deliver(node, Event::Heard(conn))
     }
 }

@@ -2,9 +2,9 @@
 //! stores is encoded and decoded again, and must be unchanged.
 
 use crate::check::Violation;
-use crate::world::dice::{Dice, Stream, stream};
-use zabkeeper_core::words::{NodeId, Rng, Version, Versions};
-use zabkeeper_core::zab::{Forwarded, Message, Origin, Record, Vote};
+use crate::world::rng::{RngExt, RngStream, stream_rng};
+use zabkeeper_core::types::{NodeId, Rng, Version, VersionRange};
+use zabkeeper_core::zab::{ForwardedWrite, Message, Record, RequestOrigin, Vote};
 use zabkeeper_proto::client::{self, ClientReply, ClientRequest};
 use zabkeeper_proto::{
     Datagram, DecodeError, decode_datagram, encode_datagram, frame, peer, record,
@@ -12,21 +12,21 @@ use zabkeeper_proto::{
 
 /// Protocol versions that a process supports. They are chosen at random at each start, as if the
 /// process ran a different release each time.
-pub fn versions(seed: u64, node: NodeId, boot: u64) -> Versions {
-    let rng = stream(seed, Stream::Release);
+pub fn random_versions(seed: u64, node: NodeId, boot: u64) -> VersionRange {
+    let rng = stream_rng(seed, RngStream::SoftwareRelease);
     let newest = rng.split(u64::from(node.get())).split(boot).between(1, 3);
-    Versions::upto(Version::new(newest as u8))
+    VersionRange::upto(Version::new(newest as u8))
 }
 
 /// Encodes and decodes a vote. Panics if the result differs.
-pub fn vote(vote: Vote) -> Vote {
-    let sent = Datagram::Vote(vote);
-    let bytes = encode_datagram(&sent);
+pub fn round_trip_vote(vote: Vote) -> Vote {
+    let datagram = Datagram::Vote(vote);
+    let bytes = encode_datagram(&datagram);
     match decode_datagram(&bytes) {
-        Ok(received) if received == sent => {}
-        other => panic!("{sent:?} came out of the codec as {other:?}"),
+        Ok(received) if received == datagram => {}
+        other => panic!("{datagram:?} came out of the codec as {other:?}"),
     }
-    match sent {
+    match datagram {
         Datagram::Vote(vote) => vote,
         other => panic!("a vote turned into {other:?}"),
     }
@@ -35,51 +35,55 @@ pub fn vote(vote: Vote) -> Vote {
 /// Simulates a follower whose release is newer than that of its leader. If the message forwards
 /// requests, adds a request that only the newer release understands. Returns true if it has added a
 /// request.
-pub fn add_newer(message: &mut Message) -> bool {
+pub fn add_unknown_request(message: &mut Message) -> bool {
     let Message::Forward { requests } = message else { return false };
-    let (origin, body) = (Origin { boot: 0, seq: 1 }, [u8::MAX].as_slice().into());
-    requests.push(Forwarded { origin, body });
+    let (origin, body) = (RequestOrigin { boot: 0, seq: 1 }, [u8::MAX].as_slice().into());
+    requests.push(ForwardedWrite { origin, body });
     true
 }
 
 /// Encodes a message in `version`, and decodes it for a receiver that supports the versions in
-/// `speaks`. Panics if the result differs. Returns an error if the receiver does not support
+/// `supported`. Panics if the result differs. Returns an error if the receiver does not support
 /// `version`.
-pub fn message(message: Message, version: Version, speaks: Versions) -> Result<Message, Violation> {
+pub fn round_trip_message(
+    message: Message,
+    version: Version,
+    supported: VersionRange,
+) -> Result<Message, Violation> {
     let mut bytes = Vec::new();
     peer::encode(&message, version, &mut bytes);
-    let found = frame::parse(&bytes, frame::Kind::Peer, frame::MAX_PEER_BODY);
-    let frame = match found {
-        Ok(Some(frame)) if frame.consumed() == bytes.len() => frame,
+    let parsed = frame::parse(&bytes, frame::Kind::Peer, frame::MAX_PEER_BODY);
+    let frame = match parsed {
+        Ok(Some(frame)) if frame.encoded_len() == bytes.len() => frame,
         other => panic!("{message:?} was framed as {other:?}"),
     };
-    match peer::decode(&frame, speaks) {
+    match peer::decode(&frame, supported) {
         Ok(received) if received == message => Ok(received),
         Err(error @ DecodeError::Version { .. }) => {
-            let what = format!("{message:?} is sent to a node that cannot read it: {error}");
-            Err(Violation::new("nodes speak a version that both know", what))
+            let detail = format!("{message:?} is sent to a node that cannot read it: {error}");
+            Err(Violation::new("nodes speak a version that both know", detail))
         }
         other => panic!("{message:?} came out of the codec as {other:?}"),
     }
 }
 
 /// Encodes and decodes a journal record. Panics if the result differs.
-pub fn stored(record: Record) -> Record {
+pub fn round_trip_record(record: Record) -> Record {
     let mut bytes = Vec::new();
     record::encode(&record, &mut bytes);
     match record::decode(&bytes) {
-        Ok(read) if read == record => read,
+        Ok(decoded) if decoded == record => decoded,
         other => panic!("{record:?} came out of the codec as {other:?}"),
     }
 }
 
 /// Encodes and decodes a client's request. Panics if the result differs.
-pub fn request(request: ClientRequest) -> ClientRequest {
+pub fn round_trip_request(request: ClientRequest) -> ClientRequest {
     let mut bytes = Vec::new();
     client::encode_request(&request, &mut bytes);
-    let found = frame::parse(&bytes, frame::Kind::Request, frame::MAX_REQUEST_BODY);
-    let frame = match found {
-        Ok(Some(frame)) if frame.consumed() == bytes.len() => frame,
+    let parsed = frame::parse(&bytes, frame::Kind::Request, frame::MAX_REQUEST_BODY);
+    let frame = match parsed {
+        Ok(Some(frame)) if frame.encoded_len() == bytes.len() => frame,
         other => panic!("{request:?} was framed as {other:?}"),
     };
     match client::decode_request(&frame) {
@@ -89,12 +93,12 @@ pub fn request(request: ClientRequest) -> ClientRequest {
 }
 
 /// Encodes and decodes a reply. Panics if the result differs.
-pub fn reply(reply: ClientReply) -> ClientReply {
+pub fn round_trip_reply(reply: ClientReply) -> ClientReply {
     let mut bytes = Vec::new();
     client::encode_reply(&reply, &mut bytes);
-    let found = frame::parse(&bytes, frame::Kind::Reply, frame::MAX_REPLY_BODY);
-    let frame = match found {
-        Ok(Some(frame)) if frame.consumed() == bytes.len() => frame,
+    let parsed = frame::parse(&bytes, frame::Kind::Reply, frame::MAX_REPLY_BODY);
+    let frame = match parsed {
+        Ok(Some(frame)) if frame.encoded_len() == bytes.len() => frame,
         other => panic!("{reply:?} was framed as {other:?}"),
     };
     match client::decode_reply(&frame) {
@@ -105,7 +109,7 @@ pub fn reply(reply: ClientReply) -> ClientReply {
 
 /// Damages a datagram by flipping one to three bits or by truncating it. Returns the vote that the
 /// receiver decodes, or `None` if the receiver detects the damage.
-pub fn damaged(vote: &Vote, seed: u64) -> Option<Vote> {
+pub fn damage_vote(vote: &Vote, seed: u64) -> Option<Vote> {
     let mut rng = Rng::new(seed);
     let mut bytes = encode_datagram(&Datagram::Vote(vote.clone()));
     if rng.chance(200_000) {

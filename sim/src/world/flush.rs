@@ -1,95 +1,105 @@
 //! Simulation of disk flushes: when they start, how long they take, and which data they make
 //! durable.
 
-use crate::check::{Check, Violation};
-use crate::world::dice::{Dice, Stream, stream};
-use crate::world::disk::Completion;
-use crate::world::lane::Lane;
-use crate::world::{Occur, World, place, size};
-use zabkeeper_core::words::NodeId;
+use crate::check::{CheckResult, Violation};
+use crate::world::disk::FlushCompletion;
+use crate::world::disk_queue::DiskFile;
+use crate::world::rng::{RngExt, RngStream, stream_rng};
+use crate::world::{World, WorldEvent, host_index, size};
+use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::Event;
 
 /// Identifies the streams of random numbers for flushes. Crashes use other streams.
-const FLUSHES: u64 = u64::MAX;
+const FLUSH_RNG_STREAM: u64 = u64::MAX;
 
 impl World {
     /// Begins a flush of each file that has waiting operations and no flush in progress.
-    pub(crate) fn begin_flush(&mut self, node: NodeId) {
-        for lane in Lane::ALL {
-            self.begin_flush_of(node, lane);
+    pub(crate) fn begin_flushes(&mut self, node: NodeId) {
+        for file in DiskFile::ALL {
+            self.begin_flush(node, file);
         }
     }
 
-    fn begin_flush_of(&mut self, node: NodeId, lane: Lane) {
+    fn begin_flush(&mut self, node: NodeId, file: DiskFile) {
         let (now, options) = (self.now, &self.plan.options);
-        let calm = self.quiet.as_ref().is_some_and(|quiet| quiet.core.contains(&node));
-        let rng = stream(self.plan.seed, Stream::Disk).split(u64::from(node.get()));
+        let is_healed =
+            self.quiet_period.as_ref().is_some_and(|quiet| quiet.healthy.contains(&node));
+        let rng = stream_rng(self.plan.seed, RngStream::Disk).split(u64::from(node.get()));
         let scale = options.scale();
-        let host = &mut self.hosts[place(node)];
-        let Some((bytes, ops)) = host.disk.begin_flush(lane, options.disk.batch, scale) else {
+        let host = &mut self.hosts[host_index(node)];
+        let Some((bytes, ops)) = host.disk.begin_flush(file, options.disk.batch, scale) else {
             return;
         };
-        host.moved(lane, now);
-        host.space.write(bytes * scale, now);
-        let flush = host.disk.line(lane).flushes;
-        let mut rng = rng.split(FLUSHES - lane as u64).split(flush);
-        let mut lasts = rng.between(options.disk.flush_min, options.disk.flush_max);
-        if !calm && rng.chance(options.disk.slow) {
-            lasts += rng.magnitude(1_000, options.disk.slow_max.max(1_001));
+        host.record_progress(file, now);
+        host.free_space.write(bytes * scale, now);
+        let flush_seq = host.disk.queue(file).flush_count;
+        let mut rng = rng.split(FLUSH_RNG_STREAM - file as u64).split(flush_seq);
+        let mut duration = rng.between(options.disk.flush_min, options.disk.flush_max);
+        if !is_healed && rng.chance(options.disk.slow) {
+            duration += rng.log_uniform(1_000, options.disk.slow_max.max(1_001));
         }
-        lasts += host.pace.flush(lane, size::real(bytes, ops, scale), now);
-        let at = (now + lasts).max(host.disk.stalled_until(lane));
-        let boot = host.boots;
-        self.queue.push(at, Occur::Flushed { node, boot, lane, flush });
+        duration += host.disk_speed.flush_micros(file, size::unscaled(bytes, ops, scale), now);
+        let at = (now + duration).max(host.disk.stalled_until(file));
+        let boot = host.boot_count;
+        self.queue.push(at, WorldEvent::FlushDone { node, boot, file, flush_seq });
     }
 
     /// Completes a flush, or postpones its completion while the disk is stalled. Does nothing if
     /// the flush has already completed or its process has ended.
-    pub(crate) fn flushed(&mut self, node: NodeId, boot: u64, lane: Lane, flush: u64) -> Check {
+    pub(crate) fn on_flushed(
+        &mut self,
+        node: NodeId,
+        boot: u64,
+        file: DiskFile,
+        flush_seq: u64,
+    ) -> CheckResult {
         let now = self.now;
         let host = self.host_mut(node);
-        if !host.disk.line(lane).is_flushing(flush) || host.boots != boot || host.process.is_none()
+        if !host.disk.queue(file).is_flushing(flush_seq)
+            || host.boot_count != boot
+            || host.process.is_none()
         {
             return Ok(());
         }
-        if host.disk.stalled_until(lane) > now {
-            let at = host.disk.stalled_until(lane);
-            self.queue.push(at, Occur::Flushed { node, boot, lane, flush });
+        if host.disk.stalled_until(file) > now {
+            let at = host.disk.stalled_until(file);
+            self.queue.push(at, WorldEvent::FlushDone { node, boot, file, flush_seq });
             return Ok(());
         }
-        if host.space.is_used_up(now) {
+        if host.free_space.is_exhausted(now) {
             // The disk is full. The flush continues when there is free space again.
             return Ok(());
         }
-        if std::mem::take(&mut host.disk.failing) {
-            self.tell(node.get(), || "a flush fails".to_string());
+        if std::mem::take(&mut host.disk.fail_next_flush) {
+            self.trace_event(node.get(), || "a flush fails".to_string());
             return self.deliver(node, Event::StorageFailed);
         }
-        let written = host.disk.line(lane).flushing();
-        let done = host
+        let written = host.disk.queue(file).flushing_bytes();
+        let completions = host
             .disk
-            .end_flush(lane)
-            .map_err(|what| Violation::new("storage rules", format!("{node}: {what}")))?;
-        host.moved(lane, now);
-        let saw = host.process.as_ref().is_some_and(|process| process.saw_membership);
-        host.formed |= saw && host.disk.line(Lane::Journal).is_empty();
-        self.checks.disk_changed(&self.hosts, &self.hosts[place(node)])?;
-        self.begin_flush(node);
-        if lane == Lane::Store {
+            .end_flush(file)
+            .map_err(|detail| Violation::new("storage rules", format!("{node}: {detail}")))?;
+        host.record_progress(file, now);
+        let saw_membership = host.process.as_ref().is_some_and(|process| process.saw_membership);
+        host.formation_is_durable |=
+            saw_membership && host.disk.queue(DiskFile::Journal).is_empty();
+        self.checks.on_disk_changed(&self.hosts, &self.hosts[host_index(node)])?;
+        self.begin_flushes(node);
+        if file == DiskFile::Store {
             self.deliver(node, Event::StateProgress(written * self.plan.options.scale()))?;
         }
-        for completion in done {
-            if let Completion::Persisted(id) = completion {
-                self.trace.see(|view| view.durable(now, node, id));
+        for completion in completions {
+            if let FlushCompletion::Persisted(id) = completion {
+                self.trace.record_diagram(|view| view.on_writes_durable(now, node, id));
             }
-            if !self.is_life(node, boot) {
+            if !self.is_running(node, boot) {
                 break;
             }
             let event = match completion {
-                Completion::Persisted(id) => Event::Persisted(id),
-                Completion::Checkpointed(txid) => Event::Checkpointed(txid),
-                Completion::Sealed(stage) => Event::Sealed(stage),
-                Completion::Staged(stage, parts) => Event::Staged { stage, parts },
+                FlushCompletion::Persisted(id) => Event::Persisted(id),
+                FlushCompletion::Checkpointed(txid) => Event::Checkpointed(txid),
+                FlushCompletion::Sealed(stage) => Event::Sealed(stage),
+                FlushCompletion::Staged(stage, parts) => Event::Staged { stage, parts },
             };
             self.deliver(node, event)?;
         }
@@ -100,10 +110,10 @@ impl World {
     /// again.
     pub(crate) fn resume_flushes(&mut self, node: NodeId) {
         let (now, host) = (self.now, self.host(node));
-        let boot = host.boots;
-        let flushes = Lane::ALL.map(|lane| (lane, host.disk.line(lane).flushes));
-        for (lane, flush) in flushes {
-            self.queue.push(now, Occur::Flushed { node, boot, lane, flush });
+        let boot = host.boot_count;
+        let flushes = DiskFile::ALL.map(|file| (file, host.disk.queue(file).flush_count));
+        for (file, flush_seq) in flushes {
+            self.queue.push(now, WorldEvent::FlushDone { node, boot, file, flush_seq });
         }
     }
 }

@@ -1,17 +1,19 @@
 //! A machine: its disk, its clocks, and its process while one runs.
 
-use crate::callers::doors::Doors;
-use crate::run::options::Options;
-use crate::world::dice::{Dice, Stream, stream};
+use crate::clients::connections::ClientConnections;
+use crate::run::options::SimOptions;
+use crate::world::bandwidth::DiskSpeed;
 use crate::world::disk::Disk;
-use crate::world::lane::Lane;
-use crate::world::space::Space;
-use crate::world::wide::Pace;
+use crate::world::disk_queue::DiskFile;
+use crate::world::rng::{RngExt, RngStream, stream_rng};
+use crate::world::space::FreeSpace;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use zabkeeper_core::replica::{Input, Replica};
 use zabkeeper_core::store::{Query, Tree};
-use zabkeeper_core::words::{ConnId, Instant, NodeId, Now, Rng, Round, Ticket, Txid, WallTime};
-use zabkeeper_core::zab::{Base, Change, Config, Event, HaltReason, Identity, Image, Status};
+use zabkeeper_core::types::{ConnId, Instant, NodeId, Now, RequestId, Rng, Round, Txid, WallTime};
+use zabkeeper_core::zab::{
+    Config, Event, HaltReason, Identity, ItemChange, JournalState, LogBase, Status,
+};
 
 /// A machine of the cluster.
 #[derive(Debug)]
@@ -22,56 +24,56 @@ pub struct Host {
     pub config: Config,
     pub disk: Disk,
     /// Journal including the records that the running process has issued but not yet flushed.
-    pub issued: Image,
+    pub issued_journal: JournalState,
     /// Copy of the disk, made while the machine was stopped. A fault may restore it later.
-    pub copy: Option<Disk>,
+    pub disk_copy: Option<Disk>,
     /// Journal of the previous disk, if the disk of this machine was lost or replaced.
-    pub grave: Option<Image>,
+    pub previous_journal: Option<JournalState>,
     /// True once the disk was lost or replaced. From then on, the ensemble must not count this
     /// machine in quorums.
-    pub wiped: bool,
+    pub disk_replaced: bool,
     /// True while the disk belongs to another ensemble, which shares no history with the simulated
     /// one.
-    pub foreign: bool,
+    pub has_foreign_disk: bool,
     /// True if the replaced disk makes the node a quorum of its own: see `faults/twins.rs`.
-    pub twin: bool,
+    pub is_twin: bool,
     /// True for a machine that has not been added to the ensemble yet.
-    pub spare: bool,
+    pub is_spare: bool,
     /// True once the first committed membership is certainly on the disk: the process has reported
     /// the commit, and all records that it has issued are flushed.
-    pub formed: bool,
+    pub formation_is_durable: bool,
     /// Number of processes started on this machine.
-    pub boots: u64,
-    /// Value of [`Self::watched`] when the state store last made progress.
-    store_moved: u64,
-    /// Value of [`Self::watched`] when the journal last made progress.
-    journal_moved: u64,
+    pub boot_count: u64,
+    /// Value of [`Self::unpaused_time`] when the state store last made progress.
+    store_progress_at: u64,
+    /// Value of [`Self::unpaused_time`] when the journal last made progress.
+    journal_progress_at: u64,
     /// Number of log reads from the disk.
-    pub reads: u64,
+    pub log_read_count: u64,
     /// Speed of the disk.
-    pub pace: Pace,
+    pub disk_speed: DiskSpeed,
     /// Free space of the disk.
-    pub space: Space,
+    pub free_space: FreeSpace,
     /// The running process, if any.
     pub process: Option<Process>,
     /// Reason why the last process halted, if it did.
-    pub halted: Option<HaltReason>,
+    pub halt_reason: Option<HaltReason>,
     /// Planned power loss: the number of actions that the process carries out before the power
     /// fails, and the downtime in microseconds.
-    pub crash_after: Option<(u32, u64)>,
+    pub planned_crash: Option<(u32, u64)>,
     /// Error of the wall clock in milliseconds.
-    pub wall_skew: i64,
+    pub wall_skew_millis: i64,
     /// Random generator for the choices of this machine, such as the delays of timers.
     pub rng: Rng,
     drift_ppm: i64,
-    offset: u64,
+    clock_offset: u64,
     /// Start of the machine's current suspension, during which its clock stands still.
-    asleep: Option<u64>,
-    slept: u64,
+    suspended_since: Option<u64>,
+    suspended_micros: u64,
     /// Start of the current pause of the process. A suspension of the machine is also treated as a
     /// pause.
-    still: Option<u64>,
-    stood: u64,
+    paused_since: Option<u64>,
+    paused_micros: u64,
 }
 
 /// A running or paused process.
@@ -82,129 +84,129 @@ pub struct Process {
     /// Status of the replica after its last step.
     pub status: Status,
     /// Inputs that arrived during a pause; `None` while the process is not paused.
-    pub paused: Option<Vec<Input<Query>>>,
+    pub paused_inputs: Option<Vec<Input<Query>>>,
     /// Time at which the process's timer fires.
     pub tick_at: Option<u64>,
     /// Time until which the process is busy with the inputs that it has already taken.
     pub busy_until: u64,
     /// Inputs that arrived while the process was busy.
-    pub held: VecDeque<Input<Query>>,
-    /// True if `next_held` has already moved the timer event to the end of `held`. It moves the
+    pub queued_inputs: VecDeque<Input<Query>>,
+    /// True if `next_queued_input` has already moved the timer event to the end of `queued_inputs`. It moves the
     /// event only once, so that later inputs cannot delay it again.
-    pub tick_placed: bool,
+    pub tick_requeued: bool,
     /// True once the process has reported that the first membership is committed.
     pub saw_membership: bool,
     /// Last entry that the newest checkpoint contains.
-    pub checkpoint: Option<Txid>,
+    pub last_checkpoint: Option<Txid>,
     /// Parts of the next checkpoint, each with the last entry that the checkpoint will contain.
-    pub parts: Vec<(Txid, Vec<Change>)>,
+    pub checkpoint_parts: Vec<(Txid, Vec<ItemChange>)>,
     /// Log reads in progress: for each connection, the entry after which the read begins.
-    pub reads: BTreeMap<ConnId, Txid>,
+    pub pending_log_reads: BTreeMap<ConnId, Txid>,
     /// Followers that have identified themselves on a connection, but have not promised an epoch
     /// on it. They are recorded here because the process can receive the promise after the follower
     /// has closed the connection.
-    pub followers: BTreeMap<ConnId, NodeId>,
+    pub unpromised_followers: BTreeMap<ConnId, NodeId>,
     /// Unanswered client requests, each with the id of the simulated call that caused it, if any.
-    pub tickets: BTreeMap<Ticket, Option<usize>>,
+    pub pending_requests: BTreeMap<RequestId, Option<usize>>,
     /// Unanswered requests whose callers have given up. An answer is unnecessary but harmless.
-    pub forgotten: BTreeSet<Ticket>,
+    pub cancelled_requests: BTreeSet<RequestId>,
     /// Connections of clients.
-    pub doors: Doors,
+    pub connections: ClientConnections,
 }
 
 impl Host {
     /// Creates a machine with an initialised, empty disk.
-    pub fn new(seed: u64, identity: Identity, base: Base, options: &Options) -> Self {
+    pub fn new(seed: u64, identity: Identity, base: LogBase, options: &SimOptions) -> Self {
         let id = identity.node;
-        let mut rng = stream(seed, Stream::Clock).split(u64::from(id.get()));
-        let most = u64::from(options.drift_ppm);
-        let drift_ppm = rng.between(0, 2 * most) as i64 - most as i64;
-        let offset = rng.between(0, 1_000_000_000);
+        let mut rng = stream_rng(seed, RngStream::Clock).split(u64::from(id.get()));
+        let max_drift = u64::from(options.drift_ppm);
+        let drift_ppm = rng.between(0, 2 * max_drift) as i64 - max_drift as i64;
+        let clock_offset = rng.between(0, 1_000_000_000);
         let disk = Disk::new(identity, base);
         Self {
             id,
             config: options.config(id),
-            issued: disk.image.clone(),
+            issued_journal: disk.journal_state.clone(),
             disk,
-            copy: None,
-            grave: None,
-            wiped: false,
-            foreign: false,
-            twin: false,
-            spare: false,
-            formed: false,
-            boots: 0,
-            store_moved: 0,
-            journal_moved: 0,
-            reads: 0,
-            pace: Pace::new(options),
-            space: Space::default(),
+            disk_copy: None,
+            previous_journal: None,
+            disk_replaced: false,
+            has_foreign_disk: false,
+            is_twin: false,
+            is_spare: false,
+            formation_is_durable: false,
+            boot_count: 0,
+            store_progress_at: 0,
+            journal_progress_at: 0,
+            log_read_count: 0,
+            disk_speed: DiskSpeed::new(options),
+            free_space: FreeSpace::default(),
             process: None,
-            halted: None,
-            crash_after: None,
-            wall_skew: 0,
+            halt_reason: None,
+            planned_crash: None,
+            wall_skew_millis: 0,
             rng,
             drift_ppm,
-            offset,
-            asleep: None,
-            slept: 0,
-            still: None,
-            stood: 0,
+            clock_offset,
+            suspended_since: None,
+            suspended_micros: 0,
+            paused_since: None,
+            paused_micros: 0,
         }
     }
 
     /// Suspends the machine: its monotonic clock stands still until it wakes.
-    pub fn fall_asleep(&mut self, now: u64) {
-        self.asleep.get_or_insert(now);
+    pub fn suspend(&mut self, now: u64) {
+        self.suspended_since.get_or_insert(now);
     }
 
     /// Pauses the process.
     pub fn pause(&mut self, now: u64) {
-        self.still.get_or_insert(now);
+        self.paused_since.get_or_insert(now);
     }
 
     /// Ends a suspension or a pause.
-    pub fn wake(&mut self, now: u64) {
-        self.slept += self.asleep.take().map_or(0, |since| now - since);
-        self.stood += self.still.take().map_or(0, |since| now - since);
+    pub fn resume(&mut self, now: u64) {
+        self.suspended_micros += self.suspended_since.take().map_or(0, |since| now - since);
+        self.paused_micros += self.paused_since.take().map_or(0, |since| now - since);
     }
 
     /// Microseconds from the start of the simulation to `now`, not counting the time during which
     /// the machine was suspended.
-    fn awake(&self, now: u64) -> u64 {
-        self.asleep.map_or(now, |since| since.min(now)) - self.slept
+    fn unsuspended_time(&self, now: u64) -> u64 {
+        self.suspended_since.map_or(now, |since| since.min(now)) - self.suspended_micros
     }
 
     /// Microseconds from the start of the simulation to `now`, not counting the time during which
     /// the process was paused. A paused process cannot observe the progress of its disk.
-    fn watched(&self, now: u64) -> u64 {
-        self.still.map_or(now, |since| since.min(now)) - self.stood
+    fn unpaused_time(&self, now: u64) -> u64 {
+        self.paused_since.map_or(now, |since| since.min(now)) - self.paused_micros
     }
 
     /// Readings of the machine's clocks at the simulation time `now`.
     pub fn clock(&self, now: u64) -> Now {
-        let local =
-            i128::from(self.awake(now)) * i128::from(1_000_000 + self.drift_ppm) / 1_000_000;
-        let wall = 1_700_000_000_000 + (now / 1000) as i64 + self.wall_skew;
+        let local = i128::from(self.unsuspended_time(now)) * i128::from(1_000_000 + self.drift_ppm)
+            / 1_000_000;
+        let wall = 1_700_000_000_000 + (now / 1000) as i64 + self.wall_skew_millis;
         Now {
-            at: Instant::from_micros(self.offset + local as u64),
+            at: Instant::from_micros(self.clock_offset + local as u64),
             wall: WallTime::from_millis(wall as u64),
         }
     }
 
     /// Simulation time at which the machine's clock first shows `at` or later.
-    pub fn when(&self, at: Instant) -> u64 {
-        let local = i128::from(at.as_micros().saturating_sub(self.offset));
+    pub fn to_sim_time(&self, at: Instant) -> u64 {
+        let local = i128::from(at.as_micros().saturating_sub(self.clock_offset));
         let rate = i128::from(1_000_000 + self.drift_ppm);
-        let awake = u64::try_from((local * 1_000_000 + rate - 1) / rate).unwrap_or(u64::MAX);
-        awake.saturating_add(self.slept)
+        let unsuspended = u64::try_from((local * 1_000_000 + rate - 1) / rate).unwrap_or(u64::MAX);
+        unsuspended.saturating_add(self.suspended_micros)
     }
 
     /// Journal whose records may have counted towards a quorum. If the disk was lost or replaced,
     /// this is the journal of the previous disk.
-    pub fn ever(&self) -> impl Iterator<Item = &Image> {
-        let present = (!self.wiped).then_some(&self.disk.image);
-        present.into_iter().chain(&self.grave)
+    pub fn quorum_journals(&self) -> impl Iterator<Item = &JournalState> {
+        let current = (!self.disk_replaced).then_some(&self.disk.journal_state);
+        current.into_iter().chain(&self.previous_journal)
     }
 
     /// Election round of the process.
@@ -213,51 +215,53 @@ impl Host {
     }
 
     /// Replaces the disk after a new ensemble has been set up on the same addresses.
-    pub fn start_over(&mut self, disk: Disk) {
-        self.issued = disk.image.clone();
+    pub fn reset_with_disk(&mut self, disk: Disk) {
+        self.issued_journal = disk.journal_state.clone();
         self.disk = disk;
-        (self.copy, self.grave, self.halted) = (None, None, None);
-        (self.wiped, self.foreign, self.formed) = (false, false, false);
-        self.twin = false;
+        (self.disk_copy, self.previous_journal, self.halt_reason) = (None, None, None);
+        (self.disk_replaced, self.has_foreign_disk, self.formation_is_durable) =
+            (false, false, false);
+        self.is_twin = false;
     }
 
     /// Records that the flushes of a file made progress at the time `now`.
-    pub fn moved(&mut self, lane: Lane, now: u64) {
-        let watched = self.watched(now);
-        match lane {
-            Lane::Journal => self.journal_moved = watched,
-            Lane::Store => self.store_moved = watched,
+    pub fn record_progress(&mut self, file: DiskFile, now: u64) {
+        let unpaused = self.unpaused_time(now);
+        match file {
+            DiskFile::Journal => self.journal_progress_at = unpaused,
+            DiskFile::Store => self.store_progress_at = unpaused,
         }
     }
 
     /// Microseconds since the flushes of a file last made progress, not counting suspensions and
     /// pauses.
-    pub fn stands(&self, lane: Lane, now: u64) -> u64 {
-        let moved = match lane {
-            Lane::Journal => self.journal_moved,
-            Lane::Store => self.store_moved,
+    pub fn stalled_for(&self, file: DiskFile, now: u64) -> u64 {
+        let progress_at = match file {
+            DiskFile::Journal => self.journal_progress_at,
+            DiskFile::Store => self.store_progress_at,
         };
-        self.watched(now).saturating_sub(moved)
+        self.unpaused_time(now).saturating_sub(progress_at)
     }
 
-    /// True if the journal is flushing and has made no progress for more than `patience`
+    /// True if the journal is flushing and has made no progress for more than `timeout`
     /// microseconds.
-    pub fn journal_hangs(&self, now: u64, patience: u64) -> bool {
-        let begun = self.disk.line(Lane::Journal).flushing() > 0;
-        begun && self.stands(Lane::Journal, now) > patience
+    pub fn is_journal_hung(&self, now: u64, timeout: u64) -> bool {
+        let is_flushing = self.disk.queue(DiskFile::Journal).flushing_bytes() > 0;
+        is_flushing && self.stalled_for(DiskFile::Journal, now) > timeout
     }
 
     /// True if a request to change the membership has arrived, but waits because the process is
     /// paused or busy.
     pub fn has_queued_change(&self) -> bool {
-        let changes = |input: &Input<Query>| matches!(input, Input::Event(Event::Administer(_)));
-        let queued =
-            |process: &Process| process.paused.iter().flatten().chain(&process.held).any(changes);
-        self.process.as_ref().is_some_and(queued)
+        let is_change = |input: &Input<Query>| matches!(input, Input::Event(Event::Administer(_)));
+        let has_change = |process: &Process| {
+            process.paused_inputs.iter().flatten().chain(&process.queued_inputs).any(is_change)
+        };
+        self.process.as_ref().is_some_and(has_change)
     }
 
     /// True if a process runs on this machine and is not paused.
-    pub fn is_awake(&self) -> bool {
-        self.process.as_ref().is_some_and(|process| process.paused.is_none())
+    pub fn is_active(&self) -> bool {
+        self.process.as_ref().is_some_and(|process| process.paused_inputs.is_none())
     }
 }

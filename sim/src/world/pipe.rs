@@ -2,7 +2,7 @@
 
 use crate::world::size;
 use std::collections::VecDeque;
-use zabkeeper_core::words::{ConnId, NodeId, Version};
+use zabkeeper_core::types::{ConnId, NodeId, Version};
 use zabkeeper_core::zab::Message;
 use zabkeeper_proto::client::{ClientReply, ClientRequest};
 
@@ -23,10 +23,10 @@ pub enum Packet {
 
 /// One end of a connection.
 #[derive(Clone, Debug)]
-pub struct Side {
+pub struct PipeEnd {
     /// Machine at this end.
     pub node: NodeId,
-    /// Start number of the process that holds this end, as in `Host::boots`; 0 for a client.
+    /// Start number of the process that holds this end, as in `Host::boot_count`; 0 for a client.
     pub boot: u64,
     /// Machine at the other end.
     pub peer: NodeId,
@@ -39,14 +39,14 @@ pub struct Side {
     pub open: bool,
     pub(crate) inbox: VecDeque<(u64, Packet)>,
     /// Bytes of messages in transit to this end, excluding forwarded requests.
-    pub(crate) bytes: u64,
-    pub(crate) scheduled: bool,
-    pub(crate) last_at: u64,
+    pub(crate) bytes_in_flight: u64,
+    pub(crate) arrival_scheduled: bool,
+    pub(crate) last_arrival_at: u64,
     /// Time at which the link will have carried all bytes sent from this end.
     pub(crate) busy_until: u64,
 }
 
-impl Side {
+impl PipeEnd {
     /// Copies this end of a connection, but not the packets in transit to it.
     pub(crate) fn without_inbox(&self) -> Self {
         Self { inbox: VecDeque::new(), ..*self }
@@ -55,28 +55,28 @@ impl Side {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Pipe {
-    pub ends: [Side; 2],
+    pub ends: [PipeEnd; 2],
     pub broken: bool,
 }
 
 /// Lowest id of a machine that runs a client.
-const CLIENTS: u32 = 1_000_000;
+const FIRST_CLIENT_MACHINE: u32 = 1_000_000;
 
 /// Machine of a client.
 pub fn machine_of(client: u32) -> NodeId {
-    NodeId::new(CLIENTS + client)
+    NodeId::new(FIRST_CLIENT_MACHINE + client)
 }
 
 /// Client that runs on a machine, or `None` for the machine of a node.
 pub fn client_of(machine: NodeId) -> Option<u32> {
-    machine.get().checked_sub(CLIENTS)
+    machine.get().checked_sub(FIRST_CLIENT_MACHINE)
 }
 
 /// Number of bytes of a packet that count towards the limit for data in transit to a peer.
 /// Forwarded requests have their own limit, and the fixed overhead of a packet does not count.
-pub(crate) fn weight(packet: &Packet) -> u64 {
+pub(crate) fn flow_control_bytes(packet: &Packet) -> u64 {
     match packet {
         Packet::Message(_, Message::Forward { .. }) => 0,
-        packet => size::packet(packet).saturating_sub(size::FIXED),
+        packet => size::packet_bytes(packet).saturating_sub(size::OVERHEAD_BYTES),
     }
 }

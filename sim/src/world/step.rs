@@ -1,47 +1,47 @@
 //! Steps of a process. In each step, the process handles one input, and the simulation checks and
 //! carries out the resulting actions.
 
-use crate::check::bounds::{self, Deed};
-use crate::check::epochs::Epochs;
-use crate::check::transfers::TransferState;
-use crate::check::{Check, Violation};
+use crate::check::bounds::{self, RateLimitedAction};
+use crate::check::epochs::EpochChecker;
+use crate::check::transfers::PreStepState;
+use crate::check::{CheckResult, Violation};
 use crate::faults::firewall;
-use crate::report::trace::What;
-use crate::world::dice::Dice;
+use crate::report::trace::TraceEventKind;
 use crate::world::disk::DiskOp;
-use crate::world::halt::halt_only;
+use crate::world::halt::check_only_halts;
 use crate::world::host::Process;
+use crate::world::log_reads::LogReadRequest;
 use crate::world::net::client_of;
-use crate::world::reading::Wanted;
-use crate::world::{Occur, World, codec, place, turn};
+use crate::world::rng::RngExt;
+use crate::world::{World, WorldEvent, codec, cpu_time, host_index};
 use zabkeeper_core::mutants::{self, Mutant};
-use zabkeeper_core::replica::{ClientRequest, Input, News, Outputs, Request};
+use zabkeeper_core::replica::{ClientOutput, ClientRequest, Input, Outputs, Request};
 use zabkeeper_core::store::{Query, Tree};
-use zabkeeper_core::words::{ConnId, NodeId, ReadLevel};
+use zabkeeper_core::types::{ConnId, NodeId, ReadLevel};
 use zabkeeper_core::zab::{Action, CloseReason, Event, Message, Note, Rejection};
 
 /// Microseconds until a node learns that another node has rejected it.
-const DENIAL: u64 = 1000;
+const REJECTION_DELAY_MICROS: u64 = 1000;
 
 impl World {
-    pub(crate) fn deliver(&mut self, node: NodeId, event: Event) -> Check {
-        self.input(node, Input::Event(event))
+    pub(crate) fn deliver(&mut self, node: NodeId, event: Event) -> CheckResult {
+        self.deliver_input(node, Input::Event(event))
     }
 
     /// Gives an input to a process, or queues it while the process is paused or busy.
-    pub(crate) fn input(&mut self, node: NodeId, input: Input<Query>) -> Check {
+    pub(crate) fn deliver_input(&mut self, node: NodeId, input: Input<Query>) -> CheckResult {
         let now = self.now;
-        let host = &mut self.hosts[place(node)];
+        let host = &mut self.hosts[host_index(node)];
         let Some(process) = &mut host.process else { return Ok(()) };
-        if let Some(backlog) = &mut process.paused {
+        if let Some(backlog) = &mut process.paused_inputs {
             backlog.push(input);
             return Ok(());
         }
-        if process.busy_until > now || !process.held.is_empty() {
-            process.held.push_back(input);
-            if process.held.len() == 1 {
-                let (at, boot) = (process.busy_until, host.boots);
-                self.queue.push(at, Occur::Turn { node, boot });
+        if process.busy_until > now || !process.queued_inputs.is_empty() {
+            process.queued_inputs.push_back(input);
+            if process.queued_inputs.len() == 1 {
+                let (at, boot) = (process.busy_until, host.boot_count);
+                self.queue.push(at, WorldEvent::LoopIteration { node, boot });
             }
             return Ok(());
         }
@@ -49,72 +49,79 @@ impl World {
     }
 
     /// Runs one step of a process that is neither paused nor busy.
-    pub(crate) fn step(&mut self, node: NodeId, input: Input<Query>) -> Check {
-        self.note_rounds(node, &input);
+    pub(crate) fn step(&mut self, node: NodeId, input: Input<Query>) -> CheckResult {
+        self.record_read_rounds(node, &input);
         let now = self.now;
-        let host = &mut self.hosts[place(node)];
+        let host = &mut self.hosts[host_index(node)];
         let clock = host.clock(now);
         let Some(process) = &mut host.process else { return Ok(()) };
-        let failed = matches!(input, Input::Event(Event::StorageFailed));
-        let work = self.plan.options.wide.as_ref().map(|wide| turn::input(&input, wide.scale));
+        let storage_failed = matches!(input, Input::Event(Event::StorageFailed));
+        let work = self
+            .plan
+            .options
+            .wide
+            .as_ref()
+            .map(|bandwidth| cpu_time::input_cost(&input, bandwidth.scale));
         let applied = process.status.applied;
-        self.trace.feed(&(now, node.get()));
+        self.trace.add_to_hash(&(now, node.get()));
         if let Input::Event(event) = &input {
-            self.trace.feed(event);
+            self.trace.add_to_hash(event);
             match event {
                 Event::Closed(conn) => {
-                    process.reads.remove(conn);
-                    process.followers.remove(conn);
+                    process.pending_log_reads.remove(conn);
+                    process.unpromised_followers.remove(conn);
                 }
                 Event::Received { conn, msg: Message::FollowerInfo(info) } => {
-                    process.followers.insert(*conn, info.node);
+                    process.unpromised_followers.insert(*conn, info.node);
                 }
                 Event::Received { conn, msg: Message::EpochAck(ack) } => {
-                    if let Some(by) = process.followers.remove(conn) {
-                        self.checks.epochs.reported(node, by, ack);
+                    if let Some(follower) = process.unpromised_followers.remove(conn) {
+                        self.checks.epochs.record_epoch_ack(node, follower, ack);
                     }
                 }
                 _ => {}
             }
         }
-        self.trace.keep(now, node.get(), || What::Input(crate::report::show::input(&input)));
+        self.trace.record_event(now, node.get(), || {
+            TraceEventKind::Input(crate::report::describe::input(&input))
+        });
         let mut out = Outputs::default();
         firewall::report_probes(&mut process.replica, now);
-        let before = TransferState::before(process.replica.node(), &input);
+        let before = PreStepState::capture(process.replica.node(), &input);
         process.replica.handle(clock, input, &mut out);
-        firewall::new_voters_are_reachable(&process.replica, now)?;
-        self.checks.transfers.stepped(host, before, &out.actions, clock.at)?;
-        if failed {
-            halt_only(node, &out)?;
+        firewall::check_new_voters_reachable(&process.replica, now)?;
+        self.checks.transfers.on_step(host, before, &out.actions, clock.at)?;
+        if storage_failed {
+            check_only_halts(node, &out)?;
         }
         let scale = self.plan.options.scale();
-        let work = work.map(|work| work + turn::output(&out, scale));
-        let boot = self.host(node).boots;
+        let work = work.map(|work| work + cpu_time::output_cost(&out, scale));
+        let boot = self.host(node).boot_count;
         self.after_step(node, out)?;
         match work {
-            Some(work) => self.spend(node, boot, work, applied),
+            Some(work) => self.charge_cpu_time(node, boot, work, applied),
             None => Ok(()),
         }
     }
 
     /// Records which linearizable reads a leader accepts, and which heartbeats its followers
     /// answer. A later check uses these records to verify that a quorum confirmed each read.
-    fn note_rounds(&mut self, node: NodeId, input: &Input<Query>) {
+    fn record_read_rounds(&mut self, node: NodeId, input: &Input<Query>) {
         match input {
             Input::Event(Event::Received { conn, msg: Message::Pong { epoch, nonce, .. } }) => {
-                self.checks.rounds.pong(node, *conn, (*epoch, *nonce));
+                self.checks.read_rounds.on_pong(node, *conn, (*epoch, *nonce));
             }
             Input::Event(_) => {}
             Input::Requests(requests) => {
                 let process = self.host(node).process.as_ref();
-                let reign = process.and_then(|process| process.replica.node().reigns());
-                let Some(epoch) = reign else { return };
-                let asks = |request: &&ClientRequest<Query>| {
+                let led_epoch = process.and_then(|process| process.replica.node().leader_epoch());
+                let Some(epoch) = led_epoch else { return };
+                let is_linearizable = |request: &&ClientRequest<Query>| {
                     let level = ReadLevel::Linearizable;
-                    matches!(&request.request, Request::Read { level: of, .. } if *of == level)
+                    matches!(&request.request, Request::Read { level: read_level, .. } if *read_level == level)
                 };
-                for request in requests.iter().filter(asks) {
-                    self.checks.rounds.take(request.ticket, self.now, epoch);
+                for request in requests.iter().filter(is_linearizable) {
+                    self.checks.read_rounds.on_read_accepted(request.ticket, self.now, epoch);
                 }
             }
         }
@@ -122,30 +129,32 @@ impl World {
 
     /// Checks the output of a step. Then carries out its actions, and passes replies and state
     /// changes to the service.
-    pub(crate) fn after_step(&mut self, node: NodeId, out: Outputs<Tree>) -> Check {
+    pub(crate) fn after_step(&mut self, node: NodeId, out: Outputs<Tree>) -> CheckResult {
         self.trace.steps += 1;
-        self.look_at_step(node, &out)?;
-        let boot = self.host(node).boots;
+        self.check_step(node, &out)?;
+        let boot = self.host(node).boot_count;
         for action in out.actions {
-            if !self.is_life(node, boot) {
+            if !self.is_running(node, boot) {
                 return Ok(());
             }
-            if let Some((left, down)) = self.host(node).crash_after {
-                if left == 0 {
-                    return self.lose_power(node, down);
+            if let Some((actions_left, downtime)) = self.host(node).planned_crash {
+                if actions_left == 0 {
+                    return self.lose_power(node, downtime);
                 }
-                self.host_mut(node).crash_after = Some((left - 1, down));
+                self.host_mut(node).planned_crash = Some((actions_left - 1, downtime));
             }
-            self.act(node, action)?;
+            self.execute_action(node, action)?;
         }
-        for news in out.news {
-            if !self.is_life(node, boot) {
+        for output in out.news {
+            if !self.is_running(node, boot) {
                 break;
             }
-            match news {
-                News::Reply(ticket, end) => self.reply(node, ticket, end)?,
-                News::Applied(revision, did) => {
-                    let mut effects = out.effects[did].to_vec();
+            match output {
+                ClientOutput::Reply(request_id, end) => {
+                    self.on_replica_reply(node, request_id, end)?
+                }
+                ClientOutput::Applied(revision, range) => {
+                    let mut effects = out.effects[range].to_vec();
                     // For a few log entries, repeat the changes until there are too many for a
                     // watch to report. Clients must then read the current state to learn what has
                     // changed.
@@ -153,28 +162,28 @@ impl World {
                     {
                         effects = effects.into_iter().cycle().take(10_001).collect();
                     }
-                    self.tell_watches(node, revision, &effects)?;
+                    self.notify_watches(node, revision, &effects)?;
                 }
-                News::Installed(revision) => {
-                    if let Some(doors) = self.doors(node) {
-                        doors.service.installed(revision);
+                ClientOutput::Installed(revision) => {
+                    if let Some(connections) = self.connections_mut(node) {
+                        connections.service.on_snapshot_installed(revision);
                     }
                 }
             }
         }
-        if self.is_life(node, boot) {
-            if let Some((_, down)) = self.host(node).crash_after {
-                return self.lose_power(node, down);
+        if self.is_running(node, boot) {
+            if let Some((_, downtime)) = self.host(node).planned_crash {
+                return self.lose_power(node, downtime);
             }
-            self.begin_flush(node);
-            self.read_snapshots(node);
+            self.begin_flushes(node);
+            self.maybe_break_snapshot_conns(node);
             self.set_timer(node);
-            self.door_turn(node);
+            self.schedule_iteration(node);
         }
         Ok(())
     }
 
-    fn look_at_step(&mut self, node: NodeId, out: &Outputs<Tree>) -> Check {
+    fn check_step(&mut self, node: NodeId, out: &Outputs<Tree>) -> CheckResult {
         let votes = out.actions.iter().filter_map(|action| match action {
             Action::Notify { vote, .. } => Some(vote),
             _ => None,
@@ -187,262 +196,299 @@ impl World {
             // checked.
             let members = process.replica.node().ensemble().members().len();
             if members > 2 && votes.count() + 1 >= members {
-                Epochs::votes_for_no_less(vote, self.checks.order.memberships())?;
+                EpochChecker::check_vote_not_behind(vote, self.checks.log.memberships())?;
             }
         }
         let mut halted = false;
         for action in &out.actions {
             if halted && !matches!(action, Action::Note(_)) {
-                let what = format!("{node} does {action:?} after it halted");
-                return Err(Violation::new("HaltIsFinal (33)", what));
+                let detail = format!("{node} does {action:?} after it halted");
+                return Err(Violation::new("HaltIsFinal (33)", detail));
             }
-            self.trace.feed(action);
+            self.trace.add_to_hash(action);
             match action {
                 Action::Note(note) => {
                     match note {
-                        Note::PeerFault { conn, .. } if self.net.is_strange(*conn) => {
-                            self.mark("a stranger is found out");
+                        Note::PeerFault { conn, .. } if self.net.is_fake_peer(*conn) => {
+                            self.count_event("a stranger is found out");
                         }
-                        _ => self.checks.noted(&self.hosts, node, note)?,
+                        _ => self.checks.on_note(&self.hosts, node, note)?,
                     }
-                    self.needs_election(node, note)?;
+                    self.check_election_needed(node, note)?;
                     if matches!(note, Note::Looking { .. }) {
-                        self.does(node, Deed::Election)?;
+                        self.count_action(node, RateLimitedAction::Election)?;
                     }
-                    let name = crate::report::show::mark(note);
+                    let name = crate::report::describe::coverage_label(note);
                     if let (Note::MembershipCommitted(_), Some(process)) =
-                        (note, &mut self.hosts[place(node)].process)
+                        (note, &mut self.hosts[host_index(node)].process)
                     {
                         process.saw_membership = true;
                     }
-                    self.spring(node, &name);
-                    self.mark(&name);
-                    self.trace
-                        .keep(self.now, node.get(), || What::Note(crate::report::show::note(note)));
+                    self.trigger_armed_fault(node, &name);
+                    self.count_event(&name);
+                    self.trace.record_event(self.now, node.get(), || {
+                        TraceEventKind::Note(crate::report::describe::note(note))
+                    });
                 }
                 Action::Persist { record, .. } => {
-                    self.checks.issued(&self.hosts[place(node)], record, self.now)?;
-                    let applied = self.host_mut(node).issued.apply(record);
+                    self.checks.on_record_issued(
+                        &self.hosts[host_index(node)],
+                        record,
+                        self.now,
+                    )?;
+                    let applied = self.host_mut(node).issued_journal.apply(record);
                     applied.map_err(|error| {
-                        let what = format!("{node} issues {record:?}: {error}");
-                        Violation::new("storage rules", what)
+                        let detail = format!("{node} issues {record:?}: {error}");
+                        Violation::new("storage rules", detail)
                     })?;
                 }
                 Action::Halt(_) => halted = true,
                 _ => {}
             }
         }
-        let host = &mut self.hosts[place(node)];
+        let host = &mut self.hosts[host_index(node)];
         let Some(process) = &mut host.process else { return Ok(()) };
-        process.replica.check();
+        process.replica.check_invariants();
         let status = process.replica.status();
         process.status = status;
-        if process.replica.put_off() > 0 {
-            self.mark("reads put off");
+        if process.replica.deferred_reads() > 0 {
+            self.count_event("reads put off");
         }
-        let host = &self.hosts[place(node)];
+        let host = &self.hosts[host_index(node)];
         let Some(Process { status, .. }) = &host.process else { return Ok(()) };
-        self.trace.feed(&(status.committed, status.applied, status.digest));
+        self.trace.add_to_hash(&(status.committed, status.applied, status.digest));
         let now = self.now;
-        self.trace.see(|view| view.status(now, node, status));
-        self.checks.stepped(&self.hosts, host, status, self.now)?;
+        self.trace.record_diagram(|view| view.on_status(now, node, status));
+        self.checks.on_step(&self.hosts, host, status, self.now)?;
         self.start_new_members();
-        let host = &self.hosts[place(node)];
+        let host = &self.hosts[host_index(node)];
         let Some(Process { status, .. }) = &host.process else { return Ok(()) };
-        let waiting = bounds::waiting(host, status, &self.room);
-        self.fits(node, waiting)
+        let queues = bounds::queue_sizes(host, status, &self.queue_limits);
+        self.check_queue_sizes(node, queues)
     }
 
     /// Checks the sizes of a machine's queues, and the number of bytes in transit to its peers.
-    fn fits(&mut self, node: NodeId, waiting: [(&'static str, u64, u64); 3]) -> Check {
-        let peer = ("bytes for a peer", std::mem::take(&mut self.net.fullest), self.room.peer);
-        for (what, waits, room) in waiting.into_iter().chain([peer]) {
-            self.peak(what, waits * 100 / room);
-            bounds::fits(node, what, waits, room)?;
+    fn check_queue_sizes(
+        &mut self,
+        node: NodeId,
+        queues: [(&'static str, u64, u64); 3],
+    ) -> CheckResult {
+        let peer = (
+            "bytes for a peer",
+            std::mem::take(&mut self.net.peak_bytes_in_flight),
+            self.queue_limits.peer_bytes,
+        );
+        for (name, bytes, limit) in queues.into_iter().chain([peer]) {
+            self.record_peak(name, bytes * 100 / limit);
+            bounds::check_queue_size(node, name, bytes, limit)?;
         }
         Ok(())
     }
 
     /// Counts an action whose rate is limited, and checks that the rate is within its limit.
-    pub(super) fn does(&mut self, node: NodeId, deed: Deed) -> Check {
-        let hostile = self.rates.hostile;
-        let mut most = bounds::most(deed, &self.sized, hostile);
-        if matches!(deed, Deed::Dial | Deed::Election) {
+    pub(super) fn count_action(&mut self, node: NodeId, action: RateLimitedAction) -> CheckResult {
+        let hostile = self.action_rates.has_forgeries;
+        let mut limit = bounds::max_per_second(action, &self.options_with_spares, hostile);
+        if matches!(action, RateLimitedAction::Dial | RateLimitedAction::Election) {
             // Each broken connection may cause another election and another connection attempt.
-            most += self.net.breaks_at(self.now);
+            limit += self.net.breaks_at(self.now);
         }
-        let done = self.rates.count(node, deed, self.now);
-        let what = match deed {
-            Deed::Datagram if hostile => "datagrams a second among false ones",
-            Deed::Datagram => "datagrams a second",
-            Deed::Dial => "dials a second",
-            Deed::Election => "elections a second",
-            Deed::Halt => "halts a second",
+        let count = self.action_rates.record(node, action, self.now);
+        let name = match action {
+            RateLimitedAction::Datagram if hostile => "datagrams a second among false ones",
+            RateLimitedAction::Datagram => "datagrams a second",
+            RateLimitedAction::Dial => "dials a second",
+            RateLimitedAction::Election => "elections a second",
+            RateLimitedAction::Halt => "halts a second",
         };
-        self.peak(what, done * 100 / most);
-        bounds::seldom(node, deed, done, most)
+        self.record_peak(name, count * 100 / limit);
+        bounds::check_rate(node, action, count, limit)
     }
 
     /// Checks that no election takes place while slowness is the only fault.
-    fn needs_election(&mut self, node: NodeId, note: &Note) -> Check {
-        let wide = self.plan.options.wide.clone();
-        let fair = wide.as_ref().is_some_and(|wide| wide.fair && self.now > wide.from)
-            && self.checks.epochs.newest().is_some();
-        let leaves = matches!(
+    fn check_election_needed(&mut self, node: NodeId, note: &Note) -> CheckResult {
+        let bandwidth = self.plan.options.wide.clone();
+        let only_slow =
+            bandwidth.as_ref().is_some_and(|bandwidth| bandwidth.fair && self.now > bandwidth.from)
+                && self.checks.epochs.newest_leader().is_some();
+        let changes_leader = matches!(
             note,
             Note::Established { .. } | Note::SteppedDown { .. } | Note::LeftLeader { .. }
         );
-        if fair && leaves && self.quiet.is_none() {
-            self.mark("needless election");
+        if only_slow && changes_leader && self.quiet_period.is_none() {
+            self.count_event("needless election");
             // If the transfer of a full flow-control window takes longer than the nodes' timeout,
             // heartbeats behind it may arrive too late. An election is then allowed.
-            let (rate, window) = wide.map_or((0, 0), |wide| {
-                (wide.link_rate, self.plan.options.limits.window_bytes as u64 * wide.scale)
+            let (rate, window) = bandwidth.map_or((0, 0), |bandwidth| {
+                (
+                    bandwidth.link_rate,
+                    self.plan.options.limits.window_bytes as u64 * bandwidth.scale,
+                )
             });
-            if crate::world::wide::time(window, rate) > self.plan.options.timeouts.sync {
+            if crate::world::bandwidth::transfer_micros(window, rate)
+                > self.plan.options.timeouts.sync
+            {
                 return Ok(());
             }
-            let what = format!("nothing is worse than slow, but {node}: {note:?}");
-            return Err(Violation::new("no needless election", what));
+            let detail = format!("nothing is worse than slow, but {node}: {note:?}");
+            return Err(Violation::new("no needless election", detail));
         }
         Ok(())
     }
 
     /// Encodes a message, and decodes it as the receiving process does.
-    fn encoded(
+    fn round_trip_message(
         &mut self,
         node: NodeId,
         conn: ConnId,
         mut msg: Message,
     ) -> Result<Message, Violation> {
         let (Some(version), Some((peer, boot))) =
-            (self.net.version(conn).copied(), self.net.peer_life(conn))
+            (self.net.version_mut(conn).copied(), self.net.peer_process(conn))
         else {
             return Ok(msg);
         };
-        if self.host(peer).boots != boot {
+        if self.host(peer).boot_count != boot {
             // The receiving process has ended, so nobody decodes the message.
             return Ok(msg);
         }
-        let theirs = self.host(peer).config.versions;
-        let newer = self.host(node).config.versions.newest() > theirs.newest();
-        if newer && codec::add_newer(&mut msg) {
-            self.mark("forwarded: a command that the leader does not know");
+        let peer_versions = self.host(peer).config.versions;
+        let newer = self.host(node).config.versions.newest() > peer_versions.newest();
+        if newer && codec::add_unknown_request(&mut msg) {
+            self.count_event("forwarded: a command that the leader does not know");
         }
-        codec::message(msg, version, theirs)
+        codec::round_trip_message(msg, version, peer_versions)
     }
 
-    fn act(&mut self, node: NodeId, action: Action) -> Check {
+    fn execute_action(&mut self, node: NodeId, action: Action) -> CheckResult {
         let now = self.now;
-        let host = &mut self.hosts[place(node)];
+        let host = &mut self.hosts[host_index(node)];
         match action {
             Action::Notify { to, vote } => {
-                self.trace.keep(now, node.get(), || What::Sent {
+                self.trace.record_event(now, node.get(), || TraceEventKind::MessageSent {
                     to: to.get(),
-                    text: crate::report::show::vote(&vote),
+                    text: crate::report::describe::vote(&vote),
                 });
-                self.checks.voted(host, &vote)?;
-                self.does(node, Deed::Datagram)?;
-                if !self.datagram_finds(node, to) {
+                self.checks.on_vote(host, &vote)?;
+                self.count_action(node, RateLimitedAction::Datagram)?;
+                if !self.is_datagram_routable(node, to) {
                     return Ok(());
                 }
-                let vote = if self.plan.options.codec { codec::vote(vote) } else { vote };
-                let text = self.trace.view.is_some().then(|| crate::report::show::vote(&vote));
-                let going = self.net.notify(to, vote, now, &mut self.queue);
+                let vote =
+                    if self.plan.options.codec { codec::round_trip_vote(vote) } else { vote };
+                let text =
+                    self.trace.diagram.is_some().then(|| crate::report::describe::vote(&vote));
+                let in_transit = self.net.send_vote(to, vote, now, &mut self.queue);
                 if let Some(text) = text {
-                    let sent = self.net.sent;
-                    self.trace.see(|view| view.sent(sent, now, (node, to), "Vote", text, going));
+                    let seq = self.net.last_seq;
+                    self.trace.record_diagram(|view| {
+                        view.on_message_sent(seq, now, (node, to), "Vote", text, in_transit)
+                    });
                 }
             }
             Action::NotifyRejected { to, why } => {
-                let what = match why {
-                    Rejection::Redirect { .. } if !self.datagram_finds(node, to) => return Ok(()),
-                    Rejection::Redirect { members } => Occur::Redirected { to, members },
-                    _ => Occur::Denied { to, by: node },
+                let event = match why {
+                    Rejection::Redirect { .. } if !self.is_datagram_routable(node, to) => {
+                        return Ok(());
+                    }
+                    Rejection::Redirect { members } => WorldEvent::RedirectNotice { to, members },
+                    _ => WorldEvent::RejectionNotice { to, by: node },
                 };
                 if !self.net.is_cut(node, to) {
-                    self.queue.push(now + DENIAL, what);
+                    self.queue.push(now + REJECTION_DELAY_MICROS, event);
                 }
             }
             Action::Connect(to) => {
-                self.does(node, Deed::Dial)?;
-                self.trace.keep(now, node.get(), || What::Action(format!("connect {to}")));
+                self.count_action(node, RateLimitedAction::Dial)?;
+                self.trace.record_event(now, node.get(), || {
+                    TraceEventKind::Action(format!("connect {to}"))
+                });
                 self.connect(node, to);
             }
             Action::Send { to, msg } => {
                 if let Message::Ping { epoch, nonce, .. } = &msg {
-                    self.checks.rounds.ping(node, (*epoch, *nonce), now);
+                    self.checks.read_rounds.on_ping(node, (*epoch, *nonce), now);
                     for conn in &to {
                         let peer = self.net.peer(*conn);
-                        peer.into_iter().for_each(|peer| self.checks.rounds.asks(*conn, peer));
+                        peer.into_iter()
+                            .for_each(|peer| self.checks.read_rounds.record_follower(*conn, peer));
                     }
                 }
                 for conn in to {
                     let Some(peer) = self.net.peer(conn) else { continue };
-                    self.trace.keep(now, node.get(), || What::Sent {
+                    self.trace.record_event(now, node.get(), || TraceEventKind::MessageSent {
                         to: peer.get(),
-                        text: format!("{conn} {}", crate::report::show::message(&msg)),
+                        text: format!("{conn} {}", crate::report::describe::message(&msg)),
                     });
-                    self.checks.sent(&self.hosts[place(node)], peer, &msg)?;
+                    self.checks.on_send(&self.hosts[host_index(node)], peer, &msg)?;
                     if let (Message::UpToDate { epoch, commit, .. }, None) = (&msg, client_of(peer))
                     {
-                        let follower = &self.hosts[place(peer)];
-                        self.checks.progress.let_in(node, follower, *epoch, *commit)?;
+                        let follower = &self.hosts[host_index(peer)];
+                        self.checks.progress.check_up_to_date(node, follower, *epoch, *commit)?;
                     }
                     let msg = match self.plan.options.codec {
-                        true => self.encoded(node, conn, msg.clone())?,
+                        true => self.round_trip_message(node, conn, msg.clone())?,
                         false => msg.clone(),
                     };
-                    let seen = self.trace.view.is_some().then(|| {
-                        let text = format!("{conn} {}", crate::report::show::message(&msg));
-                        (crate::report::show::name(&msg), text)
+                    let description = self.trace.diagram.is_some().then(|| {
+                        let text = format!("{conn} {}", crate::report::describe::message(&msg));
+                        (crate::report::describe::variant_name(&msg), text)
                     });
-                    let going = self.net.send(conn, msg, now, &mut self.queue);
-                    if let Some((kind, text)) = seen {
-                        let (sent, ends) = (self.net.sent, (node, peer));
-                        self.trace.see(|view| view.sent(sent, now, ends, &kind, text, going));
+                    let in_transit = self.net.send(conn, msg, now, &mut self.queue);
+                    if let Some((kind, text)) = description {
+                        let (seq, ends) = (self.net.last_seq, (node, peer));
+                        self.trace.record_diagram(|view| {
+                            view.on_message_sent(seq, now, ends, &kind, text, in_transit)
+                        });
                     }
                 }
             }
             Action::Speak { conn, version } => {
-                if let Some(present) = self.net.version(conn) {
-                    *present = version;
+                if let Some(current) = self.net.version_mut(conn) {
+                    *current = version;
                 }
             }
             Action::Close { conn, why } => {
-                self.trace.keep(now, node.get(), || What::Action(format!("close {conn}: {why:?}")));
-                if let Some(process) = &mut self.hosts[place(node)].process {
-                    process.reads.remove(&conn);
+                self.trace.record_event(now, node.get(), || {
+                    TraceEventKind::Action(format!("close {conn}: {why:?}"))
+                });
+                if let Some(process) = &mut self.hosts[host_index(node)].process {
+                    process.pending_log_reads.remove(&conn);
                 }
                 self.net.close(conn, now, &mut self.queue);
                 if why == CloseReason::TooSlow {
-                    self.note_too_slow();
+                    self.record_follower_dropped();
                 }
             }
             Action::Persist { id, record } => {
-                self.trace.keep(now, node.get(), || {
-                    What::Action(format!("persist {id} {}", crate::report::show::record(&record)))
+                self.trace.record_event(now, node.get(), || {
+                    TraceEventKind::Action(format!(
+                        "persist {id} {}",
+                        crate::report::describe::record(&record)
+                    ))
                 });
-                self.trace
-                    .see(|view| view.write(now, node, id, crate::report::show::record(&record)));
+                self.trace.record_diagram(|view| {
+                    view.on_write_issued(now, node, id, crate::report::describe::record(&record))
+                });
                 let record = match self.plan.options.codec {
-                    true => codec::stored(record),
+                    true => codec::round_trip_record(record),
                     false => record,
                 };
                 host.disk.push(DiskOp::Record(id, record));
             }
-            Action::KeepLog(keep) => {
-                self.covers_reads(node, keep)?;
-                self.host_mut(node).disk.push(DiskOp::Keep(keep));
+            Action::KeepLog(retention) => {
+                self.check_retention_covers_reads(node, retention)?;
+                self.host_mut(node).disk.push(DiskOp::SetRetention(retention));
             }
             Action::ReadLog { conn, after, upto, max_bytes } => {
-                return self.ask_log(node, Wanted { conn, after, upto, max_bytes });
+                return self.begin_log_read(node, LogReadRequest { conn, after, upto, max_bytes });
             }
             Action::StageOpen(stage) => host.disk.push(DiskOp::StageOpen(stage)),
             Action::Stage { stage, items } => {
-                if host.process.as_ref().is_some_and(|process| !process.parts.is_empty()) {
-                    let what = format!("{node} stores a snapshot amid a checkpoint");
-                    return Err(Violation::new("checkpoints are whole", what));
+                if host.process.as_ref().is_some_and(|process| !process.checkpoint_parts.is_empty())
+                {
+                    let detail = format!("{node} stores a snapshot amid a checkpoint");
+                    return Err(Violation::new("checkpoints are whole", detail));
                 }
                 host.disk.push(DiskOp::Stage(stage, items));
             }
@@ -452,53 +498,64 @@ impl World {
             Action::StageDrop(stage) => host.disk.push(DiskOp::StageDrop(stage)),
             Action::CheckpointPart { at, changes } => {
                 if let Some(process) = &mut host.process {
-                    process.parts.push((at, changes));
+                    process.checkpoint_parts.push((at, changes));
                 }
             }
             Action::Checkpoint(mut checkpoint) => {
                 let at = checkpoint.at.txid;
-                self.trace.keep(now, node.get(), || What::Action(format!("checkpoint {at}")));
-                let before = host.process.as_mut().map(|process| process.checkpoint.replace(at));
+                self.trace.record_event(now, node.get(), || {
+                    TraceEventKind::Action(format!("checkpoint {at}"))
+                });
+                let before =
+                    host.process.as_mut().map(|process| process.last_checkpoint.replace(at));
                 if before == Some(Some(at)) {
-                    let what = format!("{node} stores its state at {at} again");
-                    return Err(Violation::new("bounded work (L6)", what));
+                    let detail = format!("{node} stores its state at {at} again");
+                    return Err(Violation::new("bounded work (L6)", detail));
                 }
-                let parts = host.process.as_mut().map(|process| std::mem::take(&mut process.parts));
+                let parts = host
+                    .process
+                    .as_mut()
+                    .map(|process| std::mem::take(&mut process.checkpoint_parts));
                 let parts = parts.unwrap_or_default();
-                let late = mutants::is_planted(Mutant::StampCheckpointLate);
-                if parts.iter().any(|(of, _)| *of != at) && !late {
-                    let what = format!("{node} stores its state at {at} with parts of another");
-                    return Err(Violation::new("checkpoints are whole", what));
+                let stamps_late = mutants::is_enabled(Mutant::StampCheckpointLate);
+                if parts.iter().any(|(part_txid, _)| *part_txid != at) && !stamps_late {
+                    let detail = format!("{node} stores its state at {at} with parts of another");
+                    return Err(Violation::new("checkpoints are whole", detail));
                 }
                 let parts = parts.into_iter().flat_map(|(_, changes)| changes);
                 checkpoint.changes = parts.chain(checkpoint.changes).collect();
                 host.disk.push(DiskOp::Checkpoint(checkpoint));
             }
             Action::Note(_) => {}
-            Action::Halt(why) => return self.halt(node, why),
+            Action::Halt(why) => return self.on_halt(node, why),
         }
         Ok(())
     }
 
     fn set_timer(&mut self, node: NodeId) {
-        let (now, late) = (self.now, self.plan.options.tick_late);
-        let host = &mut self.hosts[place(node)];
+        let (now, max_lateness) = (self.now, self.plan.options.tick_late);
+        let host = &mut self.hosts[host_index(node)];
         let Some(process) = &host.process else { return };
-        let deadline = process.replica.deadline().map(|at| host.when(at).max(now + 1));
+        let deadline = process.replica.deadline().map(|at| host.to_sim_time(at).max(now + 1));
         let Some(process) = &mut host.process else { return };
         // The timer is rescheduled only if it must fire earlier. A timer that fires too early is
         // harmless, and rescheduling at each step would cost more than the rest of the simulation.
-        let set = match (deadline, process.tick_at) {
-            (Some(at), Some(set)) => at < set,
+        let must_reschedule = match (deadline, process.tick_at) {
+            (Some(at), Some(scheduled_at)) => at < scheduled_at,
             (Some(_), None) => true,
             (None, _) => false,
         };
-        if let (true, Some(at)) = (set, deadline) {
+        if let (true, Some(at)) = (must_reschedule, deadline) {
             // Timers for work that is due immediately have no random delay.
-            let at = at + if late > 0 && at > now + 1 { host.rng.between(0, late) } else { 0 };
+            let at = at
+                + if max_lateness > 0 && at > now + 1 {
+                    host.rng.between(0, max_lateness)
+                } else {
+                    0
+                };
             process.tick_at = Some(at);
-            let boot = host.boots;
-            self.queue.push(at, Occur::Timer { node, boot, at });
+            let boot = host.boot_count;
+            self.queue.push(at, WorldEvent::Timer { node, boot, at });
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 /// Returns the path of this build's daemon.
-pub(crate) fn daemon() -> PathBuf {
+pub(crate) fn daemon_path() -> PathBuf {
     let test = std::env::current_exe().expect("the test is a file");
     // The path of a test executable is target/PROFILE/deps/TEST.
     let profile = test.ancestors().nth(2).expect("tests lie in deps");

@@ -1,31 +1,31 @@
 //! Lifetime of a session: the lease that its client can rely on, and the end of the session.
 
-use super::{Asked, Session, SessionState, ended};
+use super::{RequestPurpose, Session, SessionState, session_ended_result};
 use crate::client::{Action, NodeEnsemble};
 use crate::store::{Answer, Attachment, Command, Op, SessionCommand, SessionError, SessionInfo};
-use crate::words::{ConnId, End, Instant, Micros, Ticket};
+use crate::types::{ConnId, Instant, Micros, RequestId, RequestResult};
 use alloc::vec::Vec;
 
 /// The client's lease is shorter than the timeout by `1 / CLOCK_ERROR` of the timeout. This allows
 /// for clocks that run at different speeds, for example while chrony corrects one of them.
-const CLOCK_ERROR: u64 = 10;
+const CLOCK_DRIFT_DIVISOR: u64 = 10;
 
 impl Session {
     /// Current state of the session. While the client is ending the session, the lease is reported
     /// as expired.
     pub fn state(&self) -> SessionState {
         match self.state {
-            SessionState::Open(info, _) if self.ending > 0 => {
+            SessionState::Open(info, _) if self.end_requests_in_flight > 0 => {
                 SessionState::Open(info, Instant::default())
             }
-            SessionState::Open(info, _) => SessionState::Open(info, self.promised(&info)),
+            SessionState::Open(info, _) => SessionState::Open(info, self.lease_expiry(&info)),
             state => state,
         }
     }
 
-    fn promised(&self, info: &SessionInfo) -> Instant {
+    fn lease_expiry(&self, info: &SessionInfo) -> Instant {
         let timeout = self.config.timeout.min(Micros::millis(info.timeout)).get();
-        self.confirmed.after(Micros::new(timeout - timeout / CLOCK_ERROR))
+        self.lease_start.after(Micros::new(timeout - timeout / CLOCK_DRIFT_DIVISOR))
     }
 
     /// Ends the session. If the session is still being opened, the client waits until it is open.
@@ -38,107 +38,119 @@ impl Session {
     pub fn end(
         &mut self,
         now: Instant,
-        id: Ticket,
+        id: RequestId,
         deadline: Instant,
         out: &mut Vec<Action<Op, Answer>>,
     ) {
         self.now = self.now.max(now);
         match self.state {
-            SessionState::Ended(why) => out.push(Action::Done { id, end: self.end_of(why) }),
-            SessionState::Opening if !self.asking && !self.wants_session() => {
-                out.push(Action::Done { id, end: ended(SessionError::Gone) });
+            SessionState::Ended(reason) => {
+                out.push(Action::Done { id, result: self.repeated_end_result(reason) })
             }
-            SessionState::Opening | SessionState::Open(..) => self.ends.push((id, deadline)),
+            SessionState::Opening if !self.awaits_session_reply && !self.needs_session() => {
+                out.push(Action::Done { id, result: session_ended_result(SessionError::Gone) });
+            }
+            SessionState::Opening | SessionState::Open(..) => {
+                self.queued_end_requests.push((id, deadline))
+            }
         }
-        self.proceed(out);
+        self.run_due_work(out);
     }
 
     /// Sends the requests to end the session, once it is open.
-    pub(super) fn send_ends(&mut self, out: &mut Vec<Action<Op, Answer>>) {
+    pub(super) fn send_queued_end_requests(&mut self, out: &mut Vec<Action<Op, Answer>>) {
         if self.state == SessionState::Opening {
             return;
         }
-        for (id, deadline) in core::mem::take(&mut self.ends) {
+        for (id, deadline) in core::mem::take(&mut self.queued_end_requests) {
             match self.state {
-                SessionState::Open(info, _) => self.ask_end(info.attachment, id, deadline, out),
-                SessionState::Ended(why) => out.push(Action::Done { id, end: self.end_of(why) }),
+                SessionState::Open(info, _) => {
+                    self.send_end_request(info.attachment, id, deadline, out)
+                }
+                SessionState::Ended(reason) => {
+                    out.push(Action::Done { id, result: self.repeated_end_result(reason) })
+                }
                 SessionState::Opening => {}
             }
         }
     }
 
-    pub(super) fn ask_end(
+    pub(super) fn send_end_request(
         &mut self,
-        by: Attachment,
-        id: Ticket,
+        attachment: Attachment,
+        id: RequestId,
         deadline: Instant,
         out: &mut Vec<Action<Op, Answer>>,
     ) {
-        self.ending += 1;
-        let op = Op::Write(Command::Session(SessionCommand::End(by)));
-        self.ask(Asked::End(id), op, deadline, out);
+        self.end_requests_in_flight += 1;
+        let op = Op::Write(Command::Session(SessionCommand::End(attachment)));
+        self.submit_inner(RequestPurpose::EndSession(id), op, deadline, out);
     }
 
     /// Handles the answer to a request to end the session.
     ///
     /// If the request may have taken effect, the client stops using the session. If the session
     /// still exists, it then expires for lack of keepalives.
-    pub(super) fn end_answered(
+    pub(super) fn on_end_result(
         &mut self,
-        id: Ticket,
-        end: End<Answer>,
+        id: RequestId,
+        result: RequestResult<Answer>,
         out: &mut Vec<Action<Op, Answer>>,
     ) {
-        self.ending -= 1;
-        let end = match (self.state, end) {
+        self.end_requests_in_flight -= 1;
+        let result = match (self.state, result) {
             // The request had no effect, but the client has already stopped using the session.
-            (SessionState::Ended(why), End::Refused(_) | End::Invalid(_)) => self.end_of(why),
-            (_, end) => end,
+            (
+                SessionState::Ended(reason),
+                RequestResult::Refused(_) | RequestResult::Invalid(_),
+            ) => self.repeated_end_result(reason),
+            (_, result) => result,
         };
-        let over = match &end {
-            End::Refused(_) | End::Invalid(_) => None,
-            End::Done { answer: Answer::Session(Err(why)), .. } => match why {
-                SessionError::Gone | SessionError::Moved | SessionError::Denied => Some(*why),
+        let end_reason = match &result {
+            RequestResult::Refused(_) | RequestResult::Invalid(_) => None,
+            RequestResult::Done { answer: Answer::Session(Err(reason)), .. } => match reason {
+                SessionError::Gone | SessionError::Moved | SessionError::Denied => Some(*reason),
                 SessionError::Gap | SessionError::Answered | SessionError::Full => None,
             },
-            End::Done { .. } | End::Unknown => Some(SessionError::Gone),
+            RequestResult::Done { .. } | RequestResult::Unknown => Some(SessionError::Gone),
         };
-        if let Some(why) = over
+        if let Some(reason) = end_reason
             && !matches!(self.state, SessionState::Ended(_))
         {
-            self.unsure = end == End::Unknown;
-            self.lose(why, out);
+            self.is_end_unconfirmed = result == RequestResult::Unknown;
+            self.on_session_lost(reason, out);
         }
-        out.push(Action::Done { id, end });
+        out.push(Action::Done { id, result });
     }
 
     /// The result of a request to end a session that the client has already stopped using. It is
     /// unknown if an earlier request to end the session was not answered, because the session may
     /// then still exist.
-    pub(super) fn end_of(&self, why: SessionError) -> End<Answer> {
-        if self.unsure { End::Unknown } else { ended(why) }
+    pub(super) fn repeated_end_result(&self, reason: SessionError) -> RequestResult<Answer> {
+        if self.is_end_unconfirmed { RequestResult::Unknown } else { session_ended_result(reason) }
     }
 
     /// Makes the client open a new connection once it has stopped using the session, and no request
     /// of the session is in progress. The session may still exist, and further requests on the old
     /// connection would keep it alive.
-    pub(super) fn leave_session_link(&mut self) {
-        let is_last = !self.asked.values().any(|asked| asked.is_of_session());
-        if matches!(self.state, SessionState::Ended(_)) && is_last {
-            self.client.renew_link();
+    pub(super) fn maybe_retire_session_conn(&mut self) {
+        let is_session_idle =
+            !self.inner_requests.values().any(|purpose| purpose.belongs_to_session());
+        if matches!(self.state, SessionState::Ended(_)) && is_session_idle {
+            self.client.retire_active_conn();
         }
     }
 
     /// Records the progress of a transfer. See
-    /// [`Client::progressed`](crate::client::Client::progressed).
-    pub fn progressed(&mut self, now: Instant, conn: ConnId) {
-        self.client.progressed(now, conn);
+    /// [`Client::on_transfer_progress`](crate::client::Client::on_transfer_progress).
+    pub fn on_transfer_progress(&mut self, now: Instant, conn: ConnId) {
+        self.client.on_transfer_progress(now, conn);
     }
 
     /// Handles [`Event::Connected`](crate::client::Event::Connected). `ensemble` is the result of
-    /// [`Talk::ensemble`](crate::client::Talk::ensemble). If another ensemble has replaced the
+    /// [`ClientConnection::ensemble`](crate::client::ClientConnection::ensemble). If another ensemble has replaced the
     /// earlier one, the session is lost.
-    pub fn connected_to(
+    pub fn on_connected(
         &mut self,
         now: Instant,
         conn: ConnId,
@@ -148,18 +160,18 @@ impl Session {
         self.now = self.now.max(now);
         let known = self.client.ensemble();
         if self.client.is_connecting(conn)
-            && let NodeEnsemble::Of(ensemble) = ensemble
+            && let NodeEnsemble::Serving(ensemble) = ensemble
             && known.is_some_and(|known| known != ensemble)
         {
-            self.upto = None;
+            self.attach_revision = None;
             if matches!(self.state, SessionState::Open(..)) {
-                self.lose(SessionError::Gone, out);
+                self.on_session_lost(SessionError::Gone, out);
             }
         }
-        self.renew_before_writes(conn, out);
+        self.prioritize_keepalive(conn, out);
         let mut actions = Vec::new();
-        self.client.connected_to(self.now, conn, ensemble, &mut actions);
-        self.take_actions(actions, out);
-        self.proceed(out);
+        self.client.on_connected(self.now, conn, ensemble, &mut actions);
+        self.handle_inner_actions(actions, out);
+        self.run_due_work(out);
     }
 }

@@ -1,127 +1,147 @@
 //! The numbered writes of a session: sending, repeating and answering them.
 
-use super::{Asked, Sent, Session, SessionState, TRY, WINDOW, Write, nothing};
+use super::{
+    INNER_REQUEST_TIMEOUT, MAX_WRITES_IN_FLIGHT, PendingWrite, RequestPurpose, SendState, Session,
+    SessionState, noop_command,
+};
 use crate::client::Action;
-use crate::store::{Answer, Command, Number, Op, SessionError, SessionInfo};
-use crate::words::{ConnId, End, Instant, RefuseReason};
+use crate::store::{Answer, Command, Op, SessionError, SessionInfo, SessionSeq};
+use crate::types::{ConnId, Instant, RefuseReason, RequestResult};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-/// Number of successful writes after which [`Session::window`] grows by one.
-const PROBE: u64 = 32;
+/// Number of successful writes after which [`Session::write_window`] grows by one.
+const WRITES_PER_WINDOW_INCREASE: u64 = 32;
 
 /// Minimum size of a large write, in bytes. Its transfer may take long on a slow link.
-const LARGE: usize = 64 << 10;
+const LARGE_WRITE_BYTES: usize = 64 << 10;
 
 impl Session {
     /// Sends the writes that are due, in order.
     pub(super) fn send_writes(&mut self, out: &mut Vec<Action<Op, Answer>>) {
-        let SessionState::Open(SessionInfo { attachment: by, .. }, _) = self.state else { return };
-        let Some(awaits) = self.writes.keys().next().copied() else { return };
-        let ready = |(number, write): (&u64, &Write)| {
+        let SessionState::Open(SessionInfo { attachment, .. }, _) = self.state else {
+            return;
+        };
+        let Some(oldest_sequence) = self.writes.keys().next().copied() else { return };
+        let due_sequence = |(sequence, write): (&u64, &PendingWrite)| {
             // A write that the ensemble could not apply yet waits until an earlier write is
             // answered. If there is no earlier write, it is sent again immediately.
-            let due = match write.sent {
-                Sent::Never | Sent::No => true,
-                Sent::TooEarly => *number == awaits,
-                Sent::Yes => false,
+            let is_due = match write.send_state {
+                SendState::NeverSent | SendState::NeedsResend => true,
+                SendState::AwaitsEarlierWrite => *sequence == oldest_sequence,
+                SendState::InFlight => false,
             };
-            due.then_some(*number)
+            is_due.then_some(*sequence)
         };
-        let due: Vec<u64> = self.writes.iter().take(self.window).filter_map(ready).collect();
+        let due_sequences: Vec<u64> =
+            self.writes.iter().take(self.write_window).filter_map(due_sequence).collect();
         // Renew the lease before a large write, because no keepalive can overtake the write.
         // Besides, the node then knows which session sends the data, and counts the data as a
         // keepalive.
-        if !self.asking && due.iter().any(|number| self.writes.get(number).is_some_and(is_large)) {
-            self.ask_session(out);
+        if !self.awaits_session_reply
+            && due_sequences.iter().any(|sequence| self.writes.get(sequence).is_some_and(is_large))
+        {
+            self.send_keepalive(out);
         }
-        for sequence in due {
+        for sequence in due_sequences {
             let Some(write) = self.writes.get_mut(&sequence) else { continue };
-            write.sent = Sent::Yes;
-            let number = Number { by, sequence, awaits };
-            let op = Op::Write(Command::Numbered(number, Box::new(write.command.clone())));
-            let until = write.caller.map_or(Instant::from_micros(u64::MAX), |(_, at)| at);
-            let deadline = self.now.after(TRY).min(until);
-            self.ask(Asked::Write(sequence), op, deadline, out);
+            write.send_state = SendState::InFlight;
+            let session_seq = SessionSeq { by: attachment, sequence, awaits: oldest_sequence };
+            let op = Op::Write(Command::Numbered(session_seq, Box::new(write.command.clone())));
+            let caller_deadline = write.caller.map_or(Instant::from_micros(u64::MAX), |(_, at)| at);
+            let deadline = self.now.after(INNER_REQUEST_TIMEOUT).min(caller_deadline);
+            self.submit_inner(RequestPurpose::Write(sequence), op, deadline, out);
         }
     }
 
     /// Makes a keepalive the first request on the new connection `conn`, if a large write waits for
     /// this connection.
-    pub(super) fn renew_before_writes(&mut self, conn: ConnId, out: &mut Vec<Action<Op, Answer>>) {
-        let waits = |write: &Write| write.sent == Sent::Yes && is_large(write);
-        if !self.client.is_connecting(conn) || !self.writes.values().any(waits) {
+    pub(super) fn prioritize_keepalive(&mut self, conn: ConnId, out: &mut Vec<Action<Op, Answer>>) {
+        let is_large_in_flight =
+            |write: &PendingWrite| write.send_state == SendState::InFlight && is_large(write);
+        if !self.client.is_connecting(conn) || !self.writes.values().any(is_large_in_flight) {
             return;
         }
-        if !self.asking {
-            self.ask_session(out);
+        if !self.awaits_session_reply {
+            self.send_keepalive(out);
         }
-        let mut asked = self.asked.iter_mut();
-        if let Some((id, asked)) = asked.find(|(_, asked)| matches!(asked, Asked::Alive(_)))
-            && self.client.hasten(*id)
+        let mut requests = self.inner_requests.iter_mut();
+        if let Some((id, purpose)) =
+            requests.find(|(_, purpose)| matches!(purpose, RequestPurpose::Keepalive(_)))
+            && self.client.move_to_queue_front(*id)
         {
             // The keepalive is sent at this moment, not when it was queued. So its answer renews
             // the lease from this moment.
-            *asked = Asked::Alive(self.now);
+            *purpose = RequestPurpose::Keepalive(self.now);
         }
     }
 
     /// If this answer proves that a copy of a write had no effect, reduces the number of copies
     /// that may have taken effect.
-    pub(super) fn note(&mut self, conn: ConnId, end: &End<Answer>) {
-        let asked = self.client.awaited(conn).and_then(|id| self.asked.get(&id));
-        if let (Some(Asked::Look | Asked::Session(_)), End::Refused(why)) = (asked, end) {
-            self.refused = Some(*why);
+    pub(super) fn record_refusal(&mut self, conn: ConnId, result: &RequestResult<Answer>) {
+        let purpose =
+            self.client.oldest_unanswered_id(conn).and_then(|id| self.inner_requests.get(&id));
+        if let (
+            Some(RequestPurpose::FetchRevision | RequestPurpose::OpenSession(_)),
+            RequestResult::Refused(reason),
+        ) = (purpose, result)
+        {
+            self.last_open_refusal = Some(*reason);
         }
-        let Some(Asked::Write(number)) = asked else { return };
-        let Some(write) = self.writes.get_mut(number) else { return };
-        match end {
-            End::Refused(why) => write.refused = Some(*why),
-            End::Invalid(_) | End::Done { answer: Answer::Session(Err(_)), .. } => {}
-            End::Done { .. } | End::Unknown => return,
+        let Some(RequestPurpose::Write(sequence)) = purpose else { return };
+        let Some(write) = self.writes.get_mut(sequence) else { return };
+        match result {
+            RequestResult::Refused(reason) => write.last_refusal = Some(*reason),
+            RequestResult::Invalid(_)
+            | RequestResult::Done { answer: Answer::Session(Err(_)), .. } => {}
+            RequestResult::Done { .. } | RequestResult::Unknown => return,
         }
-        write.open = write.open.saturating_sub(1);
+        write.unresolved_copies = write.unresolved_copies.saturating_sub(1);
     }
 
     /// Handles the result that the wrapped client reports for a write.
-    pub(super) fn answered(
+    pub(super) fn on_write_result(
         &mut self,
-        number: u64,
-        end: End<Answer>,
+        sequence: u64,
+        result: RequestResult<Answer>,
         out: &mut Vec<Action<Op, Answer>>,
     ) {
-        let Some(write) = self.writes.get_mut(&number) else { return };
-        write.sent = Sent::No;
-        if let SessionState::Ended(why) = self.state {
-            let end = match end {
-                End::Done { answer: Answer::Session(Err(_)), .. } => write.end(why),
-                End::Done { .. } => end,
-                _ => write.end(why),
+        let Some(write) = self.writes.get_mut(&sequence) else { return };
+        write.send_state = SendState::NeedsResend;
+        if let SessionState::Ended(reason) = self.state {
+            let result = match result {
+                RequestResult::Done { answer: Answer::Session(Err(_)), .. } => {
+                    write.result_on_session_end(reason)
+                }
+                RequestResult::Done { .. } => result,
+                _ => write.result_on_session_end(reason),
             };
-            return self.finish(number, end, out);
+            return self.finish_write(sequence, result, out);
         }
-        match end {
-            End::Done { answer: Answer::Session(Err(why)), .. } => match why {
-                SessionError::Gap => write.sent = Sent::TooEarly,
+        match result {
+            RequestResult::Done { answer: Answer::Session(Err(reason)), .. } => match reason {
+                SessionError::Gap => write.send_state = SendState::AwaitsEarlierWrite,
                 SessionError::Full => {
-                    write.sent = Sent::TooEarly;
-                    let fit = self.writes.range(..number).count();
-                    self.window = self.window.min(fit.max(1));
+                    write.send_state = SendState::AwaitsEarlierWrite;
+                    let earlier_writes = self.writes.range(..sequence).count();
+                    self.write_window = self.write_window.min(earlier_writes.max(1));
                 }
                 // The write took effect, but the ensemble has deleted its result.
-                SessionError::Answered => self.finish(number, End::Unknown, out),
+                SessionError::Answered => self.finish_write(sequence, RequestResult::Unknown, out),
                 SessionError::Gone | SessionError::Moved | SessionError::Denied => {
-                    self.lose(why, out);
+                    self.on_session_lost(reason, out);
                 }
             },
-            End::Done { .. } => {
-                self.window = (self.window + usize::from(number.is_multiple_of(PROBE))).min(WINDOW);
-                self.repeat(number, &end);
-                self.finish(number, end, out);
+            RequestResult::Done { .. } => {
+                self.write_window = (self.write_window
+                    + usize::from(sequence.is_multiple_of(WRITES_PER_WINDOW_INCREASE)))
+                .min(MAX_WRITES_IN_FLIGHT);
+                self.maybe_repeat_transaction(sequence, &result);
+                self.finish_write(sequence, result, out);
             }
-            End::Unknown => {}
+            RequestResult::Unknown => {}
             // The write is retried until its deadline.
-            End::Refused(
+            RequestResult::Refused(
                 RefuseReason::TimedOut
                 | RefuseReason::NoLeader
                 | RefuseReason::Busy
@@ -131,81 +151,89 @@ impl Session {
             ) => {}
             // Every node would refuse this write. An empty command replaces it and keeps its
             // number, because the numbers of a session's writes must be consecutive.
-            End::Refused(_) | End::Invalid(_) if write.command != nothing() => {
-                let end = if write.open > 0 { End::Unknown } else { end };
-                write.command = nothing();
-                self.conclude(number, end, out);
+            RequestResult::Refused(_) | RequestResult::Invalid(_)
+                if write.command != noop_command() =>
+            {
+                let result =
+                    if write.unresolved_copies > 0 { RequestResult::Unknown } else { result };
+                write.command = noop_command();
+                self.report_result(sequence, result, out);
             }
-            End::Refused(_) | End::Invalid(_) => {}
+            RequestResult::Refused(_) | RequestResult::Invalid(_) => {}
         }
     }
 
     /// Reports the result of a write, and removes the write. Later writes that the ensemble could
     /// not apply yet can then be sent again.
-    pub(super) fn finish(
+    pub(super) fn finish_write(
         &mut self,
-        number: u64,
-        end: End<Answer>,
+        sequence: u64,
+        result: RequestResult<Answer>,
         out: &mut Vec<Action<Op, Answer>>,
     ) {
-        self.conclude(number, end, out);
-        self.writes.remove(&number);
-        let later = self.writes.range_mut(number + 1..);
-        for (_, next) in later.take_while(|(_, next)| next.sent == Sent::TooEarly) {
-            next.sent = Sent::No;
+        self.report_result(sequence, result, out);
+        self.writes.remove(&sequence);
+        let later_writes = self.writes.range_mut(sequence + 1..);
+        for (_, write) in
+            later_writes.take_while(|(_, write)| write.send_state == SendState::AwaitsEarlierWrite)
+        {
+            write.send_state = SendState::NeedsResend;
         }
     }
 
     /// Reports the result of a write to the caller, unless a result was reported before.
-    pub(super) fn conclude(
+    pub(super) fn report_result(
         &mut self,
-        number: u64,
-        end: End<Answer>,
+        sequence: u64,
+        result: RequestResult<Answer>,
         out: &mut Vec<Action<Op, Answer>>,
     ) {
-        let write = self.writes.get_mut(&number);
+        let write = self.writes.get_mut(&sequence);
         let Some(write) = write else { return };
         // The original write was executed. So if the repeated write gets no result, it ends as
         // unknown, and never as refused.
-        let is_result =
-            matches!(end, End::Done { answer: Answer::Written(_) | Answer::Transacted(_), .. });
-        let end = if write.repeated && !is_result { End::Unknown } else { end };
+        let is_result = matches!(
+            result,
+            RequestResult::Done { answer: Answer::Written(_) | Answer::Transacted(_), .. }
+        );
+        let result = if write.is_repeat && !is_result { RequestResult::Unknown } else { result };
         if let Some((id, deadline)) = write.caller.take() {
-            self.deadlines.remove(&(deadline, number));
-            out.push(Action::Done { id, end });
+            self.deadlines.remove(&(deadline, sequence));
+            out.push(Action::Done { id, result });
         }
     }
 
     /// Renumbers the waiting writes after an existing session was attached. The session's previous
-    /// client has already used the numbers up to `done`.
-    pub(super) fn renumber(&mut self, done: u64) {
-        if done == 0 {
+    /// client has already used the numbers up to `last_used`.
+    pub(super) fn renumber(&mut self, last_used: u64) {
+        if last_used == 0 {
             return;
         }
         let writes = core::mem::take(&mut self.writes);
-        self.next = done + 1 + writes.len() as u64;
-        self.writes = (done + 1..).zip(writes.into_values()).collect();
-        let caller = |(number, write): (&u64, &Write)| Some((write.caller?.1, *number));
-        self.deadlines = self.writes.iter().filter_map(caller).collect();
+        self.next_sequence = last_used + 1 + writes.len() as u64;
+        self.writes = (last_used + 1..).zip(writes.into_values()).collect();
+        let deadline_entry =
+            |(sequence, write): (&u64, &PendingWrite)| Some((write.caller?.1, *sequence));
+        self.deadlines = self.writes.iter().filter_map(deadline_entry).collect();
     }
 
     /// Drops writes that timed out before they were ever sent, and gives their numbers to later
     /// writes.
-    pub(super) fn forget_void(&mut self) {
-        self.void = 0;
-        let unsent = self.writes.iter().find(|(_, write)| write.sent == Sent::Never);
-        let Some(mut next) = unsent.map(|(number, _)| *number) else { return };
-        for (number, write) in self.writes.split_off(&next) {
+    pub(super) fn drop_expired_unsent_writes(&mut self) {
+        self.expired_unsent_writes = 0;
+        let unsent = self.writes.iter().find(|(_, write)| write.send_state == SendState::NeverSent);
+        let Some(mut next_sequence) = unsent.map(|(sequence, _)| *sequence) else { return };
+        for (sequence, write) in self.writes.split_off(&next_sequence) {
             let Some((_, deadline)) = write.caller else { continue };
-            self.deadlines.remove(&(deadline, number));
-            self.deadlines.insert((deadline, next));
-            self.writes.insert(next, write);
-            next += 1;
+            self.deadlines.remove(&(deadline, sequence));
+            self.deadlines.insert((deadline, next_sequence));
+            self.writes.insert(next_sequence, write);
+            next_sequence += 1;
         }
-        self.next = next;
+        self.next_sequence = next_sequence;
     }
 }
 
-fn is_large(write: &Write) -> bool {
-    write.command.value_bytes() >= LARGE
+fn is_large(write: &PendingWrite) -> bool {
+    write.command.max_value_bytes() >= LARGE_WRITE_BYTES
 }

@@ -2,15 +2,17 @@
 
 use super::ms;
 use crate::client::{
-    Action, Caller, Client, Config, Event, Heard, Session, SessionConfig, SessionState, Watcher,
+    Action, AnyClient, Client, Config, Event, Session, SessionConfig, SessionState, WatchEvent,
+    Watcher,
 };
 use crate::store::{
-    Answer, Attachment, Changes, Command, Effect, Expected, Found, Op, Page, Path, Query, Reach,
-    Secret, SessionCommand, SessionError, SessionInfo, Stat, Step, Stepped, Then, Told, Transacted,
-    Txn, Watch,
+    Answer, Attachment, Command, Effect, ExpectedState, KeyValue, Op, Page, Path, Query,
+    RevisionChanges, Secret, SessionCommand, SessionError, SessionInfo, Stat, Step, StepResult,
+    Txn, TxnResult, Watch, WatchReport, WatchScope, WatchStatus,
 };
-use crate::words::{
-    ConnId, End, Instant, Micros, ReadLevel, RefuseReason, Revision, SessionId, Ticket, WallTime,
+use crate::types::{
+    ConnId, Instant, Micros, ReadLevel, RefuseReason, RequestId, RequestResult, Revision,
+    SessionId, WallTime,
 };
 use alloc::vec;
 use alloc::vec::Vec;
@@ -20,13 +22,13 @@ pub(super) fn path(text: &str) -> Path {
 }
 
 /// A client with an open session, the time in milliseconds, and the client's latest actions.
-pub(super) struct World {
+pub(super) struct SessionHarness {
     pub(super) session: Session,
-    pub(super) now: u64,
+    pub(super) now_ms: u64,
     pub(super) out: Vec<Action<Op, Answer>>,
 }
 
-impl World {
+impl SessionHarness {
     pub(super) fn new() -> Self {
         let config = SessionConfig {
             timeout: Micros::millis(600_000),
@@ -34,28 +36,31 @@ impl World {
             resume: None,
         };
         let session = Session::new(Config::new(1), config, 7, ms(0));
-        let mut world = Self { session, now: 0, out: Vec::new() };
-        world.write(1, 100);
+        let mut harness = Self { session, now_ms: 0, out: Vec::new() };
+        harness.submit_write(1, 100);
         let conn = ConnId::new(1);
-        world.handle(Event::Connected(conn));
-        world.handle(Event::Received { conn, end: opened() });
-        world.handle(Event::Received { conn, end: done(6, Answer::Written(Ok(Stat::default()))) });
-        assert_eq!(world.session.pending(), 0);
-        world.out.clear();
-        world
+        harness.handle(Event::Connected(conn));
+        harness.handle(Event::Received { conn, result: session_opened_reply() });
+        harness.handle(Event::Received {
+            conn,
+            result: done_result(6, Answer::Written(Ok(Stat::default()))),
+        });
+        assert_eq!(harness.session.pending_count(), 0);
+        harness.out.clear();
+        harness
     }
 
     pub(super) fn handle(&mut self, event: Event<Op, Answer>) {
-        self.session.handle(ms(self.now), event, &mut self.out);
+        self.session.handle(ms(self.now_ms), event, &mut self.out);
     }
 
-    pub(super) fn write(&mut self, id: u64, until: u64) {
+    pub(super) fn submit_write(&mut self, id: u64, deadline_ms: u64) {
         let command = Command::Set { path: path("a"), value: b"1".as_slice().into() };
-        let (id, op) = (Ticket::new(id), Op::Write(command));
-        self.handle(Event::Submit { id, op, deadline: ms(until) });
+        let (id, op) = (RequestId::new(id), Op::Write(command));
+        self.handle(Event::Submit { id, op, deadline: ms(deadline_ms) });
     }
 
-    fn sent(action: &Action<Op, Answer>) -> Option<&Command> {
+    fn sent_command(action: &Action<Op, Answer>) -> Option<&Command> {
         match action {
             Action::Send { op: Op::Write(command), .. } => Some(command),
             _ => None,
@@ -64,7 +69,7 @@ impl World {
 
     /// Refuses every request until the caller gets a result. Returns the time in milliseconds, and
     /// the result.
-    fn refuse_until_done(&mut self) -> (u64, End<Answer>) {
+    fn refuse_until_done(&mut self) -> (u64, RequestResult<Answer>) {
         loop {
             let mut actions = core::mem::take(&mut self.out);
             actions.reverse();
@@ -72,23 +77,23 @@ impl World {
                 match action {
                     Action::Connect { conn, .. } => self.handle(Event::Connected(conn)),
                     Action::Send { conn, .. } => {
-                        let end = End::Refused(RefuseReason::NoLeader);
-                        self.handle(Event::Received { conn, end });
+                        let result = RequestResult::Refused(RefuseReason::NoLeader);
+                        self.handle(Event::Received { conn, result });
                     }
-                    Action::Done { end, .. } => return (self.now, end),
+                    Action::Done { result, .. } => return (self.now_ms, result),
                     Action::Close(_) => {}
                 }
                 actions.extend(self.out.drain(..).rev());
             }
-            let due = self.session.deadline().map_or(0, Instant::as_micros).div_ceil(1000);
-            self.now = due.max(self.now + 1);
+            let deadline_ms = self.session.deadline().map_or(0, Instant::as_micros).div_ceil(1000);
+            self.now_ms = deadline_ms.max(self.now_ms + 1);
             self.handle(Event::Tick);
         }
     }
 }
 
 /// The answer to a command that opens a session.
-fn opened() -> End<Answer> {
+fn session_opened_reply() -> RequestResult<Answer> {
     let info = SessionInfo {
         attachment: Attachment { session: SessionId::new(5), since: Revision::new(5) },
         opened_at: WallTime::default(),
@@ -96,118 +101,138 @@ fn opened() -> End<Answer> {
         last: 0,
         keys: 0,
     };
-    done(5, Answer::Session(Ok(info)))
+    done_result(5, Answer::Session(Ok(info)))
 }
 
-pub(super) fn done(revision: u64, answer: Answer) -> End<Answer> {
-    End::Done { revision: Revision::new(revision), answer }
+pub(super) fn done_result(revision: u64, answer: Answer) -> RequestResult<Answer> {
+    RequestResult::Done { revision: Revision::new(revision), answer }
 }
 
 #[test]
 fn a_refused_write_is_retried_until_its_deadline() {
-    for until in [10_000, 300_000] {
-        let mut world = World::new();
-        world.write(2, until);
-        assert_eq!(world.refuse_until_done(), (until, End::Refused(RefuseReason::NoLeader)));
+    for deadline_ms in [10_000, 300_000] {
+        let mut harness = SessionHarness::new();
+        harness.submit_write(2, deadline_ms);
+        assert_eq!(
+            harness.refuse_until_done(),
+            (deadline_ms, RequestResult::Refused(RefuseReason::NoLeader))
+        );
     }
 }
 
 #[test]
 fn a_session_continues_after_unrelated_errors() {
-    let mut world = World::new();
-    world.now = 300_000;
-    world.handle(Event::Tick);
+    let mut harness = SessionHarness::new();
+    harness.now_ms = 300_000;
+    harness.handle(Event::Tick);
     // A keepalive can be repeated, so the client sends it on the idle connection.
     let conn = ConnId::new(1);
-    assert!(matches!(world.out[..], [Action::Send { .. }]), "{:?}", world.out);
-    let end = done(7, Answer::Session(Err(SessionError::Answered)));
-    world.handle(Event::Received { conn, end });
-    assert!(matches!(world.session.state(), SessionState::Open(..)));
+    assert!(matches!(harness.out[..], [Action::Send { .. }]), "{:?}", harness.out);
+    let result = done_result(7, Answer::Session(Err(SessionError::Answered)));
+    harness.handle(Event::Received { conn, result });
+    assert!(matches!(harness.session.state(), SessionState::Open(..)));
 }
 
 #[test]
 fn an_unanswered_copy_makes_a_write_unknown() {
-    let mut world = World::new();
-    world.write(2, 5_000);
-    assert!(matches!(world.out[..], [Action::Send { .. }]), "{:?}", world.out);
-    world.out.clear();
-    world.handle(Event::Closed(ConnId::new(1)));
-    assert_eq!(world.refuse_until_done(), (5_000, End::Unknown));
+    let mut harness = SessionHarness::new();
+    harness.submit_write(2, 5_000);
+    assert!(matches!(harness.out[..], [Action::Send { .. }]), "{:?}", harness.out);
+    harness.out.clear();
+    harness.handle(Event::Closed(ConnId::new(1)));
+    assert_eq!(harness.refuse_until_done(), (5_000, RequestResult::Unknown));
 }
 
-/// Sends a request to end a session, answers it with `end`, and returns the session's new state.
-fn after_end(end: impl FnOnce(SessionInfo) -> End<Answer>) -> SessionState {
-    let mut world = World::new();
-    let SessionState::Open(info, until) = world.session.state() else { panic!("it is open") };
-    assert_eq!(until, ms(540_000), "a tenth less than the timeout");
-    world.session.end(ms(0), Ticket::new(2), ms(5_000), &mut world.out);
-    assert_eq!(world.session.state(), SessionState::Open(info, ms(0)), "it may end at any time");
-    assert!(matches!(world.out[..], [Action::Send { .. }]), "{:?}", world.out);
-    world.out.clear();
-    let end = end(info);
-    world.handle(Event::Received { conn: ConnId::new(1), end: end.clone() });
-    if !matches!(end, End::Refused(_)) {
-        assert_eq!(world.out, [Action::Done { id: Ticket::new(2), end }]);
+/// Sends a request to end a session, answers it with `make_result`, and returns the session's new state.
+fn state_after_end_request(
+    make_result: impl FnOnce(SessionInfo) -> RequestResult<Answer>,
+) -> SessionState {
+    let mut harness = SessionHarness::new();
+    let SessionState::Open(info, lease_end) = harness.session.state() else { panic!("it is open") };
+    assert_eq!(lease_end, ms(540_000), "a tenth less than the timeout");
+    harness.session.end(ms(0), RequestId::new(2), ms(5_000), &mut harness.out);
+    assert_eq!(harness.session.state(), SessionState::Open(info, ms(0)), "it may end at any time");
+    assert!(matches!(harness.out[..], [Action::Send { .. }]), "{:?}", harness.out);
+    harness.out.clear();
+    let result = make_result(info);
+    harness.handle(Event::Received { conn: ConnId::new(1), result: result.clone() });
+    if !matches!(result, RequestResult::Refused(_)) {
+        assert_eq!(harness.out, [Action::Done { id: RequestId::new(2), result }]);
     }
-    world.now = 5_000;
-    world.handle(Event::Tick);
-    assert_eq!(world.session.pending(), 0);
-    world.session.state()
+    harness.now_ms = 5_000;
+    harness.handle(Event::Tick);
+    assert_eq!(harness.session.pending_count(), 0);
+    harness.session.state()
 }
 
 #[test]
 fn a_write_tries_other_nodes_if_one_has_no_space() {
-    let full: End<Answer> = End::Refused(RefuseReason::NoSpace);
+    let no_space: RequestResult<Answer> = RequestResult::Refused(RefuseReason::NoSpace);
     let (mut client, mut out) = (Client::new(Config::new(3), 7, ms(0)), Vec::new());
     let command = Command::Set { path: path("a"), value: b"1".as_slice().into() };
-    for id in [1, 2, 3].map(Ticket::new) {
+    for id in [1, 2, 3].map(RequestId::new) {
         let op = Op::Write(command.clone());
         client.handle(ms(0), Event::Submit { id, op, deadline: ms(9_000) }, &mut out);
     }
-    let (mut tried, mut ended) = (Vec::new(), 0);
+    let (mut tried_endpoints, mut finished_count) = (Vec::new(), 0);
     for now in 0..9_000 {
         for action in core::mem::take(&mut out) {
             match action {
                 Action::Connect { conn, endpoint } => {
-                    tried.push(endpoint);
+                    tried_endpoints.push(endpoint);
                     client.handle(ms(now), Event::Connected(conn), &mut out);
                 }
                 Action::Send { conn, .. } => {
-                    client.handle(ms(now), Event::Received { conn, end: full.clone() }, &mut out);
+                    client.handle(
+                        ms(now),
+                        Event::Received { conn, result: no_space.clone() },
+                        &mut out,
+                    );
                 }
-                Action::Done { end, .. } => {
-                    assert_eq!((end, &tried[..]), (full.clone(), &[0, 1, 2][..]));
-                    ended += 1;
+                Action::Done { result, .. } => {
+                    assert_eq!((result, &tried_endpoints[..]), (no_space.clone(), &[0, 1, 2][..]));
+                    finished_count += 1;
                 }
                 Action::Close(_) => {}
             }
         }
         client.handle(ms(now), Event::Tick, &mut out);
     }
-    assert_eq!(ended, 3);
+    assert_eq!(finished_count, 3);
 }
 
 #[test]
-fn a_session_is_over_for_the_client_that_ended_it() {
+fn session_state_follows_result_of_end_request() {
     let gone = SessionState::Ended(SessionError::Gone);
-    assert_eq!(after_end(|info| done(9, Answer::Session(Ok(info)))), gone);
-    assert_eq!(after_end(|_| done(9, Answer::Session(Err(SessionError::Gone)))), gone);
-    let moved = after_end(|_| done(9, Answer::Session(Err(SessionError::Moved))));
+    assert_eq!(state_after_end_request(|info| done_result(9, Answer::Session(Ok(info)))), gone);
+    assert_eq!(
+        state_after_end_request(|_| done_result(9, Answer::Session(Err(SessionError::Gone)))),
+        gone
+    );
+    let moved =
+        state_after_end_request(|_| done_result(9, Answer::Session(Err(SessionError::Moved))));
     assert_eq!(moved, SessionState::Ended(SessionError::Moved));
-    let refused = after_end(|_| End::Refused(RefuseReason::Busy));
-    assert!(matches!(refused, SessionState::Open(_, until) if until == ms(540_000)), "{refused:?}");
+    let refused = state_after_end_request(|_| RequestResult::Refused(RefuseReason::Busy));
+    assert!(
+        matches!(refused, SessionState::Open(_, lease_end) if lease_end == ms(540_000)),
+        "{refused:?}"
+    );
 }
 
 #[test]
 fn a_session_whose_end_was_not_answered_is_not_used_any_more() {
-    let mut world = World::new();
-    world.session.end(ms(0), Ticket::new(2), ms(5_000), &mut world.out);
-    world.handle(Event::Closed(ConnId::new(1)));
-    assert_eq!(world.refuse_until_done(), (5_000, End::Unknown));
-    assert_eq!(world.session.state(), SessionState::Ended(SessionError::Gone));
-    let id = Ticket::new(3);
-    world.session.end(ms(5_000), id, ms(9_000), &mut world.out);
-    assert_eq!(world.out.last(), Some(&Action::Done { id, end: End::Unknown }), "it may exist");
+    let mut harness = SessionHarness::new();
+    harness.session.end(ms(0), RequestId::new(2), ms(5_000), &mut harness.out);
+    harness.handle(Event::Closed(ConnId::new(1)));
+    assert_eq!(harness.refuse_until_done(), (5_000, RequestResult::Unknown));
+    assert_eq!(harness.session.state(), SessionState::Ended(SessionError::Gone));
+    let id = RequestId::new(3);
+    harness.session.end(ms(5_000), id, ms(9_000), &mut harness.out);
+    assert_eq!(
+        harness.out.last(),
+        Some(&Action::Done { id, result: RequestResult::Unknown }),
+        "it may exist"
+    );
 }
 
 #[test]
@@ -219,18 +244,18 @@ fn a_session_that_is_being_opened_is_ended_once_it_is_open() {
     };
     let mut session = Session::new(Config::new(1), config, 7, ms(0));
     let mut out = Vec::new();
-    session.end(ms(0), Ticket::new(1), ms(900), &mut out);
-    let gone = done(0, Answer::Session(Err(SessionError::Gone)));
-    assert_eq!(out, [Action::Done { id: Ticket::new(1), end: gone }], "there is none");
+    session.end(ms(0), RequestId::new(1), ms(900), &mut out);
+    let gone = done_result(0, Answer::Session(Err(SessionError::Gone)));
+    assert_eq!(out, [Action::Done { id: RequestId::new(1), result: gone }], "there is none");
     out.clear();
-    let mut world = World { session, now: 0, out };
-    world.write(2, 900);
-    world.handle(Event::Connected(ConnId::new(1)));
-    world.session.end(ms(0), Ticket::new(3), ms(900), &mut world.out);
-    assert_eq!(world.session.pending(), 2);
-    world.out.clear();
-    world.handle(Event::Received { conn: ConnId::new(1), end: opened() });
-    let sent: Vec<_> = world.out.iter().filter_map(World::sent).collect();
+    let mut harness = SessionHarness { session, now_ms: 0, out };
+    harness.submit_write(2, 900);
+    harness.handle(Event::Connected(ConnId::new(1)));
+    harness.session.end(ms(0), RequestId::new(3), ms(900), &mut harness.out);
+    assert_eq!(harness.session.pending_count(), 2);
+    harness.out.clear();
+    harness.handle(Event::Received { conn: ConnId::new(1), result: session_opened_reply() });
+    let sent: Vec<_> = harness.out.iter().filter_map(SessionHarness::sent_command).collect();
     assert!(
         matches!(sent[..], [Command::Numbered(..), Command::Session(SessionCommand::End(_))]),
         "{sent:?}"
@@ -239,18 +264,18 @@ fn a_session_that_is_being_opened_is_ended_once_it_is_open() {
 
 #[test]
 fn an_idle_client_soon_reconnects_and_pauses_between_failed_attempts() {
-    let mut world = World::new();
-    world.handle(Event::Closed(ConnId::new(1)));
+    let mut harness = SessionHarness::new();
+    harness.handle(Event::Closed(ConnId::new(1)));
     let mut attempts = Vec::new();
-    while world.now < 30_000 {
-        let due = world.session.deadline().unwrap().as_micros().div_ceil(1000);
-        assert!(due > world.now, "a busy loop at {due} ms");
-        world.now = due;
-        world.handle(Event::Tick);
-        while let Some(action) = world.out.pop() {
+    while harness.now_ms < 30_000 {
+        let deadline_ms = harness.session.deadline().unwrap().as_micros().div_ceil(1000);
+        assert!(deadline_ms > harness.now_ms, "a busy loop at {deadline_ms} ms");
+        harness.now_ms = deadline_ms;
+        harness.handle(Event::Tick);
+        while let Some(action) = harness.out.pop() {
             if let Action::Connect { conn, .. } = action {
-                attempts.push(due);
-                world.handle(Event::ConnectFailed(conn));
+                attempts.push(deadline_ms);
+                harness.handle(Event::ConnectFailed(conn));
             }
         }
     }
@@ -260,211 +285,221 @@ fn an_idle_client_soon_reconnects_and_pauses_between_failed_attempts() {
 
 #[test]
 fn a_write_is_not_sent_again_after_its_result_was_reported() {
-    let mut world = World::new();
-    world.write(2, 500);
-    world.handle(Event::Closed(ConnId::new(1)));
-    assert_eq!(world.refuse_until_done(), (500, End::Unknown));
-    let mut actions = core::mem::take(&mut world.out);
+    let mut harness = SessionHarness::new();
+    harness.submit_write(2, 500);
+    harness.handle(Event::Closed(ConnId::new(1)));
+    assert_eq!(harness.refuse_until_done(), (500, RequestResult::Unknown));
+    let mut actions = core::mem::take(&mut harness.out);
     while let Some(action) = actions.pop() {
         if let Action::Connect { conn, .. } = action {
-            world.handle(Event::Connected(conn));
+            harness.handle(Event::Connected(conn));
         }
-        if let Some(Command::Numbered(_, command)) = World::sent(&action) {
+        if let Some(Command::Numbered(_, command)) = SessionHarness::sent_command(&action) {
             assert_eq!(**command, Command::Transact(Txn::default()));
         }
-        actions.append(&mut world.out);
+        actions.append(&mut harness.out);
     }
 }
 
 #[test]
-fn writes_that_were_never_sent_are_forgotten() {
-    let mut world = World::new();
-    world.handle(Event::Closed(ConnId::new(1)));
+fn expired_unsent_writes_are_dropped() {
+    let mut harness = SessionHarness::new();
+    harness.handle(Event::Closed(ConnId::new(1)));
     for id in 2..10_000 {
-        world.now += 10;
-        world.write(id, world.now + 100);
-        assert!(!world.out.iter().any(|action| matches!(action, Action::Send { .. })));
-        world.out.clear();
-        assert!(world.session.remembered() < 300, "{}", world.session.remembered());
+        harness.now_ms += 10;
+        harness.submit_write(id, harness.now_ms + 100);
+        assert!(!harness.out.iter().any(|action| matches!(action, Action::Send { .. })));
+        harness.out.clear();
+        assert!(
+            harness.session.stored_write_count() < 300,
+            "{}",
+            harness.session.stored_write_count()
+        );
     }
 }
 
 #[test]
-fn the_whole_state_is_one_that_there_was() {
-    let watch = Watch { path: path("a"), reach: Reach::Subtree, values: true };
+fn watch_reports_missed_changes_before_state_is_complete() {
+    let watch = Watch { path: path("a"), reach: WatchScope::Subtree, values: true };
     let mut watcher = Watcher::new(Config::new(1), watch, Some(Revision::new(1)), 7, ms(0));
     let conn = ConnId::new(1);
-    let found = |text: &str| Found { path: path(text), value: None, stat: Stat::default() };
-    let page = |text: &str, more| Answer::List(Some(Page { nodes: vec![found(text)], more }));
-    let changes = |told, then| Answer::Changes(Changes { told, then });
-    let gone = Effect::new(&path("a/1"), (Some(0), None), None);
-    let made = Effect::new(&path("a/9"), (None, Some(0)), None);
-    let moved = Told { revision: Revision::new(15), effects: [gone, made].into() };
-    let mut heard = Vec::new();
-    let mut hear = |event| watcher.handle(ms(1), event, &mut Vec::new(), &mut heard);
-    hear(Event::Tick);
-    hear(Event::Connected(conn));
+    let key_value = |text: &str| KeyValue { path: path(text), value: None, stat: Stat::default() };
+    let page = |text: &str, more| Answer::List(Some(Page { nodes: vec![key_value(text)], more }));
+    let changes = |changes_by_revision, status| {
+        Answer::Changes(WatchReport { told: changes_by_revision, then: status })
+    };
+    let deleted = Effect::new(&path("a/1"), (Some(0), None), None);
+    let created = Effect::new(&path("a/9"), (None, Some(0)), None);
+    let move_changes =
+        RevisionChanges { revision: Revision::new(15), effects: [deleted, created].into() };
+    let mut events = Vec::new();
+    let mut handle_event = |event| watcher.handle(ms(1), event, &mut Vec::new(), &mut events);
+    handle_event(Event::Tick);
+    handle_event(Event::Connected(conn));
     for (revision, answer) in [
-        (10, changes(vec![], Then::Lost)),
-        (10, Answer::Node(Some(found("a")))),
+        (10, changes(vec![], WatchStatus::Lost)),
+        (10, Answer::Node(Some(key_value("a")))),
         (10, page("a/1", true)),
         // The node ends the watch, so the client must set it again.
-        (12, changes(vec![], Then::Ask)),
+        (12, changes(vec![], WatchStatus::Ask)),
         (20, page("a/9", false)),
-        (20, changes(vec![moved], Then::Live)),
+        (20, changes(vec![move_changes], WatchStatus::Live)),
         (20, page("a/9", false)),
     ] {
-        hear(Event::Received { conn, end: done(revision, answer) });
+        handle_event(Event::Received { conn, result: done_result(revision, answer) });
     }
-    let place = |wanted: fn(&Heard) -> bool| heard.iter().position(wanted).unwrap();
-    let (change, whole) =
-        (place(|it| matches!(it, Heard::Changes(_))), place(|it| *it == Heard::Whole));
-    assert!(change < whole && whole + 1 == heard.len(), "{heard:#?}");
+    let index_of = |wanted: fn(&WatchEvent) -> bool| events.iter().position(wanted).unwrap();
+    let (change_index, complete_index) = (
+        index_of(|it| matches!(it, WatchEvent::Changes(_))),
+        index_of(|it| *it == WatchEvent::Whole),
+    );
+    assert!(change_index < complete_index && complete_index + 1 == events.len(), "{events:#?}");
 }
 
 #[test]
 fn a_watch_stays_at_a_node_that_transfers_a_large_answer() {
-    let watch = Watch { path: path("a"), reach: Reach::Subtree, values: true };
+    let watch = Watch { path: path("a"), reach: WatchScope::Subtree, values: true };
     let mut watcher = Watcher::new(Config::new(1), watch, None, 7, ms(0));
     let conn = ConnId::new(1);
-    let closes = |watcher: &mut Watcher, at, event| {
+    let closes_conn = |watcher: &mut Watcher, at, event| {
         let mut out = Vec::new();
         watcher.handle(ms(at), event, &mut out, &mut Vec::new());
         out.contains(&Action::Close(conn))
     };
-    assert!(!closes(&mut watcher, 0, Event::Tick));
-    assert!(!closes(&mut watcher, 0, Event::Connected(conn)));
-    watcher.progressed(ms(5_000), conn);
-    assert!(!closes(&mut watcher, 10_999, Event::Tick));
-    assert!(closes(&mut watcher, 11_000, Event::Tick), "silent for six seconds");
+    assert!(!closes_conn(&mut watcher, 0, Event::Tick));
+    assert!(!closes_conn(&mut watcher, 0, Event::Connected(conn)));
+    watcher.on_transfer_progress(ms(5_000), conn);
+    assert!(!closes_conn(&mut watcher, 10_999, Event::Tick));
+    assert!(closes_conn(&mut watcher, 11_000, Event::Tick), "silent for six seconds");
 }
 
 #[test]
 fn a_watch_gives_slow_nodes_more_time_to_accept_its_connection() {
-    let watch = Watch { path: path("a"), reach: Reach::Subtree, values: true };
+    let watch = Watch { path: path("a"), reach: WatchScope::Subtree, values: true };
     let mut watcher = Watcher::new(Config::new(1), watch, None, 7, ms(0));
-    let (mut now, mut limits) = (ms(0), Vec::new());
+    let (mut now, mut timeouts_ms) = (ms(0), Vec::new());
     for _ in 0..5 {
         watcher.handle(now, Event::Tick, &mut Vec::new(), &mut Vec::new());
-        limits.push(watcher.deadline().since(now).get() / 1000);
+        timeouts_ms.push(watcher.deadline().since(now).get() / 1000);
         // The attempt to connect times out, and the watch pauses before the next one.
         watcher.handle(watcher.deadline(), Event::Tick, &mut Vec::new(), &mut Vec::new());
         now = watcher.deadline();
     }
-    assert_eq!(limits, [500, 1000, 1000, 1000, 1000]);
+    assert_eq!(timeouts_ms, [500, 1000, 1000, 1000, 1000]);
 }
 
 #[test]
 fn later_reports_of_a_watch_do_not_answer_other_requests() {
-    let watch = Watch { path: path("a"), reach: Reach::Node, values: true };
+    let watch = Watch { path: path("a"), reach: WatchScope::Node, values: true };
     let queries = [Query::Watch { watch, after: None }, Query::Get { path: path("b") }];
-    let mut client = Caller::new(Config::new(1), None, 7, ms(0));
+    let mut client = AnyClient::new(Config::new(1), None, 7, ms(0));
     let mut out = Vec::new();
     for (id, query) in (1..).zip(queries) {
         let op = Op::Read { query, level: ReadLevel::Linearizable };
-        let event = Event::Submit { id: Ticket::new(id), op, deadline: ms(9_000) };
+        let event = Event::Submit { id: RequestId::new(id), op, deadline: ms(9_000) };
         client.handle(ms(0), event, &mut out);
     }
     let (first, second) = (ConnId::new(1), ConnId::new(2));
     client.handle(ms(1), Event::Connected(first), &mut out);
     out.clear();
-    let report = done(5, Answer::Changes(Changes { told: vec![], then: Then::Live }));
+    let report =
+        done_result(5, Answer::Changes(WatchReport { told: vec![], then: WatchStatus::Live }));
     for _ in 0..3 {
-        client.handle(ms(2), Event::Received { conn: first, end: report.clone() }, &mut out);
+        client.handle(ms(2), Event::Received { conn: first, result: report.clone() }, &mut out);
     }
-    let watched = Action::Done { id: Ticket::new(1), end: report };
+    let watch_done = Action::Done { id: RequestId::new(1), result: report };
     let connect = Action::Connect { conn: second, endpoint: 0 };
-    assert_eq!(out, [watched, Action::Close(first), connect]);
+    assert_eq!(out, [watch_done, Action::Close(first), connect]);
     client.handle(ms(3), Event::Connected(second), &mut out);
-    let end = done(6, Answer::Node(None));
-    client.handle(ms(4), Event::Received { conn: second, end: end.clone() }, &mut out);
-    assert_eq!(out.last(), Some(&Action::Done { id: Ticket::new(2), end }));
+    let result = done_result(6, Answer::Node(None));
+    client.handle(ms(4), Event::Received { conn: second, result: result.clone() }, &mut out);
+    assert_eq!(out.last(), Some(&Action::Done { id: RequestId::new(2), result }));
 }
 
 #[test]
 fn a_session_keeps_a_connection_that_transfers_a_large_answer() {
-    let mut world = World::new();
+    let mut harness = SessionHarness::new();
     let op = Op::Read { query: Query::Get { path: path("a") }, level: ReadLevel::Linearizable };
-    world.handle(Event::Submit { id: Ticket::new(2), op, deadline: ms(9_000) });
+    harness.handle(Event::Submit { id: RequestId::new(2), op, deadline: ms(9_000) });
     let close = Action::Close(ConnId::new(1));
-    world.session.progressed(ms(900), ConnId::new(1));
-    world.now = 1_899;
-    world.handle(Event::Tick);
-    assert!(!world.out.contains(&close), "{:?}", world.out);
-    world.now = 1_900;
-    world.handle(Event::Tick);
-    assert!(world.out.contains(&close), "{:?}", world.out);
+    harness.session.on_transfer_progress(ms(900), ConnId::new(1));
+    harness.now_ms = 1_899;
+    harness.handle(Event::Tick);
+    assert!(!harness.out.contains(&close), "{:?}", harness.out);
+    harness.now_ms = 1_900;
+    harness.handle(Event::Tick);
+    assert!(harness.out.contains(&close), "{:?}", harness.out);
 }
 
 #[test]
 fn a_client_renews_its_lease_before_a_large_write() {
-    let mut world = World::new();
+    let mut harness = SessionHarness::new();
     let command = Command::Set { path: path("a"), value: vec![0; 100_000].into() };
-    let (id, op, deadline) = (Ticket::new(2), Op::Write(command), ms(900_000));
-    world.handle(Event::Submit { id, op, deadline });
+    let (id, op, deadline) = (RequestId::new(2), Op::Write(command), ms(900_000));
+    harness.handle(Event::Submit { id, op, deadline });
     let is_keepalive = |op: &Op| matches!(op, Op::Read { query: Query::Session(_), .. });
-    let sent = world.out.iter().filter_map(|action| match action {
+    let sent = harness.out.iter().filter_map(|action| match action {
         Action::Send { op, .. } => Some(is_keepalive(op)),
         _ => None,
     });
-    assert_eq!(sent.collect::<Vec<_>>(), [true, false], "{:?}", world.out);
+    assert_eq!(sent.collect::<Vec<_>>(), [true, false], "{:?}", harness.out);
     // The keepalive is answered. When the next keepalive is due, the write is still being
     // transferred, so this keepalive must wait behind the write.
-    let SessionState::Open(info, _) = world.session.state() else { panic!("it is open") };
-    let end = done(7, Answer::Session(Ok(info)));
-    world.handle(Event::Received { conn: ConnId::new(1), end });
-    world.now = 200_000;
-    world.session.progressed(ms(199_999), ConnId::new(1));
-    world.handle(Event::Tick);
-    world.out.clear();
+    let SessionState::Open(info, _) = harness.session.state() else { panic!("it is open") };
+    let result = done_result(7, Answer::Session(Ok(info)));
+    harness.handle(Event::Received { conn: ConnId::new(1), result });
+    harness.now_ms = 200_000;
+    harness.session.on_transfer_progress(ms(199_999), ConnId::new(1));
+    harness.handle(Event::Tick);
+    harness.out.clear();
     // The connection breaks during the transfer. On the new connection, the client sends the
     // keepalive before the write.
-    world.handle(Event::Closed(ConnId::new(1)));
-    let due = world.session.deadline().unwrap().as_micros().div_ceil(1000);
-    world.now = due;
-    world.handle(Event::Tick);
-    world.out.clear();
-    world.handle(Event::Connected(ConnId::new(2)));
-    let sent = world.out.iter().filter_map(|action| match action {
+    harness.handle(Event::Closed(ConnId::new(1)));
+    let deadline_ms = harness.session.deadline().unwrap().as_micros().div_ceil(1000);
+    harness.now_ms = deadline_ms;
+    harness.handle(Event::Tick);
+    harness.out.clear();
+    harness.handle(Event::Connected(ConnId::new(2)));
+    let sent = harness.out.iter().filter_map(|action| match action {
         Action::Send { op, .. } => Some(is_keepalive(op)),
         _ => None,
     });
-    assert_eq!(sent.collect::<Vec<_>>(), [true, false], "{:?}", world.out);
+    assert_eq!(sent.collect::<Vec<_>>(), [true, false], "{:?}", harness.out);
 }
 
 #[test]
 fn a_failed_comparison_reports_the_value_although_its_answer_was_lost() {
-    let mut world = World::new();
+    let mut harness = SessionHarness::new();
     let conn = ConnId::new(1);
-    let key = Found { path: path("a"), value: None, stat: Stat::default() };
-    let answer = |held, value: Option<&[u8]>| {
-        let found = Found { value: value.map(Into::into), ..key.clone() };
-        let steps = Ok(vec![Stepped::Got(Some(found))]);
-        Answer::Transacted(Transacted { held, steps })
+    let key = KeyValue { path: path("a"), value: None, stat: Stat::default() };
+    let answer = |checks_passed, value: Option<&[u8]>| {
+        let key_value = KeyValue { value: value.map(Into::into), ..key.clone() };
+        let steps = Ok(vec![StepResult::Got(Some(key_value))]);
+        Answer::Transacted(TxnResult { held: checks_passed, steps })
     };
     let change = Step::Delete { path: path("a"), recursive: false };
-    let txn = Txn::compare(path("a"), Expected::Absent, change);
+    let txn = Txn::compare_or_get(path("a"), ExpectedState::Absent, change);
     let op = Op::Write(Command::Transact(txn));
-    world.handle(Event::Submit { id: Ticket::new(2), op, deadline: ms(1_000) });
+    harness.handle(Event::Submit { id: RequestId::new(2), op, deadline: ms(1_000) });
     // The ensemble repeats a stored answer, which has no values.
-    world.handle(Event::Received { conn, end: done(7, answer(false, None)) });
-    assert!(!world.out.iter().any(|it| matches!(it, Action::Done { .. })), "{:?}", world.out);
-    world.handle(Event::Received { conn, end: done(9, answer(false, Some(b"1"))) });
-    let end = done(9, answer(false, Some(b"1")));
-    assert_eq!(world.out.last(), Some(&Action::Done { id: Ticket::new(2), end }));
-    assert_eq!(world.session.pending(), 0);
+    harness.handle(Event::Received { conn, result: done_result(7, answer(false, None)) });
+    assert!(!harness.out.iter().any(|it| matches!(it, Action::Done { .. })), "{:?}", harness.out);
+    harness.handle(Event::Received { conn, result: done_result(9, answer(false, Some(b"1"))) });
+    let result = done_result(9, answer(false, Some(b"1")));
+    assert_eq!(harness.out.last(), Some(&Action::Done { id: RequestId::new(2), result }));
+    assert_eq!(harness.session.pending_count(), 0);
 }
 
 #[test]
-fn a_client_leaves_the_connection_of_its_ended_session() {
-    let mut world = World::new();
+fn client_closes_connection_of_ended_session() {
+    let mut harness = SessionHarness::new();
     let conn = ConnId::new(1);
-    world.write(2, 1_000);
+    harness.submit_write(2, 1_000);
     let gone = Answer::Session(Err(SessionError::Gone));
-    world.handle(Event::Received { conn, end: done(7, gone) });
+    harness.handle(Event::Received { conn, result: done_result(7, gone) });
     let query = Query::Get { path: path("a") };
     let op = Op::Read { query, level: ReadLevel::Linearizable };
-    world.handle(Event::Submit { id: Ticket::new(3), op, deadline: ms(1_000) });
-    assert!(world.out.contains(&Action::Close(conn)), "{:?}", world.out);
-    assert!(matches!(world.out.last(), Some(Action::Connect { .. })), "{:?}", world.out);
+    harness.handle(Event::Submit { id: RequestId::new(3), op, deadline: ms(1_000) });
+    assert!(harness.out.contains(&Action::Close(conn)), "{:?}", harness.out);
+    assert!(matches!(harness.out.last(), Some(Action::Connect { .. })), "{:?}", harness.out);
 }

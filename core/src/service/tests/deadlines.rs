@@ -4,78 +4,82 @@ use super::*;
 
 #[test]
 fn slow_and_idle_clients_are_disconnected() {
-    let mut bench = Bench::new(|_| ());
-    let (partial, deaf, waits) = (bench.open(), bench.open(), bench.open());
-    bench.begin(partial, 50);
-    bench.say(deaf, 1, get());
-    bench.say(waits, 1, get());
-    let asked = bench.read();
-    bench.client(deaf).accepts = Some(0);
-    bench.answer(&asked[0], value(1000));
-    bench.write();
-    assert_eq!(bench.pass(9_000), []);
-    assert_eq!(bench.pass(2_000), [(deaf, Some(Fault::Stuck))]);
-    assert_eq!(bench.pass(20_000), [(partial, Some(Fault::Unfinished))]);
-    assert_eq!(bench.pass(4_000_000), [], "its reply is not there yet");
-    bench.answer(&asked[1], done(Answer::Node(None)));
-    bench.write();
-    assert_eq!(bench.pass(8_000_000), [(waits, Some(Fault::Idle))]);
+    let mut harness = ServiceHarness::new(|_| ());
+    let (partial, stalled, unanswered) = (harness.connect(), harness.connect(), harness.connect());
+    harness.begin_upload(partial, 50);
+    harness.send(stalled, 1, get());
+    harness.send(unanswered, 1, get());
+    let requests = harness.read();
+    harness.client(stalled).bytes_per_write = Some(0);
+    harness.answer(&requests[0], value_reply(1000));
+    harness.write();
+    assert_eq!(harness.advance_and_sweep(9_000), []);
+    assert_eq!(harness.advance_and_sweep(2_000), [(stalled, Some(ClientFault::SlowReader))]);
+    assert_eq!(
+        harness.advance_and_sweep(20_000),
+        [(partial, Some(ClientFault::IncompleteRequest))]
+    );
+    assert_eq!(harness.advance_and_sweep(4_000_000), [], "its reply is not there yet");
+    harness.answer(&requests[1], ok_reply(Answer::Node(None)));
+    harness.write();
+    assert_eq!(harness.advance_and_sweep(8_000_000), [(unanswered, Some(ClientFault::Idle))]);
 }
 
 #[test]
-fn a_client_is_not_blamed_for_a_node_that_writes_late() {
-    let mut bench = Bench::new(|_| ());
-    let conn = bench.open();
-    let reply = |bench: &mut Bench| {
-        bench.say(conn, 1, get());
-        let asked = bench.read();
-        bench.answer(&asked[0], value(1000));
-        bench.write();
+fn late_write_by_the_node_does_not_count_as_a_slow_reader() {
+    let mut harness = ServiceHarness::new(|_| ());
+    let conn = harness.connect();
+    let reply = |harness: &mut ServiceHarness| {
+        harness.send(conn, 1, get());
+        let requests = harness.read();
+        harness.answer(&requests[0], value_reply(1000));
+        harness.write();
     };
-    bench.client(conn).accepts = Some(0);
-    reply(&mut bench);
+    harness.client(conn).bytes_per_write = Some(0);
+    reply(&mut harness);
     // The client has read the first reply. Before the node notices this, another reply is ready.
-    bench.client(conn).accepts = Some(1_512);
-    bench.now = 11_000;
-    reply(&mut bench);
-    assert_eq!(bench.pass(0), []);
-    bench.client(conn).accepts = Some(0);
-    assert_eq!(bench.pass(9_000), []);
-    assert_eq!(bench.pass(1_001), [(conn, Some(Fault::Stuck))]);
+    harness.client(conn).bytes_per_write = Some(1_512);
+    harness.now_millis = 11_000;
+    reply(&mut harness);
+    assert_eq!(harness.advance_and_sweep(0), []);
+    harness.client(conn).bytes_per_write = Some(0);
+    assert_eq!(harness.advance_and_sweep(9_000), []);
+    assert_eq!(harness.advance_and_sweep(1_001), [(conn, Some(ClientFault::SlowReader))]);
 }
 
 #[test]
 fn a_client_that_reads_is_not_disconnected_although_its_socket_reports_no_space() {
-    let mut bench = Bench::new(|_| ());
-    let conn = bench.open();
+    let mut harness = ServiceHarness::new(|_| ());
+    let conn = harness.connect();
     for id in 1..4 {
-        bench.client(conn).accepts = Some(0);
-        bench.say(conn, id, get());
-        let asked = bench.read();
-        bench.answer(&asked[0], value(1000));
-        bench.write();
-        bench.client(conn).accepts = None;
-        assert_eq!(bench.pass(11_000), []);
+        harness.client(conn).bytes_per_write = Some(0);
+        harness.send(conn, id, get());
+        let requests = harness.read();
+        harness.answer(&requests[0], value_reply(1000));
+        harness.write();
+        harness.client(conn).bytes_per_write = None;
+        assert_eq!(harness.advance_and_sweep(11_000), []);
     }
 }
 
 #[test]
 fn clients_that_the_node_does_not_read_keep_their_sessions() {
-    let mut bench = Bench::new(|_| ());
-    let conn = bench.open();
-    let by = crate::store::Attachment { session: SessionId::new(5), since: Revision::new(5) };
-    let alive = Op::Read { query: Query::Session(by), level: ReadLevel::Linearizable };
-    bench.say(conn, 1, alive.clone());
-    bench.read();
-    bench.say(conn, 2, set());
-    bench.say(conn, 3, alive);
-    bench.load = BEHIND;
-    assert_eq!(bench.read().len(), 0);
-    bench.service.take_signs();
+    let mut harness = ServiceHarness::new(|_| ());
+    let conn = harness.connect();
+    let attachment =
+        crate::store::Attachment { session: SessionId::new(5), since: Revision::new(5) };
+    let keepalive = Op::Read { query: Query::Session(attachment), level: ReadLevel::Linearizable };
+    harness.send(conn, 1, keepalive.clone());
+    harness.read();
+    harness.send(conn, 2, set());
+    harness.send(conn, 3, keepalive);
+    harness.backlog = DISK_BACKLOG;
+    assert_eq!(harness.read().len(), 0);
+    harness.service.take_keepalives();
     for _ in 0..3 {
         // More data has arrived, but the node has not read it.
-        bench.service.readable(at(bench.now), conn);
-        bench.pass(1_000);
-        assert!(bench.service.take_signs().contains(&by.session));
+        harness.service.on_readable(at_millis(harness.now_millis), conn);
+        harness.advance_and_sweep(1_000);
+        assert!(harness.service.take_keepalives().contains(&attachment.session));
     }
 }

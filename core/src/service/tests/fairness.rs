@@ -4,212 +4,216 @@ use super::*;
 use crate::store::Attachment;
 
 /// Connects clients that have begun to upload requests of this size.
-fn begin_uploads(bench: &mut Bench, count: usize, bytes: usize) -> Vec<ConnId> {
-    let conns: Vec<ConnId> = (0..count).map(|_| bench.open()).collect();
-    conns.iter().for_each(|conn| bench.begin(*conn, bytes));
-    bench.read_all();
+fn begin_uploads(harness: &mut ServiceHarness, count: usize, bytes: usize) -> Vec<ConnId> {
+    let conns: Vec<ConnId> = (0..count).map(|_| harness.connect()).collect();
+    conns.iter().for_each(|conn| harness.begin_upload(*conn, bytes));
+    harness.read_all();
     conns
 }
 
-fn has_received(bench: &mut Bench, conn: ConnId) -> bool {
-    let client = bench.client(conn);
-    client.partial_read == client.partial
+fn is_upload_received(harness: &mut ServiceHarness, conn: ConnId) -> bool {
+    let client = harness.client(conn);
+    client.partial_read == client.partial_bytes
 }
 
 #[test]
 fn small_requests_and_replies_overtake_slow_uploads_of_any_size() {
     for (count, bytes) in [(60, 1 << 20), (300, 200 << 10), (1_200, 50 << 10)] {
-        let mut bench = Bench::new(|_| ());
-        bench.net.page_bytes = Some(8 << 10);
-        begin_uploads(&mut bench, count, bytes);
-        assert!(!bench.service.reserving.is_empty(), "some uploads wait for memory");
+        let mut harness = ServiceHarness::new(|_| ());
+        harness.transport.page_bytes = Some(8 << 10);
+        begin_uploads(&mut harness, count, bytes);
+        assert!(!harness.service.memory_waiters.is_empty(), "some uploads wait for memory");
 
-        let writer = begin_uploads(&mut bench, 1, 8 << 10)[0];
-        bench.read_all();
-        assert!(has_received(&mut bench, writer), "beside uploads of {bytes} bytes");
-        bench.complete(writer, set());
-        let request = bench.read_all().remove(0);
-        bench.answer(&request, written());
-        bench.write();
+        let writer = begin_uploads(&mut harness, 1, 8 << 10)[0];
+        harness.read_all();
+        assert!(is_upload_received(&mut harness, writer), "beside uploads of {bytes} bytes");
+        harness.complete_upload(writer, set());
+        let request = harness.read_all().remove(0);
+        harness.answer(&request, write_reply());
+        harness.write();
 
-        for (op, reply) in [(list(), page(8 << 10)), (get(), value(8 << 10))] {
-            let reader = bench.open();
-            bench.say(reader, 1, op);
-            let requests = bench.read_all();
+        for (op, reply) in [(list(), page_reply(8 << 10)), (get(), value_reply(8 << 10))] {
+            let reader = harness.connect();
+            harness.send(reader, 1, op);
+            let requests = harness.read_all();
             assert_eq!(requests.len(), 1, "beside uploads of {bytes} bytes");
-            bench.answer(&requests[0], reply);
-            assert_eq!(bench.write(), [(reader, 1)]);
+            harness.answer(&requests[0], reply);
+            assert_eq!(harness.write(), [(reader, 1)]);
         }
-        assert!(bench.net.most <= 64 << 20, "{}", bench.net.most);
+        assert!(harness.transport.peak_bytes <= 64 << 20, "{}", harness.transport.peak_bytes);
     }
 }
 
 #[test]
 fn overtaking_requests_do_not_starve_a_large_one() {
-    let mut bench = Bench::new(|_| ());
-    let conns = begin_uploads(&mut bench, 300, 200 << 10);
-    let large = begin_uploads(&mut bench, 1, 1 << 20)[0];
+    let mut harness = ServiceHarness::new(|_| ());
+    let conns = begin_uploads(&mut harness, 300, 200 << 10);
+    let large = begin_uploads(&mut harness, 1, 1 << 20)[0];
     // Each client begins its next upload as soon as the last one is complete.
     for conn in conns.iter().cycle().take(3 * conns.len()) {
-        if has_received(&mut bench, *conn) {
-            bench.complete(*conn, set());
-            bench.read_all().iter().for_each(|request| bench.answer(request, written()));
-            bench.write();
-            bench.begin(*conn, 200 << 10);
-            bench.read_all();
+        if is_upload_received(&mut harness, *conn) {
+            harness.complete_upload(*conn, set());
+            harness.read_all().iter().for_each(|request| harness.answer(request, write_reply()));
+            harness.write();
+            harness.begin_upload(*conn, 200 << 10);
+            harness.read_all();
         }
     }
-    assert!(has_received(&mut bench, large));
+    assert!(is_upload_received(&mut harness, large));
 }
 
 #[test]
 fn the_reservation_of_a_small_page_does_not_cover_a_large_reply() {
-    let mut bench = Bench::new(|_| ());
-    bench.net.page_bytes = Some(100);
-    begin_uploads(&mut bench, 60, 1 << 20);
-    let conn = bench.open();
-    bench.say(conn, 1, get());
-    bench.say(conn, 2, list());
-    let requests = bench.read_all();
+    let mut harness = ServiceHarness::new(|_| ());
+    harness.transport.page_bytes = Some(100);
+    begin_uploads(&mut harness, 60, 1 << 20);
+    let conn = harness.connect();
+    harness.send(conn, 1, get());
+    harness.send(conn, 2, list());
+    let requests = harness.read_all();
     assert_eq!(requests.len(), 2);
-    bench.answer(&requests[0], value(1 << 20));
-    assert_eq!(bench.write(), []);
+    harness.answer(&requests[0], value_reply(1 << 20));
+    assert_eq!(harness.write(), []);
 }
 
 #[test]
 fn steady_readers_are_kept_while_others_wait_for_memory() {
-    let mut bench = Bench::new(|limits| limits.memory = 8 << 20);
-    let readers: Vec<ConnId> = (0..12).map(|_| bench.open()).collect();
+    let mut harness = ServiceHarness::new(|limits| limits.memory = 8 << 20);
+    let readers: Vec<ConnId> = (0..12).map(|_| harness.connect()).collect();
     for conn in &readers {
-        bench.client(*conn).accepts = Some(5 << 10);
-        bench.say(*conn, 1, get());
+        harness.client(*conn).bytes_per_write = Some(5 << 10);
+        harness.send(*conn, 1, get());
     }
-    bench.read_all().iter().for_each(|request| bench.answer(request, value(1 << 20)));
-    bench.write();
-    assert!(!bench.service.reserving.is_empty());
+    harness.read_all().iter().for_each(|request| harness.answer(request, value_reply(1 << 20)));
+    harness.write();
+    assert!(!harness.service.memory_waiters.is_empty());
     // The sockets never report free space.
-    while !bench.service.reserving.is_empty() {
-        assert_eq!(bench.pass(100), []);
-        assert!(bench.now < 60_000, "the readers make no progress");
+    while !harness.service.memory_waiters.is_empty() {
+        assert_eq!(harness.advance_and_sweep(100), []);
+        assert!(harness.now_millis < 60_000, "the readers make no progress");
     }
 }
 
 #[test]
 fn a_trickling_reader_is_closed_if_nobody_gets_memory_for_long() {
-    let mut bench = Bench::new(|limits| limits.memory = 8 << 20);
+    let mut harness = ServiceHarness::new(|limits| limits.memory = 8 << 20);
     for _ in 0..12 {
-        let conn = bench.open();
-        bench.client(conn).accepts = Some(200);
-        bench.say(conn, 1, get());
+        let conn = harness.connect();
+        harness.client(conn).bytes_per_write = Some(200);
+        harness.send(conn, 1, get());
     }
-    bench.read_all().iter().for_each(|request| bench.answer(request, value(1 << 20)));
-    bench.write();
-    let closed: Vec<_> = (0..310).flat_map(|_| bench.pass(100)).collect();
-    assert!(matches!(closed[..], [(_, Some(Fault::Greedy))]), "{closed:?}");
+    harness.read_all().iter().for_each(|request| harness.answer(request, value_reply(1 << 20)));
+    harness.write();
+    let closed: Vec<_> = (0..310).flat_map(|_| harness.advance_and_sweep(100)).collect();
+    assert!(matches!(closed[..], [(_, Some(ClientFault::MemoryPressure))]), "{closed:?}");
 }
 
 #[test]
 fn unread_requests_of_a_frozen_reader_are_no_keepalive() {
-    let mut bench = Bench::new(|_| ());
-    let conn = bench.open();
-    let by = Attachment { session: SessionId::new(5), since: Revision::new(5) };
-    bench.client(conn).accepts = Some(0);
-    bench.say(conn, 0, Op::Read { query: Query::Session(by), level: ReadLevel::Linearizable });
-    (1..9).for_each(|id| bench.say(conn, id, get()));
-    bench.read_all().iter().for_each(|request| bench.answer(request, value(1 << 20)));
-    bench.write();
-    bench.say(conn, 9, get());
-    bench.read_all();
-    bench.pass(100);
-    bench.service.take_signs();
-    bench.pass(100);
-    assert_eq!(bench.service.take_signs(), []);
+    let mut harness = ServiceHarness::new(|_| ());
+    let conn = harness.connect();
+    let attachment = Attachment { session: SessionId::new(5), since: Revision::new(5) };
+    harness.client(conn).bytes_per_write = Some(0);
+    harness.send(
+        conn,
+        0,
+        Op::Read { query: Query::Session(attachment), level: ReadLevel::Linearizable },
+    );
+    (1..9).for_each(|id| harness.send(conn, id, get()));
+    harness.read_all().iter().for_each(|request| harness.answer(request, value_reply(1 << 20)));
+    harness.write();
+    harness.send(conn, 9, get());
+    harness.read_all();
+    harness.advance_and_sweep(100);
+    harness.service.take_keepalives();
+    harness.advance_and_sweep(100);
+    assert_eq!(harness.service.take_keepalives(), []);
 
-    bench.now += 50;
-    bench.client(conn).accepts = Some(1_000);
-    bench.service.writable(conn);
-    bench.service.write(at(bench.now), &mut bench.net);
-    bench.pass(50);
-    assert_eq!(bench.service.take_signs(), [by.session], "the client reads again");
+    harness.now_millis += 50;
+    harness.client(conn).bytes_per_write = Some(1_000);
+    harness.service.on_writable(conn);
+    harness.service.write_replies(at_millis(harness.now_millis), &mut harness.transport);
+    harness.advance_and_sweep(50);
+    assert_eq!(harness.service.take_keepalives(), [attachment.session], "the client reads again");
 }
 
-/// Deletes a subtree with this number of keys, see [`Net::implied_keys`].
+/// Deletes a subtree with this number of keys, see [`Net::implicit_key_count`].
 fn delete(keys: usize) -> Op {
     Op::Write(Command::Delete { path: path(&alloc::format!("{keys}")), recursive: true })
 }
 
 #[test]
-fn costly_writes_take_turns() {
-    let mut bench = Bench::new(|_| ());
-    let conns = [bench.open(), bench.open(), bench.open()];
-    conns.repeat(3).into_iter().for_each(|conn| bench.say(conn, 1, delete(90_000)));
+fn costly_writes_run_round_robin() {
+    let mut harness = ServiceHarness::new(|_| ());
+    let conns = [harness.connect(), harness.connect(), harness.connect()];
+    conns.repeat(3).into_iter().for_each(|conn| harness.send(conn, 1, delete(90_000)));
     let mut order = Vec::new();
     for _ in 0..9 {
-        let requests = bench.read_all();
+        let requests = harness.read_all();
         assert_eq!(requests.len(), 1, "one at a time");
-        assert!(!bench.service.is_busy(IDLE));
-        order.extend(bench.service.asker(requests[0].ticket).and_then(|(conn, _)| conn));
-        bench.answer(&requests[0], written());
-        bench.write();
+        assert!(!harness.service.has_work(NO_BACKLOG));
+        order.extend(harness.service.request_origin(requests[0].ticket).and_then(|(conn, _)| conn));
+        harness.answer(&requests[0], write_reply());
+        harness.write();
     }
     assert!(order.chunks(3).all(|round| conns.iter().all(|it| round.contains(it))), "{order:?}");
 }
 
 #[test]
-fn small_deletes_pass_costly_ones_even_while_memory_is_short() {
-    let mut bench = Bench::new(|_| ());
-    begin_uploads(&mut bench, 60, 1 << 20);
+fn small_deletes_overtake_costly_ones_under_memory_pressure() {
+    let mut harness = ServiceHarness::new(|_| ());
+    begin_uploads(&mut harness, 60, 1 << 20);
     for _ in 0..20 {
-        let conn = bench.open();
-        bench.say(conn, 1, delete(90_000));
+        let conn = harness.connect();
+        harness.send(conn, 1, delete(90_000));
     }
-    assert_eq!(bench.read_all().len(), 1);
-    let small = bench.open();
-    bench.say(small, 1, set());
-    (2..8).for_each(|id| bench.say(small, id, delete(300)));
-    assert_eq!(bench.read_all().len(), 1 + 3, "1,024 keys may always be in progress");
+    assert_eq!(harness.read_all().len(), 1);
+    let small = harness.connect();
+    harness.send(small, 1, set());
+    (2..8).for_each(|id| harness.send(small, id, delete(300)));
+    assert_eq!(harness.read_all().len(), 1 + 3, "1,024 keys may always be in progress");
 }
 
 #[test]
 fn an_abandoned_costly_write_still_counts() {
     for closes in [false, true] {
-        let mut bench = Bench::new(|_| ());
-        let conns = [bench.open(), bench.open()];
-        conns.into_iter().for_each(|conn| bench.say(conn, 1, delete(90_000)));
-        let first = bench.read_all().remove(0);
+        let mut harness = ServiceHarness::new(|_| ());
+        let conns = [harness.connect(), harness.connect()];
+        conns.into_iter().for_each(|conn| harness.send(conn, 1, delete(90_000)));
+        let first = harness.read_all().remove(0);
         if closes {
-            bench.service.closed(conns[0]);
+            harness.service.on_closed(conns[0]);
         } else {
-            bench.answer(&first, End::Unknown);
-            bench.write();
+            harness.answer(&first, RequestResult::Unknown);
+            harness.write();
         }
-        assert_eq!(bench.read_all(), []);
-        bench.pass(1_000);
-        assert!(bench.service.is_busy(IDLE));
-        assert_eq!(bench.read_all().len(), 1);
+        assert_eq!(harness.read_all(), []);
+        harness.advance_and_sweep(1_000);
+        assert!(harness.service.has_work(NO_BACKLOG));
+        assert_eq!(harness.read_all().len(), 1);
     }
 }
 
 #[test]
 fn a_costly_write_is_followed_by_a_pause_of_the_same_length() {
-    let mut bench = Bench::new(|_| ());
-    let conn = bench.open();
-    (1..3).for_each(|id| bench.say(conn, id, delete(90_000)));
-    let first = bench.read_all().remove(0);
-    bench.answer(&first, written());
-    bench.now += 200;
-    bench.write();
-    bench.pass(199);
-    assert_eq!(bench.read_all(), []);
-    bench.pass(1);
-    assert_eq!(bench.read_all().len(), 1);
+    let mut harness = ServiceHarness::new(|_| ());
+    let conn = harness.connect();
+    (1..3).for_each(|id| harness.send(conn, id, delete(90_000)));
+    let first = harness.read_all().remove(0);
+    harness.answer(&first, write_reply());
+    harness.now_millis += 200;
+    harness.write();
+    harness.advance_and_sweep(199);
+    assert_eq!(harness.read_all(), []);
+    harness.advance_and_sweep(1);
+    assert_eq!(harness.read_all().len(), 1);
 }
 
 #[test]
 fn partly_sent_buffers_count_as_unsent_with_their_whole_size() {
-    let mut conn = Conn::new(addr(1), false, at(0));
-    conn.buffers = 1 << 20;
-    assert_eq!(conn.charge(&Limits::default()).unsent, 0);
-    conn.backlog = 100;
-    assert_eq!(conn.charge(&Limits::default()).unsent, 1 << 20);
+    let mut conn = Conn::new(addr(1), false, at_millis(0));
+    conn.buffer_bytes = 1 << 20;
+    assert_eq!(conn.compute_charge(&Limits::default()).unsent_bytes, 0);
+    conn.unsent_bytes = 100;
+    assert_eq!(conn.compute_charge(&Limits::default()).unsent_bytes, 1 << 20);
 }

@@ -1,13 +1,16 @@
 //! Tests of commands, stats, reads, digests and the changes for checkpoints.
 
-use super::naive::entry;
-use super::{Twins, changes, command, commands, items, outcome, path, paths, set};
+use super::reference_tree::entry_meta;
+use super::{
+    TreePair, arb_command, arb_commands, arb_path, checkpoint_changes, path, set, snapshot_items,
+    write_result,
+};
 use crate::replica::App;
 use crate::store::{
     Answer, Command, CommandError, MAX_PAGE_BYTES, MAX_VALUE_BYTES, Page, Query, Tree,
 };
-use crate::words::{Digest, Payload};
-use crate::zab::Change;
+use crate::types::{Digest, Payload};
+use crate::zab::ItemChange;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
@@ -20,11 +23,11 @@ fn list(tree: &Tree, query: Query) -> Option<Page> {
     }
 }
 
-pub(super) fn elements(tree: &mut Tree) -> BTreeMap<Payload, Payload> {
-    items(tree).into_iter().map(|item| (item.key, item.value)).collect()
+pub(super) fn snapshot_map(tree: &mut Tree) -> BTreeMap<Payload, Payload> {
+    snapshot_items(tree).into_iter().map(|item| (item.key, item.value)).collect()
 }
 
-pub(super) fn bring(stored: &mut BTreeMap<Payload, Payload>, changes: Vec<Change>) {
+pub(super) fn apply_changes(stored: &mut BTreeMap<Payload, Payload>, changes: Vec<ItemChange>) {
     for change in changes {
         match change.value {
             Some(value) => stored.insert(change.key, value),
@@ -35,178 +38,178 @@ pub(super) fn bring(stored: &mut BTreeMap<Payload, Payload>, changes: Vec<Change
 
 proptest! {
     #[test]
-    fn effects_contain_all_changes_in_a_possible_order(
-        commands in commands(),
+    fn effects_are_complete_and_ordered_by_dependency(
+        commands in arb_commands(),
     ) {
-        let mut twins = Twins::new();
-        let mut told = BTreeMap::from([(path(""), 0)]);
+        let mut trees = TreePair::new();
+        let mut versions = BTreeMap::from([(path(""), 0)]);
         for command in &commands {
-            twins.apply(command);
-            for effect in twins.tree.effects() {
+            trees.apply(command);
+            for effect in trees.tree.effects() {
                 let path = effect.path();
-                prop_assert_eq!(told.get(&path).copied(), effect.before, "{:?}", path);
-                let parent = path.parent().is_none_or(|parent| told.contains_key(&parent));
-                prop_assert!(parent, "{path} is told of without its parent");
+                prop_assert_eq!(versions.get(&path).copied(), effect.before, "{:?}", path);
+                let has_parent = path.parent().is_none_or(|has_parent| versions.contains_key(&has_parent));
+                prop_assert!(has_parent, "{path} is told of without its parent");
                 match effect.after {
-                    Some(version) => drop(told.insert(path, version)),
-                    None => drop(told.remove(&path)),
+                    Some(version) => drop(versions.insert(path, version)),
+                    None => drop(versions.remove(&path)),
                 }
             }
-            let all = twins.tree.nodes.iter().map(|(key, node)| {
+            let all = trees.tree.nodes.iter().map(|(key, node)| {
                 (crate::store::Path::from_key(key), node.stat().version)
             });
-            prop_assert_eq!(&told, &all.collect());
+            prop_assert_eq!(&versions, &all.collect());
         }
     }
 
     #[test]
-    fn the_tree_is_its_naive_twin(commands in commands(), asked in paths()) {
-        let mut twins = Twins::new();
+    fn tree_matches_reference_tree(commands in arb_commands(), queried in arb_path()) {
+        let mut trees = TreePair::new();
         for command in &commands {
-            twins.apply(command);
-            prop_assert_eq!(twins.tree.digest(), twins.naive.digest());
+            trees.apply(command);
+            prop_assert_eq!(trees.tree.digest(), trees.reference.digest());
         }
-        prop_assert_eq!(items(&mut twins.tree), twins.naive.items());
-        let answer = twins.tree.query(&Query::Get { path: asked.clone() });
-        prop_assert_eq!(answer, Answer::Node(twins.naive.get(&asked)));
+        prop_assert_eq!(snapshot_items(&mut trees.tree), trees.reference.items());
+        let answer = trees.tree.query(&Query::Get { path: queried.clone() });
+        prop_assert_eq!(answer, Answer::Node(trees.reference.get(&queried)));
     }
 
     #[test]
     fn a_subtree_is_cleared_in_parts_from_its_end(
-        commands in commands(),
-        cleared in paths(),
+        commands in arb_commands(),
+        cleared in arb_path(),
         parts in prop::collection::vec(0..5u8, 1..8),
     ) {
-        let mut twins = Twins::after(&commands);
-        for most in parts {
-            twins.clear(&cleared, most);
-            prop_assert_eq!(twins.tree.digest(), twins.naive.digest());
+        let mut trees = TreePair::from_commands(&commands);
+        for max_keys in parts {
+            trees.clear(&cleared, max_keys);
+            prop_assert_eq!(trees.tree.digest(), trees.reference.digest());
             // After each partial deletion, the remaining nodes still form a tree: each has its
             // parent, and the recorded number of children.
-            let whole = items(&mut twins.tree);
-            prop_assert_eq!(&whole, &twins.naive.items());
+            let all_items = snapshot_items(&mut trees.tree);
+            prop_assert_eq!(&all_items, &trees.reference.items());
             let mut loaded = Tree::empty();
-            whole.iter().for_each(|item| loaded.load(&item.key, &item.value).unwrap());
-            prop_assert_eq!(loaded.finish_load(entry(twins.applied).revision), Ok(()));
+            all_items.iter().for_each(|item| loaded.load(&item.key, &item.value).unwrap());
+            prop_assert_eq!(loaded.finish_load(entry_meta(trees.applied).revision), Ok(()));
         }
     }
 
     #[test]
-    fn bytes_are_those_of_the_nodes_that_are_there(commands in commands()) {
-        let mut twins = Twins::after(&commands);
-        let whole = items(&mut twins.tree);
+    fn memory_estimate_tracks_current_nodes(commands in arb_commands()) {
+        let mut trees = TreePair::from_commands(&commands);
+        let all_items = snapshot_items(&mut trees.tree);
         let mut loaded = Tree::empty();
         let empty = loaded.bytes();
-        whole.iter().for_each(|item| loaded.load(&item.key, &item.value).unwrap());
-        loaded.finish_load(entry(twins.applied.max(1)).revision).unwrap();
+        all_items.iter().for_each(|item| loaded.load(&item.key, &item.value).unwrap());
+        loaded.finish_load(entry_meta(trees.applied.max(1)).revision).unwrap();
         // The memory sizes are estimates, so those of the original and the loaded tree may differ
         // slightly.
-        prop_assert!(loaded.bytes().abs_diff(twins.tree.bytes()) <= empty + 256);
-        for top in ["a", "b", "a-", "a\u{1}"] {
-            twins.apply(&Command::Delete { path: path(top), recursive: true });
+        prop_assert!(loaded.bytes().abs_diff(trees.tree.bytes()) <= empty + 256);
+        for parent in ["a", "b", "a-", "a\u{1}"] {
+            trees.apply(&Command::Delete { path: path(parent), recursive: true });
         }
-        prop_assert!(twins.tree.bytes() <= 256, "{} bytes of nothing", twins.tree.bytes());
+        prop_assert!(trees.tree.bytes() <= 256, "{} bytes of nothing", trees.tree.bytes());
     }
 
     #[test]
-    fn pages_are_those_of_the_naive_twin(
-        commands in commands(),
-        top in paths(),
-        after in prop::option::of(paths()),
+    fn listing_matches_reference_tree(
+        commands in arb_commands(),
+        parent in arb_path(),
+        after in prop::option::of(arb_path()),
         limit in 0..6u32,
         recursive: bool,
         values: bool,
     ) {
-        let twins = Twins::after(&commands);
-        let expected = twins.naive.list(&top, recursive, after.as_ref(), limit, values);
-        let page = list(&twins.tree, Query::List { path: top, recursive, after, limit, values });
+        let trees = TreePair::from_commands(&commands);
+        let expected = trees.reference.list(&parent, recursive, after.as_ref(), limit, values);
+        let page = list(&trees.tree, Query::List { path: parent, recursive, after, limit, values });
         prop_assert_eq!(page, expected);
     }
 
     #[test]
-    fn changes_bring_an_older_state_up_to_date(
-        before in commands(),
-        after in commands(),
-        meanwhile in commands(),
-        part in 1..5usize,
+    fn checkpoint_changes_update_an_older_state(
+        before in arb_commands(),
+        after in arb_commands(),
+        concurrent in arb_commands(),
+        batch_size in 1..5usize,
     ) {
-        let mut twins = Twins::after(&before);
-        let mut stored = elements(&mut twins.tree);
-        changes(&mut twins.tree);
+        let mut trees = TreePair::from_commands(&before);
+        let mut stored = snapshot_map(&mut trees.tree);
+        checkpoint_changes(&mut trees.tree);
         for command in &after {
-            twins.apply(command);
+            trees.apply(command);
         }
-        let expected = elements(&mut twins.tree);
-        twins.tree.begin_changes();
+        let expected = snapshot_map(&mut trees.tree);
+        trees.tree.begin_changes();
         // The changes of commands that are applied during this loop belong to the next checkpoint.
-        let mut meanwhile = meanwhile.iter();
-        let mut last = false;
-        while !last {
-            if let Some(command) = meanwhile.next() {
-                twins.apply(command);
+        let mut concurrent = concurrent.iter();
+        let mut is_last = false;
+        while !is_last {
+            if let Some(command) = concurrent.next() {
+                trees.apply(command);
             }
-            let list;
-            (list, last) = twins.tree.read_changes(part);
-            prop_assert!(list.len() <= part && (last || list.len() == part));
-            prop_assert!(list.is_sorted_by(|a, b| a.key < b.key));
-            bring(&mut stored, list);
+            let batch;
+            (batch, is_last) = trees.tree.read_changes(batch_size);
+            prop_assert!(batch.len() <= batch_size && (is_last || batch.len() == batch_size));
+            prop_assert!(batch.is_sorted_by(|a, b| a.key < b.key));
+            apply_changes(&mut stored, batch);
         }
         prop_assert_eq!(&stored, &expected);
-        bring(&mut stored, changes(&mut twins.tree));
-        prop_assert_eq!(stored, elements(&mut twins.tree));
-        prop_assert_eq!(changes(&mut twins.tree), []);
+        apply_changes(&mut stored, checkpoint_changes(&mut trees.tree));
+        prop_assert_eq!(stored, snapshot_map(&mut trees.tree));
+        prop_assert_eq!(checkpoint_changes(&mut trees.tree), []);
     }
 
     #[test]
-    fn a_refused_command_changes_nothing(commands in commands(), last in command()) {
-        let mut twins = Twins::after(&commands);
-        changes(&mut twins.tree);
-        let before = twins.tree.clone();
-        let at = entry(twins.applied + 1);
-        if outcome(twins.tree.change(at, &last.encode())).is_err() {
-            prop_assert_eq!(twins.tree, before);
+    fn a_refused_command_changes_nothing(commands in arb_commands(), last in arb_command()) {
+        let mut trees = TreePair::from_commands(&commands);
+        checkpoint_changes(&mut trees.tree);
+        let before = trees.tree.clone();
+        let meta = entry_meta(trees.applied + 1);
+        if write_result(trees.tree.apply_command(meta, &last.encode())).is_err() {
+            prop_assert_eq!(trees.tree, before);
         }
     }
 
     #[test]
-    fn every_command_is_known_and_hardly_any_other_bytes_are(command in command(), bytes: Vec<u8>) {
+    fn tree_supports_exactly_the_decodable_commands(command in arb_command(), bytes: Vec<u8>) {
         prop_assert!(Tree::knows(&command.encode()));
         // An encoded deletion of a subtree contains the maximum number of keys to delete. `knows`
         // also accepts the maximum of another release, but `decode` does not. So the test ignores
         // such deletions.
-        let deletes = matches!(bytes[..], [1, 4 | 5, ..]);
-        prop_assert!(deletes || Tree::knows(&bytes) == Command::decode(&bytes).is_ok());
+        let is_subtree_delete = matches!(bytes[..], [1, 4 | 5, ..]);
+        prop_assert!(is_subtree_delete || Tree::knows(&bytes) == Command::decode(&bytes).is_ok());
     }
 }
 
 #[test]
 fn only_an_unused_tree_has_the_digest_zero() {
-    let mut twins = Twins::new();
-    assert_eq!(twins.tree.digest(), Digest::ZERO);
-    twins.apply(&set("a", "1"));
-    twins.apply(&Command::Delete { path: path("a"), recursive: false });
+    let mut trees = TreePair::new();
+    assert_eq!(trees.tree.digest(), Digest::ZERO);
+    trees.apply(&set("a", "1"));
+    trees.apply(&Command::Delete { path: path("a"), recursive: false });
     // The stat of the root still records that a child was added and deleted, so the digest of the
     // empty tree is not zero.
-    assert!(twins.tree.is_empty());
-    assert_ne!(twins.tree.digest(), Digest::ZERO);
+    assert!(trees.tree.is_empty());
+    assert_ne!(trees.tree.digest(), Digest::ZERO);
 }
 
 #[test]
-fn a_node_whose_parents_are_missing_brings_them_along() {
-    let mut twins = Twins::new();
-    twins.apply(&set("a/b/c", "1"));
-    let found = twins.naive.get(&path("a/b")).unwrap();
-    assert_eq!(found.value.as_deref(), Some(b"".as_slice()));
-    assert_eq!((found.stat.children, found.stat.version), (1, 0));
-    assert_eq!(twins.tree.len(), 4);
+fn set_creates_missing_parents() {
+    let mut trees = TreePair::new();
+    trees.apply(&set("a/b/c", "1"));
+    let key_value = trees.reference.get(&path("a/b")).unwrap();
+    assert_eq!(key_value.value.as_deref(), Some(b"".as_slice()));
+    assert_eq!((key_value.stat.children, key_value.stat.version), (1, 0));
+    assert_eq!(trees.tree.len(), 4);
 }
 
 #[test]
 fn a_page_is_limited_by_its_bytes_but_never_empty() {
-    let mut twins = Twins::new();
+    let mut trees = TreePair::new();
     for n in 0..5 {
         let value = alloc::vec![7; if n == 0 { MAX_VALUE_BYTES } else { MAX_PAGE_BYTES / 3 }];
-        twins.apply(&Command::Add { path: path(&format!("k/{n}")), value: value.into() });
+        trees.apply(&Command::Add { path: path(&format!("k/{n}")), value: value.into() });
     }
     let page = |after: Option<&str>, values| {
         let query = Query::List {
@@ -216,8 +219,8 @@ fn a_page_is_limited_by_its_bytes_but_never_empty() {
             limit: 100,
             values,
         };
-        let page = list(&twins.tree, query).unwrap();
-        let names: Vec<_> = page.nodes.iter().map(|found| found.path.name()).collect();
+        let page = list(&trees.tree, query).unwrap();
+        let names: Vec<_> = page.nodes.iter().map(|key_value| key_value.path.name()).collect();
         (names.join(","), page.more)
     };
     assert_eq!(page(None, true), ("0".into(), true));
@@ -228,25 +231,25 @@ fn a_page_is_limited_by_its_bytes_but_never_empty() {
 
 #[test]
 fn a_subtree_that_is_too_large_is_not_deleted_at_once() {
-    let mut twins = Twins::new();
+    let mut trees = TreePair::new();
     for index in 0..5 {
-        twins.apply(&set(&format!("a/{index}"), "x"));
+        trees.apply(&set(&format!("a/{index}"), "x"));
     }
-    let before = twins.tree.digest();
+    let before = trees.tree.digest();
     let mut command = Command::Delete { path: path("a"), recursive: true }.encode().to_vec();
     command.truncate(command.len() - 3);
-    for (most, outcome) in [(4, Some(CommandError::TooMany)), (5, None)] {
-        let bytes = [&*command, &[most]].concat();
-        let at = entry(10 + u64::from(most));
-        assert_eq!(super::outcome(twins.tree.change(at, &bytes)).err(), outcome);
-        assert_eq!(twins.tree.digest() == before, outcome.is_some());
+    for (max_keys, outcome) in [(4, Some(CommandError::TooMany)), (5, None)] {
+        let bytes = [&*command, &[max_keys]].concat();
+        let meta = entry_meta(10 + u64::from(max_keys));
+        assert_eq!(write_result(trees.tree.apply_command(meta, &bytes)).err(), outcome);
+        assert_eq!(trees.tree.digest() == before, outcome.is_some());
     }
 }
 
 #[test]
-fn a_command_that_makes_nothing_larger_does_not_grow() {
-    let mut twins = Twins::new();
-    twins.apply(&set("a", "123"));
+fn only_enlarging_commands_count_as_growth() {
+    let mut trees = TreePair::new();
+    trees.apply(&set("a", "123"));
     for (command, grows, brings_data) in [
         (set("a", "1234"), true, true),
         (set("a", "456"), false, true),
@@ -256,29 +259,29 @@ fn a_command_that_makes_nothing_larger_does_not_grow() {
         (Command::Clear { path: path("a") }, false, false),
     ] {
         let bytes = command.encode();
-        let found = (twins.tree.grows(&bytes), twins.tree.brings_data(&bytes));
-        assert_eq!(found, (grows, brings_data), "{command:?}");
+        let actual = (trees.tree.grows(&bytes), trees.tree.brings_data(&bytes));
+        assert_eq!(actual, (grows, brings_data), "{command:?}");
     }
 }
 
 #[test]
-fn changes_of_many_runs_are_read_in_order_and_once() {
+fn checkpoint_merges_sorted_runs_without_duplicates() {
     let mut tree = Tree::empty();
     let count = 40_000;
     for n in 0..count {
-        let at = entry(n + 1);
+        let meta = entry_meta(n + 1);
         // Sets each key twice, in a scattered order. The tree sorts changed keys in runs of limited
         // length. The scattered order makes the key ranges of these runs overlap.
         let command = set(&format!("{}", n * 7919 % (count / 2)), "x");
-        assert!(outcome(tree.change(at, &command.encode())).is_ok());
+        assert!(write_result(tree.apply_command(meta, &command.encode())).is_ok());
     }
     tree.begin_changes();
     let mut keys: Vec<Payload> = Vec::new();
     loop {
-        let (changes, last) = tree.read_changes(1000);
+        let (changes, is_last) = tree.read_changes(1000);
         assert!(changes.len() <= 1000);
         keys.extend(changes.into_iter().map(|change| change.key));
-        if last {
+        if is_last {
             break;
         }
     }
@@ -288,21 +291,21 @@ fn changes_of_many_runs_are_read_in_order_and_once() {
 
 #[test]
 fn a_checkpoint_records_a_deletion_although_the_key_is_created_again_later() {
-    let mut twins = Twins::new();
-    twins.apply(&set("a", "1"));
-    changes(&mut twins.tree);
-    twins.apply(&Command::Delete { path: path("a"), recursive: false });
-    twins.tree.begin_changes();
-    twins.apply(&set("a", "2"));
-    twins.apply(&set("a", "3"));
-    let value = |changes: Vec<Change>| {
+    let mut trees = TreePair::new();
+    trees.apply(&set("a", "1"));
+    checkpoint_changes(&mut trees.tree);
+    trees.apply(&Command::Delete { path: path("a"), recursive: false });
+    trees.tree.begin_changes();
+    trees.apply(&set("a", "2"));
+    trees.apply(&set("a", "3"));
+    let value = |changes: Vec<ItemChange>| {
         let change = changes.into_iter().find(|change| change.key.as_slice() == b"\x01a");
         change.unwrap().value
     };
-    let (list, last) = twins.tree.read_changes(usize::MAX);
-    assert!(last);
-    assert_eq!(value(list), None);
-    assert!(value(changes(&mut twins.tree)).is_some());
+    let (batch, is_last) = trees.tree.read_changes(usize::MAX);
+    assert!(is_last);
+    assert_eq!(value(batch), None);
+    assert!(value(checkpoint_changes(&mut trees.tree)).is_some());
 }
 
 #[test]
@@ -311,7 +314,7 @@ fn the_root_cannot_be_deleted_and_reserved_keys_are_refused() {
     let mut revision = 0;
     let mut run = |command: Command| {
         revision += 1;
-        outcome(tree.change(entry(revision), &command.encode()))
+        write_result(tree.apply_command(entry_meta(revision), &command.encode()))
     };
     let value = || Payload::from(b"v".as_slice());
     assert_eq!(run(Command::Set { path: path(""), value: value() }).unwrap().version, 1);
@@ -325,10 +328,10 @@ fn the_root_cannot_be_deleted_and_reserved_keys_are_refused() {
         assert_eq!(run(set), Err(CommandError::Reserved));
     }
     assert!(run(Command::Set { path: path("zookeepers"), value: value() }).is_ok());
-    let mut again = Tree::empty();
-    for item in items(&mut tree) {
-        again.load(&item.key, &item.value).unwrap();
+    let mut reloaded = Tree::empty();
+    for item in snapshot_items(&mut tree) {
+        reloaded.load(&item.key, &item.value).unwrap();
     }
-    again.finish_load(entry(revision).revision).unwrap();
-    assert_eq!(again.digest(), tree.digest());
+    reloaded.finish_load(entry_meta(revision).revision).unwrap();
+    assert_eq!(reloaded.digest(), tree.digest());
 }

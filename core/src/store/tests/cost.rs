@@ -1,65 +1,78 @@
 //! Tests of the estimates by which a node decides whether a request must wait.
 
 use super::path;
-use super::sessions::{World, add, next, txn};
+use super::sessions::{TreeFixture, add, add_sequential, txn};
 use crate::replica::App;
-use crate::store::{Command, Lasts, MAX_PAGE_BYTES, Number, Query, SessionCommand, Step, Txn};
-use crate::words::Version;
+use crate::store::{
+    Command, CreateMode, MAX_PAGE_BYTES, Query, SessionCommand, SessionSeq, Step, Txn,
+};
+use crate::types::Version;
 use alloc::boxed::Box;
 use alloc::{format, vec};
 
 /// A tree with 100 children of `big`, each of which has a child.
-fn populated() -> World {
-    let mut world = World::new();
-    world.apply(&txn((0..100).map(|n| add(&format!("big/{n}x/c"), Lasts::Always)).collect()));
-    world.apply(&txn(vec![add("leaf", Lasts::Always)]));
-    world
+fn populated_tree() -> TreeFixture {
+    let mut fixture = TreeFixture::new();
+    fixture
+        .apply(&txn((0..100).map(|n| add(&format!("big/{n}x/c"), CreateMode::Always)).collect()));
+    fixture.apply(&txn(vec![add("leaf", CreateMode::Always)]));
+    fixture
 }
 
 #[test]
 fn recursive_deletes_count_their_keys_in_every_form() {
-    let mut world = populated();
-    let number = Number { by: world.open(), sequence: 1, awaits: 1 };
+    let mut fixture = populated_tree();
+    let seq = SessionSeq { by: fixture.open_session(), sequence: 1, awaits: 1 };
     let step = |key| Step::Delete { path: path(key), recursive: true };
     let commands = |key| {
         [
             Command::Delete { path: path(key), recursive: true },
             Command::Clear { path: path(key) },
-            txn(vec![step(key), add("leaf", Lasts::Always)]),
+            txn(vec![step(key), add("leaf", CreateMode::Always)]),
             Command::Transact(Txn { otherwise: vec![step(key)], ..Txn::default() }),
-            Command::Numbered(number, Box::new(txn(vec![step("leaf"), step(key)]))),
+            Command::Numbered(seq, Box::new(txn(vec![step("leaf"), step(key)]))),
         ]
     };
-    let tree = &world.tree;
+    let tree = &fixture.tree;
     for command in commands("big") {
-        assert_eq!(tree.implied_keys(&command, 1_000), 200, "{command:?}");
-        assert_eq!(tree.implied_keys(&command, 50), 50, "{command:?}");
+        assert_eq!(tree.implicit_key_count(&command, 1_000), 200, "{command:?}");
+        assert_eq!(tree.implicit_key_count(&command, 50), 50, "{command:?}");
         assert!(tree.is_long(&command.encode()), "{command:?}");
     }
     for command in commands("leaf").into_iter().chain(commands("absent")) {
-        assert_eq!(tree.implied_keys(&command, 1_000), 0, "{command:?}");
+        assert_eq!(tree.implicit_key_count(&command, 1_000), 0, "{command:?}");
         assert!(!tree.is_long(&command.encode()), "{command:?}");
     }
 }
 
 #[test]
-fn ephemeral_keys_and_skipped_names_count_too() {
-    let mut world = populated();
-    world.tree.enter_level(Version::new(2));
-    let by = world.open();
-    world.send(by, 1, txn((0..7).map(|n| add(&format!("own/{n}"), Lasts::Session)).collect()));
-    assert_eq!(world.tree.implied_keys(&Command::Session(SessionCommand::End(by)), 1_000), 7);
-    assert_eq!(world.tree.implied_keys(&txn(vec![next("big", "")]), 1_000), 100);
-    assert_eq!(world.tree.implied_keys(&txn(vec![next("big", "job-")]), 1_000), 0);
+fn ephemeral_keys_and_skipped_names_count_as_implicit_keys() {
+    let mut fixture = populated_tree();
+    fixture.tree.enter_level(Version::new(2));
+    let attachment = fixture.open_session();
+    fixture.apply_sequenced(
+        attachment,
+        1,
+        txn((0..7).map(|n| add(&format!("own/{n}"), CreateMode::Session)).collect()),
+    );
+    assert_eq!(
+        fixture.tree.implicit_key_count(&Command::Session(SessionCommand::End(attachment)), 1_000),
+        7
+    );
+    assert_eq!(fixture.tree.implicit_key_count(&txn(vec![add_sequential("big", "")]), 1_000), 100);
+    assert_eq!(
+        fixture.tree.implicit_key_count(&txn(vec![add_sequential("big", "job-")]), 1_000),
+        0
+    );
 }
 
 #[test]
 fn the_size_of_a_page_is_known_in_advance() {
-    let mut world = populated();
-    world.apply(&Command::Set { path: path("big/7x"), value: vec![0; MAX_PAGE_BYTES].into() });
+    let mut fixture = populated_tree();
+    fixture.apply(&Command::Set { path: path("big/7x"), value: vec![0; MAX_PAGE_BYTES].into() });
     let bytes = |key, limit, values| {
         let query = Query::List { path: path(key), recursive: false, after: None, limit, values };
-        world.tree.page_bytes(&query)
+        fixture.tree.page_bytes(&query)
     };
     assert_eq!(bytes("leaf", 100, true), 0);
     assert!((1_000..1_100).contains(&bytes("big", 10, true)));

@@ -10,10 +10,10 @@
 use super::path;
 use crate::replica::App;
 use crate::store::{
-    Attachment, Check, Command, Expected, Lasts, Number, Parents, Secret, SessionCommand, Step,
-    Tree, Txn,
+    Attachment, Check, Command, CreateMode, ExpectedState, ParentPolicy, Secret, SessionCommand,
+    SessionSeq, Step, Tree, Txn,
 };
-use crate::words::{Digest, Moment, Payload, Revision, SessionId, WallTime};
+use crate::types::{Digest, EntryMeta, Payload, Revision, SessionId, WallTime};
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
@@ -28,13 +28,13 @@ fn transact(then: Vec<Step>) -> Command {
     Command::Transact(Txn { then, ..Txn::default() })
 }
 
-fn add(key: &str, lasts: Lasts) -> Step {
-    Step::Add { path: path(key), value: value("v"), parents: Parents::Make, lasts }
+fn add(key: &str, mode: CreateMode) -> Step {
+    Step::Add { path: path(key), value: value("v"), parents: ParentPolicy::Make, lasts: mode }
 }
 
-fn next(lasts: Lasts, parents: Parents) -> Step {
-    let (above, prefix) = (path("jobs"), "job-".into());
-    Step::Next { above, prefix, value: value("v"), parents, lasts }
+fn add_sequential(mode: CreateMode, parents: ParentPolicy) -> Step {
+    let (parent, prefix) = (path("jobs"), "job-".into());
+    Step::Next { above: parent, prefix, value: value("v"), parents, lasts: mode }
 }
 
 /// Commands that cover every kind of command, check and step in release 0.1.0. They are applied at
@@ -42,18 +42,21 @@ fn next(lasts: Lasts, parents: Parents) -> Step {
 fn commands_of_0_1_0() -> Vec<Command> {
     let secret = Secret::new(*b"0123456789abcdef");
     let expected = [
-        Expected::Absent,
-        Expected::Present,
-        Expected::Version(1),
-        Expected::Revision(Revision::new(300)),
-        Expected::Value(value("v")),
-        Expected::Children(2),
+        ExpectedState::Absent,
+        ExpectedState::Present,
+        ExpectedState::Version(1),
+        ExpectedState::Revision(Revision::new(300)),
+        ExpectedState::Value(value("v")),
+        ExpectedState::Children(2),
     ];
     let check = |expected| Check { path: path("a"), expected };
     let session = SessionId::new(9);
-    let by = Attachment { session, since: Revision::new(10) };
-    let numbered = |sequence, awaits, command| {
-        Command::Numbered(Number { by, sequence, awaits }, Box::new(command))
+    let attachment = Attachment { session, since: Revision::new(10) };
+    let sequenced = |sequence, first_unacked, command| {
+        Command::Numbered(
+            SessionSeq { by: attachment, sequence, awaits: first_unacked },
+            Box::new(command),
+        )
     };
     [
         Command::Add { path: path("a/b"), value: value("") },
@@ -71,25 +74,36 @@ fn commands_of_0_1_0() -> Vec<Command> {
             timeout: 10_000,
             upto: Revision::new(9),
         }),
-        numbered(1, 1, transact([add("lock", Lasts::Session), add("a/c", Lasts::Always)].into())),
-        numbered(2, 1, Command::Add { path: path("a"), value: value("v") }),
-        numbered(3, 1, Command::Set { path: path("lock"), value: value("w") }),
-        numbered(4, 2, transact([Step::Get(path("a/b")), Step::Get(path("none"))].into())),
-        numbered(5, 2, transact([next(Lasts::Session, Parents::Make)].into())),
-        numbered(6, 2, transact([Step::Check(check(Expected::Absent))].into())),
+        sequenced(
+            1,
+            1,
+            transact([add("lock", CreateMode::Session), add("a/c", CreateMode::Always)].into()),
+        ),
+        sequenced(2, 1, Command::Add { path: path("a"), value: value("v") }),
+        sequenced(3, 1, Command::Set { path: path("lock"), value: value("w") }),
+        sequenced(4, 2, transact([Step::Get(path("a/b")), Step::Get(path("none"))].into())),
+        sequenced(5, 2, transact([add_sequential(CreateMode::Session, ParentPolicy::Make)].into())),
+        sequenced(6, 2, transact([Step::Check(check(ExpectedState::Absent))].into())),
         Command::Session(SessionCommand::Open { secret, timeout: 1_000, keeps: false }),
         Command::Session(SessionCommand::End(Attachment {
             session: SessionId::new(17),
             since: Revision::new(17),
         })),
-        transact([add("c", Lasts::Container), add("c/d", Lasts::Always)].into()),
-        transact([add("t", Lasts::Millis(1)), next(Lasts::Millis(1 << 40), Parents::Need)].into()),
+        transact([add("c", CreateMode::Container), add("c/d", CreateMode::Always)].into()),
+        transact(
+            [
+                add("t", CreateMode::Millis(1)),
+                add_sequential(CreateMode::Millis(1 << 40), ParentPolicy::Need),
+            ]
+            .into(),
+        ),
         Command::Reap { path: path("t"), created: Revision::new(20) },
         Command::Transact(Txn {
             checks: expected.map(check).into(),
-            then: [Step::Set { path: path("a"), value: value("v"), parents: Parents::Need }].into(),
+            then: [Step::Set { path: path("a"), value: value("v"), parents: ParentPolicy::Need }]
+                .into(),
             otherwise: [
-                Step::Set { path: path("a"), value: value("w"), parents: Parents::Make },
+                Step::Set { path: path("a"), value: value("w"), parents: ParentPolicy::Make },
                 Step::Delete { path: path("a/c"), recursive: false },
                 Step::Delete { path: path("c/d"), recursive: true },
             ]
@@ -99,37 +113,37 @@ fn commands_of_0_1_0() -> Vec<Command> {
     .into()
 }
 
-fn hex(bytes: &[u8]) -> String {
+fn to_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn bytes(hex: &str) -> Vec<u8> {
-    let digits = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
-    (0..hex.len()).step_by(2).map(digits).collect()
+fn from_hex(hex: &str) -> Vec<u8> {
+    let byte_at = |offset| u8::from_str_radix(&hex[offset..offset + 2], 16).unwrap();
+    (0..hex.len()).step_by(2).map(byte_at).collect()
 }
 
 /// Encodes the commands, and the elements and digest of the state that results from them.
-fn written(commands: &[Command]) -> String {
+fn encode_golden(commands: &[Command]) -> String {
     let mut text = String::new();
     let mut tree = Tree::empty();
     for (revision, command) in (1..).zip(commands) {
         let encoded = command.encode();
-        text += &format!("command {}\n", hex(&encoded));
+        text += &format!("command {}\n", to_hex(&encoded));
         let time = WallTime::from_millis(1_800_000_000_000 + 10 * revision);
-        tree.apply(Moment { revision: Revision::new(revision), time }, &encoded);
+        tree.apply(EntryMeta { revision: Revision::new(revision), time }, &encoded);
         // Calling `effects` also adds the changes to the history. The checkpoint contains this
         // history.
         tree.effects().for_each(drop);
     }
     tree.begin_changes();
     loop {
-        let (changes, last) = tree.read_changes(usize::MAX);
+        let (changes, is_last) = tree.read_changes(usize::MAX);
         for change in changes {
             if let Some(value) = change.value {
-                text += &format!("element {} {}\n", hex(&change.key), hex(&value));
+                text += &format!("element {} {}\n", to_hex(&change.key), to_hex(&value));
             }
         }
-        if last {
+        if is_last {
             break;
         }
     }
@@ -138,24 +152,24 @@ fn written(commands: &[Command]) -> String {
 
 /// Checks that encoding the commands gives the content of the file, and that decoding the file
 /// gives the commands.
-fn compare(name: &str, commands: &[Command]) {
+fn check_golden_file(name: &str, commands: &[Command]) {
     let file = format!("{}/src/store/tests/{name}", env!("CARGO_MANIFEST_DIR"));
-    let written = written(commands);
+    let actual = encode_golden(commands);
     if std::env::var_os("UPDATE").is_some() && !fs::exists(&file).unwrap() {
-        fs::write(&file, &written).unwrap();
+        fs::write(&file, &actual).unwrap();
     }
-    let frozen = fs::read_to_string(&file).unwrap();
-    for (now, then) in written.lines().zip(frozen.lines()) {
-        assert_eq!(now, then, "{name}: the format has changed");
+    let golden = fs::read_to_string(&file).unwrap();
+    for (actual_line, golden_line) in actual.lines().zip(golden.lines()) {
+        assert_eq!(actual_line, golden_line, "{name}: the format has changed");
     }
-    assert_eq!(written.len(), frozen.len(), "{name}");
+    assert_eq!(actual.len(), golden.len(), "{name}");
 
     let mut tree = Tree::empty();
-    let mut read = Vec::new();
-    for line in frozen.lines() {
+    let mut decoded = Vec::new();
+    for line in golden.lines() {
         match *line.split(' ').collect::<Vec<_>>() {
-            ["command", command] => read.push(Command::decode(&bytes(command)).unwrap()),
-            ["element", key, value] => tree.load(&bytes(key), &bytes(value)).unwrap(),
+            ["command", command] => decoded.push(Command::decode(&from_hex(command)).unwrap()),
+            ["element", key, value] => tree.load(&from_hex(key), &from_hex(value)).unwrap(),
             ["digest", digest] => {
                 tree.finish_load(Revision::new(commands.len() as u64)).unwrap();
                 assert_eq!(format!("{}", tree.digest()), digest);
@@ -164,10 +178,10 @@ fn compare(name: &str, commands: &[Command]) {
             _ => panic!("{line}"),
         }
     }
-    assert_eq!(read, commands);
+    assert_eq!(decoded, commands);
 }
 
 #[test]
-fn what_0_1_0_has_written_is_written_and_read_alike() {
-    compare("golden-0.1.0.txt", &commands_of_0_1_0());
+fn formats_match_golden_file_of_0_1_0() {
+    check_golden_file("golden-0.1.0.txt", &commands_of_0_1_0());
 }

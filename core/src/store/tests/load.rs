@@ -1,56 +1,56 @@
 //! Tests of loading a tree from its elements.
 
-use super::naive::entry;
-use super::{Twins, changes, commands, items, set};
+use super::reference_tree::entry_meta;
+use super::{TreePair, arb_commands, checkpoint_changes, set, snapshot_items};
 use crate::replica::{App, LoadError};
-use crate::store::node::Node;
+use crate::store::tree::node::Node;
 use crate::store::{Owner, Stat, Tree};
-use crate::words::{Revision, SessionId};
-use crate::zab::Item;
+use crate::types::{Revision, SessionId};
+use crate::zab::SnapshotItem;
 use alloc::vec::Vec;
 use proptest::prelude::*;
 
 /// A revision that is higher than those of all entries in the tests.
-const LATE: Revision = Revision::new(1_000_000);
+const FUTURE_REVISION: Revision = Revision::new(1_000_000);
 
-fn load(parts: Vec<Vec<Item>>) -> Result<Tree, LoadError> {
+fn load(parts: Vec<Vec<SnapshotItem>>) -> Result<Tree, LoadError> {
     let mut tree = Tree::empty();
     for item in parts.iter().flatten() {
         tree.load(&item.key, &item.value)?;
     }
-    tree.finish_load(LATE)?;
+    tree.finish_load(FUTURE_REVISION)?;
     Ok(tree)
 }
 
-fn some_items() -> Vec<Item> {
-    let mut twins = Twins::after(&[set("a/b/c", "1"), set("a-b", "2"), set("b/c", "3")]);
-    items(&mut twins.tree)
+fn sample_items() -> Vec<SnapshotItem> {
+    let mut trees = TreePair::from_commands(&[set("a/b/c", "1"), set("a-b", "2"), set("b/c", "3")]);
+    snapshot_items(&mut trees.tree)
 }
 
 proptest! {
     #[test]
     fn elements_in_any_order_make_the_same_tree(
-        (commands, shuffled) in commands().prop_flat_map(|commands| {
-            let items = items(&mut Twins::after(&commands).tree);
+        (commands, shuffled) in arb_commands().prop_flat_map(|commands| {
+            let items = snapshot_items(&mut TreePair::from_commands(&commands).tree);
             (Just(commands), Just(items).prop_shuffle())
         }),
-        part in 1..9usize,
+        chunk_size in 1..9usize,
     ) {
-        let mut source = Twins::after(&commands).tree;
-        changes(&mut source);
-        let mut loaded = load(shuffled.chunks(part).map(<[Item]>::to_vec).collect()).unwrap();
+        let mut source = TreePair::from_commands(&commands).tree;
+        checkpoint_changes(&mut source);
+        let mut loaded = load(shuffled.chunks(chunk_size).map(<[SnapshotItem]>::to_vec).collect()).unwrap();
         prop_assert_eq!(loaded.digest(), source.digest());
-        prop_assert_eq!(changes(&mut loaded), []);
+        prop_assert_eq!(checkpoint_changes(&mut loaded), []);
         prop_assert_eq!(loaded, source);
     }
 
     #[test]
-    fn a_missing_or_doubled_element_is_noticed(index: prop::sample::Index) {
-        let good = some_items();
-        let mut missing = good.clone();
-        let item = missing.remove(index.index(good.len()));
+    fn missing_or_duplicate_element_is_rejected(index: prop::sample::Index) {
+        let valid_items = sample_items();
+        let mut missing = valid_items.clone();
+        let item = missing.remove(index.index(valid_items.len()));
         prop_assert!(matches!(load(alloc::vec![missing]), Err(LoadError::Inconsistent(_))));
-        let doubled = alloc::vec![good, alloc::vec![item]];
+        let doubled = alloc::vec![valid_items, alloc::vec![item]];
         prop_assert!(matches!(load(doubled), Err(LoadError::Inconsistent(_))));
     }
 
@@ -58,8 +58,8 @@ proptest! {
     fn any_elements_make_a_tree_or_an_error(
         parts in prop::collection::vec((any::<Vec<u8>>(), any::<Vec<u8>>()), 0..4),
     ) {
-        let item = |(key, value): (Vec<u8>, Vec<u8>)| Item { key: key.into(), value: value.into() };
-        let mut items = some_items();
+        let item = |(key, value): (Vec<u8>, Vec<u8>)| SnapshotItem { key: key.into(), value: value.into() };
+        let mut items = sample_items();
         let damaged = !parts.is_empty();
         items.extend(parts.into_iter().map(item));
         prop_assert_eq!(load(alloc::vec![items]).is_err(), damaged);
@@ -76,50 +76,50 @@ fn a_node_changed_after_the_position_of_the_state_is_refused() {
     // If the tree accepted a node that is newer than the loaded state, it could wrongly assume that
     // the next checkpoint already includes the node. Later changes to the node would then be
     // missing from that checkpoint.
-    let finish = |at| {
+    let finish = |revision| {
         let mut tree = Tree::empty();
-        for item in some_items() {
+        for item in sample_items() {
             tree.load(&item.key, &item.value)?;
         }
-        tree.finish_load(at)
+        tree.finish_load(revision)
     };
-    let last = entry(3).revision;
+    let last = entry_meta(3).revision;
     assert_eq!(finish(last), Ok(()));
-    let changed = "a node was changed after the state's position";
-    assert_eq!(finish(entry(2).revision), Err(LoadError::Inconsistent(changed)));
+    let message = "a node was changed after the state's position";
+    assert_eq!(finish(entry_meta(2).revision), Err(LoadError::Inconsistent(message)));
 }
 
 #[test]
-fn elements_that_the_tree_cannot_have_are_refused() {
-    let good = some_items();
-    let root = |item: &Item| item.key.as_slice() == [1];
-    let with = |change: &dyn Fn(&mut Stat)| {
-        let parent = good.iter().find(|item| item.key.as_slice() == b"\x01a").unwrap();
+fn inconsistent_elements_are_rejected() {
+    let valid_items = sample_items();
+    let is_root = |item: &SnapshotItem| item.key.as_slice() == [1];
+    let load_modified = |change: &dyn Fn(&mut Stat)| {
+        let parent = valid_items.iter().find(|item| item.key.as_slice() == b"\x01a").unwrap();
         let mut stat = Node::decode("a", &parent.value).unwrap().stat();
         assert!(stat.children > 0);
         change(&mut stat);
         let value = Node::new("a", b"", stat).encode();
-        let others = good.iter().filter(|item| *item != parent).cloned();
-        load(alloc::vec![others.chain([Item { key: parent.key.clone(), value }]).collect()])
+        let others = valid_items.iter().filter(|item| *item != parent).cloned();
+        load(alloc::vec![others.chain([SnapshotItem { key: parent.key.clone(), value }]).collect()])
     };
-    assert!(with(&|_| ()).is_ok());
+    assert!(load_modified(&|_| ()).is_ok());
     let owner = Owner::Session(SessionId::new(1));
     assert_eq!(
-        with(&|stat| stat.owner = owner),
+        load_modified(&|stat| stat.owner = owner),
         Err(LoadError::Inconsistent("an ephemeral node has children"))
     );
     assert_eq!(
-        with(&|stat| stat.children_version += 1),
+        load_modified(&|stat| stat.children_version += 1),
         Err(LoadError::Inconsistent("a node has more children than were ever added"))
     );
     // This release does not support elements of the kind 200.
-    let mut items = good.clone();
-    items.push(Item { key: [200].as_slice().into(), value: b"".as_slice().into() });
+    let mut items = valid_items.clone();
+    items.push(SnapshotItem { key: [200].as_slice().into(), value: b"".as_slice().into() });
     assert_eq!(load(alloc::vec![items]), Err(LoadError::Unsupported("an element of the state")));
     // Every node except the root must have a creation revision.
-    let value = good.iter().find(|item| root(item)).unwrap().value.clone();
-    let mut items = good;
-    for item in items.iter_mut().filter(|item| !root(item)) {
+    let value = valid_items.iter().find(|item| is_root(item)).unwrap().value.clone();
+    let mut items = valid_items;
+    for item in items.iter_mut().filter(|item| !is_root(item)) {
         item.value = value.clone();
     }
     assert_eq!(

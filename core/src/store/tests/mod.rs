@@ -1,27 +1,27 @@
 //! Tests that compare the tree with a naive implementation, by applying random commands to a few
 //! keys.
 
+mod apply_limits;
 mod commands;
 mod cost;
 mod expiry;
+mod expiry_rate;
 mod golden;
-mod judged;
 mod load;
-mod naive;
-mod numbered;
-mod pace;
+mod reference_tree;
+mod sequential;
 mod sessions;
 mod snapshot;
 mod txns;
 mod watches;
 
-use super::{Answer, Command, Outcome, Path, Tree};
+use super::{Answer, Command, Path, Tree, WriteResult};
 use crate::replica::App;
-use crate::zab::{Change, Item};
+use crate::zab::{ItemChange, SnapshotItem};
 use alloc::string::String;
 use alloc::vec::Vec;
-use naive::{Naive, entry};
 use proptest::prelude::*;
+use reference_tree::{ReferenceTree, entry_meta};
 
 fn path(text: &str) -> Path {
     Path::parse(text).unwrap()
@@ -30,14 +30,14 @@ fn path(text: &str) -> Path {
 /// Paths with few different segments, so that commands often concern the same keys. Some segments
 /// contain characters that sort before `/`. If paths were sorted by their bytes, `a-` would come
 /// between `a` and its child `a/b`.
-fn paths() -> impl Strategy<Value = Path> {
+fn arb_path() -> impl Strategy<Value = Path> {
     prop::collection::vec(prop::sample::select(&["a", "b", "a-", "a\u{1}"][..]), 0..4)
         .prop_map(|segments| path(&segments.join("/")))
 }
 
-fn command() -> impl Strategy<Value = Command> {
+fn arb_command() -> impl Strategy<Value = Command> {
     let value = prop::collection::vec(any::<u8>(), 0..3);
-    (paths(), value, 0..8u8).prop_map(|(path, value, kind)| match kind {
+    (arb_path(), value, 0..8u8).prop_map(|(path, value, kind)| match kind {
         0..3 => Command::Add { path, value: value.into() },
         3..5 => Command::Set { path, value: value.into() },
         5 => Command::Clear { path },
@@ -45,73 +45,73 @@ fn command() -> impl Strategy<Value = Command> {
     })
 }
 
-fn commands() -> impl Strategy<Value = Vec<Command>> {
-    prop::collection::vec(command(), 0..60)
+fn arb_commands() -> impl Strategy<Value = Vec<Command>> {
+    prop::collection::vec(arb_command(), 0..60)
 }
 
 /// A tree, and a naive implementation of it. Both must always give the same results.
-struct Twins {
+struct TreePair {
     tree: Tree,
-    naive: Naive,
+    reference: ReferenceTree,
     applied: u64,
 }
 
-impl Twins {
+impl TreePair {
     fn new() -> Self {
-        Self { tree: Tree::empty(), naive: Naive::new(), applied: 0 }
+        Self { tree: Tree::empty(), reference: ReferenceTree::new(), applied: 0 }
     }
 
-    fn after(commands: &[Command]) -> Self {
-        let mut twins = Self::new();
+    fn from_commands(commands: &[Command]) -> Self {
+        let mut trees = Self::new();
         for command in commands {
-            twins.apply(command);
+            trees.apply(command);
         }
-        twins
+        trees
     }
 
-    /// Deletes at most `most` nodes of a subtree in both trees, and compares the results.
-    fn clear(&mut self, path: &Path, most: u8) {
+    /// Deletes at most `max_keys` nodes of a subtree in both trees, and compares the results.
+    fn clear(&mut self, path: &Path, max_keys: u8) {
         self.applied += 1;
-        let at = entry(self.applied);
+        let meta = entry_meta(self.applied);
         let mut command = Command::Clear { path: path.clone() }.encode().to_vec();
         // The last two bytes of the command are the maximum number of deleted nodes.
         command.truncate(command.len() - 2);
-        command.push(most);
-        let outcome = outcome(self.tree.change(at, &command));
-        assert_eq!(outcome, self.naive.clear(self.applied, path, usize::from(most)));
+        command.push(max_keys);
+        let result = write_result(self.tree.apply_command(meta, &command));
+        assert_eq!(result, self.reference.clear(self.applied, path, usize::from(max_keys)));
     }
 
     /// Applies a command to both trees, and compares the results.
     fn apply(&mut self, command: &Command) {
         self.applied += 1;
-        let at = entry(self.applied);
-        let outcome = outcome(self.tree.change(at, &command.encode()));
-        assert_eq!(outcome, self.naive.apply(self.applied, command));
+        let meta = entry_meta(self.applied);
+        let result = write_result(self.tree.apply_command(meta, &command.encode()));
+        assert_eq!(result, self.reference.apply(self.applied, command));
     }
 }
 
 /// Returns the result of a command that is not a transaction.
-fn outcome(answer: Answer) -> Outcome {
+fn write_result(answer: Answer) -> WriteResult {
     match answer {
-        Answer::Written(outcome) => outcome,
+        Answer::Written(result) => result,
         other => panic!("{other:?} is no outcome of a command"),
     }
 }
 
 /// Reads all changes for a checkpoint in a single call.
-fn changes(tree: &mut Tree) -> Vec<Change> {
+fn checkpoint_changes(tree: &mut Tree) -> Vec<ItemChange> {
     tree.begin_changes();
-    let (changes, last) = tree.read_changes(usize::MAX);
-    assert!(last);
+    let (changes, is_last) = tree.read_changes(usize::MAX);
+    assert!(is_last);
     changes
 }
 
 /// Reads all elements of a new snapshot in a single call.
-fn items(tree: &mut Tree) -> Vec<Item> {
-    let id = crate::words::ConnId::new(u64::MAX);
+fn snapshot_items(tree: &mut Tree) -> Vec<SnapshotItem> {
+    let id = crate::types::ConnId::new(u64::MAX);
     tree.open_snapshot(id);
-    let (items, last) = tree.read_snapshot(id, usize::MAX);
-    assert!(last);
+    let (items, is_last) = tree.read_snapshot(id, usize::MAX);
+    assert!(is_last);
     items
 }
 

@@ -1,52 +1,60 @@
 //! Tests of the history of changes, and of the watches that report them.
 
-use super::naive::entry;
+use super::reference_tree::entry_meta;
 use super::{path, set};
 use crate::replica::App;
 use crate::store::{
-    Answer, Changes, Command, Effect, HISTORY_BYTES, Parents, Query, Reach, Step, TOLD_BYTES, Then,
-    Topics, Tree, Txn, Watch, Watches, bytes_of, common_parent, is_too_much,
+    Answer, Command, Effect, HISTORY_BYTES, MAX_EVENT_BYTES_PER_ENTRY, ParentPolicy, Query, Step,
+    Tree, Txn, Watch, WatchFanout, WatchIndex, WatchReport, WatchScope, WatchStatus,
+    common_ancestor, exceeds_event_limits, total_effect_bytes,
 };
-use crate::words::{ConnId, Revision};
+use crate::types::{ConnId, Revision};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use alloc::{format, vec};
 
 /// Sets a key at the revision `number`.
 fn write(tree: &mut Tree, number: u64, key: &str, value: &str) {
-    tree.apply(entry(number), &set(key, value).encode());
+    tree.apply(entry_meta(number), &set(key, value).encode());
     drop(tree.effects());
 }
 
-fn watch(text: &str, reach: Reach) -> Watch {
-    Watch { path: path(text), reach, values: true }
+fn watch(text: &str, scope: WatchScope) -> Watch {
+    Watch { path: path(text), reach: scope, values: true }
 }
 
-fn told(changes: &Changes) -> Vec<u64> {
-    changes.told.iter().map(|told| told.revision.get()).collect()
+fn revisions(report: &WatchReport) -> Vec<u64> {
+    report.told.iter().map(|entry| entry.revision.get()).collect()
 }
 
 #[test]
-fn a_watch_reports_later_changes_in_its_reach() {
+fn watch_reports_later_changes_in_its_scope() {
     let mut tree = Tree::empty();
     for (number, key) in [(1, "a"), (2, "a/b"), (3, "a/b/c"), (4, "b"), (5, "a")] {
         write(&mut tree, number, key, "v");
     }
-    for (reach, expected) in
-        [(Reach::Node, [1, 5].as_slice()), (Reach::Children, &[2]), (Reach::Subtree, &[1, 2, 3, 5])]
-    {
-        let changes = tree.history.tell(&watch("a", reach), Some(Revision::ZERO));
-        assert_eq!((told(&changes).as_slice(), changes.then), (expected, Then::Live), "{reach:?}");
+    for (scope, expected) in [
+        (WatchScope::Node, [1, 5].as_slice()),
+        (WatchScope::Children, &[2]),
+        (WatchScope::Subtree, &[1, 2, 3, 5]),
+    ] {
+        let report = tree.history.changes_after(&watch("a", scope), Some(Revision::ZERO));
+        assert_eq!(
+            (revisions(&report).as_slice(), report.then),
+            (expected, WatchStatus::Live),
+            "{scope:?}"
+        );
     }
-    let changes = tree.history.tell(&watch("a", Reach::Subtree), Some(Revision::new(3)));
-    assert_eq!(told(&changes), [5]);
-    let bare = Watch { values: false, ..watch("a", Reach::Subtree) };
-    let changes = tree.history.tell(&bare, Some(Revision::new(3)));
-    assert_eq!(changes.told[0].effects[0].value, None);
+    let report =
+        tree.history.changes_after(&watch("a", WatchScope::Subtree), Some(Revision::new(3)));
+    assert_eq!(revisions(&report), [5]);
+    let without_values = Watch { values: false, ..watch("a", WatchScope::Subtree) };
+    let report = tree.history.changes_after(&without_values, Some(Revision::new(3)));
+    assert_eq!(report.told[0].effects[0].value, None);
 }
 
 #[test]
-fn a_loaded_state_remembers_only_later_changes() {
+fn history_starts_after_a_loaded_snapshot() {
     let mut tree = Tree::empty();
     write(&mut tree, 1, "a", "1");
     let conn = ConnId::new(1);
@@ -56,9 +64,17 @@ fn a_loaded_state_remembers_only_later_changes() {
     items.iter().for_each(|item| loaded.load(&item.key, &item.value).unwrap());
     loaded.finish_load(Revision::new(3)).unwrap();
     write(&mut loaded, 4, "a", "2");
-    let ask = |after| loaded.history.tell(&watch("a", Reach::Node), Some(Revision::new(after)));
-    assert_eq!((told(&ask(2)).as_slice(), ask(2).then), ([].as_slice(), Then::Lost));
-    assert_eq!((told(&ask(3)).as_slice(), ask(3).then), ([4].as_slice(), Then::Live));
+    let resume = |after| {
+        loaded.history.changes_after(&watch("a", WatchScope::Node), Some(Revision::new(after)))
+    };
+    assert_eq!(
+        (revisions(&resume(2)).as_slice(), resume(2).then),
+        ([].as_slice(), WatchStatus::Lost)
+    );
+    assert_eq!(
+        (revisions(&resume(3)).as_slice(), resume(3).then),
+        ([4].as_slice(), WatchStatus::Live)
+    );
 }
 
 #[test]
@@ -72,15 +88,15 @@ fn a_state_from_a_checkpoint_has_the_saved_history() {
             write(&mut tree, number, "a", &"v".repeat(size));
         }
         tree.begin_changes();
-        let (changes, mut last) = tree.read_changes(1);
+        let (changes, mut is_finished) = tree.read_changes(1);
         let mut all = changes;
-        while !last {
+        while !is_finished {
             // The checkpoint must not contain changes that are made while it is read.
             number += 1;
             write(&mut tree, number, "a", "later");
-            let (changes, end) = tree.read_changes(1);
+            let (changes, is_last) = tree.read_changes(1);
             all.extend(changes);
-            last = end;
+            is_finished = is_last;
         }
         for change in all {
             match change.value {
@@ -93,17 +109,18 @@ fn a_state_from_a_checkpoint_has_the_saved_history() {
         loaded.finish_load(Revision::new(number)).unwrap();
         (loaded, stored.len())
     };
-    let ask = |tree: &Tree, after| {
-        let changes = tree.history.tell(&watch("a", Reach::Node), Some(Revision::new(after)));
-        (told(&changes), changes.then)
+    let resume = |tree: &Tree, after| {
+        let report =
+            tree.history.changes_after(&watch("a", WatchScope::Node), Some(Revision::new(after)));
+        (revisions(&report), report.then)
     };
     let (loaded, elements) = checkpoint(3, 10);
-    assert_eq!((ask(&loaded, 0), elements), ((vec![1, 2, 3], Then::Live), 3));
+    assert_eq!((resume(&loaded, 0), elements), ((vec![1, 2, 3], WatchStatus::Live), 3));
     // These changes fit into the history in memory, but exceed the limit for the history in a
     // checkpoint.
-    let (loaded, many) = checkpoint(10, 300 << 10);
-    assert_eq!(ask(&loaded, 3), (vec![], Then::Lost), "only the latest are saved");
-    assert!((4..8).contains(&many), "{many} elements");
+    let (loaded, element_count) = checkpoint(10, 300 << 10);
+    assert_eq!(resume(&loaded, 3), (vec![], WatchStatus::Lost), "only the latest are saved");
+    assert!((4..8).contains(&element_count), "{element_count} elements");
 }
 
 #[test]
@@ -113,27 +130,29 @@ fn the_history_is_limited_and_reported_in_parts() {
     for number in 1..=20 {
         write(&mut tree, number, "a", &value);
     }
-    let ask = |after| tree.history.tell(&watch("a", Reach::Node), Some(Revision::new(after)));
+    let resume = |after| {
+        tree.history.changes_after(&watch("a", WatchScope::Node), Some(Revision::new(after)))
+    };
     let oldest = 20 - (HISTORY_BYTES >> 20) as u64;
-    assert_eq!(ask(oldest - 2).then, Then::Lost);
-    let changes = ask(oldest - 1);
-    assert_eq!((told(&changes), changes.then), (vec![oldest], Then::Ask));
+    assert_eq!(resume(oldest - 2).then, WatchStatus::Lost);
+    let report = resume(oldest - 1);
+    assert_eq!((revisions(&report), report.then), (vec![oldest], WatchStatus::Ask));
     // The replica examines a limited number of changes for each answer. This number includes
     // changes to keys that are not watched.
     for number in 21..=9_000 {
         write(&mut tree, number, "b", "v");
     }
-    let (mut after, mut asked) = (Revision::new(20), 0);
+    let (mut after, mut requests) = (Revision::new(20), 0);
     loop {
-        let changes = tree.history.tell(&watch("a", Reach::Node), Some(after));
-        asked += 1;
-        assert!(changes.told.iter().all(|told| told.effects.is_empty()));
-        match changes.told.last() {
+        let report = tree.history.changes_after(&watch("a", WatchScope::Node), Some(after));
+        requests += 1;
+        assert!(report.told.iter().all(|entry| entry.effects.is_empty()));
+        match report.told.last() {
             Some(last) => after = last.revision,
-            None => break assert_eq!(changes.then, Then::Live),
+            None => break assert_eq!(report.then, WatchStatus::Live),
         }
     }
-    assert_eq!(asked, 9);
+    assert_eq!(requests, 9);
 }
 
 #[test]
@@ -146,12 +165,13 @@ fn changes_of_quiet_keys_outlast_a_flood_of_other_changes() {
             _ => write(&mut tree, number, &format!("app/jobs/{}", number % 100), &value),
         }
     }
-    let ask =
-        |key, after| tree.history.tell(&watch(key, Reach::Subtree), Some(Revision::new(after)));
-    let changes = ask("app/config", 1);
-    assert_eq!((told(&changes), changes.then), (vec![5, 700, 2_490], Then::Live));
-    assert_eq!(ask("app/jobs", 1_000).then, Then::Lost);
-    assert_eq!(told(&ask("app/jobs", 2_200)).first(), Some(&2_201));
+    let resume = |key, after| {
+        tree.history.changes_after(&watch(key, WatchScope::Subtree), Some(Revision::new(after)))
+    };
+    let report = resume("app/config", 1);
+    assert_eq!((revisions(&report), report.then), (vec![5, 700, 2_490], WatchStatus::Live));
+    assert_eq!(resume("app/jobs", 1_000).then, WatchStatus::Lost);
+    assert_eq!(revisions(&resume("app/jobs", 2_200)).first(), Some(&2_201));
 }
 
 #[test]
@@ -160,48 +180,50 @@ fn a_change_too_large_to_report_leaves_a_gap() {
     for number in 0..6_u64 {
         write(&mut tree, number + 1, &format!("a/{number}"), &"v".repeat(1 << 20));
     }
-    let all = Command::Delete { path: path("a"), recursive: true };
-    tree.apply(entry(7), &all.encode());
+    let delete_all = Command::Delete { path: path("a"), recursive: true };
+    tree.apply(entry_meta(7), &delete_all.encode());
     drop(tree.effects());
-    let ask = |tree: &Tree, key| {
-        tree.history.tell(&watch(key, Reach::Subtree), Some(Revision::new(6))).then
+    let resume = |tree: &Tree, key| {
+        tree.history.changes_after(&watch(key, WatchScope::Subtree), Some(Revision::new(6))).then
     };
-    assert_eq!(ask(&tree, "a"), Then::Live, "deletions have no values");
+    assert_eq!(resume(&tree, "a"), WatchStatus::Live, "deletions have no values");
     let step = |number| Step::Set {
         path: path(&format!("b/{number}")),
         value: vec![0; 1 << 20].into(),
-        parents: Parents::Make,
+        parents: ParentPolicy::Make,
     };
     let txn = Txn { then: (0..6).map(step).collect(), ..Txn::default() };
-    tree.apply(entry(8), &Command::Transact(txn).encode());
-    assert!(bytes_of(&tree.effects().collect::<Vec<_>>()) > TOLD_BYTES);
-    assert_eq!(["b", "b/3", ""].map(|key| ask(&tree, key)), [Then::Lost; 3]);
-    assert_eq!(ask(&tree, "a"), Then::Live, "other keys are not affected");
+    tree.apply(entry_meta(8), &Command::Transact(txn).encode());
+    assert!(total_effect_bytes(&tree.effects().collect::<Vec<_>>()) > MAX_EVENT_BYTES_PER_ENTRY);
+    assert_eq!(["b", "b/3", ""].map(|key| resume(&tree, key)), [WatchStatus::Lost; 3]);
+    assert_eq!(resume(&tree, "a"), WatchStatus::Live, "other keys are not affected");
     write(&mut tree, 9, "a", "v");
-    let changes = tree.history.tell(&watch("a", Reach::Node), Some(Revision::new(6)));
-    assert_eq!(told(&changes), [7, 9]);
+    let report = tree.history.changes_after(&watch("a", WatchScope::Node), Some(Revision::new(6)));
+    assert_eq!(revisions(&report), [7, 9]);
 }
 
 #[test]
-fn a_large_deletion_is_reported_as_a_gap_at_its_place() {
+fn large_deletion_leaves_a_gap_only_in_its_subtree() {
     let mut tree = Tree::empty();
     write(&mut tree, 1, "quiet", "v");
     for number in 0..11_000 {
         write(&mut tree, number + 2, &format!("a/{}/{number}", number % 7), "v");
     }
-    let all = Command::Delete { path: path("a"), recursive: true };
-    tree.apply(entry(20_000), &all.encode());
+    let delete_all = Command::Delete { path: path("a"), recursive: true };
+    tree.apply(entry_meta(20_000), &delete_all.encode());
     let effects: Vec<Effect> = tree.effects().collect();
-    assert!(is_too_much(&effects) && common_parent(&effects) == path("a"));
-    let ask = |key| {
-        let query =
-            Query::Watch { watch: watch(key, Reach::Subtree), after: Some(Revision::new(19_999)) };
-        let Answer::Changes(changes) = tree.query(&query) else { unreachable!() };
-        changes.then
+    assert!(exceeds_event_limits(&effects) && common_ancestor(&effects) == path("a"));
+    let resume = |key| {
+        let query = Query::Watch {
+            watch: watch(key, WatchScope::Subtree),
+            after: Some(Revision::new(19_999)),
+        };
+        let Answer::Changes(report) = tree.query(&query) else { unreachable!() };
+        report.then
     };
     assert_eq!(
-        ["a", "a/3", "", "quiet"].map(ask),
-        [Then::Lost, Then::Lost, Then::Lost, Then::Live]
+        ["a", "a/3", "", "quiet"].map(resume),
+        [WatchStatus::Lost, WatchStatus::Lost, WatchStatus::Lost, WatchStatus::Live]
     );
 }
 
@@ -211,100 +233,106 @@ fn a_watch_of_unchanged_keys_resumes_without_a_history() {
     for (number, key) in (1..).zip(["a/b/c", "a/d", "e", "other"]) {
         write(&mut tree, number, key, "v");
     }
-    tree.apply(entry(5), &Command::Delete { path: path("e"), recursive: false }.encode());
+    tree.apply(entry_meta(5), &Command::Delete { path: path("e"), recursive: false }.encode());
     write(&mut tree, 16, "other", "v");
-    tree.history.begin(Revision::new(16));
-    let ask = |(key, reach, after): (&str, Reach, u64)| {
-        let query = Query::Watch { watch: watch(key, reach), after: Some(Revision::new(after)) };
-        let Answer::Changes(changes) = tree.query(&query) else { unreachable!() };
-        changes.then
+    tree.history.reset_after(Revision::new(16));
+    let resume = |(key, scope, after): (&str, WatchScope, u64)| {
+        let query = Query::Watch { watch: watch(key, scope), after: Some(Revision::new(after)) };
+        let Answer::Changes(report) = tree.query(&query) else { unreachable!() };
+        report.then
     };
-    let quiet = [
-        ("a/b/c", Reach::Node, 1),
-        ("a/b", Reach::Subtree, 1),
-        ("a", Reach::Children, 2),
-        ("a", Reach::Subtree, 2),
-        ("a/none/at/all", Reach::Subtree, 2),
-        ("e", Reach::Node, 5),
+    let unchanged = [
+        ("a/b/c", WatchScope::Node, 1),
+        ("a/b", WatchScope::Subtree, 1),
+        ("a", WatchScope::Children, 2),
+        ("a", WatchScope::Subtree, 2),
+        ("a/none/at/all", WatchScope::Subtree, 2),
+        ("e", WatchScope::Node, 5),
     ];
-    assert_eq!(quiet.map(ask), [Then::Live; 6]);
+    assert_eq!(unchanged.map(resume), [WatchStatus::Live; 6]);
     let changed = [
-        ("a", Reach::Children, 1),
-        ("a", Reach::Subtree, 1),
-        ("a/d", Reach::Node, 1),
-        ("e", Reach::Node, 4),
-        ("other", Reach::Node, 5),
-        ("", Reach::Subtree, 5),
+        ("a", WatchScope::Children, 1),
+        ("a", WatchScope::Subtree, 1),
+        ("a/d", WatchScope::Node, 1),
+        ("e", WatchScope::Node, 4),
+        ("other", WatchScope::Node, 5),
+        ("", WatchScope::Subtree, 5),
     ];
-    assert_eq!(changed.map(ask), [Then::Lost; 6]);
+    assert_eq!(changed.map(resume), [WatchStatus::Lost; 6]);
 }
 
 #[test]
-fn only_those_are_found_that_hear_of_a_change() {
-    let mut watches = Watches::new();
-    for (name, (key, reach)) in [
-        ("a", Reach::Node),
-        ("a", Reach::Children),
-        ("a", Reach::Subtree),
-        ("a/b", Reach::Node),
-        ("", Reach::Subtree),
-        ("", Reach::Children),
-        ("b", Reach::Subtree),
+fn index_finds_only_watches_that_cover_a_change() {
+    let mut watches = WatchIndex::new();
+    for (watcher, (key, scope)) in [
+        ("a", WatchScope::Node),
+        ("a", WatchScope::Children),
+        ("a", WatchScope::Subtree),
+        ("a/b", WatchScope::Node),
+        ("", WatchScope::Subtree),
+        ("", WatchScope::Children),
+        ("b", WatchScope::Subtree),
     ]
     .into_iter()
     .enumerate()
     {
-        watches.add(&watch(key, reach), name);
+        watches.add(&watch(key, scope), watcher);
     }
-    let heard = |key: &str| -> Vec<usize> {
+    let watchers_of = |key: &str| -> Vec<usize> {
         let effect = Effect::new(&path(key), (None, Some(0)), None);
-        let mut heard: Vec<usize> =
-            watches.heard_by(&[effect]).flat_map(|(names, _)| names.iter().copied()).collect();
-        heard.sort_unstable();
-        heard
+        let mut matched: Vec<usize> = watches
+            .matching(&[effect])
+            .flat_map(|(watchers, _)| watchers.iter().copied())
+            .collect();
+        matched.sort_unstable();
+        matched
     };
-    assert_eq!(heard("a"), [0, 2, 4, 5]);
-    assert_eq!(heard("a/b"), [1, 2, 3, 4]);
-    assert_eq!(heard("a/b/c"), [2, 4]);
-    assert_eq!(heard("ab"), [4, 5]);
-    watches.remove(&watch("a", Reach::Node), 0);
-    watches.remove(&watch("a", Reach::Node), 0);
+    assert_eq!(watchers_of("a"), [0, 2, 4, 5]);
+    assert_eq!(watchers_of("a/b"), [1, 2, 3, 4]);
+    assert_eq!(watchers_of("a/b/c"), [2, 4]);
+    assert_eq!(watchers_of("ab"), [4, 5]);
+    watches.remove(&watch("a", WatchScope::Node), 0);
+    watches.remove(&watch("a", WatchScope::Node), 0);
     assert_eq!(watches.len(), 6);
 }
 
 #[test]
 fn a_heartbeat_after_a_large_change_leaves_no_memory_charged() {
-    let mut topics = Topics::default();
-    let id = topics.add(&watch("a", Reach::Node), 1_u32);
+    let mut fanout = WatchFanout::default();
+    let id = fanout.add(&watch("a", WatchScope::Node), 1_u32);
     let value = vec![0; 1 << 20].into();
-    topics.changed(Revision::new(1), &[Effect::new(&path("a"), (None, Some(0)), Some(value))]);
-    assert!(topics.bytes() > 1 << 20);
-    topics.heartbeat(Revision::new(2));
-    topics.remove(Some(id), 1);
-    assert_eq!(topics.bytes(), 0);
+    fanout.on_applied(Revision::new(1), &[Effect::new(&path("a"), (None, Some(0)), Some(value))]);
+    assert!(fanout.bytes() > 1 << 20);
+    fanout.queue_heartbeat(Revision::new(2));
+    fanout.remove(Some(id), 1);
+    assert_eq!(fanout.bytes(), 0);
 }
 
 #[test]
 fn a_removed_watch_is_no_longer_pending() {
-    let mut topics = Topics::default();
+    let mut fanout = WatchFanout::default();
     let change = |key: &str| Effect::new(&path(key), (None, Some(0)), None);
-    let ids = ["a", "b", "c"].map(|key| topics.add(&watch(key, Reach::Node), key));
-    topics.changed(Revision::new(1), &["a", "b", "c"].map(change));
-    topics.changed(Revision::new(2), &[change("b")]);
-    assert_eq!(topics.next_watchers(2), ["a", "b"]);
-    topics.remove(Some(ids[1]), "b");
-    assert_eq!(topics.next_watchers(9), ["c"]);
-    assert!(!topics.is_busy());
+    let ids = ["a", "b", "c"].map(|key| fanout.add(&watch(key, WatchScope::Node), key));
+    fanout.on_applied(Revision::new(1), &["a", "b", "c"].map(change));
+    fanout.on_applied(Revision::new(2), &[change("b")]);
+    assert_eq!(fanout.next_watchers(2), ["a", "b"]);
+    fanout.remove(Some(ids[1]), "b");
+    assert_eq!(fanout.next_watchers(9), ["c"]);
+    assert!(!fanout.has_pending());
 }
 
 #[test]
 fn a_change_is_dropped_once_no_watch_needs_it() {
-    let mut topics = Topics::default();
-    let ids = [1_u32, 2, 3].map(|name| topics.add(&watch("a", Reach::Node), name));
-    topics.changed(Revision::new(1), &[Effect::new(&path("a"), (None, Some(0)), None)]);
-    assert!(topics.take(ids[0], 1, usize::MAX).is_some_and(|(_, told)| told.len() == 1));
-    topics.remove(Some(ids[1]), 2);
-    assert!(topics.bytes() > 0);
-    assert!(topics.take(ids[2], 3, usize::MAX).is_some_and(|(_, told)| told.len() == 1));
-    assert_eq!((topics.bytes(), topics.watches()), (0, 2));
+    let mut fanout = WatchFanout::default();
+    let ids = [1_u32, 2, 3].map(|watcher| fanout.add(&watch("a", WatchScope::Node), watcher));
+    fanout.on_applied(Revision::new(1), &[Effect::new(&path("a"), (None, Some(0)), None)]);
+    assert!(
+        fanout.take_changes(ids[0], 1, usize::MAX).is_some_and(|(_, changes)| changes.len() == 1)
+    );
+    fanout.remove(Some(ids[1]), 2);
+    assert!(fanout.bytes() > 0);
+    assert!(
+        fanout.take_changes(ids[2], 3, usize::MAX).is_some_and(|(_, changes)| changes.len() == 1)
+    );
+    assert_eq!((fanout.bytes(), fanout.watch_count()), (0, 2));
 }

@@ -1,7 +1,9 @@
 //! Log entries. Each entry contains a digest of the whole history up to and including this entry.
 
-use crate::words::{Digest, Digester, Life, Moment, NodeId, Payload, Revision, Txid, WallTime};
-use crate::zab::membership::list::Membership;
+use crate::types::{
+    BootToken, Digest, Digester, EntryMeta, NodeId, Payload, Revision, Txid, WallTime,
+};
+use crate::zab::membership::config::Membership;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
@@ -31,15 +33,15 @@ impl Position {
     };
 
     /// The revision and the time of this position, as applications see them.
-    pub const fn moment(&self) -> Moment {
-        Moment { revision: self.revision, time: self.time }
+    pub const fn meta(&self) -> EntryMeta {
+        EntryMeta { revision: self.revision, time: self.time }
     }
 }
 
 /// Identifies the client request that caused an entry. With it, the node that received the request
 /// can answer the client once the entry is applied.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Origin {
+pub struct RequestOrigin {
     /// A random number that identifies the node's process. It distinguishes the requests of this
     /// process from requests before a restart, which may have the same sequence numbers.
     pub boot: u64,
@@ -49,14 +51,14 @@ pub struct Origin {
 
 /// The content of an entry.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum Body {
+pub enum EntryBody {
     /// A command. The application determines its outcome when it applies the entry.
     Command(Payload),
     /// A new membership; its version is the entry's txid.
     Membership(Arc<Membership>),
-    /// The current [`Life`] of one or more members, ordered by node id. Such an entry does not
+    /// The current [`BootToken`] of one or more members, ordered by node id. Such an entry does not
     /// change which voters form a quorum.
-    Lives(Vec<(NodeId, Life)>),
+    Lives(Vec<(NodeId, BootToken)>),
 }
 
 /// One entry of the log.
@@ -73,8 +75,8 @@ pub struct Entry {
     /// later. Time never goes back in the log.
     pub time: WallTime,
     /// The client request that caused the entry, if there is one.
-    pub origin: Option<Origin>,
-    pub body: Body,
+    pub origin: Option<RequestOrigin>,
+    pub body: EntryBody,
     /// The digest of the whole history up to and including this entry.
     pub chain: Digest,
 }
@@ -82,7 +84,7 @@ pub struct Entry {
 /// The reason why an entry does not continue a history.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
-pub enum Gap {
+pub enum ContinuityError {
     /// The entry names a predecessor that is not the last entry of the history.
     NotNext {
         /// The predecessor that the entry names.
@@ -96,11 +98,11 @@ pub enum Gap {
     Chain(Txid),
 }
 
-impl fmt::Display for Gap {
+impl fmt::Display for ContinuityError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotNext { claims, ends } => {
-                write!(f, "an entry that follows {claims} where the log ends with {ends}")
+            Self::NotNext { claims: entry_prev, ends: log_end } => {
+                write!(f, "an entry that follows {entry_prev} where the log ends with {log_end}")
             }
             Self::Order(txid) => write!(f, "entry {txid} is out of order"),
             Self::Chain(txid) => write!(f, "the digest of entry {txid} does not match its history"),
@@ -108,16 +110,18 @@ impl fmt::Display for Gap {
     }
 }
 
-impl core::error::Error for Gap {}
+impl core::error::Error for ContinuityError {}
 
-impl Body {
+impl EntryBody {
     /// The size in bytes of an entry with this body, as counted towards limits.
     pub(crate) fn size(&self) -> usize {
-        const FIXED: usize = 96;
+        const ENTRY_OVERHEAD_BYTES: usize = 96;
         match self {
-            Self::Command(payload) => FIXED + payload.len(),
-            Self::Membership(membership) => FIXED + membership.members().len() * FIXED,
-            Self::Lives(lives) => FIXED + size_of_val(lives.as_slice()),
+            Self::Command(payload) => ENTRY_OVERHEAD_BYTES + payload.len(),
+            Self::Membership(membership) => {
+                ENTRY_OVERHEAD_BYTES + membership.members().len() * ENTRY_OVERHEAD_BYTES
+            }
+            Self::Lives(boot_tokens) => ENTRY_OVERHEAD_BYTES + size_of_val(boot_tokens.as_slice()),
         }
     }
 }
@@ -129,39 +133,40 @@ impl Entry {
         after: Position,
         txid: Txid,
         clock: WallTime,
-        origin: Option<Origin>,
-        body: Body,
+        origin: Option<RequestOrigin>,
+        body: EntryBody,
     ) -> Self {
         let (revision, time) = (after.revision.next(), after.time.max(clock));
-        let chain = Digest::ZERO;
-        let mut entry = Self { txid, prev: after.txid, revision, time, origin, body, chain };
-        entry.chain = entry.digest_after(after.chain);
+        let chain_digest = Digest::ZERO;
+        let mut entry =
+            Self { txid, prev: after.txid, revision, time, origin, body, chain: chain_digest };
+        entry.chain = entry.chain_digest_after(after.chain);
         entry
     }
 
     /// The position of this entry.
     pub fn position(&self) -> Position {
-        let Self { txid, revision, time, chain, .. } = *self;
-        Position { txid, revision, time, chain }
+        let Self { txid, revision, time, chain: chain_digest, .. } = *self;
+        Position { txid, revision, time, chain: chain_digest }
     }
 
     /// Checks that this entry continues the history that ends at `after`, without a gap and with a
     /// matching digest. Received and recovered entries must pass this check.
-    pub fn follows(&self, after: Position) -> Result<(), Gap> {
+    pub fn check_follows(&self, after: Position) -> Result<(), ContinuityError> {
         if self.prev != after.txid {
-            return Err(Gap::NotNext { claims: self.prev, ends: after.txid });
+            return Err(ContinuityError::NotNext { claims: self.prev, ends: after.txid });
         }
         let in_order = if self.txid.epoch() == after.txid.epoch() {
             Some(self.txid) == after.txid.next()
         } else {
             self.txid.epoch() > after.txid.epoch() && self.txid.counter() == 1
         };
-        let counts_on = self.revision.get() == after.revision.get().wrapping_add(1);
-        if !in_order || !counts_on || self.time < after.time {
-            return Err(Gap::Order(self.txid));
+        let is_next_revision = self.revision.get() == after.revision.get().wrapping_add(1);
+        if !in_order || !is_next_revision || self.time < after.time {
+            return Err(ContinuityError::Order(self.txid));
         }
-        if self.chain != self.digest_after(after.chain) {
-            return Err(Gap::Chain(self.txid));
+        if self.chain != self.chain_digest_after(after.chain) {
+            return Err(ContinuityError::Chain(self.txid));
         }
         Ok(())
     }
@@ -172,8 +177,8 @@ impl Entry {
         self.body.size()
     }
 
-    fn digest_after(&self, chain: Digest) -> Digest {
-        let digester = Digester::after(chain)
+    fn chain_digest_after(&self, chain_digest: Digest) -> Digest {
+        let digester = Digester::after(chain_digest)
             .number(self.txid.epoch().get())
             .number(self.txid.counter())
             .number(self.revision.get())
@@ -183,12 +188,14 @@ impl Entry {
             None => digester,
         };
         match &self.body {
-            Body::Command(payload) => digester.number(1).bytes(payload).finish(),
-            Body::Membership(membership) => membership.digest(digester.number(2)).finish(),
-            Body::Lives(lives) => {
-                let start = digester.number(3).number(lives.len() as u64);
-                let all = lives.iter().fold(start, |digester, (node, life)| {
-                    digester.number(u64::from(node.get())).number(life.get())
+            EntryBody::Command(payload) => digester.number(1).bytes(payload).finish(),
+            EntryBody::Membership(membership) => {
+                membership.add_to_digest(digester.number(2)).finish()
+            }
+            EntryBody::Lives(boot_tokens) => {
+                let start = digester.number(3).number(boot_tokens.len() as u64);
+                let all = boot_tokens.iter().fold(start, |digester, (node, token)| {
+                    digester.number(u64::from(node.get())).number(token.get())
                 });
                 all.finish()
             }
@@ -199,32 +206,47 @@ impl Entry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::words::Epoch;
+    use crate::types::Epoch;
 
     fn entry(after: Position, txid: Txid, text: &str) -> Entry {
-        Entry::new(after, txid, WallTime::default(), None, Body::Command(text.as_bytes().into()))
+        Entry::new(
+            after,
+            txid,
+            WallTime::default(),
+            None,
+            EntryBody::Command(text.as_bytes().into()),
+        )
     }
 
     #[test]
-    fn an_entry_follows_only_the_history_it_was_made_for() {
+    fn entry_follows_only_its_own_predecessor() {
         let e1 = Epoch::new(1);
         let first = entry(Position::ZERO, Txid::first(e1), "a");
         let other = entry(Position::ZERO, Txid::first(e1), "b");
         let second = entry(first.position(), Txid::new(e1, 2).unwrap(), "c");
-        assert_eq!(first.follows(Position::ZERO), Ok(()));
-        assert_eq!(second.follows(first.position()), Ok(()));
-        assert_eq!(second.follows(other.position()), Err(Gap::Chain(second.txid)));
-        assert!(matches!(second.follows(Position::ZERO), Err(Gap::NotNext { .. })));
-        let skips = entry(second.position(), Txid::new(e1, 4).unwrap(), "d");
-        assert_eq!(skips.follows(second.position()), Err(Gap::Order(skips.txid)));
+        assert_eq!(first.check_follows(Position::ZERO), Ok(()));
+        assert_eq!(second.check_follows(first.position()), Ok(()));
+        assert_eq!(
+            second.check_follows(other.position()),
+            Err(ContinuityError::Chain(second.txid))
+        );
+        assert!(matches!(
+            second.check_follows(Position::ZERO),
+            Err(ContinuityError::NotNext { .. })
+        ));
+        let with_gap = entry(second.position(), Txid::new(e1, 4).unwrap(), "d");
+        assert_eq!(
+            with_gap.check_follows(second.position()),
+            Err(ContinuityError::Order(with_gap.txid))
+        );
         let next_epoch = entry(second.position(), Txid::first(Epoch::new(5)), "e");
-        assert_eq!(next_epoch.follows(second.position()), Ok(()));
+        assert_eq!(next_epoch.check_follows(second.position()), Ok(()));
     }
 
     #[test]
     fn a_changed_body_breaks_the_chain() {
         let mut first = entry(Position::ZERO, Txid::first(Epoch::new(1)), "a");
-        first.body = Body::Command(b"b".as_slice().into());
-        assert_eq!(first.follows(Position::ZERO), Err(Gap::Chain(first.txid)));
+        first.body = EntryBody::Command(b"b".as_slice().into());
+        assert_eq!(first.check_follows(Position::ZERO), Err(ContinuityError::Chain(first.txid)));
     }
 }

@@ -7,9 +7,11 @@
 //! So a new voter does not delay writes while it catches up. A new leader can continue the change,
 //! because the log contains it.
 
-use crate::words::{ChangeId, Incarnation, NodeId, Txid, Version};
-use crate::zab::membership::changes::{ChangeOutcome, ChangeRecord, MemberChanges, TargetRole};
-use crate::zab::membership::list::Membership;
+use crate::types::{ChangeId, Incarnation, NodeId, Txid, Version};
+use crate::zab::membership::change_status::{
+    ChangeOutcome, ChangeRecord, MemberChanges, TargetRole,
+};
+use crate::zab::membership::config::Membership;
 use crate::zab::membership::member::{Addresses, Member, MemberKind};
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
@@ -17,17 +19,16 @@ use alloc::vec::Vec;
 use core::fmt;
 
 /// The first feature level at which the membership can change.
-pub const CHANGES_SINCE: Version = Version::new(3);
+pub const MIN_RECONFIG_LEVEL: Version = Version::new(3);
 
 /// The maximum number of members, including learners.
 pub const MAX_MEMBERS: usize = 64;
 /// The maximum number of voters.
 pub const MAX_VOTERS: usize = 15;
-/// The maximum length of an address in bytes.
-const MAX_ADDRESS: usize = 300;
+const MAX_ADDRESS_BYTES: usize = 300;
 /// The maximum number of recent changes that a membership lists. Nodes use the list to recognise
 /// repeated requests.
-const REMEMBERED: usize = 16;
+const MAX_RECENT_CHANGES: usize = 16;
 
 /// One step of a membership change.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -129,7 +130,7 @@ impl fmt::Display for ChangeError {
                 "the ensemble has feature level {}, and needs {}: run `zabkeeper upgrade --raise` \
                  once all nodes run this release. If a node is lost for good, add --allow-absent",
                 level.get(),
-                CHANGES_SINCE.get()
+                MIN_RECONFIG_LEVEL.get()
             ),
             Self::Unsupported(node) => {
                 write!(f, "{node} is absent or runs an older release: start the new release there")
@@ -179,7 +180,7 @@ impl Membership {
         version: Txid,
         request: &ChangeRequest,
     ) -> Result<Self, ChangeError> {
-        if self.level() < CHANGES_SINCE {
+        if self.level() < MIN_RECONFIG_LEVEL {
             return Err(ChangeError::Level(self.level()));
         }
         let sets_addresses = |step: &ChangeStep| matches!(step, ChangeStep::SetAddresses { .. });
@@ -199,7 +200,7 @@ impl Membership {
         for step in &request.steps {
             match step {
                 ChangeStep::Add { directory, addresses, kind } => {
-                    let node = add(&mut members, &mut changes, *directory, addresses)?;
+                    let node = add_learner(&mut members, &mut changes, *directory, addresses)?;
                     added = added.or(Some(node));
                     if *kind == MemberKind::Voter {
                         changes.targets.insert(node, TargetRole::Voter);
@@ -217,11 +218,11 @@ impl Membership {
                     // If the running change has released the addresses of this member, refuse new
                     // ones. They would overwrite the released addresses, which must be restored if
                     // the running change is cancelled.
-                    if let Some(running) = running.filter(|_| member.election().is_empty()) {
+                    if let Some(running) = running.filter(|_| member.election_addr().is_empty()) {
                         return Err(ChangeError::Running(running.id));
                     }
                     member.addresses = addresses.clone();
-                    planted!(AddressChangeResetsRole => member.kind = MemberKind::Learner);
+                    mutant!(AddressChangeResetsRole => member.kind = MemberKind::Learner);
                 }
             }
         }
@@ -236,14 +237,14 @@ impl Membership {
         changes.recent.push(ChangeRecord { id: request.id, added, outcome });
         // The running change must be the last element of `recent`.
         changes.recent.extend(running);
-        let surplus = changes.recent.len().saturating_sub(REMEMBERED);
+        let surplus = changes.recent.len().saturating_sub(MAX_RECENT_CHANGES);
         changes.recent.drain(..surplus);
-        let next = self.next(version, members, changes);
-        check(&next)?;
+        let next = self.next_version(version, members, changes);
+        validate_change(&next)?;
         // If the running change is cancelled, released addresses are restored. Check that they
         // would not conflict with the addresses of other members.
         if let Some(running) = next.changes().running() {
-            check(&next.cancel_change(version, running.id)?)?;
+            validate_change(&next.cancel_change(version, running.id)?)?;
         }
         Ok(next)
     }
@@ -259,8 +260,8 @@ impl Membership {
                 TargetRole::Removed => drop(members.remove(&node)),
             }
         }
-        end(&mut changes, ChangeOutcome::Applied(version));
-        self.next(version, members, changes)
+        set_last_outcome(&mut changes, ChangeOutcome::Applied(version));
+        self.next_version(version, members, changes)
     }
 
     /// Returns the membership for the log entry `version`, which cancels the running change.
@@ -272,8 +273,8 @@ impl Membership {
         members.retain(|node, _| running.added.is_none_or(|added| *node < added));
         members.values_mut().for_each(|member| member.addresses.reclaim());
         changes.targets.clear();
-        end(&mut changes, ChangeOutcome::Cancelled);
-        Ok(self.next(version, members, changes))
+        set_last_outcome(&mut changes, ChangeOutcome::Cancelled);
+        Ok(self.next_version(version, members, changes))
     }
 
     /// Returns the membership for the log entry `version`, which raises the feature level.
@@ -281,8 +282,8 @@ impl Membership {
         if level <= self.level() {
             return Err(ChangeError::NotHigher(self.level()));
         }
-        let same = self.next(version, self.members().clone(), self.changes().clone());
-        Ok(same.with_level(level))
+        let unchanged = self.next_version(version, self.members().clone(), self.changes().clone());
+        Ok(unchanged.with_level(level))
     }
 }
 
@@ -299,37 +300,37 @@ fn set_kind(members: &mut BTreeMap<NodeId, Member>, node: NodeId, kind: MemberKi
     }
 }
 
-fn end(changes: &mut MemberChanges, outcome: ChangeOutcome) {
+fn set_last_outcome(changes: &mut MemberChanges, outcome: ChangeOutcome) {
     if let Some(last) = changes.recent.last_mut() {
         last.outcome = outcome;
     }
 }
 
 /// Adds a node as a learner, under a new id.
-fn add(
+fn add_learner(
     members: &mut BTreeMap<NodeId, Member>,
     changes: &mut MemberChanges,
     directory: Incarnation,
     addresses: &Addresses,
 ) -> Result<NodeId, ChangeError> {
-    let known = members.iter().find(|(_, member)| member.incarnation == Some(directory));
-    if let Some((node, _)) = known {
+    let existing = members.iter().find(|(_, member)| member.incarnation == Some(directory));
+    if let Some((node, _)) = existing {
         return Err(ChangeError::Known(*node));
     }
     // If a new node takes over an address of a member that is being removed, the removed member
     // gives up all its addresses. Otherwise, datagrams for the removed member would reach the new
     // node.
     for (node, role) in &changes.targets {
-        planted!(DuplicateAddress => break);
-        if let Some(old) = members.get_mut(node).filter(|_| *role == TargetRole::Removed)
-            && !old.election().is_empty()
-            && old.addresses.collide(addresses)
+        mutant!(DuplicateAddress => break);
+        if let Some(removed) = members.get_mut(node).filter(|_| *role == TargetRole::Removed)
+            && !removed.election_addr().is_empty()
+            && removed.addresses.conflicts_with(addresses)
         {
-            old.addresses.release();
+            removed.addresses.release();
         }
     }
     let last = changes.last_id;
-    planted!(NodeIdReused: last = members.last_key_value().map_or(last, |(node, _)| *node));
+    mutant!(NodeIdReused: last = members.last_key_value().map_or(last, |(node, _)| *node));
     let next = last.get().checked_add(1).ok_or(ChangeError::NoIds)?;
     let node = NodeId::new(next);
     changes.last_id = node;
@@ -339,9 +340,9 @@ fn add(
 }
 
 /// Checks that the memberships at the start and at the end of a change are valid.
-fn check(begun: &Membership) -> Result<(), ChangeError> {
-    let done = begun.finish_change(begun.version());
-    for membership in [begun, &done] {
+fn validate_change(at_start: &Membership) -> Result<(), ChangeError> {
+    let at_end = at_start.finish_change(at_start.version());
+    for membership in [at_start, &at_end] {
         let voters = membership.voters().count();
         if voters == 0 {
             return Err(ChangeError::NoVoter);
@@ -350,28 +351,29 @@ fn check(begun: &Membership) -> Result<(), ChangeError> {
             return Err(ChangeError::TooMany);
         }
     }
-    let mut taken = alloc::collections::BTreeSet::new();
-    for (node, member) in begun.members() {
-        if begun.changes().targets.get(node) == Some(&TargetRole::Removed)
-            && member.election().is_empty()
+    let mut used_addresses = alloc::collections::BTreeSet::new();
+    for (node, member) in at_start.members() {
+        if at_start.changes().targets.get(node) == Some(&TargetRole::Removed)
+            && member.election_addr().is_empty()
         {
             continue;
         }
-        if member.election().is_empty() || member.message().is_empty() {
+        if member.election_addr().is_empty() || member.message_addr().is_empty() {
             return Err(ChangeError::Address(String::new()));
         }
         for (_, address) in member.addresses.iter() {
-            if address.is_empty() || address.len() > MAX_ADDRESS {
+            if address.is_empty() || address.len() > MAX_ADDRESS_BYTES {
                 return Err(ChangeError::Address(address.to_string()));
             }
         }
-        let mut own: Vec<(bool, &str)> = member.addresses.exclusive().collect();
-        own.sort_unstable();
-        own.dedup();
-        for place in own {
-            planted!(DuplicateAddress => break);
-            if !taken.insert(place) {
-                return Err(ChangeError::DuplicateAddress(place.1.to_string()));
+        let mut member_addresses: Vec<(bool, &str)> =
+            member.addresses.exclusive_addresses().collect();
+        member_addresses.sort_unstable();
+        member_addresses.dedup();
+        for endpoint in member_addresses {
+            mutant!(DuplicateAddress => break);
+            if !used_addresses.insert(endpoint) {
+                return Err(ChangeError::DuplicateAddress(endpoint.1.to_string()));
             }
         }
     }

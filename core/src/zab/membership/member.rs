@@ -1,7 +1,7 @@
 //! A member of the ensemble: its kind, its addresses and its disk.
 
-use crate::words::{Digester, Incarnation};
-use crate::zab::membership::lives::Recorded;
+use crate::types::{Digester, Incarnation};
+use crate::zab::membership::boot_tokens::RecordedToken;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 
@@ -15,8 +15,8 @@ pub struct Member {
     /// The id of the disk that the ensemble has recorded for the member; `None` until the ensemble
     /// has formed.
     pub incarnation: Option<Incarnation>,
-    /// The last recorded start of the member (see [`Recorded`]); `None` until the log records one.
-    pub life: Option<Recorded>,
+    /// The last recorded start of the member (see [`RecordedToken`]); `None` until the log records one.
+    pub life: Option<RecordedToken>,
 }
 
 /// Whether a member votes.
@@ -34,7 +34,7 @@ pub enum MemberKind {
 pub struct Addresses(BTreeMap<String, String>);
 
 /// Marks a released address: [`Addresses::release`] adds this prefix to the purpose of the address.
-const RELEASED: &str = "released-";
+const RELEASED_PREFIX: &str = "released-";
 
 impl Addresses {
     /// The purpose of the address that receives votes, over UDP.
@@ -59,20 +59,21 @@ impl Addresses {
     pub(super) fn release(&mut self) {
         let all = core::mem::take(&mut self.0).into_iter();
         self.0 = all
-            .map(|(purpose, address)| (alloc::format!("{RELEASED}{purpose}"), address))
+            .map(|(purpose, address)| (alloc::format!("{RELEASED_PREFIX}{purpose}"), address))
             .collect();
     }
 
     /// Restores released addresses.
     pub(super) fn reclaim(&mut self) {
         let all = core::mem::take(&mut self.0).into_iter();
-        let own =
-            |purpose: String| purpose.strip_prefix(RELEASED).map(String::from).unwrap_or(purpose);
-        self.0 = all.map(|(purpose, address)| (own(purpose), address)).collect();
+        let strip_released = |purpose: String| {
+            purpose.strip_prefix(RELEASED_PREFIX).map(String::from).unwrap_or(purpose)
+        };
+        self.0 = all.map(|(purpose, address)| (strip_released(purpose), address)).collect();
     }
 
     /// True if the member uses this address for any purpose.
-    pub fn has(&self, address: &str) -> bool {
+    pub fn contains(&self, address: &str) -> bool {
         self.0.values().any(|own| own == address)
     }
 
@@ -81,15 +82,15 @@ impl Addresses {
     /// different flags do not conflict.
     ///
     /// Members can share an address for clients, for example the name of a service.
-    pub(super) fn exclusive(&self) -> impl Iterator<Item = (bool, &str)> {
+    pub(super) fn exclusive_addresses(&self) -> impl Iterator<Item = (bool, &str)> {
         let exclusive = self.iter().filter(|(purpose, _)| *purpose != Self::REQUEST);
         exclusive.map(|(purpose, address)| (purpose == Self::ELECTION, address))
     }
 
     /// True if two members with these addresses would have an [exclusive](Self::exclusive) address
     /// in common.
-    pub(super) fn collide(&self, other: &Self) -> bool {
-        self.exclusive().any(|own| other.exclusive().any(|it| it == own))
+    pub(super) fn conflicts_with(&self, other: &Self) -> bool {
+        self.exclusive_addresses().any(|own| other.exclusive_addresses().any(|it| it == own))
     }
 
     /// All addresses with their purposes, sorted by purpose.
@@ -109,21 +110,21 @@ impl Member {
     }
 
     /// The address that receives votes, over UDP.
-    pub fn election(&self) -> &str {
+    pub fn election_addr(&self) -> &str {
         self.addresses.get(Addresses::ELECTION)
     }
 
     /// The address that other nodes connect to, over TCP.
-    pub fn message(&self) -> &str {
+    pub fn message_addr(&self) -> &str {
         self.addresses.get(Addresses::MESSAGE)
     }
 
     /// The address that clients connect to; empty if it is unknown.
-    pub fn request(&self) -> &str {
+    pub fn client_addr(&self) -> &str {
         self.addresses.get(Addresses::REQUEST)
     }
 
-    pub(super) fn digest(&self, digester: Digester) -> Digester {
+    pub(super) fn add_to_digest(&self, digester: Digester) -> Digester {
         let start = digester
             .number(match self.kind {
                 MemberKind::Voter => 1,

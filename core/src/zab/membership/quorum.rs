@@ -10,22 +10,22 @@
 //! While a newer membership is logged but not committed, a quorum needs a majority in each of the
 //! two memberships (Shraer et al., ATC 2012).
 
-use crate::words::{Incarnation, Life, NodeId, Txid};
-use crate::zab::membership::list::Membership;
-use crate::zab::membership::lives::Recorded;
+use crate::types::{BootToken, Incarnation, NodeId, Txid};
+use crate::zab::membership::boot_tokens::RecordedToken;
+use crate::zab::membership::config::Membership;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 /// The maximum number of reported memberships that a node remembers.
-const REPORTS: usize = 4;
+const MAX_ADVERTISED_MEMBERSHIPS: usize = 4;
 
 /// The memberships in force at a node: the last committed membership and, if there is one, a newer
 /// membership that is logged but not committed.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Ensemble {
     committed: Arc<Membership>,
-    pending: Option<Pending>,
+    pending: Option<PendingMembership>,
     /// Newer memberships that other members have reported, starting with the most recent report.
     /// This node uses them only to find the leader, never to count a quorum.
     ///
@@ -36,23 +36,23 @@ pub struct Ensemble {
     /// It selects the address (see [`Ensemble::member`]).
     pub(super) dial_attempts: BTreeMap<NodeId, usize>,
     /// For each node, the last life that the log records, even if that log entry is not committed.
-    /// A life is the random id of one start of a node (see [`Recorded`]).
-    lives: BTreeMap<NodeId, Recorded>,
+    /// A life is the random id of one start of a node (see [`RecordedToken`]).
+    boot_tokens: BTreeMap<NodeId, RecordedToken>,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-struct Pending {
+struct PendingMembership {
     membership: Arc<Membership>,
     /// The last entry that needs only a quorum of the old membership. The next entry introduces
     /// `membership`.
-    before: Txid,
+    prev_txid: Txid,
 }
 
 impl Ensemble {
     /// An ensemble without a pending membership.
     pub fn new(committed: Arc<Membership>) -> Self {
-        let (lives, advertised) = (committed.lives(), Vec::new());
-        Self { committed, pending: None, advertised, dial_attempts: BTreeMap::new(), lives }
+        let (boot_tokens, advertised) = (committed.boot_tokens(), Vec::new());
+        Self { committed, pending: None, advertised, dial_attempts: BTreeMap::new(), boot_tokens }
     }
 
     /// The last committed membership.
@@ -72,14 +72,14 @@ impl Ensemble {
 
     /// Remembers a newer membership that another member has reported, and forgets the oldest report
     /// if there are too many. Returns false if the membership is not new.
-    pub fn advertise(&mut self, membership: Arc<Membership>) -> bool {
+    pub fn add_advertised(&mut self, membership: Arc<Membership>) -> bool {
         if membership.version() <= self.latest().version() {
             return false;
         }
         let known = self.advertised.iter().position(|known| *known == membership);
         match known {
             Some(index) => drop(self.advertised.remove(index)),
-            None => self.advertised.truncate(REPORTS - 1),
+            None => self.advertised.truncate(MAX_ADVERTISED_MEMBERSHIPS - 1),
         }
         self.advertised.insert(0, membership);
         known.is_none()
@@ -98,98 +98,101 @@ impl Ensemble {
         self.dial_attempts.clear();
     }
 
-    /// Adds a membership when its entry is logged; `before` is the previous entry. Marks the
+    /// Adds a membership when its entry is logged; `prev_txid` is the previous entry. Marks the
     /// previous membership as committed, because a leader proposes a new membership only after the
     /// previous one is committed.
-    pub fn log(&mut self, membership: Arc<Membership>, before: Txid) {
-        self.commit(before);
+    pub fn append_membership(&mut self, membership: Arc<Membership>, prev_txid: Txid) {
+        self.commit(prev_txid);
         assert!(membership.version() > self.committed.version(), "memberships only grow newer");
         // Until the new membership is committed, removed members count towards quorums of the old
         // one. So this node must still reject old copies of their disks.
-        self.replace_lives(&membership, before);
+        self.replace_boot_tokens(&membership, prev_txid);
         self.advertised.retain(|newer| newer.version() > membership.version());
-        self.pending = Some(Pending { membership, before });
+        self.pending = Some(PendingMembership { membership, prev_txid });
     }
 
     /// Records that all entries up to `upto` are committed.
     pub fn commit(&mut self, upto: Txid) {
         if let Some(pending) = self.pending.take_if(|p| p.membership.version() <= upto) {
             self.committed = pending.membership;
-            self.lives.retain(|node, _| self.committed.members().contains_key(node));
+            self.boot_tokens.retain(|node, _| self.committed.members().contains_key(node));
         }
     }
 
-    /// Updates the last recorded lives when the entry `at`, which contains `lives`, is logged.
-    pub fn record(&mut self, at: Txid, lives: &[(NodeId, Life)]) {
-        self.lives.extend(lives.iter().map(|(node, life)| (*node, Recorded { at, life: *life })));
+    /// Updates the last recorded lives when the entry `at`, which contains `boot_tokens`, is logged.
+    pub fn record_boot_tokens(&mut self, at: Txid, boot_tokens: &[(NodeId, BootToken)]) {
+        self.boot_tokens.extend(
+            boot_tokens.iter().map(|(node, token)| (*node, RecordedToken { at, life: *token })),
+        );
     }
 
-    /// Records that the log was truncated to `last`; `there` is the membership at that position.
-    pub fn truncate(&mut self, last: Txid, there: &Membership) {
-        planted!(TruncationKeepsMembership => return);
+    /// Records that the log was truncated to `last`; `membership` is the membership at that position.
+    pub fn truncate(&mut self, last: Txid, membership: &Membership) {
+        mutant!(TruncationKeepsMembership => return);
         self.pending.take_if(|pending| pending.membership.version() > last);
-        self.replace_lives(there, last);
+        self.replace_boot_tokens(membership, last);
     }
 
     /// Replaces the recorded lives of all members with those in `membership`. For removed members,
     /// keeps only the lives that were recorded by the entry `last` or an earlier one.
-    fn replace_lives(&mut self, membership: &Membership, last: Txid) {
+    fn replace_boot_tokens(&mut self, membership: &Membership, last: Txid) {
         let members = membership.members();
-        self.lives.retain(|node, known| !members.contains_key(node) && known.at <= last);
-        self.lives.extend(membership.lives());
+        self.boot_tokens.retain(|node, known| !members.contains_key(node) && known.at <= last);
+        self.boot_tokens.extend(membership.boot_tokens());
     }
 
     /// The last life that the log records for a node.
-    pub fn life_of(&self, node: NodeId) -> Option<Recorded> {
-        self.lives.get(&node).copied()
+    pub fn boot_token_of(&self, node: NodeId) -> Option<RecordedToken> {
+        self.boot_tokens.get(&node).copied()
     }
 
     /// Copies the last recorded lives into the next membership, so that the ensemble continues to
     /// reject old copies of disks.
-    pub fn keep_lives(&self, next: Membership) -> Membership {
-        next.with_last_lives(&self.lives)
+    pub fn carry_over_boot_tokens(&self, next: Membership) -> Membership {
+        next.with_last_boot_tokens(&self.boot_tokens)
     }
 
-    /// True if the nodes for which `has` returns true form a quorum of each membership in force.
-    pub fn is_quorum(&self, has: impl Fn(NodeId) -> bool) -> bool {
-        self.committed.is_quorum(&has) && self.pending().is_none_or(|m| m.is_quorum(&has))
+    /// True if the nodes for which `includes` returns true form a quorum of each membership in force.
+    pub fn is_quorum(&self, includes: impl Fn(NodeId) -> bool) -> bool {
+        self.committed.is_quorum(&includes) && self.pending().is_none_or(|m| m.is_quorum(&includes))
     }
 
-    /// True if the nodes for which `has` returns true form a majority of each membership in force.
+    /// True if the nodes for which `includes` returns true form a majority of each membership in force.
     /// A majority differs from a quorum only while the ensemble is forming, when a quorum needs all
     /// voters.
     ///
     /// Claiming an epoch and committing entries always require [`Ensemble::is_quorum`].
-    pub fn is_majority(&self, has: impl Fn(NodeId) -> bool) -> bool {
-        self.committed.is_majority(&has) && self.pending().is_none_or(|m| m.is_majority(&has))
+    pub fn is_majority(&self, includes: impl Fn(NodeId) -> bool) -> bool {
+        self.committed.is_majority(&includes)
+            && self.pending().is_none_or(|m| m.is_majority(&includes))
     }
 
-    /// True if `has` returns true for every voter.
-    pub fn is_everyone(&self, has: impl Fn(NodeId) -> bool) -> bool {
-        self.voters().all(has)
+    /// True if `includes` returns true for every voter.
+    pub fn includes_all_voters(&self, includes: impl Fn(NodeId) -> bool) -> bool {
+        self.voters().all(includes)
     }
 
-    /// The last entry that a quorum has on disk. `at` returns the last entry on a voter's disk.
+    /// The last entry that a quorum has on disk. `durable_txid_of` returns the last entry on a voter's disk.
     ///
     /// Entries before a pending membership need only a quorum of the old membership. The entry that
     /// introduces the pending membership, and all later entries, need a quorum of each membership.
-    pub fn watermark(&self, at: impl Fn(NodeId) -> Txid) -> Txid {
-        let old = self.committed.watermark(&at);
+    pub fn quorum_txid(&self, durable_txid_of: impl Fn(NodeId) -> Txid) -> Txid {
+        let old = self.committed.quorum_txid(&durable_txid_of);
         let Some(pending) = &self.pending else { return old };
-        let new = pending.membership.watermark(&at);
-        planted!(CommitByNewMajorityOnly => return new.max(old.min(pending.before)));
+        let new = pending.membership.quorum_txid(&durable_txid_of);
+        mutant!(CommitByNewMajorityOnly => return new.max(old.min(pending.prev_txid)));
         if old < pending.membership.version() {
             return old;
         }
-        planted!(CommitByOldMajorityOnly => return old);
-        old.min(new).max(pending.before)
+        mutant!(CommitByOldMajorityOnly => return old);
+        old.min(new).max(pending.prev_txid)
     }
 
-    /// The greatest number that a quorum of each membership in force has reached. `at` returns the
+    /// The greatest number that a quorum of each membership in force has reached. `value_of` returns the
     /// number that a voter has reached.
-    pub fn reach(&self, at: impl Fn(NodeId) -> u64) -> u64 {
-        let both = core::iter::once(&self.committed).chain(self.pending());
-        both.map(|membership| membership.reach(&at)).min().unwrap_or(0)
+    pub fn quorum_value(&self, value_of: impl Fn(NodeId) -> u64) -> u64 {
+        let memberships = core::iter::once(&self.committed).chain(self.pending());
+        memberships.map(|membership| membership.quorum_value(&value_of)).min().unwrap_or(0)
     }
 
     /// The voters of the memberships in force, without duplicates. Those of the committed
@@ -206,7 +209,7 @@ impl Ensemble {
     }
 
     /// True if `node` is a voter of a newer membership that another member has reported.
-    pub fn may_vote(&self, node: NodeId) -> bool {
+    pub fn is_advertised_voter(&self, node: NodeId) -> bool {
         self.advertised.iter().any(|newer| newer.is_voter(node))
     }
 
@@ -216,47 +219,50 @@ impl Ensemble {
     }
 
     /// All memberships that are in force or were reported.
-    pub(super) fn known(&self) -> impl Iterator<Item = &Arc<Membership>> {
+    pub(super) fn known_memberships(&self) -> impl Iterator<Item = &Arc<Membership>> {
         self.advertised.iter().chain(self.pending()).chain([&self.committed])
     }
 
     /// The members of all memberships that are in force or were reported.
     pub fn members(&self) -> BTreeSet<NodeId> {
-        self.known().flat_map(|membership| membership.members().keys().copied()).collect()
+        self.known_memberships()
+            .flat_map(|membership| membership.members().keys().copied())
+            .collect()
     }
 
     /// True if the id `node` may belong to another node than this node's log says. If the entry
     /// that adds a learner is lost, the next leader assigns the same id again.
-    pub(crate) fn is_provisional(&self, node: NodeId) -> bool {
-        planted!(TrustUncommittedId => return false);
+    pub(crate) fn is_id_provisional(&self, node: NodeId) -> bool {
+        mutant!(TrustUncommittedId => return false);
         !self.committed.members().contains_key(&node) && !self.is_voter(node)
     }
 
     /// The version of the newest membership in force that contains `node`.
-    pub fn version_with(&self, node: NodeId) -> Option<Txid> {
-        let both = self.pending().into_iter().chain([&self.committed]);
-        both.into_iter().find(|m| m.members().contains_key(&node)).map(|m| m.version())
+    pub fn newest_version_containing(&self, node: NodeId) -> Option<Txid> {
+        let memberships = self.pending().into_iter().chain([&self.committed]);
+        memberships.into_iter().find(|m| m.members().contains_key(&node)).map(|m| m.version())
     }
 
-    /// True if the nodes for which `has` returns true form a majority of at least one membership
+    /// True if the nodes for which `includes` returns true form a majority of at least one membership
     /// that is in force or was reported. If such a majority follows a leader, this node can try to
     /// join that leader. Later phases of the protocol verify that the leader is valid.
-    pub fn is_majority_of_one(&self, has: impl Fn(NodeId) -> bool) -> bool {
-        self.known().any(|membership| membership.is_majority(&has))
+    pub fn is_majority_of_any(&self, includes: impl Fn(NodeId) -> bool) -> bool {
+        self.known_memberships().any(|membership| membership.is_majority(&includes))
     }
 
     /// The id of the disk that the ensemble has recorded for a node. `None` if the ensemble has not
     /// formed.
-    pub fn disk_of(&self, node: NodeId) -> Option<Incarnation> {
-        let known = |m: &Membership| m.members().get(&node).and_then(|member| member.incarnation);
-        known(self.latest()).or_else(|| known(&self.committed))
+    pub fn incarnation_of(&self, node: NodeId) -> Option<Incarnation> {
+        let incarnation_in =
+            |m: &Membership| m.members().get(&node).and_then(|member| member.incarnation);
+        incarnation_in(self.latest()).or_else(|| incarnation_in(&self.committed))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::words::{ClusterId, Epoch};
+    use crate::types::{ClusterId, Epoch};
     use crate::zab::membership::member::{Member, MemberKind};
     use alloc::format;
     use proptest::prelude::*;
@@ -297,29 +303,32 @@ mod tests {
     fn reports_of_members_with_different_logs_do_not_replace_each_other() {
         let mut ensemble = Ensemble::new(membership(txid(1), &[1, 2, 3], &[]));
         let (old, new) = (membership(txid(2), &[1, 3, 4], &[]), membership(txid(9), &[1, 6], &[7]));
-        assert!(!ensemble.advertise(membership(txid(1), &[1, 2, 3], &[])), "it is not newer");
-        assert!(ensemble.advertise(new.clone()));
+        assert!(!ensemble.add_advertised(membership(txid(1), &[1, 2, 3], &[])), "it is not newer");
+        assert!(ensemble.add_advertised(new.clone()));
         for round in 0..3 {
-            assert_eq!(ensemble.advertise(old.clone()), round == 0);
-            assert!(!ensemble.advertise(new.clone()));
-            assert!(ensemble.may_vote(NodeId::new(4)) && ensemble.may_vote(NodeId::new(6)));
+            assert_eq!(ensemble.add_advertised(old.clone()), round == 0);
+            assert!(!ensemble.add_advertised(new.clone()));
+            assert!(
+                ensemble.is_advertised_voter(NodeId::new(4))
+                    && ensemble.is_advertised_voter(NodeId::new(6))
+            );
         }
         for version in 10..20 {
-            ensemble.advertise(membership(txid(version), &[8], &[]));
+            ensemble.add_advertised(membership(txid(version), &[8], &[]));
         }
-        assert_eq!(ensemble.advertised().len(), REPORTS);
-        ensemble.log(membership(txid(18), &[1], &[]), txid(17));
+        assert_eq!(ensemble.advertised().len(), MAX_ADVERTISED_MEMBERSHIPS);
+        ensemble.append_membership(membership(txid(18), &[1], &[]), txid(17));
         assert_eq!(ensemble.advertised().len(), 1, "the log contains the others, or a newer one");
     }
 
     #[test]
-    fn no_voters_make_no_quorum() {
+    fn membership_without_voters_has_no_quorum() {
         assert!(!membership(txid(1), &[], &[1]).is_quorum(|_| true));
-        assert_eq!(membership(txid(1), &[], &[1]).watermark(|_| txid(9)), Txid::ZERO);
+        assert_eq!(membership(txid(1), &[], &[1]).quorum_txid(|_| txid(9)), Txid::ZERO);
     }
 
     #[test]
-    fn the_initial_membership_needs_everyone() {
+    fn initial_membership_needs_all_voters() {
         let forming = Ensemble::new(membership(Txid::ZERO, &[1, 2, 3], &[]));
         assert!(!forming.is_quorum(among(&[1, 2])));
         assert!(forming.is_quorum(among(&[1, 2, 3])));
@@ -328,16 +337,16 @@ mod tests {
     #[test]
     fn a_pending_membership_needs_both_majorities() {
         let mut ensemble = Ensemble::new(membership(txid(1), &[1, 2, 3], &[]));
-        ensemble.log(membership(txid(5), &[3, 4, 5], &[]), txid(4));
+        ensemble.append_membership(membership(txid(5), &[3, 4, 5], &[]), txid(4));
         assert!(!ensemble.is_quorum(among(&[1, 2])));
         assert!(!ensemble.is_quorum(among(&[4, 5])));
         assert!(ensemble.is_quorum(among(&[2, 3, 4])));
         // Nodes 1 and 2 have the whole log, but form a majority only in the old membership. So only
         // the entries before the change are committed.
-        let at = |node: NodeId| if node.get() <= 2 { txid(9) } else { Txid::ZERO };
-        assert_eq!(ensemble.watermark(at), txid(4));
-        let at = |node: NodeId| if node.get() <= 4 { txid(9) } else { Txid::ZERO };
-        assert_eq!(ensemble.watermark(at), txid(9));
+        let durable_txid_of = |node: NodeId| if node.get() <= 2 { txid(9) } else { Txid::ZERO };
+        assert_eq!(ensemble.quorum_txid(durable_txid_of), txid(4));
+        let durable_txid_of = |node: NodeId| if node.get() <= 4 { txid(9) } else { Txid::ZERO };
+        assert_eq!(ensemble.quorum_txid(durable_txid_of), txid(9));
         ensemble.commit(txid(6));
         assert_eq!(ensemble.pending(), None);
         assert!(ensemble.is_quorum(among(&[4, 5])));
@@ -346,7 +355,7 @@ mod tests {
     #[test]
     fn a_truncated_membership_is_forgotten() {
         let mut ensemble = Ensemble::new(membership(txid(1), &[1, 2, 3], &[]));
-        ensemble.log(membership(txid(5), &[3, 4, 5], &[]), txid(4));
+        ensemble.append_membership(membership(txid(5), &[3, 4, 5], &[]), txid(4));
         ensemble.truncate(txid(5), &membership(txid(5), &[3, 4, 5], &[]));
         assert!(ensemble.pending().is_some());
         ensemble.truncate(txid(4), &membership(txid(1), &[1, 2, 3], &[]));
@@ -355,80 +364,83 @@ mod tests {
     }
 
     #[test]
-    fn a_recorded_life_changes_no_quorum_and_ends_with_its_entry() {
+    fn boot_token_does_not_affect_quorum_and_is_undone_by_truncation() {
         let three = membership(txid(1), &[1, 2, 3], &[]);
         let mut ensemble = Ensemble::new(three.clone());
-        let (node, life) = (NodeId::new(2), Life::new(7));
-        ensemble.record(txid(2), &[(node, life)]);
-        assert_eq!(ensemble.life_of(node), Some(Recorded { at: txid(2), life }));
+        let (node, token) = (NodeId::new(2), BootToken::new(7));
+        ensemble.record_boot_tokens(txid(2), &[(node, token)]);
+        assert_eq!(ensemble.boot_token_of(node), Some(RecordedToken { at: txid(2), life: token }));
         assert!(ensemble.pending().is_none() && ensemble.is_quorum(among(&[1, 2])));
         ensemble.truncate(txid(1), &three);
-        assert_eq!(ensemble.life_of(node), None);
-        let there = three.with_lives([(txid(2), [(node, life)].as_slice())]);
-        assert_eq!(there.version(), txid(1));
-        assert_eq!(Ensemble::new(there).life_of(node), Some(Recorded { at: txid(2), life }));
+        assert_eq!(ensemble.boot_token_of(node), None);
+        let membership = three.with_boot_tokens([(txid(2), [(node, token)].as_slice())]);
+        assert_eq!(membership.version(), txid(1));
+        assert_eq!(
+            Ensemble::new(membership).boot_token_of(node),
+            Some(RecordedToken { at: txid(2), life: token })
+        );
     }
 
     #[test]
-    fn a_removed_member_needs_its_newest_disk_until_the_removal_is_committed() {
+    fn removed_member_keeps_boot_token_until_removal_commits() {
         let mut ensemble = Ensemble::new(membership(txid(1), &[1, 2, 3], &[]));
-        let (node, life) = (NodeId::new(1), Life::new(7));
-        ensemble.record(txid(2), &[(node, life)]);
+        let (node, token) = (NodeId::new(1), BootToken::new(7));
+        ensemble.record_boot_tokens(txid(2), &[(node, token)]);
         let next = membership(txid(5), &[2, 3], &[]);
-        ensemble.log(next.clone(), txid(4));
-        let known = Some(Recorded { at: txid(2), life });
-        assert_eq!(ensemble.life_of(node), known);
+        ensemble.append_membership(next.clone(), txid(4));
+        let known = Some(RecordedToken { at: txid(2), life: token });
+        assert_eq!(ensemble.boot_token_of(node), known);
         ensemble.truncate(txid(5), &next);
-        assert_eq!(ensemble.life_of(node), known);
+        assert_eq!(ensemble.boot_token_of(node), known);
         ensemble.commit(txid(5));
-        assert_eq!(ensemble.life_of(node), None);
+        assert_eq!(ensemble.boot_token_of(node), None);
     }
 
     proptest! {
-        /// `watermark` gives the same result as a simple reference implementation, which tries
+        /// `quorum_txid` gives the same result as a simple reference implementation, which tries
         /// every possible txid.
         #[test]
-        fn the_watermark_is_the_greatest_txid_that_a_quorum_reached(
-            at in proptest::collection::vec(0..6u64, 7),
+        fn quorum_txid_matches_reference_implementation(
+            counters in proptest::collection::vec(0..6u64, 7),
             old in proptest::collection::btree_set(1..8u32, 1..6),
             new in proptest::collection::btree_set(1..8u32, 1..6),
             pending in proptest::option::of(2..6u64),
         ) {
-            let reach = |counter: u64| if counter == 0 { Txid::ZERO } else { txid(counter) };
-            let at = |node: NodeId| reach(at[node.get() as usize - 1]);
+            let to_txid = |counter: u64| if counter == 0 { Txid::ZERO } else { txid(counter) };
+            let durable_txid_of = |node: NodeId| to_txid(counters[node.get() as usize - 1]);
             let (old, new): (Vec<u32>, Vec<u32>) =
                 (old.into_iter().collect(), new.into_iter().collect());
             let mut ensemble = Ensemble::new(membership(txid(1), &old, &[]));
             if let Some(version) = pending {
-                ensemble.log(membership(txid(version), &new, &[]), reach(version - 1));
+                ensemble.append_membership(membership(txid(version), &new, &[]), to_txid(version - 1));
             }
-            let majority = |voters: &[u32], z: Txid| {
-                let have = voters.iter().filter(|id| at(NodeId::new(**id)) >= z).count();
-                have > voters.len() / 2
+            let majority = |voters: &[u32], candidate: Txid| {
+                let holders = voters.iter().filter(|id| durable_txid_of(NodeId::new(**id)) >= candidate).count();
+                holders > voters.len() / 2
             };
-            let counts = |z: Txid| {
-                let joint = pending.is_some_and(|version| z >= txid(version));
-                majority(&old, z) && (!joint || majority(&new, z))
+            let is_committed = |candidate: Txid| {
+                let joint = pending.is_some_and(|version| candidate >= txid(version));
+                majority(&old, candidate) && (!joint || majority(&new, candidate))
             };
-            let twin = (0..6).rev().map(reach).find(|z| z.is_zero() || counts(*z)).unwrap();
-            prop_assert_eq!(ensemble.watermark(at), twin);
+            let expected = (0..6).rev().map(to_txid).find(|candidate| candidate.is_zero() || is_committed(*candidate)).unwrap();
+            prop_assert_eq!(ensemble.quorum_txid(durable_txid_of), expected);
         }
 
         /// Compares `is_quorum` with a simple count of the voters, and checks that any two quorums
         /// overlap.
         #[test]
-        fn any_two_quorums_of_one_ensemble_meet(
+        fn any_two_quorums_intersect(
             voters in proptest::collection::btree_set(1..8u32, 1..8),
             a in 0..128u32,
             b in 0..128u32,
         ) {
             let voters: Vec<u32> = voters.into_iter().collect();
             let ensemble = Ensemble::new(membership(txid(1), &voters, &[]));
-            let has = |set: u32| move |node: NodeId| set & (1 << (node.get() - 1)) != 0;
-            let heads = voters.iter().filter(|id| has(a)(NodeId::new(**id))).count();
-            prop_assert_eq!(ensemble.is_quorum(has(a)), heads > voters.len() / 2);
-            if ensemble.is_quorum(has(a)) && ensemble.is_quorum(has(b)) {
-                prop_assert!(voters.iter().any(|id| has(a & b)(NodeId::new(*id))));
+            let includes = |set: u32| move |node: NodeId| set & (1 << (node.get() - 1)) != 0;
+            let voter_count = voters.iter().filter(|id| includes(a)(NodeId::new(**id))).count();
+            prop_assert_eq!(ensemble.is_quorum(includes(a)), voter_count > voters.len() / 2);
+            if ensemble.is_quorum(includes(a)) && ensemble.is_quorum(includes(b)) {
+                prop_assert!(voters.iter().any(|id| includes(a & b)(NodeId::new(*id))));
             }
         }
     }

@@ -7,7 +7,7 @@
 
 use super::member::Member;
 use super::quorum::Ensemble;
-use crate::words::NodeId;
+use crate::types::NodeId;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
@@ -15,29 +15,29 @@ impl Ensemble {
     /// The description of a member. If the known memberships disagree about its address for
     /// connections, this is the description for the latest connection attempt.
     pub fn member(&self, node: NodeId) -> Option<&Member> {
-        let descriptions = self.descriptions(node, Member::message);
+        let variants = self.member_variants(node, Member::message_addr);
         let attempt = self.dial_attempts.get(&node).copied().unwrap_or(0);
-        planted!(DialNewestAddressOnly: attempt = 0_usize);
-        descriptions.get(attempt.checked_rem(descriptions.len())?).copied()
+        mutant!(DialNewestAddressOnly: attempt = 0_usize);
+        variants.get(attempt.checked_rem(variants.len())?).copied()
     }
 
     /// The addresses to which each datagram for a member must be sent. Usually there is only one.
     pub fn election_addresses(&self, node: NodeId) -> Vec<&str> {
-        let descriptions = self.descriptions(node, Member::election);
-        planted!(VoteToNewestAddressOnly => return descriptions.first().map(|it| it.election()).into_iter().collect());
-        descriptions.into_iter().map(Member::election).collect()
+        let variants = self.member_variants(node, Member::election_addr);
+        mutant!(VoteToNewestAddressOnly => return variants.first().map(|it| it.election_addr()).into_iter().collect());
+        variants.into_iter().map(Member::election_addr).collect()
     }
 
     /// Makes [`Self::member`] return the next description of each member.
-    pub fn alternate(&mut self) {
+    pub fn rotate_addresses(&mut self) {
         for node in self.members() {
             self.dial_attempts.entry(node).or_default();
-            self.count_dial(node);
+            self.record_dial_attempt(node);
         }
     }
 
     /// Selects the address for a new attempt to connect to `node`.
-    pub(crate) fn count_dial(&mut self, node: NodeId) {
+    pub(crate) fn record_dial_attempt(&mut self, node: NodeId) {
         if !self.has_several_addresses(node) {
             self.dial_attempts.remove(&node);
             return;
@@ -51,29 +51,29 @@ impl Ensemble {
 
     /// True if the known memberships disagree about the address for connections to `node`.
     pub(crate) fn has_several_addresses(&self, node: NodeId) -> bool {
-        self.descriptions(node, Member::message).len() > 1
+        self.member_variants(node, Member::message_addr).len() > 1
     }
 
     /// One description of `node` for each distinct `address`, starting with the newest membership.
-    fn descriptions(&self, node: NodeId, address: fn(&Member) -> &str) -> Vec<&Member> {
-        planted!(ResolveNewestMembershipOnly => return self.latest().members().get(&node).into_iter().collect());
-        let mut memberships: Vec<_> = self.known().collect();
+    fn member_variants(&self, node: NodeId, address: fn(&Member) -> &str) -> Vec<&Member> {
+        mutant!(ResolveNewestMembershipOnly => return self.latest().members().get(&node).into_iter().collect());
+        let mut memberships: Vec<_> = self.known_memberships().collect();
         memberships.sort_by_key(|membership| Reverse(membership.version()));
-        let mut descriptions: Vec<&Member> = Vec::new();
+        let mut variants: Vec<&Member> = Vec::new();
         for member in memberships.iter().filter_map(|known| known.members().get(&node)) {
-            if descriptions.iter().all(|newer| address(newer) != address(member)) {
-                descriptions.push(member);
+            if variants.iter().all(|newer| address(newer) != address(member)) {
+                variants.push(member);
             }
         }
-        descriptions
+        variants
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::words::{ClusterId, Epoch, Txid};
-    use crate::zab::membership::list::Membership;
+    use crate::types::{ClusterId, Epoch, Txid};
+    use crate::zab::membership::config::Membership;
     use alloc::string::String;
     use alloc::sync::Arc;
 
@@ -89,23 +89,23 @@ mod tests {
     }
 
     fn dial(ensemble: &mut Ensemble) -> String {
-        ensemble.count_dial(NODE);
-        ensemble.member(NODE).unwrap().message().into()
+        ensemble.record_dial_attempt(NODE);
+        ensemble.member(NODE).unwrap().message_addr().into()
     }
 
     #[test]
     fn every_known_address_is_tried_and_the_newest_first() {
         let mut ensemble = Ensemble::new(membership(1, "committed", "committed"));
-        ensemble.log(membership(2, "pending", "pending"), txid(1));
-        ensemble.advertise(membership(99, "forged", "forged"));
-        ensemble.advertise(membership(3, "reported", "reported"));
+        ensemble.append_membership(membership(2, "pending", "pending"), txid(1));
+        ensemble.add_advertised(membership(99, "forged", "forged"));
+        ensemble.add_advertised(membership(3, "reported", "reported"));
         let all = ["forged", "reported", "pending", "committed"];
         assert_eq!(ensemble.election_addresses(NODE), all);
         for address in all.iter().chain(&all) {
             assert_eq!(dial(&mut ensemble), *address);
         }
-        ensemble.alternate();
-        assert_eq!(ensemble.member(NODE).unwrap().message(), "forged");
+        ensemble.rotate_addresses();
+        assert_eq!(ensemble.member(NODE).unwrap().message_addr(), "forged");
         ensemble.forget_advertised();
         assert_eq!(dial(&mut ensemble), "pending");
     }
@@ -113,7 +113,7 @@ mod tests {
     #[test]
     fn an_address_on_which_the_memberships_agree_is_used_once() {
         let mut ensemble = Ensemble::new(membership(1, "votes", "old"));
-        ensemble.log(membership(2, "votes", "new"), txid(1));
+        ensemble.append_membership(membership(2, "votes", "new"), txid(1));
         assert_eq!(ensemble.election_addresses(NODE), ["votes"]);
         assert!(ensemble.has_several_addresses(NODE));
         ensemble.commit(txid(2));

@@ -1,73 +1,91 @@
 //! Admission of client requests: queues requests as long as the configured limits allow, and
 //! refuses further requests.
 
-use crate::words::{Instant, RefuseReason, Revision, Ticket};
-use crate::zab::cx::Cx;
+use crate::types::{Instant, RefuseReason, RequestId, Revision};
+use crate::zab::context::Context;
 use crate::zab::event::{Actions, Event, Submission, Upcall};
 use alloc::vec::Vec;
 
-/// Queues client writes, but refuses those that exceed a limit. `idle` is true if the node has no
+/// Queues client writes, but refuses those that exceed a limit. `is_unavailable` is true if the node has no
 /// leader and its disk hangs. In that case, all writes are refused.
-pub(super) fn submit(cx: &mut Cx<'_>, submissions: Vec<Submission>, idle: bool) {
+pub(super) fn admit_writes(
+    cx: &mut Context<'_>,
+    submissions: Vec<Submission>,
+    is_unavailable: bool,
+) {
     for submission in submissions {
-        let limits = &cx.s.cfg.limits;
-        let why = if idle {
+        let limits = &cx.state.cfg.limits;
+        let why = if is_unavailable {
             RefuseReason::NoLeader
         } else if submission.body.len() > limits.command_bytes {
             RefuseReason::TooLarge
-        } else if !(cx.s.cfg.knows.0)(&submission.body) {
+        } else if !(cx.state.cfg.knows.0)(&submission.body) {
             RefuseReason::Unsupported
-        } else if cx.s.is_full() || cx.s.requests.bytes() >= limits.pending_bytes {
+        } else if cx.state.is_request_queue_full()
+            || cx.state.requests.write_bytes() >= limits.pending_bytes
+        {
             RefuseReason::Busy
         } else {
-            let patience = cx.now.at.after(cx.s.cfg.timeouts.hold);
-            cx.s.requests.hold_write(submission, patience);
+            let leader_deadline = cx.now.at.after(cx.state.cfg.timeouts.hold);
+            cx.state.requests.queue_write(submission, leader_deadline);
             continue;
         };
-        cx.out.call(Upcall::Refuse { ticket: submission.ticket, why });
+        cx.out.upcall(Upcall::Refuse { ticket: submission.ticket, why });
     }
 }
 
-/// Queues linearizable reads, or refuses them if too many requests wait. `idle` is true if the node
+/// Queues linearizable reads, or refuses them if too many requests wait. `is_unavailable` is true if the node
 /// has no leader and its disk hangs. In that case, all reads are refused.
-pub(super) fn read(cx: &mut Cx<'_>, reads: Vec<(Ticket, Instant)>, idle: bool) {
-    for (ticket, deadline) in reads {
-        if idle {
+pub(super) fn admit_reads(
+    cx: &mut Context<'_>,
+    reads: Vec<(RequestId, Instant)>,
+    is_unavailable: bool,
+) {
+    for (request_id, deadline) in reads {
+        if is_unavailable {
             let why = RefuseReason::NoLeader;
-            cx.out.call(Upcall::Refuse { ticket, why });
-        } else if cx.s.is_full() {
-            cx.out.call(Upcall::Refuse { ticket, why: RefuseReason::Busy });
+            cx.out.upcall(Upcall::Refuse { ticket: request_id, why });
+        } else if cx.state.is_request_queue_full() {
+            cx.out.upcall(Upcall::Refuse { ticket: request_id, why: RefuseReason::Busy });
         } else {
-            let patience = cx.now.at.after(cx.s.cfg.timeouts.hold);
-            cx.s.requests.hold_read(ticket, patience, deadline);
+            let leader_deadline = cx.now.at.after(cx.state.cfg.timeouts.hold);
+            cx.state.requests.queue_read(request_id, leader_deadline, deadline);
         }
     }
 }
 
 /// Handles local reads. Each read waits until this node has applied the newest revision that the
 /// client has seen. If too many requests wait already, a read that would have to wait is refused.
-pub(super) fn wait(cx: &mut Cx<'_>, reads: Vec<(Ticket, Instant, Revision)>) {
-    let patience = cx.now.at.after(cx.s.cfg.timeouts.hold);
-    for (ticket, deadline, seen) in reads {
-        if seen <= cx.s.applied.revision {
-            cx.out.call(Upcall::Readable(ticket));
-        } else if let Some(why) = cx.s.cannot_await() {
-            cx.out.call(Upcall::Refuse { ticket, why });
+pub(super) fn admit_local_reads(cx: &mut Context<'_>, reads: Vec<(RequestId, Instant, Revision)>) {
+    let leader_deadline = cx.now.at.after(cx.state.cfg.timeouts.hold);
+    for (request_id, deadline, min_revision) in reads {
+        if min_revision <= cx.state.applied.revision {
+            cx.out.upcall(Upcall::Readable(request_id));
+        } else if let Some(why) = cx.state.local_read_refusal() {
+            cx.out.upcall(Upcall::Refuse { ticket: request_id, why });
         } else {
-            cx.s.requests.hold_await(ticket, deadline.min(patience), seen);
+            cx.state.requests.queue_local_read(
+                request_id,
+                deadline.min(leader_deadline),
+                min_revision,
+            );
         }
     }
 }
 
 /// Refuses all client requests that `event` contains, because the node has halted.
 pub(super) fn refuse_all(event: Event, out: &mut Actions) {
-    let tickets: Vec<Ticket> = match event {
-        Event::Submit(list) => list.into_iter().map(|submission| submission.ticket).collect(),
-        Event::Read(list) => list.into_iter().map(|(ticket, _)| ticket).collect(),
-        Event::Await(list) => list.into_iter().map(|(ticket, _, _)| ticket).collect(),
+    let request_ids: Vec<RequestId> = match event {
+        Event::Submit(requests) => {
+            requests.into_iter().map(|submission| submission.ticket).collect()
+        }
+        Event::Read(requests) => requests.into_iter().map(|(request_id, _)| request_id).collect(),
+        Event::Await(requests) => {
+            requests.into_iter().map(|(request_id, _, _)| request_id).collect()
+        }
         _ => return,
     };
-    for ticket in tickets {
-        out.call(Upcall::Refuse { ticket, why: RefuseReason::Stopping });
+    for request_id in request_ids {
+        out.upcall(Upcall::Refuse { ticket: request_id, why: RefuseReason::Stopping });
     }
 }

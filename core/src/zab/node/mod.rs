@@ -1,39 +1,39 @@
 //! The consensus node, a state machine: it handles one event at a time and outputs actions.
 
 mod admission;
-mod change;
-mod gate;
+mod dispatch;
+mod inspect;
+#[cfg(feature = "explore")]
+mod model_check;
+mod peer_auth;
 mod probe;
 mod role;
-#[cfg(feature = "explore")]
-mod search;
-mod table;
-mod view;
+mod transition;
 
-use crate::words::{Epoch, Instant, Now, WallTime};
+use crate::types::{Epoch, Instant, Now, WallTime};
 use crate::zab::config::Config;
-use crate::zab::cx::Cx;
+use crate::zab::context::Context;
 use crate::zab::error::RestoreError;
 use crate::zab::event::{Actions, Event};
 use crate::zab::history::entry::Entry;
 use crate::zab::history::log::Log;
-use crate::zab::history::storage::Recovered;
+use crate::zab::history::record::RecoveredState;
 use crate::zab::roles::looking::Looking;
-use crate::zab::state::State;
+use crate::zab::state::NodeState;
 use role::Role;
 
 /// The consensus part of a node. It replicates commands, which only the application interprets.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Node {
-    state: State,
+    state: NodeState,
     role: Role,
     /// The latest time that the runtime has reported. Earlier times are ignored, so that the node's
     /// clock never goes backwards.
-    latest: Instant,
+    latest_time: Instant,
     /// Set while the log's timestamps are ahead of the wall clock: a time on the monotonic clock,
     /// and the log's last timestamp at that time. [`Self::time`] computes later timestamps from
     /// these two.
-    ahead: Option<(Instant, WallTime)>,
+    clock_skew_anchor: Option<(Instant, WallTime)>,
 }
 
 impl Node {
@@ -41,27 +41,36 @@ impl Node {
     /// each start: it identifies the process, and seeds the random number generator.
     pub fn restore(
         cfg: Config,
-        disk: Recovered,
+        recovered: RecoveredState,
         seed: u64,
         now: Now,
         out: &mut Actions,
     ) -> Result<Self, RestoreError> {
-        let log = check_recovered(&cfg, &disk)?;
-        let committed = disk.committed;
-        let points = (disk.applied, committed);
-        let promises = (disk.promise, disk.current);
-        let state = State::new(cfg, disk.identity, promises, log, disk.lives, points, seed);
-        let mut node = Self { state, role: Role::Halted, latest: now.at, ahead: None };
-        let mut cx = Cx { s: &mut node.state, out, now };
+        let log = check_recovered(&cfg, &recovered)?;
+        let committed = recovered.committed;
+        let applied_and_committed = (recovered.applied, committed);
+        let epochs = (recovered.promise, recovered.current);
+        let state = NodeState::new(
+            cfg,
+            recovered.identity,
+            epochs,
+            log,
+            recovered.lives,
+            applied_and_committed,
+            seed,
+        );
+        let mut node =
+            Self { state, role: Role::Halted, latest_time: now.at, clock_skew_anchor: None };
+        let mut cx = Context { state: &mut node.state, out, now };
         // Prune the log, in case the node stopped after a checkpoint but before the pruning.
-        cx.forget(|| None);
-        cx.prune(None, None);
+        cx.trim_memory_log(|| None);
+        cx.prune_journal(None, None);
         // Apply the committed entries at once: local reads must see them even if no leader is
         // elected.
         cx.apply(committed);
-        cx.forget(|| None);
+        cx.trim_memory_log(|| None);
         node.role = Role::Looking(Looking::start(&mut cx));
-        node.settle(now, out);
+        node.elect_if_sole_voter(now, out);
         Ok(node)
     }
 
@@ -71,21 +80,21 @@ impl Node {
         if matches!(self.role, Role::Halted) {
             return admission::refuse_all(event, out);
         }
-        let next = self.role.on_event(&mut Cx { s: &mut self.state, out, now }, event);
-        self.change(next, now, out);
-        self.change(self.verify_leader_completeness(), now, out);
-        if self.role.holds_writes() || self.state.requests.holds_writes() {
-            let next = self.role.pass_writes(&mut Cx { s: &mut self.state, out, now });
-            self.change(next, now, out);
+        let next = self.role.on_event(&mut Context { state: &mut self.state, out, now }, event);
+        self.apply_transition(next, now, out);
+        self.apply_transition(self.verify_leader_completeness(), now, out);
+        if self.role.has_queued_forwards() || self.state.requests.has_unsent_writes() {
+            let next = self.role.flush_writes(&mut Context { state: &mut self.state, out, now });
+            self.apply_transition(next, now, out);
         }
-        self.forget(now, out);
+        self.trim_memory_log(now, out);
     }
 
     fn advance_clock(&mut self, now: Now) -> Now {
-        if now.at > self.latest {
-            self.wake(now.at);
+        if now.at > self.latest_time {
+            self.advance_monotonic(now.at);
         }
-        self.time(Now { at: self.latest, wall: now.wall })
+        self.with_log_timestamp(Now { at: self.latest_time, wall: now.wall })
     }
 
     /// Returns `now` with the wall-clock time replaced by the timestamp for the next log entry.
@@ -93,18 +102,22 @@ impl Node {
     /// Timestamps in the log never decrease, so a clock that ran fast can leave the log ahead of
     /// real time. Until real time has caught up, timestamps advance at half speed, so that timeouts
     /// measured by them still expire.
-    pub(crate) fn time(&mut self, now: Now) -> Now {
+    pub(crate) fn with_log_timestamp(&mut self, now: Now) -> Now {
         // Discard the stored timestamp if the log entry that it came from was truncated.
-        self.ahead = self.ahead.filter(|(_, then)| *then <= self.state.log.last().time);
-        let (since, then) = self.ahead.unwrap_or((now.at, WallTime::default()));
-        let slow = then.as_millis().saturating_add(now.at.since(since).get() / 2_000);
-        let last = self.state.log.last().time.as_millis();
-        if last > slow && last > now.wall.as_millis() {
-            self.ahead = Some((now.at, WallTime::from_millis(last)));
-        } else if slow <= now.wall.as_millis() {
-            self.ahead = None;
+        self.clock_skew_anchor = self
+            .clock_skew_anchor
+            .filter(|(_, anchor_timestamp)| *anchor_timestamp <= self.state.log.last().time);
+        let (anchor_at, anchor_timestamp) =
+            self.clock_skew_anchor.unwrap_or((now.at, WallTime::default()));
+        let slewed_ms =
+            anchor_timestamp.as_millis().saturating_add(now.at.since(anchor_at).get() / 2_000);
+        let last_entry_ms = self.state.log.last().time.as_millis();
+        if last_entry_ms > slewed_ms && last_entry_ms > now.wall.as_millis() {
+            self.clock_skew_anchor = Some((now.at, WallTime::from_millis(last_entry_ms)));
+        } else if slewed_ms <= now.wall.as_millis() {
+            self.clock_skew_anchor = None;
         }
-        Now { wall: WallTime::from_millis(slow.max(last)).max(now.wall), ..now }
+        Now { wall: WallTime::from_millis(slewed_ms.max(last_entry_ms)).max(now.wall), ..now }
     }
 
     /// Advances the node's clock. If a tick was due, but no event has arrived for longer than the
@@ -113,66 +126,75 @@ impl Node {
     ///
     /// Shorter gaps do count as a delay of the disk. They also occur when clients keep the event
     /// loop busy, and a busy event loop must not hide a hung disk.
-    fn wake(&mut self, now: Instant) {
-        let long = now.since(self.latest) > self.state.cfg.timeouts.sync;
-        if long && let Some(due) = self.deadline() {
-            self.state.slept(now.since(due.max(self.latest)));
+    fn advance_monotonic(&mut self, now: Instant) {
+        let is_long_gap = now.since(self.latest_time) > self.state.cfg.timeouts.sync;
+        if is_long_gap && let Some(deadline) = self.deadline() {
+            self.state.on_process_suspended(now.since(deadline.max(self.latest_time)));
         }
-        self.latest = now;
+        self.latest_time = now;
     }
 
     /// Drops old log entries from memory.
-    fn forget(&mut self, now: Now, out: &mut Actions) {
-        let pin = || self.role.pin();
-        let cx = &mut Cx { s: &mut self.state, out, now };
-        planted!(PruneUnsaved, cx.forget(pin) => cx.forget_unsaved(pin));
+    fn trim_memory_log(&mut self, now: Now, out: &mut Actions) {
+        let hold = || self.role.retention_hold();
+        let cx = &mut Context { state: &mut self.state, out, now };
+        mutant!(PruneUnsaved, cx.trim_memory_log(hold) => cx.prune_without_checkpoint(hold));
     }
 
     /// The time at which the node needs the next [`Event::Tick`]. Earlier ticks are harmless.
     pub fn deadline(&self) -> Option<Instant> {
-        let s = &self.state;
+        let state = &self.state;
         if matches!(self.role, Role::Halted) {
             return None;
         }
-        let strangers = s.strangers.values().min().map(|at| at.after(s.cfg.timeouts.init));
-        let (role, requests) = (self.role.deadline(s), s.requests.deadline());
-        Instant::earliest([role, requests, s.choked_at(), strangers, s.settle_at])
+        let identify_deadline =
+            state.unidentified_peers.values().min().map(|at| at.after(state.cfg.timeouts.init));
+        let (role, requests) = (self.role.deadline(state), state.requests.deadline());
+        Instant::earliest([
+            role,
+            requests,
+            state.store_stall_deadline(),
+            identify_deadline,
+            state.commit_flush_at,
+        ])
     }
 }
 
-fn check_recovered(cfg: &Config, disk: &Recovered) -> Result<Log, RestoreError> {
-    if cfg.node != disk.identity.node {
-        return Err(RestoreError::Node { configured: cfg.node, stored: disk.identity.node });
+fn check_recovered(cfg: &Config, recovered: &RecoveredState) -> Result<Log, RestoreError> {
+    if cfg.node != recovered.identity.node {
+        return Err(RestoreError::Node { configured: cfg.node, stored: recovered.identity.node });
     }
-    if let Some(txid) = cfg.unsupported(&disk.entries) {
+    if let Some(txid) = cfg.first_unsupported(&recovered.entries) {
         return Err(RestoreError::Unsupported(txid));
     }
-    if disk.base.membership.level() > cfg.versions.newest() {
-        return Err(RestoreError::Unsupported(disk.base.at.txid));
+    if recovered.base.membership.level() > cfg.versions.newest() {
+        return Err(RestoreError::Unsupported(recovered.base.at.txid));
     }
-    let mut log = Log::new(disk.base.clone());
-    for entry in &disk.entries {
+    let mut log = Log::new(recovered.base.clone());
+    for entry in &recovered.entries {
         log.append(Entry::clone(entry)).map_err(RestoreError::Log)?;
     }
-    let accepted = disk.promise.map_or(Epoch::ZERO, |promise| promise.epoch);
-    if disk.current > accepted {
-        return Err(RestoreError::Epochs { accepted, current: disk.current });
+    let accepted_epoch = recovered.promise.map_or(Epoch::ZERO, |promise| promise.epoch);
+    if recovered.current > accepted_epoch {
+        return Err(RestoreError::Epochs { accepted: accepted_epoch, current: recovered.current });
     }
     let last = log.last().txid;
-    if last.epoch() > accepted {
+    if last.epoch() > accepted_epoch {
         return Err(RestoreError::Unpromised(last));
     }
-    if disk.committed > last {
-        return Err(RestoreError::CommittedLost { commit: disk.committed, last });
+    if recovered.committed > last {
+        return Err(RestoreError::CommittedLost { commit: recovered.committed, last });
     }
-    if disk.lives.present().is_none() {
+    if recovered.lives.current().is_none() {
         return Err(RestoreError::NoLife);
     }
-    match log.position_at(disk.applied.txid) {
-        None => {
-            Err(RestoreError::Applied { base: disk.base.at.txid, last, applied: disk.applied.txid })
-        }
-        Some(at) if at != disk.applied => Err(RestoreError::AppliedChain(at.txid)),
+    match log.position_at(recovered.applied.txid) {
+        None => Err(RestoreError::Applied {
+            base: recovered.base.at.txid,
+            last,
+            applied: recovered.applied.txid,
+        }),
+        Some(at) if at != recovered.applied => Err(RestoreError::AppliedChain(at.txid)),
         Some(_) => Ok(log),
     }
 }

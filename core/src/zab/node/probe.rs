@@ -2,11 +2,11 @@
 
 use super::Node;
 use super::role::Role;
-use crate::words::{NodeId, Now};
-use crate::zab::cx::Next;
+use crate::types::{NodeId, Now};
+use crate::zab::context::Transition;
 use crate::zab::error::HaltReason;
 use crate::zab::event::Actions;
-use crate::zab::membership::list::Membership;
+use crate::zab::membership::config::Membership;
 use crate::zab::membership::member::Member;
 use crate::zab::note::LeaveReason;
 use crate::zab::probe::ProbeResult;
@@ -26,25 +26,25 @@ impl Node {
         let now = self.advance_clock(now);
         let probed = self.state.newest_probed_membership(results);
         self.state.probed_membership = self.state.probed_membership.max(probed);
-        let is_active = matches!(self.role, Role::Claiming(_) | Role::Reigning(_));
+        let is_active = matches!(self.role, Role::Discovering(_) | Role::Leading(_));
         let is_behind = probed > self.state.ensemble.latest().version();
         let next = match self.state.ensemble_conflict(results) {
-            Some(reason) => Next::Halt(reason),
+            Some(reason) => Transition::Halt(reason),
             // The node may only have been deposed without noticing. The next election decides.
-            None if is_behind && (is_active || self.state.serving) => {
-                Next::Look(LeaveReason::Rejected)
+            None if is_behind && (is_active || self.state.is_serving) => {
+                Transition::StartElection(LeaveReason::Rejected)
             }
-            None => Next::Stay,
+            None => Transition::Stay,
         };
-        self.change(next, now, out);
+        self.apply_transition(next, now, out);
     }
 
     /// A leader has every entry that was committed before its election began. If it lacks one, its
     /// quorum consists of old copies of disks.
-    pub(super) fn verify_leader_completeness(&self) -> Next {
+    pub(super) fn verify_leader_completeness(&self) -> Transition {
         if self.state.lacks_committed_membership() && self.is_established() {
-            return Next::Halt(HaltReason::OldDisk);
+            return Transition::Halt(HaltReason::OldDisk);
         }
-        Next::Stay
+        Transition::Stay
     }
 }

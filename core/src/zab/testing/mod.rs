@@ -1,6 +1,6 @@
 //! Support for mutation tests and exhaustive search.
 
 #[cfg(feature = "mutants")]
-mod planted;
+mod mutant;
 #[cfg(feature = "explore")]
 pub(super) mod rebase;

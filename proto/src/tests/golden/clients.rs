@@ -1,47 +1,48 @@
 //! Values whose encoded bytes must never change: requests from clients, and replies to them.
 
-use super::values::{EPOCH, bytes, membership, path, reasons, txid};
+use super::values::{EPOCH, membership, path, payload, refuse_reasons, txid};
 use crate::client::{ClientReply, ClientRequest};
 use zabkeeper_core::store::{
-    Answer, Attachment, Changes, Check, Command, CommandError, Effect, Expected, Failed, Found,
-    Lasts, Number, Op, Owner, Page, Parents, Path, Query, Reach, Secret, SessionCommand,
-    SessionError, SessionInfo, Stat, Step, Stepped, Then, Told, Transacted, Txn, Watch,
+    Answer, Attachment, Check, Command, CommandError, CreateMode, Effect, ExpectedState, KeyValue,
+    Op, Owner, Page, ParentPolicy, Path, Query, RevisionChanges, Secret, SessionCommand,
+    SessionError, SessionInfo, SessionSeq, Stat, Step, StepResult, Txn, TxnFailure, TxnResult,
+    Watch, WatchReport, WatchScope, WatchStatus,
 };
-use zabkeeper_core::words::{
-    Digest, End, Incarnation, Micros, NodeId, ReadLevel, RefuseReason, Revision, Round, SessionId,
-    Txid, WallTime,
+use zabkeeper_core::types::{
+    Digest, Incarnation, Micros, NodeId, ReadLevel, RefuseReason, RequestResult, Revision, Round,
+    SessionId, Txid, WallTime,
 };
-use zabkeeper_core::zab::{FollowerStatus, Obstacle, RoleStatus, Status, Stray};
+use zabkeeper_core::zab::{FollowerStatus, HealthIssue, MisaddressedVotes, RoleStatus, Status};
 
 const SECRET: Secret = Secret::new(*b"0123456789abcdef");
-const BY: Attachment = Attachment { session: SessionId::new(4), since: Revision::new(300) };
+const ATTACHMENT: Attachment = Attachment { session: SessionId::new(4), since: Revision::new(300) };
 
 pub(super) fn requests() -> Vec<ClientRequest> {
-    let value = bytes("v");
+    let value = payload("v");
     let ops = [
         Op::Write(Command::Add { path: path("a/b"), value: value.clone() }),
         Op::Write(Command::Set { path: path("a/b"), value }),
         Op::Write(Command::Delete { path: path("a/b"), recursive: true }),
         Op::Write(Command::Clear { path: path("a/b") }),
-        Op::Write(Command::Transact(Txn::compare(
+        Op::Write(Command::Transact(Txn::compare_or_get(
             path("a"),
-            Expected::Version(300),
-            Step::Set { path: path("a"), value: bytes("v"), parents: Parents::Need },
+            ExpectedState::Version(300),
+            Step::Set { path: path("a"), value: payload("v"), parents: ParentPolicy::Need },
         ))),
         Op::Write(Command::Transact(Txn {
             then: vec![
                 Step::Add {
                     path: path("a"),
-                    value: bytes("v"),
-                    parents: Parents::Make,
-                    lasts: Lasts::Session,
+                    value: payload("v"),
+                    parents: ParentPolicy::Make,
+                    lasts: CreateMode::Session,
                 },
                 Step::Next {
                     above: path("q"),
                     prefix: "job-".into(),
-                    value: bytes("v"),
-                    parents: Parents::Need,
-                    lasts: Lasts::Millis(300),
+                    value: payload("v"),
+                    parents: ParentPolicy::Need,
+                    lasts: CreateMode::Millis(300),
                 },
             ],
             ..Txn::default()
@@ -52,24 +53,24 @@ pub(super) fn requests() -> Vec<ClientRequest> {
             keeps: true,
         })),
         Op::Write(Command::Session(SessionCommand::Attach {
-            session: BY.session,
+            session: ATTACHMENT.session,
             secret: SECRET,
             timeout: 10_000,
             upto: Revision::new(300),
         })),
-        Op::Write(Command::Session(SessionCommand::End(BY))),
+        Op::Write(Command::Session(SessionCommand::End(ATTACHMENT))),
         Op::Write(Command::Numbered(
-            Number { by: BY, sequence: 5, awaits: 3 },
-            Box::new(Command::Set { path: path("a"), value: bytes("v") }),
+            SessionSeq { by: ATTACHMENT, sequence: 5, awaits: 3 },
+            Box::new(Command::Set { path: path("a"), value: payload("v") }),
         )),
-        Op::Read { query: Query::Session(BY), level: ReadLevel::Linearizable },
+        Op::Read { query: Query::Session(ATTACHMENT), level: ReadLevel::Linearizable },
         Op::Read {
-            query: Query::Sessions { after: Some(BY.session), limit: 9 },
+            query: Query::Sessions { after: Some(ATTACHMENT.session), limit: 9 },
             level: ReadLevel::Linearizable,
         },
-        watch(Reach::Node, None),
-        watch(Reach::Children, Some(Revision::ZERO)),
-        watch(Reach::Subtree, Some(Revision::new(300))),
+        watch_op(WatchScope::Node, None),
+        watch_op(WatchScope::Children, Some(Revision::ZERO)),
+        watch_op(WatchScope::Subtree, Some(Revision::new(300))),
         Op::Read { query: Query::Get { path: path("a/b") }, level: ReadLevel::Linearizable },
         Op::Read {
             query: Query::List {
@@ -82,7 +83,7 @@ pub(super) fn requests() -> Vec<ClientRequest> {
             level: ReadLevel::Local(Revision::new(2)),
         },
         Op::Status,
-        Op::Write(Command::Transact(every_check_and_step())),
+        Op::Write(Command::Transact(txn_with_every_check_and_step())),
         Op::Write(Command::Session(SessionCommand::Open {
             secret: SECRET,
             timeout: 10_000,
@@ -101,31 +102,35 @@ pub(super) fn requests() -> Vec<ClientRequest> {
     ops.map(request).into()
 }
 
-fn watch(reach: Reach, after: Option<Revision>) -> Op {
-    let watch = Watch { path: path("a"), reach, values: after.is_some() };
+fn watch_op(scope: WatchScope, after: Option<Revision>) -> Op {
+    let watch = Watch { path: path("a"), reach: scope, values: after.is_some() };
     Op::Read { query: Query::Watch { watch, after }, level: ReadLevel::Local(Revision::ZERO) }
 }
 
-fn every_check_and_step() -> Txn {
+fn txn_with_every_check_and_step() -> Txn {
     let expected = [
-        Expected::Absent,
-        Expected::Present,
-        Expected::Version(0),
-        Expected::Revision(Revision::new(300)),
-        Expected::Value(bytes("v")),
-        Expected::Children(2),
+        ExpectedState::Absent,
+        ExpectedState::Present,
+        ExpectedState::Version(0),
+        ExpectedState::Revision(Revision::new(300)),
+        ExpectedState::Value(payload("v")),
+        ExpectedState::Children(2),
     ];
     let check = |expected| Check { path: path("a"), expected };
-    let add =
-        |lasts| Step::Add { path: path("a"), value: bytes("v"), parents: Parents::Need, lasts };
+    let add = |mode| Step::Add {
+        path: path("a"),
+        value: payload("v"),
+        parents: ParentPolicy::Need,
+        lasts: mode,
+    };
     Txn {
         checks: expected.into_iter().map(check).collect(),
         then: vec![
-            Step::Check(check(Expected::Present)),
+            Step::Check(check(ExpectedState::Present)),
             Step::Get(path("a")),
-            add(Lasts::Always),
-            add(Lasts::Container),
-            Step::Set { path: path("a"), value: bytes("v"), parents: Parents::Make },
+            add(CreateMode::Always),
+            add(CreateMode::Container),
+            Step::Set { path: path("a"), value: payload("v"), parents: ParentPolicy::Make },
             Step::Delete { path: path("a"), recursive: true },
         ],
         otherwise: vec![Step::Get(path("b"))],
@@ -145,7 +150,7 @@ pub(super) fn replies() -> Vec<ClientReply> {
         owner: Owner::Session(SessionId::new(4)),
         ..Stat::default()
     };
-    let found = |value| Found { path: path("a/b"), value, stat };
+    let key_value = |value| KeyValue { path: path("a/b"), value, stat };
     let errors = [
         CommandError::Exists,
         CommandError::NotFound,
@@ -164,28 +169,31 @@ pub(super) fn replies() -> Vec<ClientReply> {
     let outcomes = errors.map(Err).into_iter().chain([Ok(stat)]);
     let answers = [
         Answer::Node(None),
-        Answer::Node(Some(found(Some(bytes("v"))))),
+        Answer::Node(Some(key_value(Some(payload("v"))))),
         Answer::List(None),
-        Answer::List(Some(Page { nodes: vec![found(None), found(Some(bytes("")))], more: true })),
+        Answer::List(Some(Page {
+            nodes: vec![key_value(None), key_value(Some(payload("")))],
+            more: true,
+        })),
     ];
-    let mut results: Vec<End<Answer>> =
-        outcomes.map(|outcome| done(4, Answer::Written(outcome))).collect();
-    results.extend(answers.map(|answer| done(5, answer)));
-    let got = Stepped::Got(Some(found(Some(bytes("v")))));
+    let mut results: Vec<RequestResult<Answer>> =
+        outcomes.map(|outcome| done_result(4, Answer::Written(outcome))).collect();
+    results.extend(answers.map(|answer| done_result(5, answer)));
+    let get_result = StepResult::Got(Some(key_value(Some(payload("v")))));
     let steps = vec![
-        Stepped::Held,
-        Stepped::Got(None),
-        got,
-        Stepped::Written(stat),
-        Stepped::Named(path("q/1"), stat),
+        StepResult::Held,
+        StepResult::Got(None),
+        get_result,
+        StepResult::Written(stat),
+        StepResult::Named(path("q/1"), stat),
     ];
-    let failed = Failed { index: 1, why: CommandError::Unmet };
+    let failed = TxnFailure { index: 1, why: CommandError::Unmet };
     let transactions = [(true, Ok(steps)), (false, Err(failed))];
-    results.extend(
-        transactions.map(|(held, steps)| done(6, Answer::Transacted(Transacted { held, steps }))),
-    );
+    results.extend(transactions.map(|(checks_passed, steps)| {
+        done_result(6, Answer::Transacted(TxnResult { held: checks_passed, steps }))
+    }));
     let info = SessionInfo {
-        attachment: BY,
+        attachment: ATTACHMENT,
         opened_at: WallTime::from_millis(9),
         timeout: 10_000,
         last: 5,
@@ -199,41 +207,45 @@ pub(super) fn replies() -> Vec<ClientReply> {
         SessionError::Answered,
         SessionError::Full,
     ];
-    results.push(done(7, Answer::Session(Ok(info))));
-    results.extend(errors.map(|error| done(7, Answer::Session(Err(error)))));
-    results.push(done(7, Answer::Sessions { sessions: vec![info], more: true }));
+    results.push(done_result(7, Answer::Session(Ok(info))));
+    results.extend(errors.map(|error| done_result(7, Answer::Session(Err(error)))));
+    results.push(done_result(7, Answer::Sessions { sessions: vec![info], more: true }));
     let effect = |before, after, value| Effect::new(&path("a"), (before, after), value);
     let effects = [
-        effect(None, Some(0), Some(bytes("v"))),
+        effect(None, Some(0), Some(payload("v"))),
         effect(Some(0), Some(300), None),
         effect(Some(300), None, None),
     ];
-    let told = vec![Told { revision: Revision::new(6), effects: effects.into() }];
-    results.push(done(7, Answer::Changes(Changes { told, then: Then::Live })));
-    let none = [Then::Ask, Then::Lost].map(|then| Changes { told: Vec::new(), then });
-    results.extend(none.map(|none| done(7, Answer::Changes(none))));
-    results.extend(statuses());
-    results.extend(reasons().map(End::Refused));
-    results.push(End::Unknown);
-    results.push(End::Invalid("no".into()));
+    let changes = vec![RevisionChanges { revision: Revision::new(6), effects: effects.into() }];
+    results.push(done_result(
+        7,
+        Answer::Changes(WatchReport { told: changes, then: WatchStatus::Live }),
+    ));
+    let empty = [WatchStatus::Ask, WatchStatus::Lost]
+        .map(|status| WatchReport { told: Vec::new(), then: status });
+    results.extend(empty.map(|empty| done_result(7, Answer::Changes(empty))));
+    results.extend(status_results());
+    results.extend(refuse_reasons().map(RequestResult::Refused));
+    results.push(RequestResult::Unknown);
+    results.push(RequestResult::Invalid("no".into()));
     let owners = [
         Owner::None,
         Owner::Container { used: false },
         Owner::Container { used: true },
         Owner::TimeToLive(300),
     ];
-    results.extend(owners.map(|owner| done(4, Answer::Written(Ok(Stat { owner, ..stat })))));
-    results.push(done(4, Answer::Written(Err(CommandError::Other))));
-    results.push(End::Refused(RefuseReason::Other));
-    let reply = |end| ClientReply { id: 7, end };
+    results.extend(owners.map(|owner| done_result(4, Answer::Written(Ok(Stat { owner, ..stat })))));
+    results.push(done_result(4, Answer::Written(Err(CommandError::Other))));
+    results.push(RequestResult::Refused(RefuseReason::Other));
+    let reply = |result| ClientReply { id: 7, result };
     results.into_iter().map(reply).collect()
 }
 
-fn done(revision: u64, answer: Answer) -> End<Answer> {
-    End::Done { revision: Revision::new(revision), answer }
+fn done_result(revision: u64, answer: Answer) -> RequestResult<Answer> {
+    RequestResult::Done { revision: Revision::new(revision), answer }
 }
 
-fn statuses() -> [End<Answer>; 4] {
+fn status_results() -> [RequestResult<Answer>; 4] {
     let roles = [
         RoleStatus::Looking,
         RoleStatus::Following { leader: NodeId::new(3), serving: true },
@@ -261,7 +273,11 @@ fn statuses() -> [End<Answer>; 4] {
             waiting: 2,
             led: Some(Micros::new(40)),
             longest_turn: Micros::new(300),
-            strays: vec![Stray { node: NodeId::new(3), from: "10.0.0.9:5".into(), votes: 2 }],
+            strays: vec![MisaddressedVotes {
+                node: NodeId::new(3),
+                from: "10.0.0.9:5".into(),
+                votes: 2,
+            }],
             followers: vec![FollowerStatus {
                 node: NodeId::new(1),
                 client_addr: "h1:3".into(),
@@ -271,23 +287,23 @@ fn statuses() -> [End<Answer>; 4] {
                 ready: true,
             }],
             obstacles: vec![
-                Obstacle::Forming { missing: vec![NodeId::new(1), NodeId::new(3)] },
-                Obstacle::NoLeader { missing: vec![NodeId::new(3)] },
-                Obstacle::CatchingUp { leader: NodeId::new(3) },
-                Obstacle::TakingOver { missing: Vec::new() },
-                Obstacle::Installing {
+                HealthIssue::Forming { missing: vec![NodeId::new(1), NodeId::new(3)] },
+                HealthIssue::NoLeader { missing: vec![NodeId::new(3)] },
+                HealthIssue::CatchingUp { leader: NodeId::new(3) },
+                HealthIssue::TakingOver { missing: Vec::new() },
+                HealthIssue::Installing {
                     leader: NodeId::new(3),
                     bytes: 100,
                     total: Some(700),
                     sealing: false,
                 },
-                Obstacle::Disk { unflushed: Micros::millis(1500) },
-                Obstacle::Halted,
-                Obstacle::DiskFull,
-                Obstacle::StateFull,
-                Obstacle::EnsembleFull,
+                HealthIssue::Disk { unflushed: Micros::millis(1500) },
+                HealthIssue::Halted,
+                HealthIssue::DiskFull,
+                HealthIssue::StateFull,
+                HealthIssue::EnsembleFull,
             ],
         };
-        done(status.revision.get(), Answer::Status(Box::new(status)))
+        done_result(status.revision.get(), Answer::Status(Box::new(status)))
     })
 }

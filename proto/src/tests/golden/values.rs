@@ -3,17 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use zabkeeper_core::store::Path;
-use zabkeeper_core::words::{
-    ClusterId, Digest, Epoch, Incarnation, Life, ListDigest, NodeId, Payload, RefuseReason,
-    Revision, Txid, WallTime,
+use zabkeeper_core::types::{
+    BootToken, ClusterId, Digest, Epoch, Incarnation, MemberListDigest, NodeId, Payload,
+    RefuseReason, Revision, Txid, WallTime,
 };
 use zabkeeper_core::zab::{
-    Body, Entry, Lives, Member, MemberKind, Membership, Origin, Position, Recorded,
+    BootTokens, Entry, EntryBody, Member, MemberKind, Membership, Position, RecordedToken,
+    RequestOrigin,
 };
 
 pub(super) const EPOCH: Epoch = Epoch::new(3);
 pub(super) const CLUSTER: ClusterId = ClusterId::new(0xc1);
-pub(super) const LIST: ListDigest = ListDigest::new(0x11);
+pub(super) const LIST_DIGEST: MemberListDigest = MemberListDigest::new(0x11);
 
 pub(super) fn txid(counter: u64) -> Txid {
     Txid::new(EPOCH, counter).unwrap()
@@ -24,7 +25,7 @@ pub(super) fn position(counter: u64) -> Position {
     Position { txid: txid(counter), revision, time, chain: Digest::new(0x0102_0304_0506_0708) }
 }
 
-pub(super) fn bytes(text: &str) -> Payload {
+pub(super) fn payload(text: &str) -> Payload {
     text.as_bytes().into()
 }
 
@@ -36,7 +37,7 @@ pub(super) fn membership(version: Txid, incarnation: Option<u64>) -> Arc<Members
     let member = |id: u32| Member {
         kind: if id < 3 { MemberKind::Voter } else { MemberKind::Learner },
         incarnation: incarnation.map(Incarnation::new),
-        life: incarnation.map(|raw| Recorded { at: version, life: Life::new(raw + 1) }),
+        life: incarnation.map(|raw| RecordedToken { at: version, life: BootToken::new(raw + 1) }),
         ..Member::initial(format!("h{id}:1"), format!("h{id}:2"))
     };
     let members = [1, 2, 3].map(|id| (NodeId::new(id), member(id)));
@@ -48,27 +49,27 @@ pub(super) fn membership(version: Txid, incarnation: Option<u64>) -> Arc<Members
 
 pub(super) fn entries() -> Vec<Entry> {
     let time = WallTime::from_millis(1_800_000_000_000);
-    let origin = Origin { boot: 9, seq: 300 };
+    let origin = RequestOrigin { boot: 9, seq: 300 };
     let first = Entry::new(
         Position::ZERO,
         txid(1),
         time,
         None,
-        Body::Membership(membership(txid(1), Some(5))),
+        EntryBody::Membership(membership(txid(1), Some(5))),
     );
-    let command = Body::Command(bytes("set x"));
+    let command = EntryBody::Command(payload("set x"));
     let second = Entry::new(first.position(), txid(2), time, Some(origin), command);
-    let lives = Body::Lives(vec![(NodeId::new(2), Life::new(8))]);
-    let third = Entry::new(second.position(), txid(3), time, None, lives);
+    let boot_tokens = EntryBody::Lives(vec![(NodeId::new(2), BootToken::new(8))]);
+    let third = Entry::new(second.position(), txid(3), time, None, boot_tokens);
     vec![first, second, third]
 }
 
-pub(super) fn lives() -> Lives {
-    let recorded = Some(Recorded { at: txid(1), life: Life::new(6) });
-    Lives { recorded, drawn: vec![Life::new(7), Life::new(8)] }
+pub(super) fn boot_tokens() -> BootTokens {
+    let recorded = Some(RecordedToken { at: txid(1), life: BootToken::new(6) });
+    BootTokens { recorded, drawn: vec![BootToken::new(7), BootToken::new(8)] }
 }
 
-pub(super) fn reasons() -> [RefuseReason; 8] {
+pub(super) fn refuse_reasons() -> [RefuseReason; 8] {
     [
         RefuseReason::NoLeader,
         RefuseReason::Busy,

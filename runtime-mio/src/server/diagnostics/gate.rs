@@ -1,35 +1,35 @@
 //! While a change of the voters is running, lets the future voters probe each other, and reports
 //! the result to the core. The change waits for this report.
 
-use crate::admin::connectivity::{Connectivity, Observer, Verdict, probe_all};
+use crate::admin_client::connectivity::{ClusterView, Connectivity, ProbeVerdict, probe_all};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::thread;
 use zabkeeper_core::replica::Replica;
 use zabkeeper_core::store::Tree;
-use zabkeeper_core::words::{Instant, Micros, NodeId, Txid};
+use zabkeeper_core::types::{Instant, Micros, NodeId, Txid};
 use zabkeeper_core::zab::{Status, TargetRole};
 use zabkeeper_proto::DiagnosticTarget;
 
 /// Interval at which the leader checks whether more future voters can be probed.
 const CHECK_INTERVAL: Micros = Micros::millis(50);
 /// Pause between two rounds of probes among the same nodes.
-const ROUND_PAUSE: Micros = Micros::millis(1_000);
+const PROBE_ROUND_PAUSE: Micros = Micros::millis(1_000);
 
 /// A new voter needs some time to notice that it was added. If it is still absent after this time,
 /// the leader probes it, to tell the operator which of its addresses does not answer.
-const ABSENCE_GRACE: Micros = Micros::millis(3_000);
+const ABSENCE_GRACE_PERIOD: Micros = Micros::millis(3_000);
 
 /// The probes of a leader for its running change.
 #[derive(Default)]
 pub(super) struct ChangeGate {
     /// The membership version and the nodes of the latest round.
-    subject: (Txid, BTreeSet<NodeId>),
-    subject_since: Instant,
+    probed_group: (Txid, BTreeSet<NodeId>),
+    probed_group_since: Instant,
     running_round: Option<Receiver<Connectivity>>,
-    next_check: Instant,
-    next_round: Instant,
+    next_check_at: Instant,
+    next_round_at: Instant,
     /// The failed probes of the last complete round.
     pub(super) problems: Vec<String>,
 }
@@ -37,7 +37,7 @@ pub(super) struct ChangeGate {
 impl ChangeGate {
     /// Takes the result of a round of probes, or starts the next round. `address` is this node's
     /// client port.
-    pub(super) fn advance(
+    pub(super) fn drive_probes(
         &mut self,
         replica: &mut Replica<Tree>,
         address: SocketAddr,
@@ -47,32 +47,33 @@ impl ChangeGate {
             match round.try_recv() {
                 Err(TryRecvError::Empty) => return,
                 Err(TryRecvError::Disconnected) => {}
-                Ok(result) => self.report(replica, result),
+                Ok(result) => self.report_result(replica, result),
             }
             self.running_round = None;
-            self.next_round = now.after(ROUND_PAUSE);
+            self.next_round_at = now.after(PROBE_ROUND_PAUSE);
         }
-        if now < self.next_check {
+        if now < self.next_check_at {
             return;
         }
-        self.next_check = now.after(CHECK_INTERVAL);
+        self.next_check_at = now.after(CHECK_INTERVAL);
         let leader = replica.node().status();
-        let subject = (leader.membership.version(), ready_future_voters(&leader));
-        if subject == self.subject && now < self.next_round {
+        let probed_group = (leader.membership.version(), ready_future_voters(&leader));
+        if probed_group == self.probed_group && now < self.next_round_at {
             return;
         }
-        let group = subject.1.clone();
-        if subject != self.subject {
-            self.subject = subject;
-            self.subject_since = now;
+        let group = probed_group.1.clone();
+        if probed_group != self.probed_group {
+            self.probed_group = probed_group;
+            self.probed_group_since = now;
         }
-        let is_overdue = now.since(self.subject_since) >= ABSENCE_GRACE;
-        let observer = Observer { node: leader.node, address: address.to_string(), leader };
+        let is_overdue = now.since(self.probed_group_since) >= ABSENCE_GRACE_PERIOD;
+        let view =
+            ClusterView { node: leader.node, address: address.to_string(), leader_status: leader };
         let (sender, receiver) = channel();
         let round = move || {
-            let mut result = observer.connectivity(&group);
+            let mut result = view.probe_connectivity(&group);
             if is_overdue {
-                result.problems.extend(probe_absent_new_voters(&observer));
+                result.problems.extend(probe_absent_new_voters(&view));
             }
             // An error means that the change has ended, or that this node no longer leads.
             let _ = sender.send(result);
@@ -82,26 +83,26 @@ impl ChangeGate {
         self.running_round = Some(receiver);
     }
 
-    fn report(&mut self, replica: &mut Replica<Tree>, result: Connectivity) {
+    fn report_result(&mut self, replica: &mut Replica<Tree>, result: Connectivity) {
         for problem in result.problems.iter().filter(|it| !self.problems.contains(it)) {
             log::warn!("{}: {problem}; check the address and the firewalls", replica.node().id());
         }
         self.problems = result.problems;
-        replica.report_reachable(self.subject.0, result.connected);
+        replica.report_reachable(self.probed_group.0, result.connected);
     }
 }
 
 /// Probes the new voters that are not connected to the leader, and returns the failures.
-fn probe_absent_new_voters(observer: &Observer) -> Vec<String> {
-    let members = &observer.leader.membership;
+fn probe_absent_new_voters(view: &ClusterView) -> Vec<String> {
+    let members = &view.leader_status.membership;
     let target = |node: NodeId| {
         let is_new = members.changes().targets.get(&node) == Some(&TargetRole::Voter);
         let member = members.members().get(&node).filter(|_| is_new)?;
         Some(DiagnosticTarget::Ports(node, member.addresses.clone()))
     };
-    let targets = observer.leader.absent().into_iter().filter_map(target).collect();
-    let verdicts = probe_all(observer.node, &observer.address, targets);
-    verdicts.into_iter().filter_map(Verdict::into_failure).collect()
+    let targets = view.leader_status.absent_members().into_iter().filter_map(target).collect();
+    let verdicts = probe_all(view.node, &view.address, targets);
+    verdicts.into_iter().filter_map(ProbeVerdict::into_failure).collect()
 }
 
 /// The future voters that are connected, and whose logs contain the change. Others might not know

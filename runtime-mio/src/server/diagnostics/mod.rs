@@ -6,10 +6,10 @@
 mod gate;
 mod ports;
 
-use super::Shared;
-use crate::net::Resolver;
+use super::ServerShared;
+use crate::net::ResolveFn;
 use gate::ChangeGate;
-use ports::{ElectionPort, PortFailure, PortProbe};
+use ports::{ElectionPort, PortProbe, ProbeFailure};
 use std::io::{self, Write};
 use std::net::UdpSocket;
 use std::path::Path;
@@ -18,7 +18,7 @@ use std::task::Poll;
 use std::thread;
 use zabkeeper_core::replica::Replica;
 use zabkeeper_core::store::Tree;
-use zabkeeper_core::words::{Instant, Micros, NodeId, Txid};
+use zabkeeper_core::types::{Instant, Micros, NodeId, Txid};
 use zabkeeper_core::zab::{Addresses, ChangeRequest, ChangeStep, TargetRole, Vote};
 use zabkeeper_proto::{DiagnosticRequest, DiagnosticTarget};
 
@@ -31,47 +31,47 @@ const RESULT_LIFETIME: Micros = Micros::millis(5_000);
 
 /// The probes of one node.
 pub(super) struct Diagnostics {
-    shared: Arc<Shared>,
+    shared: Arc<ServerShared>,
     election: Arc<ElectionPort>,
-    resolver: Arc<Resolver>,
-    started: Vec<StartedProbe>,
+    resolver: Arc<ResolveFn>,
+    probes: Vec<ProbeTask>,
     /// Present while this node leads, and a change is running.
-    gate: Option<ChangeGate>,
+    change_gate: Option<ChangeGate>,
 }
 
-struct StartedProbe {
+struct ProbeTask {
     id: u64,
     target: DiagnosticTarget,
     started_at: Instant,
-    result: Arc<OnceLock<Result<(), PortFailure>>>,
+    result: Arc<OnceLock<Result<(), ProbeFailure>>>,
 }
 
 impl Diagnostics {
     /// `election` is a second handle to the node's election socket. From now on, `replica` changes
     /// the voters only after successful probes.
     pub(super) fn new(
-        shared: Arc<Shared>,
+        shared: Arc<ServerShared>,
         election: UdpSocket,
-        resolver: Arc<Resolver>,
+        resolver: Arc<ResolveFn>,
         replica: &mut Replica<Tree>,
     ) -> Self {
         replica.report_reachable(Txid::ZERO, []);
         let election = Arc::new(ElectionPort::new(election));
-        Self { shared, election, resolver, started: Vec::new(), gate: None }
+        Self { shared, election, resolver, probes: Vec::new(), change_gate: None }
     }
 
     /// Shows a received vote to the probes. Returns true if the core must not see the vote.
-    pub(super) fn intercept(&self, vote: &Vote) -> bool {
-        self.election.observe(vote)
+    pub(super) fn intercept_vote(&self, vote: &Vote) -> bool {
+        self.election.on_vote(vote)
     }
 
     /// Continues the probes for the running change, if this node leads. Call this in each turn.
-    pub(super) fn advance(&mut self, replica: &mut Replica<Tree>, now: Instant) {
+    pub(super) fn drive_change_probes(&mut self, replica: &mut Replica<Tree>, now: Instant) {
         let node = replica.node();
         if node.ensemble().committed().changes().running().is_some() && node.is_established() {
-            let gate = self.gate.get_or_insert_default();
-            gate.advance(replica, self.shared.local_request_addr, now);
-        } else if self.gate.take().is_some() {
+            let gate = self.change_gate.get_or_insert_default();
+            gate.drive_probes(replica, self.shared.local_request_addr, now);
+        } else if self.change_gate.take().is_some() {
             // The report would be out of date by the time this node leads again.
             replica.report_reachable(Txid::ZERO, []);
         }
@@ -88,18 +88,18 @@ impl Diagnostics {
             return Poll::Pending;
         }
         if request.target == DiagnosticTarget::RunningChange {
-            let problems = self.gate.as_ref().map_or(&[][..], |gate| &gate.problems);
+            let problems = self.change_gate.as_ref().map_or(&[][..], |gate| &gate.problems);
             return Poll::Ready(if problems.is_empty() {
                 Ok(())
             } else {
                 Err(problems.join("; "))
             });
         }
-        let result = self.poll(replica, request.id, &request.target, now);
+        let result = self.poll_probe(replica, request.id, &request.target, now);
         if result.is_ready() {
-            self.forget(request.id);
+            self.discard_results(request.id);
         }
-        result.map_err(|failure| failure.text)
+        result.map_err(|failure| failure.message)
     }
 
     /// Probes the new addresses that a change gives to present or future voters.
@@ -114,19 +114,19 @@ impl Diagnostics {
     ) -> Poll<Result<(), String>> {
         let mut failures = Vec::new();
         let mut is_pending = false;
-        for (node, addresses) in moved_voters(replica, change) {
+        for (node, addresses) in voters_with_new_addresses(replica, change) {
             let target = DiagnosticTarget::Ports(node, addresses.clone());
-            match self.poll(replica, change.id.get(), &target, now) {
+            match self.poll_probe(replica, change.id.get(), &target, now) {
                 Poll::Pending => is_pending = true,
                 Poll::Ready(Ok(())) => {}
                 Poll::Ready(Err(failure)) => {
-                    let is_absent = replica.node().status().absent().contains(&node);
-                    if is_absent && failure.is_silent {
+                    let is_absent = replica.node().status().absent_members().contains(&node);
+                    if is_absent && failure.both_ports_failed {
                         continue;
                     }
-                    failures.push(failure.text);
+                    failures.push(failure.message);
                     if node == self.shared.node {
-                        failures.push(LEADER_ADVICE.to_owned());
+                        failures.push(MOVE_LEADER_HINT.to_owned());
                     }
                 }
             }
@@ -134,7 +134,7 @@ impl Diagnostics {
         if is_pending {
             return Poll::Pending;
         }
-        self.forget(change.id.get());
+        self.discard_results(change.id.get());
         if failures.is_empty() {
             return Poll::Ready(Ok(()));
         }
@@ -142,20 +142,20 @@ impl Diagnostics {
         Poll::Ready(Err(format!("{failures}; check the address and the firewalls")))
     }
 
-    fn poll(
+    fn poll_probe(
         &mut self,
         replica: &Replica<Tree>,
         id: u64,
         target: &DiagnosticTarget,
         now: Instant,
-    ) -> Poll<Result<(), PortFailure>> {
+    ) -> Poll<Result<(), ProbeFailure>> {
         // Probes that hang stay in the list, so that `MAX_PROBES` also limits the threads.
-        self.started.retain(|probe| {
+        self.probes.retain(|probe| {
             probe.result.get().is_none() || now.since(probe.started_at) < RESULT_LIFETIME
         });
-        let Some(probe) = self.started.iter().find(|it| it.id == id && it.target == *target) else {
-            if self.started.len() < MAX_PROBES {
-                self.start(replica, id, target, now);
+        let Some(probe) = self.probes.iter().find(|it| it.id == id && it.target == *target) else {
+            if self.probes.len() < MAX_PROBES {
+                self.start_probe(replica, id, target, now);
             }
             return Poll::Pending;
         };
@@ -164,7 +164,7 @@ impl Diagnostics {
             None if now.since(probe.started_at) < PROBE_TIMEOUT => Poll::Pending,
             None => {
                 let node = self.shared.node;
-                Poll::Ready(Err(failure(match target {
+                Poll::Ready(Err(to_failure(match target {
                     DiagnosticTarget::Ports(to, _) => {
                         format!("{node} cannot resolve the name of {to} in time")
                     }
@@ -174,47 +174,53 @@ impl Diagnostics {
         }
     }
 
-    fn start(&mut self, replica: &Replica<Tree>, id: u64, target: &DiagnosticTarget, now: Instant) {
+    fn start_probe(
+        &mut self,
+        replica: &Replica<Tree>,
+        id: u64,
+        target: &DiagnosticTarget,
+        now: Instant,
+    ) {
         let probe = PortProbe {
             node: self.shared.node,
             incarnation: replica.node().status().incarnation,
-            members: replica.node().ensemble().latest().clone().without_lives(),
+            members: replica.node().ensemble().latest().clone().without_boot_tokens(),
             election: Arc::downgrade(&self.election),
             resolver: Arc::clone(&self.resolver),
         };
         let dir = self.shared.data_dir.clone();
         let result = Arc::new(OnceLock::new());
-        let (slot, subject) = (Arc::clone(&result), target.clone());
+        let (result_slot, probe_target) = (Arc::clone(&result), target.clone());
         let run = move || {
-            slot.get_or_init(|| match &subject {
+            result_slot.get_or_init(|| match &probe_target {
                 DiagnosticTarget::Ports(node, addresses) => probe.run(*node, addresses),
                 _ => test_disk(&dir).map_err(|error| {
-                    failure(format!("{} cannot write to its disk: {error}", probe.node))
+                    to_failure(format!("{} cannot write to its disk: {error}", probe.node))
                 }),
             });
         };
         // If the thread cannot start, the client's next request tries again.
         if thread::Builder::new().name("probe".to_owned()).spawn(run).is_ok() {
-            self.started.push(StartedProbe { id, target: target.clone(), started_at: now, result });
+            self.probes.push(ProbeTask { id, target: target.clone(), started_at: now, result });
         }
     }
 
     /// Drops the results of the probes `id`, so that the same request tests again.
-    fn forget(&mut self, id: u64) {
-        self.started.retain(|probe| probe.id != id || probe.result.get().is_none());
+    fn discard_results(&mut self, id: u64) {
+        self.probes.retain(|probe| probe.id != id || probe.result.get().is_none());
     }
 }
 
-const LEADER_ADVICE: &str =
+const MOVE_LEADER_HINT: &str =
     "if only other machines can reach that address, run `zabkeeper leader move` first";
 
-fn failure(text: String) -> PortFailure {
-    PortFailure { text, is_silent: false }
+fn to_failure(text: String) -> ProbeFailure {
+    ProbeFailure { message: text, both_ports_failed: false }
 }
 
 /// The voters and future voters whose election or message address a change replaces. An ensemble's
 /// only member is omitted, because no other node uses its addresses.
-fn moved_voters<'a>(
+fn voters_with_new_addresses<'a>(
     replica: &Replica<Tree>,
     change: &'a ChangeRequest,
 ) -> Vec<(NodeId, &'a Addresses)> {
@@ -227,8 +233,8 @@ fn moved_voters<'a>(
         let ChangeStep::SetAddresses { node, addresses } = step else { return None };
         let old = members.members().get(node)?;
         let is_promoted = members.changes().targets.get(node) == Some(&TargetRole::Voter);
-        let has_moved = old.election() != addresses.get(Addresses::ELECTION)
-            || old.message() != addresses.get(Addresses::MESSAGE);
+        let has_moved = old.election_addr() != addresses.get(Addresses::ELECTION)
+            || old.message_addr() != addresses.get(Addresses::MESSAGE);
         (has_moved && (members.is_voter(*node) || is_promoted)).then_some((*node, addresses))
     });
     moved.collect()

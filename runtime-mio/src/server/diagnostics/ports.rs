@@ -1,19 +1,19 @@
 //! Tests the election port and the message port of a member. The tests use messages that every
 //! release answers, and that change nothing at their receiver.
 
-use crate::net::{Resolver, exchange};
+use crate::net::{ResolveFn, exchange};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_core::words::{
-    Epoch, Incarnation, ListDigest, NodeId, Round, Txid, Version, Versions,
+use zabkeeper_core::types::{
+    Epoch, Incarnation, MemberListDigest, NodeId, Round, Txid, Version, VersionRange,
 };
 use zabkeeper_core::zab::{
-    Addresses, Candidate, FollowerInfo, Lives, Membership, Message, Rejection, Stamp, Stance,
-    VERSIONS, Vote,
+    Addresses, BootTokens, Candidate, FollowerInfo, Membership, Message, PeerState, Rejection,
+    ReplayStamp, SUPPORTED_VERSIONS, Vote,
 };
 use zabkeeper_proto::frame::{Frame, Kind};
 use zabkeeper_proto::{Datagram, encode_datagram, peer};
@@ -22,7 +22,7 @@ use zabkeeper_proto::{Datagram, encode_datagram, peer};
 const PORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// If the message port refuses connections, the node is probably stopped. Its election port then
 /// gets only this much more time.
-const REFUSAL_GRACE: Duration = Duration::from_millis(300);
+const REFUSAL_GRACE_PERIOD: Duration = Duration::from_millis(300);
 const RESEND_INTERVAL: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -31,20 +31,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 pub(super) struct ElectionPort {
     socket: UdpSocket,
     /// Marks the votes of probes. It differs from the number in this node's real votes.
-    boot: u64,
+    probe_boot_id: u64,
     /// The node that must answer each open challenge.
     challenges: Mutex<BTreeMap<u64, NodeId>>,
 }
 
 impl ElectionPort {
     pub(super) fn new(socket: UdpSocket) -> Self {
-        Self { socket, boot: rand::random::<u64>() | 1, challenges: Mutex::default() }
+        Self { socket, probe_boot_id: rand::random::<u64>() | 1, challenges: Mutex::default() }
     }
 
     /// Closes the challenge that a received vote answers. Returns true if the vote is a probe from
     /// this node itself, which the core must not see.
-    pub(super) fn observe(&self, vote: &Vote) -> bool {
-        let is_own_probe = vote.stamp.boot == self.boot;
+    pub(super) fn on_vote(&self, vote: &Vote) -> bool {
+        let is_own_probe = vote.stamp.boot == self.probe_boot_id;
         let challenge = if is_own_probe { vote.stamp.asks } else { vote.stamp.answers };
         let mut challenges = self.challenges();
         if challenges.get(&challenge) == Some(&vote.from) {
@@ -60,10 +60,10 @@ impl ElectionPort {
 
 /// The ports of a member that did not answer.
 #[derive(Clone, Debug)]
-pub(super) struct PortFailure {
-    pub(super) text: String,
+pub(super) struct ProbeFailure {
+    pub(super) message: String,
     /// True if neither port has answered.
-    pub(super) is_silent: bool,
+    pub(super) both_ports_failed: bool,
 }
 
 /// Everything that a thread needs to probe ports in the name of this node.
@@ -73,45 +73,47 @@ pub(super) struct PortProbe {
     pub(super) members: Arc<Membership>,
     /// Weak, so that a probe does not keep the port open after the node has stopped.
     pub(super) election: Weak<ElectionPort>,
-    pub(super) resolver: Arc<Resolver>,
+    pub(super) resolver: Arc<ResolveFn>,
 }
 
 impl PortProbe {
     /// Tests both ports of `target` at the same time. Blocks for up to [`PORT_TIMEOUT`], apart from
     /// name lookups.
-    pub(super) fn run(&self, target: NodeId, addresses: &Addresses) -> Result<(), PortFailure> {
+    pub(super) fn run(&self, target: NodeId, addresses: &Addresses) -> Result<(), ProbeFailure> {
         let election = addresses.get(Addresses::ELECTION);
         let message = addresses.get(Addresses::MESSAGE);
         let refused_at = OnceLock::new();
-        let (by_udp, by_tcp) = thread::scope(|scope| {
-            let by_tcp = thread::Builder::new().spawn_scoped(scope, || {
+        let (udp_result, tcp_result) = thread::scope(|scope| {
+            let tcp_result = thread::Builder::new().spawn_scoped(scope, || {
                 let result = self.test_message_port(message);
-                if result.as_ref().is_err_and(|it| it.kind() == ErrorKind::ConnectionRefused) {
+                if result.as_ref().is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+                {
                     refused_at.get_or_init(Instant::now);
                 }
                 result
             });
-            let by_udp = self.test_election_port(target, election, &refused_at);
+            let udp_result = self.test_election_port(target, election, &refused_at);
             let panicked = |_| Err(io::Error::other("the test failed; this is a bug"));
-            (by_udp, by_tcp.and_then(|thread| thread.join().unwrap_or_else(panicked)))
+            (udp_result, tcp_result.and_then(|thread| thread.join().unwrap_or_else(panicked)))
         });
         let mut failures = Vec::new();
-        if let Err(error) = &by_udp {
+        if let Err(error) = &udp_result {
             failures.push(format!("its election address {election} (UDP: {error})"));
         }
-        if let Err(error) = &by_tcp {
+        if let Err(error) = &tcp_result {
             failures.push(format!("its message address {message} (TCP: {error})"));
         }
         if failures.is_empty() {
             return Ok(());
         }
-        let text = format!("{} cannot reach {target} at {}", self.node, failures.join(" or at "));
-        Err(PortFailure { text, is_silent: by_udp.is_err() && by_tcp.is_err() })
+        let message =
+            format!("{} cannot reach {target} at {}", self.node, failures.join(" or at "));
+        Err(ProbeFailure { message, both_ports_failed: udp_result.is_err() && tcp_result.is_err() })
     }
 
     fn resolve(&self, address: &str) -> io::Result<SocketAddr> {
         if let Ok(socket) = address.parse() {
-            return Ok(crate::net::canonical(socket));
+            return Ok(crate::net::canonical_addr(socket));
         }
         let (host, port) = address.rsplit_once(':').ok_or(ErrorKind::InvalidInput)?;
         let mut socket = (self.resolver)(host)?;
@@ -130,24 +132,26 @@ impl PortProbe {
         let to = self.resolve(address)?;
         let port = || self.election.upgrade().ok_or_else(|| io::Error::other("this node stops"));
         let challenge = rand::random::<u64>() | 1;
-        let vote = encode_datagram(&Datagram::Vote(self.vote(port()?.boot, challenge)));
+        let vote =
+            encode_datagram(&Datagram::Vote(self.probe_vote(port()?.probe_boot_id, challenge)));
         let why = Rejection::Redirect { members: Arc::clone(&self.members) };
-        let members = Datagram::Rejected { from: self.node, why, omitted: 0 }.encode_for(target);
+        let redirect = Datagram::Rejected { from: self.node, reason: why, omitted_members: 0 }
+            .encode_for(target);
         port()?.challenges().insert(challenge, target);
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut sent_at: Option<Instant> = None;
         let mut error = io::Error::new(ErrorKind::TimedOut, "no answer");
-        while begun.elapsed() < PORT_TIMEOUT
-            && refused_at.get().is_none_or(|at| at.elapsed() < REFUSAL_GRACE)
+        while started_at.elapsed() < PORT_TIMEOUT
+            && refused_at.get().is_none_or(|at| at.elapsed() < REFUSAL_GRACE_PERIOD)
         {
             if sent_at.is_none_or(|at| at.elapsed() >= RESEND_INTERVAL) {
                 let port = port()?;
                 // A node that has missed membership changes may not know where to send its answer.
                 if sent_at.is_some() {
-                    let _ = port.socket.send_to(&members, to);
+                    let _ = port.socket.send_to(&redirect, to);
                 }
-                if let Err(unsent) = port.socket.send_to(&vote, to) {
-                    error = unsent;
+                if let Err(send_error) = port.socket.send_to(&vote, to) {
+                    error = send_error;
                 }
                 sent_at = Some(Instant::now());
             }
@@ -160,22 +164,22 @@ impl PortProbe {
         Err(error)
     }
 
-    fn vote(&self, boot: u64, challenge: u64) -> Vote {
+    fn probe_vote(&self, probe_boot_id: u64, challenge: u64) -> Vote {
         let candidate = Candidate { epoch: Epoch::ZERO, txid: Txid::ZERO, node: self.node };
         Vote {
             from: self.node,
             cluster: self.members.cluster(),
-            list: ListDigest::new(0),
+            list: MemberListDigest::new(0),
             incarnation: self.incarnation,
-            stance: Stance::Looking,
+            stance: PeerState::Looking,
             round: Round::default(),
             candidate,
             own: candidate,
             abstains: true,
             hears: false,
             membership: Txid::ZERO,
-            lives: Lives::default(),
-            stamp: Stamp { boot, seq: 0, asks: challenge, answers: 0 },
+            lives: BootTokens::default(),
+            stamp: ReplayStamp { boot: probe_boot_id, seq: 0, asks: challenge, answers: 0 },
         }
     }
 
@@ -184,26 +188,27 @@ impl PortProbe {
     /// program may accept it.
     fn test_message_port(&self, address: &str) -> io::Result<()> {
         let to = self.resolve(address)?;
-        let mut greeting = Vec::new();
-        peer::encode(&self.greeting()?, Version::FIRST, &mut greeting);
-        let decode = |frame: &Frame<'_>| Some(peer::decode(frame, VERSIONS));
-        match exchange(&to.to_string(), &greeting, Kind::Peer, PORT_TIMEOUT, decode)? {
+        let mut handshake = Vec::new();
+        peer::encode(&self.probe_handshake()?, Version::FIRST, &mut handshake);
+        let decode = |frame: &Frame<'_>| Some(peer::decode(frame, SUPPORTED_VERSIONS));
+        match exchange(&to.to_string(), &handshake, Kind::Peer, PORT_TIMEOUT, decode)? {
             Ok(Message::Rejected(Rejection::Version { .. })) => Ok(()),
             Ok(_) | Err(_) => Err(io::Error::other("not a message port of this ensemble")),
         }
     }
 
-    fn greeting(&self) -> io::Result<Message> {
-        let unused = Version::new(u8::MAX);
+    fn probe_handshake(&self) -> io::Result<Message> {
+        let unused_version = Version::new(u8::MAX);
         Ok(Message::FollowerInfo(FollowerInfo {
             node: self.node,
             cluster: self.members.cluster(),
-            list: ListDigest::new(0),
+            list: MemberListDigest::new(0),
             incarnation: self.incarnation,
-            lives: Lives::default(),
+            lives: BootTokens::default(),
             accepted: Epoch::ZERO,
             membership: Txid::ZERO,
-            versions: Versions::new(unused, unused).ok_or(ErrorKind::InvalidInput)?,
+            versions: VersionRange::new(unused_version, unused_version)
+                .ok_or(ErrorKind::InvalidInput)?,
             client_addr: String::new(),
         }))
     }

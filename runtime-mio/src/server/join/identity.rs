@@ -7,7 +7,7 @@
 use crate::storage::{self, OpenError};
 use std::path::Path;
 use std::{fs, io};
-use zabkeeper_core::words::Incarnation;
+use zabkeeper_core::types::Incarnation;
 
 /// The file with the id that the directory gets when the node starts as a member.
 const ID_FILE: &str = "pending-join";
@@ -24,7 +24,7 @@ pub(super) struct DirectoryIds {
 
 impl DirectoryIds {
     /// Finds or chooses the id for the message address `address`, and writes it to disk before the
-    /// node sends it to others. `stored` is the result of [`pending`].
+    /// node sends it to others. `stored` is the result of [`read_pending_id`].
     pub(super) fn prepare(
         dir: &Path,
         stored: Option<Incarnation>,
@@ -38,18 +38,18 @@ impl DirectoryIds {
         if let Some(id) = stored.filter(|id| history.iter().all(|(known, _)| known != id)) {
             history.push((id, String::new()));
         }
-        let known = history.iter().find(|(_, at)| at == address).map(|(id, _)| *id);
-        let current = known.unwrap_or_else(|| Incarnation::new(rand::random()));
-        if known.is_none() {
+        let known_id = history.iter().find(|(_, addr)| addr == address).map(|(id, _)| *id);
+        let current = known_id.unwrap_or_else(|| Incarnation::new(rand::random()));
+        if known_id.is_none() {
             history.push((current, address.to_owned()));
-            let line = |(id, at): &(Incarnation, String)| format!("{} {at}\n", id.get());
+            let line = |(id, addr): &(Incarnation, String)| format!("{} {addr}\n", id.get());
             storage::replace_file(
                 dir,
                 HISTORY_FILE,
                 &history.iter().map(line).collect::<String>(),
             )?;
         }
-        choose(dir, current)?;
+        store_id(dir, current)?;
         let former = history.into_iter().map(|(id, _)| id).filter(|id| *id != current).collect();
         Ok(Self { current, former })
     }
@@ -68,12 +68,12 @@ fn read_history(dir: &Path) -> io::Result<Vec<(Incarnation, String)>> {
 }
 
 /// Makes `id` the id with which the node starts as a member.
-pub(super) fn choose(dir: &Path, id: Incarnation) -> io::Result<()> {
+pub(super) fn store_id(dir: &Path, id: Incarnation) -> io::Result<()> {
     storage::replace_file(dir, ID_FILE, &format!("{}\n", id.get()))
 }
 
 /// Returns the id of the data directory `dir` if its node is waiting to be added to an ensemble.
-pub(in crate::server) fn pending(dir: &Path) -> Result<Option<Incarnation>, OpenError> {
+pub(in crate::server) fn read_pending_id(dir: &Path) -> Result<Option<Incarnation>, OpenError> {
     let file = dir.join(ID_FILE);
     let damaged = |_| io::Error::new(io::ErrorKind::InvalidData, "it is damaged; remove it");
     let id = match fs::read_to_string(&file) {
@@ -86,7 +86,7 @@ pub(in crate::server) fn pending(dir: &Path) -> Result<Option<Incarnation>, Open
 
 /// Removes the files with the directory's ids. Call this only after the journal has been created,
 /// because the journal then stores the id.
-pub(in crate::server) fn forget(dir: &Path) {
+pub(in crate::server) fn remove_id_files(dir: &Path) {
     for name in [ID_FILE, HISTORY_FILE] {
         // If the removal fails, the next start removes the file.
         let _ = fs::remove_file(dir.join(name));
@@ -101,15 +101,16 @@ mod tests {
     fn each_address_has_its_own_id() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
-        let start = |address| DirectoryIds::prepare(dir, pending(dir).unwrap(), address).unwrap();
-        let of_older_release = Incarnation::new(7);
-        choose(dir, of_older_release).unwrap();
+        let start =
+            |address| DirectoryIds::prepare(dir, read_pending_id(dir).unwrap(), address).unwrap();
+        let legacy_id = Incarnation::new(7);
+        store_id(dir, legacy_id).unwrap();
         let first = start("a:2");
-        assert_eq!(first.former, [of_older_release]);
+        assert_eq!(first.former, [legacy_id]);
         assert_eq!(start("a:2"), first);
         let second = start("b:2");
-        assert_eq!(second.former, [of_older_release, first.current]);
-        assert_eq!(pending(dir).unwrap(), Some(second.current));
+        assert_eq!(second.former, [legacy_id, first.current]);
+        assert_eq!(read_pending_id(dir).unwrap(), Some(second.current));
         assert_eq!(start("a:2").current, first.current);
     }
 }

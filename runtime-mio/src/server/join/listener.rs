@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 use zabkeeper_core::store::Answer;
-use zabkeeper_core::words::{End, RefuseReason, Revision};
+use zabkeeper_core::types::{RefuseReason, RequestResult, Revision};
 use zabkeeper_core::zab::Status;
 use zabkeeper_proto::client::{self, ClientReply};
 use zabkeeper_proto::{AdminCall, decode_admin, frame};
@@ -22,11 +22,11 @@ const IDLE_PAUSE: Duration = Duration::from_millis(20);
 /// The pause after a round that has left connections in the listener's queue.
 const BUSY_PAUSE: Duration = Duration::from_millis(2);
 
-/// Answers requests for the node's identity with `status`, and refuses all others, until `done` is
+/// Answers requests for the node's identity with `status`, and refuses all others, until `is_done` is
 /// true. `listener` must not block.
-pub(super) fn serve(listener: &TcpListener, status: &Status, done: &AtomicBool) {
+pub(super) fn serve(listener: &TcpListener, status: &Status, is_done: &AtomicBool) {
     let mut connections: VecDeque<Connection> = VecDeque::new();
-    while !done.load(Ordering::Relaxed) {
+    while !is_done.load(Ordering::Relaxed) {
         let mut accepted = 0;
         while accepted < MAX_ACCEPTS_PER_ROUND
             && let Ok((stream, _)) = listener.accept()
@@ -53,10 +53,10 @@ impl Connection {
     /// Reads once, and answers the complete requests. After an error, the connection must be
     /// closed. That includes a client that does not read its replies.
     fn serve(&mut self, status: &Status) -> io::Result<()> {
-        let mut part = [0; MAX_REQUEST_BYTES];
-        match self.stream.read(&mut part) {
+        let mut chunk = [0; MAX_REQUEST_BYTES];
+        match self.stream.read(&mut chunk) {
             Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
-            Ok(count) => self.input.extend_from_slice(part.get(..count).unwrap_or_default()),
+            Ok(count) => self.input.extend_from_slice(chunk.get(..count).unwrap_or_default()),
             Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
             Err(error) => return Err(error),
         }
@@ -64,19 +64,22 @@ impl Connection {
         while let Some(request) = frame::parse(&self.input, frame::Kind::Request, MAX_REQUEST_BYTES)
             .map_err(|_| ErrorKind::InvalidData)?
         {
-            client::encode_reply(&reply(&request, status), &mut output);
-            let consumed = request.consumed();
+            client::encode_reply(&build_reply(&request, status), &mut output);
+            let consumed = request.encoded_len();
             self.input.drain(..consumed);
         }
         self.stream.write_all(&output)
     }
 }
 
-fn reply(request: &frame::Frame<'_>, status: &Status) -> ClientReply {
+fn build_reply(request: &frame::Frame<'_>, status: &Status) -> ClientReply {
     if let Some((id, Ok(AdminCall::Identify))) = decode_admin(request) {
         let answer = Answer::Status(Box::new(status.clone()));
-        return ClientReply { id, end: End::Done { revision: Revision::ZERO, answer } };
+        return ClientReply {
+            id,
+            result: RequestResult::Done { revision: Revision::ZERO, answer },
+        };
     }
     let id = client::request_id(request).unwrap_or_default();
-    ClientReply { id, end: End::Refused(RefuseReason::NoLeader) }
+    ClientReply { id, result: RequestResult::Refused(RefuseReason::NoLeader) }
 }

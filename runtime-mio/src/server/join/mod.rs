@@ -6,10 +6,10 @@ mod identity;
 mod listener;
 mod polling;
 
-pub(super) use identity::{forget, pending};
+pub(super) use identity::{read_pending_id, remove_id_files};
 
 use super::{Sockets, StartError};
-use crate::admin::{Admin, AdminError, explain_refusal};
+use crate::admin_client::{AdminClient, AdminError, explain_refusal};
 use crate::config::ServerConfig;
 use crate::{net, storage};
 use identity::DirectoryIds;
@@ -20,29 +20,29 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{io, thread};
-use zabkeeper_core::words::{ChangeId, Incarnation, NodeId};
+use zabkeeper_core::types::{ChangeId, Incarnation, NodeId};
 use zabkeeper_core::zab::{
     Addresses, AdminRequest, ChangeRequest, ChangeStep, Member, MemberKind, Membership, Status,
     TargetRole,
 };
 
 /// Time limit for finding out whether another node runs at a former address of this one.
-const ORIGINAL_TIMEOUT: Duration = Duration::from_secs(2);
+const FORMER_ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A node that waits to be added to an ensemble. Its sockets are bound.
 #[derive(Debug)]
-pub struct Joining {
+pub struct JoiningNode {
     config: ServerConfig,
     sockets: Sockets,
     endpoints: Vec<String>,
     ids: DirectoryIds,
     /// True if the node adds itself as a learner.
-    learner: bool,
+    is_learner: bool,
     /// Prevents other nodes from using the data directory.
-    _lock: storage::Lock,
+    _lock: storage::DirLock,
 }
 
-impl Joining {
+impl JoiningNode {
     /// Prepares a node to join the ensemble that serves clients at `endpoints`. `config` must
     /// contain the node as its only member. If the node has already joined, returns the
     /// configuration as the inner `Err`. The node can then start normally.
@@ -50,26 +50,27 @@ impl Joining {
         mut config: ServerConfig,
         endpoints: Vec<String>,
     ) -> Result<Result<Self, ServerConfig>, StartError> {
-        config.data_dir = storage::absolute(config.data_dir);
-        if storage::keep_used(&config.data_dir)? {
+        config.data_dir = storage::absolute_path(config.data_dir);
+        if storage::clear_unless_used(&config.data_dir)? {
             return Ok(Err(config));
         }
         let sockets = Sockets::bind(&config)?;
         let dir = &config.data_dir;
-        let stored = pending(dir)?;
-        if stored.is_none() {
-            storage::private_dir(dir).map_err(directory_error)?;
+        let stored_id = read_pending_id(dir)?;
+        if stored_id.is_none() {
+            storage::create_private_dir(dir).map_err(directory_error)?;
         }
-        let lock = storage::Lock::take(dir)?;
-        let address = config.membership.members().get(&config.node).map_or("", Member::message);
-        let ids = DirectoryIds::prepare(dir, stored, address).map_err(directory_error)?;
-        Ok(Ok(Self { config, sockets, endpoints, ids, learner: false, _lock: lock }))
+        let lock = storage::DirLock::acquire_exclusive(dir)?;
+        let address =
+            config.membership.members().get(&config.node).map_or("", Member::message_addr);
+        let ids = DirectoryIds::prepare(dir, stored_id, address).map_err(directory_error)?;
+        Ok(Ok(Self { config, sockets, endpoints, ids, is_learner: false, _lock: lock }))
     }
 
     /// Makes the node add itself as a learner, without an operator.
     #[must_use]
     pub fn as_learner(self) -> Self {
-        Self { learner: true, ..self }
+        Self { is_learner: true, ..self }
     }
 
     /// The node's address for clients, at which `zabkeeper member add` finds the node.
@@ -81,26 +82,26 @@ impl Joining {
     ///
     /// [`Server::start_with_sockets`]: super::Server::start_with_sockets
     pub fn wait(self) -> Result<(ServerConfig, Sockets), StartError> {
-        let done = AtomicBool::new(false);
-        let listener = self.sockets.requests().map(TcpListener::try_clone);
-        let listener = listener.transpose().map_err(StartError::thread)?;
+        let is_done = AtomicBool::new(false);
+        let listener = self.sockets.request_listener().map(TcpListener::try_clone);
+        let listener = listener.transpose().map_err(StartError::spawn_failed)?;
         if let Some(listener) = &listener {
-            listener.set_nonblocking(true).map_err(StartError::thread)?;
+            listener.set_nonblocking(true).map_err(StartError::spawn_failed)?;
         }
         let admission = thread::scope(|scope| {
             if let Some(listener) = &listener {
-                scope.spawn(|| listener::serve(listener, &self.status(), &done));
+                scope.spawn(|| listener::serve(listener, &self.identity_status(), &is_done));
             }
             let admission = self.wait_for_admission();
-            done.store(true, Ordering::Relaxed);
+            is_done.store(true, Ordering::Relaxed);
             admission
         })?;
-        if admission.directory != self.ids.current {
-            identity::choose(&self.config.data_dir, admission.directory)
+        if admission.incarnation != self.ids.current {
+            identity::store_id(&self.config.data_dir, admission.incarnation)
                 .map_err(directory_error)?;
         }
         let (mut config, mut sockets) = (self.config, self.sockets);
-        sockets.joined_with = config.membership.members().get(&config.node).cloned();
+        sockets.configured_member = config.membership.members().get(&config.node).cloned();
         config.node = admission.node;
         config.core.node = admission.node;
         config.membership = admission.members;
@@ -109,27 +110,31 @@ impl Joining {
 
     /// Polls the ensemble until its committed membership contains this node.
     fn wait_for_admission(&self) -> Result<Admission, StartError> {
-        let mut poller = JoinPoller::start(&self.other_endpoints()).map_err(StartError::thread)?;
-        let change = ChangeId::new(rand::random::<u64>() >> 16);
+        let mut poller =
+            JoinPoller::start(&self.other_endpoints()).map_err(StartError::spawn_failed)?;
+        let change_id = ChangeId::new(rand::random::<u64>() >> 16);
         let mut last_refusal = None;
         let mut was_unanswered = false;
         loop {
-            if let Some(addresses) = poller.conflict() {
+            if let Some(addresses) = poller.find_conflict() {
                 return Err(StartError::AmbiguousJoin(addresses));
             }
-            let newest = poller.memberships().map(|(_, it)| it).max_by_key(|it| it.version());
+            let newest = poller
+                .memberships()
+                .map(|(_, members)| members)
+                .max_by_key(|members| members.version());
             if let Some(admission) = newest.and_then(|members| self.find_admission(members)) {
                 return Ok(admission);
             }
-            if self.learner
+            if self.is_learner
                 && newest.is_some()
-                && let Err(error) = self.add_learner(change)
+                && let Err(error) = self.add_learner(change_id)
                 && last_refusal.as_ref() != Some(&error)
             {
                 log::warn!("the ensemble has not added this node yet: {error}");
                 last_refusal = Some(error);
             }
-            let failures = poller.failures();
+            let failures = poller.describe_failures();
             if let Some(failures) = failures.as_ref().filter(|_| !was_unanswered) {
                 log::warn!(
                     "no address in Join answers, so this node cannot learn whether it was added \
@@ -153,35 +158,39 @@ impl Joining {
     /// Finds this node among the members.
     fn find_admission(&self, members: &Arc<Membership>) -> Option<Admission> {
         members.members().iter().find_map(|(node, member)| {
-            let directory = member.incarnation?;
-            let is_own = directory == self.ids.current
-                || self.ids.former.contains(&directory) && self.may_continue_as(member);
-            is_own.then(|| Admission { node: *node, directory, members: Arc::clone(members) })
+            let incarnation = member.incarnation?;
+            let is_own = incarnation == self.ids.current
+                || self.ids.former.contains(&incarnation) && self.may_continue_as(member);
+            is_own.then(|| Admission { node: *node, incarnation, members: Arc::clone(members) })
         })
     }
 
     /// True if this node has moved since it was added as `member`. False if its data directory is a
     /// copy, and the original was added: then the original runs, or has become a voter.
     fn may_continue_as(&self, member: &Member) -> bool {
-        member.message() == self.own_addresses().get(Addresses::MESSAGE)
+        member.message_addr() == self.own_addresses().get(Addresses::MESSAGE)
             || member.kind == MemberKind::Learner
-                && net::connect(member.message(), ORIGINAL_TIMEOUT).is_err()
+                && net::connect(member.message_addr(), FORMER_ADDRESS_TIMEOUT).is_err()
     }
 
     /// Asks the leader to add this node as a learner.
     fn add_learner(&self, id: ChangeId) -> Result<(), AdminError> {
-        let mut admin = Admin::new(self.endpoints.clone(), REQUEST_TIMEOUT);
+        let mut admin = AdminClient::new(self.endpoints.clone(), REQUEST_TIMEOUT);
         let leader = admin.leader()?;
         if self.find_admission(&leader.membership).is_some() {
             return Ok(());
         }
         let addresses = self.own_addresses();
         let mut steps = Vec::new();
-        if let Some(node) = predecessor(&leader, &addresses) {
+        if let Some(node) = find_replaceable_learner(&leader, &addresses) {
             steps.push(ChangeStep::SetRole { node, role: TargetRole::Removed });
         }
-        let directory = self.ids.current;
-        steps.push(ChangeStep::Add { directory, addresses, kind: MemberKind::Learner });
+        let incarnation = self.ids.current;
+        steps.push(ChangeStep::Add {
+            directory: incarnation,
+            addresses,
+            kind: MemberKind::Learner,
+        });
         let request = ChangeRequest { id, base: leader.membership.version(), steps: steps.clone() };
         admin.execute(&AdminRequest::Change(request)).map_err(|error| match error {
             AdminError::Refused(why) => {
@@ -200,17 +209,17 @@ impl Joining {
 
     /// A status whose only member is this node, with its addresses and the id of its data
     /// directory.
-    fn status(&self) -> Status {
-        let (node, directory) = (self.config.node, self.ids.current);
+    fn identity_status(&self) -> Status {
+        let (node, incarnation) = (self.config.node, self.ids.current);
         let own = Member {
             kind: MemberKind::Voter,
             addresses: self.own_addresses(),
-            incarnation: Some(directory),
+            incarnation: Some(incarnation),
             life: None,
         };
         Status::initial(
             node,
-            directory,
+            incarnation,
             Arc::new(Membership::initial(BTreeMap::from([(node, own)]))),
         )
     }
@@ -219,17 +228,17 @@ impl Joining {
 /// A membership that contains the waiting node.
 struct Admission {
     node: NodeId,
-    directory: Incarnation,
+    incarnation: Incarnation,
     members: Arc<Membership>,
 }
 
 /// An absent learner with these addresses: usually this node, before it lost its data directory. No
 /// quorum depends on a learner, so the node may replace it without an operator.
-fn predecessor(leader: &Status, addresses: &Addresses) -> Option<NodeId> {
-    leader.absent().into_iter().find(|node| {
+fn find_replaceable_learner(leader: &Status, addresses: &Addresses) -> Option<NodeId> {
+    leader.absent_members().into_iter().find(|node| {
         leader.membership.members().get(node).is_some_and(|member| {
             member.kind == MemberKind::Learner
-                && member.message() == addresses.get(Addresses::MESSAGE)
+                && member.message_addr() == addresses.get(Addresses::MESSAGE)
         })
     })
 }

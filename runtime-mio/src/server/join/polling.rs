@@ -1,14 +1,14 @@
 //! Polls the addresses in `Join` for the members. Each address has its own thread, so that a dead
 //! one delays no other.
 
-use crate::admin::cause;
-use crate::client::{Calls, Client, ClientError, ClientOptions};
+use crate::admin_client::describe_cause;
+use crate::client::{Client, ClientError, ClientOptions, Operations};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 use std::{io, thread};
-use zabkeeper_core::words::RefuseReason;
+use zabkeeper_core::types::RefuseReason;
 use zabkeeper_core::zab::Membership;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -19,12 +19,12 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The members that a node has reported, or the reason why it has not answered.
-type Reply = Result<Arc<Membership>, String>;
+type PollResult = Result<Arc<Membership>, String>;
 
 /// The threads end after this value has been dropped.
 pub(super) struct JoinPoller {
-    replies: Receiver<(String, Reply)>,
-    latest: BTreeMap<String, Reply>,
+    replies: Receiver<(String, PollResult)>,
+    latest_replies: BTreeMap<String, PollResult>,
 }
 
 impl JoinPoller {
@@ -35,34 +35,36 @@ impl JoinPoller {
             let (endpoint, sender) = (endpoint.clone(), sender.clone());
             thread::Builder::new()
                 .name("join".to_owned())
-                .spawn(move || poll(&endpoint, &sender))?;
+                .spawn(move || poll_endpoint(&endpoint, &sender))?;
         }
-        let mut latest = BTreeMap::new();
+        let mut latest_replies = BTreeMap::new();
         let deadline = Instant::now() + FIRST_REPLY_TIMEOUT;
-        while let Some(silent) = endpoints.iter().find(|it| !latest.contains_key(*it)) {
+        while let Some(unanswered) = endpoints.iter().find(|it| !latest_replies.contains_key(*it)) {
             let reply = replies.recv_timeout(deadline.saturating_duration_since(Instant::now()));
             let (endpoint, reply) =
-                reply.unwrap_or_else(|_| (silent.clone(), Err("no answer".to_owned())));
-            latest.insert(endpoint, reply);
+                reply.unwrap_or_else(|_| (unanswered.clone(), Err("no answer".to_owned())));
+            latest_replies.insert(endpoint, reply);
         }
-        Ok(Self { replies, latest })
+        Ok(Self { replies, latest_replies })
     }
 
     /// Waits for the next replies.
     pub(super) fn wait(&mut self) {
-        self.latest.extend(self.replies.recv().ok());
-        self.latest.extend(self.replies.try_iter());
+        self.latest_replies.extend(self.replies.recv().ok());
+        self.latest_replies.extend(self.replies.try_iter());
     }
 
     /// The latest membership from each address at which a member of an ensemble answers.
     pub(super) fn memberships(&self) -> impl Iterator<Item = (&str, &Arc<Membership>)> {
-        let answers =
-            self.latest.iter().filter_map(|(at, it)| Some((at.as_str(), it.as_ref().ok()?)));
+        let answers = self
+            .latest_replies
+            .iter()
+            .filter_map(|(endpoint, reply)| Some((endpoint.as_str(), reply.as_ref().ok()?)));
         answers.filter(|(_, members)| members.cluster().is_some())
     }
 
     /// Two addresses at which members of different ensembles answer.
-    pub(super) fn conflict(&self) -> Option<[String; 2]> {
+    pub(super) fn find_conflict(&self) -> Option<[String; 2]> {
         let mut memberships = self.memberships();
         let (first, members) = memberships.next()?;
         let (second, _) = memberships.find(|(_, other)| other.cluster() != members.cluster())?;
@@ -70,16 +72,16 @@ impl JoinPoller {
     }
 
     /// The reason for each address, if none of them answers.
-    pub(super) fn failures(&self) -> Option<String> {
-        let failure = |(endpoint, reply): (&String, &Reply)| {
+    pub(super) fn describe_failures(&self) -> Option<String> {
+        let failure = |(endpoint, reply): (&String, &PollResult)| {
             Some(format!("{endpoint}: {}", reply.as_ref().err()?))
         };
-        let failures: Option<Vec<String>> = self.latest.iter().map(failure).collect();
+        let failures: Option<Vec<String>> = self.latest_replies.iter().map(failure).collect();
         Some(failures?.join("; "))
     }
 }
 
-fn poll(endpoint: &str, replies: &Sender<(String, Reply)>) {
+fn poll_endpoint(endpoint: &str, replies: &Sender<(String, PollResult)>) {
     let mut fail_fast = true;
     loop {
         let mut options = ClientOptions::new(vec![endpoint.to_owned()]);
@@ -90,7 +92,7 @@ fn poll(endpoint: &str, replies: &Sender<(String, Reply)>) {
         fail_fast = status.is_ok() || !fail_fast;
         let reply = status.map(|status| status.membership).map_err(|error| match error {
             ClientError::Refused(RefuseReason::NoLeader) => "not a member yet".to_owned(),
-            error => cause(&error),
+            error => describe_cause(&error),
         });
         if replies.send((endpoint.to_owned(), reply)).is_err() {
             return;

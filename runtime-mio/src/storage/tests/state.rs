@@ -1,67 +1,72 @@
 //! Tests that the state stays intact if the process is killed during checkpoints, merges or
 //! snapshots, and that damaged or swapped files are never accepted.
 
-use crate::storage::Items;
-use crate::storage::catalogue::Meta;
+use crate::storage::StateIter;
 use crate::storage::error::OpenError;
-use crate::storage::merge::Merge;
-use crate::storage::pace::Pace;
-use crate::storage::staging::States;
-use crate::storage::state::{Row, StateStore, generation_name};
-use crate::storage::table::{Table, Writer, table_name};
+use crate::storage::flush_size::FlushPacer;
+use crate::storage::generations::Generations;
+use crate::storage::manifest::StateMeta;
+use crate::storage::merge_iter::MergeIter;
+use crate::storage::state::{StateStore, TableSeries, generation_name};
+use crate::storage::table::{TableMeta, TableWriter, table_name};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use zabkeeper_core::words::{Digest, Epoch, Revision, Txid};
-use zabkeeper_core::zab::{Change, Checkpoint, Item, Position};
+use zabkeeper_core::types::{Digest, Epoch, Revision, Txid};
+use zabkeeper_core::zab::{Checkpoint, ItemChange, Position, SnapshotItem};
 
-pub(super) type Model = BTreeMap<Vec<u8>, Vec<u8>>;
-pub(super) type Changes = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
+pub(super) type StateModel = BTreeMap<Vec<u8>, Vec<u8>>;
+pub(super) type ModelChanges = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
 #[test]
-fn a_fold_may_be_interrupted_at_every_step() {
+fn compaction_survives_a_kill_at_every_step() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut states, mut model) = new(dir.path());
+    let (mut generations, mut model) = new_generations(dir.path());
     for n in 1..=9 {
         // Write more data than a single merge step can handle. Overwrite some elements, and remove
         // some.
         let changes = (0..40).map(|k| (key(k * n % 90), (k % 7 != n).then(|| value(k, n, 30_000))));
-        checkpoint(&mut states, &mut model, n, changes.collect());
+        write_checkpoint(&mut generations, &mut model, n, changes.collect());
     }
-    assert_eq!(tables(dir.path()).len(), 9);
-    let (mut steps, mut last) = (0, 9);
+    assert_eq!(table_names(dir.path()).len(), 9);
+    let (mut steps, mut last_checkpoint) = (0, 9);
     loop {
-        killed(dir.path(), last, &model);
-        if !states.fold().unwrap() {
+        assert_state_after_kill(dir.path(), last_checkpoint, &model);
+        if !generations.compact_step().unwrap() {
             break;
         }
         steps += 1;
         if steps == 2 {
-            killed(dir.path(), last, &model);
+            assert_state_after_kill(dir.path(), last_checkpoint, &model);
             // These checkpoints are written while the merge is in progress.
             for n in [10, 11] {
-                checkpoint(&mut states, &mut model, n, Changes::from([(key(n), None)]));
+                write_checkpoint(
+                    &mut generations,
+                    &mut model,
+                    n,
+                    ModelChanges::from([(key(n), None)]),
+                );
             }
-            last = 11;
+            last_checkpoint = 11;
         }
     }
     assert!(steps > 3, "{steps} steps");
-    assert_eq!(tables(dir.path()).len(), 3);
+    assert_eq!(table_names(dir.path()).len(), 3);
 }
 
 #[test]
 fn truncated_and_exchanged_tables_are_detected() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut states, mut model) = new(dir.path());
+    let (mut generations, mut model) = new_generations(dir.path());
     for n in 1..=2 {
         let changes = (0..40).map(|k| (key(k), Some(value(k, n, 4000))));
-        checkpoint(&mut states, &mut model, n, changes.collect());
+        write_checkpoint(&mut generations, &mut model, n, changes.collect());
     }
-    drop(states);
-    let names = tables(dir.path());
-    let state = |dir: &Path| dir.join(generation_name(0));
-    let [first, second] = [0, 1].map(|n: usize| state(dir.path()).join(&names[n]));
+    drop(generations);
+    let names = table_names(dir.path());
+    let state_dir = |dir: &Path| dir.join(generation_name(0));
+    let [first, second] = [0, 1].map(|n: usize| state_dir(dir.path()).join(&names[n]));
     let bytes = fs::read(&second).unwrap();
     assert_eq!(bytes.len(), fs::read(&first).unwrap().len());
     let step = bytes.len() / 50;
@@ -70,59 +75,61 @@ fn truncated_and_exchanged_tables_are_detected() {
         flipped[n * step] ^= 4;
         flipped
     });
-    let cuts = [0, 7, 16, bytes.len() / 2, bytes.len() - 1].map(|end| bytes[..end].to_vec());
+    let truncations = [0, 7, 16, bytes.len() / 2, bytes.len() - 1].map(|end| bytes[..end].to_vec());
     let mut torn = bytes.clone();
     torn[70_000..].fill(0);
     let other = fs::read(&first).unwrap();
-    for wrong in flips.chain(cuts).chain([torn, other, [bytes.as_slice(), b"x"].concat()]) {
-        let copy = copy(dir.path());
-        fs::write(state(copy.path()).join(&names[1]), wrong).unwrap();
-        let text = load(copy.path()).unwrap_err();
-        assert!(text.contains(&names[1]) && text.contains("must not vote"), "{text}");
+    for corrupted in
+        flips.chain(truncations).chain([torn, other, [bytes.as_slice(), b"x"].concat()])
+    {
+        let copy = copy_state_dir(dir.path());
+        fs::write(state_dir(copy.path()).join(&names[1]), corrupted).unwrap();
+        let message = load_state(copy.path()).unwrap_err();
+        assert!(message.contains(&names[1]) && message.contains("must not vote"), "{message}");
     }
     for name in &names {
-        let copy = copy(dir.path());
-        fs::remove_file(state(copy.path()).join(name)).unwrap();
-        let text = load(copy.path()).unwrap_err();
-        assert!(text.contains(name) && text.contains("missing"), "{text}");
-        assert_eq!(tables(copy.path()).len(), 1, "nothing else is removed");
+        let copy = copy_state_dir(dir.path());
+        fs::remove_file(state_dir(copy.path()).join(name)).unwrap();
+        let message = load_state(copy.path()).unwrap_err();
+        assert!(message.contains(name) && message.contains("missing"), "{message}");
+        assert_eq!(table_names(copy.path()).len(), 1, "nothing else is removed");
     }
-    killed(dir.path(), 2, &model);
+    assert_state_after_kill(dir.path(), 2, &model);
 }
 
 #[test]
 fn a_table_with_unsorted_keys_is_damage() {
     for keys in [[b"b", b"a"], [b"a", b"a"]] {
-        let (dir, table) = table(|writer| {
+        let (dir, table) = write_table(|writer| {
             keys.iter().for_each(|key| _ = writer.push((*key, Some(b"1"))));
         });
-        let text = elements(dir.path(), table).unwrap_err();
-        assert!(text.contains("out of order"), "{text}");
+        let message = read_table(dir.path(), table).unwrap_err();
+        assert!(message.contains("out of order"), "{message}");
     }
     // An element that is out of order must also be detected if it begins a new chunk.
-    let (dir, table) = table(|writer| {
+    let (dir, table) = write_table(|writer| {
         assert!(writer.push((b"b", Some(&[1; 100_000]))));
         writer.write().unwrap();
         writer.push((b"a", None));
     });
-    let text = elements(dir.path(), table).unwrap_err();
-    assert!(text.contains("out of order"), "{text}");
+    let message = read_table(dir.path(), table).unwrap_err();
+    assert!(message.contains("out of order"), "{message}");
 }
 
 #[test]
 fn reading_after_damage_returns_the_same_error() {
-    let (dir, table) = table(|writer| {
+    let (dir, table) = write_table(|writer| {
         [b"b", b"a"].iter().for_each(|key| _ = writer.push((*key, Some(b"1"))));
     });
-    let mut items = Items::new(Merge::open(dir.path(), &[table]).unwrap());
+    let mut items = StateIter::new(MergeIter::open(dir.path(), &[table]).unwrap());
     assert!(items.next_element().unwrap().is_some());
-    let damage = items.next_element().unwrap_err();
-    assert_eq!(items.next_element(), Err(damage));
+    let corruption = items.next_element().unwrap_err();
+    assert_eq!(items.next_element(), Err(corruption));
 }
 
 #[test]
 fn the_format_of_tables_is_frozen() {
-    let (dir, table) = table(|writer| {
+    let (dir, table) = write_table(|writer| {
         writer.push((b"", Some(b"")));
         writer.push((b"ab", Some(b"cde")));
         writer.push((b"b", None));
@@ -132,138 +139,150 @@ fn the_format_of_tables_is_frozen() {
         .iter()
         .map(|byte| format!("{byte:02x}"))
         .collect();
-    assert_eq!(hex, GOLDEN);
-    assert_eq!((table.number, table.bytes, table.records), (7, 54, 3));
+    assert_eq!(hex, GOLDEN_TABLE_HEX);
+    assert_eq!((table.number, table.file_bytes, table.record_count), (7, 54, 3));
 }
 
-const GOLDEN: &str = "7a6b7461626c650001000000000000001e0000008269be2f0000000000000000\
+const GOLDEN_TABLE_HEX: &str = "7a6b7461626c650001000000000000001e0000008269be2f0000000000000000\
     0200000003000000616263646501000000ffffffff62";
 
 #[test]
-fn a_state_of_another_format_is_refused_by_name() {
+fn other_state_format_is_rejected_with_its_version() {
     let dir = tempfile::tempdir().unwrap();
-    drop(new(dir.path()));
+    drop(new_generations(dir.path()));
     let path = dir.path().join(generation_name(0));
-    let with = |segment: usize, root: &[u64]| {
+    let load_with = |segment_bytes: usize, manifest: &[u64]| {
         fs::remove_dir_all(&path).unwrap();
-        let db = sled::Config::new().path(&path).segment_size(segment).open().unwrap();
-        let root: Vec<u8> = root.iter().flat_map(|n| n.to_be_bytes()).collect();
-        db.insert(b"m", root).unwrap();
+        let db = sled::Config::new().path(&path).segment_size(segment_bytes).open().unwrap();
+        let manifest: Vec<u8> = manifest.iter().flat_map(|n| n.to_be_bytes()).collect();
+        db.insert(b"m", manifest).unwrap();
         db.flush().unwrap();
         drop(db);
-        load(dir.path()).unwrap_err()
+        load_state(dir.path()).unwrap_err()
     };
-    let text = with(8 << 20, &[1, 0, 0, 0, 0, 0]);
-    assert!(text.contains("conf was made with other settings"), "{text}");
-    assert!(text.contains(&(8 << 20).to_string()), "{text}");
-    assert!(text.contains("start the release that wrote it"), "{text}");
-    let text = with(128 << 10, &[1, 0, 0, 0, 0, 0]);
-    assert!(text.contains("has format 1, and this release reads format 3 only"), "{text}");
-    let text = with(128 << 10, &[4, 0, 0, 0, 0, 0]);
-    assert!(text.contains("has format 4"), "{text}");
+    let message = load_with(8 << 20, &[1, 0, 0, 0, 0, 0]);
+    assert!(message.contains("conf was made with other settings"), "{message}");
+    assert!(message.contains(&(8 << 20).to_string()), "{message}");
+    assert!(message.contains("start the release that wrote it"), "{message}");
+    let message = load_with(128 << 10, &[1, 0, 0, 0, 0, 0]);
+    assert!(message.contains("has format 1, and this release reads format 3 only"), "{message}");
+    let message = load_with(128 << 10, &[4, 0, 0, 0, 0, 0]);
+    assert!(message.contains("has format 4"), "{message}");
 }
 
 #[test]
 fn a_snapshot_in_any_order_is_installed_and_updated() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut states, _) = new(dir.path());
-    states.stage_open(5).unwrap();
-    let mut model = Model::new();
+    let (mut generations, _) = new_generations(dir.path());
+    generations.begin_snapshot(5).unwrap();
+    let mut model = StateModel::new();
     for n in 0..60 {
         // Send the parts of the snapshot in reverse order. They are too large to be sorted in
         // memory together, so they need several tables.
-        let items: Vec<Item> = (0..10).map(|k| item(59 - n, k)).collect();
+        let items: Vec<SnapshotItem> = (0..10).map(|k| item(59 - n, k)).collect();
         model.extend(items.iter().map(|item| (item.key.to_vec(), item.value.to_vec())));
-        states.stage(5, &items).unwrap();
+        generations.stage_part(5, &items).unwrap();
     }
-    states.seal(5, at(50), Digest::new(50)).unwrap();
-    let generation = states.adopt(5).unwrap();
+    generations.seal_snapshot(5, position(50), Digest::new(50)).unwrap();
+    let generation = generations.adopt_snapshot(5).unwrap();
     assert_eq!(generation, 1);
-    states.retire(generation);
-    let copied = copy(dir.path());
-    let store = StateStore::open(copied.path(), 1, Pace::default()).unwrap();
-    assert_eq!(store.meta().applied, at(50));
+    generations.remove_older_than(generation);
+    let copied = copy_state_dir(dir.path());
+    let store = StateStore::open(copied.path(), 1, FlushPacer::default()).unwrap();
+    assert_eq!(store.meta().applied, position(50));
     assert_eq!(elements_of(&store).unwrap(), model);
     drop(store);
     for n in 51..70 {
         let changes =
-            Changes::from([(key(n), Some(vec![1; 30])), (item(n % 60, 3).key.to_vec(), None)]);
-        checkpoint(&mut states, &mut model, n, changes);
-        while states.fold().unwrap() {}
+            ModelChanges::from([(key(n), Some(vec![1; 30])), (item(n % 60, 3).key.to_vec(), None)]);
+        write_checkpoint(&mut generations, &mut model, n, changes);
+        while generations.compact_step().unwrap() {}
     }
-    drop(states);
-    let store = StateStore::open(dir.path(), 1, Pace::default()).unwrap();
-    assert_eq!((store.meta().applied, elements_of(&store).unwrap()), (at(69), model));
+    drop(generations);
+    let store = StateStore::open(dir.path(), 1, FlushPacer::default()).unwrap();
+    assert_eq!((store.meta().applied, elements_of(&store).unwrap()), (position(69), model));
 }
 
 #[test]
-fn a_snapshot_with_an_element_twice_is_not_installed() {
+fn snapshot_with_duplicate_key_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut states, _) = new(dir.path());
-    states.stage_open(5).unwrap();
-    states.stage(5, &[item(1, 1), item(1, 1)]).unwrap();
-    let error = states.seal(5, at(50), Digest::new(50)).unwrap_err();
+    let (mut generations, _) = new_generations(dir.path());
+    generations.begin_snapshot(5).unwrap();
+    generations.stage_part(5, &[item(1, 1), item(1, 1)]).unwrap();
+    let error = generations.seal_snapshot(5, position(50), Digest::new(50)).unwrap_err();
     assert!(error.contains("reads back otherwise"), "{error}");
 }
 
 #[test]
 fn a_sealed_snapshot_has_no_effect_until_it_is_installed() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut states, mut model) = new(dir.path());
-    checkpoint(&mut states, &mut model, 3, Changes::from([(key(1), Some(vec![1]))]));
-    let generations = || {
+    let (mut generations, mut model) = new_generations(dir.path());
+    write_checkpoint(
+        &mut generations,
+        &mut model,
+        3,
+        ModelChanges::from([(key(1), Some(vec![1]))]),
+    );
+    let count_generations = || {
         let names = fs::read_dir(dir.path()).unwrap().map(|e| e.unwrap().file_name());
         names.filter(|name| name.to_string_lossy().starts_with("state-")).count()
     };
-    let stage = |states: &mut States, stage| {
-        states.stage_open(stage).unwrap();
-        states.stage(stage, &[item(7, 7)]).unwrap();
-        states.seal(stage, at(50), Digest::new(50)).unwrap();
+    let stage = |generations: &mut Generations, stage| {
+        generations.begin_snapshot(stage).unwrap();
+        generations.stage_part(stage, &[item(7, 7)]).unwrap();
+        generations.seal_snapshot(stage, position(50), Digest::new(50)).unwrap();
     };
-    stage(&mut states, 5);
-    assert!(states.adopt(4).is_err(), "another one was sealed");
+    stage(&mut generations, 5);
+    assert!(generations.adopt_snapshot(4).is_err(), "another one was sealed");
     // The old state still accepts checkpoints until the snapshot is installed.
-    checkpoint(&mut states, &mut model, 4, Changes::from([(key(2), Some(vec![2]))]));
-    states.stage_drop(5);
-    assert!(states.adopt(5).is_err());
-    assert_eq!(generations(), 1);
-    stage(&mut states, 6);
+    write_checkpoint(
+        &mut generations,
+        &mut model,
+        4,
+        ModelChanges::from([(key(2), Some(vec![2]))]),
+    );
+    generations.discard_snapshot(5);
+    assert!(generations.adopt_snapshot(5).is_err());
+    assert_eq!(count_generations(), 1);
+    stage(&mut generations, 6);
     // Snapshot 7 replaces snapshot 6, which was never installed.
-    stage(&mut states, 7);
-    assert!(states.adopt(6).is_err());
-    assert_eq!(generations(), 2);
+    stage(&mut generations, 7);
+    assert!(generations.adopt_snapshot(6).is_err());
+    assert_eq!(count_generations(), 2);
     // Discard snapshot 8 while the state store reads it back to verify it.
-    states.stage_open(8).unwrap();
-    (0..1100).for_each(|n| _ = states.stage(8, &[item(n, 1)]).unwrap());
-    assert!(!states.seal_slowly(8, at(60), Digest::new(60), &mut |_| false).unwrap());
-    assert_eq!(generations(), 1);
-    drop(states);
-    let store = StateStore::open(dir.path(), 0, Pace::default()).unwrap();
-    assert_eq!((store.meta().applied, elements_of(&store).unwrap()), (at(4), model));
+    generations.begin_snapshot(8).unwrap();
+    (0..1100).for_each(|n| _ = generations.stage_part(8, &[item(n, 1)]).unwrap());
+    assert!(
+        !generations.seal_with_progress(8, position(60), Digest::new(60), &mut |_| false).unwrap()
+    );
+    assert_eq!(count_generations(), 1);
+    drop(generations);
+    let store = StateStore::open(dir.path(), 0, FlushPacer::default()).unwrap();
+    assert_eq!((store.meta().applied, elements_of(&store).unwrap()), (position(4), model));
 }
 
 #[derive(Clone, Debug)]
-enum Step {
+enum TestStep {
     Checkpoint(Vec<(u64, Option<usize>)>),
     /// A checkpoint that is written in parts. If the flag is true, the process is killed before the
     /// checkpoint is complete.
-    Parts(Vec<Vec<(u64, Option<usize>)>>, bool),
-    Fold(usize),
+    CheckpointInParts(Vec<Vec<(u64, Option<usize>)>>, bool),
+    Compact(usize),
     Kill,
     Install(Vec<u64>),
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step_strategy() -> impl Strategy<Value = TestStep> {
     let size = prop_oneof![6 => 0..300_usize, 1 => 30_000..200_000_usize];
     let change = (0..40_u64, prop::option::weighted(0.8, size));
     let changes = prop::collection::vec(change, 0..12);
     let parts = (prop::collection::vec(changes.clone(), 1..4), prop::bool::weighted(0.2));
     prop_oneof![
-        6 => changes.prop_map(Step::Checkpoint),
-        3 => parts.prop_map(|(parts, lost)| Step::Parts(parts, lost)),
-        3 => (0..6_usize).prop_map(Step::Fold),
-        1 => Just(Step::Kill),
-        1 => prop::collection::vec(0..40_u64, 0..20).prop_map(Step::Install),
+        6 => changes.prop_map(TestStep::Checkpoint),
+        3 => parts.prop_map(|(parts, is_killed)| TestStep::CheckpointInParts(parts, is_killed)),
+        3 => (0..6_usize).prop_map(TestStep::Compact),
+        1 => Just(TestStep::Kill),
+        1 => prop::collection::vec(0..40_u64, 0..20).prop_map(TestStep::Install),
     ]
 }
 
@@ -271,86 +290,93 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_stored_state_is_what_a_map_would_be(steps in prop::collection::vec(step(), 1..50)) {
+    fn stored_state_matches_model(steps in prop::collection::vec(step_strategy(), 1..50)) {
         let dir = tempfile::tempdir().unwrap();
-        let (mut states, mut model) = new(dir.path());
+        let (mut generations, mut model) = new_generations(dir.path());
         let mut generation = 0;
         for (n, step) in (1..).zip(steps) {
             match step {
-                Step::Checkpoint(changes) => {
-                    checkpoint(&mut states, &mut model, n, changes_of(n, changes));
+                TestStep::Checkpoint(changes) => {
+                    write_checkpoint(&mut generations, &mut model, n, make_changes(n, changes));
                 }
-                Step::Parts(parts, lost) => {
+                TestStep::CheckpointInParts(parts, is_killed) => {
                     let mut after = model.clone();
                     for part in parts {
-                        let changes = changes_of(n, part);
-                        states.checkpoint_part(at(n).txid, &listed(&changes)).unwrap();
-                        states.fold().unwrap();
-                        change(&mut after, changes);
+                        let changes = make_changes(n, part);
+                        generations.checkpoint_part(position(n).txid, &to_change_list(&changes)).unwrap();
+                        generations.compact_step().unwrap();
+                        apply_to_model(&mut after, changes);
                     }
-                    if lost {
-                        drop(states);
-                        let store = StateStore::open(dir.path(), generation, Pace::default()).unwrap();
+                    if is_killed {
+                        drop(generations);
+                        let store = StateStore::open(dir.path(), generation, FlushPacer::default()).unwrap();
                         prop_assert_eq!(&elements_of(&store).unwrap(), &model);
-                        states = States::new(dir.path(), store, 0);
+                        generations = Generations::new(dir.path(), store, 0);
                     } else {
-                        checkpoint(&mut states, &mut after, n, Changes::new());
+                        write_checkpoint(&mut generations, &mut after, n, ModelChanges::new());
                         model = after;
                     }
                 }
-                Step::Fold(steps) => {
+                TestStep::Compact(steps) => {
                     for _ in 0..steps {
-                        states.fold().unwrap();
+                        generations.compact_step().unwrap();
                     }
                 }
-                Step::Kill => {
-                    drop(states);
-                    let store = StateStore::open(dir.path(), generation, Pace::default()).unwrap();
+                TestStep::Kill => {
+                    drop(generations);
+                    let store = StateStore::open(dir.path(), generation, FlushPacer::default()).unwrap();
                     prop_assert_eq!(&elements_of(&store).unwrap(), &model);
-                    states = States::new(dir.path(), store, 0);
+                    generations = Generations::new(dir.path(), store, 0);
                 }
-                Step::Install(keys) => {
+                TestStep::Install(keys) => {
                     model = keys.iter().map(|k| (key(*k), value(*k, n, 50))).collect();
-                    let items: Vec<_> = model.iter().map(|(k, v)| Item {
+                    let items: Vec<_> = model.iter().map(|(k, v)| SnapshotItem {
                         key: k.as_slice().into(),
                         value: v.as_slice().into(),
                     }).collect();
-                    states.stage_open(n).unwrap();
-                    items.chunks(7).for_each(|part| _ = states.stage(n, part).unwrap());
-                    states.seal(n, at(n), Digest::new(n)).unwrap();
-                    generation = states.adopt(n).unwrap();
-                    states.retire(generation);
+                    generations.begin_snapshot(n).unwrap();
+                    items.chunks(7).for_each(|part| _ = generations.stage_part(n, part).unwrap());
+                    generations.seal_snapshot(n, position(n), Digest::new(n)).unwrap();
+                    generation = generations.adopt_snapshot(n).unwrap();
+                    generations.remove_older_than(generation);
                 }
             }
         }
-        while states.fold().unwrap() {}
-        drop(states);
-        let store = StateStore::open(dir.path(), generation, Pace::default()).unwrap();
+        while generations.compact_step().unwrap() {}
+        drop(generations);
+        let store = StateStore::open(dir.path(), generation, FlushPacer::default()).unwrap();
         prop_assert_eq!(elements_of(&store).unwrap(), model);
-        store.remove_unnamed().unwrap();
-        let held = fs::read_dir(dir.path().join(generation_name(generation))).unwrap();
-        let held = held.filter(|e| e.as_ref().unwrap().path().extension().is_some_and(|x| x == "zkt"));
-        prop_assert!(held.count() <= 8);
+        store.remove_orphaned_tables().unwrap();
+        let table_files = fs::read_dir(dir.path().join(generation_name(generation))).unwrap();
+        let table_files = table_files.filter(|e| e.as_ref().unwrap().path().extension().is_some_and(|x| x == "zkt"));
+        prop_assert!(table_files.count() <= 8);
     }
 }
 
 /// An empty state at the beginning of the log.
-pub(super) fn new(dir: &Path) -> (States, Model) {
-    let mut store = StateStore::create(dir, 0, Pace::default()).unwrap();
-    let meta = Meta { generation: 0, applied: Position::ZERO, digest: Digest::ZERO };
-    store.seal(dir, meta, Row::default()).unwrap();
-    (States::new(dir, store, 0), Model::new())
+pub(super) fn new_generations(dir: &Path) -> (Generations, StateModel) {
+    let mut store = StateStore::create(dir, 0, FlushPacer::default()).unwrap();
+    let meta = StateMeta { generation: 0, applied: Position::ZERO, digest: Digest::ZERO };
+    store.seal(dir, meta, TableSeries::default()).unwrap();
+    (Generations::new(dir, store, 0), StateModel::new())
 }
 
 /// Applies the same changes to the state and its model.
-pub(super) fn checkpoint(states: &mut States, model: &mut Model, n: u64, changes: Changes) {
-    let list = listed(&changes);
-    states.checkpoint(&Checkpoint { at: at(n), digest: Digest::new(n), changes: list }).unwrap();
-    change(model, changes);
+pub(super) fn write_checkpoint(
+    generations: &mut Generations,
+    model: &mut StateModel,
+    n: u64,
+    changes: ModelChanges,
+) {
+    let list = to_change_list(&changes);
+    generations
+        .checkpoint(&Checkpoint { at: position(n), digest: Digest::new(n), changes: list })
+        .unwrap();
+    apply_to_model(model, changes);
 }
 
-fn listed(changes: &Changes) -> Vec<Change> {
-    let change = |(key, value): (&Vec<u8>, &Option<Vec<u8>>)| Change {
+fn to_change_list(changes: &ModelChanges) -> Vec<ItemChange> {
+    let change = |(key, value): (&Vec<u8>, &Option<Vec<u8>>)| ItemChange {
         key: key.as_slice().into(),
         value: value.as_deref().map(Into::into),
     };
@@ -359,12 +385,12 @@ fn listed(changes: &Changes) -> Vec<Change> {
 
 /// Creates the changes of test step `n`. Each pair contains a key and the size of its new value. A
 /// pair without a size removes the key.
-fn changes_of(n: u64, changes: Vec<(u64, Option<usize>)>) -> Changes {
-    let of = |(k, size): (u64, Option<usize>)| (key(k), size.map(|s| value(k, n, s)));
-    changes.into_iter().map(of).collect()
+fn make_changes(n: u64, changes: Vec<(u64, Option<usize>)>) -> ModelChanges {
+    let to_change = |(k, size): (u64, Option<usize>)| (key(k), size.map(|s| value(k, n, s)));
+    changes.into_iter().map(to_change).collect()
 }
 
-fn change(model: &mut Model, changes: Changes) {
+fn apply_to_model(model: &mut StateModel, changes: ModelChanges) {
     for (key, value) in changes {
         match value {
             Some(value) => model.insert(key, value),
@@ -375,72 +401,73 @@ fn change(model: &mut Model, changes: Changes) {
 
 /// Simulates that the process is killed: opens a copy of the directory, and compares its content
 /// with the model.
-pub(super) fn killed(dir: &Path, n: u64, model: &Model) {
-    let copy = copy(dir);
-    let store = StateStore::open(copy.path(), 0, Pace::default()).unwrap();
-    assert_eq!((store.meta().applied, store.meta().digest), (at(n), Digest::new(n)));
+pub(super) fn assert_state_after_kill(dir: &Path, n: u64, model: &StateModel) {
+    let copy = copy_state_dir(dir);
+    let store = StateStore::open(copy.path(), 0, FlushPacer::default()).unwrap();
+    assert_eq!((store.meta().applied, store.meta().digest), (position(n), Digest::new(n)));
     assert_eq!(elements_of(&store).unwrap(), *model);
 }
 
-pub(super) fn load(dir: &Path) -> Result<Model, String> {
-    let store = StateStore::open(dir, 0, Pace::default()).map_err(|error| error.to_string())?;
+pub(super) fn load_state(dir: &Path) -> Result<StateModel, String> {
+    let store =
+        StateStore::open(dir, 0, FlushPacer::default()).map_err(|error| error.to_string())?;
     elements_of(&store)
 }
 
-pub(super) fn elements_of(store: &StateStore) -> Result<Model, String> {
-    collect(store.items().map_err(|error| error.to_string())?)
+pub(super) fn elements_of(store: &StateStore) -> Result<StateModel, String> {
+    collect_elements(store.items().map_err(|error| error.to_string())?)
 }
 
-fn elements(dir: &Path, table: Table) -> Result<Model, String> {
-    let merge = Merge::open(dir, &[table]);
-    collect(Items::new(merge.map_err(|error| error.to_string())?))
+fn read_table(dir: &Path, table: TableMeta) -> Result<StateModel, String> {
+    let merge = MergeIter::open(dir, &[table]);
+    collect_elements(StateIter::new(merge.map_err(|error| error.to_string())?))
 }
 
-fn collect(mut items: Items) -> Result<Model, String> {
-    let mut found = Model::new();
-    let told = |damage| OpenError::from(damage).to_string();
-    while let Some((key, value)) = items.next_element().map_err(told)? {
-        assert_eq!(found.insert(key.to_vec(), value.to_vec()), None, "twice");
+fn collect_elements(mut items: StateIter) -> Result<StateModel, String> {
+    let mut elements = StateModel::new();
+    let to_message = |corruption| OpenError::from(corruption).to_string();
+    while let Some((key, value)) = items.next_element().map_err(to_message)? {
+        assert_eq!(elements.insert(key.to_vec(), value.to_vec()), None, "twice");
     }
-    Ok(found)
+    Ok(elements)
 }
 
 /// Creates a table. `push` adds its elements.
-fn table(push: impl FnOnce(&mut Writer)) -> (tempfile::TempDir, Table) {
+fn write_table(push: impl FnOnce(&mut TableWriter)) -> (tempfile::TempDir, TableMeta) {
     let dir = tempfile::tempdir().unwrap();
-    let mut writer = Writer::create(dir.path(), 7, &Pace::default()).unwrap();
+    let mut writer = TableWriter::create(dir.path(), 7, &FlushPacer::default()).unwrap();
     push(&mut writer);
     writer.write().unwrap();
     let table = writer.finish().unwrap();
     (dir, table)
 }
 
-pub(super) fn copy(dir: &Path) -> tempfile::TempDir {
+pub(super) fn copy_state_dir(dir: &Path) -> tempfile::TempDir {
     let copy = tempfile::tempdir().unwrap();
-    for generation in paths(dir) {
+    for generation in list_dir(dir) {
         let to = copy.path().join(generation.file_name().unwrap());
         fs::create_dir(&to).unwrap();
-        for file in paths(&generation).into_iter().filter(|path| path.is_file()) {
+        for file in list_dir(&generation).into_iter().filter(|path| path.is_file()) {
             fs::copy(&file, to.join(file.file_name().unwrap())).unwrap();
         }
     }
     copy
 }
 
-fn paths(dir: &Path) -> Vec<PathBuf> {
+fn list_dir(dir: &Path) -> Vec<PathBuf> {
     fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect()
 }
 
 /// The names of the tables of generation 0, oldest first.
-pub(super) fn tables(dir: &Path) -> Vec<String> {
-    let names = paths(&dir.join(generation_name(0)));
+pub(super) fn table_names(dir: &Path) -> Vec<String> {
+    let names = list_dir(&dir.join(generation_name(0)));
     let names = names.iter().map(|path| path.file_name().unwrap().to_str().unwrap().to_owned());
     let mut names: Vec<String> = names.filter(|name| name.ends_with(".zkt")).collect();
     names.sort();
     names
 }
 
-pub(super) fn at(n: u64) -> Position {
+pub(super) fn position(n: u64) -> Position {
     let txid = Txid::new(Epoch::new(1), n).unwrap();
     Position { txid, revision: Revision::new(n), chain: Digest::new(n), ..Position::ZERO }
 }
@@ -453,7 +480,7 @@ pub(super) fn value(key: u64, n: u64, size: usize) -> Vec<u8> {
     vec![(key * 31 + n) as u8; size]
 }
 
-pub(super) fn item(n: u64, k: u64) -> Item {
+pub(super) fn item(n: u64, k: u64) -> SnapshotItem {
     let key = format!("snapshot/{n:02}/{k}").into_bytes();
-    Item { key: key.into(), value: vec![n as u8; 5000].into() }
+    SnapshotItem { key: key.into(), value: vec![n as u8; 5000].into() }
 }

@@ -2,81 +2,86 @@
 //! command has one answer, and keys exist as long as their session. In addition, the search uses
 //! the checks of [`crate::check::sessions`].
 
-use super::world::{Logged, Replica, World};
-use crate::check::sessions::{Applied, Sessions};
-use crate::check::{Check, ensure};
+use super::world::{Proposal, Replica, World};
+use crate::check::sessions::{AppliedEntry, SessionChecker};
+use crate::check::{CheckResult, ensure};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use zabkeeper_core::replica::App;
 use zabkeeper_core::store::{
-    Answer, Attachment, Command, Effect, Number, Owner, Path, Query, SessionCommand, SessionError,
-    Tree,
+    Answer, Attachment, Command, Effect, Owner, Path, Query, SessionCommand, SessionError,
+    SessionSeq, Tree,
 };
-use zabkeeper_core::words::{Digest, Epoch, Revision, SessionId, Txid, WallTime};
-use zabkeeper_core::zab::{Body, Entry, Position};
+use zabkeeper_core::types::{Digest, Epoch, Revision, SessionId, Txid, WallTime};
+use zabkeeper_core::zab::{Entry, EntryBody, Position};
 
 /// Results of committed entries, recorded when the first replica applies them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct History {
-    outcomes: Vec<Outcome>,
+    outcomes: Vec<ApplyOutcome>,
     /// Attachments of the session in order, each with the number of commands that were executed
     /// before it. A client gets a new attachment each time it attaches the session.
-    holders: Vec<(Attachment, u64)>,
+    attachments: Vec<(Attachment, u64)>,
     /// Answer to each command of the session, and the revision of the entry that executed the
     /// command.
-    done: BTreeMap<(SessionId, u64), (Revision, Answer)>,
-    rules: Sessions,
+    first_results: BTreeMap<(SessionId, u64), (Revision, Answer)>,
+    session_checker: SessionChecker,
 }
 
 /// Result of an entry.
 #[derive(Clone, PartialEq, Debug)]
-struct Outcome {
+struct ApplyOutcome {
     answer: Answer,
     /// Revision of the entry that executed the command. This is an earlier entry if the command had
     /// already been executed.
-    by: Revision,
+    executed_at: Revision,
     /// Digest of the state after the entry.
-    state: Digest,
+    digest: Digest,
 }
 
 impl History {
     /// Attachments of the session in order, each with the number of commands that were executed
     /// before the client attached the session.
-    pub(super) fn holders(&self) -> &[(Attachment, u64)] {
-        &self.holders
+    pub(super) fn attachments(&self) -> &[(Attachment, u64)] {
+        &self.attachments
     }
 
     /// Number of the session's commands whose answers a client may have received.
-    pub(super) fn answered(&self) -> u64 {
-        self.done.len() as u64
+    pub(super) fn answered_count(&self) -> u64 {
+        self.first_results.len() as u64
     }
 
     /// Records the result of an entry. Call this only when the first replica applies the entry.
-    fn add(&mut self, logged: &Logged, did: &Applied<'_>, outcome: Outcome) -> Check {
-        match (&logged.command, did.answer) {
-            (Command::Session(SessionCommand::End(by)), Answer::Session(Ok(_))) => {
-                self.may_end(*by, did.entry.revision)?;
+    fn record(
+        &mut self,
+        proposal: &Proposal,
+        applied: &AppliedEntry<'_>,
+        outcome: ApplyOutcome,
+    ) -> CheckResult {
+        match (&proposal.command, applied.answer) {
+            (Command::Session(SessionCommand::End(attachment)), Answer::Session(Ok(_))) => {
+                self.check_session_end(*attachment, applied.entry.revision)?;
             }
-            (_, Answer::Session(Ok(info))) => self.holders.push((info.attachment, info.last)),
+            (_, Answer::Session(Ok(info))) => self.attachments.push((info.attachment, info.last)),
             (_, Answer::Session(Err(_))) => {}
-            (Command::Numbered(number, _), _) => self.happens_once(number, &outcome)?,
+            (Command::Numbered(seq, _), _) => self.check_exactly_once(seq, &outcome)?,
             _ => {}
         }
-        self.rules.proposed(did.entry.txid, logged.asked);
-        self.rules.apply(&logged.command, did)?;
+        self.session_checker.on_proposed(applied.entry.txid, proposal.proposed_at);
+        self.session_checker.apply(&proposal.command, applied)?;
         self.outcomes.push(outcome);
         Ok(())
     }
 
     /// Checks that a successful request to end a session names the session's latest attachment.
-    fn may_end(&self, by: Attachment, at: Revision) -> Check {
-        let last = self.holders.last().map_or(by, |(last, _)| *last);
+    fn check_session_end(&self, attachment: Attachment, at: Revision) -> CheckResult {
+        let last = self.attachments.last().map_or(attachment, |(last, _)| *last);
         ensure!(
-            last == by,
+            last == attachment,
             "a session that was attached lives on",
             "entry {at} ends {} as attached by entry {}, but entry {} has attached it since",
-            by.session,
-            by.since,
+            attachment.session,
+            attachment.since,
             last.since
         );
         Ok(())
@@ -84,23 +89,23 @@ impl History {
 
     /// Checks that only one entry executes a command, and that repetitions of the command get the
     /// same answer.
-    fn happens_once(&mut self, number: &Number, outcome: &Outcome) -> Check {
-        let name = (number.by.session, number.sequence);
-        let told = (outcome.by, outcome.answer.clone());
-        let first = self.done.entry(name).or_insert_with(|| told.clone());
+    fn check_exactly_once(&mut self, seq: &SessionSeq, outcome: &ApplyOutcome) -> CheckResult {
+        let key = (seq.by.session, seq.sequence);
+        let result = (outcome.executed_at, outcome.answer.clone());
+        let first = self.first_results.entry(key).or_insert_with(|| result.clone());
         ensure!(
-            first.0 == told.0,
+            first.0 == result.0,
             "SessionExactlyOnce (24)",
             "command {} was done by entry {}, and again by entry {}",
-            number.sequence,
+            seq.sequence,
             first.0,
-            told.0
+            result.0
         );
         ensure!(
-            *first == told,
+            *first == result,
             "SessionExactlyOnce (24)",
-            "command {} was answered {first:?}, and now {told:?}",
-            number.sequence
+            "command {} was answered {first:?}, and now {result:?}",
+            seq.sequence
         );
         Ok(())
     }
@@ -108,14 +113,14 @@ impl History {
 
 impl World {
     /// Applies the next entry to a replica. The result must be the same as on all other replicas.
-    pub(super) fn apply(&mut self, node: u8) -> Check {
+    pub(super) fn apply(&mut self, node: u8) -> CheckResult {
         let mut replica = self.replica(node).clone();
-        let logged = self.log[replica.applied].clone();
-        let entry = entry(replica.applied, &logged);
-        let answer = replica.tree.apply(entry.position().moment(), &logged.bytes);
+        let proposal = self.log[replica.applied].clone();
+        let entry = make_entry(replica.applied, &proposal);
+        let answer = replica.tree.apply(entry.position().meta(), &proposal.bytes);
         let effects: Vec<Effect> = replica.tree.effects().collect();
-        let by = replica.tree.original().unwrap_or(entry.revision);
-        let outcome = Outcome { answer, by, state: replica.tree.digest() };
+        let executed_at = replica.tree.original().unwrap_or(entry.revision);
+        let outcome = ApplyOutcome { answer, executed_at, digest: replica.tree.digest() };
         if let Some(first) = self.history.outcomes.get(replica.applied) {
             ensure!(
                 *first == outcome,
@@ -127,31 +132,31 @@ impl World {
         } else {
             let answer = outcome.answer.clone();
             let tree = &replica.tree;
-            let did = Applied { entry: &entry, answer: &answer, effects: &effects, tree };
-            Arc::make_mut(&mut self.history).add(&logged, &did, outcome)?;
+            let applied = AppliedEntry { entry: &entry, answer: &answer, effects: &effects, tree };
+            Arc::make_mut(&mut self.history).record(&proposal, &applied, outcome)?;
         }
         replica.applied += 1;
         self.replicas[usize::from(node)] = Arc::new(replica);
         Ok(())
     }
 
-    pub(super) fn check(&self) -> Check {
+    pub(super) fn check_invariants(&self) -> CheckResult {
         self.replicas.iter().try_for_each(|replica| {
-            keys_live_with_sessions(&replica.tree)?;
-            self.log.iter().try_for_each(|logged| self.tells_the_first_answer(replica, logged))
+            check_ephemeral_keys(&replica.tree)?;
+            self.log.iter().try_for_each(|proposal| self.check_cached_answer(replica, proposal))
         })
     }
 
     /// Checks that a replica that remembers a command returns the command's first answer.
-    fn tells_the_first_answer(&self, replica: &Replica, logged: &Logged) -> Check {
-        let Command::Numbered(number, _) = &logged.command else { return Ok(()) };
-        let Some(told) = replica.tree.recall(&logged.bytes, |_| false) else { return Ok(()) };
-        let first = self.history.done.get(&(number.by.session, number.sequence));
+    fn check_cached_answer(&self, replica: &Replica, proposal: &Proposal) -> CheckResult {
+        let Command::Numbered(seq, _) = &proposal.command else { return Ok(()) };
+        let Some(result) = replica.tree.recall(&proposal.bytes, |_| false) else { return Ok(()) };
+        let first = self.history.first_results.get(&(seq.by.session, seq.sequence));
         ensure!(
-            Some(&told) == first || told.1 == Answer::Session(Err(SessionError::Gap)),
+            Some(&result) == first || result.1 == Answer::Session(Err(SessionError::Gap)),
             "SessionExactlyOnce (24)",
-            "command {} led to {first:?}, and who asks for it after entry {} is told {told:?}",
-            number.sequence,
+            "command {} led to {first:?}, and who asks for it after entry {} is told {result:?}",
+            seq.sequence,
             replica.applied
         );
         Ok(())
@@ -160,8 +165,8 @@ impl World {
 
 /// Checks that each open session has one key for each command that it has executed, and that ended
 /// sessions have no keys.
-fn keys_live_with_sessions(tree: &Tree) -> Check {
-    let all = Query::List {
+fn check_ephemeral_keys(tree: &Tree) -> CheckResult {
+    let list_all = Query::List {
         path: Path::root(),
         recursive: true,
         after: None,
@@ -169,37 +174,37 @@ fn keys_live_with_sessions(tree: &Tree) -> Check {
         values: false,
     };
     let mut keys: BTreeMap<SessionId, u64> = BTreeMap::new();
-    if let Answer::List(Some(page)) = tree.query(&all) {
-        for found in page.nodes {
-            if let Owner::Session(session) = found.stat.owner {
+    if let Answer::List(Some(page)) = tree.query(&list_all) {
+        for entry in page.nodes {
+            if let Owner::Session(session) = entry.stat.owner {
                 *keys.entry(session).or_default() += 1;
             }
         }
     }
-    let mut done = BTreeMap::new();
+    let mut executed = BTreeMap::new();
     if let Answer::Sessions { sessions, .. } =
         tree.query(&Query::Sessions { after: None, limit: 9 })
     {
         let sessions = sessions.iter().filter(|info| info.last > 0);
-        done.extend(sessions.map(|info| (info.attachment.session, info.last)));
+        executed.extend(sessions.map(|info| (info.attachment.session, info.last)));
     }
     ensure!(
-        keys == done,
+        keys == executed,
         "keys live as long as their session",
-        "of the commands that sessions have done, {done:?}, there are the keys {keys:?}"
+        "of the commands that sessions have done, {executed:?}, there are the keys {keys:?}"
     );
     Ok(())
 }
 
 /// Returns the revision of the last entry in a log of `entries` entries.
-pub(super) fn revision(entries: usize) -> Revision {
+pub(super) fn last_revision(entries: usize) -> Revision {
     Revision::new(entries as u64)
 }
 
-/// Creates the entry that follows the first `before` entries. Its epoch is always 1, because the
+/// Creates the entry that follows the first `preceding` entries. Its epoch is always 1, because the
 /// trees do not depend on the epoch.
-fn entry(before: usize, logged: &Logged) -> Entry {
-    let after = Position { revision: revision(before), ..Position::ZERO };
-    let txid = Txid::new(Epoch::new(1), before as u64 + 1).unwrap_or_default();
-    Entry::new(after, txid, WallTime::default(), None, Body::Command(logged.bytes.clone()))
+fn make_entry(preceding: usize, proposal: &Proposal) -> Entry {
+    let after = Position { revision: last_revision(preceding), ..Position::ZERO };
+    let txid = Txid::new(Epoch::new(1), preceding as u64 + 1).unwrap_or_default();
+    Entry::new(after, txid, WallTime::default(), None, EntryBody::Command(proposal.bytes.clone()))
 }

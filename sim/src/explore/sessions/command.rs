@@ -1,12 +1,12 @@
 //! Command line of the exhaustive search of sessions.
 
 use super::{Budget, Scenario, explore};
-use crate::explore::command::How;
+use crate::explore::command::SearchArgs;
 use std::fmt;
 
 /// Other searches that `explore` can run.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub enum Instead {
+pub enum OtherSearch {
     /// Search all orders of retries, attachments, timeouts, leader changes and snapshots
     ///
     /// A session has some commands, each of which must be executed exactly once. Its client can
@@ -60,30 +60,36 @@ pub struct Args {
     pub loads: u8,
     /// Options that all searches share
     #[command(flatten)]
-    pub how: How,
+    pub how: SearchArgs,
 }
 
 /// Runs the search and prints its result. Returns true if there is no violation.
 pub fn run(args: &Args) -> Result<bool, String> {
     let budget = Budget {
-        copies: args.copies,
+        command_copies: args.copies,
         attaches: args.attaches,
-        silences: args.silences,
-        reigns: args.reigns,
-        loads: args.loads,
+        session_timeouts: args.silences,
+        leader_changes: args.reigns,
+        snapshot_loads: args.loads,
     };
     let mutant = args.how.mutant()?;
     let scenario = Scenario { nodes: args.nodes, commands: args.commands, budget, mutant };
-    args.how.print(&scenario, |limits, tell| explore(&scenario, limits, tell))
+    args.how.run_and_print(&scenario, |limits, on_progress| explore(&scenario, limits, on_progress))
 }
 
 impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Budget { copies, attaches, silences, reigns, loads } = self.budget;
+        let Budget {
+            command_copies: copies,
+            attaches,
+            session_timeouts: timeouts,
+            leader_changes,
+            snapshot_loads: loads,
+        } = self.budget;
         write!(
             f,
             "{} replicas, one session: {} commands, {copies} copies of them, {attaches} attaches, \
-             {silences} silences, {reigns} changes of leader, {loads} loads",
+             {timeouts} silences, {leader_changes} changes of leader, {loads} loads",
             self.nodes, self.commands
         )?;
         match self.mutant {

@@ -11,12 +11,12 @@
 mod check;
 pub mod command;
 mod step;
-mod tell;
+mod trace;
 mod world;
 
-use super::{Limits, Progress, Search, Verdict};
+use super::{Search, SearchLimits, SearchResult, SearchStats};
 use crate::check::Violation;
-use crate::run::guarded;
+use crate::run::catch_as_violation;
 use world::World;
 use zabkeeper_core::mutants::Mutant;
 
@@ -25,15 +25,15 @@ use zabkeeper_core::mutants::Mutant;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Budget {
     /// Number of copies of the session's commands that reach a leader.
-    pub copies: u8,
+    pub command_copies: u8,
     /// Number of times that a client takes over the session.
     pub attaches: u8,
     /// Number of times that the session times out because the leader hears nothing from the client.
-    pub silences: u8,
+    pub session_timeouts: u8,
     /// Number of leader changes.
-    pub reigns: u8,
+    pub leader_changes: u8,
     /// Number of times that a replica loads a snapshot, or restarts from its state store.
-    pub loads: u8,
+    pub snapshot_loads: u8,
 }
 
 /// Configuration of a search of sessions.
@@ -49,14 +49,18 @@ pub struct Scenario {
     pub mutant: Option<Mutant>,
 }
 
-/// Searches all states. Calls `tell` with the progress from time to time. Returns an error if the
+/// Searches all states. Calls `on_progress` with the progress from time to time. Returns an error if the
 /// initial state cannot be reached.
 pub fn explore(
     scenario: &Scenario,
-    limits: Limits,
-    tell: impl FnMut(&Progress),
-) -> Result<Verdict, Violation> {
-    let root = guarded(|| World::open(scenario))?;
-    let (ending, progress, steps) = Search::new(&scenario.mutant, limits).run(&root, tell);
-    Ok(Verdict { ending, progress, trace: tell::trace(root, &steps, &scenario.mutant) })
+    limits: SearchLimits,
+    on_progress: impl FnMut(&SearchStats),
+) -> Result<SearchResult, Violation> {
+    let root = catch_as_violation(|| World::with_open_session(scenario))?;
+    let (end_reason, stats, steps) = Search::new(&scenario.mutant, limits).run(&root, on_progress);
+    Ok(SearchResult {
+        end_reason,
+        stats,
+        trace: trace::describe_steps(root, &steps, &scenario.mutant),
+    })
 }

@@ -1,15 +1,15 @@
 //! The possible steps of the search, and their effects.
 
-use super::super::search::State;
-use super::check::revision;
-use super::world::{Logged, Replica, World, attach, numbered};
-use crate::check::{Check, Violation, ensure};
+use super::super::search::SearchState;
+use super::check::last_revision;
+use super::world::{Proposal, Replica, World, attach_command, sequenced_command};
+use crate::check::{CheckResult, Violation, ensure};
 use std::sync::Arc;
 use zabkeeper_core::mutants::{self, Mutant};
 use zabkeeper_core::replica::App;
-use zabkeeper_core::store::{Answer, Command, Query, Reign, Signs, Tree};
-use zabkeeper_core::words::{ConnId, Instant, Micros, Now, WallTime};
-use zabkeeper_core::zab::Hearing;
+use zabkeeper_core::store::{Answer, Command, ExpiryState, Keepalives, Query, Tree};
+use zabkeeper_core::types::{ConnId, Instant, Micros, Now, WallTime};
+use zabkeeper_core::zab::KeepaliveGrace;
 
 /// Step of the search. Nodes and attachments are numbered from 0.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -18,33 +18,33 @@ pub(super) enum Step {
     Commit,
     /// A replica applies the next committed entry.
     Apply(u8),
-    /// A copy of a command reaches the leader. `holder` is the attachment of the client that sent
-    /// the copy. `awaits` is the first command whose answer this client had not received when it
+    /// A copy of a command reaches the leader. `attachment` is the attachment of the client that sent
+    /// the copy. `first_unacked` is the first command whose answer this client had not received when it
     /// sent the copy.
-    Ask { holder: u8, sequence: u8, awaits: u8 },
+    Request { attachment: u8, sequence: u8, first_unacked: u8 },
     /// A client attaches the session again. The field is the latest attachment that the client has
     /// seen.
     Attach(u8),
     /// The leader hears nothing from the client until the session times out.
-    Silence,
+    SessionTimeout,
     /// This node becomes the leader. The second field is the number of uncommitted entries that the
     /// new leader keeps.
-    Lead(u8, u8),
+    ChangeLeader(u8, u8),
     /// A replica loads the state of another replica, or its own state from its state store.
-    Load { from: u8, to: u8 },
+    LoadSnapshot { from: u8, to: u8 },
 }
 
 /// Maximum number of times that a simulated leader checks for silent sessions. A correct leader
 /// needs fewer checks before it proposes to end a silent session.
-const SWEEPS: usize = 100;
+const MAX_EXPIRY_SWEEPS: usize = 100;
 
-impl State for World {
+impl SearchState for World {
     type Step = Step;
     /// Injected bug, if any.
-    type Rules = Option<Mutant>;
-    type Parts = ();
+    type Context = Option<Mutant>;
+    type Pools = ();
 
-    fn steps(&self) -> Vec<Step> {
+    fn enabled_steps(&self) -> Vec<Step> {
         let mut steps = Vec::new();
         if self.committed < self.log.len() {
             steps.push(Step::Commit);
@@ -57,11 +57,11 @@ impl State for World {
         steps
     }
 
-    fn after(&self, step: Step, mutant: &Option<Mutant>) -> Result<Self, Violation> {
+    fn successor(&self, step: Step, mutant: &Option<Mutant>) -> Result<Self, Violation> {
         mutants::with(*mutant, || {
             let mut next = self.clone();
-            next.take(step)?;
-            next.check()?;
+            next.apply_step(step)?;
+            next.check_invariants()?;
             Ok(next)
         })
     }
@@ -76,20 +76,20 @@ impl World {
     /// that is sent late. A copy may enter the log even if some replicas have already applied the
     /// command, because the replica that receives the copy may lag behind.
     fn push_requests(&self, steps: &mut Vec<Step>) {
-        for (holder, (_, done)) in (0..).zip(self.history.holders()) {
-            if self.left.copies > 0 {
-                let answered = self.history.answered();
-                for sequence in done + 1..=u64::from(self.commands) {
-                    let awaits = done + 1..=sequence.min(answered + 1);
-                    steps.extend(awaits.map(|awaits| Step::Ask {
-                        holder,
+        for (attachment, (_, executed)) in (0..).zip(self.history.attachments()) {
+            if self.budget.command_copies > 0 {
+                let answered = self.history.answered_count();
+                for sequence in executed + 1..=u64::from(self.command_count) {
+                    let first_unacked = executed + 1..=sequence.min(answered + 1);
+                    steps.extend(first_unacked.map(|first_unacked| Step::Request {
+                        attachment,
                         sequence: sequence as u8,
-                        awaits: awaits as u8,
+                        first_unacked: first_unacked as u8,
                     }));
                 }
             }
-            if self.left.attaches > 0 {
-                steps.push(Step::Attach(holder));
+            if self.budget.attaches > 0 {
+                steps.push(Step::Attach(attachment));
             }
         }
     }
@@ -98,68 +98,71 @@ impl World {
     /// state, as far as the budget allows.
     fn push_faults(&self, steps: &mut Vec<Step>) {
         let nodes = 0..self.replicas.len() as u8;
-        if self.left.silences > 0 && has_session(&self.replica(self.leader).tree) {
-            steps.push(Step::Silence);
+        if self.budget.session_timeouts > 0 && has_session(&self.replica(self.leader).tree) {
+            steps.push(Step::SessionTimeout);
         }
-        if self.left.reigns > 0 {
+        if self.budget.leader_changes > 0 {
             let tail = (self.log.len() - self.committed) as u8;
             let others = nodes.clone().filter(|node| *node != self.leader);
-            steps
-                .extend(others.flat_map(|node| (0..=tail).map(move |kept| Step::Lead(node, kept))));
+            steps.extend(others.flat_map(|node| {
+                (0..=tail).map(move |kept_entries| Step::ChangeLeader(node, kept_entries))
+            }));
         }
-        if self.left.loads > 0 {
+        if self.budget.snapshot_loads > 0 {
             let pairs = nodes.clone().flat_map(|from| nodes.clone().map(move |to| (from, to)));
             let applied = |node: u8| self.replica(node).applied;
             let snapshots = pairs.filter(|(from, to)| applied(*from) > applied(*to));
-            let own = nodes.clone().map(|node| (node, node));
-            steps.extend(snapshots.chain(own).map(|(from, to)| Step::Load { from, to }));
+            let restarts = nodes.clone().map(|node| (node, node));
+            steps.extend(
+                snapshots.chain(restarts).map(|(from, to)| Step::LoadSnapshot { from, to }),
+            );
         }
     }
 
-    fn take(&mut self, step: Step) -> Check {
+    fn apply_step(&mut self, step: Step) -> CheckResult {
         match step {
             Step::Commit => self.committed += 1,
             Step::Apply(node) => self.apply(node)?,
-            Step::Ask { holder, sequence, awaits } => {
-                self.left.copies -= 1;
-                let (by, _) = self.history.holders()[usize::from(holder)];
-                self.propose(numbered(by, sequence.into(), awaits.into()), 0);
+            Step::Request { attachment, sequence, first_unacked } => {
+                self.budget.command_copies -= 1;
+                let (sender, _) = self.history.attachments()[usize::from(attachment)];
+                self.propose(sequenced_command(sender, sequence.into(), first_unacked.into()), 0);
             }
             Step::Attach(after) => {
-                self.left.attaches -= 1;
-                let (seen, _) = self.history.holders()[usize::from(after)];
-                self.propose(attach(seen.session, seen), 0);
+                self.budget.attaches -= 1;
+                let (seen, _) = self.history.attachments()[usize::from(after)];
+                self.propose(attach_command(seen.session, seen), 0);
             }
-            Step::Silence => {
-                self.left.silences -= 1;
-                let (commands, at) = silence(&self.replica(self.leader).tree);
+            Step::SessionTimeout => {
+                self.budget.session_timeouts -= 1;
+                let (commands, at) = expiry_commands(&self.replica(self.leader).tree);
                 commands.into_iter().for_each(|command| self.propose(command, at.as_micros()));
             }
-            Step::Lead(node, kept) => {
-                self.left.reigns -= 1;
+            Step::ChangeLeader(node, kept_entries) => {
+                self.budget.leader_changes -= 1;
                 self.leader = node;
-                self.log.truncate(self.committed + usize::from(kept));
+                self.log.truncate(self.committed + usize::from(kept_entries));
             }
-            Step::Load { from, to } => {
-                self.left.loads -= 1;
-                self.load(from, to)?;
+            Step::LoadSnapshot { from, to } => {
+                self.budget.snapshot_loads -= 1;
+                self.load_snapshot(from, to)?;
             }
         }
         Ok(())
     }
 
-    fn propose(&mut self, command: Command, asked: u64) {
-        self.log.push(Logged::new(command, asked));
+    fn propose(&mut self, command: Command, proposed_at: u64) {
+        self.log.push(Proposal::new(command, proposed_at));
     }
 
     /// Loads a snapshot of the replica `from` into the replica `to`. If both are the same replica,
     /// it restarts from its own state.
-    fn load(&mut self, from: u8, to: u8) -> Check {
+    fn load_snapshot(&mut self, from: u8, to: u8) -> CheckResult {
         let conn = ConnId::new(1);
         let mut source = self.replica(from).clone();
         source.tree.open_snapshot(conn);
         let mut tree = Tree::empty();
-        let at = revision(source.applied);
+        let at = last_revision(source.applied);
         let loaded = loop {
             let (items, last) = source.tree.read_snapshot(conn, usize::MAX);
             let loaded = items.iter().try_for_each(|item| tree.load(&item.key, &item.value));
@@ -185,16 +188,16 @@ fn has_session(tree: &Tree) -> bool {
 
 /// Returns the commands that a leader proposes if it hears nothing from any client, and the time of
 /// the proposal.
-fn silence(tree: &Tree) -> (Vec<Command>, Instant) {
-    let (mut reign, mut signs) = (Reign::default(), Signs::default());
-    let hearing = Hearing { silence: Micros::millis(100), blind: Instant::default() };
+fn expiry_commands(tree: &Tree) -> (Vec<Command>, Instant) {
+    let (mut expiry, mut keepalives) = (ExpiryState::default(), Keepalives::default());
+    let grace = KeepaliveGrace { silence: Micros::millis(100), blind: Instant::default() };
     let mut at = Instant::default();
-    for _ in 0..SWEEPS {
+    for _ in 0..MAX_EXPIRY_SWEEPS {
         let now = Now { at, wall: WallTime::default() };
-        let (wishes, next) = tree.reign(&mut reign, &mut signs, now, hearing);
-        let wishes = wishes.iter().filter_map(|bytes| Command::decode(bytes).ok());
-        let wishes: Vec<Command> = wishes.collect();
-        let Some(next) = next.filter(|_| wishes.is_empty()) else { return (wishes, at) };
+        let (commands, next) = tree.reign(&mut expiry, &mut keepalives, now, grace);
+        let commands = commands.iter().filter_map(|bytes| Command::decode(bytes).ok());
+        let commands: Vec<Command> = commands.collect();
+        let Some(next) = next.filter(|_| commands.is_empty()) else { return (commands, at) };
         at = next;
     }
     (Vec::new(), at)

@@ -7,43 +7,43 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use zabkeeper_core::replica::App;
 use zabkeeper_core::store::{
-    Attachment, Command, Lasts, MIN_SESSION_MILLIS, Number, Parents, Path, Secret, SessionCommand,
-    Step as Change, Tree, Txn,
+    Attachment, Command, CreateMode, MIN_SESSION_MILLIS, ParentPolicy, Path, Secret,
+    SessionCommand, SessionSeq, Step as Change, Tree, Txn,
 };
-use zabkeeper_core::words::{Payload, SessionId};
+use zabkeeper_core::types::{Payload, SessionId};
 
 /// Secret with which clients attach to the session.
-const SECRET: Secret = Secret::new([7; Secret::BYTES]);
+const SESSION_SECRET: Secret = Secret::new([7; Secret::BYTES]);
 
 /// State of the search: everything that determines the next steps and their checks.
 #[derive(Clone, Debug)]
 pub(super) struct World {
     /// Log of the current leader. The revision of an entry is its position in the log, counted from
     /// 1.
-    pub(super) log: Vec<Arc<Logged>>,
+    pub(super) log: Vec<Arc<Proposal>>,
     /// Number of committed entries. The other entries may be lost when the leader changes.
     pub(super) committed: usize,
     pub(super) leader: u8,
     pub(super) replicas: Vec<Arc<Replica>>,
     /// Number of different commands that clients send in the session.
-    pub(super) commands: u8,
-    pub(super) left: Budget,
+    pub(super) command_count: u8,
+    pub(super) budget: Budget,
     /// Results of committed entries. They are determined by the log and the progress of the
     /// replicas, so states are compared without them.
     pub(super) history: Arc<History>,
 }
 
 #[derive(PartialEq, Eq, Hash, Debug)]
-pub(super) struct Logged {
+pub(super) struct Proposal {
     pub(super) command: Command,
     pub(super) bytes: Payload,
     /// Time at which the command was proposed, in microseconds since the session was opened.
-    pub(super) asked: u64,
+    pub(super) proposed_at: u64,
 }
 
-impl Logged {
-    pub(super) fn new(command: Command, asked: u64) -> Arc<Self> {
-        Arc::new(Self { bytes: command.encode(), command, asked })
+impl Proposal {
+    pub(super) fn new(command: Command, proposed_at: u64) -> Arc<Self> {
+        Arc::new(Self { bytes: command.encode(), command, proposed_at })
     }
 }
 
@@ -67,24 +67,27 @@ impl Hash for Replica {
 
 impl Hash for World {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (&self.log, self.committed, self.leader, &self.replicas, self.left).hash(state);
+        (&self.log, self.committed, self.leader, &self.replicas, self.budget).hash(state);
     }
 }
 
 impl World {
     /// Creates the initial state, in which all replicas have opened the session.
-    pub(super) fn open(scenario: &Scenario) -> Result<Self, Violation> {
+    pub(super) fn with_open_session(scenario: &Scenario) -> Result<Self, Violation> {
         let tree = Tree::empty();
         let replica = Arc::new(Replica { tree, applied: 0, loaded: 0 });
-        let open =
-            SessionCommand::Open { secret: SECRET, timeout: MIN_SESSION_MILLIS, keeps: true };
+        let open = SessionCommand::Open {
+            secret: SESSION_SECRET,
+            timeout: MIN_SESSION_MILLIS,
+            keeps: true,
+        };
         let mut world = Self {
-            log: vec![Logged::new(Command::Session(open), 0)],
+            log: vec![Proposal::new(Command::Session(open), 0)],
             committed: 1,
             leader: 0,
             replicas: (0..scenario.nodes).map(|_| replica.clone()).collect(),
-            commands: scenario.commands,
-            left: scenario.budget,
+            command_count: scenario.commands,
+            budget: scenario.budget,
             history: Arc::default(),
         };
         (0..scenario.nodes).try_for_each(|node| world.apply(node))?;
@@ -98,25 +101,32 @@ impl World {
 
 /// Creates the command with this sequence number. Each execution of the command creates a key with
 /// a new name. The key is deleted when the session ends.
-pub(super) fn numbered(by: Attachment, sequence: u64, awaits: u64) -> Command {
+pub(super) fn sequenced_command(
+    attachment: Attachment,
+    sequence: u64,
+    first_unacked: u64,
+) -> Command {
     let add = Change::Next {
         above: Path::parse("jobs").expect("it is a path"),
         prefix: String::new(),
         // The value depends on the attachment, because different clients write different values.
-        value: format!("{sequence} of {}", by.since.get()).into_bytes().into(),
-        parents: Parents::Make,
-        lasts: Lasts::Session,
+        value: format!("{sequence} of {}", attachment.since.get()).into_bytes().into(),
+        parents: ParentPolicy::Make,
+        lasts: CreateMode::Session,
     };
     let txn = Txn { then: vec![add], ..Txn::default() };
-    Command::Numbered(Number { by, sequence, awaits }, Box::new(Command::Transact(txn)))
+    Command::Numbered(
+        SessionSeq { by: attachment, sequence, awaits: first_unacked },
+        Box::new(Command::Transact(txn)),
+    )
 }
 
 /// Creates the command with which a client attaches the session. The command only succeeds if
 /// nobody has attached the session since the attachment `seen`.
-pub(super) fn attach(session: SessionId, seen: Attachment) -> Command {
+pub(super) fn attach_command(session: SessionId, seen: Attachment) -> Command {
     Command::Session(SessionCommand::Attach {
         session,
-        secret: SECRET,
+        secret: SESSION_SECRET,
         timeout: MIN_SESSION_MILLIS,
         upto: seen.since,
     })

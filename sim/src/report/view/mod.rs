@@ -4,7 +4,7 @@ pub mod page;
 pub mod record;
 mod shapes;
 
-pub use page::{Window, page};
+pub use page::{TimeWindow, render_page};
 
 #[cfg(test)]
 mod tests;

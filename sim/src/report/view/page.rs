@@ -1,24 +1,24 @@
 //! HTML page with the diagram of a run. It needs no network and opens in any browser.
 
-use super::record::Record;
-use super::shapes::{Canvas, escape, time};
-use crate::report::trace::{Moment, What};
-use crate::run::Report;
+use super::record::Recording;
+use super::shapes::{Canvas, escape_html, format_time};
+use crate::report::trace::{TraceEvent, TraceEventKind};
+use crate::run::RunReport;
 
 /// Period of a run that the diagram shows, in microseconds from the start of the run. It includes
 /// both `from` and `to`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "the names describe the fields")]
-pub struct Window {
+pub struct TimeWindow {
     pub from: u64,
     pub to: u64,
 }
 
-impl Window {
+impl TimeWindow {
     /// Returns the period from `from` to `to`. By default, the period is the last second before a
     /// violation, or the first three seconds of a run without one.
-    pub fn of(report: &Report, from: Option<u64>, to: Option<u64>) -> Self {
-        let end = report.time;
+    pub fn for_report(report: &RunReport, from: Option<u64>, to: Option<u64>) -> Self {
+        let end = report.virtual_micros;
         let to = to.unwrap_or(match (&report.violation, from) {
             (Some(_), _) => end,
             (None, Some(from)) => (from + 3_000_000).min(end),
@@ -32,32 +32,34 @@ impl Window {
     }
 
     /// True if the period includes the time `at`.
-    pub fn holds(self, at: u64) -> bool {
+    pub fn contains(self, at: u64) -> bool {
         (self.from..=self.to).contains(&at)
     }
 }
 
 /// Creates the HTML page for a run with `nodes` nodes. The report must contain the data for the
 /// diagram.
-pub fn page(report: &Report, nodes: u32, window: Window) -> String {
-    let empty = Record::default();
-    let record = report.view.as_deref().unwrap_or(&empty);
-    let what = report.violation.as_ref().map(ToString::to_string);
-    let ring = what.as_deref().map(|what| (report.time, culprit(report, nodes), what));
-    let svg = Canvas::new(record, nodes, window).draw(&faults(&report.moments), ring);
-    let verdict = match &what {
-        Some(what) => format!("<b class=\"bad\">{}</b>", escape(what)),
+pub fn render_page(report: &RunReport, nodes: u32, window: TimeWindow) -> String {
+    let empty = Recording::default();
+    let recording = report.view.as_deref().unwrap_or(&empty);
+    let violation = report.violation.as_ref().map(ToString::to_string);
+    let marker = violation
+        .as_deref()
+        .map(|violation| (report.virtual_micros, violating_node(report, nodes), violation));
+    let svg = Canvas::new(recording, nodes, window).draw(&fault_labels(&report.trace), marker);
+    let verdict = match &violation {
+        Some(violation) => format!("<b class=\"bad\">{}</b>", escape_html(violation)),
         None => "no violation".to_string(),
     };
     let head = format!(
         "<h1>Seed {}</h1><p>{} to {} of {} &middot; {verdict}</p>",
         report.seed,
-        time(window.from),
-        time(window.to),
-        time(report.time)
+        format_time(window.from),
+        format_time(window.to),
+        format_time(report.virtual_micros)
     );
-    let nodes: Vec<String> = (1..=nodes).map(|id| toggle(&format!("n{id}"), "")).collect();
-    let kinds = KINDS.map(|(kind, words)| toggle(kind, words));
+    let nodes: Vec<String> = (1..=nodes).map(|id| checkbox(&format!("n{id}"), "")).collect();
+    let kinds = SHAPE_FILTERS.map(|(kind, label)| checkbox(kind, label));
     include_str!("page.html")
         .replace("<!--HEAD-->", &head)
         .replace("<!--NODES-->", &nodes.concat())
@@ -66,7 +68,7 @@ pub fn page(report: &Report, nodes: u32, window: Window) -> String {
 }
 
 /// Kinds of shapes that the reader of a diagram can hide, each with its CSS class and label.
-const KINDS: [(&str, &str); 11] = [
+const SHAPE_FILTERS: [(&str, &str); 11] = [
     ("vote", "votes"),
     ("discovery", "discovery"),
     ("sync", "synchronisation"),
@@ -80,42 +82,44 @@ const KINDS: [(&str, &str); 11] = [
     ("apply", "deliveries"),
 ];
 
-fn toggle(class: &str, words: &str) -> String {
-    let words = if words.is_empty() { class } else { words };
+fn checkbox(class: &str, label: &str) -> String {
+    let label = if label.is_empty() { class } else { label };
     format!(
         "<label><input type=\"checkbox\" checked=\"\" value=\"{class}\"/>\
-         <i class=\"key {class}\"></i>{words}</label>\n"
+         <i class=\"key {class}\"></i>{label}</label>\n"
     )
 }
 
 /// Node whose step violated the invariant. It is the node with the last event of the run.
-fn culprit(report: &Report, nodes: u32) -> u32 {
-    let at_node = |moment: &&Moment| (1..=nodes).contains(&moment.node);
-    report.moments.iter().rev().find(at_node).map_or(1, |moment| moment.node)
+fn violating_node(report: &RunReport, nodes: u32) -> u32 {
+    let at_node = |event: &&TraceEvent| (1..=nodes).contains(&event.node);
+    report.trace.iter().rev().find(at_node).map_or(1, |event| event.node)
 }
 
 /// Returns the time, node and text of each label beside the lifelines. The labels show crashes and
 /// other events of the machines. If a machine starts again soon after a crash, a single label shows
 /// both as a restart.
-fn faults(moments: &[Moment]) -> Vec<(u64, u32, String)> {
+fn fault_labels(events: &[TraceEvent]) -> Vec<(u64, u32, String)> {
     let mut labels: Vec<(u64, u32, String)> = Vec::new();
-    for moment in moments {
-        let (What::World(text), 1..) = (&moment.what, moment.node) else { continue };
+    for event in events {
+        let (TraceEventKind::World(text), 1..) = (&event.kind, event.node) else { continue };
         if text.contains(" springs ") {
             continue;
         }
-        let last = labels.iter_mut().rev().find(|(_, node, _)| *node == moment.node);
+        let last = labels.iter_mut().rev().find(|(_, node, _)| *node == event.node);
         match last {
             Some((at, _, crash))
-                if crash == "crashes" && text == "starts" && moment.at - *at < RESTART =>
+                if crash == "crashes"
+                    && text == "starts"
+                    && event.at - *at < MAX_RESTART_MICROS =>
             {
                 *crash = "restarts".to_string();
             }
-            _ => labels.push((moment.at, moment.node, text.chars().take(28).collect())),
+            _ => labels.push((event.at, event.node, text.chars().take(28).collect())),
         }
     }
     labels
 }
 
 /// Longest downtime in microseconds that the diagram shows as a restart.
-const RESTART: u64 = 50_000;
+const MAX_RESTART_MICROS: u64 = 50_000;

@@ -1,17 +1,17 @@
 //! Tests that pages are well-formed, show all recorded data, and run in a browser without errors.
 
-use super::page::{Window, page};
+use super::page::{TimeWindow, render_page};
 use crate::run::plan::Plan;
-use crate::run::{Report, run};
+use crate::run::{RunReport, run};
 use std::path::PathBuf;
 use std::process::Command;
 
-fn drawn(seed: u64, mutant: Option<&str>) -> (Report, u32, String) {
-    let mut plan = Plan::draw(seed);
+fn run_and_render(seed: u64, mutant: Option<&str>) -> (RunReport, u32, String) {
+    let mut plan = Plan::generate(seed);
     plan.mutant = mutant.map(str::to_string);
     let report = run(&plan, true);
-    let whole = Window { from: 0, to: report.time };
-    let text = page(&report, plan.options.nodes, whole);
+    let window = TimeWindow { from: 0, to: report.virtual_micros };
+    let text = render_page(&report, plan.options.nodes, window);
     (report, plan.options.nodes, text)
 }
 
@@ -34,32 +34,33 @@ fn check_well_formed(page: &str) {
 }
 
 /// Checks that there is an arrow for each arrival, and for each message that never arrived.
-fn check_shapes(report: &Report, nodes: u32, page: &str) {
-    let record = report.view.as_ref().expect("kept");
-    let sent = record.messages.values();
-    let arrows: usize = sent.map(|sent| sent.arrived.len().max(1)).sum();
+fn check_shapes(report: &RunReport, nodes: u32, page: &str) {
+    let recording = report.view.as_ref().expect("kept");
+    let sent = recording.messages.values();
+    let arrows: usize = sent.map(|sent| sent.arrival_times.len().max(1)).sum();
     assert!(arrows > 50, "only {arrows} messages");
     assert_eq!(page.matches("<g class=\"msg ").count(), arrows);
-    let lost = record.messages.values().filter(|sent| sent.lost && sent.arrived.is_empty());
+    let lost =
+        recording.messages.values().filter(|sent| sent.lost && sent.arrival_times.is_empty());
     assert_eq!(page.matches("class=\"cross\"").count(), lost.count());
     assert_eq!(page.matches("class=\"lifeline\"").count(), nodes as usize);
-    assert_eq!(page.matches("<circle class=\"apply").count(), record.applied.len());
-    assert_eq!(page.matches("<rect class=\"write").count(), record.writes.len());
-    let ringed = usize::from(report.violation.is_some());
-    assert_eq!(page.matches("<g id=\"violation\">").count(), ringed);
+    assert_eq!(page.matches("<circle class=\"apply").count(), recording.applied.len());
+    assert_eq!(page.matches("<rect class=\"write").count(), recording.writes.len());
+    let markers = usize::from(report.violation.is_some());
+    assert_eq!(page.matches("<g id=\"violation\">").count(), markers);
 }
 
 #[test]
 fn a_page_shows_each_message_write_and_delivery_of_a_run() {
-    let (report, nodes, page) = drawn(1, None);
+    let (report, nodes, page) = run_and_render(1, None);
     assert_eq!(report.violation, None);
     check_well_formed(&page);
     check_shapes(&report, nodes, &page);
 }
 
 #[test]
-fn a_page_rings_the_violation_of_a_planted_bug() {
-    let (report, nodes, page) = drawn(1, Some("AckAtAppend"));
+fn page_marks_the_violation_caused_by_a_mutant() {
+    let (report, nodes, page) = run_and_render(1, Some("AckAtAppend"));
     assert!(report.violation.is_some());
     check_well_formed(&page);
     check_shapes(&report, nodes, &page);
@@ -67,17 +68,18 @@ fn a_page_rings_the_violation_of_a_planted_bug() {
 
 #[test]
 fn messages_and_writes_take_some_time() {
-    let (report, _, _) = drawn(3, None);
-    let record = report.view.expect("kept");
-    let mut arrived = record.messages.values().filter(|sent| !sent.arrived.is_empty());
-    assert!(arrived.all(|sent| sent.arrived.iter().all(|at| *at > sent.at)));
-    let mut done = record.writes.iter().filter_map(|write| Some((write, write.until?)));
-    assert!(done.all(|(write, until)| until >= write.at));
+    let (report, _, _) = run_and_render(3, None);
+    let recording = report.view.expect("kept");
+    let mut arrived = recording.messages.values().filter(|sent| !sent.arrival_times.is_empty());
+    assert!(arrived.all(|sent| sent.arrival_times.iter().all(|at| *at > sent.sent_at)));
+    let mut completed =
+        recording.writes.iter().filter_map(|write| Some((write, write.completed_at?)));
+    assert!(completed.all(|(write, until)| until >= write.issued_at));
 }
 
 #[test]
-fn a_run_that_keeps_nothing_records_nothing() {
-    assert!(run(&Plan::draw(1), false).view.is_none());
+fn untraced_run_has_no_diagram_data() {
+    assert!(run(&Plan::generate(1), false).view.is_none());
 }
 
 #[test]
@@ -85,14 +87,14 @@ fn a_run_that_keeps_nothing_records_nothing() {
 fn a_browser_runs_the_page_without_an_error() {
     let browser = PathBuf::from("/usr/bin/chromium");
     assert!(browser.exists(), "{} is not installed", browser.display());
-    let (report, nodes, text) = drawn(1, Some("AckAtAppend"));
+    let (report, nodes, text) = run_and_render(1, Some("AckAtAppend"));
     // The page shows script errors in its title, where the test finds them.
-    let trap = "<script>addEventListener('error', e => document.title = 'ERROR ' + e.message)\
+    let error_hook = "<script>addEventListener('error', e => document.title = 'ERROR ' + e.message)\
                 </script><title>";
     let folder = std::env::temp_dir().join(format!("zabkeeper-view-{}", std::process::id()));
     std::fs::create_dir_all(&folder).expect("a folder");
     let file = folder.join("page.html");
-    std::fs::write(&file, text.replacen("<title>", trap, 1)).expect("written");
+    std::fs::write(&file, text.replacen("<title>", error_hook, 1)).expect("written");
     let out = Command::new("timeout")
         .args(["60".as_ref(), browser.as_os_str()])
         .args(["--headless", "--no-sandbox", "--disable-gpu", "--no-first-run"])

@@ -1,31 +1,34 @@
 //! Broadcast: handles the leader's proposals and commits, and forwards client requests to the
 //! leader.
 
-use super::joined::{Bond, Joined, Stage};
-use super::receiving::check;
-use crate::words::{Epoch, NodeId, Txid};
-use crate::zab::ballot::own;
-use crate::zab::cx::{Cx, Next};
+use super::catch_up::check_continuity;
+use super::leader_conn::{AckedEpoch, FollowerPhase, LeaderConn};
+use crate::types::{Epoch, NodeId, Txid};
+use crate::zab::context::{Context, Transition};
 use crate::zab::error::PeerFault;
 use crate::zab::history::entry::Entry;
-use crate::zab::ledger::Duty;
+use crate::zab::io_tracker::AfterFlush;
 use crate::zab::message::Message;
 use crate::zab::note::{LeaveReason, Note};
+use crate::zab::votes::own_candidate;
 use alloc::vec::Vec;
 
-impl Joined {
+impl LeaderConn {
     /// Returns the state of the connection. Fails unless this node has entered `epoch`, or is
     /// writing that epoch to disk.
-    fn entered(&mut self, epoch: Epoch) -> Result<&mut Bond, PeerFault> {
-        match &mut self.stage {
-            Stage::Entering(bond, _) | Stage::Entered { bond, .. } => {
-                let expected = bond.terms.epoch;
+    fn require_entered(&mut self, epoch: Epoch) -> Result<&mut AckedEpoch, PeerFault> {
+        match &mut self.phase {
+            FollowerPhase::EnteringEpoch(acked_epoch, _)
+            | FollowerPhase::Broadcast { acked_epoch, .. } => {
+                let expected = acked_epoch.params.epoch;
                 match epoch == expected {
-                    true => Ok(bond),
+                    true => Ok(acked_epoch),
                     false => Err(PeerFault::Epoch { got: epoch, expected }),
                 }
             }
-            Stage::Greeting | Stage::Promising(_) | Stage::Syncing(..) => {
+            FollowerPhase::AwaitingLeaderInfo
+            | FollowerPhase::Promising(_)
+            | FollowerPhase::Syncing(..) => {
                 Err(PeerFault::Unexpected("a message of the broadcast"))
             }
         }
@@ -33,21 +36,21 @@ impl Joined {
 
     pub(super) fn on_propose(
         &mut self,
-        cx: &mut Cx<'_>,
+        cx: &mut Context<'_>,
         epoch: Epoch,
         entries: Vec<Entry>,
-    ) -> Result<Next, PeerFault> {
-        let bond = self.entered(epoch)?;
+    ) -> Result<Transition, PeerFault> {
+        let acked_epoch = self.require_entered(epoch)?;
         if entries.iter().any(|entry| entry.txid.epoch() != epoch) {
             return Err(PeerFault::Gap);
         }
-        check(cx.s.log.last(), &entries)?;
-        if let Some(at) = cx.s.cfg.unsupported(&entries) {
-            return bond.terms.cannot_apply(at);
+        check_continuity(cx.state.log.last(), &entries)?;
+        if let Some(at) = cx.state.cfg.first_unsupported(&entries) {
+            return acked_epoch.params.on_unsupported_entry(at);
         }
         cx.append(entries);
-        planted!(AckAtAppend => cx.send(self.conn, cx.premature_ack(epoch)));
-        Ok(Next::Stay)
+        mutant!(AckAtAppend => cx.send(self.conn, cx.premature_ack(epoch)));
+        Ok(Transition::Stay)
     }
 
     /// Handles the leader's commit index.
@@ -56,19 +59,21 @@ impl Joined {
     /// prefix of the leader's. Otherwise this node could commit entries that the leader lacks.
     pub(super) fn on_commit(
         &mut self,
-        cx: &mut Cx<'_>,
+        cx: &mut Context<'_>,
         epoch: Epoch,
         upto: Txid,
     ) -> Result<(), PeerFault> {
-        match &self.stage {
-            Stage::Syncing(bond, sync) if bond.terms.epoch == epoch && sync.continues => {
-                cx.s.catching_up = true;
+        match &self.phase {
+            FollowerPhase::Syncing(acked_epoch, sync)
+                if acked_epoch.params.epoch == epoch && sync.is_prefix_confirmed =>
+            {
+                cx.state.is_catching_up = true;
             }
             _ => {
-                self.entered(epoch)?;
+                self.require_entered(epoch)?;
             }
         }
-        if upto > cx.s.log.last().txid {
+        if upto > cx.state.log.last().txid {
             return Err(PeerFault::Beyond(upto));
         }
         cx.commit(upto);
@@ -79,24 +84,36 @@ impl Joined {
     /// during synchronisation, or if this node has promised a higher epoch.
     pub(super) fn on_ping(
         &mut self,
-        cx: &mut Cx<'_>,
+        cx: &mut Context<'_>,
         epoch: Epoch,
         nonce: u64,
-        (commit, full): (Txid, bool),
+        (commit, is_ensemble_full): (Txid, bool),
     ) -> Result<(), PeerFault> {
-        if let Stage::Syncing(bond, _) = &self.stage
-            && epoch == bond.terms.epoch
+        if let FollowerPhase::Syncing(acked_epoch, _) = &self.phase
+            && epoch == acked_epoch.params.epoch
         {
             return Ok(());
         }
         self.on_commit(cx, epoch, commit)?;
-        self.entered(epoch)?.full = full;
-        if matches!(self.stage, Stage::Entered { .. }) && cx.s.accepted() == epoch {
-            let (room, full) = (cx.s.short_of_room(), cx.s.is_short_of_space());
-            self.pass_reports(cx);
-            let activated = cx.s.activated;
-            cx.send(self.conn, Message::Pong { epoch, nonce, room, full, activated });
-            self.entered(epoch)?.put_off_alive(cx);
+        self.require_entered(epoch)?.is_ensemble_full = is_ensemble_full;
+        if matches!(self.phase, FollowerPhase::Broadcast { .. })
+            && cx.state.accepted_epoch() == epoch
+        {
+            let (write_budget, is_out_of_space) =
+                (cx.state.advertised_budget(), cx.state.is_out_of_space());
+            self.forward_keepalives(cx);
+            let durable_membership = cx.state.durable_membership;
+            cx.send(
+                self.conn,
+                Message::Pong {
+                    epoch,
+                    nonce,
+                    room: write_budget,
+                    full: is_out_of_space,
+                    activated: durable_membership,
+                },
+            );
+            self.require_entered(epoch)?.postpone_alive(cx);
         }
         Ok(())
     }
@@ -104,59 +121,59 @@ impl Joined {
     /// Handles LEADER-TRANSFER: this node claims the next epoch, or follows the node that does.
     pub(super) fn on_transfer(
         &mut self,
-        cx: &mut Cx<'_>,
+        cx: &mut Context<'_>,
         epoch: Epoch,
         successor: NodeId,
-    ) -> Result<Next, PeerFault> {
-        self.entered(epoch)?;
+    ) -> Result<Transition, PeerFault> {
+        self.require_entered(epoch)?;
         if successor == self.leader {
             return Err(PeerFault::Unexpected("a successor that cannot lead"));
         }
         // This node's log may lack the entry that made the successor a voter.
-        let is_known = cx.s.ensemble.is_voter(successor);
-        let is_flushed = cx.s.durable == cx.s.log.last().txid;
-        if !is_known || !is_flushed || !matches!(self.stage, Stage::Entered { .. }) {
+        let is_known = cx.state.ensemble.is_voter(successor);
+        let is_flushed = cx.state.durable_txid == cx.state.log.last().txid;
+        if !is_known || !is_flushed || !matches!(self.phase, FollowerPhase::Broadcast { .. }) {
             // This node cannot join the successor directly, so it looks for the new leader in an
             // election.
-            return Ok(Next::Look(LeaveReason::Disconnected));
+            return Ok(Transition::StartElection(LeaveReason::Disconnected));
         }
         cx.note(Note::LeadershipTransferred { epoch, to: successor });
-        if successor != cx.s.node() {
-            return Ok(Next::FollowSuccessor(successor));
+        if successor != cx.state.node() {
+            return Ok(Transition::FollowSuccessor(successor));
         }
-        cx.s.round = cx.s.round.next();
-        cx.s.claim = own(cx.s);
-        Ok(Next::Lead)
+        cx.state.round = cx.state.round.next();
+        cx.state.own_candidate = own_candidate(cx.state);
+        Ok(Transition::StartDiscovery)
     }
 
-    /// Handles completed disk writes: performs each [`Duty`] that waited for them.
-    pub(super) fn on_duties(&mut self, cx: &mut Cx<'_>) {
-        let mut acked = None;
-        while let Some(duty) = cx.s.ledger.due() {
-            match duty {
-                Duty::Promised => self.on_promised(cx),
-                Duty::Logged(txid) => {
-                    cx.logged(txid);
-                    acked = Some(txid);
+    /// Handles completed disk writes: performs each [`AfterFlush`] that waited for them.
+    pub(super) fn on_persisted(&mut self, cx: &mut Context<'_>) {
+        let mut ack_upto = None;
+        while let Some(task) = cx.state.io.pop_ready() {
+            match task {
+                AfterFlush::EpochPromised => self.on_promise_durable(cx),
+                AfterFlush::EntriesLogged(txid) => {
+                    cx.on_log_durable(txid);
+                    ack_upto = Some(txid);
                 }
-                Duty::Entered => {
+                AfterFlush::EpochEntered => {
                     // The history is acknowledged as a whole, so its entries need no
                     // acknowledgement of their own.
-                    acked = None;
+                    ack_upto = None;
                     self.acknowledge_history(cx);
                 }
             }
         }
-        if let Stage::Syncing(_, sync) = &mut self.stage
-            && cx.s.ledger.is_clean()
+        if let FollowerPhase::Syncing(_, sync) = &mut self.phase
+            && cx.state.io.is_flushed()
         {
-            sync.write_pending(cx);
+            sync.write_entries(cx);
         }
-        match (acked, &self.stage) {
-            (Some(upto), Stage::Entered { bond, .. }) => {
-                cx.send(self.conn, Message::Ack { epoch: bond.terms.epoch, upto });
+        match (ack_upto, &self.phase) {
+            (Some(upto), FollowerPhase::Broadcast { acked_epoch, .. }) => {
+                cx.send(self.conn, Message::Ack { epoch: acked_epoch.params.epoch, upto });
             }
-            (Some(upto), Stage::Syncing(..) | Stage::Entering(..)) => {
+            (Some(upto), FollowerPhase::Syncing(..) | FollowerPhase::EnteringEpoch(..)) => {
                 self.acknowledge_sync(cx, upto);
             }
             _ => {}
@@ -164,37 +181,38 @@ impl Joined {
     }
 
     /// Sends waiting client requests to the leader.
-    pub(super) fn pass_on(&mut self, cx: &mut Cx<'_>) {
-        self.pass_reports(cx);
-        self.pass_writes(cx);
-        if let Some(id) = cx.s.requests.ask() {
+    pub(super) fn forward_requests(&mut self, cx: &mut Context<'_>) {
+        self.forward_keepalives(cx);
+        self.forward_writes(cx);
+        if let Some(id) = cx.state.requests.start_read_index() {
             cx.send(self.conn, Message::ReadIndex { id });
         }
     }
 
     /// Sends the application's reports of client keepalives to the leader.
-    fn pass_reports(&self, cx: &mut Cx<'_>) {
+    fn forward_keepalives(&self, cx: &mut Context<'_>) {
         if self.is_serving() {
-            for report in core::mem::take(&mut cx.s.reports) {
+            for report in core::mem::take(&mut cx.state.keepalive_reports) {
                 cx.send(self.conn, Message::Report { report });
             }
         }
     }
 
     /// Sends client writes to the leader, as far as the flow-control window allows.
-    pub(super) fn pass_writes(&self, cx: &mut Cx<'_>) {
+    pub(super) fn forward_writes(&self, cx: &mut Context<'_>) {
         // Writes beyond the window wait here, because this node can safely refuse a write that it
         // has not sent.
-        let window = cx.s.cfg.limits.window_bytes.saturating_sub(cx.s.requests.sent());
-        let mut requests = cx.s.requests.send_writes(window);
+        let window =
+            cx.state.cfg.limits.window_bytes.saturating_sub(cx.state.requests.sent_bytes());
+        let mut requests = cx.state.requests.take_writes_to_send(window);
         while !requests.is_empty() {
-            let mut room = cx.s.cfg.limits.writes_bytes();
-            let fits = requests.iter().take_while(|request| {
-                let had_room = room > 0;
-                room = room.saturating_sub(request.body.len());
-                had_room
+            let mut budget = cx.state.cfg.limits.write_message_bytes();
+            let batch = requests.iter().take_while(|request| {
+                let had_budget = budget > 0;
+                budget = budget.saturating_sub(request.body.len());
+                had_budget
             });
-            let rest = requests.split_off(fits.count());
+            let rest = requests.split_off(batch.count());
             cx.send(self.conn, Message::Forward { requests });
             requests = rest;
         }

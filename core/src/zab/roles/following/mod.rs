@@ -2,23 +2,23 @@
 //! the leader's messages.
 
 mod broadcast;
-mod joined;
-mod receiving;
+mod catch_up;
+mod leader_conn;
 mod sync;
 
-use crate::words::{ConnId, Instant, NodeId, Round};
-use crate::zab::ballot::own;
-use crate::zab::cx::{Cx, Next};
+use crate::types::{ConnId, Instant, NodeId, Round};
+use crate::zab::context::{Context, Transition};
 use crate::zab::error::{CloseReason, HaltReason, PeerFault};
-use crate::zab::ledger::Duty;
-use crate::zab::message::{Candidate, Message, Rejection, Stance, Vote};
+use crate::zab::io_tracker::AfterFlush;
+use crate::zab::message::{Candidate, Message, PeerState, Rejection, Vote};
 use crate::zab::note::{LeaveReason, Note};
-use crate::zab::state::State;
-use crate::zab::status::Obstacle;
-use joined::{Joined, Stage, Sync};
+use crate::zab::state::NodeState;
+use crate::zab::status::HealthIssue;
+use crate::zab::votes::own_candidate;
+use leader_conn::{FollowerPhase, LeaderConn, SyncState};
 
 /// The number of refused connections after which a follower looks for another leader.
-const REFUSALS: u32 = 3;
+const MAX_REFUSED_CONNECTS: u32 = 3;
 
 /// The role of a node that follows a leader, or tries to connect to it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -28,308 +28,322 @@ pub(crate) struct Following {
     candidate: Candidate,
     /// The last time that bytes arrived from the leader, or the start of this role if none have
     /// arrived yet.
-    heard: Instant,
+    last_contact_at: Instant,
     /// The number of failed connections: the leader's host refused them, or they were closed before
     /// LEADER-INFO arrived.
-    refused: u32,
+    refused_connects: u32,
     /// A counter that grows when the connection or the disk makes progress. ALIVE messages report
     /// it to the leader.
-    work: u64,
+    progress_count: u64,
     /// True if the leader was named by its predecessor instead of elected.
-    successor: bool,
-    link: Link,
+    is_handover: bool,
+    link: LeaderLink,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[expect(clippy::large_enum_variant, reason = "a node has one")]
-enum Link {
-    /// Not connected. If `again_at` is set, the next attempt to connect begins at that time.
+enum LeaderLink {
+    /// Not connected. If `retry_at` is set, the next attempt to connect begins at that time.
     /// Otherwise an attempt is in progress.
-    Dialling { again_at: Option<Instant> },
+    Dialling { retry_at: Option<Instant> },
     /// Connected to the leader.
-    Joined(Joined),
+    Connected(LeaderConn),
 }
 
-impl Link {
+impl LeaderLink {
     /// Begins an attempt to connect. An attempt at a wrong address may get no answer at all. So if
     /// the leader has several possible addresses, the next attempt does not wait for this one.
-    fn dial(cx: &mut Cx<'_>, leader: NodeId) -> Self {
+    fn dial(cx: &mut Context<'_>, leader: NodeId) -> Self {
         cx.connect(leader);
-        let next_attempt = cx.now.at.after(cx.s.cfg.timeouts.resend_max);
-        let again_at = cx.s.ensemble.has_several_addresses(leader).then_some(next_attempt);
-        Self::Dialling { again_at }
+        let next_attempt = cx.now.at.after(cx.state.cfg.timeouts.resend_max);
+        let retry_at = cx.state.ensemble.has_several_addresses(leader).then_some(next_attempt);
+        Self::Dialling { retry_at }
     }
 }
 
 impl Following {
     /// Follows the leader that this vote names.
-    pub(crate) fn start(cx: &mut Cx<'_>, vote: &Vote) -> Self {
+    pub(crate) fn start(cx: &mut Context<'_>, vote: &Vote) -> Self {
         let leader = vote.candidate.node;
-        cx.s.round = vote.round;
-        let link = Link::dial(cx, leader);
-        if let Stance::Leading(Some(epoch)) | Stance::Following(Some(epoch)) = vote.stance {
+        cx.state.round = vote.round;
+        let link = LeaderLink::dial(cx, leader);
+        if let PeerState::Leading(Some(epoch)) | PeerState::Following(Some(epoch)) = vote.stance {
             cx.note(Note::Joins { leader, epoch });
         }
         Self {
             leader,
             round: vote.round,
             candidate: vote.candidate,
-            heard: cx.now.at,
-            refused: 0,
-            work: 0,
-            successor: false,
+            last_contact_at: cx.now.at,
+            refused_connects: 0,
+            progress_count: 0,
+            is_handover: false,
             link,
         }
     }
 
     /// Follows the successor that the previous leader has named. The timeout for connecting to it
     /// is shorter than after an election, because the successor already claims the next epoch.
-    pub(crate) fn start_with_successor(cx: &mut Cx<'_>, leader: NodeId) -> Self {
-        let candidate = Candidate { node: leader, ..own(cx.s) };
-        let round = cx.s.round.next();
-        let vote = cx.ballot(leader, None, Stance::Looking, round, candidate);
-        Self { successor: true, ..Self::start(cx, &vote) }
+    pub(crate) fn start_with_successor(cx: &mut Context<'_>, leader: NodeId) -> Self {
+        let candidate = Candidate { node: leader, ..own_candidate(cx.state) };
+        let round = cx.state.round.next();
+        let vote = cx.build_vote(leader, None, PeerState::Looking, round, candidate);
+        Self { is_handover: true, ..Self::start(cx, &vote) }
     }
 
     #[cfg(feature = "explore")]
     pub(crate) fn rebase(&mut self, rebase: crate::zab::testing::rebase::Rebase) {
-        rebase.instant(&mut self.heard);
-        self.work = 0;
+        rebase.shift_instant(&mut self.last_contact_at);
+        self.progress_count = 0;
         match &mut self.link {
-            Link::Dialling { again_at } => again_at.iter_mut().for_each(|at| rebase.instant(at)),
-            Link::Joined(joined) => joined.rebase(rebase),
+            LeaderLink::Dialling { retry_at } => {
+                retry_at.iter_mut().for_each(|at| rebase.shift_instant(at))
+            }
+            LeaderLink::Connected(leader_conn) => leader_conn.rebase(rebase),
         }
     }
 
-    fn joined(&self) -> Option<&Joined> {
+    fn leader_conn(&self) -> Option<&LeaderConn> {
         match &self.link {
-            Link::Joined(joined) => Some(joined),
-            Link::Dialling { .. } => None,
+            LeaderLink::Connected(leader_conn) => Some(leader_conn),
+            LeaderLink::Dialling { .. } => None,
         }
     }
 
-    pub(crate) fn deadline(&self, s: &State) -> Option<Instant> {
+    pub(crate) fn deadline(&self, state: &NodeState) -> Option<Instant> {
         let timer = match &self.link {
-            Link::Dialling { again_at } => *again_at,
-            Link::Joined(joined) => joined.bond().map(|bond| bond.alive_at),
+            LeaderLink::Dialling { retry_at } => *retry_at,
+            LeaderLink::Connected(leader_conn) => {
+                leader_conn.acked_epoch().map(|acked_epoch| acked_epoch.next_alive_at)
+            }
         };
-        Instant::earliest([timer, s.disk_hangs_at(), Some(self.silent_at(s))])
+        Instant::earliest([timer, state.disk_stall_deadline(), Some(self.leader_deadline(state))])
     }
 
     /// The time at which this node gives up on the leader, unless it hears from the leader first.
-    fn silent_at(&self, s: &State) -> Instant {
-        let serving = self.joined().filter(|joined| joined.is_serving()).and_then(Joined::terms);
+    fn leader_deadline(&self, state: &NodeState) -> Instant {
+        let serving_params = self
+            .leader_conn()
+            .filter(|leader_conn| leader_conn.is_serving())
+            .and_then(LeaderConn::params);
         // The connection to a successor must open within the `sync` timeout. After that, the longer
         // `init` timeout applies, because the successor must write its promise to disk before it
         // sends LEADER-INFO.
-        let first = match self.successor && self.joined().is_none() {
-            true => s.cfg.timeouts.sync,
-            false => s.cfg.timeouts.init,
+        let join_timeout = match self.is_handover && self.leader_conn().is_none() {
+            true => state.cfg.timeouts.sync,
+            false => state.cfg.timeouts.init,
         };
-        let silence = serving.map_or(first, |terms| terms.silence);
-        self.heard.after(silence)
+        let timeout = serving_params.map_or(join_timeout, |params| params.leader_timeout);
+        self.last_contact_at.after(timeout)
     }
 
     pub(crate) fn is_serving(&self) -> bool {
-        self.joined().is_some_and(Joined::is_serving)
+        self.leader_conn().is_some_and(LeaderConn::is_serving)
     }
 
     /// The last time that this node heard from the leader; `None` unless this node is up to date.
-    pub(crate) fn led(&self) -> Option<Instant> {
-        self.is_serving().then_some(self.heard)
+    pub(crate) fn last_leader_contact(&self) -> Option<Instant> {
+        self.is_serving().then_some(self.last_contact_at)
     }
 
     /// The leader's address for clients; empty while it is unknown.
     pub(crate) fn leader_addr(&self) -> &str {
-        self.joined().and_then(Joined::terms).map_or("", |terms| &terms.client_addr)
+        self.leader_conn().and_then(LeaderConn::params).map_or("", |params| &params.client_addr)
     }
 
     /// True if the leader last reported that the ensemble has no room for more data.
-    pub(crate) fn is_full(&self) -> bool {
-        self.joined().and_then(Joined::bond).is_some_and(|bond| bond.full)
+    pub(crate) fn is_ensemble_full(&self) -> bool {
+        self.leader_conn()
+            .and_then(LeaderConn::acked_epoch)
+            .is_some_and(|acked_epoch| acked_epoch.is_ensemble_full)
     }
 
     /// The reason why this node does not serve clients. `None` if it serves clients.
-    pub(crate) fn obstacle(&self) -> Option<Obstacle> {
+    pub(crate) fn health_issue(&self) -> Option<HealthIssue> {
         let leader = self.leader;
-        match self.joined().map(|joined| &joined.stage) {
-            Some(Stage::Entered { serving: true, .. }) => None,
-            Some(Stage::Syncing(_, Sync { snapshot: Some(incoming), .. })) => {
-                Some(incoming.obstacle(leader))
+        match self.leader_conn().map(|leader_conn| &leader_conn.phase) {
+            Some(FollowerPhase::Broadcast { is_serving: true, .. }) => None,
+            Some(FollowerPhase::Syncing(_, SyncState { snapshot: Some(receiver), .. })) => {
+                Some(receiver.health_issue(leader))
             }
-            _ => Some(Obstacle::CatchingUp { leader }),
+            _ => Some(HealthIssue::CatchingUp { leader }),
         }
     }
 
     /// Creates the reply to the vote of a node that looks for a leader.
-    pub(crate) fn ballot(&self, cx: &mut Cx<'_>, vote: &Vote) -> Vote {
-        let (to, asked) = (vote.from, vote.stamp.asks);
+    pub(crate) fn build_vote_reply(&self, cx: &mut Context<'_>, vote: &Vote) -> Vote {
+        let (to, challenge) = (vote.from, vote.stamp.asks);
         // The reply contains the epoch only if `to` can join the leader now. A learner must wait
         // until the leader is established, but a voter can join earlier.
-        let is_voter = cx.s.ensemble.is_voter(to);
-        let has_joined =
-            |joined: &&Joined| joined.is_serving() || is_voter && joined.bond().is_some();
-        let epoch = self.joined().filter(has_joined).and_then(Joined::terms).map(|it| it.epoch);
+        let is_voter = cx.state.ensemble.is_voter(to);
+        let has_joined = |leader_conn: &&LeaderConn| {
+            leader_conn.is_serving() || is_voter && leader_conn.acked_epoch().is_some()
+        };
+        let epoch =
+            self.leader_conn().filter(has_joined).and_then(LeaderConn::params).map(|it| it.epoch);
         // The elected node may not know that it has won, because votes were lost. If it has begun a
         // new round, this node must vote for it in that round. Otherwise the elected node would
         // never begin to lead.
-        let is_unaware = to == self.leader && self.is_unanswered();
-        let round = if is_unaware { self.round.max(vote.round) } else { self.round };
-        cx.ballot(to, Some(asked), Stance::Following(epoch), round, self.candidate)
+        let may_not_know_result = to == self.leader && self.is_awaiting_leader_info();
+        let round = if may_not_know_result { self.round.max(vote.round) } else { self.round };
+        cx.build_vote(to, Some(challenge), PeerState::Following(epoch), round, self.candidate)
     }
 
-    pub(crate) fn on_tick(&mut self, cx: &mut Cx<'_>) -> Next {
-        if let Link::Dialling { again_at } = &mut self.link
-            && again_at.take_if(|at| *at <= cx.now.at).is_some()
+    pub(crate) fn on_tick(&mut self, cx: &mut Context<'_>) -> Transition {
+        if let LeaderLink::Dialling { retry_at } = &mut self.link
+            && retry_at.take_if(|at| *at <= cx.now.at).is_some()
         {
-            self.link = Link::dial(cx, self.leader);
+            self.link = LeaderLink::dial(cx, self.leader);
         }
-        planted!(NoHeartbeat => if self.is_serving() { self.heard = cx.now.at });
-        if planted!(ServeOnHungDisk, cx.s.disk_hangs(cx.now.at) => false) {
-            return Next::Look(LeaveReason::SlowDisk);
+        mutant!(NoHeartbeat => if self.is_serving() { self.last_contact_at = cx.now.at });
+        if mutant!(ServeOnHungDisk, cx.state.is_disk_stalled(cx.now.at) => false) {
+            return Transition::StartElection(LeaveReason::SlowDisk);
         }
-        planted!(AcceptOnlySuccessor => if self.successor { self.heard = cx.now.at });
-        if self.silent_at(cx.s) <= cx.now.at {
-            let serving = self.is_serving();
-            let why = if serving { LeaveReason::Silence } else { LeaveReason::InitTimeout };
-            if self.is_unanswered() {
-                cx.shun(self.leader);
+        mutant!(AcceptOnlySuccessor => if self.is_handover { self.last_contact_at = cx.now.at });
+        if self.leader_deadline(cx.state) <= cx.now.at {
+            let is_serving = self.is_serving();
+            let why = if is_serving { LeaveReason::Silence } else { LeaveReason::InitTimeout };
+            if self.is_awaiting_leader_info() {
+                cx.avoid_candidate(self.leader);
             }
-            return Next::Look(why);
+            return Transition::StartElection(why);
         }
-        if let Link::Joined(joined) = &mut self.link {
-            joined.tell_alive(cx, self.work);
+        if let LeaderLink::Connected(leader_conn) = &mut self.link {
+            leader_conn.maybe_send_alive(cx, self.progress_count);
         }
-        Next::Stay
+        Transition::Stay
     }
 
-    /// True until LEADER-INFO has arrived from the leader.
-    fn is_unanswered(&self) -> bool {
-        self.joined().is_none_or(|it| it.stage == Stage::Greeting)
+    fn is_awaiting_leader_info(&self) -> bool {
+        self.leader_conn().is_none_or(|it| it.phase == FollowerPhase::AwaitingLeaderInfo)
     }
 
     /// Records that the leader is alive, because part of a message has arrived.
-    pub(crate) fn on_heard(&mut self, cx: &Cx<'_>, conn: ConnId) {
-        if self.holds(conn) {
-            self.heard = cx.now.at;
-            self.work += 1;
+    pub(crate) fn on_bytes_received(&mut self, cx: &Context<'_>, conn: ConnId) {
+        if self.owns_conn(conn) {
+            self.last_contact_at = cx.now.at;
+            self.progress_count += 1;
         }
     }
 
-    pub(crate) fn on_connected(&mut self, cx: &mut Cx<'_>, conn: ConnId, to: NodeId) {
-        if to != self.leader || self.joined().is_some() {
+    pub(crate) fn on_connected(&mut self, cx: &mut Context<'_>, conn: ConnId, to: NodeId) {
+        if to != self.leader || self.leader_conn().is_some() {
             cx.close(conn, CloseReason::RoleChange);
             return;
         }
-        self.link = Link::Joined(Joined::new(self.leader, conn));
+        self.link = LeaderLink::Connected(LeaderConn::new(self.leader, conn));
         let info = cx.follower_info();
         cx.send(conn, Message::FollowerInfo(info));
     }
 
     /// Schedules the next attempt to connect to the leader.
-    pub(crate) fn on_connect_failed(&mut self, cx: &Cx<'_>, to: NodeId) {
-        if let Link::Dialling { again_at } = &mut self.link
+    pub(crate) fn on_connect_failed(&mut self, cx: &Context<'_>, to: NodeId) {
+        if let LeaderLink::Dialling { retry_at } = &mut self.link
             && to == self.leader
         {
-            *again_at = Some(cx.now.at.after(cx.s.cfg.timeouts.redial));
+            *retry_at = Some(cx.now.at.after(cx.state.cfg.timeouts.redial));
         }
     }
 
     /// Handles a refused connection. The leader may just be restarting, so this node tries several
     /// times before it looks for another leader.
-    pub(crate) fn on_refused(&mut self, cx: &mut Cx<'_>, to: NodeId) -> Next {
-        if to != self.leader || self.joined().is_some() {
-            return Next::Stay;
+    pub(crate) fn on_connect_refused(&mut self, cx: &mut Context<'_>, to: NodeId) -> Transition {
+        if to != self.leader || self.leader_conn().is_some() {
+            return Transition::Stay;
         }
-        self.refused += 1;
-        planted!(AcceptOnlySuccessor => if self.successor { self.refused = 0 });
-        if self.refused >= REFUSALS {
-            cx.shun(self.leader);
-            return Next::Look(LeaveReason::Refused);
+        self.refused_connects += 1;
+        mutant!(AcceptOnlySuccessor => if self.is_handover { self.refused_connects = 0 });
+        if self.refused_connects >= MAX_REFUSED_CONNECTS {
+            cx.avoid_candidate(self.leader);
+            return Transition::StartElection(LeaveReason::Refused);
         }
         self.on_connect_failed(cx, to);
-        Next::Stay
+        Transition::Stay
     }
 
-    pub(crate) fn on_closed(&mut self, cx: &mut Cx<'_>, conn: ConnId) -> Next {
-        if !self.holds(conn) {
+    pub(crate) fn on_closed(&mut self, cx: &mut Context<'_>, conn: ConnId) -> Transition {
+        if !self.owns_conn(conn) {
             cx.note(Note::StaleConn(conn));
-            return Next::Stay;
+            return Transition::Stay;
         }
-        let unanswered = self.is_unanswered();
-        if let Link::Joined(joined) = self.hang_up() {
-            joined.park(cx);
+        let was_unanswered = self.is_awaiting_leader_info();
+        if let LeaderLink::Connected(leader_conn) = self.take_link() {
+            leader_conn.suspend_snapshot(cx);
         }
-        if unanswered {
-            return self.on_refused(cx, self.leader);
+        if was_unanswered {
+            return self.on_connect_refused(cx, self.leader);
         }
-        Next::Look(LeaveReason::Disconnected)
+        Transition::StartElection(LeaveReason::Disconnected)
     }
 
     /// Removes the connection from this role. The caller must close the connection if it is still
     /// open.
-    fn hang_up(&mut self) -> Link {
-        core::mem::replace(&mut self.link, Link::Dialling { again_at: None })
+    fn take_link(&mut self) -> LeaderLink {
+        core::mem::replace(&mut self.link, LeaderLink::Dialling { retry_at: None })
     }
 
     /// The connection to the leader; `None` unless this node is up to date.
-    pub(crate) fn reports_to(&self) -> Option<ConnId> {
-        self.joined().filter(|joined| joined.is_serving()).map(|joined| joined.conn)
+    pub(crate) fn serving_conn(&self) -> Option<ConnId> {
+        self.leader_conn()
+            .filter(|leader_conn| leader_conn.is_serving())
+            .map(|leader_conn| leader_conn.conn)
     }
 
-    pub(crate) fn holds(&self, conn: ConnId) -> bool {
-        self.joined().is_some_and(|joined| joined.conn == conn)
+    pub(crate) fn owns_conn(&self, conn: ConnId) -> bool {
+        self.leader_conn().is_some_and(|leader_conn| leader_conn.conn == conn)
     }
 
-    pub(crate) fn on_message(&mut self, cx: &mut Cx<'_>, msg: Message) -> Next {
-        let Link::Joined(joined) = &mut self.link else {
-            return Next::Stay;
+    pub(crate) fn on_message(&mut self, cx: &mut Context<'_>, msg: Message) -> Transition {
+        let LeaderLink::Connected(leader_conn) = &mut self.link else {
+            return Transition::Stay;
         };
-        self.heard = cx.now.at;
-        self.work += u64::from(!matches!(msg, Message::Ping { .. }));
-        let handled = match msg {
+        self.last_contact_at = cx.now.at;
+        self.progress_count += u64::from(!matches!(msg, Message::Ping { .. }));
+        let result = match msg {
             Message::Rejected(why) => return self.on_rejected(cx, why),
-            msg => joined.on_message(cx, msg),
+            msg => leader_conn.on_message(cx, msg),
         };
-        handled.unwrap_or_else(|fault| self.fault(cx, fault))
+        result.unwrap_or_else(|fault| self.on_fault(cx, fault))
     }
 
-    fn fault(&mut self, cx: &mut Cx<'_>, fault: PeerFault) -> Next {
-        if let Link::Joined(joined) = self.hang_up() {
-            let conn = joined.conn;
+    fn on_fault(&mut self, cx: &mut Context<'_>, fault: PeerFault) -> Transition {
+        if let LeaderLink::Connected(leader_conn) = self.take_link() {
+            let conn = leader_conn.conn;
             cx.note(Note::PeerFault { conn, fault: fault.clone() });
             cx.close(conn, CloseReason::Fault(fault));
             // A snapshot from a leader that broke the protocol is not resumed.
-            if let Stage::Syncing(_, Sync { snapshot: Some(incoming), .. }) = joined.stage {
-                incoming.drop(cx.out);
+            if let FollowerPhase::Syncing(_, SyncState { snapshot: Some(receiver), .. }) =
+                leader_conn.phase
+            {
+                receiver.abort(cx.out);
             }
         }
-        Next::Look(LeaveReason::Fault)
+        Transition::StartElection(LeaveReason::Fault)
     }
 
-    fn on_rejected(&mut self, cx: &mut Cx<'_>, why: Rejection) -> Next {
+    fn on_rejected(&mut self, cx: &mut Context<'_>, why: Rejection) -> Transition {
         if let Rejection::NotBefore { epoch, wait } = why {
-            cx.s.standing.wait(self.leader, epoch, cx.now.at, wait);
+            cx.state.backoff.delay_rejoin(self.leader, epoch, cx.now.at, wait);
         }
         // The leader's rejection is enough to prove that this disk is an old copy, because the
         // leader knows what this node has acknowledged.
-        let old = why == Rejection::OldDisk;
-        match cx.denied(self.leader, why) {
-            _ if old => Next::Halt(HaltReason::OldDisk),
-            Next::Stay => Next::Look(LeaveReason::Rejected),
+        let is_old_disk = why == Rejection::OldDisk;
+        match cx.on_rejection(self.leader, why) {
+            _ if is_old_disk => Transition::Halt(HaltReason::OldDisk),
+            Transition::Stay => Transition::StartElection(LeaveReason::Rejected),
             next => next,
         }
     }
 
-    /// Handles completed disk writes: performs each [`Duty`] that waited for them.
-    pub(crate) fn on_duties(&mut self, cx: &mut Cx<'_>) {
-        self.work += 1;
+    /// Handles completed disk writes: performs each [`AfterFlush`] that waited for them.
+    pub(crate) fn on_persisted(&mut self, cx: &mut Context<'_>) {
+        self.progress_count += 1;
         match &mut self.link {
-            Link::Joined(joined) => joined.on_duties(cx),
-            Link::Dialling { .. } => {
-                while let Some(duty) = cx.s.ledger.due() {
-                    if let Duty::Logged(txid) = duty {
-                        cx.logged(txid);
+            LeaderLink::Connected(leader_conn) => leader_conn.on_persisted(cx),
+            LeaderLink::Dialling { .. } => {
+                while let Some(task) = cx.state.io.pop_ready() {
+                    if let AfterFlush::EntriesLogged(txid) = task {
+                        cx.on_log_durable(txid);
                     }
                 }
             }
@@ -337,68 +351,77 @@ impl Following {
     }
 
     /// Handles the application's verdict on a received snapshot.
-    pub(crate) fn on_verified(&mut self, cx: &mut Cx<'_>, stage: u64, good: bool) -> Next {
+    pub(crate) fn on_snapshot_verified(
+        &mut self,
+        cx: &mut Context<'_>,
+        stage_id: u64,
+        is_valid: bool,
+    ) -> Transition {
         match &mut self.link {
-            Link::Joined(joined) => match joined.on_verified(cx, stage, good) {
-                Ok(()) => Next::Stay,
-                Err(fault) => self.fault(cx, fault),
-            },
-            Link::Dialling { .. } => {
-                cx.parked_verified(stage, good);
-                Next::Stay
+            LeaderLink::Connected(leader_conn) => {
+                match leader_conn.on_snapshot_verified(cx, stage_id, is_valid) {
+                    Ok(()) => Transition::Stay,
+                    Err(fault) => self.on_fault(cx, fault),
+                }
+            }
+            LeaderLink::Dialling { .. } => {
+                cx.on_suspended_verified(stage_id, is_valid);
+                Transition::Stay
             }
         }
     }
 
     /// Handles the report that the state store has made a snapshot durable.
-    pub(crate) fn on_sealed(&mut self, cx: &mut Cx<'_>, stage: u64) {
-        self.gets_on(cx);
+    pub(crate) fn on_snapshot_sealed(&mut self, cx: &mut Context<'_>, stage_id: u64) {
+        self.on_store_progress(cx);
         match &mut self.link {
-            Link::Joined(joined) => joined.on_sealed(cx, stage),
-            Link::Dialling { .. } => cx.parked_sealed(stage),
+            LeaderLink::Connected(leader_conn) => leader_conn.on_snapshot_sealed(cx, stage_id),
+            LeaderLink::Dialling { .. } => cx.on_suspended_sealed(stage_id),
         }
     }
 
     /// Records how many parts of a snapshot the state store has stored.
-    pub(crate) fn on_staged(&mut self, cx: &mut Cx<'_>, stage: u64, parts: u64) {
-        self.gets_on(cx);
+    pub(crate) fn on_snapshot_staged(&mut self, cx: &mut Context<'_>, stage_id: u64, parts: u64) {
+        self.on_store_progress(cx);
         match &mut self.link {
-            Link::Joined(joined) => joined.on_staged(cx, stage, parts),
-            Link::Dialling { .. } => cx.parked_staged(stage, parts),
+            LeaderLink::Connected(leader_conn) => {
+                leader_conn.on_snapshot_staged(cx, stage_id, parts)
+            }
+            LeaderLink::Dialling { .. } => cx.on_suspended_staged(stage_id, parts),
         }
     }
 
-    /// Records progress of the state store.
-    pub(crate) fn gets_on(&mut self, cx: &mut Cx<'_>) {
-        self.work += 1;
-        if let Link::Joined(joined) = &mut self.link {
-            joined.gets_on(cx);
+    pub(crate) fn on_store_progress(&mut self, cx: &mut Context<'_>) {
+        self.progress_count += 1;
+        if let LeaderLink::Connected(leader_conn) = &mut self.link {
+            leader_conn.on_store_progress(cx);
         }
     }
 
     /// Sends waiting client requests to the leader, if this node is up to date.
-    pub(crate) fn pass_on(&mut self, cx: &mut Cx<'_>) {
-        if let Link::Joined(joined) = &mut self.link
-            && joined.is_serving()
+    pub(crate) fn forward_requests(&mut self, cx: &mut Context<'_>) {
+        if let LeaderLink::Connected(leader_conn) = &mut self.link
+            && leader_conn.is_serving()
         {
-            joined.pass_on(cx);
+            leader_conn.forward_requests(cx);
         }
     }
 
     /// Sends waiting client writes to the leader, if this node is up to date and flow control
     /// allows it.
-    pub(crate) fn pass_writes(&self, cx: &mut Cx<'_>) {
-        if let Some(joined) = self.joined().filter(|joined| joined.is_serving()) {
-            joined.pass_writes(cx);
+    pub(crate) fn forward_writes(&self, cx: &mut Context<'_>) {
+        if let Some(leader_conn) = self.leader_conn().filter(|leader_conn| leader_conn.is_serving())
+        {
+            leader_conn.forward_writes(cx);
         }
     }
 
     /// Closes the connection. Keeps a partly received snapshot, so that the next connection can
     /// resume it.
-    pub(crate) fn leave(mut self, cx: &mut Cx<'_>) {
-        if let Link::Joined(joined) = self.hang_up() {
-            let conn = joined.conn;
-            joined.park(cx);
+    pub(crate) fn leave(mut self, cx: &mut Context<'_>) {
+        if let LeaderLink::Connected(leader_conn) = self.take_link() {
+            let conn = leader_conn.conn;
+            leader_conn.suspend_snapshot(cx);
             cx.close(conn, CloseReason::RoleChange);
         }
     }

@@ -1,110 +1,125 @@
 //! Synchronisation: the node truncates and extends its log until it equals the leader's history,
 //! and enters the epoch.
 
-use super::joined::{Joined, Stage, Sync};
-use crate::words::{Epoch, Txid};
-use crate::zab::cx::{Cx, Next};
+use super::leader_conn::{FollowerPhase, LeaderConn, SyncState};
+use crate::types::{Epoch, Txid};
+use crate::zab::context::{Context, Transition};
 use crate::zab::error::{HaltReason, PeerFault};
 use crate::zab::history::entry::Position;
 use crate::zab::message::Message;
 use crate::zab::note::Note;
 
-impl Joined {
-    pub(super) fn on_truncate(&mut self, cx: &mut Cx<'_>, to: Position) -> Result<Next, PeerFault> {
-        let Stage::Syncing(bond, sync @ Sync { snapshot: None, .. }) = &self.stage else {
+impl LeaderConn {
+    pub(super) fn on_truncate(
+        &mut self,
+        cx: &mut Context<'_>,
+        to: Position,
+    ) -> Result<Transition, PeerFault> {
+        let FollowerPhase::Syncing(acked_epoch, sync @ SyncState { snapshot: None, .. }) =
+            &self.phase
+        else {
             return Err(PeerFault::Unexpected("TRUNCATE"));
         };
-        if sync.continues {
+        if sync.is_prefix_confirmed {
             return Err(PeerFault::Unexpected("TRUNCATE amid the history"));
         }
-        if to.txid < cx.s.commit {
-            return Ok(Next::Halt(HaltReason::CommittedLost { commit: cx.s.commit, to: to.txid }));
+        if to.txid < cx.state.commit {
+            return Ok(Transition::Halt(HaltReason::CommittedLost {
+                commit: cx.state.commit,
+                to: to.txid,
+            }));
         }
         // If two logs contain the same txid, they are equal up to this txid. A node that has
         // already entered the leader's epoch needs no truncation, because the leader has all of the
         // node's entries. If either rule is violated, a log is damaged, and the node halts.
-        if cx.s.log.position_at(to.txid) != Some(to) || cx.s.current == bond.terms.epoch {
-            return Ok(Next::Halt(HaltReason::Diverged { at: to.txid }));
+        if cx.state.log.position_at(to.txid) != Some(to)
+            || cx.state.current_epoch == acked_epoch.params.epoch
+        {
+            return Ok(Transition::Halt(HaltReason::Diverged { at: to.txid }));
         }
-        planted!(SkipTruncation => return Ok(Next::Stay));
-        planted!(TruncateTooFar, cx.truncate(to) => cx.truncate_too_far(to));
-        Ok(Next::Stay)
+        mutant!(SkipTruncation => return Ok(Transition::Stay));
+        mutant!(TruncateTooFar, cx.truncate(to) => cx.truncate_too_far(to));
+        Ok(Transition::Stay)
     }
 
     /// Handles NEW-LEADER: the history is complete. Writes the remaining entries to disk, and then
     /// the epoch.
     pub(super) fn on_new_leader(
         &mut self,
-        cx: &mut Cx<'_>,
+        cx: &mut Context<'_>,
         epoch: Epoch,
         end: Position,
-    ) -> Result<Next, PeerFault> {
-        let Stage::Syncing(bond, sync @ Sync { snapshot: None, .. }) = &mut self.stage else {
+    ) -> Result<Transition, PeerFault> {
+        let FollowerPhase::Syncing(acked_epoch, sync @ SyncState { snapshot: None, .. }) =
+            &mut self.phase
+        else {
             return Err(PeerFault::Unexpected("NEW-LEADER"));
         };
-        let expected = bond.terms.epoch;
+        let expected = acked_epoch.params.epoch;
         if epoch != expected {
             return Err(PeerFault::Epoch { got: epoch, expected });
         }
-        sync.write_pending(cx);
-        let last = cx.s.log.last();
+        sync.write_entries(cx);
+        let last = cx.state.log.last();
         if last.txid != end.txid {
             return Err(PeerFault::History(end.txid));
         }
         if last.chain != end.chain {
-            return Ok(Next::Halt(HaltReason::Diverged { at: end.txid }));
+            return Ok(Transition::Halt(HaltReason::Diverged { at: end.txid }));
         }
-        cx.drop_parked();
+        cx.abort_suspended_snapshot();
         // From here on, the history is acknowledged as a whole, not entry by entry.
-        if let Stage::Syncing(bond, _) = self.leave_stage() {
-            self.stage = Stage::Entering(bond, end.txid);
+        if let FollowerPhase::Syncing(acked_epoch, _) = self.take_phase() {
+            self.phase = FollowerPhase::EnteringEpoch(acked_epoch, end.txid);
         }
-        cx.enter(epoch);
-        planted!(AckHistoryUnflushed => self.tell_history(cx, epoch, end.txid));
-        Ok(Next::Stay)
+        cx.enter_epoch(epoch);
+        mutant!(AckHistoryUnflushed => self.send_new_leader_ack(cx, epoch, end.txid));
+        Ok(Transition::Stay)
     }
 
     pub(super) fn on_up_to_date(
         &mut self,
-        cx: &mut Cx<'_>,
+        cx: &mut Context<'_>,
         epoch: Epoch,
-        (commit, full): (Txid, bool),
+        (commit, is_ensemble_full): (Txid, bool),
     ) -> Result<(), PeerFault> {
-        let Stage::Entered { bond, serving: serving @ false } = &mut self.stage else {
+        let FollowerPhase::Broadcast { acked_epoch, is_serving: is_serving @ false } =
+            &mut self.phase
+        else {
             return Err(PeerFault::Unexpected("UP-TO-DATE"));
         };
-        let expected = bond.terms.epoch;
+        let expected = acked_epoch.params.epoch;
         if epoch != expected {
             return Err(PeerFault::Epoch { got: epoch, expected });
         }
-        if commit > cx.s.log.last().txid {
+        if commit > cx.state.log.last().txid {
             return Err(PeerFault::Beyond(commit));
         }
-        (*serving, bond.full) = (true, full);
-        cx.serves();
-        cx.s.standing.forgive(self.leader);
+        (*is_serving, acked_epoch.is_ensemble_full) = (true, is_ensemble_full);
+        cx.start_serving();
+        cx.state.backoff.clear_penalties(self.leader);
         cx.note(Note::Serving { epoch, leader: self.leader });
         cx.commit(commit);
-        cx.rejoin();
-        if full || cx.s.is_short_of_space() {
-            cx.s.requests.refuse_growing(cx.out);
+        cx.resubmit_lost_writes();
+        if is_ensemble_full || cx.state.is_out_of_space() {
+            cx.state.requests.refuse_growing_writes(cx.out);
         }
-        self.pass_on(cx);
+        self.forward_requests(cx);
         Ok(())
     }
 
-    pub(super) fn acknowledge_history(&mut self, cx: &mut Cx<'_>) {
-        match self.leave_stage() {
-            Stage::Entering(bond, end) => {
-                self.tell_history(cx, bond.terms.epoch, end);
-                self.stage = Stage::Entered { bond, serving: false };
+    pub(super) fn acknowledge_history(&mut self, cx: &mut Context<'_>) {
+        match self.take_phase() {
+            FollowerPhase::EnteringEpoch(acked_epoch, end) => {
+                self.send_new_leader_ack(cx, acked_epoch.params.epoch, end);
+                self.phase = FollowerPhase::Broadcast { acked_epoch, is_serving: false };
             }
-            stage => self.stage = stage,
+            phase => self.phase = phase,
         }
     }
 
-    fn tell_history(&self, cx: &mut Cx<'_>, epoch: Epoch, end: Txid) {
-        let full = cx.s.is_short_of_space();
-        cx.send(self.conn, Message::NewLeaderAck { epoch, end, full });
+    fn send_new_leader_ack(&self, cx: &mut Context<'_>, epoch: Epoch, end: Txid) {
+        let is_out_of_space = cx.state.is_out_of_space();
+        cx.send(self.conn, Message::NewLeaderAck { epoch, end, full: is_out_of_space });
     }
 }

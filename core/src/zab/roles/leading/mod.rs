@@ -1,15 +1,15 @@
 //! The two roles of an elected node. The node first claims an epoch, and begins to lead once a
 //! quorum has promised that epoch.
 
-mod claiming;
-mod feed;
-mod office;
-mod reading;
-mod reigning;
-pub(crate) mod rounds;
-mod source;
-mod successor;
-mod waiting;
+mod base;
+mod discovery;
+mod forward_queue;
+mod leader;
+mod log_reader;
+mod progress;
+pub(crate) mod read_index;
+mod snapshot_sender;
+mod transfer_state;
 
-pub(crate) use claiming::Claiming;
-pub(crate) use reigning::Reigning;
+pub(crate) use discovery::Discovering;
+pub(crate) use leader::Leading;

@@ -2,55 +2,61 @@
 //! win the election. Others go to members, to ask whether this node still belongs to the ensemble.
 
 use super::Looking;
-use crate::words::{ConnId, NodeId};
-use crate::zab::cx::{Cx, Next};
+use crate::types::{ConnId, NodeId};
+use crate::zab::context::{Context, Transition};
 use crate::zab::error::CloseReason;
-use crate::zab::membership::list::Membership;
+use crate::zab::membership::config::Membership;
 use crate::zab::message::{Message, Rejection};
-use crate::zab::state::Newcomer;
+use crate::zab::state::IdentifiedPeer;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 impl Looking {
     /// Accepts a connection from a node that has already elected this node. Keeps the connection
     /// until the election ends.
-    pub(crate) fn on_newcomer(&mut self, cx: &mut Cx<'_>, conn: ConnId, newcomer: Newcomer) {
-        let is_older = |other: &Newcomer| other.info.node == newcomer.info.node;
-        let older = self.early.iter().filter(|(_, (other, _))| is_older(other));
-        for conn in older.map(|(conn, _)| *conn).collect::<Vec<_>>() {
-            self.early.remove(&conn);
+    pub(crate) fn on_peer_identified(
+        &mut self,
+        cx: &mut Context<'_>,
+        conn: ConnId,
+        peer: IdentifiedPeer,
+    ) {
+        let is_older = |other: &IdentifiedPeer| other.info.node == peer.info.node;
+        let older_conns = self.early_peers.iter().filter(|(_, (other, _))| is_older(other));
+        for conn in older_conns.map(|(conn, _)| *conn).collect::<Vec<_>>() {
+            self.early_peers.remove(&conn);
             cx.close(conn, CloseReason::Replaced);
         }
         // The other node may know that this node's pending membership is committed. Without this
         // information, this node might be unable to win the election.
-        cx.commit_pending(newcomer.info.membership);
-        self.early.insert(conn, (newcomer, cx.now.at));
+        cx.commit_membership_if_known(peer.info.membership);
+        self.early_peers.insert(conn, (peer, cx.now.at));
     }
 
-    /// Connects to the member `by`, to ask whether this node still belongs to the ensemble, and to
+    /// Connects to the member `member`, to ask whether this node still belongs to the ensemble, and to
     /// learn the newest membership. Datagrams can also contain this information, but they can be
     /// forged.
-    pub(crate) fn on_denied(&mut self, cx: &mut Cx<'_>, by: NodeId) {
-        let is_member = cx.s.ensemble.member(by).is_some();
-        if by != cx.s.node() && is_member && !self.asking.contains_key(&by) {
-            self.asking.insert(by, (None, cx.now.at));
-            cx.connect(by);
+    pub(crate) fn query_membership(&mut self, cx: &mut Context<'_>, member: NodeId) {
+        let is_member = cx.state.ensemble.member(member).is_some();
+        if member != cx.state.node() && is_member && !self.membership_queries.contains_key(&member)
+        {
+            self.membership_queries.insert(member, (None, cx.now.at));
+            cx.connect(member);
         }
     }
 
     /// Records a newer membership. Sends the next vote earlier than planned, because new members
     /// may not have received one yet.
-    pub(crate) fn on_redirected(&mut self, cx: &mut Cx<'_>, members: Arc<Membership>) {
-        if cx.redirected(members) {
-            self.backoff = cx.s.cfg.timeouts.resend_min;
-            self.resend_at = self.resend_at.min(cx.now.at.after(self.backoff));
+    pub(crate) fn on_redirected(&mut self, cx: &mut Context<'_>, members: Arc<Membership>) {
+        if cx.on_redirect(members) {
+            self.resend_interval = cx.state.cfg.timeouts.resend_min;
+            self.resend_at = self.resend_at.min(cx.now.at.after(self.resend_interval));
         }
     }
 
-    pub(crate) fn on_connected(&mut self, cx: &mut Cx<'_>, conn: ConnId, to: NodeId) {
-        match self.asking.get_mut(&to) {
-            Some((asked @ None, _)) => {
-                *asked = Some(conn);
+    pub(crate) fn on_connected(&mut self, cx: &mut Context<'_>, conn: ConnId, to: NodeId) {
+        match self.membership_queries.get_mut(&to) {
+            Some((query_conn @ None, _)) => {
+                *query_conn = Some(conn);
                 let info = cx.follower_info();
                 cx.send(conn, Message::FollowerInfo(info));
             }
@@ -58,64 +64,74 @@ impl Looking {
         }
     }
 
-    pub(crate) fn asks(&self, conn: ConnId) -> bool {
-        self.asking.values().any(|(asked, _)| *asked == Some(conn))
+    pub(crate) fn is_query_conn(&self, conn: ConnId) -> bool {
+        self.membership_queries.values().any(|(query_conn, _)| *query_conn == Some(conn))
     }
 
     /// Handles a member's answer to the question whether this node belongs to the ensemble.
-    pub(crate) fn on_answer(&mut self, cx: &mut Cx<'_>, conn: ConnId, msg: Message) -> Next {
-        let mut asked = self.asking.iter_mut();
-        let Some((node, (open, _))) = asked.find(|(_, (asked, _))| *asked == Some(conn)) else {
-            return Next::Stay;
+    pub(crate) fn on_query_reply(
+        &mut self,
+        cx: &mut Context<'_>,
+        conn: ConnId,
+        msg: Message,
+    ) -> Transition {
+        let mut queries = self.membership_queries.iter_mut();
+        let Some((node, (open_conn, _))) =
+            queries.find(|(_, (query_conn, _))| *query_conn == Some(conn))
+        else {
+            return Transition::Stay;
         };
         let node = *node;
         // The membership follows this rejection. Then the member closes the connection.
         if !matches!(msg, Message::Rejected(Rejection::NotMember { .. })) {
-            *open = None;
+            *open_conn = None;
             cx.close(conn, CloseReason::RoleChange);
         }
         let Message::Rejected(why) = msg else {
-            cx.s.rejections.remove(node);
-            return Next::Stay;
+            cx.state.rejections.remove(node);
+            return Transition::Stay;
         };
         if let Rejection::Redirect { members } = &why {
             self.on_redirected(cx, members.clone());
         }
-        cx.denied(node, why)
+        cx.on_rejection(node, why)
     }
 
     pub(crate) fn on_closed(&mut self, conn: ConnId) {
-        self.early.remove(&conn);
-        // Keep the member in `asking` until the timeout, so that this node does not ask it again
+        self.early_peers.remove(&conn);
+        // Keep the member in `expired_queries` until the timeout, so that this node does not ask it again
         // too soon.
-        if let Some((asked, _)) = self.asking.values_mut().find(|(asked, _)| *asked == Some(conn)) {
-            *asked = None;
+        if let Some((query_conn, _)) =
+            self.membership_queries.values_mut().find(|(query_conn, _)| *query_conn == Some(conn))
+        {
+            *query_conn = None;
         }
     }
 
     /// Closes connections that have been open for longer than the `init` timeout.
-    pub(super) fn drop_mute(&mut self, cx: &mut Cx<'_>) {
-        let init = cx.s.cfg.timeouts.init;
+    pub(super) fn close_timed_out(&mut self, cx: &mut Context<'_>) {
+        let init = cx.state.cfg.timeouts.init;
         let now = cx.now.at;
-        let early = self.early.iter().filter(|(_, (_, at))| now >= at.after(init));
-        for conn in early.map(|(conn, _)| *conn).collect::<Vec<_>>() {
-            self.early.remove(&conn);
+        let expired_peers = self.early_peers.iter().filter(|(_, (_, at))| now >= at.after(init));
+        for conn in expired_peers.map(|(conn, _)| *conn).collect::<Vec<_>>() {
+            self.early_peers.remove(&conn);
             cx.close(conn, CloseReason::Silent);
         }
-        let asking = self.asking.iter().filter(|(_, (_, at))| now >= at.after(init));
-        for node in asking.map(|(node, _)| *node).collect::<Vec<_>>() {
-            if let Some((Some(conn), _)) = self.asking.remove(&node) {
+        let expired_queries =
+            self.membership_queries.iter().filter(|(_, (_, at))| now >= at.after(init));
+        for node in expired_queries.map(|(node, _)| *node).collect::<Vec<_>>() {
+            if let Some((Some(conn), _)) = self.membership_queries.remove(&node) {
                 cx.close(conn, CloseReason::Silent);
             }
         }
     }
 
     /// Closes all connections that the next role does not take over.
-    pub(crate) fn leave(self, cx: &mut Cx<'_>) {
-        for conn in self.early.into_keys() {
+    pub(crate) fn leave(self, cx: &mut Context<'_>) {
+        for conn in self.early_peers.into_keys() {
             cx.close(conn, CloseReason::NotLeading);
         }
-        for conn in self.asking.into_values().filter_map(|(conn, _)| conn) {
+        for conn in self.membership_queries.into_values().filter_map(|(conn, _)| conn) {
             cx.close(conn, CloseReason::RoleChange);
         }
     }

@@ -6,117 +6,117 @@
 mod connections;
 mod tally;
 
-use crate::words::{ConnId, Epoch, Instant, Micros, NodeId, Round, Txid};
-use crate::zab::ballot::own;
-use crate::zab::cx::{Cx, Next};
+use crate::types::{ConnId, Epoch, Instant, Micros, NodeId, Round, Txid};
+use crate::zab::context::{Context, Transition};
 use crate::zab::event::Action;
-use crate::zab::fresh::Worth;
-use crate::zab::message::{Candidate, Stance, Vote};
-use crate::zab::note::{Note, Unready};
-use crate::zab::state::{Newcomer, State};
-use crate::zab::status::Obstacle;
+use crate::zab::message::{Candidate, PeerState, Vote};
+use crate::zab::note::{NotReadyReason, Note};
+use crate::zab::replay_guard::Freshness;
+use crate::zab::state::{IdentifiedPeer, NodeState};
+use crate::zab::status::HealthIssue;
+use crate::zab::votes::own_candidate;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 /// The number of times that this node resends its vote before it abandons a round without a winner.
-const STUCK: u32 = 4;
+const MAX_RESENDS_PER_ROUND: u32 = 4;
 /// After this number of resends, candidates that do not hear from a majority rank last. They cannot
 /// lead, so votes for them only block the election.
-const DEAF_LAST: u32 = 3;
+const RESENDS_TO_DEMOTE_ISOLATED: u32 = 3;
 /// After this number of resends, refused connections do not affect the rank of a candidate.
 /// Otherwise nodes that have seen different refusals might never agree.
-const SHUN_LESS: u32 = 2;
+const RESENDS_TO_STOP_AVOIDING: u32 = 2;
 /// The maximum number of rounds by which a vote can be ahead of this node. Votes further ahead are
 /// ignored, because no real election can produce them.
-const ROUNDS: u64 = 1 << 32;
+const MAX_ROUND_GAP: u64 = 1 << 32;
 
 /// The role of a node without a leader.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Looking {
     /// False until all earlier disk writes are durable. Before that, the node must not vote,
     /// because its vote could name entries that a crash would lose.
-    ready: bool,
+    can_vote: bool,
     /// The earliest time to report again why this node's vote does not count.
-    word_at: Instant,
+    next_report_at: Instant,
     vote: Candidate,
     /// The votes of other nodes in this round. Contains only the latest vote of each node.
-    words: BTreeMap<NodeId, Word>,
+    round_votes: BTreeMap<NodeId, ReceivedVote>,
     /// The latest vote of each node that leads or follows a leader, from any round.
-    settled: BTreeMap<NodeId, Vote>,
+    out_of_election: BTreeMap<NodeId, Vote>,
     /// True if the ensemble is known to have formed, even if this node's log does not show it yet.
     /// Before an ensemble has formed, a candidate needs the votes of all voters. After that, a
     /// majority suffices.
-    formed: bool,
+    is_formed: bool,
     /// The candidate that has a quorum of votes, and the time at which it is elected unless better
     /// votes arrive before then.
-    finalize: Option<(NodeId, Instant)>,
+    pending_winner: Option<(NodeId, Instant)>,
     /// The end of a back-off during which this node joins no leader.
     join_at: Option<Instant>,
     resend_at: Instant,
-    backoff: Micros,
+    resend_interval: Micros,
     /// The number of times that this node's vote was resent in this round.
     resends: u32,
     /// True if an earlier round ended without a result.
-    stuck: bool,
+    had_stuck_round: bool,
     /// True if candidates that refused connections no longer rank last, because no candidate got a
     /// majority in time.
-    trusts: bool,
+    ignores_refusals: bool,
     /// The nodes that this node has answered individually since it last sent its vote to all
     /// members, with the time of the answer.
-    answered: BTreeMap<NodeId, Instant>,
+    replied_at: BTreeMap<NodeId, Instant>,
     /// The nodes to which this node has sent the newest membership since it last sent its vote to
     /// all members.
-    informed: BTreeSet<NodeId>,
+    sent_membership_to: BTreeSet<NodeId>,
     /// Followers that connected before the election ended, each with the time of its arrival. They
     /// stay connected if this node wins.
-    pub(crate) early: BTreeMap<ConnId, (Newcomer, Instant)>,
+    pub(crate) early_peers: BTreeMap<ConnId, (IdentifiedPeer, Instant)>,
     /// Members that were asked over TCP whether this node belongs to the ensemble. The value
     /// contains the connection, once it is open, and the time of the question.
-    asking: BTreeMap<NodeId, (Option<ConnId>, Instant)>,
+    membership_queries: BTreeMap<NodeId, (Option<ConnId>, Instant)>,
 }
 
 /// The latest vote of another node in this round.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-struct Word {
+struct ReceivedVote {
     /// The candidate for which the sender votes.
-    vote: NodeId,
+    voted_for: NodeId,
     /// The sender's description of itself as a candidate. Candidates are compared by their own
     /// descriptions, not by those in the votes of others.
-    own: Candidate,
+    sender_candidate: Candidate,
     /// True if the sender can be elected: it does not follow another node.
-    stands: bool,
+    is_electable: bool,
     /// True if the sender leads, or was elected and claims an epoch.
-    leads: bool,
+    is_leading: bool,
     abstains: bool,
-    hears: bool,
+    sees_majority: bool,
     /// The version of the newest membership that the sender knows to be committed.
-    membership: Txid,
+    membership_version: Txid,
 }
 
 impl Looking {
     /// Starts to look for a leader. The first round begins once all earlier disk writes are
     /// durable.
-    pub(crate) fn start(cx: &mut Cx<'_>) -> Self {
-        let vote = own(cx.s);
+    pub(crate) fn start(cx: &mut Context<'_>) -> Self {
+        let vote = own_candidate(cx.state);
         let mut looking = Self {
-            ready: false,
-            word_at: cx.now.at.after(cx.s.cfg.timeouts.disk),
+            can_vote: false,
+            next_report_at: cx.now.at.after(cx.state.cfg.timeouts.disk),
             vote,
-            words: BTreeMap::new(),
-            settled: BTreeMap::new(),
-            formed: cx.s.cfg.joined.is_some(),
-            finalize: None,
+            round_votes: BTreeMap::new(),
+            out_of_election: BTreeMap::new(),
+            is_formed: cx.state.cfg.joined.is_some(),
+            pending_winner: None,
             join_at: None,
             resend_at: cx.now.at,
-            backoff: cx.s.cfg.timeouts.resend_min,
+            resend_interval: cx.state.cfg.timeouts.resend_min,
             resends: 0,
-            stuck: false,
-            trusts: false,
-            answered: BTreeMap::new(),
-            informed: BTreeSet::new(),
-            early: BTreeMap::new(),
-            asking: BTreeMap::new(),
+            had_stuck_round: false,
+            ignores_refusals: false,
+            replied_at: BTreeMap::new(),
+            sent_membership_to: BTreeSet::new(),
+            early_peers: BTreeMap::new(),
+            membership_queries: BTreeMap::new(),
         };
         looking.begin_if_ready(cx);
         looking
@@ -124,308 +124,345 @@ impl Looking {
 
     #[cfg(feature = "explore")]
     pub(crate) fn rebase(&mut self, rebase: crate::zab::testing::rebase::Rebase, resend: Micros) {
-        self.finalize.iter_mut().for_each(|(_, at)| rebase.instant(at));
-        self.join_at.iter_mut().for_each(|at| rebase.instant(at));
-        rebase.instant(&mut self.word_at);
-        self.early.values_mut().for_each(|(_, at)| rebase.instant(at));
-        self.asking.values_mut().for_each(|(_, at)| rebase.instant(at));
-        self.answered.clear();
+        self.pending_winner.iter_mut().for_each(|(_, at)| rebase.shift_instant(at));
+        self.join_at.iter_mut().for_each(|at| rebase.shift_instant(at));
+        rebase.shift_instant(&mut self.next_report_at);
+        self.early_peers.values_mut().for_each(|(_, at)| rebase.shift_instant(at));
+        self.membership_queries.values_mut().for_each(|(_, at)| rebase.shift_instant(at));
+        self.replied_at.clear();
         self.resends = 0;
-        self.resend_at = rebase.present().after(resend);
-        self.backoff = resend;
+        self.resend_at = rebase.now().after(resend);
+        self.resend_interval = resend;
     }
 
-    pub(crate) fn deadline(&self, s: &State) -> Option<Instant> {
-        let init = s.cfg.timeouts.init;
-        let own = if self.ready { self.resend_at } else { self.word_at };
-        let early = self.early.values().map(|(_, at)| at.after(init)).min();
-        let asking = self.asking.values().map(|(_, at)| at.after(init)).min();
-        let finalize = self.finalize.map(|(_, at)| at);
-        [Some(own), finalize, self.join_at, early, asking].into_iter().flatten().min()
+    pub(crate) fn deadline(&self, state: &NodeState) -> Option<Instant> {
+        let init = state.cfg.timeouts.init;
+        let timer = if self.can_vote { self.resend_at } else { self.next_report_at };
+        let early_deadline = self.early_peers.values().map(|(_, at)| at.after(init)).min();
+        let query_deadline = self.membership_queries.values().map(|(_, at)| at.after(init)).min();
+        let finalize_at = self.pending_winner.map(|(_, at)| at);
+        [Some(timer), finalize_at, self.join_at, early_deadline, query_deadline]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Begins the election round if the disk writes that delayed it are durable.
-    pub(crate) fn on_persisted(&mut self, cx: &mut Cx<'_>) -> Next {
+    pub(crate) fn on_persisted(&mut self, cx: &mut Context<'_>) -> Transition {
         self.begin_if_ready(cx);
-        self.tally(cx)
+        self.tally_votes(cx)
     }
 
-    pub(crate) fn on_tick(&mut self, cx: &mut Cx<'_>) -> Next {
-        self.drop_mute(cx);
-        self.say_why_not_ready(cx);
-        if !self.ready {
-            return Next::Stay;
+    pub(crate) fn on_tick(&mut self, cx: &mut Context<'_>) -> Transition {
+        self.close_timed_out(cx);
+        self.report_if_unready(cx);
+        if !self.can_vote {
+            return Transition::Stay;
         }
-        if let next @ (Next::Follow(_) | Next::Lead) = self.tally(cx) {
+        if let next @ (Transition::Follow(_) | Transition::StartDiscovery) = self.tally_votes(cx) {
             return next;
         }
-        let again = self.resend_at <= cx.now.at;
-        if (self.join_at.take_if(|at| *at <= cx.now.at).is_some() || again)
-            && let Some(leader) = self.settled_leader(cx)
+        let is_resend_due = self.resend_at <= cx.now.at;
+        if (self.join_at.take_if(|at| *at <= cx.now.at).is_some() || is_resend_due)
+            && let Some(leader) = self.find_active_leader(cx)
         {
-            return Next::Follow(Box::new(leader));
+            return Transition::Follow(Box::new(leader));
         }
-        if !again {
-            return Next::Stay;
+        if !is_resend_due {
+            return Transition::Stay;
         }
         self.resends += 1;
-        self.trusts |= self.resends >= SHUN_LESS && self.finalize.is_none();
-        planted!(ShunForever => self.trusts = false);
+        self.ignores_refusals |=
+            self.resends >= RESENDS_TO_STOP_AVOIDING && self.pending_winner.is_none();
+        mutant!(ShunForever => self.ignores_refusals = false);
         // Learners do not begin new rounds, because that would only disturb the voters' election.
-        let votes = cx.s.ensemble.is_voter(cx.s.node());
-        if self.resends > STUCK && votes && self.is_stuck(cx.s) {
-            self.leave_round(cx);
-            return Next::Stay;
+        let is_voter = cx.state.ensemble.is_voter(cx.state.node());
+        if self.resends > MAX_RESENDS_PER_ROUND && is_voter && self.is_stuck(cx.state) {
+            self.abandon_round(cx);
+            return Transition::Stay;
         }
-        self.backoff = self.backoff.doubled(cx.s.cfg.timeouts.resend_max);
-        self.vote = self.best(cx);
-        self.broadcast(cx);
+        self.resend_interval = self.resend_interval.doubled(cx.state.cfg.timeouts.resend_max);
+        self.vote = self.best_candidate(cx);
+        self.broadcast_vote(cx);
         // A silent voter may not know that this node is a member, so this node sends it the newest
         // membership.
-        for node in self.missing(cx.s) {
-            cx.send_members(node);
+        for node in self.missing_voters(cx.state) {
+            cx.send_memberships(node);
         }
-        if cx.s.is_forming() {
-            let of = cx.s.ensemble.voters().count();
-            cx.note(Note::Forming { missing: self.missing(cx.s), of });
+        if cx.state.is_forming() {
+            let voter_count = cx.state.ensemble.voters().count();
+            cx.note(Note::Forming { missing: self.missing_voters(cx.state), of: voter_count });
         }
-        self.tally(cx)
+        self.tally_votes(cx)
     }
 
     /// Reports why this node's vote does not count: the disk is slow, or the node is not a member.
-    fn say_why_not_ready(&mut self, cx: &mut Cx<'_>) {
-        let is_member = cx.s.ensemble.member(cx.s.node()).is_some();
-        if self.word_at > cx.now.at || self.ready && is_member {
+    fn report_if_unready(&mut self, cx: &mut Context<'_>) {
+        let is_member = cx.state.ensemble.member(cx.state.node()).is_some();
+        if self.next_report_at > cx.now.at || self.can_vote && is_member {
             return;
         }
-        self.word_at = cx.now.at.after(cx.s.cfg.timeouts.disk);
-        let oldest = cx.s.ledger.oldest().unwrap_or(cx.now.at);
+        self.next_report_at = cx.now.at.after(cx.state.cfg.timeouts.disk);
+        let oldest = cx.state.io.oldest_write_started_at().unwrap_or(cx.now.at);
         cx.note(Note::Unready(match is_member {
-            true => Unready::Disk(cx.now.at.since(oldest)),
-            false => Unready::NotVoter(cx.s.ensemble.committed().version()),
+            true => NotReadyReason::Disk(cx.now.at.since(oldest)),
+            false => NotReadyReason::NotVoter(cx.state.ensemble.committed().version()),
         }));
     }
 
-    pub(crate) fn on_vote(&mut self, cx: &mut Cx<'_>, vote: Vote, worth: Worth) -> Next {
-        if !self.ready {
-            return Next::Stay;
+    pub(crate) fn on_vote(
+        &mut self,
+        cx: &mut Context<'_>,
+        vote: Vote,
+        freshness: Freshness,
+    ) -> Transition {
+        if !self.can_vote {
+            return Transition::Stay;
         }
-        planted!(AnyPacketDelaysVote => self.resend_at = cx.now.at.after(self.backoff));
-        if !worth.counts() {
-            self.answer_challenge(cx, &vote, worth);
-            return Next::Stay;
+        mutant!(AnyPacketDelaysVote => self.resend_at = cx.now.at.after(self.resend_interval));
+        if !freshness.is_accepted() {
+            self.answer_challenge(cx, &vote, freshness);
+            return Transition::Stay;
         }
-        self.formed |= !vote.membership.is_zero();
+        self.is_formed |= !vote.membership.is_zero();
         match vote.stance {
-            Stance::Looking => self.on_looking(cx, &vote, worth),
-            Stance::Following(_) | Stance::Leading(_) => {
-                if vote.round == cx.s.round {
-                    self.words.insert(vote.from, Word::of(&vote));
-                    self.review(cx);
+            PeerState::Looking => self.on_looking_vote(cx, &vote, freshness),
+            PeerState::Following(_) | PeerState::Leading(_) => {
+                if vote.round == cx.state.round {
+                    self.round_votes.insert(vote.from, ReceivedVote::from_vote(&vote));
+                    self.update_vote(cx);
                 }
-                self.settled.insert(vote.from, vote);
-                self.join_at = cx.s.standing.paused(cx.now.at);
-                if let Some(leader) = self.settled_leader(cx) {
-                    return Next::Follow(Box::new(leader));
+                self.out_of_election.insert(vote.from, vote);
+                self.join_at = cx.state.backoff.backoff_deadline(cx.now.at);
+                if let Some(leader) = self.find_active_leader(cx) {
+                    return Transition::Follow(Box::new(leader));
                 }
             }
         }
-        self.tally(cx)
+        self.tally_votes(cx)
     }
 
     /// Replies to a vote that does not count because its sender has not answered this node's
     /// challenge. The reply answers the sender's challenge, and repeats this node's challenge.
-    pub(crate) fn answer_challenge(&self, cx: &mut Cx<'_>, vote: &Vote, worth: Worth) {
-        if self.ready && worth == Worth::Nothing && cx.may_answer(vote.from) {
-            let ballot = self.ballot(cx, vote.from, Some(vote.stamp.asks));
-            cx.out.push(Action::Notify { to: vote.from, vote: ballot });
+    pub(crate) fn answer_challenge(&self, cx: &mut Context<'_>, vote: &Vote, freshness: Freshness) {
+        if self.can_vote && freshness == Freshness::Unverified && cx.try_acquire_reply(vote.from) {
+            let reply = self.build_vote(cx, vote.from, Some(vote.stamp.asks));
+            cx.out.push(Action::Notify { to: vote.from, vote: reply });
         }
     }
 
-    fn on_looking(&mut self, cx: &mut Cx<'_>, vote: &Vote, worth: Worth) {
+    fn on_looking_vote(&mut self, cx: &mut Context<'_>, vote: &Vote, freshness: Freshness) {
         // The sender looks for a leader, so its earlier vote as a leader or follower is obsolete.
-        self.settled.remove(&vote.from);
-        if vote.membership < cx.s.ensemble.latest().version() && self.informed.insert(vote.from) {
-            cx.send_members(vote.from);
+        self.out_of_election.remove(&vote.from);
+        if vote.membership < cx.state.ensemble.latest().version()
+            && self.sent_membership_to.insert(vote.from)
+        {
+            cx.send_memberships(vote.from);
         }
-        if vote.round.get().saturating_sub(cx.s.round.get()) > ROUNDS {
+        if vote.round.get().saturating_sub(cx.state.round.get()) > MAX_ROUND_GAP {
             return;
         }
-        if vote.round < cx.s.round {
-            return self.answer(cx, vote.from);
+        if vote.round < cx.state.round {
+            return self.reply_with_vote(cx, vote.from);
         }
-        let later = vote.round > cx.s.round;
-        if later {
-            planted!(KeepVotesOfOldRound, self.words.clear() => ());
+        let is_later_round = vote.round > cx.state.round;
+        if is_later_round {
+            mutant!(KeepVotesOfOldRound, self.round_votes.clear() => ());
             // The sender has begun a new round. If this node has resent its vote many times, the
             // old round probably ended without a result.
-            self.stuck |= self.resends >= DEAF_LAST;
+            self.had_stuck_round |= self.resends >= RESENDS_TO_DEMOTE_ISOLATED;
             self.set_round(cx, vote.round);
         }
-        self.words.insert(vote.from, Word::of(vote));
-        let said = if later {
-            self.vote = self.best(cx);
-            self.broadcast(cx);
+        self.round_votes.insert(vote.from, ReceivedVote::from_vote(vote));
+        let has_broadcast = if is_later_round {
+            self.vote = self.best_candidate(cx);
+            self.broadcast_vote(cx);
             true
         } else {
-            self.review(cx)
+            self.update_vote(cx)
         };
-        let wrong = vote.candidate != self.vote;
-        if !said && (wrong || worth == Worth::First) {
-            self.answer(cx, vote.from);
+        let disagrees = vote.candidate != self.vote;
+        if !has_broadcast && (disagrees || freshness == Freshness::NewlyVerified) {
+            self.reply_with_vote(cx, vote.from);
         }
     }
 
     /// Votes for the best known candidate. If that changes this node's vote, sends the vote to all
     /// members and returns true.
-    fn review(&mut self, cx: &mut Cx<'_>) -> bool {
-        let best = self.best(cx);
-        let other = best != self.vote;
-        if other {
+    fn update_vote(&mut self, cx: &mut Context<'_>) -> bool {
+        let best = self.best_candidate(cx);
+        let has_changed = best != self.vote;
+        if has_changed {
             self.vote = best;
-            self.backoff = cx.s.cfg.timeouts.resend_min;
-            self.broadcast(cx);
+            self.resend_interval = cx.state.cfg.timeouts.resend_min;
+            self.broadcast_vote(cx);
         }
-        other
+        has_changed
     }
 
     /// The best candidate among this node and those whose votes have arrived in this round.
     ///
     /// Candidates rank lower if they refused connections, or if no quorum joined them after an
     /// earlier election.
-    fn best(&self, cx: &Cx<'_>) -> Candidate {
-        let s = &*cx.s;
-        let by_hearing = self.stuck || self.resends >= DEAF_LAST;
+    fn best_candidate(&self, cx: &Context<'_>) -> Candidate {
+        let state = &*cx.state;
+        let demote_isolated = self.had_stuck_round || self.resends >= RESENDS_TO_DEMOTE_ISOLATED;
         // A candidate that lacks a committed membership change ranks behind the others, because no
         // quorum joins it.
-        let newest = self.newest_membership(s);
-        let rank = |own: Candidate, abstains: bool, hears: bool| {
-            let last = abstains || !self.trusts && s.standing.shuns(own.node, cx.now.at);
-            let by_epoch = planted!(VoteWithoutEpoch, own => cx.without_epoch(own));
-            let complete = own.txid >= newest;
-            let stands = may_lead(s, own, abstains, newest);
-            (stands, complete, !by_hearing || hears, !last, by_epoch, own)
+        let newest = self.newest_membership(state);
+        let rank = |candidate: Candidate, abstains: bool, sees_majority: bool| {
+            let is_penalised = abstains
+                || !self.ignores_refusals && state.backoff.is_avoided(candidate.node, cx.now.at);
+            let by_epoch = mutant!(VoteWithoutEpoch, candidate => cx.without_epoch(candidate));
+            let has_newest_membership = candidate.txid >= newest;
+            let is_electable = may_lead(state, candidate, abstains, newest);
+            (
+                is_electable,
+                has_newest_membership,
+                !demote_isolated || sees_majority,
+                !is_penalised,
+                by_epoch,
+                candidate,
+            )
         };
-        let me = rank(own(s), s.standing.abstains(cx.now.at), self.hears(s));
-        let others = self.words.values().filter(|word| word.stands);
-        let others = others.map(|word| rank(word.own, word.abstains, word.hears));
-        others.fold(me, Ord::max).5
+        let own_rank = rank(
+            own_candidate(state),
+            state.backoff.is_abstaining(cx.now.at),
+            self.sees_majority(state),
+        );
+        let others = self.round_votes.values().filter(|received| received.is_electable);
+        let others = others.map(|received| {
+            rank(received.sender_candidate, received.abstains, received.sees_majority)
+        });
+        others.fold(own_rank, Ord::max).5
     }
 
     /// The version of the newest committed membership known to this node, or to a voter whose vote
     /// has arrived in this round.
-    fn newest_membership(&self, s: &State) -> Txid {
-        let known = self.words.values().map(|word| word.membership);
-        known.fold(s.ensemble.committed().version(), Txid::max)
+    fn newest_membership(&self, state: &NodeState) -> Txid {
+        let versions = self.round_votes.values().map(|received| received.membership_version);
+        versions.fold(state.ensemble.committed().version(), Txid::max)
     }
 
-    fn begin_if_ready(&mut self, cx: &mut Cx<'_>) {
-        let quiet = planted!(VoteUnflushed, cx.s.ledger.is_clean() => true);
-        planted!(KeepDuties: quiet = true);
-        if self.ready || !quiet {
+    fn begin_if_ready(&mut self, cx: &mut Context<'_>) {
+        let is_flushed = mutant!(VoteUnflushed, cx.state.io.is_flushed() => true);
+        mutant!(KeepDuties: is_flushed = true);
+        if self.can_vote || !is_flushed {
             return;
         }
-        self.ready = true;
-        let round = cx.s.round.next();
+        self.can_vote = true;
+        let round = cx.state.round.next();
         self.set_round(cx, round);
-        cx.s.claim = own(cx.s);
-        cx.note(Note::Looking { round, candidate: cx.s.claim });
-        self.vote = self.best(cx);
-        self.broadcast(cx);
+        cx.state.own_candidate = own_candidate(cx.state);
+        cx.note(Note::Looking { round, candidate: cx.state.own_candidate });
+        self.vote = self.best_candidate(cx);
+        self.broadcast_vote(cx);
     }
 
-    fn set_round(&mut self, cx: &mut Cx<'_>, round: Round) {
-        cx.s.round = round;
-        self.finalize = None;
+    fn set_round(&mut self, cx: &mut Context<'_>, round: Round) {
+        cx.state.round = round;
+        self.pending_winner = None;
         self.resends = 0;
-        self.backoff = cx.s.cfg.timeouts.resend_min;
+        self.resend_interval = cx.state.cfg.timeouts.resend_min;
     }
 
     /// Begins a new round, because the votes of a majority have arrived but no candidate has won.
-    fn leave_round(&mut self, cx: &mut Cx<'_>) {
-        let round = cx.s.round.next();
-        cx.note(Note::RoundLeft(cx.s.round));
-        self.words.clear();
-        self.stuck = true;
+    fn abandon_round(&mut self, cx: &mut Context<'_>) {
+        let round = cx.state.round.next();
+        cx.note(Note::RoundLeft(cx.state.round));
+        self.round_votes.clear();
+        self.had_stuck_round = true;
         self.set_round(cx, round);
-        self.vote = self.best(cx);
-        self.broadcast(cx);
+        self.vote = self.best_candidate(cx);
+        self.broadcast_vote(cx);
     }
 
     /// The other voters whose votes have not arrived.
-    fn missing(&self, s: &State) -> Vec<NodeId> {
-        let heard = |id: &NodeId| {
-            *id == s.node() || self.words.contains_key(id) || self.settled.contains_key(id)
+    fn missing_voters(&self, state: &NodeState) -> Vec<NodeId> {
+        let has_voted = |id: &NodeId| {
+            *id == state.node()
+                || self.round_votes.contains_key(id)
+                || self.out_of_election.contains_key(id)
         };
-        s.ensemble.voters().filter(|id| !heard(id)).collect()
+        state.ensemble.voters().filter(|id| !has_voted(id)).collect()
     }
 
     /// The reason why this node has no leader, for status reports. `None` while it waits for its
     /// disk.
-    pub(crate) fn obstacle(&self, s: &State) -> Option<Obstacle> {
-        let mut missing = self.ready.then(|| self.missing(s))?;
-        if s.is_forming() && !self.formed {
-            return Some(Obstacle::Forming { missing });
+    pub(crate) fn health_issue(&self, state: &NodeState) -> Option<HealthIssue> {
+        let mut missing = self.can_vote.then(|| self.missing_voters(state))?;
+        if state.is_forming() && !self.is_formed {
+            return Some(HealthIssue::Forming { missing });
         }
         // A node that has rejected this node is running, so do not report it as missing.
-        missing.retain(|node| !s.rejections.contains(*node));
-        Some(Obstacle::NoLeader { missing })
+        missing.retain(|node| !state.rejections.contains(*node));
+        Some(HealthIssue::NoLeader { missing })
     }
 
     /// Sends this node's vote to all other members. This includes learners, which may have been
     /// promoted by entries that this node lacks.
-    fn broadcast(&mut self, cx: &mut Cx<'_>) {
-        planted!(UnawareVoterSilent => if !cx.s.ensemble.is_voter(cx.s.node()) {
-            self.resend_at = cx.now.at.after(self.backoff);
+    fn broadcast_vote(&mut self, cx: &mut Context<'_>) {
+        mutant!(UnawareVoterSilent => if !cx.state.ensemble.is_voter(cx.state.node()) {
+            self.resend_at = cx.now.at.after(self.resend_interval);
             return;
         });
-        self.answered.clear();
-        self.informed.clear();
-        let others: Vec<NodeId> =
-            cx.s.ensemble.members().into_iter().filter(|id| *id != cx.s.identity.node).collect();
+        self.replied_at.clear();
+        self.sent_membership_to.clear();
+        let others: Vec<NodeId> = cx
+            .state
+            .ensemble
+            .members()
+            .into_iter()
+            .filter(|id| *id != cx.state.identity.node)
+            .collect();
         for to in others {
-            let vote = self.ballot(cx, to, None);
+            let vote = self.build_vote(cx, to, None);
             cx.out.push(Action::Notify { to, vote });
         }
         // Jitter prevents the voters from sending at the same time: the wait is 75 to 125 % of the
         // back-off.
-        let span = self.backoff.get();
-        let jitter = cx.s.rng.below(span / 2 + 1);
+        let span = self.resend_interval.get();
+        let jitter = cx.state.rng.below(span / 2 + 1);
         self.resend_at = cx.now.at.after(Micros::new(span - span / 4 + jitter));
     }
 
-    fn ballot(&self, cx: &mut Cx<'_>, to: NodeId, asked: Option<u64>) -> Vote {
-        let (round, hears) = (cx.s.round, self.hears(cx.s));
-        let vote = Vote { hears, ..cx.ballot(to, asked, Stance::Looking, round, self.vote) };
-        if is_eligible(cx.s, cx.s.node(), self.newest_membership(cx.s)) {
+    fn build_vote(&self, cx: &mut Context<'_>, to: NodeId, challenge: Option<u64>) -> Vote {
+        let (round, sees_majority) = (cx.state.round, self.sees_majority(cx.state));
+        let vote = Vote {
+            hears: sees_majority,
+            ..cx.build_vote(to, challenge, PeerState::Looking, round, self.vote)
+        };
+        if is_voter_in_log(cx.state, cx.state.node(), self.newest_membership(cx.state)) {
             return vote;
         }
         // Nodes with other logs may take this node for a voter, and would vote for it in vain.
         // Without a history, it ranks behind all voters, even those that ask not to be elected.
-        let own = Candidate { epoch: Epoch::ZERO, txid: Txid::ZERO, node: cx.s.node() };
-        Vote { own, abstains: true, ..vote }
+        let sender_candidate =
+            Candidate { epoch: Epoch::ZERO, txid: Txid::ZERO, node: cx.state.node() };
+        Vote { own: sender_candidate, abstains: true, ..vote }
     }
 
     /// Sends this node's vote to one other node, at most once per `resend_min`.
-    fn answer(&mut self, cx: &mut Cx<'_>, to: NodeId) {
-        let rest = cx.s.cfg.timeouts.resend_min;
-        let often = self.answered.get(&to).is_some_and(|at| cx.now.at < at.after(rest));
-        if planted!(AnswerWithoutEnd, often => false) {
+    fn reply_with_vote(&mut self, cx: &mut Context<'_>, to: NodeId) {
+        let min_interval = cx.state.cfg.timeouts.resend_min;
+        let is_too_soon =
+            self.replied_at.get(&to).is_some_and(|at| cx.now.at < at.after(min_interval));
+        if mutant!(AnswerWithoutEnd, is_too_soon => false) {
             return;
         }
-        self.answered.insert(to, cx.now.at);
-        let vote = self.ballot(cx, to, None);
+        self.replied_at.insert(to, cx.now.at);
+        let vote = self.build_vote(cx, to, None);
         cx.out.push(Action::Notify { to, vote });
     }
 }
 
 /// True if `node` is a voter according to this node's log. `committed` is the version of the newest
 /// membership that is known to be committed.
-fn is_eligible(s: &State, node: NodeId, committed: Txid) -> bool {
-    let latest = s.ensemble.latest();
+fn is_voter_in_log(state: &NodeState, node: NodeId, committed: Txid) -> bool {
+    let latest = state.ensemble.latest();
     match committed >= latest.version() {
         true => latest.is_voter(node),
-        false => s.ensemble.is_voter(node),
+        false => state.ensemble.is_voter(node),
     }
 }
 
@@ -434,24 +471,25 @@ fn is_eligible(s: &State, node: NodeId, committed: Txid) -> bool {
 ///
 /// If the candidate has a longer log than this node, an entry that this node lacks may have
 /// promoted the candidate. So the candidate counts as a voter, unless it asks not to be elected.
-fn may_lead(s: &State, candidate: Candidate, abstains: bool, committed: Txid) -> bool {
-    let history = |of: Candidate| (of.epoch, of.txid);
+fn may_lead(state: &NodeState, candidate: Candidate, abstains: bool, committed: Txid) -> bool {
+    let history = |candidate: Candidate| (candidate.epoch, candidate.txid);
     // Only its own log can make this node a candidate. A reported entry may never reach it.
-    let is_reported = candidate.node != s.node() && s.ensemble.may_vote(candidate.node);
-    let is_known = is_reported || is_eligible(s, candidate.node, committed);
-    is_known || !abstains && history(candidate) > history(own(s))
+    let is_reported =
+        candidate.node != state.node() && state.ensemble.is_advertised_voter(candidate.node);
+    let is_known = is_reported || is_voter_in_log(state, candidate.node, committed);
+    is_known || !abstains && history(candidate) > history(own_candidate(state))
 }
 
-impl Word {
-    fn of(vote: &Vote) -> Self {
+impl ReceivedVote {
+    fn from_vote(vote: &Vote) -> Self {
         Self {
-            vote: vote.candidate.node,
-            own: Candidate { node: vote.from, ..vote.own },
-            stands: !matches!(vote.stance, Stance::Following(_)),
-            leads: matches!(vote.stance, Stance::Leading(_)),
+            voted_for: vote.candidate.node,
+            sender_candidate: Candidate { node: vote.from, ..vote.own },
+            is_electable: !matches!(vote.stance, PeerState::Following(_)),
+            is_leading: matches!(vote.stance, PeerState::Leading(_)),
             abstains: vote.abstains,
-            hears: vote.hears,
-            membership: vote.membership,
+            sees_majority: vote.hears,
+            membership_version: vote.membership,
         }
     }
 }
@@ -474,7 +512,7 @@ mod tests {
         fn votes_order_by_current_epoch_then_txid_then_id(a in candidate(), b in candidate()) {
             // Computes the expected order of the two candidates by comparing one field after the
             // other.
-            let twin = if a.epoch != b.epoch {
+            let expected = if a.epoch != b.epoch {
                 a.epoch > b.epoch
             } else if a.txid.epoch() != b.txid.epoch() {
                 a.txid.epoch() > b.txid.epoch()
@@ -483,7 +521,7 @@ mod tests {
             } else {
                 a.node > b.node
             };
-            prop_assert_eq!(a > b, twin);
+            prop_assert_eq!(a > b, expected);
             prop_assert_eq!(a == b, (a <= b) && (b <= a));
         }
     }

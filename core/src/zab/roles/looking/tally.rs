@@ -2,85 +2,98 @@
 //! that it can join.
 
 use super::{Looking, may_lead};
-use crate::words::NodeId;
-use crate::zab::ballot::own;
-use crate::zab::cx::{Cx, Next};
-use crate::zab::message::{Candidate, Stance, Vote};
+use crate::types::NodeId;
+use crate::zab::context::{Context, Transition};
+use crate::zab::message::{Candidate, PeerState, Vote};
 use crate::zab::note::Note;
-use crate::zab::state::State;
+use crate::zab::state::NodeState;
+use crate::zab::votes::own_candidate;
 use alloc::boxed::Box;
 
 impl Looking {
     /// True if enough votes to elect a leader have arrived in this round, but no candidate has a
     /// quorum.
-    pub(super) fn is_stuck(&self, s: &State) -> bool {
-        let heard = |id| id == s.node() || self.words.contains_key(&id);
-        self.finalize.is_none() && self.is_enough(s, heard)
+    pub(super) fn is_stuck(&self, state: &NodeState) -> bool {
+        let has_voted = |id| id == state.node() || self.round_votes.contains_key(&id);
+        self.pending_winner.is_none() && self.has_enough_votes(state, has_voted)
     }
 
-    fn is_enough(&self, s: &State, has: impl Fn(NodeId) -> bool) -> bool {
-        if self.formed { s.ensemble.is_majority(has) } else { s.is_quorum(has) }
+    fn has_enough_votes(&self, state: &NodeState, includes: impl Fn(NodeId) -> bool) -> bool {
+        if self.is_formed {
+            state.ensemble.is_majority(includes)
+        } else {
+            state.is_quorum(includes)
+        }
     }
 
     /// True if votes have arrived from enough voters to form a majority together with this node.
-    pub(super) fn hears(&self, s: &State) -> bool {
-        let heard =
-            |id| id == s.node() || self.words.contains_key(&id) || self.settled.contains_key(&id);
-        s.ensemble.is_majority(heard)
+    pub(super) fn sees_majority(&self, state: &NodeState) -> bool {
+        let has_voted = |id| {
+            id == state.node()
+                || self.round_votes.contains_key(&id)
+                || self.out_of_election.contains_key(&id)
+        };
+        state.ensemble.is_majority(has_voted)
     }
 
     /// Ends the election if a candidate has a quorum: at once if all voters agree, otherwise after
     /// a wait for better votes. The wait restarts only if the candidate changes or loses its
     /// quorum.
-    pub(super) fn tally(&mut self, cx: &mut Cx<'_>) -> Next {
-        let Some(winner) = self.winner(cx.s).filter(|_| self.ready) else {
-            self.finalize = None;
-            return Next::Stay;
+    pub(super) fn tally_votes(&mut self, cx: &mut Context<'_>) -> Transition {
+        let Some(winner) = self.winner(cx.state).filter(|_| self.can_vote) else {
+            self.pending_winner = None;
+            return Transition::Stay;
         };
-        let paused = cx.s.standing.paused(cx.now.at);
-        let all = cx.s.ensemble.is_everyone(|id| self.votes_for(cx.s, id, winner.node));
-        if all && paused.is_none() {
-            return self.decide(cx, winner);
+        let backoff_until = cx.state.backoff.backoff_deadline(cx.now.at);
+        let is_unanimous =
+            cx.state.ensemble.includes_all_voters(|id| self.votes_for(cx.state, id, winner.node));
+        if is_unanimous && backoff_until.is_none() {
+            return self.finish_election(cx, winner);
         }
-        let wait = cx.now.at.after(cx.s.cfg.timeouts.finalize);
-        let at = match self.finalize {
-            Some((node, at)) if planted!(AnyPacketRestartsFinalize, node == winner.node => false) => {
-                at
+        let finalize_at = cx.now.at.after(cx.state.cfg.timeouts.finalize);
+        let decide_at = match self.pending_winner {
+            Some((node, decide_at)) if mutant!(AnyPacketRestartsFinalize, node == winner.node => false) => {
+                decide_at
             }
-            _ => wait.max(paused.unwrap_or(wait)),
+            _ => finalize_at.max(backoff_until.unwrap_or(finalize_at)),
         };
-        if at <= cx.now.at && paused.is_none() {
-            return self.decide(cx, winner);
+        if decide_at <= cx.now.at && backoff_until.is_none() {
+            return self.finish_election(cx, winner);
         }
-        self.finalize = Some((winner.node, at.max(paused.unwrap_or(at))));
-        Next::Stay
+        self.pending_winner =
+            Some((winner.node, decide_at.max(backoff_until.unwrap_or(decide_at))));
+        Transition::Stay
     }
 
     /// The candidate that has a quorum of votes, if there is one.
     ///
     /// Considers only two candidates: the one that this node votes for, and this node itself. The
     /// other voters may elect this node if they do not hear from the better candidate.
-    fn winner(&self, s: &State) -> Option<Candidate> {
-        let (own, newest) = (own(s), self.newest_membership(s));
-        let stands = |it: &Candidate| {
-            let word = self.words.get(&it.node);
-            s.ensemble.is_voter(it.node)
-                || word.is_some_and(|word| may_lead(s, word.own, word.abstains, newest))
+    fn winner(&self, state: &NodeState) -> Option<Candidate> {
+        let (self_candidate, newest) = (own_candidate(state), self.newest_membership(state));
+        let is_electable = |candidate: &Candidate| {
+            let received = self.round_votes.get(&candidate.node);
+            state.ensemble.is_voter(candidate.node)
+                || received.is_some_and(|received| {
+                    may_lead(state, received.sender_candidate, received.abstains, newest)
+                })
         };
-        let voters = [self.vote, own].into_iter().filter(stands);
-        voters.into_iter().find(|candidate| {
-            let leads = self.words.get(&candidate.node).is_some_and(|word| word.leads);
+        let candidates = [self.vote, self_candidate].into_iter().filter(is_electable);
+        candidates.into_iter().find(|candidate| {
+            let is_leading =
+                self.round_votes.get(&candidate.node).is_some_and(|received| received.is_leading);
             // A candidate that is already claiming an epoch has won the election, even if this node
             // does not see a quorum of votes for it.
-            leads || self.is_enough(s, |id| self.votes_for(s, id, candidate.node))
+            is_leading
+                || self.has_enough_votes(state, |id| self.votes_for(state, id, candidate.node))
         })
     }
 
-    fn votes_for(&self, s: &State, voter: NodeId, candidate: NodeId) -> bool {
-        let vote = if voter == s.node() {
+    fn votes_for(&self, state: &NodeState, voter: NodeId, candidate: NodeId) -> bool {
+        let vote = if voter == state.node() {
             Some(self.vote.node)
         } else {
-            self.words.get(&voter).map(|word| word.vote)
+            self.round_votes.get(&voter).map(|received| received.voted_for)
         };
         vote == Some(candidate)
     }
@@ -88,16 +101,22 @@ impl Looking {
     /// Ends the election. If this node can join an existing leader, it follows that leader instead
     /// of the winner, because the winner may have been removed from the ensemble. A back-off may
     /// have kept this node from joining that leader earlier.
-    fn decide(&self, cx: &mut Cx<'_>, winner: Candidate) -> Next {
-        if let Some(leader) = self.settled_leader(cx) {
-            return Next::Follow(Box::new(leader));
+    fn finish_election(&self, cx: &mut Context<'_>, winner: Candidate) -> Transition {
+        if let Some(leader) = self.find_active_leader(cx) {
+            return Transition::Follow(Box::new(leader));
         }
-        let round = cx.s.round;
+        let round = cx.state.round;
         cx.note(Note::Elected { leader: winner.node, round });
-        if winner.node == cx.s.node() {
-            return Next::Lead;
+        if winner.node == cx.state.node() {
+            return Transition::StartDiscovery;
         }
-        Next::Follow(Box::new(cx.ballot(winner.node, None, Stance::Looking, round, winner)))
+        Transition::Follow(Box::new(cx.build_vote(
+            winner.node,
+            None,
+            PeerState::Looking,
+            round,
+            winner,
+        )))
     }
 
     /// The vote of an elected leader that this node can join. The leader, its followers and this
@@ -106,33 +125,36 @@ impl Looking {
     ///
     /// If the leader knows a newer membership, no majority is required, because this node may not
     /// know the new voters.
-    pub(super) fn settled_leader(&self, cx: &Cx<'_>) -> Option<Vote> {
-        let s = &*cx.s;
-        let leads = |vote: &Vote| match vote.stance {
-            Stance::Leading(Some(epoch)) if vote.candidate.node == vote.from => Some(epoch),
+    pub(super) fn find_active_leader(&self, cx: &Context<'_>) -> Option<Vote> {
+        let state = &*cx.state;
+        let leader_epoch = |vote: &Vote| match vote.stance {
+            PeerState::Leading(Some(epoch)) if vote.candidate.node == vote.from => Some(epoch),
             _ => None,
         };
-        if s.standing.paused(cx.now.at).is_some() {
+        if state.backoff.backoff_deadline(cx.now.at).is_some() {
             return None;
         }
-        self.settled.values().find_map(|leader| {
-            let epoch = leads(leader).filter(|_| leader.candidate.node != s.node())?;
-            if s.standing.waits(leader.candidate.node, epoch, cx.now.at).is_some() {
+        self.out_of_election.values().find_map(|leader| {
+            let epoch = leader_epoch(leader).filter(|_| leader.candidate.node != state.node())?;
+            if state.backoff.rejoin_at(leader.candidate.node, epoch, cx.now.at).is_some() {
                 return None;
             }
             let follows = |id: NodeId| {
-                let at_leader = self.settled.get(&id).is_some_and(|vote| match vote.stance {
-                    Stance::Following(at) | Stance::Leading(at) => {
-                        at == Some(epoch) && vote.candidate.node == leader.candidate.node
-                    }
-                    Stance::Looking => false,
-                });
-                at_leader || id == s.node()
+                let follows_leader =
+                    self.out_of_election.get(&id).is_some_and(|vote| match vote.stance {
+                        PeerState::Following(vote_epoch) | PeerState::Leading(vote_epoch) => {
+                            vote_epoch == Some(epoch)
+                                && vote.candidate.node == leader.candidate.node
+                        }
+                        PeerState::Looking => false,
+                    });
+                follows_leader || id == state.node()
             };
-            let newer = leader.membership > s.ensemble.latest().version() && !s.is_forming();
-            let followed = newer || s.ensemble.is_majority_of_one(follows);
-            planted!(FollowOnlyByJointQuorum: followed = s.ensemble.is_majority(follows));
-            followed.then(|| leader.clone())
+            let has_newer_membership =
+                leader.membership > state.ensemble.latest().version() && !state.is_forming();
+            let has_majority = has_newer_membership || state.ensemble.is_majority_of_any(follows);
+            mutant!(FollowOnlyByJointQuorum: has_majority = state.ensemble.is_majority(follows));
+            has_majority.then(|| leader.clone())
         })
     }
 }

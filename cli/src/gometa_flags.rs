@@ -1,0 +1,334 @@
+//! Alternative spellings of the command line for users of Couchbase's gometa, whose flags have a
+//! single dash, as is usual in Go.
+
+use super::args::{self, Cli};
+use clap::error::ErrorKind;
+use clap::{Arg, Command, CommandFactory, Error, Parser};
+use std::collections::BTreeSet;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+/// Help text for users who call this program as `gometa`.
+const GOMETA_USAGE: &str = "\
+Usage:
+  gometa -config=FILE                # run one node
+  gometa -client=true -config=FILE   # talk to an ensemble
+  gometa -watcher=true -config=FILE  # run a node that does not vote
+See `zabkeeper --help` for more commands.
+";
+
+/// Parses a command line, including the program's name. If the program was called as `gometa`, its
+/// arguments are parsed as gometa's flags.
+pub(super) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Error> {
+    let args: Vec<_> = args.into_iter().collect();
+    let name = args.first().and_then(|program| Path::new(program).file_name());
+    match name == Some(OsStr::new("gometa")) {
+        true => Cli::try_parse_from(translate_gometa_flags(args.get(1..).unwrap_or_default())?),
+        // A key or a value may look like a misspelled option, and must not be corrected. So first try
+        // to parse the command line as it was typed.
+        false => Cli::try_parse_from(&args)
+            .or_else(|_| Cli::try_parse_from(normalize_long_options(args.clone())))
+            .map_err(|error| reject_accidental_help(error, &args))
+            .and_then(|cli| check_separator(cli, &args)),
+    }
+}
+
+/// Refuses a command line in which the first word of the program to run has taken the place of a
+/// missing key or value, as in `lock $UNSET -- nice job`.
+fn check_separator(cli: Cli, words: &[OsString]) -> Result<Cli, Error> {
+    let (program, expected) = match &cli.command {
+        args::Command::Lock(lock) | args::Command::Elect(lock) => (&lock.program, "the key"),
+        args::Command::Register(register) => (&register.program, "the key and the value"),
+        _ => return Ok(cli),
+    };
+    let own_args = &words[..words.len().saturating_sub(program.command.len())];
+    match own_args.iter().skip_while(|word| *word != "--").nth(1) {
+        // A key or value that looks like an option can only be written after `--`.
+        Some(word) if !word.as_bytes().starts_with(b"-") => {
+            let text = format!(
+                "an argument is missing: write {expected} before '--', and the command after it\n\n  \
+                 tip: if you used a variable, check that it is set\n"
+            );
+            Err(Error::raw(ErrorKind::MissingRequiredArgument, text))
+        }
+        _ => Ok(cli),
+    }
+}
+
+/// Returns an error instead of the help text if the user has typed a word such as `-http`. Clap
+/// reads it as `-h`, but it is probably a value. After printing the help text, the program would
+/// exit with code 0, as if the value had been stored.
+fn reject_accidental_help(error: Error, args: &[OsString]) -> Error {
+    let is_help_flag = |arg: &OsString| matches!(arg.as_bytes(), b"-h" | b"--help" | b"-help");
+    if error.kind() != ErrorKind::DisplayHelp || args.iter().any(is_help_flag) {
+        return error;
+    }
+    let Some(value) = args.iter().find(|arg| arg.as_bytes().starts_with(b"-h")) else {
+        return error;
+    };
+    let value = value.to_string_lossy();
+    let text = format!(
+        "unexpected argument '{value}' found\n\n  tip: to pass '{value}' as a value, use '-- {value}'\n"
+    );
+    Error::raw(ErrorKind::UnknownArgument, text)
+}
+
+/// Translates gometa's flags into a command line of this program.
+fn translate_gometa_flags(flags: &[OsString]) -> Result<Vec<OsString>, Error> {
+    let usage_error = |message: String| {
+        Error::raw(ErrorKind::UnknownArgument, format!("{message}\n\n{GOMETA_USAGE}"))
+    };
+    let (mut client, mut watcher, mut config) = (false, false, None);
+    let mut flags = flags.iter();
+    while let Some(flag) = flags.next() {
+        let flag_text = flag.to_string_lossy();
+        let bytes = flag.as_bytes();
+        let Some(bytes) = bytes.strip_prefix(b"--").or_else(|| bytes.strip_prefix(b"-")) else {
+            return Err(usage_error(format!("gometa takes flags only, not '{flag_text}'")));
+        };
+        let (name, value) = match bytes.iter().position(|byte| *byte == b'=') {
+            Some(at) => (&bytes[..at], Some(OsStr::from_bytes(&bytes[at + 1..]).to_owned())),
+            None => (bytes, None),
+        };
+        match name {
+            b"config" => {
+                let value = value.or_else(|| flags.next().cloned());
+                config = Some(value.ok_or_else(|| usage_error("-config needs a file".to_owned()))?);
+            }
+            b"client" | b"watcher" => {
+                let target = if name == b"client" { &mut client } else { &mut watcher };
+                *target = match value.as_ref().map(|value| value.as_bytes()) {
+                    None | Some(b"1" | b"t" | b"T" | b"true" | b"TRUE" | b"True") => true,
+                    Some(b"0" | b"f" | b"F" | b"false" | b"FALSE" | b"False") => false,
+                    Some(_) => {
+                        return Err(usage_error(format!(
+                            "'{flag_text}' is neither true nor false"
+                        )));
+                    }
+                };
+            }
+            b"h" | b"help" => {
+                let mut help = Command::new("gometa").override_help(GOMETA_USAGE);
+                return help.try_get_matches_from_mut(["gometa", "--help"]).map(|_| Vec::new());
+            }
+            _ => return Err(usage_error(format!("gometa has no flag '{flag_text}'"))),
+        }
+    }
+    let config = config.ok_or_else(|| usage_error("-config=FILE is missing".to_owned()))?;
+    // If both `-client` and `-watcher` are set, start the client, as gometa does.
+    let words: &[&str] = match (client, watcher) {
+        (true, _) => &["zabkeeper", "client", "--prompts", "--config"],
+        (false, true) => &["zabkeeper", "server", "--learner", "--config"],
+        (false, false) => &["zabkeeper", "server", "--config"],
+    };
+    Ok(words.iter().map(OsString::from).chain([config]).collect())
+}
+
+/// Adds a second dash to long options that were typed with only one. Does not change the values of
+/// options, or the command line of a program to run.
+fn normalize_long_options(args: Vec<OsString>) -> Vec<OsString> {
+    let top = Cli::command();
+    let mut long_names = BTreeSet::new();
+    collect_long_options(&top, &mut long_names);
+    let (mut command, mut positionals) = (&top, top.get_positionals());
+    let mut args = args.into_iter();
+    // The first word is the name of this program.
+    let mut normalized: Vec<OsString> = args.next().into_iter().collect();
+    while let Some(arg) = args.next() {
+        let text = arg.to_string_lossy().into_owned();
+        let name = text.split_once('=').map_or(text.as_str(), |(name, _)| name);
+        let is_known = name.strip_prefix('-').is_some_and(|name| long_names.contains(name));
+        normalized.push(match is_known {
+            true => [OsStr::new("-"), &arg].into_iter().collect(),
+            false => arg,
+        });
+        if text == "--" {
+            break;
+        }
+        if text.starts_with('-') && text != "-" {
+            if takes_value(command, &text) {
+                normalized.extend(args.next());
+            }
+        } else if let Some(subcommand) = command.find_subcommand(&text) {
+            (command, positionals) = (subcommand, subcommand.get_positionals());
+        } else if positionals.next().is_some_and(Arg::is_trailing_var_arg_set) {
+            // The command line of the program to run begins here, and must not change.
+            break;
+        }
+    }
+    normalized.extend(args);
+    normalized
+}
+
+/// True if the word after this option is its value.
+fn takes_value(command: &Command, option: &str) -> bool {
+    let name = option.trim_start_matches('-');
+    let mut options = command.get_arguments().filter(|arg| {
+        arg.get_long() == Some(name)
+            || arg.get_short().is_some_and(|short| name.chars().eq([short]))
+    });
+    options.any(|arg| arg.get_action().takes_values())
+}
+
+fn collect_long_options(command: &Command, long_names: &mut BTreeSet<String>) {
+    let longs = command.get_arguments().filter_map(Arg::get_long);
+    long_names.extend(longs.filter(|long| long.len() > 1).map(str::to_owned));
+    command.get_subcommands().for_each(|command| collect_long_options(command, long_names));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::args::Command;
+    use super::*;
+
+    fn parse_command(line: &str) -> Result<Command, Error> {
+        parse(line.split_whitespace().map(OsString::from)).map(|cli| cli.command)
+    }
+
+    #[test]
+    fn a_program_called_gometa_takes_gometas_flags() {
+        for line in ["gometa -config=a.json", "/usr/bin/gometa --config a.json -client=false"] {
+            let command = parse_command(line).unwrap();
+            assert!(
+                matches!(command, Command::Server(a) if a.config.as_deref() == Some(Path::new("a.json")))
+            );
+        }
+        let Ok(Command::Server(args)) = parse_command("gometa -watcher=true -config=a.json") else {
+            panic!()
+        };
+        assert!(args.learner);
+        for line in ["gometa -client=true -config=a.json", "gometa -config a.json -client"] {
+            let Ok(Command::Client(args)) = parse_command(line) else { panic!("{line}") };
+            assert_eq!(args.connect.config.as_deref(), Some(Path::new("a.json")));
+            assert!(args.prompts);
+        }
+        for line in
+            ["gometa", "gometa -config", "gometa -client=x -config=a", "gometa -x", "gometa a"]
+        {
+            let error = parse_command(line).unwrap_err();
+            assert!(error.to_string().contains("-client=true -config=FILE"), "{error}");
+            assert_eq!(error.exit_code(), 2);
+        }
+        let help = parse_command("gometa -help").unwrap_err();
+        assert_eq!(help.exit_code(), 0);
+        assert!(help.to_string().starts_with("Usage:\n  gometa -config=FILE"), "{help}");
+    }
+
+    #[test]
+    fn the_program_to_run_does_not_fill_a_missing_argument() {
+        for line in [
+            "lock -- nice job",
+            "elect --wait 1s -- nice job -- x",
+            "lock -wait 1s -- nice job",
+            "register key -- env job",
+            "register -- nice env job",
+        ] {
+            let error = parse_command(&format!("zabkeeper {line}")).unwrap_err();
+            assert!(error.to_string().contains("before '--'"), "{line}: {error}");
+            assert_eq!(error.exit_code(), 2);
+        }
+        for line in [
+            "lock key -- job -- x",
+            "lock key job -- x y",
+            "lock -- -key job",
+            "register key value -- job",
+            "register key -- -1 job",
+        ] {
+            assert!(parse_command(&format!("zabkeeper {line}")).is_ok(), "{line}");
+        }
+    }
+
+    #[test]
+    fn one_dash_before_a_long_option_is_enough() {
+        for line in ["zabkeeper server -config=a.json", "zabkeeper server -config a.json"] {
+            let command = parse_command(line).unwrap();
+            assert!(
+                matches!(command, Command::Server(a) if a.config.as_deref() == Some(Path::new("a.json")))
+            );
+        }
+        let Ok(Command::List(args)) = parse_command("zabkeeper ls a -recursive -output json")
+        else {
+            panic!()
+        };
+        assert!(args.recursive && args.connect.output == args::OutputFormat::Json);
+    }
+
+    #[test]
+    fn the_arguments_of_a_program_stay_as_they_are() {
+        let line = "zabkeeper lock key java -jar app.jar -config prod.yml";
+        let Ok(Command::Lock(args)) = parse_command(line) else { panic!() };
+        assert_eq!(args.program.command, ["java", "-jar", "app.jar", "-config", "prod.yml"]);
+        let Ok(Command::Lock(args)) = parse_command("zabkeeper lock key -wait 1s true -config")
+        else {
+            panic!()
+        };
+        assert!(args.wait.is_some());
+    }
+
+    #[test]
+    fn one_dash_before_another_option_does_not_change_data() {
+        for line in [
+            "zabkeeper cas args new --value -config=/etc/a.json",
+            "zabkeeper cas args new -value -config=/etc/a.json -timeout 1s",
+        ] {
+            let Ok(Command::Cas(args)) = parse_command(line) else { panic!("{line}") };
+            assert_eq!(args.expected.value.as_deref(), Some(OsStr::new("-config=/etc/a.json")));
+        }
+        for line in [
+            "zabkeeper lock key -wait 1s java -config prod.yml",
+            "zabkeeper elect -o json -wait 1s key java -config prod.yml",
+        ] {
+            let Ok(Command::Lock(args) | Command::Elect(args)) = parse_command(line) else {
+                panic!("{line}")
+            };
+            assert!(args.wait.is_some());
+            assert_eq!(args.program.command, ["java", "-config", "prod.yml"]);
+        }
+        let line = "zabkeeper register key value -session 5s java -config prod.yml";
+        let Ok(Command::Register(args)) = parse_command(line) else { panic!() };
+        assert_eq!(args.program.command, ["java", "-config", "prod.yml"]);
+    }
+
+    #[test]
+    fn a_value_that_looks_like_an_option_needs_two_dashes() {
+        for value in [
+            "--fiel=c.toml",
+            "--recursive",
+            "-o=json2",
+            "--vaule",
+            "-x",
+            "-config",
+            "-100x",
+            "-http",
+        ] {
+            let error = parse_command(&format!("zabkeeper set key {value}")).unwrap_err();
+            assert_eq!(error.exit_code(), 2, "{value}");
+            let Ok(Command::Set(args)) = parse_command(&format!("zabkeeper set -- key {value}"))
+            else {
+                panic!("{value}")
+            };
+            assert_eq!(args.write.value.as_deref(), Some(OsStr::new(value)));
+        }
+        for value in ["-100", "-1.5", "-1e9", "-", "a-b", "a=--b"] {
+            let Ok(Command::Set(args)) = parse_command(&format!("zabkeeper set key {value}"))
+            else {
+                panic!("{value}")
+            };
+            assert_eq!(args.write.value.as_deref(), Some(OsStr::new(value)));
+        }
+    }
+
+    #[test]
+    fn common_command_aliases_are_accepted() {
+        assert!(matches!(parse_command("zabkeeper put a 1"), Ok(Command::Set(_))));
+        assert!(matches!(parse_command("zabkeeper create a 1"), Ok(Command::Add(_))));
+        assert!(matches!(parse_command("zabkeeper ls"), Ok(Command::List(_))));
+        for name in ["del", "rm"] {
+            assert!(matches!(
+                parse_command(&format!("zabkeeper {name} a")),
+                Ok(Command::Delete(_))
+            ));
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Tests programs that keep running while their ensemble is deleted and created again at the same
+//! addresses.
+
+use crate::cli_support::TEST_TIMEOUT;
+use crate::ensemble_support::{Ensemble, key};
+use std::time::Duration;
+use zabkeeper_client::kv;
+use zabkeeper_core::client::{SessionState, WatchEvent};
+use zabkeeper_core::store::{CreateMode, SessionError, Watch, WatchScope};
+use zabkeeper_core::types::{ReadLevel, Revision};
+use zabkeeper_runtime_mio::client::{
+    ClientError, ClientOptions, Operations, SessionOptions, SharedClient, WatchStream,
+};
+
+#[test]
+fn running_clients_notice_a_recreated_ensemble() {
+    let mut ensemble = Ensemble::start("");
+    let endpoints = (0..3).map(|node| ensemble.endpoint(node)).collect();
+    let options = ClientOptions { timeout: TEST_TIMEOUT, ..ClientOptions::new(endpoints) };
+    let session = Some(SessionOptions::new(Duration::from_secs(600)));
+    let mut sessionless = SharedClient::start(options.clone()).unwrap();
+    let mut worker = SharedClient::start(ClientOptions { session, ..options.clone() }).unwrap();
+    worker.create(&key("lock"), b"".as_slice().into(), CreateMode::Session).unwrap();
+    assert!(worker.lease_expiry().is_some());
+    let watch = Watch { path: key("a"), reach: WatchScope::Node, values: true };
+    let kv_client = kv::Client::open(options.clone().into()).unwrap();
+    let old_entry = kv_client.get("started").unwrap().unwrap();
+    let mut stream = WatchStream::new(options, watch, Some(Revision::ZERO)).unwrap();
+    for number in 0..50 {
+        sessionless.set(&key("a"), format!("old{number}").into_bytes().into()).unwrap();
+    }
+    let mut wait_for_value = |value: &str| {
+        let mut missed_changes = false;
+        loop {
+            let found = match stream.next_within(TEST_TIMEOUT).unwrap().expect("something happens")
+            {
+                WatchEvent::Lost(_) => {
+                    missed_changes = true;
+                    None
+                }
+                WatchEvent::State(nodes) => nodes.into_iter().find_map(|found| found.value),
+                WatchEvent::Changes(changes) => {
+                    changes.effects.iter().find_map(|effect| effect.value.clone())
+                }
+                WatchEvent::Upto(_) | WatchEvent::Whole => None,
+            };
+            if found.as_deref() == Some(value.as_bytes()) {
+                return missed_changes;
+            }
+        }
+    };
+    assert!(!wait_for_value("old49"));
+
+    (0..3).for_each(|node| ensemble.kill(node));
+    for node in 0..3 {
+        std::fs::remove_dir_all(ensemble.data_path(node)).unwrap();
+    }
+    (0..3).for_each(|node| ensemble.spawn(node));
+    ensemble.client(&[0]).set(&key("a"), b"new".as_slice().into()).unwrap();
+
+    assert!(wait_for_value("new"), "the watch says that changes are missing");
+    assert!(sessionless.get(&key("a"), ReadLevel::Linearizable).unwrap().answer.is_some());
+    let local = sessionless.get(&key("a"), ReadLevel::Local(Revision::ZERO)).unwrap();
+    assert!(local.revision < Revision::new(50), "{}", local.revision);
+    assert_eq!(kv_client.replace(&old_entry, ""), Err(kv::Error::Changed));
+    let late = worker.set(&key("a"), b"late".as_slice().into());
+    assert_eq!(late, Err(ClientError::Session(SessionError::Gone)));
+    assert_eq!(worker.session(), Some(SessionState::Ended(SessionError::Gone)));
+    assert_eq!(worker.lease_expiry(), None);
+}

@@ -1,0 +1,295 @@
+//! The operations that all blocking clients offer.
+
+use super::typed_op::TypedOp;
+use super::{ClientError, Completion, ListIter, ttl};
+use std::time::Duration;
+use zabkeeper_core::store::{
+    Command, CommandError, CreateMode, ExpectedState, KeyValue, Op, Page, ParentPolicy, Path,
+    SessionInfo, Stat, Step, StepResult, Txn, TxnResult,
+};
+use zabkeeper_core::types::{Payload, ReadLevel, Revision, SessionId};
+use zabkeeper_core::zab::Status;
+
+/// The result of a successful write.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Written {
+    /// The revision that the write created.
+    pub revision: Revision,
+    /// The key's metadata after the write. If the write has deleted the key, the metadata before
+    /// the write.
+    pub stat: Stat,
+}
+
+/// The result of a successful [`Operations::delete_all`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Deleted {
+    /// The result of the last write, which deleted the key itself.
+    pub written: Written,
+    /// Number of writes that were needed to delete all keys.
+    pub parts: u64,
+}
+
+/// The result of a conditional change.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum CasResult {
+    /// The key was as expected, and the change was made.
+    Done(Written),
+    /// The key was not as expected, so nothing was changed. Contains the current state of the key.
+    Differs(Read<KeyValue>),
+}
+
+/// The result of a successful read.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Read<T> {
+    /// The revision of the state that was read.
+    pub revision: Revision,
+    /// The data that was read. `None` if the key does not exist.
+    pub answer: Option<T>,
+}
+
+/// The parameters of a listing.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Listing {
+    /// The key whose children or descendants are listed.
+    pub path: Path,
+    /// True to list all descendants of the key, not only its children.
+    pub recursive: bool,
+    /// Lists only keys after this one. To continue a listing, use the last key of the previous
+    /// page.
+    pub after: Option<Path>,
+    /// Maximum number of keys. A page can contain fewer, even if there are more keys.
+    pub limit: u32,
+    /// True to include the values of the keys.
+    pub values: bool,
+}
+
+impl Listing {
+    /// The children of a key, without their values.
+    pub fn below(path: Path) -> Self {
+        Self { path, recursive: false, after: None, limit: u32::MAX, values: false }
+    }
+}
+
+/// The operations that a client can execute on an ensemble.
+pub trait Operations {
+    /// Executes one operation and waits for its result.
+    fn call(&mut self, op: Op) -> Result<Completion, ClientError>;
+
+    /// Reads one key. A local read never returns an older state than this client has already seen.
+    fn get(&mut self, path: &Path, level: ReadLevel) -> Result<Read<KeyValue>, ClientError> {
+        run_typed(self, TypedOp::get(path, level))
+    }
+
+    /// Sets a key, and creates it if needed.
+    fn set(&mut self, path: &Path, value: Payload) -> Result<Written, ClientError> {
+        let path = path.clone();
+        self.write(Command::Set { path, value })
+    }
+
+    /// Sets a key, and creates it if needed. The key is deleted if its value is not set again
+    /// within `ttl`. So a service can use the same call to register itself and to renew the
+    /// registration, even after the key has expired.
+    ///
+    /// An existing key with a different time to live, or without one, is deleted and created again.
+    /// Its `version` then restarts at 0. If such a key has children, the call is rejected with
+    /// [`CommandError::HasChildren`].
+    fn set_with_ttl(
+        &mut self,
+        path: &Path,
+        value: Payload,
+        ttl: Duration,
+    ) -> Result<Written, ClientError> {
+        match ttl::set_with_ttl(self, path, None, value, ttl)? {
+            CasResult::Done(written) => Ok(written),
+            CasResult::Differs(_) => Err(ClientError::Unknown),
+        }
+    }
+
+    /// Like [`Operations::set_with_ttl`], but only if the key matches `expected`. With this call,
+    /// clients can implement a lock that expires unless its owner renews it.
+    fn compare_and_set_with_ttl(
+        &mut self,
+        path: &Path,
+        expected: ExpectedState,
+        value: Payload,
+        ttl: Duration,
+    ) -> Result<CasResult, ClientError> {
+        ttl::set_with_ttl(self, path, Some(expected), value, ttl)
+    }
+
+    /// Creates a key. Rejected if the key already exists.
+    fn add(&mut self, path: &Path, value: Payload) -> Result<Written, ClientError> {
+        let path = path.clone();
+        self.write(Command::Add { path, value })
+    }
+
+    /// Deletes a key and everything below it. If there are more than
+    /// [`MAX_KEYS_PER_DELETE`](zabkeeper_core::store::MAX_KEYS_PER_DELETE) keys, they are deleted in several
+    /// writes, children before their parents. Other clients can then see a partly deleted tree.
+    ///
+    /// If an error occurs after some keys have been deleted, the result is
+    /// [`ClientError::Unknown`].
+    fn delete_all(&mut self, path: &Path) -> Result<Deleted, ClientError> {
+        match self.delete(path, true) {
+            Err(ClientError::Rejected(CommandError::TooMany)) => {}
+            other => return other.map(|written| Deleted { written, parts: 1 }),
+        }
+        for write_count in 1.. {
+            match self.write(Command::Clear { path: path.clone() }) {
+                Err(ClientError::Rejected(CommandError::Unfinished)) => {}
+                // Earlier writes have already deleted some keys, so the error must not claim that
+                // nothing was changed.
+                Err(_) if write_count > 1 => return Err(ClientError::Unknown),
+                other => return other.map(|written| Deleted { written, parts: write_count }),
+            }
+        }
+        unreachable!("parts have no end")
+    }
+
+    /// Deletes a key. Rejected if the key does not exist, or if it has children and `recursive` is
+    /// false. Also rejected if there are too many keys below it to delete them in one write.
+    fn delete(&mut self, path: &Path, recursive: bool) -> Result<Written, ClientError> {
+        let path = path.clone();
+        self.write(Command::Delete { path, recursive })
+    }
+
+    /// Sets a key's value if the key matches `expected`. The lifetime and the access rights of the
+    /// key do not change. An empty expected value also matches a key without a value.
+    fn compare_and_set(
+        &mut self,
+        path: &Path,
+        expected: ExpectedState,
+        value: Payload,
+    ) -> Result<CasResult, ClientError> {
+        let (path, parents) = (path.clone(), ParentPolicy::Make);
+        self.compare(path.clone(), expected, Step::Set { path, value, parents })
+    }
+
+    /// Deletes a key if it matches `expected`. The key must not have children.
+    fn compare_and_delete(
+        &mut self,
+        path: &Path,
+        expected: ExpectedState,
+    ) -> Result<CasResult, ClientError> {
+        let (path, recursive) = (path.clone(), false);
+        self.compare(path.clone(), expected, Step::Delete { path, recursive })
+    }
+
+    #[doc(hidden)]
+    fn compare(
+        &mut self,
+        path: Path,
+        expected: ExpectedState,
+        change: Step,
+    ) -> Result<CasResult, ClientError> {
+        run_typed(self, TypedOp::compare_and_swap(path, expected, change))
+    }
+
+    /// Executes a transaction. Its steps take effect at the same revision, or not at all.
+    fn transact(&mut self, txn: Txn) -> Result<(Revision, TxnResult), ClientError> {
+        run_typed(self, TypedOp::transact(txn))
+    }
+
+    /// Reads one page of a listing.
+    fn list(&mut self, listing: &Listing, level: ReadLevel) -> Result<Read<Page>, ClientError> {
+        run_typed(self, TypedOp::list(listing, level))
+    }
+
+    /// Iterates over the keys of a listing, and requests further pages as needed. The limit of the
+    /// listing applies to all pages together.
+    fn walk(&mut self, listing: Listing, level: ReadLevel) -> ListIter<'_, Self>
+    where
+        Self: Sized,
+    {
+        ListIter::new(self, listing, level)
+    }
+
+    /// Returns the status of the node that answers the request.
+    fn status(&mut self) -> Result<Status, ClientError> {
+        run_typed(self, TypedOp::status())
+    }
+
+    /// Creates a key with the given lifetime. Rejected if the key already exists.
+    fn create(
+        &mut self,
+        path: &Path,
+        value: Payload,
+        mode: CreateMode,
+    ) -> Result<Written, ClientError> {
+        run_typed(self, TypedOp::create(path, value, mode))
+    }
+
+    /// Creates a key below `parent`. Its name consists of `prefix` and a number of at least ten
+    /// digits. The number increases with every key created in this way below `parent`, so later
+    /// names with the same prefix sort after earlier ones.
+    fn create_next(
+        &mut self,
+        parent: &Path,
+        prefix: &str,
+        value: Payload,
+        mode: CreateMode,
+    ) -> Result<(Path, Written), ClientError> {
+        run_typed(self, TypedOp::create_sequential(parent, prefix, value, mode))
+    }
+
+    /// Executes a transaction with one step.
+    #[doc(hidden)]
+    fn step(&mut self, step: Step) -> Result<(Revision, StepResult), ClientError> {
+        let (revision, txn_result) = self.transact(Txn { then: vec![step], ..Txn::default() })?;
+        match txn_result.steps {
+            Ok(mut steps) => steps.pop().map(|step| (revision, step)).ok_or(ClientError::Unknown),
+            Err(failure) => Err(ClientError::Rejected(failure.why)),
+        }
+    }
+
+    /// Lists the sessions that were opened after the session `after`, oldest first. The second
+    /// result is true if there are more sessions.
+    fn sessions(
+        &mut self,
+        after: Option<SessionId>,
+    ) -> Result<(Vec<SessionInfo>, bool), ClientError> {
+        run_typed(self, TypedOp::sessions(after))
+    }
+
+    #[doc(hidden)]
+    fn write(&mut self, command: Command) -> Result<Written, ClientError> {
+        run_typed(self, TypedOp::write(command))
+    }
+}
+
+/// Executes an operation, and converts its answer to the type `T`.
+fn run_typed<C: Operations + ?Sized, T>(
+    client: &mut C,
+    typed_op: TypedOp<T>,
+) -> Result<T, ClientError> {
+    client.call(typed_op.op).and_then(typed_op.decode)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::FailedEndpoints;
+
+    /// A client whose calls fail with these errors, in this order.
+    struct FailingClient(Vec<ClientError>);
+
+    impl Operations for FailingClient {
+        fn call(&mut self, _: Op) -> Result<Completion, ClientError> {
+            Err(self.0.remove(0))
+        }
+    }
+
+    #[test]
+    fn a_deletion_that_fails_halfway_ends_as_unknown() {
+        let rejected = ClientError::Rejected;
+        let unreachable = || ClientError::Unreachable(FailedEndpoints::default());
+        for last in [unreachable(), rejected(CommandError::NotFound)] {
+            let errors = [CommandError::TooMany, CommandError::Unfinished].map(rejected);
+            let mut client = FailingClient(errors.into_iter().chain([last]).collect());
+            let key = Path::parse("a").unwrap();
+            assert_eq!(client.delete_all(&key), Err(ClientError::Unknown));
+        }
+        let mut client = FailingClient(vec![rejected(CommandError::TooMany), unreachable()]);
+        assert_eq!(client.delete_all(&Path::parse("a").unwrap()), Err(unreachable()));
+    }
+}

@@ -1,0 +1,221 @@
+//! Sets a key with a time to live, whether or not the key exists. This module uses only
+//! transactions that nodes of all releases support.
+//!
+//! The time to live of a key is fixed when the key is created. To change it, the client must delete
+//! the key and create it again. A transaction cannot test the time to live. So the client first
+//! reads the key, and the transaction requires that the key has not changed since then. If the key
+//! has changed, the transaction returns the current state of the key for the next attempt.
+
+use super::typed_op::decode_txn_result;
+use super::{CasResult, ClientError, Operations, Read, Written};
+use std::time::Duration;
+use zabkeeper_core::store::{
+    Check, Command, CreateMode, ExpectedState, KeyValue, Op, Owner, ParentPolicy, Path, Step,
+    StepResult, Txn,
+};
+use zabkeeper_core::types::{Payload, ReadLevel, Revision};
+
+/// Sets a key with this time to live, if the key meets the condition `expected`.
+pub(super) fn set_with_ttl<C: Operations + ?Sized>(
+    client: &mut C,
+    path: &Path,
+    expected: Option<ExpectedState>,
+    value: Payload,
+    ttl: Duration,
+) -> Result<CasResult, ClientError> {
+    let too_long = |_| ClientError::Options("the time to live is too long".to_owned());
+    let ttl_millis = u64::try_from(ttl.as_millis()).map_err(too_long)?;
+    // A local read needs no majority, but may return an outdated state. The transaction below fails
+    // if the state was outdated.
+    let mut current = client.get(path, ReadLevel::Local(Revision::ZERO))?.answer;
+    loop {
+        let unchanged_check = expect_unchanged(current.as_ref());
+        let checks = expected.iter().chain([&unchanged_check]).cloned();
+        let checks = checks.map(|expected| Check { path: path.clone(), expected }).collect();
+        let then = write_steps(path, current.as_ref(), &value, ttl_millis);
+        let otherwise = vec![Step::Get(path.clone())];
+        let txn = Op::Write(Command::Transact(Txn { checks, then, otherwise }));
+        let (revision, txn_result) = client.call(txn).and_then(decode_txn_result)?;
+        match txn_result.steps.map(|mut steps| steps.pop()) {
+            Ok(Some(StepResult::Written(stat))) => {
+                return Ok(CasResult::Done(Written { revision, stat }));
+            }
+            // The original answer was lost, and the ensemble has sent its stored copy, which lacks
+            // the value. The transaction has changed nothing, so try again.
+            Ok(Some(StepResult::Got(Some(latest)))) if latest.value.is_none() => {
+                current = Some(latest)
+            }
+            // The key has not changed since it was read. So the transaction failed because of the
+            // caller's own condition.
+            Ok(Some(StepResult::Got(latest)))
+                if expect_unchanged(latest.as_ref()) == unchanged_check =>
+            {
+                return Ok(CasResult::Differs(Read { revision, answer: latest }));
+            }
+            Ok(Some(StepResult::Got(latest))) => current = latest,
+            Ok(_) => return Err(ClientError::Unknown),
+            Err(failure) => return Err(ClientError::Rejected(failure.why)),
+        }
+    }
+}
+
+/// The condition that a key has not changed since it was read. A key that was deleted and created
+/// again has changed.
+fn expect_unchanged(current: Option<&KeyValue>) -> ExpectedState {
+    current
+        .map_or(ExpectedState::Absent, |key_value| ExpectedState::Revision(key_value.stat.modified))
+}
+
+fn write_steps(
+    path: &Path,
+    current: Option<&KeyValue>,
+    value: &Payload,
+    ttl_millis: u64,
+) -> Vec<Step> {
+    let (path, value, parents) = (path.clone(), value.clone(), ParentPolicy::Make);
+    let mode = CreateMode::Millis(ttl_millis);
+    match current.map(|key_value| key_value.stat.owner) {
+        Some(Owner::TimeToLive(existing_ttl)) if existing_ttl == ttl_millis => {
+            vec![Step::Set { path, value, parents }]
+        }
+        None => vec![Step::Add { path, value, parents, lasts: mode }],
+        Some(_) => {
+            let delete = Step::Delete { path: path.clone(), recursive: false };
+            vec![delete, Step::Add { path, value, parents, lasts: mode }]
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Completion;
+    use super::*;
+    use std::mem;
+    use zabkeeper_core::replica::App;
+    use zabkeeper_core::store::{Command, CommandError, Op, Tree};
+    use zabkeeper_core::types::{EntryMeta, WallTime};
+
+    const TTL: Duration = Duration::from_secs(30);
+    const TTL_OWNER: Owner = Owner::TimeToLive(30_000);
+
+    /// A client that executes its operations on a tree in memory, without an ensemble.
+    struct InMemoryClient {
+        tree: Tree,
+        revision: Revision,
+        /// Commands of other clients, which are executed between a read and the next write of this
+        /// client.
+        concurrent_commands: Vec<Command>,
+    }
+
+    impl InMemoryClient {
+        fn new() -> Self {
+            Self { tree: Tree::empty(), revision: Revision::ZERO, concurrent_commands: Vec::new() }
+        }
+
+        fn apply(&mut self, command: &Command) -> Completion {
+            self.revision = Revision::new(self.revision.get() + 1);
+            let meta = EntryMeta { revision: self.revision, time: WallTime::from_millis(1) };
+            Completion { revision: meta.revision, answer: self.tree.apply(meta, &command.encode()) }
+        }
+
+        fn renew(&mut self, key: &str, value: &str) -> Result<Written, ClientError> {
+            self.set_with_ttl(&path(key), value.as_bytes().into(), TTL)
+        }
+
+        fn read_key(&mut self, key: &str) -> Option<KeyValue> {
+            self.get(&path(key), ReadLevel::Linearizable).unwrap().answer
+        }
+    }
+
+    impl Operations for InMemoryClient {
+        fn call(&mut self, op: Op) -> Result<Completion, ClientError> {
+            match op {
+                Op::Write(command) => {
+                    for other in mem::take(&mut self.concurrent_commands) {
+                        self.apply(&other);
+                    }
+                    Ok(self.apply(&command))
+                }
+                Op::Read { query, .. } => {
+                    Ok(Completion { revision: self.revision, answer: self.tree.query(&query) })
+                }
+                Op::Status => Err(ClientError::Unknown),
+            }
+        }
+    }
+
+    fn path(key: &str) -> Path {
+        Path::parse(key).unwrap()
+    }
+
+    fn set_command(key: &str) -> Command {
+        Command::Set { path: path(key), value: b"other".as_slice().into() }
+    }
+
+    #[test]
+    fn a_key_is_created_and_renewed_with_its_time_to_live() {
+        let mut client = InMemoryClient::new();
+        for version in 0..3 {
+            let stat = client.renew("services/web", "up").unwrap().stat;
+            assert_eq!((stat.owner, stat.version), (TTL_OWNER, version));
+        }
+        // A key with children can be renewed, as long as its time to live stays the same.
+        client.add(&path("services/web/port"), b"80".as_slice().into()).unwrap();
+        assert_eq!(client.renew("services/web", "up").unwrap().stat.version, 3);
+    }
+
+    #[test]
+    fn key_with_other_ttl_is_recreated_in_one_revision() {
+        let mut client = InMemoryClient::new();
+        client.apply(&set_command("a"));
+        let written = client.renew("a", "b").unwrap();
+        assert_eq!((written.stat.owner, written.stat.created), (TTL_OWNER, written.revision));
+        assert_eq!(client.revision.get(), 2, "one entry");
+        assert_eq!(client.read_key("a").unwrap().value.unwrap().as_slice(), b"b");
+    }
+
+    #[test]
+    fn a_key_with_children_is_not_recreated() {
+        let mut client = InMemoryClient::new();
+        client.apply(&set_command("a/b"));
+        let before = client.read_key("a");
+        let refused = client.renew("a", "b").unwrap_err();
+        assert_eq!(refused, ClientError::Rejected(CommandError::HasChildren));
+        assert_eq!(client.read_key("a"), before);
+    }
+
+    #[test]
+    fn a_change_between_reading_and_writing_is_noticed() {
+        let delete = || Command::Delete { path: path("a"), recursive: false };
+        for (before, concurrent_commands) in [
+            (vec![], vec![set_command("a")]),
+            (vec![set_command("a")], vec![delete()]),
+            (vec![set_command("a")], vec![delete(), set_command("a")]),
+        ] {
+            let mut client = InMemoryClient::new();
+            before.iter().for_each(|command| drop(client.apply(command)));
+            client.concurrent_commands = concurrent_commands;
+            assert_eq!(client.renew("a", "b").unwrap().stat.owner, TTL_OWNER);
+        }
+        // The key expires between the read and the write, so the client creates it again.
+        let mut client = InMemoryClient::new();
+        client.renew("a", "b").unwrap();
+        client.concurrent_commands = vec![delete()];
+        assert_eq!(client.renew("a", "b").unwrap().stat.owner, TTL_OWNER);
+    }
+
+    #[test]
+    fn ttl_lock_is_exclusive_and_only_its_owner_renews_it() {
+        let mut client = InMemoryClient::new();
+        let mut attempt = |expected: ExpectedState, value: &str| {
+            let value = value.as_bytes().into();
+            client.compare_and_set_with_ttl(&path("lock"), expected, value, TTL).unwrap()
+        };
+        let owner = |name: &str| ExpectedState::Value(name.as_bytes().into());
+        assert!(matches!(attempt(ExpectedState::Absent, "a"), CasResult::Done(_)));
+        assert!(matches!(attempt(ExpectedState::Absent, "b"), CasResult::Differs(_)));
+        assert!(matches!(attempt(owner("a"), "a"), CasResult::Done(_)));
+        let CasResult::Differs(read) = attempt(owner("b"), "b") else { panic!("a has the lock") };
+        assert_eq!(read.answer.unwrap().value.unwrap().as_slice(), b"a");
+    }
+}

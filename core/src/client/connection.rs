@@ -1,0 +1,188 @@
+//! One connection of a client: its unanswered requests, and the interpretation of answers.
+//!
+//! An accepted connection does not prove that the node works. So the client first asks for the
+//! node's status, and sends no other request before the answer arrives. Otherwise, it could send a
+//! write to a node that hangs, and the result of the write would be unknown.
+
+use crate::store::{Answer, Op, Query, WatchStatus};
+use crate::types::{ClusterId, Micros, RefuseReason, RequestResult};
+use alloc::collections::{BTreeSet, VecDeque};
+
+/// Timeout sent to a node with the first request on a connection. The client itself gives up after
+/// [`Config::connect_timeout`](super::Config::connect_timeout), which is shorter by default.
+pub const HANDSHAKE_TIMEOUT: Micros = Micros::millis(1_000);
+
+/// State of a connection, from the first request to the last answer.
+#[derive(Clone, Debug)]
+pub struct ClientConnection {
+    /// True once the node has answered the first request.
+    is_open: bool,
+    ensemble: NodeEnsemble,
+    /// Requests without an answer, oldest first.
+    unanswered_ids: VecDeque<u64>,
+    /// Requests that have set a watch. Each of them can get any number of answers.
+    watch_ids: BTreeSet<u64>,
+}
+
+/// A node's ensemble, according to its first answer on a connection.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum NodeEnsemble {
+    /// The node has not reported its ensemble.
+    Unknown,
+    /// The node does not belong to an ensemble yet, and only answers requests about itself.
+    Unformed,
+    /// The node belongs to this ensemble, and serves clients.
+    Serving(ClusterId),
+    /// According to its disk, the node belongs to this ensemble, but it does not serve clients at
+    /// the moment. It may have been started with the wrong disk.
+    Idle(ClusterId),
+}
+
+impl NodeEnsemble {
+    /// Returns how a client that was connected to the ensemble `known` must treat the node. An idle
+    /// node of another ensemble is treated like a node without an ensemble: only a node that serves
+    /// clients proves that the known ensemble was replaced.
+    pub(super) fn for_client_of(self, known: Option<ClusterId>) -> Self {
+        match self {
+            Self::Idle(node_cluster) if known.is_some_and(|known| known != node_cluster) => {
+                Self::Unformed
+            }
+            Self::Idle(node_cluster) => Self::Serving(node_cluster),
+            other => other,
+        }
+    }
+}
+
+/// What the runtime must do with a node's answer.
+#[derive(Clone, PartialEq, Debug)]
+pub enum ReplyAction {
+    /// The connection is open: pass [`Event::Connected`](super::Event::Connected) to the client.
+    Open,
+    /// The node accepts no clients at the moment. Close the connection, and pass
+    /// [`Event::ConnectFailed`](super::Event::ConnectFailed) to the client.
+    Refused(RefuseReason),
+    /// The node has sent the result of a request, or a report of a watch. The caller must pass it
+    /// to the client as [`Event::Received`](super::Event::Received).
+    Deliver(RequestResult<Answer>),
+}
+
+/// True if the operation sets a watch, which can get any number of answers.
+pub(super) const fn is_watch(op: &Op) -> bool {
+    matches!(op, Op::Read { query: Query::Watch { .. }, .. })
+}
+
+impl ClientConnection {
+    /// Begins a connection, and returns its first request. The caller must send this request with
+    /// the id `handshake_id`, and use the id for no other request.
+    pub fn start_handshake(handshake_id: u64) -> (Self, Op) {
+        let (unanswered_ids, watch_ids) = ([handshake_id].into(), BTreeSet::new());
+        (
+            Self { is_open: false, ensemble: NodeEnsemble::Unknown, unanswered_ids, watch_ids },
+            Op::Status,
+        )
+    }
+
+    /// True once the node has answered the first request.
+    pub const fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    /// True if a request has no answer yet.
+    pub fn has_unanswered_requests(&self) -> bool {
+        !self.unanswered_ids.is_empty()
+    }
+
+    /// The node's ensemble, according to its first answer. Pass it to the client with
+    /// `on_connected`.
+    pub const fn ensemble(&self) -> NodeEnsemble {
+        self.ensemble
+    }
+
+    /// Registers a request, so that its answer is recognized. The caller must call this for every
+    /// request it sends, except for the first one.
+    pub fn register_request(&mut self, id: u64, op: &Op) {
+        self.unanswered_ids.push_back(id);
+        if is_watch(op) {
+            self.watch_ids.insert(id);
+        }
+    }
+
+    /// Interprets an answer. `None` if the answer belongs to no request, or arrives out of order.
+    /// The caller must then close the connection.
+    pub fn on_reply(&mut self, id: u64, result: RequestResult<Answer>) -> Option<ReplyAction> {
+        let is_oldest = self.unanswered_ids.pop_front_if(|oldest| *oldest == id).is_some();
+        let watch_status = match &result {
+            RequestResult::Done { answer: Answer::Changes(changes), .. } => Some(changes.then),
+            _ => None,
+        };
+        let is_known_watch = match watch_status {
+            None | Some(WatchStatus::Ask) => self.watch_ids.remove(&id),
+            Some(WatchStatus::Live | WatchStatus::Lost) => self.watch_ids.contains(&id),
+        };
+        if !(is_oldest || watch_status.is_some() && is_known_watch) {
+            return None;
+        }
+        Some(match result {
+            result if self.is_open => ReplyAction::Deliver(result),
+            RequestResult::Refused(reason) => ReplyAction::Refused(reason),
+            result => {
+                if let RequestResult::Done { answer: Answer::Status(status), .. } = result {
+                    self.ensemble = match status.membership.cluster() {
+                        None => NodeEnsemble::Unformed,
+                        Some(cluster) if status.role.is_serving() => NodeEnsemble::Serving(cluster),
+                        Some(cluster) => NodeEnsemble::Idle(cluster),
+                    };
+                }
+                self.is_open = true;
+                ReplyAction::Open
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::{Path, Watch, WatchReport, WatchScope};
+    use crate::types::{ReadLevel, Revision};
+    use alloc::vec::Vec;
+
+    fn changes(watch_status: WatchStatus) -> RequestResult<Answer> {
+        let answer = Answer::Changes(WatchReport { told: Vec::new(), then: watch_status });
+        RequestResult::Done { revision: Revision::new(1), answer }
+    }
+
+    #[test]
+    fn connection_opens_after_handshake_reply() {
+        let (mut connection, op) = ClientConnection::start_handshake(7);
+        assert_eq!((op, connection.is_open()), (Op::Status, false));
+        let refused = connection.clone().on_reply(7, RequestResult::Refused(RefuseReason::Full));
+        assert_eq!(refused, Some(ReplyAction::Refused(RefuseReason::Full)));
+        assert_eq!(connection.on_reply(7, RequestResult::Unknown), Some(ReplyAction::Open));
+        assert!(connection.is_open());
+    }
+
+    #[test]
+    fn reply_must_match_oldest_request_or_a_watch() {
+        let (mut connection, _) = ClientConnection::start_handshake(0);
+        connection.on_reply(0, RequestResult::Unknown);
+        let watch = Watch { path: Path::root(), reach: WatchScope::Node, values: false };
+        let query = Query::Watch { watch, after: None };
+        connection
+            .register_request(1, &Op::Read { query, level: ReadLevel::Local(Revision::ZERO) });
+        connection.register_request(2, &Op::Status);
+        assert_eq!(
+            connection.clone().on_reply(2, RequestResult::Unknown),
+            None,
+            "another one comes first"
+        );
+        assert_eq!(
+            connection.on_reply(1, changes(WatchStatus::Live)),
+            Some(ReplyAction::Deliver(changes(WatchStatus::Live)))
+        );
+        assert!(connection.on_reply(1, changes(WatchStatus::Live)).is_some(), "again and again");
+        assert!(connection.on_reply(2, RequestResult::Unknown).is_some());
+        assert!(connection.on_reply(1, changes(WatchStatus::Ask)).is_some());
+        assert_eq!(connection.on_reply(1, changes(WatchStatus::Live)), None, "it was over");
+    }
+}

@@ -1,0 +1,11 @@
+//! Deliberately wrong code: bugs planted in the client, which tests must find.
+
+use super::Client;
+
+impl<O: super::Operation> Client<O> {
+    /// Planted bug: the client forgets expired requests, and then mistakes their late replies for
+    /// replies to later requests.
+    pub(super) fn forget_expired(&mut self) {
+        self.conns.values_mut().for_each(|conn| conn.sent.retain(|sent| sent.request.is_some()));
+    }
+}

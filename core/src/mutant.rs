@@ -1,0 +1,41 @@
+//! Planted bugs: deliberate mistakes that the simulator must find (`docs/internals/simulation.md`).
+//!
+//! In the core, each use of the macro `mutant!` plants a bug. Without the feature `mutants`, the
+//! macro expands to nothing, or to the correct value:
+//!
+//! ```text
+//! mutant!(SkipTruncation => return Ok(Next::Stay));          executes wrong code
+//! mutant!(LeadThoughBehind: ahead = false);                  replaces the value of a variable
+//! mutant!(OldCommit, follower.told => follower.ack.commit)   correct value => wrong value
+//! ```
+//!
+//! A thread enables one bug at a time (`mutants.rs`). Longer pieces of wrong code are in separate
+//! files, such as `store/mutant.rs`.
+
+#[cfg(feature = "mutants")]
+macro_rules! mutant {
+    ($name:ident => $wrong:expr) => {
+        if $crate::mutants::is_enabled($crate::mutants::Mutant::$name) {
+            $wrong;
+        }
+    };
+    ($name:ident : $value:ident = $wrong:expr) => {
+        let $value = if $crate::mutants::is_enabled($crate::mutants::Mutant::$name) {
+            $wrong
+        } else {
+            $value
+        };
+    };
+    ($name:ident, $right:expr => $wrong:expr) => {
+        if $crate::mutants::is_enabled($crate::mutants::Mutant::$name) { $wrong } else { $right }
+    };
+}
+
+#[cfg(not(feature = "mutants"))]
+macro_rules! mutant {
+    ($name:ident => $wrong:expr) => {};
+    ($name:ident : $value:ident = $wrong:expr) => {};
+    ($name:ident, $right:expr => $wrong:expr) => {
+        $right
+    };
+}

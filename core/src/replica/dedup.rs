@@ -1,0 +1,93 @@
+//! Deduplication of commands that clients send more than once.
+//!
+//! At most one copy of a command is in progress at this node. All requests for the command get its
+//! result, even if the logged copy came from another node.
+
+use crate::types::RequestId;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+/// Commands in progress, and the requests that wait for each.
+#[derive(Clone, Debug)]
+pub(super) struct InFlightCommands<N> {
+    /// The tickets that wait for each command. Only the request with the first ticket was passed to
+    /// the consensus node.
+    waiters: BTreeMap<N, Vec<RequestId>>,
+    command_ids: BTreeMap<RequestId, N>,
+    /// Tickets of answered requests for which the consensus node has not reported a result yet.
+    answered_early: BTreeSet<RequestId>,
+}
+
+impl<N: Ord + Clone> InFlightCommands<N> {
+    pub(super) const fn new() -> Self {
+        Self {
+            waiters: BTreeMap::new(),
+            command_ids: BTreeMap::new(),
+            answered_early: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.command_ids.is_empty() && self.answered_early.is_empty()
+    }
+
+    /// True if the command that `command_id` identifies is in progress.
+    pub(super) fn contains(&self, command_id: &N) -> bool {
+        self.waiters.contains_key(command_id)
+    }
+
+    /// Adds a request for a command. Returns true if the command is already in progress.
+    pub(super) fn add_waiter(&mut self, command_id: N, request_id: RequestId) -> bool {
+        let waiters = self.waiters.entry(command_id.clone()).or_default();
+        waiters.push(request_id);
+        self.command_ids.insert(request_id, command_id);
+        waiters.len() > 1
+    }
+
+    /// Removes a command that has a result, and returns all tickets to answer. The consensus node
+    /// may still be processing a copy of the command.
+    pub(super) fn complete(&mut self, command_id: &N) -> Vec<RequestId> {
+        let waiters = self.waiters.remove(command_id).unwrap_or_default();
+        waiters.iter().for_each(|request_id| drop(self.command_ids.remove(request_id)));
+        self.answered_early.extend(waiters.first());
+        waiters
+    }
+
+    /// Handles the result that the consensus node reports for a ticket. Returns all tickets to
+    /// answer.
+    pub(super) fn on_result(&mut self, request_id: RequestId) -> Vec<RequestId> {
+        if self.answered_early.remove(&request_id) {
+            return Vec::new();
+        }
+        match self.command_ids.get(&request_id).cloned() {
+            Some(command_id) => {
+                let waiters = self.complete(&command_id);
+                self.answered_early.remove(&request_id);
+                waiters
+            }
+            None => alloc::vec![request_id],
+        }
+    }
+
+    /// Cancels a request. Returns true if the consensus node must continue to process it, because
+    /// other requests wait for the same command.
+    pub(super) fn cancel(&mut self, request_id: RequestId) -> bool {
+        self.answered_early.remove(&request_id);
+        let Some(command_id) = self.command_ids.get(&request_id).cloned() else { return false };
+        let is_first =
+            self.waiters.get(&command_id).is_some_and(|it| it.first() == Some(&request_id));
+        if is_first && self.waiters.get(&command_id).is_some_and(|it| it.len() > 1) {
+            // Keep the cancelled ticket, because the consensus node reports the result of the
+            // command for this ticket. Answering a cancelled request does no harm.
+            return true;
+        }
+        self.command_ids.remove(&request_id);
+        if let Some(waiters) = self.waiters.get_mut(&command_id) {
+            waiters.retain(|other| *other != request_id);
+            if waiters.is_empty() {
+                self.waiters.remove(&command_id);
+            }
+        }
+        false
+    }
+}

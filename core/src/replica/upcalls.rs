@@ -1,0 +1,292 @@
+//! Makes the calls to the application that the consensus node requests, within the limits of one
+//! step.
+
+use super::Replica;
+use super::app::App;
+use super::incoming_snapshot::IncomingSnapshot;
+use super::outputs::{ClientOutput, Outputs};
+use crate::types::{Now, Payload, RefuseReason, RequestId, RequestResult};
+use crate::zab::{Action, Actions, Checkpoint, EntryBody, Event, Upcall};
+use core::mem;
+
+/// Number of commands that one call of [`App::prefetch`] announces.
+const PREFETCH_COMMANDS: usize = 32;
+
+impl<A: App> Replica<A> {
+    /// True if the next [`Event::Tick`] applies a command that may take long.
+    ///
+    /// The runtime should send all pending messages before that tick. Then the leader and its
+    /// followers apply the command in parallel, not one after another.
+    pub fn is_next_apply_slow(&self) -> bool {
+        self.pending_upcalls
+            .front()
+            .and_then(command_of)
+            .is_some_and(|command| self.app.is_long(command))
+    }
+
+    /// Makes the requested calls to the application, in order, until a limit is reached.
+    ///
+    /// `is_tick` is true if the step handles an [`Event::Tick`]. Only such a step applies a command
+    /// that may take long.
+    pub(super) fn run_upcalls(
+        &mut self,
+        now: Now,
+        is_tick: bool,
+        mut actions: Actions,
+        out: &mut Outputs<A>,
+    ) {
+        for (request_id, revision, answer) in mem::take(&mut self.known_answers) {
+            out.reply(request_id, RequestResult::Done { revision, answer });
+        }
+        self.last_leader_contact = self.node.last_leader_contact().or(self.last_leader_contact);
+        let (budget_since, mut cost_left, mut bytes_left) = self.apply_budget;
+        if is_tick || !self.shares_step_limits || budget_since != now.at {
+            let limits = self.node.limits();
+            self.read_budget = limits.read_part.max(1);
+            (cost_left, bytes_left) = (limits.apply_part.max(1), limits.window_bytes.max(1));
+        }
+        while self.read_budget > 0
+            && let Some(request_id) = self.deferred_reads.pop_front()
+        {
+            self.answer_read(request_id, out);
+        }
+        mutant!(RaiseBeforeCommit => self.enter_proposed_level());
+        let (mut has_read_snapshot, mut prefetched) = (false, 0);
+        self.queue_upcalls(&mut actions);
+        // A step reads at most one part of an outgoing snapshot.
+        while !has_read_snapshot
+            && cost_left > 0
+            && bytes_left > 0
+            && (is_tick || !self.is_next_apply_slow())
+            && let Some(upcall) = self.pending_upcalls.pop_front()
+        {
+            if let Upcall::Deliver { body, .. } = &upcall {
+                bytes_left = bytes_left.saturating_sub(body.size());
+                if prefetched == 0 && !self.pending_upcalls.is_empty() {
+                    let next =
+                        [&upcall].into_iter().chain(&self.pending_upcalls).take(PREFETCH_COMMANDS);
+                    self.app.prefetch(next.filter_map(command_of));
+                    prefetched = PREFETCH_COMMANDS;
+                }
+                prefetched = prefetched.saturating_sub(1);
+                let answer = self.run_upcall(now, upcall, &mut actions, out);
+                assert!(answer.is_none(), "an entry was answered");
+                cost_left = cost_left.saturating_sub(self.app.effort());
+            } else {
+                has_read_snapshot = matches!(upcall, Upcall::ReadSnapshot { .. });
+                if let Some(event) = self.run_upcall(now, upcall, &mut actions, out) {
+                    self.node.handle(now, event, &mut actions);
+                    self.queue_upcalls(&mut actions);
+                }
+            }
+        }
+        self.apply_budget = (now.at, cost_left, bytes_left);
+        let is_delivery = |upcall: &Upcall| matches!(upcall, Upcall::Deliver { .. });
+        self.is_caught_up |=
+            self.node.is_serving() && !self.pending_upcalls.iter().any(is_delivery);
+        self.run_leader_hook(now, &mut actions);
+        if !self.node.has_keepalive_report() {
+            self.report_keepalives(now);
+        }
+        // An arriving snapshot will replace the state, so the rest of the checkpoint must be read
+        // first.
+        if self.incoming_snapshot.is_some() {
+            self.continue_checkpoint(usize::MAX, &mut actions);
+        } else if !self.checkpoints_paused {
+            self.continue_checkpoint(self.node.limits().checkpoint_part, &mut actions);
+        }
+        out.actions = actions.actions;
+    }
+
+    /// Queues the new calls to the application behind the calls that earlier steps have postponed.
+    pub(super) fn queue_upcalls(&mut self, actions: &mut Actions) {
+        let calls = mem::take(&mut actions.upcalls);
+        if self.pending_upcalls.is_empty() {
+            self.pending_upcalls = calls.into();
+        } else {
+            self.pending_upcalls.extend(calls);
+        }
+    }
+
+    /// Reads the next part of a checkpoint, if one is in progress, and passes it to the runtime.
+    fn continue_checkpoint(&mut self, max_elements: usize, actions: &mut Actions) {
+        if self.node.is_halted() {
+            // A halted node must not output any more actions.
+            self.active_checkpoint = None;
+        }
+        let Some((position, digest)) = self.active_checkpoint else { return };
+        let (changes, is_last) = self.app.read_changes(max_elements);
+        if !is_last {
+            actions.actions.push(Action::CheckpointPart { at: position.txid, changes });
+            return;
+        }
+        self.active_checkpoint = None;
+        let stamp = (position, digest);
+        let (position, digest) =
+            mutant!(StampCheckpointLate, stamp => self.late_checkpoint_stamp(position));
+        actions.actions.push(Action::Checkpoint(Checkpoint { at: position, digest, changes }));
+    }
+
+    /// Makes one call to the application. Returns the answer as an event, if the consensus node
+    /// expects one.
+    fn run_upcall(
+        &mut self,
+        now: Now,
+        upcall: Upcall,
+        actions: &mut Actions,
+        out: &mut Outputs<A>,
+    ) -> Option<Event> {
+        match upcall {
+            Upcall::Deliver { at: position, body, ticket: request_id } => {
+                self.applied = position;
+                let command = match body {
+                    EntryBody::Command(command) => command,
+                    EntryBody::Membership(membership) => {
+                        self.app.enter_level(membership.level());
+                        return None;
+                    }
+                    EntryBody::Lives(_) => return None,
+                };
+                let answer = self.app.apply(position.meta(), &command);
+                let first_effect = out.effects.len();
+                out.effects.extend(self.app.effects());
+                if out.effects.len() > first_effect {
+                    out.news.push(ClientOutput::Applied(
+                        position.revision,
+                        first_effect..out.effects.len(),
+                    ));
+                }
+                match request_id {
+                    Some(request_id) if self.orphaned_writes.contains(&request_id) => {
+                        self.undo_orphan(now, request_id, (&command, &answer), actions);
+                    }
+                    Some(request_id) => {
+                        let revision = self.app.original().unwrap_or(position.revision);
+                        self.reply_to_waiters(
+                            request_id,
+                            RequestResult::Done { revision, answer },
+                            out,
+                        );
+                    }
+                    None => self.reply_to_duplicates(&command, out),
+                }
+            }
+            Upcall::Readable(request_id) => {
+                if self.read_budget > 0 {
+                    self.answer_read(request_id, out);
+                } else if self.deferred_reads.len() < self.node.limits().pending_requests {
+                    self.deferred_reads.push_back(request_id);
+                } else if self.pending_reads.remove(request_id).is_some() {
+                    out.reply(request_id, RequestResult::Refused(RefuseReason::Busy));
+                }
+            }
+            Upcall::Refuse { ticket: request_id, .. } | Upcall::Unknown(request_id)
+                if self.orphaned_writes.remove(&request_id) => {}
+            Upcall::Refuse { ticket: request_id, why: reason } => {
+                self.pending_reads.remove(request_id);
+                self.reply_to_waiters(request_id, RequestResult::Refused(reason), out);
+            }
+            Upcall::Unknown(request_id) => {
+                self.reply_to_waiters(request_id, RequestResult::Unknown, out)
+            }
+            Upcall::OpenSnapshot(conn) => {
+                self.app.open_snapshot(conn);
+                let (digest, bytes) = (self.app.digest(), self.app.bytes() as u64);
+                return Some(Event::SnapshotOpened { conn, digest, bytes });
+            }
+            Upcall::ReadSnapshot { conn, max_bytes } => {
+                let (items, is_last) = self.app.read_snapshot(conn, max_bytes);
+                return Some(Event::SnapshotRead { conn, items, last: is_last });
+            }
+            Upcall::CloseSnapshot(conn) => self.app.close_snapshot(conn),
+            Upcall::BeginInstall(head) => {
+                self.continue_checkpoint(usize::MAX, actions);
+                let app = mutant!(SnapshotOverlays, A::empty() => self.app.clone());
+                self.incoming_snapshot = Some(IncomingSnapshot { app, head, is_valid: true });
+            }
+            Upcall::InstallItems { stage, items } => {
+                let incoming =
+                    self.incoming_snapshot.as_mut().filter(|incoming| incoming.is_valid)?;
+                incoming.load_items(&items);
+                return (!incoming.is_valid)
+                    .then_some(Event::SnapshotVerified { stage, good: false });
+            }
+            Upcall::VerifyInstall(stage) => {
+                return Some(Event::SnapshotVerified { stage, good: self.verify_incoming() });
+            }
+            Upcall::FinishInstall => {
+                if let Some(incoming) = self.incoming_snapshot.take() {
+                    self.app = incoming.app;
+                    self.app.enter_level(incoming.head.membership.level());
+                    self.applied = incoming.head.at;
+                    out.news.push(ClientOutput::Installed(self.applied.revision));
+                }
+            }
+            Upcall::AbortInstall => self.incoming_snapshot = None,
+            Upcall::Checkpoint(position) => {
+                self.app.begin_changes();
+                self.node.set_state_bytes(self.app.bytes());
+                self.active_checkpoint = Some((position, self.app.digest()));
+            }
+        }
+        None
+    }
+
+    /// Answers a read, unless it was cancelled.
+    fn answer_read(&mut self, request_id: RequestId, out: &mut Outputs<A>) {
+        if let Some((query, received_at)) = self.pending_reads.remove(request_id) {
+            self.fresh_as_of =
+                self.fresh_as_of.into_iter().chain(received_at).max_by_key(|it| (it.at, it.wall));
+            let answer = self.app.query(&query);
+            self.read_budget = self.read_budget.saturating_sub(A::weight(&answer));
+            out.reply(request_id, RequestResult::Done { revision: self.applied.revision, answer });
+        }
+    }
+
+    fn verify_incoming(&mut self) -> bool {
+        self.incoming_snapshot.as_mut().is_some_and(|incoming| {
+            incoming.is_valid
+                && incoming.app.finish_load(incoming.head.at.revision).is_ok()
+                && mutant!(
+                    SnapshotOverlays,
+                    incoming.app.digest() == incoming.head.digest => true
+                )
+        })
+    }
+
+    /// Answers the request `request_id`, and all other requests that wait for the same write.
+    fn reply_to_waiters(
+        &mut self,
+        request_id: RequestId,
+        result: RequestResult<A::Answer>,
+        out: &mut Outputs<A>,
+    ) {
+        if self.in_flight.is_empty() {
+            return out.reply(request_id, result);
+        }
+        for request_id in self.in_flight.on_result(request_id) {
+            out.reply(request_id, result.clone());
+        }
+    }
+
+    /// Answers all requests at this node that wait for the write `command`. Called after a copy of
+    /// this write from another node was applied.
+    fn reply_to_duplicates(&mut self, command: &[u8], out: &mut Outputs<A>) {
+        if !self.in_flight.is_empty()
+            && let Some(command_id) = A::name(command)
+            && let Some((revision, answer)) = self.app.recall(command, |_| true)
+        {
+            for request_id in self.in_flight.complete(&command_id) {
+                out.reply(request_id, RequestResult::Done { revision, answer: answer.clone() });
+            }
+        }
+    }
+}
+
+/// The command that a call applies, if any.
+fn command_of(upcall: &Upcall) -> Option<&Payload> {
+    match upcall {
+        Upcall::Deliver { body: EntryBody::Command(command), .. } => Some(command),
+        _ => None,
+    }
+}

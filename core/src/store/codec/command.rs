@@ -1,0 +1,373 @@
+//! Canonical encoding of commands, as stored in the log.
+
+use super::primitives::{
+    DecodeError, PathDecoder, Reader, put_bytes, put_varint, read_path, read_text, read_value,
+};
+use super::txn::TxnRef;
+use crate::store::path::Path;
+use crate::store::session::record::{SessionCommand, SessionSeq};
+use crate::store::tree::apply_limits::{MAX_KEYS_PER_CLEAR, MAX_KEYS_PER_DELETE};
+use crate::store::txn::Step;
+use crate::store::types::Command;
+use crate::types::{Payload, Revision};
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+/// Version of the command format, stored as the first byte of every command. Old formats must
+/// remain readable, since logs outlive releases.
+const FORMAT_VERSION: u8 = 1;
+const OP_ADD: u8 = 1;
+const OP_SET: u8 = 2;
+const OP_DELETE: u8 = 3;
+const OP_DELETE_RECURSIVE: u8 = 4;
+const OP_CLEAR: u8 = 5;
+const OP_TRANSACT: u8 = 6;
+const OP_REAP: u8 = 7;
+const OP_SESSION: u8 = 8;
+const OP_SEQUENCED: u8 = 9;
+
+impl Command {
+    /// Paths that the command refers to.
+    pub fn paths(&self) -> Vec<&Path> {
+        match self {
+            Self::Add { path, .. }
+            | Self::Set { path, .. }
+            | Self::Delete { path, .. }
+            | Self::Clear { path }
+            | Self::Reap { path, .. } => alloc::vec![path],
+            Self::Transact(txn) => txn.steps().map(Step::path).collect(),
+            Self::Session(_) => Vec::new(),
+            Self::Numbered(_, command) => command.paths(),
+        }
+    }
+
+    /// Size of the command's largest value in bytes, or 0 if the command contains none.
+    pub fn max_value_bytes(&self) -> usize {
+        match self {
+            Self::Add { value, .. } | Self::Set { value, .. } => value.len(),
+            Self::Delete { .. } | Self::Clear { .. } | Self::Reap { .. } | Self::Session(_) => 0,
+            Self::Transact(txn) => txn.max_value_bytes(),
+            Self::Numbered(_, command) => command.max_value_bytes(),
+        }
+    }
+
+    /// Encodes the command: format, kind, path, and then the value for Add and Set.
+    ///
+    /// The encoding of Clear and of a recursive Delete also contains the maximum number of keys to
+    /// delete, since all replicas must apply the same maximum.
+    pub fn encode(&self) -> Payload {
+        let mut out = Vec::new();
+        self.encode_into(&mut out);
+        out.into()
+    }
+
+    /// Appends the encoded command to `out`.
+    pub fn encode_into(&self, out: &mut Vec<u8>) {
+        let (kind, path, value, max_keys) = match self {
+            Self::Add { path, value } => (OP_ADD, path, Some(value), None),
+            Self::Set { path, value } => (OP_SET, path, Some(value), None),
+            Self::Delete { path, recursive: false } => (OP_DELETE, path, None, None),
+            Self::Delete { path, recursive: true } => {
+                (OP_DELETE_RECURSIVE, path, None, Some(MAX_KEYS_PER_DELETE))
+            }
+            Self::Clear { path } => (OP_CLEAR, path, None, Some(MAX_KEYS_PER_CLEAR)),
+            Self::Transact(txn) => {
+                out.extend([FORMAT_VERSION, OP_TRANSACT]);
+                return txn.encode_into(out);
+            }
+            Self::Session(session) => {
+                out.extend([FORMAT_VERSION, OP_SESSION]);
+                return session.encode_into(out);
+            }
+            Self::Numbered(seq, command) => {
+                out.extend([FORMAT_VERSION, OP_SEQUENCED]);
+                seq.encode_into(out);
+                return command.encode_into(out);
+            }
+            Self::Reap { path, created } => {
+                out.extend([FORMAT_VERSION, OP_REAP]);
+                put_bytes(out, path.as_str().as_bytes());
+                return put_varint(out, created.get());
+            }
+        };
+        let path = path.as_str().as_bytes();
+        out.reserve(path.len() + value.map_or(0, |v| v.len()) + 8);
+        out.extend([FORMAT_VERSION, kind]);
+        put_bytes(out, path);
+        if let Some(value) = value {
+            put_bytes(out, value);
+        }
+        if let Some(max_keys) = max_keys {
+            put_varint(out, u64::from(max_keys));
+        }
+    }
+
+    /// Decodes a command. Never panics. Accepts only the output of [`Command::encode`], and refuses
+    /// values that are too large.
+    ///
+    /// Also refuses deletions whose maximum number of keys differs from the maximum of this
+    /// release. Replicas still apply such deletions from the log, since another release may have
+    /// written them.
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let (seq, decoded) = decode_ref(bytes)?;
+        let command = Self::from_ref(decoded)?;
+        Ok(match seq {
+            Some(seq) => Self::Numbered(seq, Box::new(command)),
+            None => command,
+        })
+    }
+
+    fn from_ref(decoded: CommandRef<'_>) -> Result<Self, DecodeError> {
+        let (path, op) = match decoded {
+            CommandRef::Key(path, op) => (path, op),
+            CommandRef::Txn(txn) => return Ok(Self::Transact(txn.decode())),
+            CommandRef::Session(session) => return Ok(Self::Session(session)),
+        };
+        let path = Path::parse(path).map_err(DecodeError::Path)?;
+        Ok(match op {
+            KeyOp::Add(value) => Self::Add { path, value: value.into() },
+            KeyOp::Set(value) => Self::Set { path, value: value.into() },
+            KeyOp::Delete => Self::Delete { path, recursive: false },
+            KeyOp::DeleteRecursive(MAX_KEYS_PER_DELETE) => Self::Delete { path, recursive: true },
+            KeyOp::Clear(MAX_KEYS_PER_CLEAR) => Self::Clear { path },
+            KeyOp::Reap(created) => Self::Reap { path, created },
+            KeyOp::DeleteRecursive(_) | KeyOp::Clear(_) => return Err(DecodeError::Number),
+        })
+    }
+}
+
+/// Operation on one key, with references into the encoded command.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum KeyOp<'a> {
+    Add(&'a [u8]),
+    Set(&'a [u8]),
+    Delete,
+    /// Deletes the key and all keys below it. Fails if there are more than the given number of keys
+    /// below it.
+    DeleteRecursive(u32),
+    /// Deletes at most the given number of keys of a subtree, beginning with the key that sorts
+    /// last.
+    Clear(u32),
+    /// Deletes an expired key, if the key was created at the given revision.
+    Reap(Revision),
+}
+
+/// Content of a decoded command.
+pub(crate) enum CommandRef<'a> {
+    /// An operation on one key. The path is valid, and has no leading `/`.
+    Key(&'a str, KeyOp<'a>),
+    Txn(TxnRef<'a>),
+    /// A command that opens, attaches or ends a session.
+    Session(SessionCommand),
+}
+
+/// Decodes a command, and its sequence number if it has one.
+pub(crate) fn decode_ref(
+    bytes: &[u8],
+) -> Result<(Option<SessionSeq>, CommandRef<'_>), DecodeError> {
+    decode_with(bytes, read_path)
+}
+
+/// Decodes a command from the log. Does not check the path again, since it was checked before the
+/// command was logged.
+pub(crate) fn decode_trusted(
+    bytes: &[u8],
+) -> Result<(Option<SessionSeq>, CommandRef<'_>), DecodeError> {
+    decode_with(bytes, read_text)
+}
+
+#[inline]
+fn decode_with(
+    bytes: &[u8],
+    read_path: PathDecoder,
+) -> Result<(Option<SessionSeq>, CommandRef<'_>), DecodeError> {
+    let mut reader = Reader(bytes);
+    if !bytes.starts_with(&[FORMAT_VERSION, OP_SEQUENCED]) {
+        return Ok((None, decode_unsequenced(reader, read_path)?));
+    }
+    reader.0 = reader.0.get(2..).unwrap_or_default();
+    let seq = SessionSeq::read(&mut reader)?;
+    match decode_unsequenced(reader, read_path)? {
+        // These commands are invalid here: session commands have no sequence number, and clients
+        // cannot send Reap.
+        CommandRef::Session(_) => Err(DecodeError::Kind(OP_SESSION)),
+        CommandRef::Key(_, KeyOp::Reap(_)) => Err(DecodeError::Kind(OP_REAP)),
+        decoded => Ok((Some(seq), decoded)),
+    }
+}
+
+/// Decodes only the sequence number of a command, if it has one.
+pub(crate) fn peek_session_seq(bytes: &[u8]) -> Option<SessionSeq> {
+    let rest = bytes.strip_prefix(&[FORMAT_VERSION, OP_SEQUENCED])?;
+    SessionSeq::read(&mut Reader(rest)).ok()
+}
+
+/// The path of a command that sets a value. `None` for other commands.
+pub(crate) fn peek_set_path(bytes: &[u8]) -> Option<&str> {
+    let operands = strip_session_seq(bytes)?.strip_prefix(&[FORMAT_VERSION, OP_SET])?;
+    read_text(&mut Reader(operands)).ok()
+}
+
+/// True if the command opens, attaches or ends a session.
+pub(crate) fn is_session_command(bytes: &[u8]) -> bool {
+    matches!(bytes, [FORMAT_VERSION, OP_SESSION, ..])
+}
+
+pub(crate) fn may_delete_many_keys(bytes: &[u8]) -> bool {
+    matches!(
+        strip_session_seq(bytes),
+        Some([FORMAT_VERSION, OP_DELETE_RECURSIVE | OP_CLEAR | OP_TRANSACT | OP_SESSION, ..])
+    )
+}
+
+/// True for a transaction that may have thousands of steps.
+pub(crate) fn is_large_transaction(bytes: &[u8]) -> bool {
+    const LARGE_TXN_BYTES: usize = 64 << 10;
+    bytes.len() > LARGE_TXN_BYTES
+        && matches!(strip_session_seq(bytes), Some([FORMAT_VERSION, OP_TRANSACT, ..]))
+}
+
+/// The encoded command without its sequence number. `None` if the number is malformed.
+fn strip_session_seq(bytes: &[u8]) -> Option<&[u8]> {
+    let Some(rest) = bytes.strip_prefix(&[FORMAT_VERSION, OP_SEQUENCED]) else {
+        return Some(bytes);
+    };
+    let mut reader = Reader(rest);
+    SessionSeq::read(&mut reader).ok().map(|_| reader.0)
+}
+
+/// Decodes a command that has no sequence number.
+#[inline]
+fn decode_unsequenced(
+    mut reader: Reader<'_>,
+    read_path: PathDecoder,
+) -> Result<CommandRef<'_>, DecodeError> {
+    let format = reader.byte()?;
+    if format != FORMAT_VERSION {
+        return Err(DecodeError::Format(format));
+    }
+    let kind = reader.byte()?;
+    if !(OP_ADD..=OP_SESSION).contains(&kind) {
+        return Err(DecodeError::Kind(kind));
+    }
+    if kind == OP_TRANSACT {
+        let txn = TxnRef::read(&mut reader, read_path)?;
+        return reader.expect_end().map(|()| CommandRef::Txn(txn));
+    }
+    if kind == OP_SESSION {
+        let session = SessionCommand::read(&mut reader)?;
+        return reader.expect_end().map(|()| CommandRef::Session(session));
+    }
+    let path = read_path(&mut reader)?;
+    let op = match kind {
+        OP_ADD => KeyOp::Add(read_value(&mut reader)?),
+        OP_SET => KeyOp::Set(read_value(&mut reader)?),
+        OP_DELETE => KeyOp::Delete,
+        OP_DELETE_RECURSIVE => KeyOp::DeleteRecursive(read_key_limit(&mut reader)?),
+        OP_REAP => KeyOp::Reap(reader.revision()?),
+        _ => KeyOp::Clear(read_key_limit(&mut reader)?),
+    };
+    reader.expect_end()?;
+    Ok(CommandRef::Key(path, op))
+}
+
+fn read_key_limit(reader: &mut Reader<'_>) -> Result<u32, DecodeError> {
+    u32::try_from(reader.varint()?).map_err(|_| DecodeError::Number)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::codec::primitives::MAX_VALUE_BYTES;
+    use crate::store::path::PathError;
+    use proptest::prelude::*;
+
+    fn add(path: &str, value: &[u8]) -> Command {
+        Command::Add { path: Path::parse(path).unwrap(), value: value.into() }
+    }
+
+    fn set(path: &str, value: &[u8]) -> Command {
+        Command::Set { path: Path::parse(path).unwrap(), value: value.into() }
+    }
+
+    fn delete(path: &str, recursive: bool) -> Command {
+        Command::Delete { path: Path::parse(path).unwrap(), recursive }
+    }
+
+    fn clear(path: &str) -> Command {
+        Command::Clear { path: Path::parse(path).unwrap() }
+    }
+
+    #[test]
+    fn format_is_frozen() {
+        // Existing logs contain these bytes. If this test fails, the format of commands has
+        // changed.
+        for (command, bytes) in [
+            (add("a/b", b"xy"), b"\x01\x01\x03a/b\x02xy".as_slice()),
+            (set("a", b""), b"\x01\x02\x01a\x00"),
+            (delete("a", false), b"\x01\x03\x01a"),
+            (delete("", true), b"\x01\x04\x00\xa0\x8d\x06"),
+            (clear("a"), b"\x01\x05\x01a\x90\x4e"),
+        ] {
+            assert_eq!(command.encode().as_slice(), bytes);
+            assert_eq!(Command::decode(bytes), Ok(command));
+        }
+    }
+
+    #[test]
+    fn invalid_commands_are_refused() {
+        for (bytes, error) in [
+            (b"".as_slice(), DecodeError::Short),
+            (b"\x02\x01\x01a\x00", DecodeError::Format(2)),
+            (b"\x01\x00\x01a\x00", DecodeError::Kind(0)),
+            (b"\x01\x0a\x01a", DecodeError::Kind(10)),
+            (b"\x01\x04\x01a", DecodeError::Short),
+            (b"\x01\x04\x01a\x07", DecodeError::Number),
+            (b"\x01\x05\x01a\xff\xff\xff\xff\x7f", DecodeError::Number),
+            (b"\x01\x01\x01a", DecodeError::Short),
+            (b"\x01\x03\x02a", DecodeError::Short),
+            (b"\x01\x03\x01a\x00", DecodeError::Trailing),
+            (b"\x01\x03\x02/a", DecodeError::LeadingSlash),
+            (b"\x01\x03\x81\x00a", DecodeError::Number),
+            (b"\x01\x03\x01\xff", DecodeError::Utf8),
+            (b"\x01\x03\x02a/", DecodeError::Path(PathError::EmptySegment)),
+        ] {
+            assert_eq!(Command::decode(bytes), Err(error), "{bytes:?}");
+        }
+    }
+
+    #[test]
+    fn oversized_values_are_rejected() {
+        let largest = set("a", &[7; MAX_VALUE_BYTES]);
+        assert_eq!(Command::decode(&largest.encode()), Ok(largest));
+        let larger = set("a", &[7; MAX_VALUE_BYTES + 1]);
+        assert_eq!(
+            Command::decode(&larger.encode()),
+            Err(DecodeError::ValueTooLarge(MAX_VALUE_BYTES + 1))
+        );
+    }
+
+    proptest! {
+        #[test]
+        fn commands_round_trip(path in "([a-c]{1,3}/){0,3}[a-c]", value: Vec<u8>, kind in 0..5) {
+            let command = match kind {
+                0 => add(&path, &value),
+                1 => set(&path, &value),
+                2 => clear(&path),
+                _ => delete(&path, kind == 3),
+            };
+            prop_assert_eq!(Command::decode(&command.encode()), Ok(command));
+        }
+
+        #[test]
+        fn every_command_has_one_encoding(
+            kind in 0..6u8,
+            bytes in prop::collection::vec(prop_oneof![0..4u8, Just(b'a'), any::<u8>()], 0..10),
+        ) {
+            let bytes: Vec<u8> = [FORMAT_VERSION, kind].into_iter().chain(bytes).collect();
+            if let Ok(command) = Command::decode(&bytes) {
+                prop_assert_eq!(command.encode(), Payload::from(bytes));
+            }
+        }
+    }
+}

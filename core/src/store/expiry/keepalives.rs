@@ -1,0 +1,92 @@
+//! Timing data outside the replicated state: keepalives of sessions, and expiry of keys.
+
+use super::earlier_timeouts::EarlierLeases;
+use super::timers::ExpiryTimers;
+use crate::store::key::Key;
+use crate::store::session::record::Attachment;
+use crate::types::{Instant, Revision, SessionId};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// Timing data of a replica: the last keepalive that it received for each session, and the keys
+/// that can expire.
+#[derive(Clone, Debug, Default)]
+pub struct Keepalives {
+    pub(crate) last_received: BTreeMap<SessionId, Instant>,
+    /// Sessions with keepalives that have not been reported to the leader.
+    pub(crate) unreported: BTreeSet<SessionId>,
+    /// The replica goes through its sessions, a few at a time, to remove the keepalives of ended
+    /// ones. This is the last session that it has checked.
+    pub(crate) cleanup_cursor: SessionId,
+    /// Next session to report to a new leader, which needs the last keepalive of every session.
+    /// `None` if all were reported.
+    pub(crate) full_report_cursor: Option<SessionId>,
+    pub(crate) key_timers: ExpiryTimers,
+    pub(crate) earlier_leases: EarlierLeases,
+}
+
+/// Timing data of a leader.
+#[derive(Clone, Debug, Default)]
+pub struct ExpiryState {
+    /// Time at which the leader next checks sessions and keys.
+    pub(crate) next_sweep_at: Option<Instant>,
+    /// Time at which the leader continues with the sessions that its last step has left.
+    pub(crate) continue_at: Option<Instant>,
+    /// Time before which the leader ends no session, since other replicas may still report
+    /// keepalives.
+    pub(crate) no_expiry_before: Instant,
+    /// Revision of the last attachment that the leader has processed.
+    pub(crate) last_attachment: Revision,
+    /// For each session, the time of its last keepalive or attachment, and the time of its next
+    /// check.
+    pub(crate) tracked_sessions: BTreeMap<SessionId, (Instant, Instant)>,
+    /// The last session that the search for ended sessions in `heard` has checked.
+    pub(crate) cleanup_cursor: SessionId,
+    /// Sessions by the time of their next check.
+    pub(crate) session_timers: BTreeSet<(Instant, SessionId)>,
+    /// The latest attachments whose end the leader has proposed, oldest first.
+    pub(crate) pending_ends: VecDeque<Attachment>,
+    /// Expired keys whose deletion the leader has proposed, each with the revision of its last
+    /// change.
+    pub(crate) proposed_deletions: BTreeMap<(Key, Revision), DeletionProposal>,
+    /// Number of transactions that the leader has proposed to delete expired keys.
+    pub(crate) deletion_txn_count: u64,
+}
+
+/// The last proposal to delete an expired key.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DeletionProposal {
+    /// Number that identifies the transaction.
+    pub(crate) txn_number: u64,
+    /// Number of keys in the transaction.
+    pub(crate) key_count: usize,
+    /// Number of checks since the first proposal. `None` once the key has a transaction of its own.
+    pub(crate) sweeps: Option<u32>,
+}
+
+impl Keepalives {
+    /// Records a keepalive that this replica has received from a client.
+    pub(crate) fn record(&mut self, session: SessionId, now: Instant) {
+        self.last_received.insert(session, now);
+        self.unreported.insert(session);
+    }
+}
+
+impl ExpiryState {
+    /// Time of the leader's next step. `None` before the first one.
+    pub(crate) fn next_step_at(&self) -> Option<Instant> {
+        self.next_sweep_at.into_iter().chain(self.continue_at).min()
+    }
+
+    pub(crate) fn untrack_session(&mut self, session: SessionId) {
+        if let Some((_, next_check)) = self.tracked_sessions.remove(&session) {
+            self.session_timers.remove(&(next_check, session));
+        }
+    }
+
+    /// Records a keepalive, if the leader tracks the session.
+    pub(crate) fn record_keepalive(&mut self, session: SessionId, at: Instant) {
+        if let Some((last_keepalive, _)) = self.tracked_sessions.get_mut(&session) {
+            *last_keepalive = at.max(*last_keepalive);
+        }
+    }
+}

@@ -1,0 +1,459 @@
+//! Timeouts that the leader enforces: it ends silent sessions and deletes expired keys.
+//!
+//! The leader proposes commands for this purpose. A command has no effect if its session is
+//! attached again, or one of its keys changes, before the command is applied.
+//!
+//! Every replica reports the keepalives from its clients to the leader with its next heartbeat. So
+//! keepalives need no log entries.
+
+use super::keepalives::{DeletionProposal, ExpiryState, Keepalives};
+use crate::replica::{App, Request};
+use crate::store::codec::primitives::{Reader, put_varint};
+use crate::store::key::Key;
+use crate::store::path::Path;
+use crate::store::session::record::{Attachment, SessionCommand};
+use crate::store::stat::Stat;
+use crate::store::tree::Tree;
+use crate::store::txn::{Check, ExpectedState, Step, Txn};
+use crate::store::types::{Command, Query};
+use crate::types::{Instant, Micros, Now, Payload, SessionId};
+use crate::zab::KeepaliveGrace;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::mem;
+use core::ops::Bound;
+
+/// Interval at which the leader checks sessions and keys.
+const SWEEP_INTERVAL: Micros = Micros::millis(100);
+
+/// Pause before the leader continues with the sessions, if a step has reached one of its limits.
+const BACKLOG_RETRY_DELAY: Micros = Micros::millis(10);
+
+/// Maximum number of sessions that the leader ends in one step. Also the maximum number of newly
+/// attached sessions that it begins to track in one step.
+const MAX_SESSIONS_PER_STEP: usize = 1_500;
+
+/// Maximum number of timers of sessions that the leader examines in one step.
+const MAX_TIMERS_PER_STEP: usize = 5_000;
+
+/// Maximum number of proposed ends of sessions that are not applied yet. Flow control does not
+/// apply to the leader's own commands, so they could otherwise pile up in front of a slow disk.
+const MAX_PENDING_SESSION_ENDS: usize = 20_000;
+
+/// Maximum number of sessions in one report to the leader.
+const MAX_SESSIONS_PER_REPORT: usize = 10_000;
+
+/// While a replica stores too many keepalives, it checks this many of them for each keepalive that
+/// it receives. More than half of the stored keepalives then belong to ended or unknown sessions.
+/// So on average, the replica deletes more keepalives than it adds.
+const CLEANUP_CHECKS_PER_INSERT: usize = 4;
+
+/// Maximum number of expired keys that the leader considers in one check. Keys whose deletion is
+/// proposed but not applied count too, so deletions cannot pile up in front of a slow disk.
+const MAX_EXPIRED_KEYS: usize = 15_000;
+/// Maximum total length of these keys, in bytes. A transaction contains each key twice.
+const MAX_EXPIRED_KEY_BYTES: usize = 2 << 20;
+
+/// Maximum number of expired keys that the leader deletes in one transaction. Also the maximum
+/// number of keys that get a transaction of their own in one check, see [`SWEEPS_BEFORE_SINGLE_DELETE`].
+const MAX_KEYS_PER_BATCH: usize = 250;
+/// Maximum total length of the keys in one transaction, in bytes.
+const MAX_BATCH_KEY_BYTES: usize = 64 << 10;
+
+/// For each key that has made a transaction fail, the leader divides [`MAX_EXPIRED_KEYS`] keys into this
+/// many transactions. If keys continue to change at the same rate, most of these succeed.
+const BATCHES_PER_CONFLICT: usize = 8;
+
+/// If an expired key still exists this many checks after the leader proposed its deletion, the
+/// leader proposes the deletion again, in a transaction for this key alone. The first transaction
+/// also deletes other keys, and has no effect if any of them has changed.
+const SWEEPS_BEFORE_SINGLE_DELETE: u32 = 10;
+
+impl Tree {
+    /// Records a keepalive if the request proves that the client of a session is alive.
+    pub(crate) fn record_request_keepalive(
+        &self,
+        keepalives: &mut Keepalives,
+        now: Now,
+        request: &Request<Query>,
+    ) {
+        let session = match request {
+            Request::Read { query: Query::Session(attachment), .. } => Some(attachment.session),
+            Request::Read { .. } => None,
+            Request::Write(command) => {
+                crate::store::codec::command::peek_session_seq(command).map(|it| it.by.session)
+            }
+        };
+        if let Some(session) = session {
+            self.record_keepalive(keepalives, now, session);
+        }
+    }
+
+    /// Records a keepalive of a session whose client is connected to this replica.
+    pub(crate) fn record_keepalive(
+        &self,
+        keepalives: &mut Keepalives,
+        now: Now,
+        session: SessionId,
+    ) {
+        // Deletes the keepalives of unknown and ended sessions, to limit the memory for keepalives.
+        for _ in 0..CLEANUP_CHECKS_PER_INSERT {
+            if let Some(ended) =
+                self.next_ended_session(&keepalives.last_received, &mut keepalives.cleanup_cursor)
+            {
+                keepalives.last_received.remove(&ended);
+                keepalives.unreported.remove(&ended);
+            }
+        }
+        keepalives.record(session, now.at);
+    }
+
+    /// If `tracked` has far more entries than there are sessions, advances `cursor` to the next
+    /// entry. Returns that session if it is not open.
+    fn next_ended_session<T>(
+        &self,
+        tracked: &BTreeMap<SessionId, T>,
+        cursor: &mut SessionId,
+    ) -> Option<SessionId> {
+        if tracked.len() <= 2 * self.indexes.session_count() + 1_000 {
+            return None;
+        }
+        let next = tracked.range((Bound::Excluded(*cursor), Bound::Unbounded)).next();
+        // After the last session, the search starts again with the first one.
+        *cursor = next.map(|(session, _)| *session).unwrap_or_default();
+        self.get_session(*cursor).is_none().then_some(*cursor)
+    }
+
+    /// Returns keepalives that this replica has not reported to the leader. If `include_all` is true, the
+    /// leader is new, and needs the last keepalive of every session. This call then returns the
+    /// first part of them, and the following calls return the rest.
+    pub(crate) fn build_keepalive_report(
+        &self,
+        keepalives: &mut Keepalives,
+        now: Now,
+        include_all: bool,
+    ) -> Option<Payload> {
+        if include_all {
+            keepalives.full_report_cursor = Some(SessionId::new(0));
+        }
+        let sessions: Vec<SessionId> = match keepalives.full_report_cursor {
+            Some(next) => {
+                let sessions = keepalives.last_received.range(next..).map(|(session, _)| *session);
+                sessions.take(MAX_SESSIONS_PER_REPORT).collect()
+            }
+            None => core::iter::from_fn(|| keepalives.unreported.pop_first())
+                .take(MAX_SESSIONS_PER_REPORT)
+                .collect(),
+        };
+        if keepalives.full_report_cursor.is_some() {
+            let last = sessions.last().filter(|_| sessions.len() == MAX_SESSIONS_PER_REPORT);
+            keepalives.full_report_cursor =
+                last.map(|last| SessionId::new(last.get().saturating_add(1)));
+            sessions.iter().for_each(|session| _ = keepalives.unreported.remove(session));
+        }
+        if sessions.is_empty() {
+            return None;
+        }
+        let mut report = Vec::new();
+        let mut previous_id = 0;
+        for session in sessions {
+            let last_keepalive =
+                keepalives.last_received.get(&session).copied().unwrap_or_default();
+            put_varint(&mut report, session.get() - previous_id);
+            put_varint(&mut report, now.at.since(last_keepalive).get() / 1000);
+            previous_id = session.get();
+        }
+        Some(report.into())
+    }
+
+    /// Processes the keepalives that another replica reports to this leader. Ignores unknown
+    /// sessions, and the rest of the report after malformed data.
+    pub(crate) fn on_keepalive_report(&self, expiry: &mut ExpiryState, now: Now, report: &[u8]) {
+        mutant!(HearOwnClients => return);
+        let mut reader = Reader(report);
+        let mut session = 0_u64;
+        while let (Ok(id_delta), Ok(age)) = (reader.varint(), reader.varint()) {
+            session = session.saturating_add(id_delta);
+            let age = age.saturating_mul(1000);
+            let last_keepalive = Instant::from_micros(now.at.as_micros().saturating_sub(age));
+            expiry.record_keepalive(SessionId::new(session), last_keepalive);
+        }
+    }
+
+    /// Returns the commands that the leader must propose, and the time of its next step.
+    pub(crate) fn run_expiry(
+        &self,
+        expiry: &mut ExpiryState,
+        keepalives: &mut Keepalives,
+        now: Now,
+        grace: KeepaliveGrace,
+    ) -> (Vec<Payload>, Option<Instant>) {
+        self.update_timers(keepalives, now);
+        let is_idle = self.indexes.session_count() == 0 && self.indexes.expiring_key_count() == 0;
+        if let Some(next) = expiry.next_step_at().filter(|next| now.at < *next) {
+            return (Vec::new(), (!is_idle).then_some(next));
+        }
+        // A leader that is new or was paused may have missed keepalives. So it ends no session
+        // until the other replicas have had time to report theirs.
+        if expiry.next_sweep_at.is_none_or(|next| now.at.since(next) > grace.silence) {
+            expiry.no_expiry_before = now.at.after(grace.silence);
+        }
+        let is_sweep_due = expiry.next_sweep_at.is_none_or(|next| next <= now.at);
+        if is_sweep_due {
+            expiry.next_sweep_at = Some(now.at.after(SWEEP_INTERVAL));
+        }
+        expiry.continue_at = None;
+        if is_idle {
+            keepalives.unreported.clear();
+            expiry.tracked_sessions.clear();
+            expiry.session_timers.clear();
+            return (Vec::new(), None);
+        }
+        for session in mem::take(&mut keepalives.unreported) {
+            expiry.record_keepalive(
+                session,
+                keepalives.last_received.get(&session).copied().unwrap_or_default(),
+            );
+        }
+        for (attached_at, session) in
+            self.indexes.sessions_attached_after(expiry.last_attachment).take(MAX_SESSIONS_PER_STEP)
+        {
+            expiry.last_attachment = attached_at;
+            // Attaching a session may have changed its timeout, so the session is checked
+            // immediately.
+            expiry.untrack_session(session);
+            expiry.tracked_sessions.insert(session, (now.at, now.at));
+            expiry.session_timers.insert((now.at, session));
+            // The timer of a session that its client has ended may not fire for another day.
+            for _ in 0..CLEANUP_CHECKS_PER_INSERT {
+                if let Some(ended) =
+                    self.next_ended_session(&expiry.tracked_sessions, &mut expiry.cleanup_cursor)
+                {
+                    expiry.untrack_session(ended);
+                }
+            }
+        }
+        let mut commands = self.end_timed_out_sessions(expiry, keepalives, now.at, grace);
+        let is_behind =
+            self.indexes.sessions_attached_after(expiry.last_attachment).next().is_some()
+                || expiry.session_timers.first().is_some_and(|(at, _)| *at <= now.at);
+        expiry.continue_at = is_behind.then(|| now.at.after(BACKLOG_RETRY_DELAY));
+        if is_sweep_due {
+            commands.extend(self.delete_expired_keys(expiry, keepalives, now.at));
+        }
+        (commands.iter().map(Command::encode).collect(), expiry.next_step_at())
+    }
+
+    /// Returns commands that end the sessions whose timeout has passed without a keepalive.
+    fn end_timed_out_sessions(
+        &self,
+        expiry: &mut ExpiryState,
+        keepalives: &Keepalives,
+        now: Instant,
+        grace: KeepaliveGrace,
+    ) -> Vec<Command> {
+        let mut commands = Vec::new();
+        let mut examined = 0;
+        while commands.len() < MAX_SESSIONS_PER_STEP
+            && examined < MAX_TIMERS_PER_STEP
+            && let Some((at, id)) = expiry.session_timers.first().copied()
+            && at <= now
+            && self.can_propose_session_end(expiry)
+        {
+            examined += 1;
+            expiry.session_timers.pop_first();
+            // If the session was attached again, the timer belongs to the earlier client. The
+            // session gets a new timer when the leader processes the new attachment.
+            let Some(session) =
+                self.get_session(id).filter(|it| it.attached_at <= expiry.last_attachment)
+            else {
+                expiry.tracked_sessions.remove(&id);
+                continue;
+            };
+            let last_keepalive =
+                expiry.tracked_sessions.get(&id).map_or(now, |(last_keepalive, _)| *last_keepalive);
+            // A keepalive may reach the leader late. The maximum delay is the time for which a
+            // disconnected follower still serves clients, plus one heartbeat.
+            let timeout = Micros::millis(session.timeout_millis);
+            let mut expires_at =
+                last_keepalive.after(timeout).after(grace.silence).after(SWEEP_INTERVAL);
+            if grace.blind > last_keepalive {
+                // Another replica may have received a newer keepalive, without reporting it to this
+                // leader. The client relies on that keepalive, so the leader waits for the timeout
+                // a second time.
+                expires_at = expires_at.after(timeout);
+            }
+            let expires_at =
+                expires_at.max(expiry.no_expiry_before).max(keepalives.earlier_leases.deadline(id));
+            if expires_at <= now {
+                let attachment = Attachment { session: id, since: session.attached_at };
+                commands.push(Command::Session(SessionCommand::End(attachment)));
+                expiry.pending_ends.push_back(attachment);
+                // The leader proposes the end of a session only once. If the session is attached
+                // again before this command is applied, the command has no effect, and the leader
+                // tracks the session like a new one.
+                expiry.tracked_sessions.remove(&id);
+            } else {
+                expiry.session_timers.insert((expires_at, id));
+                mutant!(DropRenewedTimer => if last_keepalive > expiry.no_expiry_before { expiry.session_timers.remove(&(expires_at, id)); });
+                expiry.tracked_sessions.insert(id, (last_keepalive, expires_at));
+            }
+        }
+        commands
+    }
+
+    /// Forgets the oldest proposed end of a session if the list is full and this end is no longer
+    /// pending. Returns true if the leader may propose another one.
+    fn can_propose_session_end(&self, expiry: &mut ExpiryState) -> bool {
+        let is_resolved = |attachment: &Attachment| {
+            self.get_session(attachment.session).is_none_or(|it| it.attached_at != attachment.since)
+        };
+        if expiry.pending_ends.len() >= MAX_PENDING_SESSION_ENDS
+            && expiry.pending_ends.front().is_some_and(is_resolved)
+        {
+            expiry.pending_ends.pop_front();
+        }
+        expiry.pending_ends.len() < MAX_PENDING_SESSION_ENDS
+    }
+
+    /// Returns transactions that delete expired keys. A transaction has no effect if one of its
+    /// keys changes before the transaction is applied.
+    ///
+    /// A [`Reap`](Command::Reap) is not suitable, since its effect depends on wall clocks.
+    fn delete_expired_keys(
+        &self,
+        expiry: &mut ExpiryState,
+        keepalives: &mut Keepalives,
+        now: Instant,
+    ) -> Vec<Command> {
+        let expired = keepalives.key_timers.expired_keys(
+            &self.nodes,
+            now,
+            MAX_EXPIRED_KEYS,
+            MAX_EXPIRED_KEY_BYTES,
+        );
+        let earlier_proposals = mem::take(&mut expiry.proposed_deletions);
+        let with_proposal = |(key, stat): (Key, Stat)| {
+            let proposal = earlier_proposals.get(&(key.clone(), stat.last_change())).copied();
+            ExpiredKey { key, stat, proposal }
+        };
+        let expired: Vec<ExpiredKey> = expired.into_iter().map(with_proposal).collect();
+        let failed_batches = FailedBatches::detect(&expired);
+        let has_failed =
+            |key: &&ExpiredKey| key.proposal.is_some_and(|it| failed_batches.contains(it));
+        // A few keys of failed transactions can wait for transactions of their own. More of them
+        // would use up the limits of the checks, and hold up the keys that expire later.
+        let stuck: Vec<&ExpiredKey> = expired.iter().filter(has_failed).collect();
+        let should_rebatch = batch_len(&stuck, MAX_KEYS_PER_BATCH) < stuck.len();
+        let (mut batched, mut singles) = (Vec::new(), Vec::new());
+        for key in &expired {
+            match key.proposal {
+                None => batched.push(key),
+                Some(DeletionProposal { sweeps: Some(SWEEPS_BEFORE_SINGLE_DELETE..), .. })
+                    if singles.len() < MAX_KEYS_PER_BATCH =>
+                {
+                    singles.push(key);
+                }
+                Some(_) if should_rebatch && has_failed(&key) => batched.push(key),
+                Some(proposal) => {
+                    let sweeps = proposal.sweeps.map(|sweeps| sweeps.saturating_add(1));
+                    key.record_proposal(expiry, DeletionProposal { sweeps, ..proposal });
+                }
+            }
+        }
+        let mut commands = Vec::new();
+        let mut rest = batched.as_slice();
+        while !rest.is_empty() {
+            let keys;
+            (keys, rest) = rest.split_at(batch_len(rest, failed_batches.next_batch_size()));
+            commands.push(propose_deletion(expiry, keys, ExpiredKey::sweeps_since_proposal));
+        }
+        commands.extend(singles.chunks(1).map(|key| propose_deletion(expiry, key, |_| None)));
+        commands
+    }
+}
+
+/// An expired key, and the last proposal to delete it.
+struct ExpiredKey {
+    key: Key,
+    stat: Stat,
+    proposal: Option<DeletionProposal>,
+}
+
+impl ExpiredKey {
+    /// Number of checks since the deletion was first proposed.
+    fn sweeps_since_proposal(&self) -> Option<u32> {
+        self.proposal.map_or(Some(0), |it| it.sweeps.map(|sweeps| sweeps.saturating_add(1)))
+    }
+
+    fn record_proposal(&self, expiry: &mut ExpiryState, proposal: DeletionProposal) {
+        expiry.proposed_deletions.insert((self.key.clone(), self.stat.last_change()), proposal);
+    }
+}
+
+/// Proposed transactions that have failed or will fail, because some of their keys have changed.
+/// Maps the number of each transaction to the number of these keys.
+struct FailedBatches(BTreeMap<u64, usize>);
+
+impl FailedBatches {
+    /// A transaction deletes all its keys or none. So it has failed if only some of its keys are
+    /// still expired.
+    fn detect(expired: &[ExpiredKey]) -> Self {
+        let mut changed = BTreeMap::new();
+        for proposal in expired.iter().filter_map(|key| key.proposal) {
+            let keys = changed.entry(proposal.txn_number).or_insert(proposal.key_count);
+            *keys = keys.saturating_sub(1);
+        }
+        changed.retain(|_, keys| *keys > 0);
+        Self(changed)
+    }
+
+    fn contains(&self, proposal: DeletionProposal) -> bool {
+        self.0.contains_key(&proposal.txn_number)
+    }
+
+    /// Maximum number of keys in a new transaction. It is at least two, because the failure of a
+    /// transaction with a single key leaves no trace, so the next ones would be large again.
+    fn next_batch_size(&self) -> usize {
+        let changed: usize = self.0.values().sum();
+        (MAX_EXPIRED_KEYS / (BATCHES_PER_CONFLICT * changed).max(1)).clamp(2, MAX_KEYS_PER_BATCH)
+    }
+}
+
+/// Number of keys at the front of `keys` that fit into a transaction of at most `max_keys` keys. The
+/// first key always fits.
+fn batch_len(keys: &[&ExpiredKey], max_keys: usize) -> usize {
+    let mut bytes = 0;
+    let fits = |expired: &&&ExpiredKey| {
+        let is_first = bytes == 0;
+        bytes += expired.key.as_bytes().len();
+        is_first || bytes <= MAX_BATCH_KEY_BYTES
+    };
+    keys.iter().take(max_keys).take_while(fits).count()
+}
+
+/// Creates a transaction that deletes these keys, and records the proposal. If the value of any key
+/// is set before the transaction is applied, the transaction has no effect.
+fn propose_deletion(
+    expiry: &mut ExpiryState,
+    keys: &[&ExpiredKey],
+    sweeps_of: fn(&ExpiredKey) -> Option<u32>,
+) -> Command {
+    expiry.deletion_txn_count += 1;
+    let mut txn = Txn::default();
+    for key in keys {
+        key.record_proposal(
+            expiry,
+            DeletionProposal {
+                txn_number: expiry.deletion_txn_count,
+                key_count: keys.len(),
+                sweeps: sweeps_of(key),
+            },
+        );
+        let path = Path::from_key(&key.key);
+        let expected = ExpectedState::Revision(key.stat.modified);
+        txn.checks.push(Check { path: path.clone(), expected });
+        txn.then.push(Step::Delete { path, recursive: false });
+    }
+    Command::Transact(txn)
+}

@@ -1,0 +1,220 @@
+//! Expiry of containers and of keys with a time to live.
+//!
+//! Lifetimes are measured with monotonic clocks, since wall clocks can be set. Every replica
+//! measures them, since it may become the leader. Wall clocks only determine the age of changes
+//! that were made before the replica first caught up with its leader.
+
+use crate::store::key::Key;
+use crate::store::stat::{Owner, Stat};
+use crate::store::tree::apply_limits::UNUSED_CONTAINER_TTL_MILLIS;
+use crate::store::tree::indexes::DerivedIndexes;
+use crate::store::tree::node::Node;
+use crate::store::tree::node_map::NodeMap;
+use crate::types::{Instant, Micros, Now, Revision, WallTime};
+use alloc::collections::btree_map::Entry;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use core::ops::Bound;
+
+/// Maximum number of changes that one update of the timers processes. Also the maximum number of
+/// timers that one search for outdated timers examines.
+const MAX_TIMERS_PER_UPDATE: usize = 10_000;
+
+/// Beginning and length of a key's lifetime. An expired key is kept as long as it has children.
+struct Lifetime {
+    /// Revision and wall time at which the lifetime begins.
+    start: (Revision, WallTime),
+    duration: Micros,
+}
+
+/// Lifetime of a key. `None` if it is unlimited or depends on a session.
+fn lifetime_of(stat: &Stat) -> Option<Lifetime> {
+    let (start, millis) = match stat.owner {
+        Owner::None | Owner::Session(_) => return None,
+        Owner::Container { used: true } => ((stat.created, stat.created_at), 0),
+        Owner::Container { used: false } => {
+            ((stat.created, stat.created_at), UNUSED_CONTAINER_TTL_MILLIS)
+        }
+        Owner::TimeToLive(millis) => ((stat.modified, stat.modified_at), millis),
+    };
+    Some(Lifetime { start, duration: Micros::new(millis.saturating_mul(1000)) })
+}
+
+/// Lifetime of one key, as measured by this replica.
+#[derive(Clone, Copy, Debug)]
+struct ExpiryTimer {
+    /// Revision of the change that began the key's lifetime.
+    start_revision: Revision,
+    /// Monotonic time at which this replica noticed the change.
+    observed_at: Instant,
+    /// Age of the change when this replica noticed it.
+    initial_age: Micros,
+    /// Time at which the key expires. `None` while it has children.
+    expires_at: Option<Instant>,
+}
+
+/// Timers of the keys that can expire. They use this replica's monotonic clock.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ExpiryTimers {
+    /// The last change that was processed. `None` before the first change.
+    last_processed: Option<(Revision, Key)>,
+    /// True once the timers have caught up with all changes. Before that, the replica computes the
+    /// age of a change from wall clocks. Afterwards, it treats every change as just made, so that a
+    /// wrong clock cannot shorten a lifetime. A change that arrives late therefore prolongs the
+    /// key's lifetime.
+    is_caught_up: bool,
+    /// Time of the last update, and the number of changes that later updates with the same time can
+    /// still process. Updates with the same time share one limit, because a runtime may process
+    /// many events with the same time before it sends any message.
+    update_budget: Option<(Instant, usize)>,
+    by_key: BTreeMap<Key, ExpiryTimer>,
+    by_deadline: BTreeSet<(Instant, Key)>,
+    /// Position of the search for outdated timers: the last key that was examined. `None` if the
+    /// next search begins with the first key.
+    cleanup_cursor: Option<Key>,
+}
+
+impl ExpiryTimers {
+    /// Updates the timers for changes that were applied since the last call, and removes outdated
+    /// timers.
+    pub(crate) fn update(&mut self, indexes: &DerivedIndexes, nodes: &NodeMap, now: Now) {
+        if indexes.expiring_key_count() == 0 && self.by_key.is_empty() {
+            self.is_caught_up = true;
+            return;
+        }
+        let budget_left =
+            self.update_budget.filter(|(at, _)| *at == now.at).map(|(_, budget_left)| budget_left);
+        let limit = budget_left.unwrap_or(MAX_TIMERS_PER_UPDATE);
+        if limit == 0 {
+            return;
+        }
+        let last_processed = self.last_processed.take();
+        let mut processed = 0;
+        let mut last = None;
+        for change in indexes.expiring_keys_after(last_processed.as_ref()).take(limit) {
+            if let Some(stat) = nodes.get(&change.1).map(Node::stat) {
+                self.set_timer(&change.1, &stat, now);
+            }
+            (processed, last) = (processed + 1, Some(change.clone()));
+        }
+        self.last_processed = last.or(last_processed);
+        self.is_caught_up |= processed < limit;
+        self.update_budget = Some((now.at, limit - processed));
+        if budget_left.is_none() {
+            self.remove_outdated(indexes, nodes);
+        }
+    }
+
+    /// Removes some of the outdated timers.
+    fn remove_outdated(&mut self, indexes: &DerivedIndexes, nodes: &NodeMap) {
+        // Most of the outdated timers belong to expired keys that the leader has deleted. These
+        // timers have the earliest expiry times, so they are found first.
+        for _ in 0..MAX_TIMERS_PER_UPDATE {
+            let Some((_, key)) = self.by_deadline.first().cloned() else { break };
+            if self.validate_timer(&key, nodes).is_some() {
+                break;
+            }
+        }
+        // The other outdated timers can have any expiry time. To find them, the replica must go
+        // through all timers. So it searches for them only when there are far more timers than keys
+        // that can expire.
+        if self.by_key.len() > 2 * indexes.expiring_key_count() + 1_000 {
+            let start = self.cleanup_cursor.take().map_or(Bound::Unbounded, Bound::Excluded);
+            let batch =
+                self.by_key.range::<Key, _>((start, Bound::Unbounded)).take(MAX_TIMERS_PER_UPDATE);
+            let mut batch: Vec<Key> = batch.map(|(key, _)| key.clone()).collect();
+            for key in &batch {
+                self.validate_timer(key, nodes);
+            }
+            self.cleanup_cursor = batch.pop();
+        }
+    }
+
+    /// Returns the stat of a key with a timer. If the timer is outdated, removes it and returns
+    /// `None`: the key may have been deleted, and perhaps created again, since the timer began.
+    fn validate_timer(&mut self, key: &Key, nodes: &NodeMap) -> Option<Stat> {
+        let Entry::Occupied(timer) = self.by_key.entry(key.clone()) else { return None };
+        let stat = nodes.get(key).map(Node::stat);
+        let stat = stat.filter(|stat| {
+            lifetime_of(stat).is_some_and(|it| it.start.0 == timer.get().start_revision)
+        });
+        if stat.is_none()
+            && let Some(expires_at) = timer.remove().expires_at
+        {
+            self.by_deadline.remove(&(expires_at, key.clone()));
+        }
+        stat
+    }
+
+    fn set_timer(&mut self, key: &Key, stat: &Stat, now: Now) {
+        let Some(Lifetime { start: (start_revision, start_time), duration }) = lifetime_of(stat)
+        else {
+            return;
+        };
+        let entry = self.by_key.entry(key.clone());
+        let existing =
+            if let Entry::Occupied(existing) = &entry { Some(*existing.get()) } else { None };
+        let is_caught_up = self.is_caught_up;
+        mutant!(ExpireByWallClock: is_caught_up = false);
+        let (observed_at, initial_age) =
+            match existing.filter(|existing| existing.start_revision == start_revision) {
+                Some(existing) => (existing.observed_at, existing.initial_age),
+                None if is_caught_up => (now.at, Micros::new(0)),
+                None => {
+                    let initial_age = now.wall.as_millis().saturating_sub(start_time.as_millis());
+                    (now.at, Micros::millis(initial_age))
+                }
+            };
+        let remaining = Micros::new(duration.get().saturating_sub(initial_age.get()));
+        let expires_at = (stat.children == 0).then(|| observed_at.after(remaining));
+        mutant!(KeepInheritedKeys: expires_at = expires_at.filter(|_| is_caught_up));
+        if let Some(old_deadline) = existing.and_then(|existing| existing.expires_at) {
+            self.by_deadline.remove(&(old_deadline, key.clone()));
+        }
+        self.by_deadline.extend(expires_at.map(|expires_at| (expires_at, key.clone())));
+        entry.insert_entry(ExpiryTimer { start_revision, observed_at, initial_age, expires_at });
+    }
+
+    /// Planted bug: once a key has expired, the keys of the next second count as expired too.
+    #[cfg(feature = "mutants")]
+    fn end_of_early_batch(&self, now: Instant) -> Instant {
+        let is_batch = self.by_deadline.first().is_some_and(|(expires_at, _)| *expires_at <= now);
+        if is_batch { now.after(Micros::millis(1_000)) } else { now }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn len(&self) -> usize {
+        self.by_key.len()
+    }
+
+    /// Expired keys and their stats, earliest expiry first: at most `max_keys` keys, with a total length
+    /// of at most `max_bytes`. Removes the outdated timers that it examines, so that the next call can
+    /// examine further timers.
+    pub(crate) fn expired_keys(
+        &mut self,
+        nodes: &NodeMap,
+        now: Instant,
+        max_keys: usize,
+        mut max_bytes: usize,
+    ) -> Vec<(Key, Stat)> {
+        mutant!(ExpireEarly: now = Instant::from_micros(u64::MAX));
+        mutant!(FillBatchEarly: now = self.end_of_early_batch(now));
+        // Up to `max_keys` timers belong to keys that the last call returned, and that are deleted now.
+        let expired = self
+            .by_deadline
+            .iter()
+            .take_while(|(expires_at, _)| *expires_at <= now)
+            .take(2 * max_keys);
+        let expired: Vec<Key> = expired.map(|(_, key)| key.clone()).collect();
+        let checked = expired.into_iter().map(|key| (self.validate_timer(&key, nodes), key));
+        let take_if_fits = |(key, stat): (Key, Stat)| {
+            max_bytes = max_bytes.checked_sub(key.as_bytes().len())?;
+            Some((key, stat))
+        };
+        checked
+            .filter_map(|(stat, key)| Some((key, stat?)))
+            .take(max_keys)
+            .map_while(take_if_fits)
+            .collect()
+    }
+}

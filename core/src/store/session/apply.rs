@@ -1,0 +1,314 @@
+//! Opens, attaches and ends sessions, and applies each numbered command exactly once.
+
+use super::record::{
+    Attachment, IssuingSession, SessionCommand, SessionError, SessionInfo, SessionSeq, SessionState,
+};
+use crate::replica::LoadError;
+use crate::store::codec::command::CommandRef;
+use crate::store::codec::results;
+use crate::store::key::Key;
+use crate::store::snapshot::format::{
+    parse_session_key, result_key, session_key, session_key_range,
+};
+use crate::store::stat::CommandError;
+use crate::store::tree::Tree;
+use crate::store::tree::apply_limits::{
+    MAX_SINGLE_RESULT_BYTES, MAX_STORED_RESULT_BYTES, RESULT_OVERHEAD_BYTES, stored_result_cost,
+};
+use crate::store::tree::node::Node;
+use crate::store::txn::{TxnFailure, TxnResult};
+use crate::store::types::Answer;
+use crate::types::{EntryMeta, Micros, Revision, SessionId};
+use alloc::vec::Vec;
+
+/// Maximum number of sessions in one answer.
+const MAX_SESSIONS_PER_PAGE: u32 = 10_000;
+
+impl Tree {
+    pub(crate) fn apply_session_command(
+        &mut self,
+        meta: EntryMeta,
+        command: SessionCommand,
+    ) -> Answer {
+        Answer::Session(match command {
+            SessionCommand::Open { secret, timeout, keeps: stores_results } => {
+                let attached_at = meta.revision;
+                let session = SessionState {
+                    secret,
+                    timeout_millis: timeout,
+                    attached_at,
+                    stores_results,
+                    last_sequence: 0,
+                    first_unacked: 1,
+                    stored_result_bytes: 0,
+                };
+                let id = SessionId::new(attached_at.get());
+                self.indexes.attach_session(id, None, attached_at);
+                self.put_session(meta, id, &session);
+                Ok(self.session_info(id, &session))
+            }
+            SessionCommand::Attach { session: id, secret, timeout, upto: max_attached_at } => {
+                match self.get_session(id) {
+                    None => Err(SessionError::Gone),
+                    Some(session) if session.secret != secret => Err(SessionError::Denied),
+                    // Another client has attached the session. A delayed copy of this command must not
+                    // take the session away from that client.
+                    Some(session) if session.attached_at > max_attached_at => {
+                        Err(SessionError::Moved)
+                    }
+                    Some(session) => {
+                        let attached_at = meta.revision;
+                        if session.timeout_millis > timeout {
+                            self.earlier_timeouts.record(
+                                id,
+                                attached_at,
+                                Micros::millis(session.timeout_millis),
+                            );
+                        }
+                        let attached =
+                            SessionState { timeout_millis: timeout, attached_at, ..session };
+                        self.indexes.attach_session(id, Some(session.attached_at), attached_at);
+                        self.put_session(meta, id, &attached);
+                        Ok(self.session_info(id, &attached))
+                    }
+                }
+            }
+            SessionCommand::End(attachment) => self.attached_session(attachment).map(|session| {
+                let info = self.session_info(attachment.session, &session);
+                self.end_session(meta, attachment.session, &session);
+                info
+            }),
+        })
+    }
+
+    /// Applies a numbered command, unless it was applied before, or an earlier command is missing.
+    pub(crate) fn apply_sequenced(
+        &mut self,
+        meta: EntryMeta,
+        seq: SessionSeq,
+        command: CommandRef<'_>,
+    ) -> Answer {
+        let SessionSeq { by: attachment, sequence, awaits: first_unacked } = seq;
+        let mut session = match self.attached_session(attachment) {
+            Ok(session) => session,
+            Err(error) => return Answer::Session(Err(error)),
+        };
+        let is_duplicate = sequence <= session.last_sequence;
+        if mutant!(DoAgain, is_duplicate => false) {
+            return self.replay_result(attachment.session, sequence);
+        }
+        let has_gap = sequence > session.last_sequence + 1;
+        if mutant!(AllowGaps, has_gap => false) {
+            return Answer::Session(Err(SessionError::Gap));
+        }
+        self.delete_acked_results(attachment.session, &mut session, first_unacked);
+        let max_result_bytes = MAX_STORED_RESULT_BYTES
+            .saturating_sub(session.stored_result_bytes + RESULT_OVERHEAD_BYTES);
+        if session.stores_results && max_result_bytes < MAX_SINGLE_RESULT_BYTES {
+            self.put_session(meta, attachment.session, &session);
+            return Answer::Session(Err(SessionError::Full));
+        }
+        let max_result_bytes = if session.stores_results { max_result_bytes } else { u64::MAX };
+        let answer = self.dispatch(
+            meta,
+            command,
+            Some(IssuingSession { session: attachment.session, max_result_bytes }),
+        );
+        if session.stores_results && session.stored_result_bytes > 0 && is_too_large(&answer) {
+            // The result might fit if no earlier results were stored. So the client can confirm
+            // these results, and then send the command again.
+            self.put_session(meta, attachment.session, &session);
+            return Answer::Session(Err(SessionError::Full));
+        }
+        session.last_sequence = sequence;
+        if session.stores_results
+            && let Some(bytes) = results::encode(&answer)
+        {
+            session.stored_result_bytes += stored_result_cost(&answer);
+            self.put_internal(meta, &result_key(attachment.session, sequence), &bytes);
+        }
+        self.put_session(meta, attachment.session, &session);
+        answer
+    }
+
+    /// The stored result of a command, with the revision at which the command was applied.
+    fn stored_result(&self, id: SessionId, sequence: u64) -> Option<(Revision, Answer)> {
+        let stored = self.nodes.get(&result_key(id, sequence));
+        mutant!(ForgetAnswers: stored = stored.filter(|it| it.stat().created > self.history.start_revision()));
+        let stored = stored?;
+        results::decode(stored.value()).ok().map(|answer| (stored.stat().created, answer))
+    }
+
+    /// Returns the stored result of a command that was applied before.
+    fn replay_result(&mut self, id: SessionId, sequence: u64) -> Answer {
+        match self.stored_result(id, sequence) {
+            Some((revision, answer)) => {
+                self.original_revision = Some(revision);
+                answer
+            }
+            None => Answer::Session(Err(SessionError::Answered)),
+        }
+    }
+
+    /// Returns the result of a numbered command if the command need not be logged. There are two
+    /// such cases: the command was applied before, or it must fail because the previous command is
+    /// missing.
+    ///
+    /// The previous command is not missing if its number is below `first_unacked`: the client has already
+    /// received the result of that command, and this replica is only lagging behind.
+    pub(crate) fn known_result(
+        &self,
+        SessionSeq { by: attachment, sequence, awaits: first_unacked }: SessionSeq,
+        is_in_flight: impl Fn(&(Attachment, u64)) -> bool,
+    ) -> Option<(Revision, Answer)> {
+        let session = self.attached_session(attachment).ok()?;
+        mutant!(DoAgain => return None);
+        if sequence <= session.last_sequence {
+            return self.stored_result(attachment.session, sequence);
+        }
+        let previous = sequence - 1;
+        let is_in_order = previous <= session.last_sequence
+            || previous < first_unacked
+            || is_in_flight(&(attachment, previous));
+        (!is_in_order).then(|| (self.last_revision(), Answer::Session(Err(SessionError::Gap))))
+    }
+
+    /// Deletes the results of all commands before the number `first_unacked`, since the client has
+    /// received them.
+    fn delete_acked_results(
+        &mut self,
+        id: SessionId,
+        session: &mut SessionState,
+        first_unacked: u64,
+    ) {
+        while session.stored_result_bytes > 0 && session.first_unacked < first_unacked {
+            let key = result_key(id, session.first_unacked);
+            let bytes = self.nodes.get(&key).map_or(0, stored_node_cost);
+            session.stored_result_bytes = session.stored_result_bytes.saturating_sub(bytes);
+            self.remove_element(&key);
+            session.first_unacked += 1;
+        }
+        session.first_unacked = session.first_unacked.max(first_unacked);
+    }
+
+    /// True if the session's stored results use more than half of [`MAX_STORED_RESULT_BYTES`], and the command
+    /// does not confirm any of them.
+    pub(crate) fn has_result_backlog(
+        &self,
+        SessionSeq { by: attachment, awaits: first_unacked, .. }: SessionSeq,
+    ) -> bool {
+        let has_backlog = |session: SessionState| {
+            session.stored_result_bytes > MAX_STORED_RESULT_BYTES / 2
+                && session.first_unacked >= first_unacked
+        };
+        self.get_session(attachment.session).is_some_and(has_backlog)
+    }
+
+    /// Ends a session, and deletes its ephemeral keys and stored results.
+    fn end_session(&mut self, meta: EntryMeta, id: SessionId, session: &SessionState) {
+        let keys: Vec<Key> = self.indexes.take_ephemeral_keys(id).into_iter().collect();
+        mutant!(KeepOneKey: keys = keys.into_iter().skip(1).collect::<Vec<Key>>());
+        self.remove_nodes(meta, &keys);
+        let result_keys = result_key(id, 0)..=result_key(id, u64::MAX);
+        let result_keys: Vec<Key> =
+            self.nodes.range(result_keys).map(|(key, _)| key.clone()).collect();
+        result_keys.iter().for_each(|key| self.remove_element(key));
+        self.remove_element(&session_key(id));
+        self.indexes.detach_session(session.attached_at);
+        self.earlier_timeouts.remove(id);
+    }
+
+    /// Returns the session of an attachment. Fails if the session has ended, or was attached again.
+    fn attached_session(&self, attachment: Attachment) -> Result<SessionState, SessionError> {
+        match self.get_session(attachment.session) {
+            None => Err(SessionError::Gone),
+            Some(session) if mutant!(IgnoreAttachment, session.attached_at != attachment.since => false) => {
+                Err(SessionError::Moved)
+            }
+            Some(session) => Ok(session),
+        }
+    }
+
+    pub(crate) fn get_session(&self, id: SessionId) -> Option<SessionState> {
+        let node = self.nodes.get(&session_key(id))?;
+        Some(
+            SessionState::decode(node.value())
+                .expect("a session was written, or checked when loaded"),
+        )
+    }
+
+    fn put_session(&mut self, meta: EntryMeta, id: SessionId, session: &SessionState) {
+        self.put_internal(meta, &session_key(id), &session.encode());
+    }
+
+    fn session_info(&self, id: SessionId, session: &SessionState) -> SessionInfo {
+        let opened_at = self.nodes.get(&session_key(id)).map(|it| it.stat().created_at);
+        SessionInfo {
+            attachment: Attachment { session: id, since: session.attached_at },
+            opened_at: opened_at.unwrap_or_default(),
+            timeout: session.timeout_millis,
+            last: session.last_sequence,
+            keys: self.indexes.ephemeral_key_count(id) as u64,
+        }
+    }
+
+    /// Answers a client's query about its own session.
+    pub(crate) fn query_session(&self, attachment: Attachment) -> Answer {
+        Answer::Session(
+            self.attached_session(attachment)
+                .map(|session| self.session_info(attachment.session, &session)),
+        )
+    }
+
+    /// Lists the sessions that were opened after the session `after`, in the order in which they
+    /// were opened.
+    pub(crate) fn list_sessions(&self, after: Option<SessionId>, limit: u32) -> Answer {
+        let first = SessionId::new(after.map_or(1, |after| after.get().saturating_add(1)));
+        let limit = limit.min(MAX_SESSIONS_PER_PAGE) as usize;
+        let to_info = |(key, node): (&Key, &Node)| {
+            let session = SessionState::decode(node.value()).ok()?;
+            Some(self.session_info(parse_session_key(key)?.0, &session))
+        };
+        let all = self.nodes.range(session_key_range(first));
+        let mut sessions: Vec<SessionInfo> =
+            all.filter_map(to_info).take(limit.saturating_add(1)).collect();
+        let has_more = sessions.len() > limit;
+        sessions.truncate(limit);
+        Answer::Sessions { sessions, more: has_more }
+    }
+}
+
+/// Number of bytes charged to a session for a stored result. Returns 0 for a malformed result, for
+/// which [`check_stored_results`] returns an error.
+fn stored_node_cost(result: &Node) -> u64 {
+    results::decode(result.value()).as_ref().map_or(0, stored_result_cost)
+}
+
+/// True if a transaction was undone because the transaction or its result was too large.
+fn is_too_large(answer: &Answer) -> bool {
+    let too_large = |failure: &TxnFailure| failure.why == CommandError::TooLarge;
+    matches!(answer, Answer::Transacted(TxnResult { steps: Err(failure), .. }) if too_large(failure))
+}
+
+/// Checks a loaded session. The stored results must have the recorded total size and valid sequence
+/// numbers, and the session must not have been attached after the revision `revision`.
+pub(crate) fn check_stored_results(
+    session: &SessionState,
+    results: &[(u64, &Node)],
+    revision: Revision,
+) -> Result<(), LoadError> {
+    let bytes: u64 = results.iter().map(|(_, answer)| stored_node_cost(answer)).sum();
+    let expected = session.first_unacked..=session.last_sequence;
+    if bytes != session.stored_result_bytes
+        || results.iter().any(|(sequence, _)| !expected.contains(sequence))
+    {
+        return Err(LoadError::Inconsistent("a session has other answers than it says"));
+    }
+    if session.attached_at > revision {
+        return Err(LoadError::Inconsistent("a session was attached after the state's position"));
+    }
+    results.iter().try_for_each(|(_, answer)| match results::decode(answer.value()) {
+        Ok(_) => Ok(()),
+        Err(error) => Err(error.to_load_error("an answer that is kept")),
+    })
+}

@@ -1,0 +1,168 @@
+//! Reads the tree nodes that have changed since the previous checkpoint. They are read in parts,
+//! while the tree continues to change.
+//!
+//! When the checkpoint begins, the list of changed keys is fixed. If one of these keys changes
+//! again before it is read, its old version is kept for the checkpoint.
+//!
+//! The list may contain millions of keys, so it is never sorted as a whole. Keys are sorted in runs
+//! of limited length when they are added, and the runs are merged while the keys are read.
+
+use super::format::element_name;
+use crate::store::key::Key;
+use crate::store::stat::Stat;
+use crate::store::tree::node::Node;
+use crate::store::tree::node_map::NodeMap;
+use crate::types::Revision;
+use crate::zab::ItemChange;
+use alloc::collections::{BTreeMap, BinaryHeap};
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+use core::mem;
+
+/// Number of keys in a sorted run.
+const KEYS_PER_RUN: usize = 16 << 10;
+
+/// Keys of changed tree nodes.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct DirtyKeys {
+    /// Complete runs. Each is sorted in descending order, and has no duplicates.
+    runs: Vec<Vec<Key>>,
+    /// Keys that were added last, and are not sorted yet.
+    unsorted: Vec<Key>,
+}
+
+/// Changes that are being read for a checkpoint.
+#[derive(Clone, Debug)]
+pub(crate) struct CheckpointCursor {
+    /// Unread keys of each run, in descending order. The smallest unread key of each run is
+    /// missing, because it is in `heads`.
+    runs: Vec<Vec<Key>>,
+    /// Smallest unread key of each run, with the index of the run.
+    heads: BinaryHeap<Reverse<(Key, usize)>>,
+    /// The last key that was read.
+    last_read_key: Option<Key>,
+    /// The checkpoint contains the tree nodes whose last change came after the first of these
+    /// revisions, but not after the second.
+    revision_range: (Revision, Revision),
+    /// Old versions of tree nodes that changed after the checkpoint began, but before it read them.
+    old_versions: BTreeMap<Key, Node>,
+}
+
+impl DirtyKeys {
+    /// Adds a key. Duplicates are allowed.
+    pub(crate) fn push(&mut self, key: Key) {
+        self.unsorted.push(key);
+        if self.unsorted.len() >= KEYS_PER_RUN {
+            self.seal_run();
+        }
+    }
+
+    fn seal_run(&mut self) {
+        let mut run = mem::take(&mut self.unsorted);
+        run.sort_unstable_by(|a, b| b.cmp(a));
+        run.dedup();
+        run.shrink_to_fit();
+        self.runs.push(run);
+    }
+
+    /// All keys, possibly with duplicates.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.runs.iter().flatten().chain(&self.unsorted)
+    }
+}
+
+impl CheckpointCursor {
+    /// Begins to read the changes after the revision `from`, up to `to`.
+    pub(crate) fn new(mut dirty_keys: DirtyKeys, from: Revision, to: Revision) -> Self {
+        dirty_keys.seal_run();
+        let mut cursor = Self {
+            runs: dirty_keys.runs,
+            heads: BinaryHeap::new(),
+            last_read_key: None,
+            revision_range: (from, to),
+            old_versions: BTreeMap::new(),
+        };
+        for run in 0..cursor.runs.len() {
+            cursor.advance_run(run);
+        }
+        cursor
+    }
+
+    /// True if the checkpoint needs the current version of a tree node that is about to change.
+    /// `before` is `None` if the node does not exist yet.
+    ///
+    /// This function is called for every change while a checkpoint is read, so it must be fast.
+    pub(crate) fn needs_old_version(&self, key: &Key, before: Option<&Stat>) -> bool {
+        let is_in_range = |changed_at: Revision| {
+            self.revision_range.0 < changed_at && changed_at <= self.revision_range.1
+        };
+        self.last_read_key.as_ref().is_none_or(|last_read_key| key > last_read_key)
+            && before.is_some_and(|before| is_in_range(before.last_change()))
+    }
+
+    /// Keeps the old version of a changed tree node that the checkpoint [wants](Taking::wants).
+    pub(crate) fn save_old_version(&mut self, key: &Key, old: Option<Node>) {
+        self.old_versions.extend(old.map(|old| (key.clone(), old)));
+    }
+
+    /// Reads up to `max` of the next changes, in the order of their keys. If `max` is 0, it counts
+    /// as 1. Returns true if these are the last changes.
+    pub(crate) fn read(&mut self, nodes: &NodeMap, max: usize) -> (Vec<ItemChange>, bool) {
+        let last_revision = self.revision_range.1;
+        let (mut changes, mut scratch) = (Vec::new(), Vec::new());
+        while changes.len() < max.max(1)
+            && let Some(key) = self.next_key()
+        {
+            let old_version = self.old_versions.remove(&key);
+            // If a tree node has changed since the checkpoint began, but no old version was kept,
+            // the node did not exist when the checkpoint began. The checkpoint then records its
+            // deletion.
+            let unchanged_node =
+                || nodes.get(&key).filter(|it| it.stat().last_change() <= last_revision);
+            let value = old_version
+                .as_ref()
+                .or_else(unchanged_node)
+                .map(|node| node.encode_with(&mut scratch));
+            changes.push(ItemChange { key: element_name(&key), value });
+            self.last_read_key = Some(key);
+        }
+        (changes, self.heads.is_empty())
+    }
+
+    /// Takes the next key, and skips its duplicates.
+    fn next_key(&mut self) -> Option<Key> {
+        let Reverse((key, run)) = self.heads.pop()?;
+        self.advance_run(run);
+        while let Some(Reverse((other, run))) = self.heads.peek()
+            && *other == key
+        {
+            let run = *run;
+            self.heads.pop();
+            self.advance_run(run);
+        }
+        Some(key)
+    }
+
+    /// Moves the next key of a run to `heads`.
+    fn advance_run(&mut self, run: usize) {
+        if let Some(key) = self.runs.get_mut(run).and_then(Vec::pop) {
+            self.heads.push(Reverse((key, run)));
+        }
+    }
+}
+
+/// Two checkpoints in progress are equal if they have the same unread changes.
+impl PartialEq for CheckpointCursor {
+    fn eq(&self, other: &Self) -> bool {
+        let unread_keys = |cursor: &Self| {
+            let heads = cursor.heads.iter().map(|Reverse((key, _))| key);
+            let mut keys: Vec<Key> = heads.chain(cursor.runs.iter().flatten()).cloned().collect();
+            keys.sort_unstable();
+            keys.dedup();
+            keys
+        };
+        self.old_versions == other.old_versions && unread_keys(self) == unread_keys(other)
+    }
+}
+
+impl Eq for CheckpointCursor {}

@@ -1,0 +1,205 @@
+//! Elements of snapshots and checkpoints. The first byte of an element's name is its kind.
+//!
+//! One map stores all elements of the state. The key of a node is its path. The key of any other
+//! element is a NUL followed by the element's name. No path begins with a NUL, so such a key is
+//! never the path of a node.
+
+use crate::store::codec::primitives::DecodeError;
+use crate::store::key::Key;
+use crate::store::path::check_key;
+use crate::store::tree::node::Node;
+use crate::types::{Payload, SessionId};
+use crate::zab::SnapshotItem;
+use alloc::string::String;
+use alloc::sync::Arc;
+use core::ops::RangeInclusive;
+
+/// Kind of an element. The number of a kind is stored on disk, and must never be reused for another
+/// kind.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ElementKind {
+    /// A node of the tree. After this byte, the element's name contains the node's key.
+    Node = 1,
+    /// A session. The rest of the element's name is the session's id.
+    Session = 2,
+    /// The stored result of a session's command. The rest of the element's name contains the
+    /// session's id and the command's sequence number.
+    StoredResult = 3,
+    /// A part of the history of recent changes. Only checkpoints contain this kind: see
+    /// `history_checkpoint.rs`.
+    HistoryBlock = 4,
+}
+
+/// First character in the map key of an element that is not a node.
+const INTERNAL_KEY_PREFIX: char = '\0';
+
+/// Lower bound on the keys of nodes below the root.
+pub(crate) const FIRST_CHILD_KEY: &[u8] = b"\x01";
+
+impl ElementKind {
+    /// Splits the name of an element into its kind and the remaining bytes.
+    pub(crate) fn split_name(name: &[u8]) -> Result<(Self, &[u8]), DecodeError> {
+        let (kind, rest) = name.split_first().ok_or(DecodeError::Short)?;
+        let kind = match kind {
+            1 => Self::Node,
+            2 => Self::Session,
+            3 => Self::StoredResult,
+            4 => Self::HistoryBlock,
+            other => return Err(DecodeError::Kind(*other)),
+        };
+        Ok((kind, rest))
+    }
+}
+
+/// True if the element with this key is not a node.
+pub(crate) fn is_internal_key(key: &Key) -> bool {
+    key.as_bytes().first() == Some(&(INTERNAL_KEY_PREFIX as u8))
+}
+
+pub(crate) fn element_name(key: &Key) -> Payload {
+    match key.as_bytes().strip_prefix(&[INTERNAL_KEY_PREFIX as u8]) {
+        Some(name) => name.into(),
+        None => {
+            let name = [ElementKind::Node as u8].into_iter().chain(key.as_bytes().iter().copied());
+            name.collect::<Arc<[u8]>>().into()
+        }
+    }
+}
+
+/// Number of bytes that encode an integer in a key. Each byte holds seven bits of the integer, and
+/// the most significant bits come first. So the key is valid UTF-8, and keys sort in numerical
+/// order.
+const DIGITS_PER_NUMBER: u32 = 10;
+
+fn put_digits(out: &mut String, number: u64) {
+    for digit in (0..DIGITS_PER_NUMBER).rev() {
+        out.push(char::from((number >> (7 * digit) & 0x7f) as u8));
+    }
+}
+
+fn read_digits(bytes: &[u8]) -> Option<(u64, &[u8])> {
+    let (digits, rest) = bytes.split_at_checked(DIGITS_PER_NUMBER as usize)?;
+    let is_valid = digits.iter().all(|digit| *digit < 0x80) && digits.first()? >> 1 == 0;
+    let number = digits.iter().fold(0, |number, digit| number << 7 | u64::from(*digit));
+    is_valid.then_some((number, rest))
+}
+
+fn internal_key(kind: ElementKind, numbers: &[u64]) -> Key {
+    let mut key = String::with_capacity(2 + DIGITS_PER_NUMBER as usize * numbers.len());
+    key.extend([INTERNAL_KEY_PREFIX, char::from(kind as u8)]);
+    numbers.iter().for_each(|number| put_digits(&mut key, *number));
+    Key::from(&*key)
+}
+
+pub(crate) fn session_key(session: SessionId) -> Key {
+    internal_key(ElementKind::Session, &[session.get()])
+}
+
+/// Key of the stored result of a session's command.
+pub(crate) fn result_key(session: SessionId, sequence: u64) -> Key {
+    internal_key(ElementKind::StoredResult, &[session.get(), sequence])
+}
+
+/// Range of the keys of all sessions with the id `first` or a higher one.
+pub(crate) fn session_key_range(first: SessionId) -> RangeInclusive<Key> {
+    session_key(first)..=session_key(SessionId::new(u64::MAX))
+}
+
+/// The session that an element belongs to. If the element is the stored result of a command, also
+/// the command's sequence number. `None` if the element belongs to no session.
+pub(crate) fn parse_session_key(key: &Key) -> Option<(SessionId, Option<u64>)> {
+    let (kind, rest) =
+        ElementKind::split_name(key.as_bytes().strip_prefix(&[INTERNAL_KEY_PREFIX as u8])?).ok()?;
+    let (id, rest) = read_digits(rest).filter(|(id, _)| *id != 0)?;
+    let sequence = match kind {
+        ElementKind::Node | ElementKind::HistoryBlock => return None,
+        ElementKind::Session => None,
+        ElementKind::StoredResult => Some(read_digits(rest)?),
+    };
+    let rest = sequence.map_or(rest, |(_, rest)| rest);
+    rest.is_empty().then_some((SessionId::new(id), sequence.map(|(sequence, _)| sequence)))
+}
+
+/// Converts a node to an element of a snapshot.
+pub(crate) fn to_item(key: &Key, node: &Node) -> SnapshotItem {
+    SnapshotItem { key: element_name(key), value: node.encode() }
+}
+
+/// Decodes an element from the network or the disk.
+pub(crate) fn from_item(name: &[u8], value: &[u8]) -> Result<(Key, Node), DecodeError> {
+    let (kind, rest) = ElementKind::split_name(name)?;
+    let to_str = |bytes| core::str::from_utf8(bytes).map_err(|_| DecodeError::Utf8);
+    let key: Key = match kind {
+        ElementKind::Node => {
+            let key = to_str(rest)?;
+            check_key(key).map_err(DecodeError::Path)?;
+            key.into()
+        }
+        ElementKind::Session | ElementKind::StoredResult => {
+            let mut key = String::from(INTERNAL_KEY_PREFIX);
+            key.push_str(to_str(name)?);
+            let key = Key::from(&*key);
+            parse_session_key(&key).ok_or(DecodeError::Number)?;
+            key
+        }
+        ElementKind::HistoryBlock => return Err(DecodeError::Kind(kind as u8)),
+    };
+    let node = Node::decode(&key, value)?;
+    Ok((key, node))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::stat::Stat;
+    use proptest::prelude::*;
+
+    #[test]
+    fn element_name_of_a_node_contains_its_key() {
+        let node = Node::new("a\0b", b"value", Stat::default());
+        let item = to_item(&"a\0b".into(), &node);
+        assert_eq!(item.key.as_slice(), b"\x01a\0b", "state stores hold these bytes");
+        assert_eq!(from_item(&item.key, &item.value), Ok(("a\0b".into(), node)));
+        assert_eq!(ElementKind::split_name(b""), Err(DecodeError::Short));
+        assert_eq!(ElementKind::split_name(b"\x00a"), Err(DecodeError::Kind(0)));
+        assert_eq!(ElementKind::split_name(b"\xffa"), Err(DecodeError::Kind(255)));
+    }
+
+    #[test]
+    fn keys_of_elements_are_checked() {
+        let value = Node::new("a", b"", Stat::default()).encode();
+        for (name, is_valid) in [
+            (b"\x01".as_slice(), true),
+            (b"\x01a\0b", true),
+            (b"\x01a/b", false),
+            (b"\x01\0a", false),
+            (b"\x01a\0", false),
+            (b"\x01a\0..", false),
+            (b"\x01\xff", false),
+            (b"\x02\0\0\0\0\0\0\0\0\0\x07", true),
+            (b"\x02\0\0\0\0\0\0\0\0\0\0", false),
+            (b"\x02\0\0\0\0\0\0\0\0\0", false),
+            (b"\x02\x02\0\0\0\0\0\0\0\0\x07", false),
+            (b"\x03\0\0\0\0\0\0\0\0\0\x07", false),
+            (b"\x03\0\0\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\0\x01\0", true),
+        ] {
+            assert_eq!(from_item(name, &value).is_ok(), is_valid, "{name:?}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn internal_keys_are_inline_and_sort_numerically(
+            a in (1..u64::MAX, any::<u64>()),
+            b in (1..u64::MAX, any::<u64>()),
+        ) {
+            let key = |(id, sequence)| result_key(SessionId::new(id), sequence);
+            prop_assert_eq!(key(a).cmp(&key(b)), a.cmp(&b));
+            prop_assert_eq!(parse_session_key(&key(a)), Some((SessionId::new(a.0), Some(a.1))));
+            prop_assert_eq!(key(a).heap_bytes(), 0);
+            let session = session_key(SessionId::new(a.0));
+            prop_assert_eq!(parse_session_key(&session), Some((SessionId::new(a.0), None)));
+            prop_assert!(Key::from("") < session && session.as_bytes() < FIRST_CHILD_KEY);
+        }
+    }
+}

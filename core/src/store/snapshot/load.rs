@@ -1,0 +1,136 @@
+//! Loading of a tree from the elements of a snapshot or checkpoint.
+
+use super::format::{ElementKind, from_item, is_internal_key, parse_session_key};
+use crate::replica::LoadError;
+use crate::store::key::Key;
+use crate::store::path::parent_key;
+use crate::store::session::apply::check_stored_results;
+use crate::store::session::record::SessionState;
+use crate::store::stat::Owner;
+use crate::store::tree::node::Node;
+use crate::store::tree::node_map::NodeMap;
+use crate::store::tree::{Tree, element_bytes};
+use crate::types::{Revision, SessionId};
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+/// A node whose children are being counted, to check the recorded number of children.
+struct ChildCounter<'a> {
+    key: &'a str,
+    recorded: u64,
+    counted: u64,
+}
+
+impl ChildCounter<'_> {
+    fn verify(self) -> Result<(), LoadError> {
+        if self.recorded == self.counted {
+            Ok(())
+        } else {
+            Err(LoadError::Inconsistent("a node has another number of children than it says"))
+        }
+    }
+}
+
+impl Tree {
+    /// Adds an element to the state that is being loaded.
+    pub(crate) fn load_element(&mut self, name: &[u8], value: &[u8]) -> Result<(), LoadError> {
+        if let Ok((ElementKind::HistoryBlock, index)) = ElementKind::split_name(name) {
+            return self.history.load_block(index, value);
+        }
+        let (key, node) = from_item(name, value)
+            .map_err(|error| error.to_load_error("an element of the state"))?;
+        let stat = node.stat();
+        if (stat.created == Revision::ZERO) != key.is_empty() {
+            return Err(LoadError::Inconsistent("only the root was created by no entry"));
+        }
+        if !stat.has_consistent_child_count() {
+            return Err(LoadError::Inconsistent("a node has more children than were ever added"));
+        }
+        if stat.children > 0 && matches!(stat.owner, Owner::Session(_)) {
+            return Err(LoadError::Inconsistent("an ephemeral node has children"));
+        }
+        self.mark_loaded(stat.last_change());
+        self.digest = self.digest.plus(node.digest());
+        self.memory_bytes += element_bytes(&key, &node);
+        self.update_indexes(&key, None, Some(&stat));
+        self.loaded_elements.push((key, node));
+        Ok(())
+    }
+
+    /// Checks the loaded elements, and makes them the state of the tree. Before this call, the tree
+    /// must have only a root.
+    pub(crate) fn build_from_loaded(&mut self) -> Result<(), LoadError> {
+        let mut loaded = core::mem::take(&mut self.loaded_elements);
+        loaded.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
+        self.check_sessions(&loaded)?;
+        check_tree_structure(loaded.iter().filter(|(key, _)| !is_internal_key(key)))?;
+        let initial = core::mem::replace(&mut self.nodes, NodeMap::from_sorted(loaded));
+        for (key, node) in initial.iter() {
+            match self.nodes.contains_key(key) {
+                true => self.memory_bytes -= element_bytes(key, node),
+                false => drop(self.nodes.insert(key.clone(), node.clone())),
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the stored results match their sessions, and that the session of every ephemeral
+    /// key exists.
+    fn check_sessions(&mut self, loaded: &[(Key, Node)]) -> Result<(), LoadError> {
+        let mut sessions = BTreeMap::new();
+        let mut results: BTreeMap<SessionId, Vec<(u64, &Node)>> = BTreeMap::new();
+        for (key, node) in loaded.iter().filter(|(key, _)| is_internal_key(key)) {
+            match parse_session_key(key) {
+                Some((id, None)) => {
+                    let session = SessionState::decode(node.value())
+                        .map_err(|error| error.to_load_error("a session"))?;
+                    self.indexes.attach_session(id, None, session.attached_at);
+                    if sessions.insert(id, session).is_some() {
+                        return Err(LoadError::Inconsistent("two elements are the same session"));
+                    }
+                }
+                Some((id, Some(sequence))) => results.entry(id).or_default().push((sequence, node)),
+                None => return Err(LoadError::Malformed("an element of the state")),
+            }
+        }
+        for (id, session) in &sessions {
+            let results = results.remove(id).unwrap_or_default();
+            check_stored_results(session, &results, self.last_revision())?;
+        }
+        let has_orphans = !results.is_empty()
+            || self.indexes.sessions_with_ephemeral_keys().any(|id| !sessions.contains_key(&id));
+        match has_orphans || self.indexes.session_count() != sessions.len() {
+            true => {
+                Err(LoadError::Inconsistent("something belongs to a session that is not there"))
+            }
+            false => Ok(()),
+        }
+    }
+}
+
+/// Checks that there are no duplicate nodes, and that every node has a parent and the recorded
+/// number of children.
+fn check_tree_structure<'a>(nodes: impl Iterator<Item = &'a (Key, Node)>) -> Result<(), LoadError> {
+    // Nodes on the path from the root to the current node. Keys are sorted, so a node comes before
+    // all nodes below it.
+    let mut ancestors: Vec<ChildCounter<'_>> = Vec::new();
+    for (key, node) in nodes {
+        // Converts the key to a string only once, since each conversion of a short key validates
+        // its UTF-8.
+        let key: &str = key;
+        if ancestors.last().is_some_and(|previous| previous.key == key) {
+            return Err(LoadError::Inconsistent("two elements are the same node"));
+        }
+        if let Some(parent) = parent_key(key) {
+            while let Some(finished) = ancestors.pop_if(|ancestor| ancestor.key != parent) {
+                finished.verify()?;
+            }
+            match ancestors.last_mut() {
+                Some(ancestor) => ancestor.counted += 1,
+                None => return Err(LoadError::Inconsistent("a node has no parent")),
+            }
+        }
+        ancestors.push(ChildCounter { key, recorded: node.stat().children, counted: 0 });
+    }
+    ancestors.into_iter().try_for_each(ChildCounter::verify)
+}

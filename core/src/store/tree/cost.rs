@@ -1,0 +1,79 @@
+//! The cost of a request, which a node estimates before it starts the request.
+
+use super::Tree;
+use crate::store::path::Path;
+use crate::store::session::record::SessionCommand;
+use crate::store::txn::Step;
+use crate::store::types::Command;
+
+/// Minimum cost of each check and each step of a transaction, in bytes. An element can be encoded
+/// in four bytes, but takes as long to process as a much larger part of a value.
+const MIN_COST_PER_TXN_ELEMENT: usize = 64;
+
+/// Cost of a request that is `bytes` long and contains `elements` checks and steps, in bytes.
+///
+/// The cost takes the place of the request's length, both in the limit on the size of a request and
+/// in the limit on the work of one turn of the event loop.
+pub fn request_cost(bytes: usize, elements: usize) -> usize {
+    mutant!(IgnoreElements => return bytes);
+    bytes.max(elements.saturating_mul(MIN_COST_PER_TXN_ELEMENT))
+}
+
+impl Command {
+    /// Number of checks and steps, or 0 if the command is not a transaction.
+    pub(crate) fn txn_element_count(&self) -> usize {
+        match self {
+            Self::Transact(txn) => txn.checks.len() + txn.then.len() + txn.otherwise.len(),
+            Self::Numbered(_, command) => command.txn_element_count(),
+            _ => 0,
+        }
+    }
+}
+
+impl Tree {
+    /// Number of keys that a command would delete or examine in the current state, in addition to
+    /// those that it names. Counts both branches of a transaction, and stops at about `limit`.
+    #[doc(hidden)]
+    pub fn implicit_key_count(&self, command: &Command, limit: usize) -> usize {
+        match command {
+            Command::Delete { path, recursive: true } | Command::Clear { path } => {
+                self.count_descendants(path, limit)
+            }
+            Command::Transact(txn) => self.implicit_key_count_of_steps(txn.steps(), limit),
+            Command::Session(SessionCommand::End(attachment)) => {
+                self.indexes.ephemeral_key_count(attachment.session).min(limit)
+            }
+            Command::Numbered(_, command) => self.implicit_key_count(command, limit),
+            Command::Add { .. }
+            | Command::Set { .. }
+            | Command::Delete { recursive: false, .. }
+            | Command::Reap { .. }
+            | Command::Session(_) => 0,
+        }
+    }
+
+    fn implicit_key_count_of_steps<'a>(
+        &self,
+        steps: impl Iterator<Item = &'a Step>,
+        limit: usize,
+    ) -> usize {
+        let mut deleted = 0;
+        let mut skipped_names = 0;
+        for step in steps {
+            match step {
+                Step::Delete { path, recursive: true } => {
+                    deleted += self.count_descendants(path, limit - deleted);
+                }
+                Step::Next { above: parent, prefix, .. } => {
+                    self.highest_suffix(&parent.to_key(), prefix, &mut skipped_names);
+                }
+                _ => {}
+            }
+        }
+        deleted + skipped_names
+    }
+
+    fn count_descendants(&self, path: &Path, limit: usize) -> usize {
+        self.descendants(&path.to_key(), None, true).take(limit).count()
+    }
+}

@@ -1,0 +1,572 @@
+//! A node of the tree: its representation in memory, its digest, and its encoding in snapshots and
+//! checkpoints.
+
+use crate::store::codec::primitives::{DecodeError, MAX_VALUE_BYTES, Reader, put_varint};
+use crate::store::stat::{AclRef, Owner, Stat};
+use crate::types::{Digest, Digester, EntryMeta, Payload, Revision, SessionId, WallTime};
+use alloc::boxed::Box;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+/// Version of the node format, stored as the first byte of every encoded node.
+const FORMAT_VERSION: u8 = 1;
+
+/// Flags of an encoded stat. Most flags show that optional numbers follow. These numbers are in the
+/// order of the flags.
+mod flag {
+    /// The node has or had children. Followed by `children_version`, `children_changed` and
+    /// `children`.
+    pub(super) const HAS_CHILDREN: u8 = 1;
+    /// The node has a limited lifetime. Followed by the kind of lifetime and its parameter, such as
+    /// the id of the session.
+    pub(super) const HAS_OWNER: u8 = 2;
+    /// The node has an access list. Followed by the fields of `AclRef`.
+    pub(super) const HAS_ACL: u8 = 4;
+    /// The node has no value. No numbers follow for this flag.
+    pub(super) const IS_NULL: u8 = 8;
+}
+
+/// Encoded kinds of limited lifetimes.
+mod owner {
+    pub(super) const KIND_SESSION: u64 = 1;
+    pub(super) const KIND_CONTAINER: u64 = 2;
+    pub(super) const KIND_TTL: u64 = 3;
+}
+
+/// Maximum size, in bytes, of a value that is stored in the same buffer as its stat. A larger value
+/// has a buffer of its own, so that answers can share the value instead of copying it.
+const MAX_INLINE_VALUE_BYTES: usize = 1 << 10;
+
+/// A node, in a form that saves memory and cache misses.
+///
+/// Most nodes are leaves with a small value. They are stored as [`Node::Compact`]: the stat and the
+/// value share one allocation.
+#[derive(Clone, Debug)]
+pub(crate) enum Node {
+    /// The encoded [`CompactHeader`], followed by the value. The buffer is never shared, so updates can
+    /// overwrite it in place.
+    Compact(Box<[u8]>),
+    Full(Box<FullNode>),
+}
+
+/// A node whose value is large, or whose stat does not fit into [`PackedStat`].
+#[derive(Clone, Debug)]
+pub(crate) struct FullNode {
+    digest: Digest,
+    stat: Stat,
+    /// The value. Answers share this buffer instead of copying it.
+    value: Arc<[u8]>,
+}
+
+/// Digest and stat of a [`Node::Compact`], stored before its value. Each number takes eight bytes.
+#[derive(Clone, Copy)]
+struct CompactHeader {
+    /// The node's contribution to the tree's digest. It is stored, so that a change can subtract it
+    /// from the tree's digest without reading the old value.
+    digest: Digest,
+    stat: PackedStat,
+}
+
+/// Size of an encoded [`CompactHeader`] in bytes.
+const HEADER_BYTES: usize = 40;
+
+impl CompactHeader {
+    fn to_bytes(self) -> [u8; HEADER_BYTES] {
+        let PackedStat { created, modified, created_at, modified_at } = self.stat;
+        let words = [self.digest.get(), created, modified, created_at, modified_at];
+        let mut bytes = [0; HEADER_BYTES];
+        for (chunk, word) in bytes.as_chunks_mut().0.iter_mut().zip(words) {
+            *chunk = word.to_le_bytes();
+        }
+        bytes
+    }
+
+    fn from_bytes(bytes: &[u8; HEADER_BYTES]) -> Self {
+        let mut words = [0; HEADER_BYTES / 8];
+        for (word, chunk) in words.iter_mut().zip(bytes.as_chunks().0) {
+            *word = u64::from_le_bytes(*chunk);
+        }
+        let [digest, created, modified, created_at, modified_at] = words;
+        let stat = PackedStat { created, modified, created_at, modified_at };
+        Self { digest: Digest::new(digest), stat }
+    }
+}
+
+/// Splits the buffer of a [`Node::Compact`] into its head and value.
+fn split_compact(bytes: &[u8]) -> (CompactHeader, &[u8]) {
+    let (header, value) = bytes.split_first_chunk().expect("a lean node begins with its head");
+    (CompactHeader::from_bytes(header), value)
+}
+
+/// Compact stat of a node that never had children, and has neither a limited lifetime nor an access
+/// list.
+#[derive(Clone, Copy, Debug, Default)]
+struct PackedStat {
+    created: u64,
+    modified: u64,
+    /// Time of creation in the high bits. The lowest [`VERSION_HALF_BITS`] bits contain the low half of the
+    /// version.
+    created_at: u64,
+    /// Time of the last change in the high bits. The lowest [`VERSION_HALF_BITS`] bits contain the high half of
+    /// the version.
+    modified_at: u64,
+}
+
+/// Number of bits in each half of a packed version. The halves are stored in the low bits of
+/// the creation time and the modification time.
+const VERSION_HALF_BITS: u32 = 16;
+
+impl PackedStat {
+    fn new(stat: &Stat) -> Option<Self> {
+        if stat.flags() != 0 || stat.version >> (2 * VERSION_HALF_BITS) != 0 {
+            return None;
+        }
+        let pack_time = |pack_time: WallTime, half| {
+            pack_bits(
+                pack_time.as_millis(),
+                half & ((1 << VERSION_HALF_BITS) - 1),
+                VERSION_HALF_BITS,
+            )
+        };
+        Some(Self {
+            created: stat.created.get(),
+            modified: stat.modified.get(),
+            created_at: pack_time(stat.created_at, stat.version)?,
+            modified_at: pack_time(stat.modified_at, stat.version >> VERSION_HALF_BITS)?,
+        })
+    }
+
+    fn unpack(self) -> Stat {
+        let (created_at, low) = unpack_bits(self.created_at, VERSION_HALF_BITS);
+        let (modified_at, high) = unpack_bits(self.modified_at, VERSION_HALF_BITS);
+        Stat {
+            created: Revision::new(self.created),
+            modified: Revision::new(self.modified),
+            created_at: WallTime::from_millis(created_at),
+            modified_at: WallTime::from_millis(modified_at),
+            version: high << VERSION_HALF_BITS | low,
+            ..Stat::default()
+        }
+    }
+}
+
+/// Packs two numbers into one word. `low` takes the lowest `bits` bits. `None` if a number does not
+/// fit.
+fn pack_bits(high: u64, low: u64, bits: u32) -> Option<u64> {
+    let fits = high >> (u64::BITS - bits) == 0 && low >> bits == 0;
+    fits.then_some(high << bits | low)
+}
+
+/// Reverses [`pack_bits`].
+fn unpack_bits(word: u64, bits: u32) -> (u64, u64) {
+    (word >> bits, word & ((1 << bits) - 1))
+}
+
+impl Node {
+    pub(crate) fn new(key: &str, value: &[u8], stat: Stat) -> Self {
+        Self::with_digest(digest(key.as_bytes(), value, &stat), value, stat)
+    }
+
+    /// A placeholder without a stat or value, which must not be read.
+    pub(crate) fn vacant() -> Self {
+        Self::Compact(Box::default())
+    }
+
+    fn with_digest(digest: Digest, value: &[u8], stat: Stat) -> Self {
+        match PackedStat::new(&stat).filter(|_| value.len() <= MAX_INLINE_VALUE_BYTES) {
+            Some(stat) => {
+                let mut bytes = Vec::with_capacity(HEADER_BYTES + value.len());
+                bytes.extend_from_slice(&CompactHeader { digest, stat }.to_bytes());
+                bytes.extend_from_slice(value);
+                Self::Compact(bytes.into())
+            }
+            None => Self::Full(Box::new(FullNode { digest, stat, value: value.into() })),
+        }
+    }
+
+    pub(crate) fn value(&self) -> &[u8] {
+        match self {
+            Self::Compact(bytes) => split_compact(bytes).1,
+            Self::Full(full) => &full.value,
+        }
+    }
+
+    /// Approximate heap memory of the node in bytes, including the allocator's overhead.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        const ALLOCATOR_OVERHEAD_BYTES: usize = 16;
+        match self {
+            Self::Compact(bytes) => ALLOCATOR_OVERHEAD_BYTES + bytes.len(),
+            Self::Full(full) => {
+                3 * ALLOCATOR_OVERHEAD_BYTES + size_of::<FullNode>() + full.value.len()
+            }
+        }
+    }
+
+    /// Returns the value for an answer. Small values are copied, larger ones are shared.
+    pub(crate) fn payload(&self) -> Payload {
+        match self {
+            Self::Compact(bytes) => split_compact(bytes).1.into(),
+            Self::Full(full) => full.value.clone().into(),
+        }
+    }
+
+    pub(crate) fn stat(&self) -> Stat {
+        match self {
+            Self::Compact(bytes) => split_compact(bytes).0.stat.unpack(),
+            Self::Full(full) => full.stat,
+        }
+    }
+
+    /// Reads one byte from each cache line of a [`Node::Compact`], so that the processor loads the
+    /// lines in parallel. Otherwise, an update would wait for each line in turn.
+    pub(crate) fn prefetch(&self) {
+        if let Self::Compact(bytes) = self {
+            core::hint::black_box(bytes.iter().step_by(64).fold(0, |a, b| a ^ b));
+        }
+    }
+
+    /// The node's contribution to the tree's digest.
+    pub(crate) fn digest(&self) -> Digest {
+        match self {
+            Self::Compact(bytes) => split_compact(bytes).0.digest,
+            Self::Full(full) => full.digest,
+        }
+    }
+
+    pub(crate) fn set(&mut self, key: &[u8], value: &[u8], stat: Stat) {
+        let digest = digest(key, value, &stat);
+        if let Self::Compact(bytes) = self
+            && let Some((header, old)) = bytes.split_first_chunk_mut()
+            && old.len() == value.len()
+            && let Some(stat) = PackedStat::new(&stat)
+        {
+            *header = CompactHeader { digest, stat }.to_bytes();
+            old.copy_from_slice(value);
+        } else {
+            *self = Self::with_digest(digest, value, stat);
+        }
+    }
+
+    /// Replaces the stat. Does not read or copy a large value.
+    pub(crate) fn set_stat(&mut self, key: &[u8], stat: Stat) {
+        let digest_without_stat = self.digest().minus(stat_digest(key, &self.stat()));
+        let digest = digest_without_stat.plus(stat_digest(key, &stat));
+        match self {
+            Self::Compact(bytes) => match PackedStat::new(&stat).zip(bytes.split_first_chunk_mut())
+            {
+                Some((stat, (header, _))) => *header = CompactHeader { digest, stat }.to_bytes(),
+                None => *self = Self::with_digest(digest, self.value(), stat),
+            },
+            Self::Full(full) => (full.digest, full.stat) = (digest, stat),
+        }
+    }
+
+    /// Encodes the node: format, flags, stat, value.
+    pub(crate) fn encode(&self) -> Payload {
+        self.encode_with(&mut Vec::with_capacity(self.value().len() + 48))
+    }
+
+    /// Like [`Node::encode`], but overwrites `scratch` instead of allocating a temporary buffer.
+    pub(crate) fn encode_with(&self, scratch: &mut Vec<u8>) -> Payload {
+        scratch.clear();
+        scratch.push(FORMAT_VERSION);
+        put_stat(scratch, &self.stat());
+        scratch.extend_from_slice(self.value());
+        scratch.as_slice().into()
+    }
+
+    pub(crate) fn decode(key: &str, bytes: &[u8]) -> Result<Self, DecodeError> {
+        let mut reader = Reader(bytes);
+        let format = reader.byte()?;
+        if format != FORMAT_VERSION {
+            return Err(DecodeError::Format(format));
+        }
+        let stat = Stat::decode(&mut reader)?;
+        if reader.0.len() > MAX_VALUE_BYTES {
+            return Err(DecodeError::ValueTooLarge(reader.0.len()));
+        }
+        if stat.null && !reader.0.is_empty() {
+            return Err(DecodeError::Trailing);
+        }
+        Ok(Self::new(key, reader.0, stat))
+    }
+}
+
+/// Encodes a stat: flags, then numbers.
+pub(crate) fn put_stat(out: &mut Vec<u8>, stat: &Stat) {
+    out.push(stat.flags());
+    stat.encoded_fields().for_each(|number| put_varint(out, number));
+}
+
+/// Reverses [`put_stat`].
+pub(crate) fn read_stat(reader: &mut Reader<'_>) -> Result<Stat, DecodeError> {
+    Stat::decode(reader)
+}
+
+impl PartialEq for Node {
+    fn eq(&self, other: &Self) -> bool {
+        let metadata = |node: &Self| (node.stat(), node.digest());
+        self.value() == other.value() && metadata(self) == metadata(other)
+    }
+}
+
+impl Eq for Node {}
+
+/// The node's contribution to the tree's digest.
+fn digest(key: &[u8], value: &[u8], stat: &Stat) -> Digest {
+    value_digest(key, value).plus(stat_digest(key, stat))
+}
+
+/// Digest of the value, without the stat. Zero for an empty value.
+fn value_digest(key: &[u8], value: &[u8]) -> Digest {
+    if value.is_empty() {
+        return Digest::ZERO;
+    }
+    Digester::after(Digest::ZERO).number(1).bytes(key).bytes(value).finish()
+}
+
+/// Digest of the stat. Zero for a root that was never changed, so that the digest of an empty tree
+/// is zero.
+pub(crate) fn stat_digest(key: &[u8], stat: &Stat) -> Digest {
+    if key.is_empty() && *stat == Stat::default() {
+        return Digest::ZERO;
+    }
+    let digester = Digester::after(Digest::ZERO).number(2).bytes(key);
+    stat.encoded_fields().fold(digester.number(stat.flags().into()), Digester::number).finish()
+}
+
+impl Stat {
+    /// Stat of a node that is created at the revision and time `meta`.
+    pub(crate) fn for_new_node(meta: EntryMeta) -> Self {
+        Self {
+            created: meta.revision,
+            modified: meta.revision,
+            created_at: meta.time,
+            modified_at: meta.time,
+            ..Self::default()
+        }
+    }
+
+    /// Flags of the encoded stat. Optional numbers get a flag only if they differ from their
+    /// defaults.
+    fn flags(&self) -> u8 {
+        let children = (self.children_version, self.children_changed.get(), self.children);
+        let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
+        flag(children != (0, 0, 0), flag::HAS_CHILDREN)
+            | flag(self.owner != Owner::None, flag::HAS_OWNER)
+            | flag(self.access != AclRef::default(), flag::HAS_ACL)
+            | flag(self.null, flag::IS_NULL)
+    }
+
+    /// Numbers of the encoded stat, in order. Optional numbers are present only if their flag is
+    /// set.
+    fn encoded_fields(&self) -> impl Iterator<Item = u64> {
+        let flags = self.flags();
+        let required = [
+            self.created.get(),
+            self.modified.get(),
+            self.created_at.as_millis(),
+            self.modified_at.as_millis(),
+            self.version,
+        ];
+        let children = [self.children_version, self.children_changed.get(), self.children];
+        let owner = match self.owner {
+            Owner::None => [0, 0],
+            Owner::Session(id) => [owner::KIND_SESSION, id.get()],
+            Owner::Container { used } => [owner::KIND_CONTAINER, used.into()],
+            Owner::TimeToLive(millis) => [owner::KIND_TTL, millis],
+        };
+        let access = [self.access.list.into(), self.access.version.into()];
+        let has_flag = move |flag: u8| flags & flag != 0;
+        let children = has_flag(flag::HAS_CHILDREN).then_some(children);
+        let owner = has_flag(flag::HAS_OWNER).then_some(owner);
+        let access = has_flag(flag::HAS_ACL).then_some(access);
+        let optional = children.into_iter().flatten().chain(owner.into_iter().flatten());
+        required.into_iter().chain(optional).chain(access.into_iter().flatten())
+    }
+
+    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let flags = reader.byte()?;
+        let mut stat = Self {
+            created: reader.revision()?,
+            modified: reader.revision()?,
+            created_at: reader.time()?,
+            modified_at: reader.time()?,
+            version: reader.varint()?,
+            null: flags & flag::IS_NULL != 0,
+            ..Self::default()
+        };
+        if flags & flag::HAS_CHILDREN != 0 {
+            stat.children_version = reader.varint()?;
+            stat.children_changed = reader.revision()?;
+            stat.children = reader.varint()?;
+        }
+        if flags & flag::HAS_OWNER != 0 {
+            stat.owner = match (reader.varint()?, reader.varint()?) {
+                (owner::KIND_SESSION, id) if id != 0 => Owner::Session(SessionId::new(id)),
+                (owner::KIND_CONTAINER, used @ 0..=1) => Owner::Container { used: used == 1 },
+                (owner::KIND_TTL, millis) => Owner::TimeToLive(millis),
+                _ => return Err(DecodeError::Number),
+            };
+        }
+        if flags & flag::HAS_ACL != 0 {
+            let mut number = || u32::try_from(reader.varint()?).map_err(|_| DecodeError::Number);
+            stat.access = AclRef { list: number()?, version: number()? };
+        }
+        // Refuses unknown flags, and flags whose numbers are all defaults.
+        if stat.flags() == flags { Ok(stat) } else { Err(DecodeError::Kind(flags)) }
+    }
+
+    /// True if `children` and `children_version` are consistent. Each addition and each deletion of
+    /// a child increases the version by one.
+    pub(crate) fn has_consistent_child_count(&self) -> bool {
+        let (version, children) = (self.children_version, self.children);
+        version >= children && (version - children).is_multiple_of(2)
+    }
+
+    /// Revision of the last change to the node's value or to its set of children.
+    pub(crate) fn last_change(&self) -> Revision {
+        self.modified.max(self.children_changed)
+    }
+
+    /// Returns the stat that the node has after its value is set.
+    pub(crate) const fn after_set(mut self, meta: EntryMeta) -> Self {
+        self.modified = meta.revision;
+        self.modified_at = meta.time;
+        self.version = self.version.saturating_add(1);
+        self.null = false;
+        self
+    }
+
+    /// Returns the stat that the node has after children are added or deleted.
+    pub(crate) const fn with_child_count(mut self, revision: Revision, children: u64) -> Self {
+        let changes = self.children.abs_diff(children);
+        if let Owner::Container { used: false } = self.owner
+            && children > 0
+        {
+            self.owner = Owner::Container { used: true };
+        }
+        self.children_version = self.children_version.saturating_add(changes);
+        self.children_changed = revision;
+        self.children = children;
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use alloc::vec;
+    use proptest::prelude::*;
+
+    fn entry_meta(revision: u64, millis: u64) -> EntryMeta {
+        EntryMeta { revision: Revision::new(revision), time: WallTime::from_millis(millis) }
+    }
+
+    #[test]
+    fn format_is_frozen() {
+        // Existing checkpoints contain these bytes. If this test fails, the format of nodes has
+        // changed.
+        let stat = Stat {
+            created: Revision::new(2),
+            modified: Revision::new(300),
+            created_at: WallTime::from_millis(4),
+            modified_at: WallTime::from_millis(5),
+            version: 6,
+            children_version: 7,
+            children_changed: Revision::new(9),
+            children: 10,
+            owner: Owner::Session(SessionId::new(11)),
+            access: AclRef { list: 12, version: 13 },
+            null: false,
+        };
+        let node = Node::new("a\0b", b"xy", stat);
+        let bytes = b"\x01\x07\x02\xac\x02\x04\x05\x06\x07\x09\x0a\x01\x0b\x0c\x0dxy";
+        assert_eq!(node.encode().as_slice(), bytes);
+        assert_eq!(Node::decode("a\0b", bytes), Ok(node.clone()));
+        assert_eq!(
+            alloc::format!("{} {}", node.digest(), stat_digest(b"a\0b", &stat)),
+            "9245d2c83e5e7d3c 6027bffb36e30175"
+        );
+    }
+
+    #[test]
+    fn leaves_use_the_compact_form() {
+        assert_eq!(size_of::<Node>(), 16);
+        let fresh = Stat::for_new_node(entry_meta(1, 7));
+        let updated = fresh.after_set(entry_meta(9, 8));
+        let is_compact = |stat| matches!(Node::new("a", b"", stat), Node::Compact(_));
+        assert!(is_compact(fresh) && is_compact(updated));
+        assert!(!is_compact(updated.with_child_count(Revision::new(10), 1)));
+    }
+
+    #[test]
+    fn every_stat_round_trips() {
+        let fresh = Stat::for_new_node(entry_meta(1, 7));
+        let last = Revision::new(u64::MAX);
+        let changed = [Stat { created: last, modified: last, ..fresh }];
+        let versions =
+            [u64::from(u32::MAX), 1 << 32, u64::MAX].map(|v| Stat { version: v, ..fresh });
+        let mut node = Node::new("a", b"x", fresh);
+        let max_packed_time = WallTime::from_millis((1 << 48) - 1);
+        let unpackable_time = WallTime::from_millis(1 << 48);
+        let times = [max_packed_time, unpackable_time].map(|time| Stat {
+            created_at: time,
+            modified_at: time,
+            ..fresh
+        });
+        for stat in changed
+            .into_iter()
+            .chain(versions)
+            .chain(times)
+            .chain([fresh.with_child_count(last, 3), fresh])
+        {
+            node.set_stat(b"a", stat);
+            assert_eq!(node.stat(), stat);
+            assert_eq!(node, Node::new("a", b"x", stat));
+        }
+    }
+
+    #[test]
+    fn returned_payload_is_unaffected_by_later_updates() {
+        let stat = Stat::for_new_node(entry_meta(1, 7));
+        let values = [
+            b"old".to_vec(),
+            vec![1; MAX_INLINE_VALUE_BYTES],
+            vec![2; MAX_INLINE_VALUE_BYTES + 1],
+            vec![3; MAX_INLINE_VALUE_BYTES + 1],
+        ];
+        let others = values.clone();
+        for (before, after) in values.iter().flat_map(|a| others.iter().map(move |b| (a, b))) {
+            let mut node = Node::new("a", before, stat);
+            let answer = node.payload();
+            node.set(b"a", after, stat.after_set(entry_meta(2, 8)));
+            assert_eq!((answer.as_slice(), node.value()), (&**before, &**after));
+            node.set_stat(b"a", stat);
+            assert_eq!(node, Node::new("a", after, stat));
+        }
+    }
+
+    #[test]
+    fn small_values_are_overwritten_in_place() {
+        let stat = Stat::for_new_node(entry_meta(1, 7));
+        let mut node = Node::new("a", b"old", stat);
+        let address = node.value().as_ptr();
+        node.set(b"a", b"new", stat);
+        assert_eq!((node.value(), node.value().as_ptr()), (b"new".as_slice(), address));
+        let large = Node::new("a", &[1; MAX_INLINE_VALUE_BYTES + 1], stat);
+        assert_eq!(large.payload().as_ptr(), large.payload().as_ptr());
+    }
+
+    proptest! {
+        #[test]
+        fn decode_accepts_only_canonical_nodes(
+            bytes in prop::collection::vec(0..3u8, 0..16),
+        ) {
+            let bytes: Vec<u8> = core::iter::once(FORMAT_VERSION).chain(bytes).collect();
+            if let Ok(node) = Node::decode("a", &bytes) {
+                prop_assert_eq!(node.encode(), bytes.into());
+            }
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Names that end with a generated number, for example for jobs in a queue.
+//!
+//! The next number is the number of children that the parent has ever had. In the parent's stat,
+//! `children_version` is the number of additions plus the number of deletions, and `children` is
+//! the number of additions minus the number of deletions. So the mean of both is the number of
+//! additions.
+
+use super::Tree;
+use crate::store::path::Path;
+use crate::store::stat::{CommandError, Stat};
+use crate::types::{EntryMeta, Version};
+use alloc::format;
+use alloc::string::String;
+use core::ops::{Bound, RangeInclusive};
+
+/// First feature level at which a generated number is higher than the numbers in existing names
+/// with the same prefix. At lower levels, a number that is generated after a backup was restored
+/// can be lower than the existing ones, or equal to one of them.
+const SKIP_EXISTING_NUMBERS_LEVEL: Version = Version::new(2);
+
+/// The search for the highest number considers only numbers with 10 to 18 digits. Otherwise, a
+/// client could use up all 64-bit numbers by creating a single key with a very high number.
+const SUFFIX_DIGIT_RANGE: RangeInclusive<usize> = 10..=18;
+
+/// A command stops searching for the highest number after it has examined this many names without a
+/// suitable number. All searches in a transaction share this limit.
+const MAX_SKIPPED_NAMES: usize = 1_000;
+
+fn children_ever_created(stat: &Stat) -> u64 {
+    stat.children_version.midpoint(stat.children)
+}
+
+impl Tree {
+    /// Path of the next numbered child.
+    pub(crate) fn next_sequential_path(
+        &mut self,
+        meta: EntryMeta,
+        parent_path: &Path,
+        prefix: &str,
+    ) -> Result<Path, CommandError> {
+        let parent = parent_path.to_key();
+        let stat = self.nodes.get(&parent).map(|node| node.stat()).unwrap_or_default();
+        assert!(
+            stat.has_consistent_child_count(),
+            "children were added or deleted and not counted"
+        );
+        let mut number = children_ever_created(&stat);
+        let mut skipped_names = self.skipped_names;
+        let highest = self.highest_suffix(&parent, prefix, &mut skipped_names);
+        self.apply_cost += (skipped_names - self.skipped_names).max(1);
+        self.skipped_names = skipped_names;
+        if let Some(highest) = highest
+            && highest >= number
+        {
+            // Changes the parent's stat as if `skipped_numbers` more children had been added and deleted.
+            // So the numbers up to `highest` are never generated, even after the children with
+            // these numbers are deleted.
+            let skipped_numbers = highest + 1 - number;
+            number += skipped_numbers;
+            let children_version = stat.children_version.saturating_add(2 * skipped_numbers);
+            self.set_stat(
+                &parent,
+                Stat { children_version, children_changed: meta.revision, ..stat },
+            );
+        }
+        mutant!(NumberByPresent: number = stat.children);
+        parent_path.child(&format!("{prefix}{number:010}")).map_err(|_| CommandError::TooLong)
+    }
+
+    /// Highest number that follows the prefix in the name of an existing child. Adds the examined
+    /// names without a suitable number to `skipped_names`.
+    pub(crate) fn highest_suffix(
+        &self,
+        parent: &str,
+        prefix: &str,
+        skipped_names: &mut usize,
+    ) -> Option<u64> {
+        if self.feature_level < SKIP_EXISTING_NUMBERS_LEVEL {
+            return None;
+        }
+        let mut start = String::from(parent);
+        if !parent.is_empty() {
+            start.push('\0');
+        }
+        let name_start = start.len();
+        start.push_str(prefix);
+        let suffix_start = start.len();
+        // `:` is the character after `9`, so the range contains all names in which a digit follows
+        // the prefix.
+        let mut end = format!("{start}:");
+        start.push('0');
+        loop {
+            let bounds = (Bound::Included(start.as_bytes()), Bound::Excluded(end.as_bytes()));
+            let (last, _) = self.nodes.range::<[u8], _>(bounds).next_back()?;
+            let child =
+                last.get(name_start..)?.find('\0').map_or(last.len(), |length| name_start + length);
+            let child = last.get(..child)?;
+            let suffix = child.get(suffix_start..)?;
+            if SUFFIX_DIGIT_RANGE.contains(&suffix.len())
+                && suffix.bytes().all(|it| it.is_ascii_digit())
+            {
+                return suffix.parse().ok();
+            }
+            *skipped_names += 1;
+            if *skipped_names >= MAX_SKIPPED_NAMES {
+                return None;
+            }
+            // In a generated name, only digits follow the prefix. So after the name `job-12x`, for
+            // example, the search skips all names in which `job-12` is followed by a character that
+            // sorts after the digits. After `job-12-`, it skips those in which this character sorts
+            // before the digits.
+            let digit_count = suffix.bytes().take_while(u8::is_ascii_digit).count();
+            end = child.get(..suffix_start + digit_count)?.into();
+            match suffix.as_bytes().get(digit_count) {
+                Some(next) if *next < b'0' => end.push('\u{1}'),
+                Some(_) => end.push(':'),
+                None => {}
+            }
+            if end <= start {
+                break;
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,28 @@
+//! Basic types that all layers use: ids, time, digests, versions, and the results of requests. They
+//! depend on no other layer.
+
+mod conn_table;
+mod digest;
+mod ids;
+mod payload;
+mod queue_map;
+mod request;
+mod rng;
+mod time;
+mod version;
+
+pub use conn_table::{ConnTable, slot_index};
+pub use digest::{Digest, Digester};
+pub use ids::{
+    BootToken, ChangeId, ClusterId, ConnId, Epoch, Incarnation, MemberListDigest, NodeId,
+    RequestId, Revision, Round, SessionId, Txid, WriteId,
+};
+pub use payload::Payload;
+pub(crate) use queue_map::QueueMap;
+pub use request::{Operation, ReadLevel, RefuseReason, RequestResult};
+pub use rng::Rng;
+pub use time::{EntryMeta, Instant, Micros, Now, WallTime};
+pub use version::{Version, VersionRange};
+
+#[doc(hidden)]
+pub use crate::v0_1::aliases::types::*;

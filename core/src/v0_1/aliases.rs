@@ -1,0 +1,62 @@
+//! The former names of public items. Each module here is re-exported, hidden, by its namesake.
+
+pub(crate) mod root {
+    pub use crate::types as words;
+}
+
+pub(crate) mod client {
+    pub use crate::client::{
+        AnyClient as Caller, ClientConnection as Talk, HANDSHAKE_TIMEOUT as GREETING_WAIT,
+        ReplyAction as Told, WatchEvent as Heard,
+    };
+}
+
+pub(crate) mod replica {
+    pub use crate::replica::ClientOutput as News;
+}
+
+pub(crate) mod service {
+    pub use crate::service::{
+        ClientFault as Fault, InboundRequest as Asked, NextRequest as Received,
+        NodeBacklog as Load, SocketReadResult as Arrived, SocketWriteResult as Sent,
+    };
+}
+
+pub(crate) mod store {
+    pub use crate::store::{
+        AclRef as Access, CreateMode as Lasts, ExpectedState as Expected, ExpiryState as Reign,
+        Keepalives as Signs, KeyValue as Found, MAX_EVENT_BYTES_PER_ENTRY as TOLD_BYTES,
+        MAX_KEYS_PER_CLEAR as CLEAR_NODES, MAX_KEYS_PER_DELETE as DELETE_NODES,
+        MAX_STORED_RESULT_BYTES as KEPT_BYTES, ParentPolicy as Parents, RevisionChanges as Told,
+        SessionSeq as Number, StepResult as Stepped, TxnFailure as Failed, TxnResult as Transacted,
+        WatchFanout as Topics, WatchIndex as Watches, WatchReport as Changes, WatchScope as Reach,
+        WatchStatus as Then, WriteResult as Outcome, common_ancestor as common_parent,
+        exceeds_event_limits as is_too_much, total_effect_bytes as bytes_of,
+    };
+}
+
+pub(crate) mod types {
+    pub use crate::types::{
+        BootToken as Life, EntryMeta as Moment, MemberListDigest as ListDigest,
+        RequestId as Ticket, RequestResult as End, VersionRange as Versions,
+        slot_index as place_of,
+    };
+}
+
+pub(crate) mod zab {
+    pub use crate::zab::stream as parts;
+    pub use crate::zab::{
+        BootTokens as Lives, CommandFilter as Knows, ContinuityError as Gap, EntryBody as Body,
+        EpochPromise as Promise, ForwardedWrite as Forwarded, HealthIssue as Obstacle,
+        ItemChange as Change, JoinInfo as Joined, JournalState as Image, KeepaliveGrace as Hearing,
+        LogBase as Base, MIN_RECONFIG_LEVEL as CHANGES_SINCE, MisaddressedVotes as Stray,
+        NotReadyReason as Unready, PeerState as Stance, RecordedToken as Recorded,
+        RecoveredState as Recovered, ReplayError as ImageError, ReplayStamp as Stamp,
+        RequestOrigin as Origin, Retention as Keep, SUPPORTED_VERSIONS as VERSIONS,
+        SnapshotHeader as SnapshotHead, SnapshotItem as Item, SnapshotResumePoint as Staged,
+    };
+}
+
+pub(crate) mod zab_stream {
+    pub use crate::zab::stream::{ItemDecoder as Parser, encode_item as put};
+}

@@ -1,0 +1,263 @@
+//! Tracks the checkpoints, which write the application's state to the state store.
+//!
+//! The log on disk must contain every entry whose effects are not saved in the state store yet,
+//! because a restart applies these entries again. So the log can be pruned only after a checkpoint.
+
+use crate::types::{Incarnation, Instant, Micros, Rng, Txid};
+use crate::zab::config::Limits;
+use crate::zab::history::record::LogBase;
+
+/// The random number `Checkpointer::jitter` is less than this value. So it lowers the limits that
+/// trigger a checkpoint by less than a quarter (64/256).
+const MAX_JITTER: u64 = 64;
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct Checkpointer {
+    /// The last entry whose effects are known to be durable in the state store.
+    pub(crate) checkpointed_upto: Txid,
+    /// The position at which the log on disk starts once all pending records are written.
+    pub(crate) log_start: Txid,
+    /// The checkpoint that is being written, if any.
+    running: Option<RunningCheckpoint>,
+    /// The size in bytes of the entries applied since the last checkpoint began.
+    bytes_since_checkpoint: usize,
+    /// The number of entries applied since the last checkpoint began.
+    entries_since_checkpoint: usize,
+    last_progress_at: Instant,
+    /// For the next checkpoint, the limits `checkpoint_bytes` and `checkpoint_entries` are lowered
+    /// by `jitter`/256 of their value. `jitter` is random, so that the nodes do not all write
+    /// checkpoints at the same time.
+    jitter: usize,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct RunningCheckpoint {
+    pub(super) started_at: Instant,
+    /// The new start of the log on disk once this checkpoint is complete.
+    base: LogBase,
+    /// The size in bytes of the entries applied between the previous checkpoint and this one.
+    entry_bytes: usize,
+    /// The number of bytes that the state store has written since this checkpoint began.
+    bytes_written: u64,
+}
+
+impl Checkpointer {
+    pub(crate) fn new(checkpointed_upto: Txid, log_start: Txid, incarnation: Incarnation) -> Self {
+        let jitter = Rng::new(incarnation.get()).below(MAX_JITTER);
+        Self {
+            checkpointed_upto,
+            log_start,
+            running: None,
+            bytes_since_checkpoint: 0,
+            entries_since_checkpoint: 0,
+            last_progress_at: Instant::default(),
+            jitter: usize::try_from(jitter).unwrap_or(0),
+        }
+    }
+
+    #[cfg(feature = "explore")]
+    pub(crate) fn rebase(&mut self, rebase: crate::zab::testing::rebase::Rebase) {
+        self.running.iter_mut().for_each(|running| rebase.shift_instant(&mut running.started_at));
+        rebase.shift_instant(&mut self.last_progress_at);
+    }
+
+    /// Records that an entry of `bytes` bytes was applied.
+    pub(crate) fn on_applied(&mut self, bytes: usize) {
+        self.bytes_since_checkpoint += bytes;
+        self.entries_since_checkpoint += 1;
+    }
+
+    /// True if the next checkpoint should begin. If `is_disk_low` is true, the disk has too little free
+    /// space. In that case, the checkpoint begins at once, because only a checkpoint frees the
+    /// space of deleted data.
+    pub(crate) fn is_due(&self, limits: &Limits, is_disk_low: bool) -> bool {
+        let with_jitter = |limit: usize| limit - limit / 256 * self.jitter;
+        let has_enough_bytes = self.bytes_since_checkpoint >= with_jitter(limits.checkpoint_bytes);
+        let has_enough_entries =
+            self.entries_since_checkpoint >= with_jitter(limits.checkpoint_entries);
+        (is_disk_low || has_enough_bytes || has_enough_entries)
+            && self.entries_since_checkpoint > 0
+            && self.running.is_none()
+    }
+
+    /// Begins a checkpoint of the current state.
+    pub(crate) fn begin(&mut self, base: LogBase, now: Instant, incarnation: Incarnation) {
+        let seed = incarnation.get() ^ base.at.txid.counter();
+        self.jitter = usize::try_from(Rng::new(seed).below(MAX_JITTER)).unwrap_or(0);
+        self.running = Some(RunningCheckpoint {
+            started_at: now,
+            base,
+            entry_bytes: self.bytes_since_checkpoint,
+            bytes_written: 0,
+        });
+        (self.bytes_since_checkpoint, self.entries_since_checkpoint) = (0, 0);
+    }
+
+    /// Records that the state store has written more bytes.
+    pub(crate) fn on_store_progress(&mut self, bytes: u64, now: Instant) {
+        self.last_progress_at = self.last_progress_at.max(now);
+        if let Some(running) = &mut self.running {
+            running.bytes_written = running.bytes_written.saturating_add(bytes);
+        }
+    }
+
+    /// Ends the current checkpoint, and returns the position up to which the log can be pruned.
+    pub(crate) fn finish(&mut self, now: Instant) -> Option<LogBase> {
+        self.last_progress_at = self.last_progress_at.max(now);
+        self.running.take().map(|running| running.base)
+    }
+
+    /// Records that a snapshot has replaced the state. Keeps `running`, because the state store may
+    /// still be writing a checkpoint of the old state.
+    pub(crate) fn on_snapshot_installed(&mut self, at: Txid) {
+        (self.checkpointed_upto, self.log_start) = (at, at);
+        (self.bytes_since_checkpoint, self.entries_since_checkpoint) = (0, 0);
+    }
+
+    /// Flow control: the size in bytes of the entries that can be applied now. `limit` is the
+    /// maximum total size of the entries that are applied in memory, but not saved in the state
+    /// store yet.
+    ///
+    /// During a checkpoint, the result grows as the state store makes progress. So writes slow down
+    /// to the speed of the state store, instead of stopping until the checkpoint ends.
+    pub(crate) fn apply_budget(&self, limit: usize) -> usize {
+        let base_budget = limit / 4;
+        let progress_budget = self.running.as_ref().map_or(base_budget, |running| {
+            let total_bytes = (running.entry_bytes as u64).max(1);
+            let progress_budget =
+                base_budget as u64 * running.bytes_written.min(total_bytes) / total_bytes;
+            usize::try_from(progress_budget).unwrap_or(base_budget)
+        });
+        let unsaved = self.bytes_since_checkpoint
+            + self.running.as_ref().map_or(0, |running| running.entry_bytes);
+        (base_budget + progress_budget)
+            .saturating_sub(self.bytes_since_checkpoint)
+            .min(limit.saturating_sub(unsaved))
+    }
+
+    /// Handles a suspension of the process for `span`. This time does not count as a delay of the
+    /// state store.
+    pub(crate) fn on_process_suspended(&mut self, span: Micros) {
+        if let Some(running) = &self.running {
+            self.last_progress_at = self.last_progress_at.max(running.started_at).after(span);
+        }
+    }
+
+    /// The time from which the current checkpoint counts as hung, unless the state store makes
+    /// progress first.
+    pub(crate) fn stall_deadline(&self, timeout: Micros) -> Option<Instant> {
+        let running = self.running.as_ref()?;
+        let last_progress_at = mutant!(HaltByTime, self.last_progress_at.max(running.started_at) => running.started_at);
+        Some(last_progress_at.after(timeout))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Epoch;
+    use crate::zab::history::entry::Position;
+    use crate::zab::membership::config::Membership;
+    use alloc::collections::BTreeMap;
+    use alloc::sync::Arc;
+
+    const STALL_TIMEOUT: Micros = Micros::millis(10_000);
+
+    fn base(counter: u64) -> LogBase {
+        let txid = Txid::new(Epoch::new(1), counter).unwrap();
+        let membership = Arc::new(Membership::initial(BTreeMap::new()));
+        LogBase { at: Position { txid, ..Position::ZERO }, membership }
+    }
+
+    fn at(millis: u64) -> Instant {
+        Instant::from_micros(millis * 1000)
+    }
+
+    #[test]
+    fn long_checkpoint_with_progress_never_stalls() {
+        let mut checkpointer = Checkpointer::new(Txid::ZERO, Txid::ZERO, Incarnation::new(1));
+        checkpointer.on_applied(100);
+        checkpointer.begin(base(1), at(0), Incarnation::new(1));
+        for second in 0..3600 {
+            let now = at(second * 1000);
+            checkpointer.on_store_progress(1, now);
+            assert!(checkpointer.stall_deadline(STALL_TIMEOUT).unwrap() > now);
+        }
+        assert_eq!(checkpointer.stall_deadline(STALL_TIMEOUT), Some(at(3_609_000)));
+        checkpointer.on_process_suspended(Micros::millis(500));
+        assert_eq!(checkpointer.stall_deadline(STALL_TIMEOUT), Some(at(3_609_500)));
+        checkpointer.finish(at(3_600_000));
+        assert_eq!(checkpointer.stall_deadline(STALL_TIMEOUT), None);
+    }
+
+    #[test]
+    fn writes_slow_down_for_the_state_store_but_never_stop() {
+        const LIMIT: usize = 64 << 20;
+        let limits = Limits::default();
+        // `rate` is the number of bytes that the state store writes per tick. Clients try to write
+        // 100 times as much.
+        for rate in [10_000, 100_000, 1_000_000] {
+            let mut checkpointer = Checkpointer::new(Txid::ZERO, Txid::ZERO, Incarnation::new(1));
+            let (mut bytes_to_save, mut unsaved, mut written, mut idle_ticks) =
+                (0_u64, 0, 0_u64, 0);
+            let ticks = 400_000_000 / rate;
+            for tick in 1..ticks {
+                let now = at(tick);
+                let accepted_bytes = checkpointer.apply_budget(LIMIT).min(rate as usize * 100);
+                checkpointer.on_applied(accepted_bytes);
+                unsaved += accepted_bytes;
+                written += accepted_bytes as u64;
+                idle_ticks = if accepted_bytes == 0 { idle_ticks + 1 } else { 0 };
+                assert!(
+                    idle_ticks <= 1_000_000 / rate + 2,
+                    "{rate}: nothing for {idle_ticks} ticks"
+                );
+                assert!(unsaved <= LIMIT, "{unsaved} bytes are unsaved");
+                let step = rate.min(bytes_to_save);
+                bytes_to_save -= step;
+                checkpointer.on_store_progress(step, now);
+                if bytes_to_save == 0 {
+                    checkpointer.finish(now);
+                }
+                if checkpointer.is_due(&limits, false) {
+                    (bytes_to_save, unsaved) = (
+                        checkpointer.bytes_since_checkpoint as u64,
+                        checkpointer.bytes_since_checkpoint,
+                    );
+                    checkpointer.begin(base(tick), now, Incarnation::new(1));
+                }
+            }
+            assert!(written > ticks * rate * 9 / 10, "{rate}: {written} of {}", ticks * rate);
+        }
+    }
+
+    #[test]
+    fn jitter_staggers_checkpoints_of_different_nodes() {
+        let limits = Limits::default();
+        let checkpoint_starts = |incarnation: u64| {
+            let mut checkpointer =
+                Checkpointer::new(Txid::ZERO, Txid::ZERO, Incarnation::new(incarnation));
+            let checkpoint_starts = (1..100_000).filter(|counter| {
+                checkpointer.on_applied(1000);
+                let due = checkpointer.is_due(&limits, false);
+                if due {
+                    checkpointer.begin(base(*counter), at(0), Incarnation::new(incarnation));
+                    checkpointer.finish(at(0));
+                }
+                due
+            });
+            checkpoint_starts.collect::<alloc::vec::Vec<u64>>()
+        };
+        let (first, second) = (checkpoint_starts(1), checkpoint_starts(2));
+        assert!((5..=8).contains(&first.len()) && (5..=8).contains(&second.len()));
+        assert!(first.iter().all(|counter| !second.contains(counter)), "{first:?} {second:?}");
+    }
+    #[test]
+    fn low_disk_space_triggers_checkpoint_at_once() {
+        let limits = Limits::default();
+        let mut checkpointer = Checkpointer::new(Txid::ZERO, Txid::ZERO, Incarnation::new(1));
+        assert!(!checkpointer.is_due(&limits, true), "there is nothing new");
+        checkpointer.on_applied(100);
+        assert!(checkpointer.is_due(&limits, true) && !checkpointer.is_due(&limits, false));
+    }
+}

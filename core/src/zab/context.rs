@@ -1,0 +1,425 @@
+//! The operations that all roles share, such as appending to the log. Each operation changes the
+//! node's state and outputs the matching actions.
+
+use crate::types::{ConnId, Epoch, Instant, Micros, NodeId, Now, Txid, WriteId};
+use crate::zab::error::{CloseReason, HaltReason};
+use crate::zab::event::{Action, Actions, Upcall};
+use crate::zab::history::entry::{Entry, EntryBody, Position, RequestOrigin};
+use crate::zab::history::log::Log;
+use crate::zab::history::record::{EpochPromise, LogBase, Record};
+use crate::zab::io_tracker::AfterFlush;
+use crate::zab::membership::boot_tokens::BootTokens;
+use crate::zab::membership::quorum::Ensemble;
+use crate::zab::message::{FollowerInfo, Message, Vote};
+use crate::zab::note::{LeaveReason, Note};
+use crate::zab::state::NodeState;
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+/// The context of one step: the node's state, the outputs of the step, and the current time.
+pub(crate) struct Context<'a> {
+    pub(crate) state: &'a mut NodeState,
+    pub(crate) out: &'a mut Actions,
+    pub(crate) now: Now,
+}
+
+/// The role of the node after a step.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Transition {
+    Stay,
+    /// Look for a leader. The value is the reason why the node leaves its current role.
+    StartElection(LeaveReason),
+    /// Claim an epoch as leader, after winning the election.
+    StartDiscovery,
+    /// Lead in this epoch, which a quorum has promised.
+    StartLeading(Epoch),
+    /// Follow the candidate of this vote, which is the elected leader.
+    Follow(Box<Vote>),
+    /// Follow the node to which a leader transferred its leadership.
+    FollowSuccessor(NodeId),
+    Halt(HaltReason),
+}
+
+impl Context<'_> {
+    pub(crate) fn send(&mut self, conn: ConnId, msg: Message) {
+        self.out.send(conn, msg);
+    }
+
+    pub(crate) fn send_all(&mut self, to: Vec<ConnId>, msg: Message) {
+        if !to.is_empty() {
+            self.out.push(Action::Send { to, msg });
+        }
+    }
+
+    pub(crate) fn connect(&mut self, to: NodeId) {
+        self.state.ensemble.record_dial_attempt(to);
+        self.out.push(Action::Connect(to));
+    }
+
+    pub(crate) fn close(&mut self, conn: ConnId, why: CloseReason) {
+        self.out.push(Action::Close { conn, why });
+    }
+
+    pub(crate) fn note(&mut self, note: Note) {
+        self.out.note(note);
+    }
+
+    pub(crate) fn client_addr(&self) -> String {
+        self.state.cfg.client_addr.clone()
+    }
+
+    /// Returns false if the disk of `node` is an old copy. `boot_tokens` are the start ids on that disk
+    /// (see [`Lives`]). An old copy lacks the latest start id that this node's log contains for
+    /// `node`.
+    pub(crate) fn verify_boot_tokens(&mut self, node: NodeId, boot_tokens: &BootTokens) -> bool {
+        let recorded = self.state.ensemble.boot_token_of(node);
+        let is_current = recorded.is_none_or(|recorded| boot_tokens.is_consistent_with(recorded));
+        if !is_current {
+            self.note(Note::OldDisk(node));
+        }
+        // The planted bug `WipedNodeCounts` accepts wiped disks. This check would reject them, so
+        // the bug skips it.
+        mutant!(WipedNodeCounts => return true);
+        mutant!(OldDiskCounts, is_current => true)
+    }
+
+    pub(crate) fn persist(&mut self, record: Record) -> WriteId {
+        let id = self.state.io.start_write(self.now.at);
+        self.out.push(Action::Persist { id, record });
+        id
+    }
+
+    /// Promises an epoch. Each promise must be for a higher epoch than the one before.
+    pub(crate) fn promise(&mut self, promise: EpochPromise) {
+        assert!(
+            promise.epoch > self.state.accepted_epoch(),
+            "a promise below {}",
+            self.state.accepted_epoch()
+        );
+        self.state.promise = Some(promise);
+        self.state.pending_epoch_write = Some(self.persist(Record::Promise(promise)));
+        self.state.io.after_flush(AfterFlush::EpochPromised);
+    }
+
+    /// Enters an epoch. The caller must have appended the complete initial history of the epoch to
+    /// the log.
+    pub(crate) fn enter_epoch(&mut self, epoch: Epoch) {
+        assert!(
+            epoch >= self.state.current_epoch && epoch <= self.state.accepted_epoch(),
+            "{epoch} was not promised"
+        );
+        self.state.current_epoch = epoch;
+        self.state.pending_epoch_write = Some(self.persist(Record::Enter(epoch)));
+        self.state.io.after_flush(AfterFlush::EpochEntered);
+    }
+
+    /// Appends entries to the log. The caller must have checked that the entries continue the log.
+    pub(crate) fn append(&mut self, entries: Vec<Entry>) {
+        for entry in &entries {
+            let prev_txid = self.state.log.last().txid;
+            self.state.log.push(entry.clone());
+            match &entry.body {
+                EntryBody::Membership(membership) => {
+                    // A leader proposes a membership only after the previous one is committed. So
+                    // the arrival of a new membership proves that the previous one is committed.
+                    let previous = self.state.ensemble.pending().map(|pending| pending.version());
+                    self.state.commit = self.state.commit.max(previous.unwrap_or_default());
+                    self.state.ensemble.append_membership(membership.clone(), prev_txid);
+                }
+                EntryBody::Lives(boot_tokens) => {
+                    self.state.ensemble.record_boot_tokens(entry.txid, boot_tokens)
+                }
+                EntryBody::Command(_) => {}
+            }
+        }
+        self.state.backoff.record_progress();
+        for entries in split_into_records(entries, self.state.cfg.limits.message_bytes) {
+            let last = entries.last().map_or(Txid::ZERO, |entry| entry.txid);
+            let commit = self.state.take_commit_to_write().min(last);
+            let id = self.persist(Record::Append { entries, commit });
+            self.state.track_membership_write(id, commit);
+        }
+        // Each append record contains the commit index, so a separate record of the commit index
+        // can wait.
+        if let Some(at) = &mut self.state.commit_flush_at {
+            *at = self.now.at.after(self.state.cfg.timeouts.settle);
+        }
+        self.state.io.after_flush(AfterFlush::EntriesLogged(self.state.log.last().txid));
+    }
+
+    /// Truncates the log to `to`, which must not be below the commit index.
+    pub(crate) fn truncate(&mut self, to: Position) {
+        assert!(
+            to.txid >= self.state.commit,
+            "{} would cut committed {}",
+            to.txid,
+            self.state.commit
+        );
+        let from = self.state.log.last().txid;
+        self.state.log.truncate(to);
+        let membership = self.state.log.membership_at(to.txid);
+        self.state.ensemble.truncate(to.txid, &membership);
+        self.state.durable_txid = self.state.durable_txid.min(to.txid);
+        self.state.io.clear_after_flush();
+        self.persist(Record::Truncate(to));
+        self.note(Note::Truncated { from, to: to.txid });
+    }
+
+    /// Replaces the log and the state with a snapshot. The snapshot must be durable, and must
+    /// contain later entries than the log.
+    pub(crate) fn install_snapshot(
+        &mut self,
+        base: LogBase,
+        stage_id: u64,
+        digest: crate::types::Digest,
+    ) {
+        assert!(base.at.txid > self.state.log.last().txid, "a snapshot that is not beyond the log");
+        self.state.log = Log::new(base.clone());
+        self.state.applied_bytes = 0;
+        self.state.ensemble = Ensemble::new(base.membership.clone());
+        self.state.io.clear_after_flush();
+        self.state.backoff.record_progress();
+        let at = base.at;
+        let version = base.membership.version();
+        let id = self.persist(Record::Install { base, stage: stage_id, digest });
+        self.state.pending_membership_write = Some((id, version));
+        self.state.pending_install = Some((id, at));
+        self.state.io.after_flush(AfterFlush::EntriesLogged(at.txid));
+    }
+
+    /// Records that all disk writes up to `upto` are complete, and updates the state that does not
+    /// depend on the role. The caller then performs the duties of the current role.
+    pub(crate) fn on_writes_durable(&mut self, upto: WriteId) {
+        let durable_upto = mutant!(CompletionCoversAll, upto => self.state.io.last_issued());
+        self.state.io.complete_writes(durable_upto, self.now.at);
+        if let Some((_, version)) =
+            self.state.pending_membership_write.take_if(|(id, _)| *id <= upto)
+        {
+            self.state.durable_membership = version;
+        }
+        if self.state.pending_epoch_write.take_if(|id| *id <= upto).is_some() {
+            self.state.durable_epochs = (self.state.accepted_epoch(), self.state.current_epoch);
+        }
+        if let Some((_, at)) = self.state.pending_install.take_if(|(id, _)| *id <= upto) {
+            self.state.commit = self.state.commit.max(at.txid);
+            self.state.applied = at;
+            self.state.durable_txid = self.state.durable_txid.max(at.txid);
+            self.state.checkpointer.on_snapshot_installed(at.txid);
+            self.out.upcall(Upcall::FinishInstall);
+            self.state.requests.fail_sent_as_unknown(self.out);
+            self.state.requests.release_ready_reads(self.state.applied, self.out);
+            self.note(Note::Installed(at.txid));
+        }
+        if self.state.io.is_flushed() {
+            self.state.durable_txid = self.state.log.last().txid;
+        }
+    }
+
+    /// Records that the log up to `upto` is on disk, and applies its committed entries.
+    pub(crate) fn on_log_durable(&mut self, upto: Txid) {
+        self.state.durable_txid = self.state.durable_txid.max(upto);
+        self.apply_committed();
+    }
+
+    /// Raises the commit index, and applies the committed entries that are on disk.
+    pub(crate) fn commit(&mut self, upto: Txid) {
+        self.state.commit = self.state.commit.max(upto);
+        let pending = self.state.ensemble.pending().map(|membership| membership.version());
+        self.state.ensemble.commit(self.state.commit);
+        if let Some(version) = pending.filter(|version| *version <= self.state.commit) {
+            self.persist_commit();
+            self.note(Note::MembershipCommitted(version));
+        }
+        if self.state.commit > self.state.commit_written && self.state.commit_flush_at.is_none() {
+            self.state.commit_flush_at = Some(self.now.at.after(self.state.cfg.timeouts.settle));
+        }
+        self.apply_committed();
+    }
+
+    /// Commits the pending membership if another node already knows that it is committed. `committed_version`
+    /// is the version of the newest committed membership that the other node knows.
+    pub(crate) fn commit_membership_if_known(&mut self, committed_version: Txid) {
+        let pending = self.state.ensemble.pending().map(|membership| membership.version());
+        if pending == Some(committed_version) {
+            self.commit(committed_version);
+        }
+    }
+
+    /// Writes the commit index to disk.
+    fn persist_commit(&mut self) {
+        let upto = self.state.take_commit_to_write();
+        if !upto.is_zero() {
+            let id = self.persist(Record::Commit(upto));
+            self.state.track_membership_write(id, upto);
+        }
+    }
+
+    /// Writes the commit index to disk after a burst of entries, once the disk is idle. On a busy
+    /// disk, this record would delay the next entries.
+    pub(crate) fn persist_commit_if_idle(&mut self) {
+        if self.state.commit_flush_at.take_if(|at| *at <= self.now.at).is_none() {
+            return;
+        }
+        if !self.state.io.is_flushed() {
+            self.state.commit_flush_at = Some(self.now.at.after(self.state.cfg.timeouts.settle));
+        } else if self.state.commit > self.state.commit_written {
+            self.persist_commit();
+        }
+    }
+
+    /// Applies the committed entries that are on disk, in order. Does nothing unless the node
+    /// serves clients, or is being synchronised and knows which entries are committed.
+    pub(crate) fn apply_committed(&mut self) {
+        if !self.state.is_serving && !self.state.is_catching_up {
+            return;
+        }
+        let upto = self.state.commit.min(self.state.durable_txid);
+        mutant!(ApplyBeforeDurable: upto = self.state.commit);
+        self.apply(upto);
+    }
+
+    /// Applies the entries up to `upto`. The caller must know that they are committed.
+    pub(crate) fn apply(&mut self, upto: Txid) {
+        if upto <= self.state.applied.txid {
+            return;
+        }
+        for entry in self.state.log.entries_after(self.state.applied.txid) {
+            if entry.txid > upto {
+                break;
+            }
+            let request_id = entry.origin.and_then(|origin| self.state.requests.on_applied(origin));
+            let at = entry.position();
+            self.state.applied = at;
+            self.state.applied_bytes += entry.size();
+            self.state.checkpointer.on_applied(entry.size());
+            self.out.upcall(Upcall::Deliver { at, body: entry.body.clone(), ticket: request_id });
+        }
+        self.state.requests.release_ready_reads(self.state.applied, self.out);
+        self.checkpoint_if_due();
+    }
+
+    pub(crate) fn checkpoint_if_due(&mut self) {
+        // While a snapshot is being installed, a checkpoint of the old state is useless.
+        if self.state.pending_install.is_some()
+            || !self.state.checkpointer.is_due(&self.state.cfg.limits, self.state.is_disk_low)
+        {
+            return;
+        }
+        let at = self.state.applied;
+        let base = LogBase { at, membership: self.state.log.membership_at(at.txid) };
+        self.state.checkpointer.begin(base, self.now.at, self.state.identity.incarnation);
+        self.out.upcall(Upcall::Checkpoint(at));
+    }
+
+    /// Resubmits client writes after the node has joined a leader or become the leader. Only writes
+    /// that the log lacks are resubmitted: they were certainly not executed.
+    pub(crate) fn resubmit_lost_writes(&mut self) {
+        let origins: Vec<RequestOrigin> = self
+            .state
+            .log
+            .entries_after(self.state.applied.txid)
+            .filter_map(|entry| entry.origin)
+            .collect();
+        let resubmitted = self.state.requests.requeue_lost_writes(origins.into_iter());
+        if resubmitted > 0 {
+            self.note(Note::Resubmitted(resubmitted));
+        }
+    }
+
+    /// Allows the node to serve clients.
+    pub(crate) fn start_serving(&mut self) {
+        self.state.is_serving = true;
+        self.state.ensemble.forget_advertised();
+        self.state.backoff.on_serving(self.now.at);
+    }
+
+    /// Makes this node prefer other candidates to `node` in the next elections, because `node`
+    /// refused connections.
+    pub(crate) fn avoid_candidate(&mut self, node: NodeId) {
+        let until = self.penalty_deadline();
+        self.state.backoff.avoid_candidate(node, until);
+    }
+
+    /// Makes this node ask other nodes not to elect it for a while, because no quorum joined it.
+    pub(crate) fn abstain(&mut self) {
+        let until = self.penalty_deadline();
+        self.state.backoff.abstain(until);
+    }
+
+    /// The time until which a failed attempt to lead or follow affects elections. This period is
+    /// long enough for several more attempts.
+    fn penalty_deadline(&self) -> Instant {
+        const PENALTY_INIT_TIMEOUTS: u64 = 10;
+        let init = self.state.cfg.timeouts.init.get();
+        self.now.at.after(Micros::new(init.saturating_mul(PENALTY_INIT_TIMEOUTS)))
+    }
+
+    pub(crate) fn follower_info(&self) -> FollowerInfo {
+        FollowerInfo {
+            node: self.state.node(),
+            cluster: self.state.cluster(),
+            list: self.state.identity.list,
+            incarnation: self.state.identity.incarnation,
+            lives: self.state.boot_tokens.clone(),
+            accepted: self.state.accepted_epoch(),
+            membership: self.state.ensemble.committed().version(),
+            versions: self.state.cfg.versions,
+            client_addr: self.client_addr(),
+        }
+    }
+
+    /// True if a peer claims to have promised an epoch so far above this node's own that elections
+    /// cannot explain the difference.
+    pub(crate) fn is_epoch_implausible(&self, accepted: Epoch) -> bool {
+        const MAX_EPOCH_GAP: u64 = 1 << 20;
+        let own_epoch = self.state.accepted_epoch().max(self.state.epoch_floor);
+        accepted.get().saturating_sub(own_epoch.get()) > MAX_EPOCH_GAP
+    }
+}
+
+/// Splits entries into groups of about `max_bytes` bytes, each for one disk record. Smaller records let
+/// a slow disk report progress more often.
+fn split_into_records(entries: Vec<Entry>, max_bytes: usize) -> Vec<Vec<Entry>> {
+    if entries.iter().map(Entry::size).sum::<usize>() <= max_bytes {
+        return alloc::vec![entries];
+    }
+    let (mut batches, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for entry in entries {
+        if !batch.is_empty() && bytes + entry.size() > max_bytes {
+            batches.push(core::mem::take(&mut batch));
+            bytes = 0;
+        }
+        bytes += entry.size();
+        batch.push(entry);
+    }
+    batches.push(batch);
+    batches
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{Txid, WallTime};
+
+    #[test]
+    fn entries_are_split_into_records_by_size() {
+        let mut end = Position::ZERO;
+        let mut entry = |size: usize| {
+            let txid = end.txid.next().unwrap_or(Txid::first(Epoch::new(1)));
+            let body = EntryBody::Command(alloc::vec![0; size].into());
+            let entry = Entry::new(end, txid, WallTime::default(), None, body);
+            end = entry.position();
+            entry
+        };
+        let entries: Vec<Entry> = [10, 10, 5_000, 10, 400, 700, 10].map(&mut entry).into();
+        let sizes = |max_bytes| -> Vec<usize> {
+            split_into_records(entries.clone(), max_bytes).iter().map(Vec::len).collect()
+        };
+        assert_eq!(sizes(usize::MAX), [7]);
+        assert_eq!(sizes(1_000), [2, 1, 2, 2]);
+        assert_eq!(sizes(0), [1; 7]);
+        assert_eq!(split_into_records(entries.clone(), 1_000).concat(), entries);
+        assert_eq!(split_into_records(Vec::new(), 0), [[]]);
+    }
+}

@@ -1,0 +1,113 @@
+//! Tests which side of two ensembles stops.
+
+use super::*;
+use crate::types::{BootToken, Epoch};
+use crate::zab::config::Config;
+use crate::zab::history::entry::Position;
+use crate::zab::history::log::Log;
+use crate::zab::history::record::{Identity, LogBase};
+use crate::zab::membership::boot_tokens::BootTokens;
+use crate::zab::membership::change_status::MemberChanges;
+use alloc::format;
+use alloc::sync::Arc;
+
+const OWN_CLUSTER: ClusterId = ClusterId::new(7);
+const RESTORED_REVISION: u64 = 1_800_000_000_000_000;
+
+fn membership(voters: u32) -> Membership {
+    let member = |id| (NodeId::new(id), Member::initial(format!("h{id}:1"), format!("h{id}:2")));
+    Membership::new(Txid::first(Epoch::new(1)), OWN_CLUSTER, (1..=voters).map(member).collect())
+}
+
+fn with_change_history(membership: Membership) -> Membership {
+    membership.with_changes(MemberChanges { last_id: NodeId::new(9), ..MemberChanges::default() })
+}
+
+/// The state of node 1.
+fn state(membership: Membership, revision: u64) -> NodeState {
+    let node = NodeId::new(1);
+    let at = Position {
+        txid: membership.version(),
+        revision: Revision::new(revision),
+        ..Position::ZERO
+    };
+    let identity =
+        Identity { list: membership.list_digest(), node, incarnation: Incarnation::new(1) };
+    let log = Log::new(LogBase { at, membership: Arc::new(membership) });
+    let boot_tokens = BootTokens::first(BootToken::new(1));
+    NodeState::new(
+        Config::new(node),
+        identity,
+        (None, Epoch::ZERO),
+        log,
+        boot_tokens,
+        (at, at.txid),
+        1,
+    )
+}
+
+fn foreign_reply(origin: ProbeOrigin, sender: SenderRecord, serving: bool) -> ProbeResult {
+    let reply = ProbeReply {
+        cluster: Some(ClusterId::new(8)),
+        membership_version: Txid::first(Epoch::new(1)),
+        revision: Revision::new(100),
+        serving,
+        sender,
+    };
+    ProbeResult { peer: "peer".into(), origin, reply }
+}
+
+fn halts_as_duplicate(state: &NodeState, other_serves: bool) -> bool {
+    let result = foreign_reply(ProbeOrigin::Invitation, SenderRecord::OtherDisk, other_serves);
+    matches!(state.ensemble_conflict(&[result]), Some(HaltReason::TwinOfMember { .. }))
+}
+
+#[test]
+fn sole_voter_halts_if_another_ensemble_lists_its_address() {
+    let sole_voter = state(membership(1), 500);
+    assert!(halts_as_duplicate(&sole_voter, true) && halts_as_duplicate(&sole_voter, false));
+    let unrelated = foreign_reply(ProbeOrigin::Invitation, SenderRecord::Unknown, true);
+    assert_eq!(sole_voter.ensemble_conflict(&[unrelated]), None);
+}
+
+#[test]
+fn copy_from_before_formation_halts_despite_known_disk() {
+    let result = foreign_reply(ProbeOrigin::Invitation, SenderRecord::SameDisk, true);
+    let reason = state(membership(1), 1).ensemble_conflict(&[result]);
+    assert!(matches!(reason, Some(HaltReason::TwinOfMember { .. })));
+}
+
+#[test]
+fn restored_node_halts_only_if_old_ensemble_serves() {
+    let restored = state(membership(1), RESTORED_REVISION);
+    assert!(halts_as_duplicate(&restored, true));
+    assert!(!halts_as_duplicate(&restored, false));
+}
+
+#[test]
+fn multi_voter_ensemble_halts_only_if_membership_is_unchanged() {
+    assert!(halts_as_duplicate(&state(membership(3), 1), true));
+    assert!(!halts_as_duplicate(&state(membership(3), 1), false));
+    assert!(!halts_as_duplicate(&state(with_change_history(membership(3)), 1), true));
+}
+
+#[test]
+fn configured_addresses_must_not_all_belong_to_another_ensemble() {
+    let node = state(membership(1), 1);
+    let other = foreign_reply(ProbeOrigin::Configuration, SenderRecord::Unknown, true);
+    let mut own = other.clone();
+    own.reply.cluster = Some(OWN_CLUSTER);
+    assert_eq!(node.ensemble_conflict(&[other.clone(), own]), None);
+    assert!(matches!(node.ensemble_conflict(&[other]), Some(HaltReason::ForeignPeer { .. })));
+}
+
+#[test]
+fn a_member_stops_only_if_most_voters_serve_another_ensemble() {
+    let voter =
+        |id| foreign_reply(ProbeOrigin::Member(NodeId::new(id)), SenderRecord::Unknown, true);
+    let member = state(membership(3), 1);
+    assert_eq!(member.ensemble_conflict(&[voter(2)]), None);
+    assert!(member.ensemble_conflict(&[voter(2), voter(3)]).is_some());
+    let blank = state(membership(3).to_initial(), 0);
+    assert!(blank.ensemble_conflict(&[voter(2)]).is_some());
+}

@@ -1,0 +1,130 @@
+//! Heartbeats, and the linearizable reads that wait for a heartbeat round.
+
+use super::{Leading, MessageResult};
+use crate::types::{ConnId, Epoch, NodeId, Txid};
+use crate::zab::context::{Context, Transition};
+use crate::zab::error::PeerFault;
+use crate::zab::message::Message;
+use crate::zab::roles::leading::read_index::ReadOrigin;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+/// The number of heartbeat rounds after which the newest membership is sent again to members that
+/// are not connected.
+const ROUNDS_PER_INVITATION: u64 = 16;
+
+impl Leading {
+    /// Begins a heartbeat round: sends a heartbeat to every follower.
+    ///
+    /// A heartbeat can overtake earlier messages on its connection. So its commit index covers only
+    /// entries that the follower has acknowledged.
+    pub(super) fn send_heartbeats(&mut self, cx: &mut Context<'_>) {
+        let (epoch, nonce) = (self.epoch, self.read_index.begin_round());
+        let is_ensemble_full = self.is_ensemble_full(cx.state);
+        let mut conns_by_commit: BTreeMap<Txid, Vec<ConnId>> = BTreeMap::new();
+        for (conn, follower) in &self.followers {
+            let commit = follower.commit_sent.min(follower.progress.durable_txid());
+            mutant!(OldCommit: commit = follower.epoch_ack.commit.min(commit));
+            conns_by_commit.entry(commit).or_default().push(*conn);
+        }
+        for (commit, to) in conns_by_commit {
+            cx.send_all(to, Message::Ping { epoch, nonce, commit, full: is_ensemble_full });
+        }
+        if nonce.is_multiple_of(ROUNDS_PER_INVITATION) {
+            self.invite_absent_members(cx);
+        }
+        self.answer_confirmed_reads(cx);
+    }
+
+    /// Sends the newest membership to all members that are not connected.
+    fn invite_absent_members(&self, cx: &mut Context<'_>) {
+        let connected: BTreeSet<NodeId> =
+            self.connected_peers().map(|(_, peer)| peer.node).collect();
+        let members = cx.state.ensemble.latest().members().keys();
+        let is_absent = |node: &NodeId| *node != cx.state.node() && !connected.contains(node);
+        for node in members.copied().filter(is_absent).collect::<Vec<_>>() {
+            cx.send_invitation(node);
+        }
+    }
+
+    pub(super) fn on_pong(
+        &mut self,
+        cx: &mut Context<'_>,
+        conn: ConnId,
+        epoch: Epoch,
+        nonce: u64,
+        (write_budget, is_out_of_space, durable_membership): (Option<u64>, bool, Txid),
+    ) -> MessageResult {
+        let node = self.check_epoch_and_touch(cx, conn, epoch)?;
+        let follower = self.follower_mut(conn)?;
+        (follower.write_budget, follower.is_paused, follower.is_out_of_space) =
+            (write_budget, write_budget == Some(0), is_out_of_space);
+        follower.durable_membership = durable_membership;
+        self.send_pending(cx, conn);
+        if nonce > self.read_index.last_round() {
+            return Err(PeerFault::Unexpected("an answer to a round to come"));
+        }
+        self.read_index.record_ack(node, nonce);
+        self.answer_confirmed_reads(cx);
+        Ok(Transition::Stay)
+    }
+
+    pub(super) fn on_read_index(
+        &mut self,
+        cx: &mut Context<'_>,
+        conn: ConnId,
+        id: u64,
+    ) -> MessageResult {
+        if !self.established {
+            return Err(PeerFault::Unexpected("READ-INDEX"));
+        }
+        self.queue_read_index(cx, ReadOrigin::Follower(conn, id));
+        Ok(Transition::Stay)
+    }
+
+    /// Makes all later linearizable reads wait until the entry `txid` is applied.
+    pub(crate) fn delay_reads(&mut self, txid: Txid) {
+        self.min_read_index = txid;
+    }
+
+    pub(super) fn queue_read_index(&mut self, cx: &mut Context<'_>, origin: ReadOrigin) {
+        let index = cx.state.commit.max(self.min_read_index);
+        mutant!(ReadWithoutRound => return self.answer_read(cx, origin, index));
+        self.read_index.push(origin, index);
+        if self.read_index.needs_round() {
+            self.send_heartbeats(cx);
+        }
+        self.answer_confirmed_reads(cx);
+    }
+
+    /// Answers all reads that a quorum has confirmed. If other reads still need a heartbeat round,
+    /// begins one.
+    fn answer_confirmed_reads(&mut self, cx: &mut Context<'_>) {
+        loop {
+            let own_id = cx.state.identity.node;
+            let confirmed = self.read_index.pop_confirmed(|has_answered| {
+                cx.state.is_quorum(|id| id == own_id || has_answered(id))
+            });
+            if let Some((origin, index)) = confirmed {
+                self.answer_read(cx, origin, index);
+            } else if self.read_index.needs_round() {
+                return self.send_heartbeats(cx);
+            } else {
+                return;
+            }
+        }
+    }
+
+    fn answer_read(&mut self, cx: &mut Context<'_>, origin: ReadOrigin, index: Txid) {
+        match origin {
+            ReadOrigin::Local(read_index_id) => {
+                cx.state.requests.on_read_index(read_index_id, index);
+                cx.state.requests.release_ready_reads(cx.state.applied, cx.out);
+            }
+            ReadOrigin::Follower(conn, id) if self.followers.contains_key(&conn) => {
+                cx.send(conn, Message::ReadIndexAck { id, index });
+            }
+            ReadOrigin::Follower(..) => {}
+        }
+    }
+}

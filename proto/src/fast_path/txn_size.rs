@@ -1,0 +1,82 @@
+//! Counts the elements of a transaction without decoding them, so that a node can cheaply refuse
+//! transactions that are too large.
+
+const WRITE_TAG: u64 = 10;
+const TRANSACT_TAG: u64 = 5;
+
+/// Number of checks and steps in the transaction of a request. The result is 0 if the request
+/// contains no transaction. Stops counting at `limit`.
+pub(crate) fn count_elements(request: &[u8], limit: usize) -> usize {
+    // Protobuf allows a message field to occur more than once, and merges its occurrences. So count
+    // the elements of all occurrences.
+    let writes = delimited_fields(request).filter(|(field, _)| *field == WRITE_TAG);
+    let transactions = writes.flat_map(|(_, write)| delimited_fields(write));
+    let transactions = transactions.filter(|(field, _)| *field == TRANSACT_TAG);
+    transactions.flat_map(|(_, transaction)| delimited_fields(transaction)).take(limit).count()
+}
+
+/// The length-delimited fields of a message (texts, bytes and embedded messages), with their field
+/// numbers.
+fn delimited_fields(mut bytes: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
+    std::iter::from_fn(move || {
+        loop {
+            let key = read_varint(&mut bytes)?;
+            let skipped = match key & 7 {
+                0 => read_varint(&mut bytes).map(|_| 0)?,
+                1 => 8,
+                5 => 4,
+                2 => {
+                    let length = usize::try_from(read_varint(&mut bytes)?).ok()?;
+                    let (message, rest) = bytes.split_at_checked(length)?;
+                    bytes = rest;
+                    return Some((key >> 3, message));
+                }
+                _ => return None,
+            };
+            bytes = bytes.get(skipped..)?;
+        }
+    })
+}
+
+fn read_varint(bytes: &mut &[u8]) -> Option<u64> {
+    let length = bytes.iter().take(10).position(|byte| byte & 0x80 == 0)? + 1;
+    let (number, rest) = bytes.split_at_checked(length)?;
+    *bytes = rest;
+    Some(number.iter().rev().fold(0, |value, byte| value << 7 | u64::from(byte & 0x7f)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::strategies;
+    use crate::wire;
+    use proptest::prelude::*;
+    use prost::Message as _;
+    use zabkeeper_core::store::{Command, Op};
+
+    fn expected_count(op: &Op) -> usize {
+        match op {
+            Op::Write(Command::Transact(txn)) => {
+                txn.checks.len() + txn.then.len() + txn.otherwise.len()
+            }
+            Op::Write(Command::Numbered(_, command)) => {
+                expected_count(&Op::Write((**command).clone()))
+            }
+            _ => 0,
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn all_elements_are_counted(request in strategies::request()) {
+            let encoded = wire::ClientRequest::from(&request).encode_to_vec();
+            prop_assert_eq!(count_elements(&encoded, usize::MAX), expected_count(&request.op));
+            prop_assert_eq!(count_elements(&encoded, 2), expected_count(&request.op).min(2));
+        }
+
+        #[test]
+        fn any_bytes_can_be_counted(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+            prop_assert!(count_elements(&bytes, usize::MAX) <= bytes.len());
+        }
+    }
+}

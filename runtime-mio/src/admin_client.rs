@@ -1,0 +1,366 @@
+//! Operators' requests: membership changes and leadership transfers.
+//!
+//! ```no_run
+//! use std::time::Duration;
+//! use zabkeeper_runtime_mio::admin::Admin;
+//!
+//! let mut admin = Admin::new(vec!["10.0.0.1:5003".into()], Duration::from_secs(10));
+//! let members = admin.members()?;
+//! println!("{} voters", members.voters().count());
+//! # Ok::<(), zabkeeper_runtime_mio::admin::AdminError>(())
+//! ```
+
+pub(crate) mod connectivity;
+mod intent;
+mod transport;
+
+pub use intent::{ChangeIntent, check_retry, explain_refusal, plan_change};
+pub(crate) use transport::{describe_cause, query_status};
+
+use connectivity::probe;
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+use transport::send_admin;
+use zabkeeper_core::store::Answer;
+use zabkeeper_core::types::{ClusterId, NodeId, RefuseReason, RequestResult};
+use zabkeeper_core::zab::{Addresses, AdminRequest, Membership, RoleStatus, Status};
+use zabkeeper_proto::{AdminCall, DiagnosticTarget};
+
+#[doc(hidden)]
+pub use crate::v0_1::aliases::admin_client::*;
+
+/// The pause between two attempts to send a request.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// The maximum time to wait for an answer from one node.
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+
+const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// Sends operators' requests to the leader of an ensemble.
+#[derive(Clone, Debug)]
+pub struct AdminClient {
+    /// The addresses at which nodes serve clients. [`Self::learn_endpoints`] adds the addresses of the leader
+    /// and of all members.
+    endpoints: Vec<Endpoint>,
+    timeout: Duration,
+    /// The ensemble to which requests are sent, if known.
+    cluster: Option<ClusterId>,
+}
+
+/// True if a node belongs to an ensemble other than `cluster`. False if either ensemble is unknown.
+fn is_other_cluster(cluster: Option<ClusterId>, status: &Status) -> bool {
+    cluster.zip(status.membership.cluster()).is_some_and(|(expected, actual)| expected != actual)
+}
+
+#[derive(Clone, Debug)]
+struct Endpoint {
+    address: String,
+    /// The ensemble of the node at this address, if known. Another ensemble may have taken over the
+    /// address of a former member, so answers from other ensembles are ignored.
+    cluster: Option<ClusterId>,
+}
+
+impl Endpoint {
+    fn is_foreign(&self, status: &Status) -> bool {
+        is_other_cluster(self.cluster, status)
+    }
+}
+
+/// The reason why an operator's request failed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum AdminError {
+    /// No leader answered in time. The text says what the nodes answered.
+    NoLeader(String),
+    /// The request changed nothing, for example because the leader refused it. The text gives the
+    /// reason.
+    Refused(String),
+    /// The request was sent, but not answered in time. It may have been executed.
+    Unknown(String),
+}
+
+impl fmt::Display for AdminError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NoLeader(why) => write!(f, "no leader answered: {why}"),
+            Self::Refused(why) => write!(f, "{why}"),
+            Self::Unknown(why) => {
+                write!(f, "no answer to the request, which may have been executed: {why}")
+            }
+        }
+    }
+}
+
+impl std::error::Error for AdminError {}
+
+/// The error with which release 0.1.0 answers a request that it does not know.
+const UNKNOWN_REQUEST_ERROR: &str = "request.op is missing";
+/// The error with which release 0.2.0 answers an operator's request that it does not know.
+const UNKNOWN_ADMIN_REQUEST_ERROR: &str = "request.admin has a value that it cannot have";
+
+impl AdminClient {
+    /// Prepares requests to the ensemble that serves clients at `endpoints`. Each request fails if
+    /// it takes longer than `timeout`.
+    pub fn new(endpoints: Vec<String>, timeout: Duration) -> Self {
+        Self::for_cluster(None, endpoints, timeout)
+    }
+
+    /// Like [`Self::new`], but ignores nodes that belong to an ensemble other than `cluster`.
+    pub(crate) fn for_cluster(
+        cluster: Option<ClusterId>,
+        endpoints: Vec<String>,
+        timeout: Duration,
+    ) -> Self {
+        let endpoints = endpoints.into_iter().map(|address| Endpoint { address, cluster });
+        // An unlimited timeout would exceed the range of `Instant`.
+        let timeout = timeout.min(MAX_TIMEOUT);
+        Self { endpoints: endpoints.collect(), timeout, cluster }
+    }
+
+    /// The committed membership, according to the leader.
+    pub fn members(&mut self) -> Result<Arc<Membership>, AdminError> {
+        self.leader().map(|status| status.membership)
+    }
+
+    /// The status of the leader. If there is no leader, waits for one until the timeout.
+    pub fn leader(&mut self) -> Result<Status, AdminError> {
+        self.with_leader(|_, status| Ok(Some(status)))
+    }
+
+    /// Sends a request to the leader. `Ok` means that the leader has accepted the request, not that
+    /// it is complete.
+    pub fn execute(&mut self, request: &AdminRequest) -> Result<(), AdminError> {
+        self.send_to_leader(None, request).map(drop)
+    }
+
+    /// Sends a request like [`Self::execute`], but only while `leader` leads. Returns false if
+    /// another node leads.
+    pub fn execute_at(
+        &mut self,
+        leader: NodeId,
+        request: &AdminRequest,
+    ) -> Result<bool, AdminError> {
+        self.send_to_leader(Some(leader), request)
+    }
+
+    /// The addresses that the leader has found unreachable while it prepares the running change.
+    /// `None` if there are none, or if the leader does not answer.
+    pub fn unreachable_addresses(&mut self) -> Option<String> {
+        self.probe_at_leader(DiagnosticTarget::RunningChange).ok()?
+    }
+
+    /// Fails if the leader cannot reach a member at these addresses.
+    pub(crate) fn check_ports(
+        &mut self,
+        node: NodeId,
+        addresses: Addresses,
+    ) -> Result<(), AdminError> {
+        match self.probe_at_leader(DiagnosticTarget::Ports(node, addresses))? {
+            Some(why) => {
+                Err(AdminError::Refused(format!("{why}; check the address and the firewalls")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the reason if the probe has failed.
+    fn probe_at_leader(&mut self, target: DiagnosticTarget) -> Result<Option<String>, AdminError> {
+        let verdict = self
+            .with_leader(|address, status| Ok(Some(probe(status.node, address, target.clone()))))?;
+        Ok(verdict.into_failure())
+    }
+
+    fn send_to_leader(
+        &mut self,
+        required_leader: Option<NodeId>,
+        request: &AdminRequest,
+    ) -> Result<bool, AdminError> {
+        let admin_call = AdminCall::Execute(request.clone());
+        let was_unanswered = Cell::new(false);
+        let deadline = Instant::now() + self.timeout;
+        let result = self.with_leader(|address, status| {
+            if required_leader.is_some_and(|leader| leader != status.node) {
+                return Ok(Some(false));
+            }
+            match send_while_busy(address, &admin_call, deadline) {
+                Ok(RequestResult::Done { .. }) => Ok(Some(true)),
+                Ok(RequestResult::Invalid(why)) if why == UNKNOWN_REQUEST_ERROR => {
+                    Err(AdminError::Refused(format!(
+                        "{} leads and runs an older release: start the new release there",
+                        status.node
+                    )))
+                }
+                Ok(RequestResult::Invalid(why)) => Err(AdminError::Refused(why)),
+                Ok(RequestResult::Refused(RefuseReason::Busy)) if !was_unanswered.get() => {
+                    let why =
+                        "the leader has not finished testing the new addresses: allow more time";
+                    Err(AdminError::Refused(why.to_owned()))
+                }
+                // Try again in all other cases, because requests can be repeated safely.
+                Ok(RequestResult::Refused(_)) => Ok(None),
+                Ok(RequestResult::Unknown) | Err(_) => {
+                    was_unanswered.set(true);
+                    Ok(None)
+                }
+            }
+        });
+        result.map_err(|error| match error {
+            AdminError::NoLeader(why) if was_unanswered.get() => AdminError::Unknown(why),
+            error => error,
+        })
+    }
+
+    /// Calls `action` with the address and the status of the leader. Retries until `action` returns a
+    /// result, or until the timeout.
+    fn with_leader<T>(
+        &mut self,
+        action: impl Fn(&str, Status) -> Result<Option<T>, AdminError>,
+    ) -> Result<T, AdminError> {
+        let deadline = Instant::now() + self.timeout;
+        let mut outcomes: BTreeMap<String, String> = BTreeMap::new();
+        loop {
+            for endpoint in self.endpoints.clone() {
+                let remaining = deadline.saturating_duration_since(Instant::now());
+                let address = endpoint.address.as_str();
+                let outcome =
+                    match query_status(address, remaining.min(NODE_TIMEOUT).max(RETRY_PAUSE)) {
+                        Ok(status)
+                            if endpoint.is_foreign(&status)
+                                || is_other_cluster(self.cluster, &status) =>
+                        {
+                            format!("{address} belongs to another ensemble")
+                        }
+                        Ok(status) => {
+                            self.learn_endpoints(&status);
+                            let outcome = describe_role(address, &status);
+                            if status.role == (RoleStatus::Leading { established: true }) {
+                                self.verify_same_cluster(address, &status)?;
+                                if let Some(result) = action(address, status)? {
+                                    return Ok(result);
+                                }
+                            }
+                            outcome
+                        }
+                        // The last attempts have little time, so an earlier result says more.
+                        Err(_) if remaining < NODE_TIMEOUT && outcomes.contains_key(address) => {
+                            continue;
+                        }
+                        Err(why) => format!("{address} does not answer ({why})"),
+                    };
+                outcomes.insert(endpoint.address, outcome);
+            }
+            if Instant::now() >= deadline {
+                let outcomes: Vec<String> = outcomes.into_values().collect();
+                return Err(AdminError::NoLeader(match outcomes.is_empty() {
+                    true => "there are no endpoints".to_owned(),
+                    false => outcomes.join("; "),
+                }));
+            }
+            thread::sleep(RETRY_PAUSE);
+        }
+    }
+
+    /// Fails if the user has named nodes of different ensembles, because a request could then
+    /// change the wrong one. Otherwise, accepts only nodes of the ensemble of `leader` from now on.
+    fn verify_same_cluster(&mut self, leader: &str, status: &Status) -> Result<(), AdminError> {
+        let Some(leader_cluster) = status.membership.cluster() else { return Ok(()) };
+        let others = self.endpoints.iter().filter(|it| it.cluster.is_none());
+        let others: Vec<_> = others.map(|it| &it.address).filter(|it| *it != leader).collect();
+        let foreign = thread::scope(|scope| {
+            let query_cluster =
+                |address: &String| query_status(address, NODE_TIMEOUT).ok()?.membership.cluster();
+            let threads: Vec<_> = others
+                .iter()
+                .map(|address| (address, scope.spawn(move || query_cluster(address))))
+                .collect();
+            let clusters = threads
+                .into_iter()
+                .map(|(address, thread)| (address, thread.join().ok().flatten()));
+            // Join all threads before the search, which may stop early. If a thread panics and is
+            // not joined, the scope panics, too.
+            let clusters: Vec<_> = clusters.collect();
+            clusters.into_iter().find(|(_, cluster)| cluster.is_some_and(|it| it != leader_cluster))
+        });
+        if let Some((other, _)) = foreign {
+            return Err(AdminError::Refused(format!(
+                "{leader} and {other} belong to different ensembles: name only the nodes of one"
+            )));
+        }
+        self.endpoints.iter_mut().for_each(|it| it.cluster = Some(leader_cluster));
+        self.cluster = Some(leader_cluster);
+        Ok(())
+    }
+
+    /// Adds the addresses of the leader and of all members to the endpoints. The leader comes
+    /// first, so that later requests need not wait for nodes that do not answer.
+    fn learn_endpoints(&mut self, status: &Status) {
+        let members = status.membership.members().values().map(|member| member.client_addr());
+        for address in members.chain([status.leader_addr.as_str()]) {
+            if !address.is_empty() && !self.endpoints.iter().any(|known| known.address == address) {
+                let cluster = status.membership.cluster();
+                self.endpoints.push(Endpoint { address: address.to_owned(), cluster });
+            }
+        }
+        let leader = self.endpoints.iter().position(|it| it.address == status.leader_addr);
+        if let Some(known) = leader.and_then(|index| self.endpoints.get_mut(..=index)) {
+            known.rotate_right(1);
+        }
+    }
+}
+
+/// What a node knows about the leader, for the error after a request has found none.
+fn describe_role(address: &str, status: &Status) -> String {
+    let role = match status.role {
+        RoleStatus::Looking => "knows no leader".to_owned(),
+        RoleStatus::Following { leader, .. } => format!("follows {leader}"),
+        RoleStatus::Leading { established: false } => {
+            "was elected, but does not lead yet".to_owned()
+        }
+        RoleStatus::Leading { established: true } => {
+            "leads, but has not accepted the request".to_owned()
+        }
+        RoleStatus::Halted => "has halted".to_owned(),
+    };
+    format!("{} at {address} {role}", status.node)
+}
+
+/// Sends a request, and repeats it while the leader is probing the addresses in it.
+fn send_while_busy(
+    address: &str,
+    admin_call: &AdminCall,
+    deadline: Instant,
+) -> io::Result<RequestResult<Answer>> {
+    loop {
+        let result = send_admin(address, admin_call, NODE_TIMEOUT)?;
+        if !matches!(result, RequestResult::Refused(RefuseReason::Busy))
+            || Instant::now() >= deadline
+        {
+            return Ok(result);
+        }
+        thread::sleep(RETRY_PAUSE);
+    }
+}
+
+/// Queries a node that is waiting to be added to an ensemble. Returns a membership whose only
+/// member is the queried node. Retries for up to `timeout`, because the node may still be starting.
+pub fn identify(address: &str, timeout: Duration) -> Result<Arc<Membership>, AdminError> {
+    let deadline = Instant::now() + timeout.min(MAX_TIMEOUT);
+    let mut response = send_admin(address, &AdminCall::Identify, NODE_TIMEOUT.min(timeout));
+    while response.is_err() && Instant::now() < deadline {
+        thread::sleep(RETRY_PAUSE);
+        response = send_admin(address, &AdminCall::Identify, NODE_TIMEOUT.min(timeout));
+    }
+    match response {
+        Ok(RequestResult::Done { answer: Answer::Status(status), .. }) => Ok(status.membership),
+        Ok(RequestResult::Invalid(why)) => Err(AdminError::Refused(format!("{address}: {why}"))),
+        Ok(_) => Err(AdminError::Refused(format!("{address} does not wait to be added"))),
+        Err(error) => Err(AdminError::Refused(format!(
+            "{address} does not answer ({error}): start the new node there with Join or --join"
+        ))),
+    }
+}

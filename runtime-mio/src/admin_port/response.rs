@@ -1,0 +1,116 @@
+//! HTTP responses.
+
+use http_body_util::channel::Channel;
+use http_body_util::combinators::BoxBody;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Bytes;
+use hyper::header::{
+    ALLOW, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, HeaderValue,
+    WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
+};
+use hyper::{Response, StatusCode};
+use serde_json::{Value, json};
+use std::io;
+
+pub(super) type HttpResponse = Response<BoxBody<Bytes, io::Error>>;
+
+/// The content security policy. It allows the page to load data from this port only.
+const PAGE_SECURITY_POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; \
+                      connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
+/// The reason why a request failed, with its HTTP status.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct HttpError {
+    pub(super) status: StatusCode,
+    /// A machine-readable code for the kind of problem.
+    pub(super) code: &'static str,
+    pub(super) message: String,
+}
+
+impl HttpError {
+    pub(super) fn new(status: StatusCode, message: impl ToString) -> Self {
+        let code = match status {
+            StatusCode::BAD_REQUEST
+            | StatusCode::REQUEST_TIMEOUT
+            | StatusCode::PAYLOAD_TOO_LARGE => "invalid",
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => "forbidden",
+            StatusCode::NOT_FOUND => "not_found",
+            StatusCode::METHOD_NOT_ALLOWED => "wrong_method",
+            StatusCode::CONFLICT => "refused",
+            StatusCode::SERVICE_UNAVAILABLE => "unavailable",
+            _ => "internal",
+        };
+        Self { status, code, message: message.to_string() }
+    }
+
+    pub(super) fn invalid(message: impl ToString) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, message)
+    }
+}
+
+fn with_full_body(
+    status: StatusCode,
+    content_type: &'static str,
+    body: impl Into<Bytes>,
+) -> HttpResponse {
+    with_body(status, content_type, Full::new(body.into()).map_err(|never| match never {}).boxed())
+}
+
+fn with_body(
+    status: StatusCode,
+    content_type: &'static str,
+    body: BoxBody<Bytes, io::Error>,
+) -> HttpResponse {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    set_header(&mut response, CONTENT_TYPE, content_type);
+    set_header(&mut response, CACHE_CONTROL, "no-store");
+    set_header(&mut response, X_CONTENT_TYPE_OPTIONS, "nosniff");
+    response
+}
+
+fn set_header(response: &mut HttpResponse, name: HeaderName, value: &'static str) {
+    response.headers_mut().insert(name, HeaderValue::from_static(value));
+}
+
+pub(super) fn plain_text(status: StatusCode, body: String) -> HttpResponse {
+    with_full_body(status, "text/plain; charset=utf-8", body)
+}
+
+/// A response whose body is a file that is still being created.
+pub(super) fn file_stream(body: Channel<Bytes, io::Error>) -> HttpResponse {
+    with_body(StatusCode::OK, "application/octet-stream", body.boxed())
+}
+
+pub(super) fn metrics(body: String) -> HttpResponse {
+    with_full_body(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", body)
+}
+
+pub(super) fn html_page(body: &'static str) -> HttpResponse {
+    let mut response = with_full_body(StatusCode::OK, "text/html; charset=utf-8", body);
+    set_header(&mut response, CONTENT_SECURITY_POLICY, PAGE_SECURITY_POLICY);
+    response
+}
+
+pub(super) fn static_json(body: &'static str) -> HttpResponse {
+    with_full_body(StatusCode::OK, "application/json", body)
+}
+
+pub(super) fn json(result: Result<Value, HttpError>) -> HttpResponse {
+    let (status, value) = match result {
+        Ok(value) => (StatusCode::OK, value),
+        Err(error) => (error.status, json!({"error": error.message, "code": error.code})),
+    };
+    let mut response = with_full_body(status, "application/json", format!("{value}\n"));
+    if status == StatusCode::UNAUTHORIZED {
+        set_header(&mut response, WWW_AUTHENTICATE, "Bearer");
+    }
+    response
+}
+
+pub(super) fn method_not_allowed(allowed: &'static str) -> HttpResponse {
+    let text = format!("this path only supports {allowed}");
+    let mut response = json(Err(HttpError::new(StatusCode::METHOD_NOT_ALLOWED, text)));
+    set_header(&mut response, ALLOW, allowed);
+    response
+}

@@ -1,0 +1,156 @@
+//! The data directory of a stopped node, read without changing it.
+
+use super::restore::list_all_keys;
+use crate::server::{StartError, load_state};
+use crate::storage::{OfflineDir, OpenError, has_node_data};
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use zabkeeper_core::replica::App;
+use zabkeeper_core::store::{KeyValue, Tree};
+use zabkeeper_core::types::{Digest, Epoch, NodeId, Revision, Txid, Version};
+use zabkeeper_core::zab::{EntryBody, Membership, Position};
+
+/// The data directory of a stopped node. The node cannot start while this value exists.
+pub struct StoppedNode {
+    dir: PathBuf,
+    offline: OfflineDir,
+}
+
+/// The keys of a stopped node.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct StoredKeys {
+    /// The digest of the state.
+    pub digest: Digest,
+    /// All keys in ascending order, with their values.
+    pub keys: Vec<KeyValue>,
+}
+
+/// The reason why a directory cannot be read.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum StoppedNodeError {
+    /// No node has used the directory.
+    Unused(PathBuf),
+    /// The directory cannot be opened.
+    Open(PathBuf, OpenError),
+    /// The state in the directory is damaged.
+    State(PathBuf, Box<StartError>),
+    /// A newer release wrote the directory.
+    Newer(PathBuf),
+}
+
+impl fmt::Display for StoppedNodeError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unused(dir) => {
+                write!(
+                    f,
+                    "{} is not the data directory of a node: it has no journal",
+                    dir.display()
+                )
+            }
+            // Do not add the path of the directory to these errors, because their texts already
+            // contain it.
+            Self::Open(_, error @ (OpenError::InUse { .. } | OpenError::Io { .. })) => {
+                write!(f, "{error}")
+            }
+            Self::Open(dir, error) => write!(f, "{}: {error}", dir.display()),
+            Self::State(dir, error) => write!(f, "{}: {error}", dir.display()),
+            Self::Newer(dir) => write!(
+                f,
+                "{} has changes that only a newer release can read: use that release",
+                dir.display()
+            ),
+        }
+    }
+}
+
+impl std::error::Error for StoppedNodeError {}
+
+impl StoppedNode {
+    /// Reads and checks the journal in a directory.
+    pub fn open(dir: &Path) -> Result<Self, StoppedNodeError> {
+        if dir.is_dir() && !has_node_data(dir) {
+            return Err(StoppedNodeError::Unused(dir.to_path_buf()));
+        }
+        let offline = OfflineDir::open(dir);
+        let offline = offline.map_err(|error| StoppedNodeError::Open(dir.to_path_buf(), error))?;
+        Ok(Self { dir: dir.to_path_buf(), offline })
+    }
+
+    /// The data directory, as it was given to [`StoppedNode::open`].
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// The id of the node to which the directory belongs.
+    pub const fn node(&self) -> NodeId {
+        self.offline.identity.node
+    }
+
+    /// The position of the last log entry, which may be uncommitted.
+    pub fn last_position(&self) -> Position {
+        self.offline.journal_state.log.last()
+    }
+
+    /// The last revision that the node knew to be committed. Later revisions may be committed, too.
+    pub fn committed_revision(&self) -> Revision {
+        let log = &self.offline.journal_state.log;
+        let committed_at = log.position_at(self.offline.journal_state.committed);
+        committed_at.unwrap_or(log.base().at).revision
+    }
+
+    /// Ranks the node by how complete its log is. Among several nodes, the one with the highest
+    /// rank has every committed entry that any of them has.
+    pub(super) fn log_rank(&self) -> (Epoch, Txid) {
+        let last = self.last_position().txid;
+        (self.offline.journal_state.current.max(last.epoch()), last)
+    }
+
+    /// The membership as of the last log entry.
+    pub fn membership(&self) -> Arc<Membership> {
+        self.offline.journal_state.log.membership_at(self.last_position().txid)
+    }
+
+    /// The membership as of the last entry that is known to be committed.
+    pub(super) fn committed_membership(&self) -> Arc<Membership> {
+        self.offline.journal_state.log.membership_at(self.offline.journal_state.committed)
+    }
+
+    pub(super) fn feature_level(&self) -> Version {
+        self.membership().level()
+    }
+
+    /// Reads all keys with their values as of the last log entry.
+    pub fn read_keys(&self) -> Result<StoredKeys, StoppedNodeError> {
+        let tree = self.load_tree()?;
+        Ok(StoredKeys { digest: tree.digest(), keys: list_all_keys(&tree) })
+    }
+
+    /// The state as of the last log entry.
+    pub(super) fn load_tree(&self) -> Result<Tree, StoppedNodeError> {
+        let open_error = |error| StoppedNodeError::Open(self.dir.clone(), error);
+        let stored = self.offline.open_state().map_err(open_error)?;
+        let (log, applied) = (&self.offline.journal_state.log, stored.meta.applied);
+        let tree = load_state(stored.items, stored.meta.digest, applied);
+        let mut tree =
+            tree.map_err(|error| StoppedNodeError::State(self.dir.clone(), Box::new(error)))?;
+        tree.enter_level(log.membership_at(applied.txid).level());
+        for entry in log.entries_after(applied.txid) {
+            match &entry.body {
+                EntryBody::Command(command) if !Tree::knows(command) => {
+                    return Err(StoppedNodeError::Newer(self.dir.clone()));
+                }
+                EntryBody::Command(command) => {
+                    tree.apply(entry.position().meta(), command);
+                    tree.effects().for_each(drop);
+                }
+                EntryBody::Membership(membership) => tree.enter_level(membership.level()),
+                EntryBody::Lives(_) => {}
+            }
+        }
+        Ok(tree)
+    }
+}

@@ -1,0 +1,137 @@
+//! The status of an ensemble as JSON, for programs.
+
+use super::{ClusterStatus, NO_ADDRESS_ERROR, NodeReport, text};
+use serde_json::{Value, json};
+use zabkeeper_core::types::NodeId;
+use zabkeeper_core::zab::{
+    HealthIssue, Member, MemberKind, Membership, RoleStatus, Status, TargetRole,
+};
+
+impl ClusterStatus {
+    /// The leader's id, and the status of all nodes.
+    pub fn to_json(&self) -> Value {
+        let reached = self.reports.iter().map(|report| self.node_json(report));
+        let missing = self.missing_members.iter().map(|node| {
+            let node = node.to_string();
+            json!({"node": node, "address": null, "reached": false, "error": NO_ADDRESS_ERROR})
+        });
+        let nodes: Vec<_> = reached.chain(missing).collect();
+        let split_brain = self.split_brain_warning();
+        let leader = self.leader().filter(|_| split_brain.is_none());
+        let leader = leader.map(|leader| leader.node.to_string());
+        json!({"leader": leader, "split_brain": split_brain, "nodes": nodes})
+    }
+
+    fn node_json(&self, report: &NodeReport) -> Value {
+        let status = match &report.said {
+            Ok(status) => status,
+            Err(why) => {
+                let node = self.node_at(&report.addr).map(|node| node.to_string());
+                return json!({
+                    "node": node,
+                    "address": report.addr,
+                    "reached": false,
+                    "error": why,
+                });
+            }
+        };
+        json!({
+            "node": status.node.to_string(),
+            "address": report.addr,
+            "reached": true,
+            "release": self.release(status),
+            "role": match status.role {
+                RoleStatus::Looking => "looking",
+                RoleStatus::Following { .. } => "following",
+                RoleStatus::Leading { .. } => "leading",
+                RoleStatus::Halted => "halted",
+            },
+            "serving": matches!(
+                status.role,
+                RoleStatus::Following { serving: true, .. }
+                    | RoleStatus::Leading { established: true }
+            ),
+            "epoch": status.current.get(),
+            "accepted_epoch": status.accepted.get(),
+            "round": status.round.get(),
+            "base": status.base.to_string(),
+            "last": status.last.to_string(),
+            "durable": status.durable.to_string(),
+            "committed": status.committed.to_string(),
+            "applied": status.applied.to_string(),
+            "revision": status.revision.get(),
+            "digest": status.digest.to_string(),
+            "lag": self.lag(status),
+            "same": self.has_matching_digest(status),
+            "log_bytes": status.log_bytes,
+            "waiting": status.waiting,
+            "incarnation": status.incarnation.to_string(),
+            "cluster": status.membership.cluster().map(|cluster| cluster.to_string()),
+            "age_ms": status.led.map(|age| age.get() / 1000),
+            "longest_turn_ms": status.longest_turn.get() / 1000,
+            "strays": status.strays.iter().map(|votes| json!({
+                "node": votes.node.to_string(),
+                "from": votes.from,
+                "votes": votes.votes,
+            })).collect::<Vec<_>>(),
+            "obstacles": status.obstacles.iter().map(|it| issue_json(it, status)).collect::<Vec<_>>(),
+        })
+    }
+}
+
+/// Converts a problem of a node to JSON.
+fn issue_json(issue: &HealthIssue, status: &Status) -> Value {
+    let names = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>();
+    let mut json = match issue {
+        HealthIssue::Forming { missing } => json!({"kind": "forming", "missing": names(missing)}),
+        HealthIssue::NoLeader { missing } => {
+            json!({"kind": "no_leader", "missing": names(missing)})
+        }
+        HealthIssue::CatchingUp { leader } => {
+            json!({"kind": "catching_up", "leader": leader.to_string()})
+        }
+        HealthIssue::Installing { leader, bytes, total, sealing } => json!({
+            "kind": "installing",
+            "leader": leader.to_string(),
+            "bytes": bytes,
+            "total": total,
+            "sealing": sealing,
+        }),
+        HealthIssue::TakingOver { missing } => {
+            json!({"kind": "taking_over", "missing": names(missing)})
+        }
+        HealthIssue::Disk { unflushed } => {
+            json!({"kind": "disk", "unflushed_ms": unflushed.get() / 1000})
+        }
+        HealthIssue::Halted => json!({"kind": "halted"}),
+        HealthIssue::DiskFull => json!({"kind": "disk_full"}),
+        HealthIssue::StateFull => json!({"kind": "state_full"}),
+        HealthIssue::EnsembleFull => json!({"kind": "ensemble_full"}),
+    };
+    json["text"] = text::describe_issue(issue, &status.membership).into();
+    json
+}
+
+/// The members with their roles and addresses.
+pub fn members_json(membership: &Membership) -> Value {
+    let member = |(node, member): (&NodeId, &Member)| {
+        let target = membership.changes().targets.get(node);
+        json!({
+            "node": node.to_string(),
+            "role": match member.kind {
+                MemberKind::Voter => "voter",
+                MemberKind::Learner => "learner",
+            },
+            "target_role": target.map(|role| match role {
+                TargetRole::Voter => "voter",
+                TargetRole::Learner => "learner",
+                TargetRole::Removed => "removed",
+            }),
+            "election": member.election_addr(),
+            "message": member.message_addr(),
+            "request": member.client_addr(),
+            "incarnation": member.incarnation.map(|incarnation| incarnation.to_string()),
+        })
+    };
+    membership.members().iter().map(member).collect()
+}

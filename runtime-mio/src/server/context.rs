@@ -1,0 +1,72 @@
+//! The context that all parts of the event loop share.
+
+use super::ServerShared;
+use super::diagnostics::Diagnostics;
+use super::telemetry::Telemetry;
+use crate::net::NameCache;
+use mio::{Poll, Registry};
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use zabkeeper_core::replica::Replica;
+use zabkeeper_core::service::NodeBacklog;
+use zabkeeper_core::store::Tree;
+use zabkeeper_core::types::{NodeId, Now};
+use zabkeeper_core::zab::{Event, Member, Membership, Note, Status};
+
+/// The data that every [`PortHandler`](super::ports::PortHandler) can use besides its own connections.
+pub(super) struct Context {
+    /// The time at the start of the current phase of the event loop's turn.
+    pub(super) now: Now,
+    /// The backlog of the disk and the replica at the start of the current phase.
+    pub(super) load: NodeBacklog,
+    pub(super) poll: Poll,
+    pub(super) name_cache: NameCache,
+    pub(super) telemetry: Telemetry,
+    pub(super) diagnostics: Diagnostics,
+    /// The node and its tree. Only the event loop passes input to the node.
+    pub(super) replica: Replica<Tree>,
+    /// Events that the node has not processed yet, in order.
+    pub(super) pending_events: VecDeque<Event>,
+    pub(super) shared: Arc<ServerShared>,
+}
+
+impl Context {
+    pub(super) fn registry(&self) -> &Registry {
+        self.poll.registry()
+    }
+
+    /// The latest membership known to this node.
+    pub(super) fn latest_members(&self) -> &Membership {
+        self.replica.node().ensemble().latest()
+    }
+
+    /// The current address of a member. `None` if its name is not resolved.
+    pub(super) fn resolve_member(
+        &mut self,
+        node: NodeId,
+        address_of: fn(&Member) -> &str,
+    ) -> Option<SocketAddr> {
+        let Self { now, name_cache, replica, .. } = self;
+        let member = replica.node().ensemble().member(node)?;
+        name_cache.lookup(address_of(member), now.at)
+    }
+
+    /// The addresses at which a member may receive datagrams. Omits names that are not resolved.
+    pub(super) fn resolve_election_addrs(&mut self, node: NodeId) -> Vec<SocketAddr> {
+        let Self { now, name_cache, replica, .. } = self;
+        let addresses = replica.node().ensemble().election_addresses(node);
+        addresses.into_iter().filter_map(|name| name_cache.lookup(name, now.at)).collect()
+    }
+
+    /// Logs and counts a [`Note`]. The core reports transitions and problems as notes.
+    pub(super) fn log_note(&mut self, note: &Note) {
+        self.telemetry.log_note(self.now, note, self.replica.node().ensemble().latest());
+    }
+
+    /// The current status of the node, without the secret numbers with which members prove that
+    /// their disks are not old copies.
+    pub(super) fn status(&self) -> Status {
+        self.telemetry.complete_status(self.now, self.replica.status())
+    }
+}

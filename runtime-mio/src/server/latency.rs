@@ -1,0 +1,110 @@
+//! Measures how long the requests of a connection wait for their answers.
+
+use crate::metrics::{Counter, Metrics, Timer};
+use std::collections::VecDeque;
+use zabkeeper_core::store::Op;
+use zabkeeper_core::types::{Instant, RequestResult};
+
+/// The start times of the requests that wait for an answer, oldest first. The oldest entry is
+/// stored outside the queue, so that a client with one request at a time causes no allocation.
+#[derive(Debug, Default)]
+pub(super) struct LatencyTracker {
+    oldest: Option<RequestBatch>,
+    newer: VecDeque<RequestBatch>,
+}
+
+#[derive(Debug)]
+struct RequestBatch {
+    received_at: Instant,
+    timer: Timer,
+    request_count: u32,
+}
+
+/// The counter for requests of kind `timer` with the result `result`.
+pub(super) const fn result_counter<T>(timer: Timer, result: &RequestResult<T>) -> Counter {
+    match (timer, result) {
+        (Timer::ClientWrite, RequestResult::Done { .. }) => Counter::RequestWriteDone,
+        (Timer::ClientWrite, RequestResult::Refused(_)) => Counter::RequestWriteRefused,
+        (Timer::ClientWrite, RequestResult::Invalid(_)) => Counter::RequestWriteInvalid,
+        (Timer::ClientWrite, RequestResult::Unknown) => Counter::RequestWriteUnknown,
+        (_, RequestResult::Done { .. }) => Counter::RequestReadDone,
+        (_, RequestResult::Refused(_)) => Counter::RequestReadRefused,
+        (_, RequestResult::Invalid(_)) => Counter::RequestReadInvalid,
+        (_, RequestResult::Unknown) => Counter::RequestReadUnknown,
+    }
+}
+
+/// The kind of an operation, for the metrics.
+pub(super) const fn timer_for(op: &Op) -> Timer {
+    match op {
+        Op::Write(_) => Timer::ClientWrite,
+        Op::Read { .. } | Op::Status => Timer::ClientRead,
+    }
+}
+
+impl LatencyTracker {
+    /// Records a new request.
+    pub(super) fn on_request(&mut self, now: Instant, timer: Timer) {
+        let batch = RequestBatch { received_at: now, timer, request_count: 1 };
+        match self.newer.back_mut().or(self.oldest.as_mut()) {
+            Some(last) if last.received_at == now && last.timer == timer => last.request_count += 1,
+            Some(_) => self.newer.push_back(batch),
+            None => self.oldest = Some(batch),
+        }
+    }
+
+    /// Records the answer to the oldest request.
+    pub(super) fn on_reply<T>(
+        &mut self,
+        now: Instant,
+        result: &RequestResult<T>,
+        metrics: &Metrics,
+    ) {
+        let Some(oldest) = &mut self.oldest else { return };
+        metrics.record_duration(oldest.timer, now.since(oldest.received_at));
+        metrics.increment(result_counter(oldest.timer, result));
+        oldest.request_count -= 1;
+        if oldest.request_count == 0 {
+            self.oldest = self.newer.pop_front();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+    use zabkeeper_core::types::RefuseReason;
+
+    #[test]
+    fn latency_is_measured_from_request_to_reply() {
+        let at = |millis: u64| Instant::from_micros(millis * 1000);
+        let (metrics, mut tracker) = (Metrics::default(), LatencyTracker::default());
+        for (received, timer) in
+            [(0, Timer::ClientWrite), (0, Timer::ClientWrite), (2, Timer::ClientRead)]
+        {
+            tracker.on_request(at(received), timer);
+        }
+        let outcomes = [
+            RequestResult::Unknown,
+            RequestResult::Refused(RefuseReason::Busy),
+            RequestResult::Invalid(String::new()),
+        ];
+        for (answered, result) in [3, 4, 5].into_iter().zip(outcomes) {
+            tracker.on_reply::<()>(at(answered), &result, &metrics);
+        }
+        let counted = metrics.counters().filter(|(_, count)| *count > 0);
+        let counted: Vec<_> = counted.map(|(counter, _)| counter).collect();
+        let results = [
+            Counter::RequestReadInvalid,
+            Counter::RequestWriteRefused,
+            Counter::RequestWriteUnknown,
+        ];
+        assert_eq!(counted, results);
+        let measured = [Timer::ClientWrite, Timer::ClientRead].map(|timer| {
+            let histogram = metrics.histogram(timer);
+            (histogram.count(), histogram.sum())
+        });
+        assert_eq!(measured, [(2, Duration::from_millis(7)), (1, Duration::from_millis(3))]);
+    }
+}

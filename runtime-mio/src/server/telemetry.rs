@@ -1,0 +1,248 @@
+//! Keeps the operator informed: writes log lines at a limited rate, updates the metrics, and adds
+//! data to the node's status.
+
+use super::LogLine;
+use super::loop_timing::{LoopPhase, LoopTimer};
+use crate::event_log::{self, LogRateLimiter};
+use crate::metrics::{Counter, Metrics, Timer};
+use log::Level;
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use zabkeeper_core::types::{Instant, Micros, NodeId, Now};
+use zabkeeper_core::zab::{Membership, MisaddressedVotes, Note, Status};
+
+/// Minimum and maximum pause before the same line is logged again. The pause doubles each time.
+const REPEAT_BACKOFF_RANGE: (Micros, Micros) = (Micros::millis(10_000), Micros::millis(600_000));
+
+/// The log lines and metrics of the event loop.
+pub(super) struct Telemetry {
+    node: NodeId,
+    metrics: Arc<Metrics>,
+    rate_limiter: LogRateLimiter,
+    loop_timer: LoopTimer,
+    /// The last logged line about the node's role, the time at which it was logged, and the pause
+    /// before it may be logged again.
+    last_role_line: Option<(String, Instant, Micros)>,
+    /// The votes that arrived from unexpected addresses, grouped by the node that they name as
+    /// sender.
+    misaddressed: BTreeMap<NodeId, MisaddressedRecord>,
+    recent_lines: VecDeque<LogLine>,
+}
+
+const MAX_RECENT_LINES: usize = 50;
+/// Time for which the status shows votes from an unexpected address, measured from the arrival of
+/// the last one.
+const MISADDRESSED_VOTES_TTL: Micros = Micros::millis(600_000);
+
+/// Votes that name the same node as sender, but did not come from that node's address.
+struct MisaddressedRecord {
+    last_source: SocketAddr,
+    last_received_at: Instant,
+    vote_count: u64,
+}
+
+impl Telemetry {
+    pub(super) fn new(node: NodeId, metrics: Arc<Metrics>) -> Self {
+        Self {
+            node,
+            metrics,
+            rate_limiter: LogRateLimiter::default(),
+            loop_timer: LoopTimer::default(),
+            last_role_line: None,
+            misaddressed: BTreeMap::new(),
+            recent_lines: VecDeque::new(),
+        }
+    }
+
+    /// The metrics, which only the event loop updates.
+    pub(super) fn metrics(&self) -> &Metrics {
+        &self.metrics
+    }
+
+    /// Counts and logs a problem. Limits the number of log lines, because clients or other machines
+    /// may cause the problem often.
+    pub(super) fn log_and_count(&mut self, counter: Counter, level: Level, now: Now, text: &str) {
+        self.metrics.increment(counter);
+        self.log_rate_limited(counter, level, now, text);
+    }
+
+    /// Logs a warning like [`Self::log_and_count`], but does not increment `counter`.
+    pub(super) fn log_warning(&mut self, counter: Counter, now: Now, text: &str) {
+        self.log_rate_limited(counter, Level::Warn, now, text);
+    }
+
+    fn log_rate_limited(&mut self, counter: Counter, level: Level, now: Now, text: &str) {
+        match self.rate_limiter.log(counter, level, now.at, text) {
+            true => self.remember_line(now, level, text),
+            false => self.metrics.increment(Counter::LogHeldBack),
+        }
+    }
+
+    fn remember_line(&mut self, now: Now, level: Level, text: &str) {
+        if self.recent_lines.len() == MAX_RECENT_LINES {
+            self.recent_lines.pop_front();
+        }
+        self.recent_lines.push_back(LogLine { at: now.wall, level, text: text.to_owned() });
+    }
+
+    /// The latest log lines, oldest first.
+    pub(super) fn recent_lines(&self) -> Vec<LogLine> {
+        self.recent_lines.iter().cloned().collect()
+    }
+
+    /// Returns false if there were too many events of this kind recently. Otherwise, counts the
+    /// event and returns true.
+    pub(super) fn try_acquire(&mut self, counter: Counter, now: Now) -> bool {
+        let allowed = self.rate_limiter.try_acquire(counter, now.at).is_some();
+        if allowed {
+            self.metrics.increment(counter);
+        }
+        allowed
+    }
+
+    /// Counts and logs a transition or a problem of the node. Limits how often warnings and
+    /// repeated lines are logged.
+    pub(super) fn log_note(&mut self, now: Now, note: &Note, members: &Membership) {
+        let (counter, level, text) = event_log::describe_note(note, members);
+        if let Some(loss_counter) = event_log::leader_loss_counter(note) {
+            self.metrics.increment(loss_counter);
+        }
+        let text = format!("{}: {text}", self.node);
+        if level <= Level::Warn {
+            return self.log_and_count(counter, level, now, &text);
+        }
+        self.metrics.increment(counter);
+        let pause = match &self.last_role_line {
+            Some((last_text, at, pause)) if *last_text == text => {
+                (now.at.since(*at) >= *pause).then(|| pause.doubled(REPEAT_BACKOFF_RANGE.1))
+            }
+            _ => Some(REPEAT_BACKOFF_RANGE.0),
+        };
+        match pause {
+            Some(pause) if level == Level::Info => {
+                log::info!("{text}");
+                self.remember_line(now, level, &text);
+                self.last_role_line = Some((text, now.at, pause));
+            }
+            _ => log::debug!("{text}"),
+        }
+    }
+
+    /// Records a vote that names `node` as its sender, but came from the unexpected address `from`.
+    /// According to the membership, the node's address is `name`, which resolves to `addr`.
+    pub(super) fn on_misaddressed_vote(
+        &mut self,
+        now: Now,
+        node: NodeId,
+        from: SocketAddr,
+        (name, addr): (&str, SocketAddr),
+    ) {
+        self.metrics.increment(Counter::ElectionElsewhere);
+        let previous = self.misaddressed.get(&node).filter(|record| record.is_recent(now.at));
+        let votes = previous.map_or(1, |record| record.vote_count.saturating_add(1));
+        let is_new_source = previous.is_none_or(|record| record.last_source != from);
+        self.misaddressed.insert(
+            node,
+            MisaddressedRecord { last_source: from, last_received_at: now.at, vote_count: votes },
+        );
+        if is_new_source {
+            let text = format!("a vote of {node} comes from {from}; {name} is {addr}");
+            self.log_warning(Counter::ElectionElsewhere, now, &text);
+        }
+    }
+
+    /// Forgets the unexpected votes of `node` if the last of them came from `addr`, because `addr`
+    /// has become the node's expected address.
+    pub(super) fn on_expected_source(&mut self, node: NodeId, addr: SocketAddr) {
+        if self.misaddressed.get(&node).is_some_and(|record| record.last_source == addr) {
+            self.misaddressed.remove(&node);
+        }
+    }
+
+    /// Begins a turn of the event loop. Call this after the wait for events.
+    pub(super) fn begin_iteration(&mut self, now: Now) {
+        self.loop_timer.begin_iteration(now.at);
+    }
+
+    /// Ends a phase of the turn.
+    pub(super) fn end_phase(&mut self, phase: LoopPhase, now: Now) {
+        self.loop_timer.end_phase(phase, now.at);
+    }
+
+    /// Ends the turn. The caller must have ended the last phase.
+    pub(super) fn end_iteration(&mut self, now: Now) {
+        self.metrics.record_duration(Timer::Turn, self.loop_timer.elapsed());
+        if let Some(slow) = self.loop_timer.end_iteration() {
+            let text = format!("{}: {slow}", self.node);
+            self.log_and_count(Counter::TurnLong, Level::Warn, now, &text);
+        }
+    }
+
+    /// Duration of the longest recent turn.
+    pub(super) fn longest_iteration(&self) -> Micros {
+        self.loop_timer.longest_iteration()
+    }
+
+    /// Adds the event loop's data to the status, and removes the random number that identifies the
+    /// latest start of each member. These numbers are secret, because a member uses them to prove
+    /// that its disk is not an old copy.
+    pub(super) fn complete_status(&self, now: Now, status: Status) -> Status {
+        let membership = status.membership.without_boot_tokens();
+        let mut misaddressed = self.misaddressed_votes(now);
+        // Omit votes whose source address has since become the sender's address in the membership.
+        misaddressed.retain(|entry| {
+            let member = membership.members().get(&entry.node);
+            member.is_none_or(|member| member.election_addr() != entry.from)
+        });
+        Status {
+            longest_turn: self.longest_iteration(),
+            strays: misaddressed,
+            membership,
+            ..status
+        }
+    }
+
+    fn misaddressed_votes(&self, now: Now) -> Vec<MisaddressedVotes> {
+        let recent = self.misaddressed.iter().filter(|(_, record)| record.is_recent(now.at));
+        let to_entry = |(node, record): (&NodeId, &MisaddressedRecord)| MisaddressedVotes {
+            node: *node,
+            from: record.last_source.to_string(),
+            votes: record.vote_count,
+        };
+        recent.map(to_entry).collect()
+    }
+}
+
+impl MisaddressedRecord {
+    fn is_recent(&self, now: Instant) -> bool {
+        now < self.last_received_at.after(MISADDRESSED_VOTES_TTL)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zabkeeper_core::types::WallTime;
+
+    #[test]
+    fn votes_from_other_addresses_are_shown_for_ten_minutes() {
+        let minute = |minute: u64| Now {
+            at: Instant::from_micros(minute * 60_000_000),
+            wall: WallTime::default(),
+        };
+        let (node, from) = (NodeId::new(2), SocketAddr::from(([10, 0, 0, 9], 5)));
+        let mut telemetry = Telemetry::new(NodeId::new(1), Arc::default());
+        for (at, votes) in [(0, 1), (9, 2), (18, 3), (28, 1)] {
+            telemetry.on_misaddressed_vote(minute(at), node, from, ("host2:1", from));
+            let expected = MisaddressedVotes { node, from: from.to_string(), votes };
+            assert_eq!(telemetry.misaddressed_votes(minute(at + 9)), [expected]);
+        }
+        assert_eq!(telemetry.misaddressed_votes(minute(38)), []);
+        telemetry.on_misaddressed_vote(minute(40), node, from, ("host2:1", from));
+        telemetry.on_expected_source(node, SocketAddr::from(([10, 0, 0, 2], 5)));
+        assert_eq!(telemetry.misaddressed_votes(minute(40)).len(), 1);
+        telemetry.on_expected_source(node, from);
+        assert_eq!(telemetry.misaddressed_votes(minute(40)), []);
+    }
+}

@@ -1,0 +1,102 @@
+//! Reads several tables as one. If several tables contain a key, the newest one overrides the
+//! others.
+
+use super::error::{Corruption, OpenError};
+use super::table::{TableMeta, TableReader, TableRecord};
+use std::cmp::Ordering;
+use std::path::Path;
+
+/// Iterates over the elements of several tables, in the order of keys. Holds one chunk of each
+/// table in memory.
+pub(crate) struct MergeIter {
+    /// One reader for each table, the oldest table first.
+    readers: Vec<TableReader>,
+    /// Indexes of the readers that have a next element, sorted by that element's key in descending
+    /// order. The merge continues with the last reader in this list.
+    sorted_readers: Vec<usize>,
+    /// The readers whose current element has the current key. The reader of the newest table comes
+    /// first.
+    current_readers: Vec<usize>,
+    is_started: bool,
+    /// Describes the first error, if any. All later calls to [`Self::advance`] return it as damage.
+    first_error: Option<Corruption>,
+}
+
+impl MergeIter {
+    /// Opens `tables`, which are sorted from old to new.
+    pub(crate) fn open(dir: &Path, tables: &[TableMeta]) -> Result<Self, OpenError> {
+        let readers = tables.iter().map(|table| TableReader::open(dir, *table));
+        let readers = readers.collect::<Result<_, _>>()?;
+        let (sorted_readers, current_readers) = (Vec::new(), Vec::new());
+        Ok(Self { readers, sorted_readers, current_readers, is_started: false, first_error: None })
+    }
+
+    /// The current element, read from the newest table that contains its key. `None` at the end.
+    pub(crate) fn record(&self) -> Option<TableRecord<'_>> {
+        self.readers.get(*self.current_readers.first()?)?.record()
+    }
+
+    /// The readers, in the order of the tables.
+    pub(crate) fn readers(&self) -> &[TableReader] {
+        &self.readers
+    }
+
+    /// Advances to the next element. Returns false at the end.
+    pub(crate) fn advance(&mut self) -> Result<bool, OpenError> {
+        if let Some(corruption) = &self.first_error {
+            return Err(corruption.clone().into());
+        }
+        let result = self.advance_readers();
+        if let Err(error) = &result {
+            self.first_error = Some(error.to_corruption());
+        }
+        result
+    }
+
+    fn advance_readers(&mut self) -> Result<bool, OpenError> {
+        let mut to_advance = std::mem::take(&mut self.current_readers);
+        if !self.is_started {
+            to_advance = (0..self.readers.len()).collect();
+            self.is_started = true;
+        }
+        for index in to_advance.drain(..) {
+            if let Some(reader) = self.readers.get_mut(index) {
+                reader.advance()?;
+                self.insert_sorted(index);
+            }
+        }
+        // Keep the empty buffer to avoid a new allocation.
+        self.current_readers = to_advance;
+        while let Some(index) =
+            self.sorted_readers.pop_if(|next| match self.current_readers.first() {
+                Some(first) => {
+                    current_key(&self.readers, *next) == current_key(&self.readers, *first)
+                }
+                None => true,
+            })
+        {
+            self.current_readers.push(index);
+        }
+        Ok(!self.current_readers.is_empty())
+    }
+
+    /// Inserts a reader into the sorted list of readers. Searches from the end, because the reader
+    /// that has just advanced usually has the next element again.
+    fn insert_sorted(&mut self, index: usize) {
+        let new_key = current_key(&self.readers, index);
+        if new_key.is_none() {
+            return;
+        }
+        let is_later = |other: &usize| match current_key(&self.readers, *other).cmp(&new_key) {
+            Ordering::Greater => true,
+            Ordering::Equal => *other < index,
+            Ordering::Less => false,
+        };
+        let position = self.sorted_readers.iter().rposition(is_later).map_or(0, |later| later + 1);
+        self.sorted_readers.insert(position, index);
+    }
+}
+
+fn current_key(readers: &[TableReader], index: usize) -> Option<&[u8]> {
+    readers.get(index)?.record().map(|(key, _)| key)
+}

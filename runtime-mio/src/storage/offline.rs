@@ -1,0 +1,85 @@
+//! Reads the data directory of a stopped node without changing it.
+
+use super::error::{Corruption, OpenError};
+use super::flush_size::FlushPacer;
+use super::fs::DirFs;
+use super::items::StateIter;
+use super::lock::DirLock;
+use super::manifest::StateMeta;
+use super::open::has_unfinished_restore;
+use super::recovery;
+use super::state::{StateStore, generation_name};
+use super::table::parse_table_name;
+use std::fs;
+use std::io;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use zabkeeper_core::zab::{Identity, JournalState};
+
+/// The data directory of a stopped node. The node cannot start while this value exists.
+pub(crate) struct OfflineDir {
+    dir: PathBuf,
+    /// The id of the node that owns the directory, and the id of the directory.
+    pub identity: Identity,
+    /// The protocol's state.
+    pub journal_state: JournalState,
+    _lock: Option<DirLock>,
+}
+
+/// The application's state, as stored in a data directory. It may lag behind the log.
+pub(crate) struct StoredState {
+    /// The position and the digest of the state.
+    pub meta: StateMeta,
+    /// All keys of the state with their values.
+    pub items: StateIter,
+}
+
+impl OfflineDir {
+    /// Reads and checks the journal.
+    pub(crate) fn open(dir: &Path) -> Result<Self, OpenError> {
+        let lock = DirLock::acquire_shared(dir)?;
+        if has_unfinished_restore(dir) {
+            return Err(OpenError::Partial(dir.to_path_buf()));
+        }
+        let scan = recovery::scan_journal(&DirFs::new(dir), dir)?;
+        let identity = scan.head().identity;
+        Ok(Self { dir: dir.to_path_buf(), identity, journal_state: scan.state, _lock: lock })
+    }
+
+    /// Opens the application's state. sled changes the catalogue's files when it opens them, so
+    /// this function opens a copy. The tables are large and never change, so the copy only contains
+    /// links to them.
+    pub(crate) fn open_state(&self) -> Result<StoredState, OpenError> {
+        let generation = self.journal_state.installed.unwrap_or(0);
+        let from = self.dir.join(generation_name(generation));
+        let temp_dir = tempfile::tempdir();
+        let temp_dir =
+            temp_dir.map_err(OpenError::io("create a directory in", std::env::temp_dir()))?;
+        let to = temp_dir.path().join(generation_name(generation));
+        copy_manifest(&from, &to).map_err(OpenError::io("copy the catalogue of", &from))?;
+        let store = StateStore::open(temp_dir.path(), generation, FlushPacer::default())?;
+        let (meta, items) = (store.meta(), store.items()?);
+        if self.journal_state.log.position_at(meta.applied.txid) != Some(meta.applied) {
+            let description =
+                format!("the state stands at {}, which is not in the log", meta.applied.txid);
+            return Err(Corruption::new(description, generation_name(generation)).into());
+        }
+        Ok(StoredState { meta, items })
+    }
+}
+
+fn copy_manifest(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir(to)?;
+    for entry in fs::read_dir(fs::canonicalize(from)?)? {
+        let entry = entry?;
+        let to = to.join(entry.file_name());
+        if entry.file_name().to_str().and_then(parse_table_name).is_some() {
+            symlink(entry.path(), to)?;
+        } else if entry.file_type()?.is_dir() {
+            copy_manifest(&entry.path(), &to)?;
+        } else {
+            fs::copy(entry.path(), to)?;
+        }
+    }
+    Ok(())
+}

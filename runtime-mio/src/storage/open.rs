@@ -1,0 +1,499 @@
+//! Opens a node's data directory, checks it, and initialises it if it is new.
+
+use super::archive::{self, Truncations, parse_archive_name};
+use super::error::{Corruption, OpenError};
+use super::files::{create_private_dir, private_open_options};
+use super::flush_size::FlushPacer;
+use super::free_space::SpaceMonitor;
+use super::fs::{DirFs, JournalFs, drop_page_cache, sync_dir};
+use super::generations::Generations;
+use super::items::StateIter;
+use super::journal::{Journal, JournalOptions, is_spare_name, parse_segment_name};
+use super::lock::DirLock;
+use super::manifest::StateMeta;
+use super::reserve::ReserveUse;
+use super::retry::{RetryScope, retry_on_fd_limit};
+use super::segment_head::HeadRecord;
+use super::state::{StateStore, TableSeries, generation_name};
+use super::{identity, recovery, reserve};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fs, io};
+use zabkeeper_core::types::{BootToken, Digest, Epoch, Incarnation, NodeId, Txid};
+use zabkeeper_core::zab::{
+    BootTokens, Checkpoint, Identity, JoinInfo, LogBase, Membership, Position, Record,
+    RecoveredState,
+};
+
+/// Options for a data directory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Options {
+    /// Options for the journal.
+    pub journal: JournalOptions,
+    /// Number of bytes that should be free on the file system. On a small file system, an eighth of
+    /// its size is enough. If less is free,
+    /// [`Completion::SpaceShort`](super::Completion::SpaceShort) is reported.
+    pub free_bytes: u64,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self { journal: JournalOptions::default(), free_bytes: 128 << 20 }
+    }
+}
+
+/// The configuration with which an empty directory is initialised. If the directory has data,
+/// `identity.rs` checks that the data belongs to the configured node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BootstrapConfig {
+    /// The id of this node.
+    pub node: NodeId,
+    /// For a new ensemble, its initial members, with version 0. For a node that joins an existing
+    /// ensemble, the current members of that ensemble and the node itself.
+    pub membership: Arc<Membership>,
+    /// A random number that identifies a new directory. Ignored if the directory has data.
+    pub incarnation: Incarnation,
+    /// A random initial value for the checksums of the records in a new journal. The caller must
+    /// keep it secret. Ignored if the directory has data.
+    pub secret: u64,
+    /// A random number that identifies this start of the node.
+    pub life: BootToken,
+}
+
+/// An open data directory.
+pub struct OpenedStorage {
+    /// The directory, open for writing.
+    pub store: DiskStorage,
+    /// The protocol's state.
+    pub recovered: RecoveredState,
+    /// The digest that the application's state must have once `items` are loaded.
+    pub digest: Digest,
+    /// The application's state at the log position `recovered.applied`.
+    pub items: StateIter,
+    /// True if the directory has just been initialised.
+    pub created: bool,
+    /// The ensemble that the node has joined, if the node was not an initial member. The log does
+    /// not necessarily contain the ensemble's members yet.
+    pub joined: Option<JoinInfo>,
+}
+
+/// A data directory open for writing. Its operations block. [`StorageThread`](super::StorageThread)
+/// runs them in the background.
+pub struct DiskStorage<F: JournalFs = DirFs> {
+    pub(crate) journal: Journal<F>,
+    pub(crate) generations: Generations,
+    pub(super) space_monitor: SpaceMonitor,
+    pub(crate) lock: DirLock,
+}
+
+/// Name of a file that marks an unfinished initialisation. If the directory has this file but no
+/// journal, the next start initialises the directory again.
+const INITIALISING_MARKER: &str = "initialising";
+/// Name of a file that exists until `restore` or `recover` has written all data. Until then, no
+/// node may start in the directory.
+const RESTORING_MARKER: &str = "restoring";
+
+/// Opens the data directory `dir`, and initialises it if it does not exist or is empty.
+///
+/// # Errors
+/// Returns an error if the stored data is damaged, and never tries to repair it. Only remnants of
+/// unfinished operations are deleted.
+pub fn open(
+    dir: &Path,
+    options: &Options,
+    bootstrap: &BootstrapConfig,
+) -> Result<OpenedStorage, OpenError> {
+    if has_unfinished_restore(dir) {
+        return Err(OpenError::Partial(dir.to_path_buf()));
+    }
+    open_with_fs(DirFs::new(dir), dir, options, bootstrap).map(|(store, contents)| OpenedStorage {
+        store,
+        recovered: contents.recovered,
+        digest: contents.digest,
+        items: contents.items,
+        created: contents.created,
+        joined: contents.joined,
+    })
+}
+
+/// The contents of an opened directory.
+pub struct StorageContents {
+    /// The protocol's state.
+    pub recovered: RecoveredState,
+    /// The digest that the application's state must have once `items` are loaded.
+    pub digest: Digest,
+    /// The application's state at the log position `recovered.applied`.
+    pub items: StateIter,
+    /// True if the directory has just been initialised.
+    pub created: bool,
+    /// The ensemble that the node has joined, if the node was not an initial member.
+    pub joined: Option<JoinInfo>,
+}
+
+/// Like [`open`], but keeps the journal's files in `fs`, so that tests can simulate a file system.
+pub fn open_with_fs<F: JournalFs>(
+    fs: F,
+    dir: &Path,
+    options: &Options,
+    bootstrap: &BootstrapConfig,
+) -> Result<(DiskStorage<F>, StorageContents), OpenError> {
+    create_private_dir(dir).map_err(OpenError::io("create", dir))?;
+    let lock = DirLock::acquire_exclusive(dir)?;
+    let names = fs.names().map_err(OpenError::io("list", dir))?;
+    if !recovery::has_journal(&names) {
+        return open_locked(fs, dir, options, bootstrap, lock);
+    }
+    reserve::free_space_for_startup(dir, || {
+        if let Err(error) = archive::remove_archive(&fs) {
+            log::warn!("cannot remove old segments of the journal: {error}");
+        }
+    });
+    // The node needs the data in this directory. So wait for disk space and file descriptors
+    // instead of failing.
+    let scope = RetryScope::new(dir, ReserveUse::Startup, Arc::default(), || true);
+    scope.run(|| open_locked(fs, dir, options, bootstrap, lock))
+}
+
+fn open_locked<F: JournalFs>(
+    fs: F,
+    dir: &Path,
+    options: &Options,
+    bootstrap: &BootstrapConfig,
+    lock: DirLock,
+) -> Result<(DiskStorage<F>, StorageContents), OpenError> {
+    drop_page_cache(dir, is_node_file).map_err(OpenError::io("read", dir))?;
+    let names = fs.names().map_err(OpenError::io("list", dir))?;
+    let mut created = !recovery::has_journal(&names);
+    if created {
+        initialise(&fs, dir, options, bootstrap)?;
+    }
+    remove_marker(dir, INITIALISING_MARKER)?;
+    let mut scan = recovery::scan_journal(&fs, dir)?;
+    let members = scan.state.log.membership_at(scan.state.log.last().txid);
+    if let Err(mismatch) = identity::check_identity(dir, bootstrap, scan.head(), &members) {
+        if !is_blank(&scan) {
+            return Err(mismatch);
+        }
+        // An earlier start probably used a wrong list of nodes, which the user has corrected. The
+        // node has not taken part in an ensemble yet, so initialising its directory again loses no
+        // data.
+        log::warn!(
+            "{mismatch}. The directory never took part in an ensemble, so it is initialised again"
+        );
+        remove_journal_files(&fs, dir, &names)?;
+        initialise(&fs, dir, options, bootstrap)?;
+        remove_marker(dir, INITIALISING_MARKER)?;
+        scan = recovery::scan_journal(&fs, dir)?;
+        created = true;
+    }
+    let (identity, joined) = (scan.head().identity, JoinInfo::new(&scan.head().initial_membership));
+    let generation = scan.state.installed.unwrap_or(0);
+    let state = StateStore::open(dir, generation, FlushPacer::default())?;
+    let StateMeta { applied, digest, .. } = state.meta();
+    let log = &scan.state.log;
+    if log.position_at(applied.txid) != Some(applied) {
+        let description = format!(
+            "the state stands at {} ({}), which is not a place in the journal's log, {} to {}",
+            applied.txid,
+            applied.chain,
+            log.base().at.txid,
+            log.last().txid
+        );
+        return Err(Corruption::new(description, generation_name(generation)).into());
+    }
+    // Make the journal durable before removing old states. Otherwise, a power cut could undo the
+    // installation of the current state, and the next start would need the old one.
+    let (journal, image) = scan.open_for_append(fs, dir, options.journal, bootstrap.life)?;
+    remove_other_generations(dir, generation)?;
+    state.remove_orphaned_tables()?;
+    let contents = StorageContents {
+        recovered: image.into_recovered(identity, applied),
+        digest,
+        items: state.items()?,
+        created,
+        joined,
+    };
+    reserve::remove_sparse(dir);
+    reserve::refill(dir);
+    let generations = Generations::new(dir, state, options.free_bytes);
+    let space_monitor = SpaceMonitor::new(dir, options.free_bytes);
+    let store = DiskStorage { journal, generations, space_monitor, lock };
+    Ok((store, contents))
+}
+
+impl<F: JournalFs> DiskStorage<F> {
+    /// Buffers a record for the next [`Self::flush`]. An `Install` record is flushed immediately.
+    /// It must name a snapshot that [`Generations::seal_snapshot`] has made durable.
+    ///
+    /// # Errors
+    /// After an error, the caller must not write anything more.
+    pub fn append(&mut self, record: &Record) -> Result<(), String> {
+        let to_message = |error: io::Error| error.to_string();
+        let Record::Install { base, stage, digest } = record else {
+            return self.journal.append(record).map_err(to_message);
+        };
+        let generation = self.generations.adopt_snapshot(*stage)?;
+        let record = Record::Install { base: base.clone(), stage: generation, digest: *digest };
+        self.journal.append(&record).map_err(to_message)?;
+        self.flush()?;
+        self.generations.remove_older_than(generation);
+        Ok(())
+    }
+
+    /// Makes all appended records durable.
+    ///
+    /// # Errors
+    /// After an error, the caller must not write anything more.
+    pub fn flush(&mut self) -> Result<(), String> {
+        let result = self.journal.flush().and_then(|()| self.journal.archive_old_segments());
+        result.map_err(|error| error.to_string())
+    }
+
+    /// The stored states of the application: the current state, and received snapshots.
+    pub fn generations(&mut self) -> &mut Generations {
+        &mut self.generations
+    }
+
+    /// Writes a durable checkpoint, then merges tables until no merge is due.
+    ///
+    /// # Errors
+    /// After an error, the caller must not write anything more.
+    pub fn checkpoint(&mut self, checkpoint: &Checkpoint) -> Result<(), String> {
+        self.generations.checkpoint(checkpoint)?;
+        while self.generations.compact_step().map_err(|failure| failure.to_string())? {}
+        Ok(())
+    }
+
+    /// Flushes the journal and closes the directory.
+    ///
+    /// # Errors
+    /// Returns an error if the last records cannot be flushed.
+    pub fn close(self) -> io::Result<()> {
+        self.journal.close()
+    }
+}
+
+/// Initialises a directory into which a state will be restored. No node can start there until
+/// [`finish_restore`] is called. Replaces the remains of an interrupted attempt.
+pub(crate) fn open_for_restore(
+    dir: &Path,
+    options: &Options,
+    bootstrap: &BootstrapConfig,
+) -> Result<DiskStorage, OpenError> {
+    create_private_dir(dir).map_err(OpenError::io("create", dir))?;
+    let lock = DirLock::acquire_exclusive(dir)?;
+    let fs = DirFs::new(dir);
+    let names = fs.names().map_err(OpenError::io("list", dir))?;
+    if has_unfinished_restore(dir) {
+        remove_journal_files(&fs, dir, &names)?;
+    } else if recovery::has_journal(&names) {
+        // Another process initialised the directory after the caller had checked it.
+        return Err(OpenError::io("restore into", dir)(io::ErrorKind::AlreadyExists.into()));
+    } else {
+        check_no_orphaned_data(dir)?;
+        create_marker(dir, RESTORING_MARKER)?;
+    }
+    open_locked(fs, dir, options, bootstrap, lock).map(|(store, _)| store)
+}
+
+/// Allows a node to start in a directory that [`open_for_restore`] has initialised. All data must be
+/// durable.
+pub(crate) fn finish_restore(dir: &Path) -> Result<(), OpenError> {
+    remove_marker(dir, RESTORING_MARKER)?;
+    sync_dir(dir).map_err(OpenError::io("flush", dir))
+}
+
+/// True if `restore` or `recover` was interrupted in this directory, or is still running.
+pub(crate) fn has_unfinished_restore(dir: &Path) -> bool {
+    dir.join(RESTORING_MARKER).exists()
+}
+
+/// If the directory's node never took part in an ensemble, removes the node's journal, so that the
+/// node can join an ensemble. Returns true if the directory still contains a node's data.
+pub(crate) fn clear_unless_used(dir: &Path) -> Result<bool, OpenError> {
+    if !has_node_data(dir) || has_unfinished_restore(dir) {
+        return Ok(has_unfinished_restore(dir));
+    }
+    let _lock = DirLock::acquire_exclusive(dir)?;
+    let fs = DirFs::new(dir);
+    let scan = recovery::scan_journal(&fs, dir)?;
+    let is_blank = is_blank(&scan);
+    if is_blank {
+        log::info!("{} never took part in an ensemble, so it is emptied", dir.display());
+        remove_journal_files(&fs, dir, &fs.names().map_err(OpenError::io("list", dir))?)?;
+    }
+    Ok(!is_blank)
+}
+
+/// True if the node has never taken part in an ensemble. A node that was added to an existing
+/// ensemble counts as taking part, even if it has not promised an epoch yet.
+fn is_blank(scan: &recovery::JournalScan) -> bool {
+    scan.state.is_blank() && scan.head().initial_membership.cluster().is_none()
+}
+
+/// True if the directory has a journal, or if a restore into it is unfinished.
+pub(crate) fn has_node_data(dir: &Path) -> bool {
+    match list_dir(dir) {
+        Ok(names) => has_unfinished_restore(dir) || recovery::has_journal(&names),
+        // If the directory cannot be read, assume that it has data. Opening it then reports the
+        // error.
+        Err(error) => error.kind() != io::ErrorKind::NotFound,
+    }
+}
+
+/// Creates an empty file that marks an unfinished initialisation or restore.
+fn create_marker(dir: &Path, name: &str) -> Result<(), OpenError> {
+    let marker = dir.join(name);
+    let create = || -> io::Result<()> {
+        private_open_options().write(true).create(true).truncate(true).open(&marker)?.sync_all()?;
+        sync_dir(dir)
+    };
+    create().map_err(OpenError::io("write", &marker))
+}
+
+fn remove_marker(dir: &Path, name: &str) -> Result<(), OpenError> {
+    let marker = dir.join(name);
+    match fs::remove_file(&marker) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(OpenError::io("remove", &marker)(error))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Removes the journal's files from a directory that is to be initialised again.
+fn remove_journal_files<F: JournalFs>(
+    fs: &F,
+    dir: &Path,
+    names: &[String],
+) -> Result<(), OpenError> {
+    create_marker(dir, INITIALISING_MARKER)?;
+    let journal_files = names.iter().filter(|name| is_journal_file(name));
+    for name in journal_files {
+        fs.remove(name).map_err(OpenError::io("remove", dir.join(name)))?;
+    }
+    fs.sync_names().map_err(OpenError::io("flush", dir))
+}
+
+fn is_node_file(name: &str) -> bool {
+    is_journal_file(name) || parse_generation(name).is_some()
+}
+
+fn is_journal_file(name: &str) -> bool {
+    parse_segment_name(name).is_some() || parse_archive_name(name).is_some() || is_spare_name(name)
+}
+
+/// Fails if a directory without a journal contains other data of a node.
+fn check_no_orphaned_data(dir: &Path) -> Result<(), OpenError> {
+    let interrupted = dir.join(INITIALISING_MARKER).exists();
+    let names = list_dir(dir).map_err(OpenError::io("list", dir))?;
+    // Ignore files that no node creates, such as a configuration file. Only a node's own files show
+    // that the directory once had a journal.
+    match names.iter().find(|name| !interrupted && is_node_file(name)) {
+        Some(name) => {
+            let description = format!("there is no journal beside {name}: it was lost");
+            Err(Corruption::new(description, dir.display().to_string()).into())
+        }
+        None => Ok(()),
+    }
+}
+
+/// Initialises a directory for a node. The directory becomes valid when the first segment gets its
+/// final name. If the node crashes before that, the next start initialises the directory again.
+fn initialise<F: JournalFs>(
+    fs: &F,
+    dir: &Path,
+    options: &Options,
+    bootstrap: &BootstrapConfig,
+) -> Result<(), OpenError> {
+    check_no_orphaned_data(dir)?;
+    create_marker(dir, INITIALISING_MARKER)?;
+    let members = match bootstrap.membership.cluster() {
+        None => bootstrap.membership.clone(),
+        Some(_) => Arc::new(bootstrap.membership.to_initial()),
+    };
+    let identity = Identity {
+        list: members.list_digest(),
+        node: bootstrap.node,
+        incarnation: bootstrap.incarnation,
+    };
+    let meta = StateMeta { generation: 0, applied: Position::ZERO, digest: Digest::ZERO };
+    let mut state = StateStore::create(dir, 0, FlushPacer::default())?;
+    state.seal(dir, meta, TableSeries::default()).map_err(|error| OpenError::Io {
+        what: "write the state store in",
+        path: dir.to_path_buf(),
+        source: io::Error::other(error),
+    })?;
+    drop(state);
+    let head = HeadRecord {
+        identity,
+        initial_membership: bootstrap.membership.clone(),
+        promise: None,
+        current_epoch: Epoch::ZERO,
+        committed: Txid::ZERO,
+        boot_tokens: BootTokens::default(),
+        has_entered_epoch: false,
+        generation: 0,
+        log_base: Txid::ZERO,
+        truncations: Truncations::default(),
+        log_end: LogBase { at: Position::ZERO, membership: members },
+    };
+    Journal::initialise(fs, dir, options.journal, &head, bootstrap.secret)
+}
+
+/// Removes all generations of the application's state except `current`, which the journal names.
+/// The others were replaced, or are snapshots that were never installed.
+fn remove_other_generations(dir: &Path, current: u64) -> Result<(), OpenError> {
+    for name in list_dir(dir).map_err(OpenError::io("list", dir))? {
+        if parse_generation(&name).is_some_and(|n| n != current) {
+            let path: PathBuf = dir.join(name);
+            fs::remove_dir_all(&path).map_err(OpenError::io("remove", &path))?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the generation number that the name of a `state-*` directory contains.
+fn parse_generation(name: &str) -> Option<u64> {
+    let number = name.strip_prefix("state-").and_then(|n| n.parse().ok());
+    number.filter(|n| generation_name(*n) == name)
+}
+
+fn list_dir(dir: &Path) -> io::Result<Vec<String>> {
+    retry_on_fd_limit(|| fs::read_dir(dir))?
+        .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeMap;
+    use zabkeeper_core::types::ClusterId;
+    use zabkeeper_core::zab::Member;
+
+    #[test]
+    fn a_wrong_configuration_does_not_erase_a_node_that_was_just_added() {
+        let dir = tempfile::tempdir().unwrap();
+        let start_node = |membership: &Membership, boot_token: u64| {
+            let bootstrap = BootstrapConfig {
+                node: NodeId::new(3),
+                membership: Arc::new(membership.clone()),
+                incarnation: Incarnation::new(1),
+                secret: 1,
+                life: BootToken::new(boot_token),
+            };
+            open(dir.path(), &Options::default(), &bootstrap).map(|opened| opened.created)
+        };
+        let members = |ids: [u32; 3]| {
+            let member = |id: u32| Member::initial(format!("host{id}:1"), format!("host{id}:2"));
+            BTreeMap::from(ids.map(|id| (NodeId::new(id), member(id))))
+        };
+        let at = Txid::first(Epoch::new(1));
+        let joined = Membership::new(at, ClusterId::new(7), members([1, 2, 3]));
+        assert!(start_node(&joined, 1).unwrap());
+        let error = start_node(&Membership::initial(members([3, 4, 5])), 2).unwrap_err();
+        assert!(matches!(error, OpenError::WrongCluster { .. }), "{error}");
+        assert!(!start_node(&joined, 3).unwrap(), "the directory was initialised again");
+    }
+}

@@ -1,0 +1,436 @@
+//! Tests that entries are read back correctly, even after truncations, and after old segments were
+//! kept for followers or recycled.
+
+use super::crash_fs::CrashFs;
+use super::random;
+use crate::storage::archive::{self, ArchivePurge, LogReadRequest, LogReader, archive_name};
+use crate::storage::journal::{Journal, JournalOptions, segment_name};
+use crate::storage::recovery;
+use std::path::Path;
+use zabkeeper_core::types::{BootToken, Rng, Txid};
+use zabkeeper_core::zab::{Entry, JournalState, Position, Record, Retention};
+
+const JOURNAL_OPTIONS: JournalOptions = JournalOptions { segment_bytes: 4 << 10 };
+
+/// A journal, its reader, and the entries of the log since the last installed snapshot.
+struct ArchiveFixture {
+    fs: CrashFs,
+    journal: Journal<CrashFs>,
+    reader: LogReader<CrashFs>,
+    state: JournalState,
+    start: Position,
+    log: Vec<Entry>,
+}
+
+impl ArchiveFixture {
+    fn new() -> Self {
+        let fs = CrashFs::default();
+        Journal::initialise(&fs, Path::new("d"), JOURNAL_OPTIONS, &random::initial_head(), 99)
+            .unwrap();
+        Self::open(fs, Position::ZERO, Vec::new())
+    }
+
+    fn open(fs: CrashFs, start: Position, log: Vec<Entry>) -> Self {
+        let scan = recovery::scan_journal(&fs, Path::new("d")).expect("an undamaged journal");
+        let resumed =
+            scan.open_for_append(fs.clone(), Path::new("d"), JOURNAL_OPTIONS, BootToken::new(5));
+        let (journal, state) = resumed.unwrap();
+        fs.take_history();
+        let reader = LogReader::new(fs.clone(), journal.segment_map.clone());
+        Self { fs, journal, reader, state, start, log }
+    }
+
+    fn append(&mut self, record: &Record) {
+        self.state.apply(record).expect("a possible record");
+        self.journal.append(record).unwrap();
+        match record {
+            Record::Append { entries, .. } => self.log.extend(entries.iter().cloned()),
+            Record::Truncate(to) => self.log.retain(|entry| entry.txid <= to.txid),
+            Record::Install { base, .. } => (self.start, self.log) = (base.at, Vec::new()),
+            _ => {}
+        }
+    }
+
+    /// Flushes the journal. Then keeps the old segments that followers may need, and recycles the
+    /// others.
+    fn flush(&mut self) {
+        self.journal.flush().unwrap();
+        self.journal.archive_old_segments().unwrap();
+        self.fs.take_history();
+    }
+
+    fn position_at_or_before(&self, txid: Txid) -> Position {
+        let before = self.log.iter().rfind(|entry| entry.txid <= txid);
+        before.map_or(self.start, Entry::position)
+    }
+
+    /// Reads entries and checks them. Returns false if the reader cannot find them.
+    fn read_and_check(&mut self, request: LogReadRequest) -> bool {
+        let (from, entries) = self.reader.read(request);
+        let Some(from) = from else {
+            assert!(entries.is_empty());
+            return false;
+        };
+        assert_eq!(from, self.position_at_or_before(request.after), "{request:?}");
+        let expected =
+            self.log.iter().filter(|it| it.txid > request.after && it.txid <= request.upto);
+        let expected: Vec<&Entry> = expected.take(entries.len().max(1)).collect();
+        assert_eq!(entries.iter().collect::<Vec<_>>(), expected, "{request:?}");
+        let bytes: usize = entries.iter().map(Entry::size).sum();
+        assert!(entries.len() < 2 || bytes <= request.max_bytes);
+        true
+    }
+
+    /// A request for a random range of the log. Its bounds need not be existing entries.
+    fn random_request(&self, rng: &mut Rng) -> LogReadRequest {
+        let random_txid = |rng: &mut Rng| {
+            let index = rng.below(self.log.len() as u64 + 1) as usize;
+            let txid = self.log.get(index).map_or(self.start.txid, |entry| entry.txid);
+            match rng.below(4) {
+                0 => txid.next().unwrap_or(txid),
+                _ => txid,
+            }
+        };
+        let (one, other) = (random_txid(rng), random_txid(rng));
+        let max_bytes = rng.below(2_000) as usize;
+        LogReadRequest { after: one.min(other), upto: one.max(other), max_bytes }
+    }
+
+    fn set_retention(&mut self, after: Option<Txid>, bytes: u64) {
+        self.journal.set_retention(Retention { after, most: u64::MAX, bytes });
+    }
+}
+
+#[test]
+fn old_entries_are_read_back_after_truncations_and_removals() {
+    let (mut archive_reads, mut missing_reads, mut installs) = (0, 0, 0);
+    for seed in 0..30 {
+        let mut rng = Rng::new(seed);
+        let mut fixture = ArchiveFixture::new();
+        for boot in 0..5 {
+            for _batch in 0..20 {
+                let bytes = rng.below(8) * 8_000;
+                let pinned = fixture.random_request(&mut rng).after;
+                fixture.set_retention(Some(pinned).filter(|_| rng.below(2) > 0), bytes);
+                for _record in 0..1 + rng.below(8) {
+                    let record = random::random_record(&fixture.state, 500, &mut rng);
+                    installs += usize::from(matches!(record, Record::Install { .. }));
+                    fixture.append(&record);
+                }
+                fixture.flush();
+                for _request in 0..6 {
+                    let request = fixture.random_request(&mut rng);
+                    let is_found = fixture.read_and_check(request);
+                    archive_reads +=
+                        usize::from(is_found && request.after < fixture.state.log.base().at.txid);
+                    missing_reads += usize::from(!is_found);
+                }
+            }
+            if boot % 2 == 0 {
+                let disk = fixture.fs.current_image().after_power_cut(&mut rng);
+                fixture = ArchiveFixture::open(CrashFs::new(disk), fixture.start, fixture.log);
+            }
+        }
+    }
+    assert!(
+        archive_reads > 2000 && missing_reads > 500 && installs > 30,
+        "{archive_reads} {missing_reads} {installs}"
+    );
+}
+
+/// A journal with at least 300 entries, in many segments.
+fn long_journal() -> ArchiveFixture {
+    let mut rng = Rng::new(7);
+    let mut fixture = ArchiveFixture::new();
+    while fixture.log.len() < 300 {
+        let record = random::random_record(&fixture.state, 500, &mut rng);
+        if matches!(record, Record::Append { .. }) {
+            fixture.append(&record);
+        }
+    }
+    fixture.flush();
+    fixture
+}
+
+fn prune_all(fixture: &mut ArchiveFixture) {
+    let at = fixture.state.log.last();
+    let membership = fixture.state.log.membership_at(at.txid);
+    fixture.append(&Record::Prune(zabkeeper_core::zab::LogBase { at, membership }));
+    fixture.flush();
+}
+
+fn can_read_after(fixture: &mut ArchiveFixture, after: Txid) -> bool {
+    let upto = fixture.log.last().unwrap().txid;
+    fixture.read_and_check(LogReadRequest { after, upto, max_bytes: usize::MAX })
+}
+
+#[test]
+fn entries_for_a_follower_are_kept_up_to_the_limit() {
+    let mut fixture = long_journal();
+    let (pinned, early) = (fixture.log[100].txid, fixture.log[10].txid);
+    fixture.set_retention(Some(pinned), 0);
+    prune_all(&mut fixture);
+    assert!(can_read_after(&mut fixture, pinned) && !can_read_after(&mut fixture, early));
+    let mut fixture = long_journal();
+    fixture.journal.set_retention(Retention { after: Some(pinned), most: 20_000, bytes: 0 });
+    prune_all(&mut fixture);
+    assert!(!can_read_after(&mut fixture, pinned));
+    let mut fixture = long_journal();
+    fixture.set_retention(None, 20_000);
+    prune_all(&mut fixture);
+    let archived_bytes: u64 = fixture.journal.archived.iter().map(|segment| segment.size).sum();
+    assert!((20_000..25_000).contains(&archived_bytes), "{archived_bytes}");
+}
+
+#[test]
+fn archive_survives_restart_without_being_replayed() {
+    let mut fixture = long_journal();
+    prune_all(&mut fixture);
+    let segments = fixture.journal.archived.len();
+    assert!(segments > 5, "{segments}");
+    // The journal must open even if an old segment is damaged, and must remove this segment.
+    let mut disk = fixture.fs.current_image();
+    let first = archive_name(fixture.journal.archived[0].number);
+    disk.file_bytes_mut(&first)[100] ^= 1;
+    let (start, log) = (fixture.start, std::mem::take(&mut fixture.log));
+    let early = log[0].txid;
+    let mut fixture = ArchiveFixture::open(CrashFs::new(disk), start, log);
+    assert_eq!(fixture.state.log.len(), 0);
+    assert_eq!(fixture.journal.archived.len(), segments - 1);
+    assert!(!fixture.fs.current_image().names().contains(&first));
+    let after = fixture.journal.archived[0].log_start.txid;
+    assert!(can_read_after(&mut fixture, after) && !can_read_after(&mut fixture, early));
+}
+
+#[test]
+fn reading_a_reused_segment_returns_no_wrong_entries() {
+    let mut fixture = long_journal();
+    prune_all(&mut fixture);
+    let shared_map = fixture.journal.segment_map.clone();
+    let stale_map = shared_map.get();
+    fixture.set_retention(None, 0);
+    let mut rng = Rng::new(9);
+    for _ in 0..400 {
+        let record = random::random_record(&fixture.state, 500, &mut rng);
+        if matches!(record, Record::Append { .. }) {
+            fixture.append(&record);
+        }
+        prune_all(&mut fixture);
+    }
+    let mut disk = fixture.fs.current_image();
+    // Replace the content of an old segment with that of the newest segment. The reader still
+    // expects the old content.
+    let newest = fixture.journal.segments.last().unwrap().number;
+    let bytes = disk.file_bytes_mut(&segment_name(newest)).clone();
+    let name = archive_name(stale_map.segments[3].number);
+    disk.put_file(&name, bytes);
+    shared_map.publish(stale_map.clone());
+    let mut reader = LogReader::new(CrashFs::new(disk), shared_map);
+    let after = stale_map.segments[3].log_start.txid;
+    let (_, entries) =
+        reader.read(LogReadRequest { after, upto: after.max(max_txid()), max_bytes: 9_999 });
+    assert!(entries.is_empty());
+}
+
+fn max_txid() -> Txid {
+    Txid::new(zabkeeper_core::types::Epoch::new(u64::MAX), 1).unwrap()
+}
+
+#[test]
+fn archive_is_purged_when_disk_space_is_short() {
+    let mut fixture = long_journal();
+    let early = fixture.log[10].txid;
+    prune_all(&mut fixture);
+    assert!(can_read_after(&mut fixture, early));
+    fixture.journal.purge_archive(ArchivePurge::Unpinned).unwrap();
+    assert!(!can_read_after(&mut fixture, early));
+    assert!(!has_archive(&fixture));
+}
+
+fn has_archive(fixture: &ArchiveFixture) -> bool {
+    fixture.fs.current_image().names().iter().any(|name| name.starts_with("past-"))
+}
+
+/// Adds uncommitted entries to the log, so that a test can truncate them.
+fn append_uncommitted(fixture: &mut ArchiveFixture, rng: &mut Rng) {
+    loop {
+        if let Record::Append { entries, .. } = random::random_record(&fixture.state, 500, rng) {
+            return fixture.append(&Record::append(entries));
+        }
+    }
+}
+
+#[test]
+fn pinned_segments_survive_purge_of_unpinned() {
+    let mut fixture = long_journal();
+    let (pinned, early) = (fixture.log[100].txid, fixture.log[10].txid);
+    fixture.set_retention(Some(pinned), u64::MAX);
+    prune_all(&mut fixture);
+    assert!(can_read_after(&mut fixture, early));
+    fixture.journal.purge_archive(ArchivePurge::Unpinned).unwrap();
+    assert!(can_read_after(&mut fixture, pinned) && !can_read_after(&mut fixture, early));
+    fixture.journal.purge_archive(ArchivePurge::All).unwrap();
+    assert!(!can_read_after(&mut fixture, pinned) && !has_archive(&fixture));
+}
+
+#[test]
+fn segments_that_cannot_be_removed_are_removed_later() {
+    let mut fixture = long_journal();
+    prune_all(&mut fixture);
+    let third = fixture.journal.archived[2].clone();
+    fixture.fs.set_unremovable(Some(archive_name(third.number)));
+    fixture.journal.purge_archive(ArchivePurge::All).unwrap_err();
+    assert_eq!(fixture.journal.archived[0].number, third.number);
+    assert!(fixture.journal.archived.len() > 3);
+    assert!(can_read_after(&mut fixture, third.log_start.txid));
+    fixture.fs.set_unremovable(None);
+    fixture.journal.purge_archive(ArchivePurge::All).unwrap();
+    assert!(fixture.journal.archived.is_empty() && !has_archive(&fixture));
+}
+
+#[test]
+fn full_disk_purges_archive_before_failing() {
+    let mut fixture = long_journal();
+    prune_all(&mut fixture);
+    let (before, archived) = (fixture.journal.segments.len(), fixture.journal.archived.len());
+    assert!(archived > 5 && fixture.journal.spare_files.is_empty());
+    fixture.fs.make_full();
+    let mut rng = Rng::new(3);
+    while fixture.journal.segments.len() < before + archived {
+        append_uncommitted(&mut fixture, &mut rng);
+    }
+    assert!(fixture.journal.archived.is_empty() && !has_archive(&fixture));
+    fixture.journal.flush().unwrap();
+    let failure = loop {
+        let Record::Append { entries, .. } = random::random_record(&fixture.state, 500, &mut rng)
+        else {
+            continue;
+        };
+        let record = Record::append(entries);
+        match fixture.journal.append(&record) {
+            Ok(()) => fixture.state.apply(&record).unwrap(),
+            Err(error) => break error,
+        }
+    };
+    assert_eq!(failure.kind(), std::io::ErrorKind::StorageFull);
+}
+
+#[test]
+fn journal_opens_after_archive_is_removed() {
+    let mut fixture = long_journal();
+    prune_all(&mut fixture);
+    assert!(has_archive(&fixture));
+    archive::remove_archive(&fixture.fs).unwrap();
+    assert!(!has_archive(&fixture));
+    let fixture = ArchiveFixture::open(fixture.fs, fixture.start, fixture.log);
+    assert!(fixture.journal.archived.is_empty());
+}
+
+#[test]
+fn reading_old_entries_continues_at_the_last_position() {
+    let mut fixture = long_journal();
+    prune_all(&mut fixture);
+    let upto = fixture.log.last().unwrap().txid;
+    let mut slow_index = 0;
+    for round in 0..60 {
+        let after = fixture.log[slow_index].txid;
+        assert!(fixture.read_and_check(LogReadRequest { after, upto, max_bytes: 1 }));
+        slow_index += 1;
+        // In each round, a slow follower reads one entry, and another follower reads from a new
+        // position. The reader must still remember the position of the slow follower.
+        let after = fixture.log[100 + 2 * round].txid;
+        assert!(fixture.read_and_check(LogReadRequest { after, upto, max_bytes: 1 }));
+        let slow_txid = fixture.log[slow_index].txid;
+        assert!(
+            fixture.reader.cursors.iter().any(|(after, _)| *after == slow_txid),
+            "turn {round}"
+        );
+    }
+    assert_eq!(fixture.reader.cursors.len(), 16);
+}
+
+#[test]
+fn one_position_per_follower_is_remembered() {
+    let mut fixture = long_journal();
+    let upto = fixture.log.last().unwrap().txid;
+    for from in (0..20).chain(298..299) {
+        let after = fixture.log[from].txid;
+        assert!(fixture.read_and_check(LogReadRequest { after, upto, max_bytes: 1 }));
+    }
+    let before = fixture.reader.cursors.len();
+    assert!(fixture.read_and_check(LogReadRequest { after: upto, upto, max_bytes: 1 }));
+    assert!(before <= 2 && fixture.reader.cursors.len() == before, "{before}");
+}
+
+/// Creates a journal like that of [`long_journal`], but with other random entries. `secret` determines the
+/// initial value of its checksums.
+fn foreign_journal(secret: u64, seed: u64) -> ArchiveFixture {
+    let fs = CrashFs::default();
+    Journal::initialise(&fs, Path::new("d"), JOURNAL_OPTIONS, &random::initial_head(), secret)
+        .unwrap();
+    let mut fixture = ArchiveFixture::open(fs, Position::ZERO, Vec::new());
+    let mut rng = Rng::new(seed);
+    while fixture.log.len() < 400 {
+        append_uncommitted(&mut fixture, &mut rng);
+    }
+    fixture.flush();
+    prune_all(&mut fixture);
+    fixture
+}
+
+#[test]
+fn segment_of_another_journal_is_rejected() {
+    // Test two foreign journals: one with a different secret, and one with the same secret. The
+    // second one simulates a copy of the data directory in which another process has written other
+    // entries.
+    for secret in [7777, 99] {
+        let mut fixture = long_journal();
+        prune_all(&mut fixture);
+        let count = fixture.journal.archived.len();
+        let swapped = fixture.journal.archived[count - 3].clone();
+        let name = archive_name(swapped.number);
+        // The entries in the foreign segment have smaller txids than those in the journal, so the
+        // segment could be mistaken for the start of the log.
+        let mut foreign_disk = foreign_journal(secret, 19).fs.current_image();
+        let mut disk = fixture.fs.current_image();
+        disk.file_bytes_mut(&name).clone_from(foreign_disk.file_bytes_mut(&name));
+        let (start, log, map) =
+            (fixture.start, fixture.log.clone(), fixture.journal.segment_map.clone());
+        // While the journal is open, the reader ignores the foreign segment.
+        fixture.reader = LogReader::new(CrashFs::new(disk.clone()), map);
+        let next = fixture.journal.archived[count - 2].log_start.txid;
+        let after = log.iter().rfind(|entry| entry.txid < next).unwrap().txid;
+        let request = LogReadRequest { after, upto: max_txid(), max_bytes: 9_999 };
+        let (from, entries) = fixture.reader.read(request);
+        assert_eq!((from, entries), (Some(swapped.log_start), Vec::new()));
+        // The next start removes the foreign segment and all older segments.
+        let mut fixture = ArchiveFixture::open(CrashFs::new(disk), start, log);
+        assert_eq!(fixture.journal.archived.len(), 2, "secret {secret}");
+        assert!(!fixture.fs.current_image().names().contains(&name));
+        assert!(!can_read_after(&mut fixture, swapped.log_start.txid));
+    }
+}
+
+#[test]
+fn truncations_are_forgotten_with_the_segments_that_need_them() {
+    let mut rng = Rng::new(4);
+    let mut fixture = ArchiveFixture::new();
+    fixture.set_retention(None, 20_000);
+    for round in 0..100 {
+        for _ in 0..6 {
+            append_uncommitted(&mut fixture, &mut rng);
+        }
+        let to = fixture.state.log.last();
+        append_uncommitted(&mut fixture, &mut rng);
+        fixture.append(&Record::Truncate(to));
+        prune_all(&mut fixture);
+        assert!(round < 30 || fixture.journal.archived.len() > 3, "turn {round}");
+        if round % 10 == 9 {
+            let (fs, start) = (fixture.fs.current_image(), fixture.start);
+            fixture = ArchiveFixture::open(CrashFs::new(fs), start, fixture.log);
+            fixture.set_retention(None, 20_000);
+        }
+    }
+    let oldest = fixture.journal.archived[0].log_start.txid;
+    assert!(can_read_after(&mut fixture, oldest));
+}

@@ -1,0 +1,398 @@
+//! A single order of entries: Integrity (1), TotalOrder (2), Agreement (3), LocalPrimaryOrder (4),
+//! GlobalPrimaryOrder (5), LogMatching (9), NoGap (20), StateDigest (21).
+//!
+//! The *chain* of an entry is a digest of all entries up to this one. Entries with the same chain
+//! therefore have the same history.
+
+use super::lifetimes::TtlChecker;
+use super::sessions::{AppliedEntry, SessionChecker};
+use super::{CheckResult, ensure, members};
+use crate::world::host::Host;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use zabkeeper_core::replica::App;
+use zabkeeper_core::store::{Answer, Command, Effect, KeyValue, Path, Query, Tree};
+use zabkeeper_core::types::{Digest, NodeId, Payload, Revision, Txid};
+use zabkeeper_core::zab::{
+    Entry, EntryBody, Membership, Position, RecordedToken, RequestOrigin, Status,
+};
+
+/// All entries that any node ever proposed or committed.
+#[derive(Debug)]
+pub struct GlobalLog {
+    proposed: BTreeMap<Txid, Position>,
+    committed: Vec<Entry>,
+    index_by_txid: BTreeMap<Txid, usize>,
+    committed_origins: BTreeSet<RequestOrigin>,
+    txid_by_command: BTreeMap<Payload, Txid>,
+    /// The initial membership, followed by all committed ones.
+    memberships: Vec<Arc<Membership>>,
+    /// Last committed *life* of each member. A life is a random number that a node chooses at each
+    /// start and stores on its disk. A disk that lacks the committed life is an old copy.
+    boot_tokens: BTreeMap<NodeId, RecordedToken>,
+    reference_tree: Tree,
+    digests: BTreeMap<Txid, Digest>,
+    answers: BTreeMap<Revision, Answer>,
+    effects: BTreeMap<Revision, Arc<[Effect]>>,
+    /// Sessions and their commands.
+    pub sessions: SessionChecker,
+    /// Lifetimes of keys that can expire.
+    pub ttls: TtlChecker,
+    key_history: BTreeMap<Path, Vec<(Revision, Answer)>>,
+}
+
+impl GlobalLog {
+    /// Creates the history of an ensemble with these initial members.
+    pub fn new(initial: Arc<Membership>) -> Self {
+        let reference_tree = Tree::empty();
+        let root = Path::root();
+        let empty = reference_tree.query(&Query::Get { path: root.clone() });
+        Self {
+            proposed: BTreeMap::new(),
+            committed: Vec::new(),
+            index_by_txid: BTreeMap::new(),
+            committed_origins: BTreeSet::new(),
+            txid_by_command: BTreeMap::new(),
+            memberships: vec![initial],
+            boot_tokens: BTreeMap::new(),
+            digests: BTreeMap::from([(Txid::ZERO, reference_tree.digest())]),
+            reference_tree,
+            answers: BTreeMap::new(),
+            effects: BTreeMap::new(),
+            sessions: SessionChecker::default(),
+            ttls: TtlChecker::default(),
+            key_history: BTreeMap::from([(root, vec![(Revision::ZERO, empty)])]),
+        }
+    }
+
+    /// Position of the last committed entry.
+    pub fn last_committed(&self) -> Position {
+        self.committed.last().map_or(Position::ZERO, Entry::position)
+    }
+
+    /// All committed entries in order.
+    pub fn entries(&self) -> &[Entry] {
+        &self.committed
+    }
+
+    /// Position of the committed entry with this txid. Txid zero stands for the start of the
+    /// history.
+    pub fn committed_position(&self, txid: Txid) -> Option<Position> {
+        if txid.is_zero() {
+            return Some(Position::ZERO);
+        }
+        self.entry(txid).map(Entry::position)
+    }
+
+    /// Committed entry with this txid.
+    pub fn entry(&self, txid: Txid) -> Option<&Entry> {
+        self.committed.get(*self.index_by_txid.get(&txid)?)
+    }
+
+    /// Committed entry with this revision.
+    pub fn entry_at_revision(&self, revision: Revision) -> Option<&Entry> {
+        let index = usize::try_from(revision.get()).ok()?.checked_sub(1)?;
+        self.committed.get(index)
+    }
+
+    /// Position of the last committed entry that belongs to an epoch before `epoch`.
+    pub fn committed_before(&self, epoch: zabkeeper_core::types::Epoch) -> Position {
+        let end = self.committed.partition_point(|entry| entry.txid.epoch() < epoch);
+        end.checked_sub(1)
+            .and_then(|index| self.committed.get(index))
+            .map_or(Position::ZERO, Entry::position)
+    }
+
+    /// Position of the proposed entry with this txid. Txid zero stands for the start of the
+    /// history.
+    pub fn proposed_position(&self, txid: Txid) -> Option<Position> {
+        if txid.is_zero() {
+            return Some(Position::ZERO);
+        }
+        self.proposed.get(&txid).copied()
+    }
+
+    /// Txid of the first committed membership, which completes the formation of the ensemble.
+    pub fn formed_at(&self) -> Option<Txid> {
+        self.memberships.get(1).map(|first| first.version())
+    }
+
+    /// The initial membership, followed by all committed ones.
+    pub fn memberships(&self) -> &[Arc<Membership>] {
+        &self.memberships
+    }
+
+    /// The last committed membership, or the initial one.
+    pub fn membership(&self) -> &Arc<Membership> {
+        self.memberships.last().expect("the initial membership stays")
+    }
+
+    /// Total size in bytes of the committed entries after `after` and up to `upto`.
+    pub fn bytes_between(&self, after: Txid, upto: Txid) -> u64 {
+        let index_after = |txid: Txid| self.committed.partition_point(|entry| entry.txid <= txid);
+        self.committed
+            .get(index_after(after)..index_after(upto))
+            .map_or(0, crate::world::size::entries_bytes)
+    }
+
+    /// Txid of the committed entry whose command has these bytes. Only meaningful for commands that
+    /// are unique.
+    pub fn txid_of_command(&self, bytes: &Payload) -> Option<Txid> {
+        self.txid_by_command.get(bytes).copied()
+    }
+
+    /// Effects of each entry that changed the tree, by the revision of the entry.
+    pub const fn effects(&self) -> &BTreeMap<Revision, Arc<[Effect]>> {
+        &self.effects
+    }
+
+    /// Keys that existed after the entry with revision `at`.
+    pub fn keys_at(&self, at: Revision) -> impl Iterator<Item = &KeyValue> {
+        self.key_history.keys().filter_map(move |path| self.key_at(path, at))
+    }
+
+    /// Answer to the command of an entry.
+    pub fn answer(&self, at: Revision) -> Option<&Answer> {
+        self.answers.get(&at)
+    }
+
+    /// True if `answer` is the correct answer to a query of the state after the entry `at`. A
+    /// listing may be cut short if it reports that more keys follow.
+    pub fn is_correct_answer(&self, query: &Query, at: Revision, answer: &Answer) -> bool {
+        match (query, answer) {
+            (Query::Get { path }, Answer::Node(found)) => self.key_at(path, at) == found.as_ref(),
+            (Query::List { path, .. }, Answer::List(None)) => self.key_at(path, at).is_none(),
+            (Query::List { path, recursive, after, limit, values }, Answer::List(Some(page))) => {
+                let below =
+                    self.key_history.range(path..).take_while(|(key, _)| key.starts_with(path));
+                let is_listed = |key: &Path| {
+                    let in_scope = *recursive || key.parent().as_ref() == Some(path);
+                    key != path && in_scope && after.as_ref().is_none_or(|after| key > after)
+                };
+                let expected = below
+                    .filter(|(key, _)| is_listed(key))
+                    .filter_map(|(key, _)| self.key_at(key, at).cloned())
+                    .map(|found| KeyValue { value: found.value.filter(|_| *values), ..found });
+                let expected: Vec<KeyValue> = expected.collect();
+                expected.starts_with(&page.nodes)
+                    && page.more == (page.nodes.len() < expected.len())
+                    && page.nodes.len() <= *limit as usize
+                    && self.key_at(path, at).is_some()
+            }
+            // Answers to these queries are not checked.
+            (Query::Session(_) | Query::Sessions { .. } | Query::Watch { .. }, _) => true,
+            _ => false,
+        }
+    }
+
+    /// State of a key after the entry `at`.
+    fn key_at(&self, path: &Path, at: Revision) -> Option<&KeyValue> {
+        let changes = self.key_history.get(path)?;
+        let end = changes.partition_point(|(revision, _)| *revision <= at);
+        match changes.get(end.checked_sub(1)?)? {
+            (_, Answer::Node(found)) => found.as_ref(),
+            _ => None,
+        }
+    }
+
+    /// Checks an entry that a node adds to its log. All nodes that log an entry with this txid must
+    /// have the same history up to it.
+    pub fn on_proposed(&mut self, node: NodeId, entry: &Entry, now: u64) -> CheckResult {
+        if matches!(&entry.body, EntryBody::Command(command) if command.get(1) == Some(&8)) {
+            self.sessions.on_proposed(entry.txid, now);
+        }
+        let first = *self.proposed.entry(entry.txid).or_insert(entry.position());
+        ensure!(
+            first == entry.position(),
+            "LogMatching (9)",
+            "{node} logs {} with the history {}, others have it with {}",
+            entry.txid,
+            entry.chain,
+            first.chain
+        );
+        Ok(())
+    }
+
+    /// Checks that the entries that a node considers committed agree with the committed sequence.
+    /// Extends the sequence if the node has committed further entries.
+    pub fn check_and_extend(&mut self, host: &Host, status: &Status) -> CheckResult {
+        let upto = status.committed;
+        let end = self.last_committed().txid;
+        if upto <= end {
+            ensure!(
+                upto.is_zero() || self.index_by_txid.contains_key(&upto),
+                "TotalOrder (2)",
+                "{} holds {upto} to be committed, which is not among the committed entries up to \
+                 {end}",
+                host.id
+            );
+            return self.check_agreement(host, upto);
+        }
+        let log = &host.issued_journal.log;
+        ensure!(
+            log.base().at.txid <= end,
+            "TotalOrder (2)",
+            "{}'s log starts at {}, after the last committed entry {end}",
+            host.id,
+            log.base().at.txid
+        );
+        ensure!(
+            log.position_at(upto).is_some(),
+            "TotalOrder (2)",
+            "{} holds {upto} to be committed but does not have it",
+            host.id
+        );
+        self.check_agreement(host, end)?;
+        let new: Vec<Entry> =
+            log.entries_after(end).take_while(|e| e.txid <= upto).cloned().collect();
+        new.into_iter().try_for_each(|entry| self.commit(host.id, entry))
+    }
+
+    /// Checks that a node's history up to the entry `txid` is the committed one, if the node's log
+    /// still contains this entry.
+    fn check_agreement(&self, host: &Host, txid: Txid) -> CheckResult {
+        let Some(position) = host.issued_journal.log.position_at(txid) else { return Ok(()) };
+        ensure!(
+            self.committed_position(txid) == Some(position),
+            "Agreement (3)",
+            "{} holds {txid} committed with the history {}, the committed one is {:?}",
+            host.id,
+            position.chain,
+            self.committed_position(txid).map(|p| p.chain)
+        );
+        Ok(())
+    }
+
+    fn commit(&mut self, node: NodeId, entry: Entry) -> CheckResult {
+        if let Err(gap) = entry.check_follows(self.last_committed()) {
+            ensure!(
+                false,
+                "TotalOrder (2), GlobalPrimaryOrder (5), NoGap (20)",
+                "{node} commits {} but {gap}",
+                entry.txid
+            );
+        }
+        ensure!(
+            self.proposed.get(&entry.txid) == Some(&entry.position()),
+            "Integrity (1)",
+            "{node} commits {}, which nobody proposed so",
+            entry.txid
+        );
+        if let Some(origin) = entry.origin {
+            ensure!(
+                self.committed_origins.insert(origin),
+                "Integrity (1)",
+                "request {origin:?} is committed twice, the second time as {}",
+                entry.txid
+            );
+        }
+        match &entry.body {
+            EntryBody::Command(command) => self.apply(&entry, command)?,
+            EntryBody::Lives(boot_tokens) => {
+                let recorded = boot_tokens
+                    .iter()
+                    .map(|(id, token)| (*id, RecordedToken { at: entry.txid, life: *token }));
+                self.boot_tokens.extend(recorded);
+            }
+            EntryBody::Membership(membership) => {
+                ensure!(
+                    membership.version() == entry.txid,
+                    "ConfigMonotone (27)",
+                    "the membership in {} has the version {}",
+                    entry.txid,
+                    membership.version()
+                );
+                members::check_successor(&self.memberships, &self.boot_tokens, membership)?;
+                self.boot_tokens = members::boot_tokens(membership);
+                self.memberships.push(membership.clone());
+                self.reference_tree.enter_level(membership.level());
+            }
+        }
+        self.digests.insert(entry.txid, self.reference_tree.digest());
+        self.index_by_txid.insert(entry.txid, self.committed.len());
+        self.committed.push(entry);
+        Ok(())
+    }
+
+    fn apply(&mut self, entry: &Entry, bytes: &Payload) -> CheckResult {
+        let command = Command::decode(bytes).ok();
+        self.ttls.on_committed(entry);
+        // Only commands of clients have an origin. A command without an origin comes from the
+        // leader itself.
+        let leader_command = command.as_ref().filter(|_| entry.origin.is_none());
+        let expired = leader_command.map(TtlChecker::expired_paths).unwrap_or_default();
+        let before = |path: &Path| self.reference_tree.query(&Query::Get { path: path.clone() });
+        let expired: Vec<Answer> = expired.into_iter().map(before).collect();
+        let answer = self.reference_tree.apply_command(entry.position().meta(), bytes);
+        let effects: Arc<[Effect]> = self.reference_tree.effects().collect();
+        for effect in &*effects {
+            // The state of the parent key may change as well, because it includes the number of
+            // children.
+            let path = effect.path();
+            let parent = path.parent();
+            [Some(path), parent]
+                .into_iter()
+                .flatten()
+                .for_each(|key| self.record_key(entry.revision, key));
+        }
+        if !effects.is_empty() {
+            self.effects.insert(entry.revision, effects.clone());
+        }
+        let Some(command) = command else { return Ok(()) };
+        for key in expired {
+            if let Answer::Node(Some(key)) = key
+                && !effects.is_empty()
+            {
+                self.ttls.check_expired(entry, &key)?;
+            }
+        }
+        let tree = &self.reference_tree;
+        let applied = AppliedEntry { entry, answer: &answer, effects: &effects, tree };
+        self.sessions.apply(&command, &applied)?;
+        // If the session refuses a command, the client may send it again. Only the entry that
+        // executes the command is recorded.
+        if !matches!(answer, Answer::Session(Err(_))) {
+            self.txid_by_command.entry(without_session_seq(command).encode()).or_insert(entry.txid);
+        }
+        self.answers.insert(entry.revision, answer);
+        Ok(())
+    }
+
+    /// Records the state of a key after an entry, if it differs from the last recorded state.
+    fn record_key(&mut self, at: Revision, path: Path) {
+        let answer = self.reference_tree.query(&Query::Get { path: path.clone() });
+        let changes = self.key_history.entry(path).or_default();
+        if changes.last().is_none_or(|(_, last)| *last != answer) {
+            changes.push((at, answer));
+        }
+    }
+
+    /// Checks that nodes with the same last applied entry have the same state.
+    pub fn check_digest(&self, node: NodeId, status: &Status) -> CheckResult {
+        let Some(expected) = self.digests.get(&status.applied) else {
+            ensure!(
+                false,
+                "Integrity (1)",
+                "{node} has applied up to {}, which is not committed",
+                status.applied
+            );
+            return Ok(());
+        };
+        ensure!(
+            status.digest == *expected,
+            "StateDigest (21)",
+            "{node}'s state at {} has the digest {}, it should be {expected}",
+            status.applied,
+            status.digest
+        );
+        Ok(())
+    }
+}
+
+/// Removes the session's sequence number from a command, if it has one.
+pub(crate) fn without_session_seq(command: Command) -> Command {
+    match command {
+        Command::Numbered(_, command) => *command,
+        command => command,
+    }
+}
