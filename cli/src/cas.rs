@@ -10,7 +10,8 @@ use std::cmp::Ordering;
 use std::ffi::OsStr;
 use std::io::{self, Write};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use zabkeeper_core::store::{ExpectedState, KeyValue, MAX_VALUE_BYTES, Path};
+use zabkeeper_core::api::{ExpectedState, KeyValue, Path};
+use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_core::types::Revision;
 use zabkeeper_runtime_mio::client::{CasResult, ClientError, Operations};
 

@@ -10,7 +10,7 @@ use rustyline::validate::Validator;
 use rustyline::{Context, Helper};
 use std::cell::RefCell;
 use std::time::Duration;
-use zabkeeper_core::store::Path;
+use zabkeeper_core::api::Path;
 use zabkeeper_core::types::ReadLevel;
 use zabkeeper_runtime_mio::client::{Client, ClientOptions, Listing, Operations};
 
@@ -67,7 +67,7 @@ impl ReplHelper {
             candidates.extend(node.map(|node| (exact.clone(), node.stat.children)));
             listing.after = Some(exact);
         }
-        let following = client.walk(listing, level).map_while(Result::ok);
+        let following = client.list_iter(listing, level).map_while(Result::ok);
         candidates.extend(following.map(|entry| (entry.path, entry.stat.children)));
         let bare_prefix = prefix.trim_start_matches('/');
         let leading_slash = if prefix.starts_with('/') { "/" } else { "" };

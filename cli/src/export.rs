@@ -6,7 +6,7 @@ use super::{keys, output};
 use clap::Args;
 use serde_json::{Map, Value, json};
 use std::io::{self, BufWriter, Write};
-use zabkeeper_core::store::{KeyValue, Owner};
+use zabkeeper_core::api::{KeyValue, Owner};
 use zabkeeper_core::types::ReadLevel;
 use zabkeeper_runtime_mio::client::{Listing, Operations};
 

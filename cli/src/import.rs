@@ -15,10 +15,10 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use zabkeeper_core::store::{
-    CommandError, CreateMode, MAX_PATH_BYTES, MAX_VALUE_BYTES, Owner, ParentPolicy, Step,
-    StepResult, Txn,
+use zabkeeper_core::api::{
+    CreateMode, MAX_PATH_BYTES, Owner, ParentPolicy, RejectReason, Step, StepResult, Txn,
 };
+use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_core::types::{Payload, RefuseReason};
 use zabkeeper_runtime_mio::backup::FILE_MAGIC;
 use zabkeeper_runtime_mio::client::{Client, ClientError, Operations};
@@ -237,7 +237,7 @@ impl BatchWriter {
             let written = match written {
                 // Only a new key can get a time to live. This key has children, so it cannot be
                 // deleted and created again: only set its value.
-                Err(ClientError::Rejected(CommandError::HasChildren)) => {
+                Err(ClientError::Rejected(RejectReason::HasChildren)) => {
                     self.ttl_not_set += 1;
                     self.client.set(&path, value)
                 }
@@ -254,10 +254,13 @@ impl BatchWriter {
     fn add_container(&mut self, step: Step) -> Result<(), Failure> {
         self.flush()?;
         if let Step::Set { path, value, .. } = step {
-            let written = match self.client.create(&path, value.clone(), CreateMode::Container) {
-                Err(ClientError::Rejected(CommandError::Exists)) => self.client.set(&path, value),
-                written => written,
-            };
+            let written =
+                match self.client.create_with_mode(&path, value.clone(), CreateMode::Container) {
+                    Err(ClientError::Rejected(RejectReason::Exists)) => {
+                        self.client.set(&path, value)
+                    }
+                    written => written,
+                };
             written.map_err(|error| self.with_progress(keys::key_failure(&path, error)))?;
             self.written_keys += 1;
         }
@@ -291,7 +294,7 @@ impl BatchWriter {
     /// be split.
     fn transact(&mut self, steps: &[Step]) -> Result<bool, Failure> {
         let txn = Txn { checks: Vec::new(), then: steps.to_vec(), otherwise: Vec::new() };
-        let failure = match self.client.transact(txn).map(|(_, results)| results.steps) {
+        let failure = match self.client.run_txn(txn).map(|(_, results)| results.steps) {
             Ok(Ok(results)) => {
                 self.written_keys += steps.len();
                 let has_owner = |step: &&StepResult| matches!(step, StepResult::Written(stat) if stat.owner != Owner::None);
@@ -301,7 +304,7 @@ impl BatchWriter {
             Ok(Err(failed)) => {
                 let step = steps.get(failed.index as usize).map(|step| step.path().to_string());
                 let key = step.unwrap_or_default();
-                Failure::new(REFUSED, format_args!("{key}: {}", failed.why))
+                Failure::new(REFUSED, format_args!("{key}: {}", failed.error))
             }
             Err(ClientError::TooLarge { .. } | ClientError::Refused(RefuseReason::TooLarge))
                 if steps.len() > 1 =>

@@ -8,7 +8,8 @@ use rustyline::history::DefaultHistory;
 use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader, IsTerminal, Stdin};
 use std::path::PathBuf;
-use zabkeeper_core::store::{MAX_PATH_BYTES, MAX_VALUE_BYTES};
+use zabkeeper_core::api::MAX_PATH_BYTES;
+use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_runtime_mio::text::Utf8Reader;
 
 /// Maximum length of a line in bytes. A command with the largest key and value fits.

@@ -8,7 +8,7 @@ use clap::Args;
 use serde_json::{Value, json};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
-use zabkeeper_core::store::KeyValue;
+use zabkeeper_core::api::KeyValue;
 use zabkeeper_runtime_mio::backup::{BackupHeader, StoppedNode, StoppedNodeError, read_keys};
 use zabkeeper_runtime_mio::storage::OpenError;
 

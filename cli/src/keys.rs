@@ -10,9 +10,8 @@ use super::value::{self, InputSource};
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
-use zabkeeper_core::store::{
-    CommandError, CreateMode, ExpectedState, KeyValue, MAX_KEYS_PER_DELETE, MAX_VALUE_BYTES, Path,
-};
+use zabkeeper_core::api::{CreateMode, ExpectedState, KeyValue, Path, RejectReason};
+use zabkeeper_core::store::{MAX_KEYS_PER_DELETE, MAX_VALUE_BYTES};
 use zabkeeper_core::types::{Micros, ReadLevel, Revision};
 use zabkeeper_runtime_mio::client::{Client, ClientError, Listing, Operations, Read, Written};
 
@@ -88,15 +87,15 @@ pub(super) fn add(args: &AddArgs) -> Result<(), Failure> {
     };
     let value = value.into();
     let mode = match ttl {
-        Some(ttl) => CreateMode::Millis(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
+        Some(ttl) => CreateMode::TtlMillis(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
         None if *container => CreateMode::Container,
-        None => CreateMode::Always,
+        None => CreateMode::Persistent,
     };
     let mut client = write.connect.client()?;
     if *numbered {
         let parent = path.parent().unwrap_or_default();
         let (path, written) =
-            client.create_next(&parent, path.name(), value, mode).map_err(|error| {
+            client.create_sequential(&parent, path.name(), value, mode).map_err(|error| {
                 unknown_outcome_failure(&path, error, "list the keys with this prefix")
             })?;
         if write.connect.output == OutputFormat::Text {
@@ -105,8 +104,8 @@ pub(super) fn add(args: &AddArgs) -> Result<(), Failure> {
         return report_write(&write.connect, &path, &written);
     }
     let added = match mode {
-        CreateMode::Always => client.add(&path, value),
-        mode => client.create(&path, value, mode),
+        CreateMode::Persistent => client.add(&path, value),
+        mode => client.create_with_mode(&path, value, mode),
     };
     report_write(&write.connect, &path, &added.map_err(|error| key_failure(&path, error))?)
 }
@@ -120,7 +119,7 @@ pub(super) fn delete(args: &DeleteArgs) -> Result<(), Failure> {
     }
     if !args.recursive {
         let written = client.delete(&path, false).map_err(|error| match error {
-            ClientError::Rejected(why @ CommandError::HasChildren) => {
+            ClientError::Rejected(why @ RejectReason::HasChildren) => {
                 let message =
                     format!("{}: {why}; delete it with --recursive", printable_path(&path));
                 Failure::new(REFUSED, format_args!("{message}"))
@@ -231,7 +230,7 @@ pub(super) fn for_each_key(
     mut visit: impl FnMut(&KeyValue) -> io::Result<()>,
 ) -> Result<RevisionRange, Failure> {
     let path = listing.path.clone();
-    let mut iter = client.walk(listing, level);
+    let mut iter = client.list_iter(listing, level);
     for entry in &mut iter {
         visit(&entry?)?;
     }
@@ -358,12 +357,12 @@ pub(super) fn partial_failure_code(keys_written: usize, code: u8) -> u8 {
 /// Like [`key_failure`], but also explains errors that only occur when a time to live is set.
 pub(super) fn ttl_failure(path: &Path, error: ClientError) -> Failure {
     match error {
-        ClientError::Rejected(CommandError::HasChildren) => {
+        ClientError::Rejected(RejectReason::HasChildren) => {
             let message = "the key has children, and another time to live or none; delete it with \
                         --recursive, or leave out --ttl";
             Failure::new(REFUSED, format_args!("{}: {message}", printable_path(path)))
         }
-        ClientError::Rejected(CommandError::Root) => {
+        ClientError::Rejected(RejectReason::Root) => {
             Failure::new(REFUSED, "/: the root has no time to live; leave out --ttl")
         }
         error => key_failure(path, error),

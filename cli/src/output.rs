@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 use std::fmt;
 use std::io::{self, Write};
-use zabkeeper_core::store::{KeyValue, Owner, Stat};
+use zabkeeper_core::api::{KeyValue, Owner, Stat};
 use zabkeeper_core::types::Revision;
 
 /// The JSON fields of a key: its name, its metadata, and `value` or `value_base64`.
@@ -51,7 +51,7 @@ pub(crate) fn stat_json(stat: &Stat) -> Map<String, Value> {
 /// Prints the result of a write.
 pub(crate) fn print_write_result(
     output: OutputFormat,
-    path: &zabkeeper_core::store::Path,
+    path: &zabkeeper_core::api::Path,
     revision: Revision,
     new_stat: &Stat,
 ) -> io::Result<()> {
@@ -175,7 +175,7 @@ pub(crate) fn print_table(out: &mut impl Write, rows: &[Vec<String>]) -> io::Res
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zabkeeper_core::store::Path;
+    use zabkeeper_core::api::Path;
 
     #[test]
     fn non_utf8_value_is_encoded_as_base64() {

@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use zabkeeper_core::store::{Check, CreateMode, ExpectedState, ParentPolicy, Path, Step, Txn};
+use zabkeeper_core::api::{Check, CreateMode, ExpectedState, ParentPolicy, Path, Step, Txn};
 use zabkeeper_core::types::{Payload, Revision};
 use zabkeeper_runtime_mio::text::{confusable_hint, json_confusable_hint};
 
@@ -160,13 +160,13 @@ fn parse_step(words: &[&str]) -> Result<Step, String> {
         ["get", key] => Step::Get(parse_path(key)?),
         ["add", key, rest @ ..] => {
             let (value, rest) = take_value(rest, STEP_USAGE)?;
-            Step::Add { path: parse_path(key)?, value, parents, lasts: parse_create_mode(rest)? }
+            Step::Add { path: parse_path(key)?, value, parents, mode: parse_create_mode(rest)? }
         }
         ["next", key, prefix, rest @ ..] => {
             let (parent, (value, rest)) = (parse_path(key)?, take_value(rest, STEP_USAGE)?);
             parent.child(&format!("{prefix}0")).map_err(|error| format!("the prefix: {error}"))?;
             let prefix = (*prefix).to_owned();
-            Step::Next { above: parent, prefix, value, parents, lasts: parse_create_mode(rest)? }
+            Step::AddSequential { parent, prefix, value, parents, mode: parse_create_mode(rest)? }
         }
         ["set", key, rest @ ..] => Step::Set {
             path: parse_path(key)?,
@@ -207,9 +207,9 @@ fn parse_sole_value(words: &[&str], usage: &str) -> Result<Payload, String> {
 /// Parses the words that specify when a new key is deleted automatically.
 fn parse_create_mode(words: &[&str]) -> Result<CreateMode, String> {
     match words {
-        [] => Ok(CreateMode::Always),
+        [] => Ok(CreateMode::Persistent),
         ["container"] => Ok(CreateMode::Container),
-        ["ttl", time] => Ok(CreateMode::Millis(duration::parse_ttl_millis(time)?)),
+        ["ttl", time] => Ok(CreateMode::TtlMillis(duration::parse_ttl_millis(time)?)),
         _ => Err(STEP_USAGE.to_owned()),
     }
 }
@@ -272,7 +272,7 @@ mod tests {
         for (time, millis) in [("90", 90_000), ("7d", 604_800_000), ("500ms", 500), ("0", 0)] {
             let step = first_step(&format!("then add a b ttl {time}"));
             assert!(
-                matches!(step, Step::Add { lasts: CreateMode::Millis(actual), .. } if actual == millis)
+                matches!(step, Step::Add { mode: CreateMode::TtlMillis(actual), .. } if actual == millis)
             );
         }
     }

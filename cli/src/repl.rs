@@ -14,7 +14,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{self, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use zabkeeper_core::store::Path;
+use zabkeeper_core::api::Path;
 use zabkeeper_core::types::{Payload, ReadLevel};
 use zabkeeper_runtime_mio::client::{
     Client, ClientError, ClientOptions, Listing, Operations, Written,

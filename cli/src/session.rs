@@ -7,8 +7,8 @@ use super::output;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use zabkeeper_core::store::{
-    Answer, Command as StoreCommand, Op, Owner, Path, SessionCommand, SessionError, SessionInfo,
+use zabkeeper_core::api::{
+    Command as StoreCommand, Op, Owner, Path, Response, SessionCommand, SessionError, SessionInfo,
 };
 use zabkeeper_core::types::{ReadLevel, SessionId};
 use zabkeeper_runtime_mio::client::{Client, ClientError, Listing, Operations};
@@ -105,7 +105,7 @@ fn show(connect: &ConnectOptions, id: u64) -> Result<(), Failure> {
 fn ephemeral_keys(client: &mut Client, session: SessionId) -> Result<Vec<Path>, Failure> {
     let listing = Listing { recursive: true, ..Listing::below(Path::root()) };
     let mut keys = Vec::new();
-    for entry in client.walk(listing, ReadLevel::Linearizable) {
+    for entry in client.list_iter(listing, ReadLevel::Linearizable) {
         let entry = entry?;
         if entry.stat.owner == Owner::Session(session) {
             keys.push(entry.path);
@@ -120,13 +120,13 @@ fn kill(connect: &ConnectOptions, id: u64) -> Result<(), Failure> {
     let mut info = find_session(&mut client, id)?.ok_or_else(|| no_such_session(id))?;
     for _ in 0..MAX_KILL_ATTEMPTS {
         let end = StoreCommand::Session(SessionCommand::End(info.attachment));
-        let answer = client.call(Op::Write(end)).map(|done| done.answer);
+        let answer = client.execute(Op::Write(end)).map(|done| done.response);
         match answer {
             // `Gone` also means success: if a reply is lost, the client library repeats the
             // command, and the first execution may have ended the session.
-            Ok(Answer::Session(Ok(_) | Err(SessionError::Gone))) => return Ok(()),
-            Ok(Answer::Session(Err(SessionError::Moved))) => {}
-            Ok(Answer::Session(Err(why))) => {
+            Ok(Response::Session(Ok(_) | Err(SessionError::Gone))) => return Ok(()),
+            Ok(Response::Session(Err(SessionError::Moved))) => {}
+            Ok(Response::Session(Err(why))) => {
                 return Err(Failure::new(REFUSED, format_args!("session {id}: {why}")));
             }
             Ok(_) | Err(ClientError::Unknown) => {

@@ -8,8 +8,8 @@ use super::output;
 use serde_json::{Map, Value, json};
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
+use zabkeeper_core::api::{Effect, KeyValue, RevisionChanges, Watch, WatchScope};
 use zabkeeper_core::client::{Position, WatchEvent};
-use zabkeeper_core::store::{Effect, KeyValue, RevisionChanges, Watch, WatchScope};
 use zabkeeper_core::types::{ReadLevel, Revision};
 use zabkeeper_runtime_mio::client::{Operations, WatchStream};
 

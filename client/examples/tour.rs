@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::time::Duration;
+use zabkeeper_client::api::{Command, Op, Path};
 use zabkeeper_client::kv::{self, Client, Event, Options};
-use zabkeeper_client::store::{Command, Op, Path};
 use zabkeeper_client::types::ReadLevel;
 use zabkeeper_client::{
     AsyncClient, ClientOptions, Hook, SessionOptions, SharedClient, TraceEvent, endpoint_list,
@@ -121,9 +121,11 @@ fn show_deadline(client: &Client) -> ExampleResult {
 }
 
 fn show_options(nodes: &str) -> ExampleResult {
-    let hook = Hook::new(|step| match step {
-        TraceEvent::Ended { took, outcome: Err(error), .. } => eprintln!("{error}, after {took:?}"),
-        TraceEvent::Trouble { endpoint, why } => eprintln!("{endpoint}: {why}"),
+    let hook = Hook::from_fn(|step| match step {
+        TraceEvent::Ended { elapsed: took, result: Err(error), .. } => {
+            eprintln!("{error}, after {took:?}")
+        }
+        TraceEvent::ConnectionFailed { endpoint, reason: why } => eprintln!("{endpoint}: {why}"),
         _ => {}
     });
     let options = Options::new(nodes)?.prefix("teams/search")?.hook(hook);
@@ -138,7 +140,7 @@ fn show_pipeline(client: &Client) -> ExampleResult {
     let set = |number: u32| {
         let path = Path::parse(&format!("numbers/{number}"))?;
         let value = number.to_string().into_bytes().into();
-        Ok::<_, Box<dyn Error>>(client.shared().begin(Op::Write(Command::Set { path, value })))
+        Ok::<_, Box<dyn Error>>(client.shared().send(Op::Write(Command::Set { path, value })))
     };
     let replies = (0..100).map(set).collect::<Result<Vec<_>, _>>()?;
     for reply in replies {

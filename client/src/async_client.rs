@@ -12,11 +12,11 @@ use std::pin::Pin;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::thread;
-use zabkeeper_core::client::Position;
-use zabkeeper_core::store::{
+use zabkeeper_core::api::{
     Command, CreateMode, ExpectedState, KeyValue, Page, ParentPolicy, Path, Step, Txn, TxnResult,
     Watch,
 };
+use zabkeeper_core::client::Position;
 use zabkeeper_core::types::{Payload, ReadLevel, Revision};
 use zabkeeper_core::zab::Status;
 
@@ -26,8 +26,8 @@ const MAX_BUFFERED_EVENTS: usize = 16;
 /// A client for async programs. Clones share their connection and their session.
 ///
 /// ```no_run
-/// use zabkeeper_client::store::Path;
-/// use zabkeeper_client::words::ReadLevel;
+/// use zabkeeper_client::api::Path;
+/// use zabkeeper_client::types::ReadLevel;
 /// use zabkeeper_client::{AsyncClient, ClientOptions};
 ///
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -79,8 +79,8 @@ impl AsyncClient {
         &self.0
     }
 
-    fn submit<T>(&self, typed_op: TypedOp<T>) -> Reply<T> {
-        Reply { pending: self.0.begin(typed_op.op), decode: typed_op.decode }
+    pub(crate) fn submit<T>(&self, typed_op: TypedOp<T>) -> Reply<T> {
+        Reply { pending: self.0.send(typed_op.op), decode: typed_op.decode }
     }
 
     /// Reads one key. See [`Operations::get`](super::Operations::get).
@@ -122,13 +122,18 @@ impl AsyncClient {
     }
 
     /// Creates a key with the given lifetime. Rejected if the key already exists.
-    pub fn create(&self, path: &Path, value: Payload, mode: CreateMode) -> Reply<Written> {
+    pub fn create_with_mode(
+        &self,
+        path: &Path,
+        value: Payload,
+        mode: CreateMode,
+    ) -> Reply<Written> {
         self.submit(TypedOp::create(path, value, mode))
     }
 
     /// Creates a key whose name ends with a sequence number. See
-    /// [`Operations::create_next`](super::Operations::create_next).
-    pub fn create_next(
+    /// [`Operations::create_sequential`](super::Operations::create_sequential).
+    pub fn create_sequential(
         &self,
         parent: &Path,
         prefix: &str,
@@ -139,7 +144,7 @@ impl AsyncClient {
     }
 
     /// Executes a transaction. Its steps take effect at the same revision, or not at all.
-    pub fn transact(&self, txn: Txn) -> Reply<(Revision, TxnResult)> {
+    pub fn run_txn(&self, txn: Txn) -> Reply<(Revision, TxnResult)> {
         self.submit(TypedOp::transact(txn))
     }
 
@@ -296,7 +301,7 @@ mod tests {
     use super::*;
     use std::net::TcpListener;
     use std::pin::pin;
-    use zabkeeper_core::store::WatchScope;
+    use zabkeeper_core::api::WatchScope;
 
     #[test]
     fn a_watch_that_is_used_after_a_fork_ends_with_an_error() {

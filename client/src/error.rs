@@ -1,9 +1,9 @@
 //! The errors of requests. They tell the caller whether a request may have been executed.
 
-use std::fmt;
-use std::io;
 use std::time::Duration;
-use zabkeeper_core::store::{CommandError, MAX_VALUE_BYTES, SessionError};
+use std::{fmt, io};
+use zabkeeper_core::api::{RejectReason, SessionError};
+use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_core::types::RefuseReason;
 
 /// The reason why a request failed.
@@ -18,7 +18,7 @@ pub enum ClientError {
         bytes: u64,
     },
     /// The command was rejected for this reason, and had no effect.
-    Rejected(CommandError),
+    Rejected(RejectReason),
     /// The request was not executed, because the session has ended or no longer belongs to this
     /// client.
     Session(SessionError),

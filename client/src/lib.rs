@@ -20,10 +20,13 @@
 //!
 //! - [`SharedClient`] is for any number of threads, and [`AsyncClient`] for async programs.
 //! - [`Client`] belongs to one thread, and starts other threads only to look up host names and to
-//!   compare its endpoints. With [`Client::submit`] and [`Client::collect`], it can have many
+//!   compare its endpoints. With [`Client::send`] and [`Client::receive`], it can have many
 //!   requests in progress at the same time.
 #![cfg_attr(not(doctest), doc = "\n", doc = include_str!("../README.md"))]
 //!
+
+#[macro_use]
+mod v0_1;
 
 mod async_client;
 mod clock;
@@ -47,7 +50,6 @@ mod sockets;
 mod trace;
 mod ttl;
 mod typed_op;
-mod v0_1;
 mod watch_stream;
 
 pub use async_client::{AsyncClient, AsyncWatchStream, Reply};
@@ -66,7 +68,7 @@ pub use zabkeeper_core::client::{Position, PositionError, SessionState, WatchEve
 pub use zabkeeper_core::zab::{
     FollowerStatus, HealthIssue, Membership, MisaddressedVotes, RoleStatus, Status,
 };
-pub use zabkeeper_core::{store, types};
+pub use zabkeeper_core::{api, store, types};
 
 use clock::Clock;
 use options::{state_machine_config, to_micros};
@@ -76,13 +78,12 @@ use sockets::{SocketEvent, SocketSet};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant as StdInstant};
+use zabkeeper_core::api::{
+    Attachment, Command, Op, Refusal, RequestResult, Response, SessionCommand, Step,
+};
 use zabkeeper_core::client::{Action, AnyClient, ENSEMBLE_REPLACED, Event, NodeEnsemble};
-use zabkeeper_core::store::{
-    Answer, Attachment, Command, MAX_VALUE_BYTES, Op, SessionCommand, Step,
-};
-use zabkeeper_core::types::{
-    Instant, Micros, RefuseReason, RequestId, RequestResult, Revision, SessionId,
-};
+use zabkeeper_core::store::MAX_VALUE_BYTES;
+use zabkeeper_core::types::{Instant, Micros, RequestId, Revision, SessionId};
 use zabkeeper_proto::client::ClientRequest;
 
 #[doc(hidden)]
@@ -99,27 +100,35 @@ pub mod parts {
 /// clock of the timers continues, but the timeout of the wait stands still. So without this limit,
 /// a keepalive could be late.
 const MAX_POLL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum time for which [`Client::submit`] may queue requests without sending them.
+/// Maximum time for which [`Client::send`] may queue requests without sending them.
 const MAX_SEND_DELAY: Duration = Duration::from_millis(10);
 /// Time limit of [`Client::refresh_members`].
 const MEMBER_REFRESH_TIMEOUT: Micros = Micros::millis(10_000);
 
 fn has_invalid_name_prefix(step: &Step) -> bool {
-    matches!(step, Step::Next { prefix, .. } if prefix.contains(['/', '\0']))
+    matches!(step, Step::AddSequential { prefix, .. } if prefix.contains(['/', '\0']))
 }
 
 /// The result of an operation that was executed.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub struct Completion {
     /// For a write, the revision of its log entry. For a read, the revision of the state that was
     /// read.
     pub revision: Revision,
     /// The answer. If a command was rejected, for example because its key already exists, this
     /// contains the reason.
-    pub answer: Answer,
+    pub response: Response,
 }
 
-/// The ticket of a submitted operation, and its result.
+impl Completion {
+    /// Creates a result, for example in a mock of [`Operations`].
+    pub const fn new(revision: Revision, response: Response) -> Self {
+        Self { revision, response }
+    }
+}
+
+/// The id of a submitted operation, and its result.
 pub type CompletedRequest = (RequestId, Result<Completion, ClientError>);
 
 /// A client of an ensemble. The [crate documentation](self) has an example.
@@ -133,7 +142,7 @@ pub struct Client {
     last_request_id: u64,
     in_flight: BTreeMap<RequestId, InFlightRequest>,
     results: BTreeMap<RequestId, Result<Completion, ClientError>>,
-    actions: Vec<Action<Op, Answer>>,
+    actions: Vec<Action<Op, Response>>,
     /// The time of the last call of [`SocketSet::wait`], which sends requests and receives answers.
     last_poll_at: StdInstant,
 }
@@ -148,7 +157,7 @@ struct InFlightRequest {
 }
 
 impl Operations for Client {
-    fn call(&mut self, op: Op) -> Result<Completion, ClientError> {
+    fn execute(&mut self, op: Op) -> Result<Completion, ClientError> {
         self.submit_and_wait(op)
     }
 }
@@ -207,7 +216,7 @@ impl Client {
             self.handle_socket_events(Some(Duration::ZERO))?;
             self.sockets.clear_failures();
         }
-        let request_id = self.submit(op)?;
+        let request_id = self.send(op)?;
         let result = self.wait_for_result(request_id, is_write);
         // If the call has failed before its time limit, the node may still answer. `record_completion` removes
         // the request, so that the client ignores this answer.
@@ -224,11 +233,7 @@ impl Client {
     ) -> bool {
         let Some(in_flight) = self.in_flight.remove(&request_id) else { return false };
         let elapsed = in_flight.started_at.elapsed();
-        self.sockets.tracer().emit(TraceEvent::Ended {
-            request: request_id,
-            took: elapsed,
-            outcome: result,
-        });
+        self.sockets.tracer().emit(TraceEvent::Ended { request_id, elapsed, result });
         true
     }
 
@@ -262,10 +267,10 @@ impl Client {
         }
     }
 
-    /// Submits an operation without waiting for its result, which [`Client::collect`] returns. With
+    /// Submits an operation without waiting for its result, which [`Client::receive`] returns. With
     /// a session, writes take effect in the order in which they were submitted. A read may see
     /// writes that were submitted after it.
-    pub fn submit(&mut self, op: Op) -> Result<RequestId, ClientError> {
+    pub fn send(&mut self, op: Op) -> Result<RequestId, ClientError> {
         self.submit_within(self.options.timeout, op)
     }
 
@@ -275,7 +280,7 @@ impl Client {
         {
             return Err(ClientError::TooLarge { bytes: command.max_value_bytes() as u64 });
         }
-        if let Op::Write(Command::Transact(txn)) = &op
+        if let Op::Write(Command::Txn(txn)) = &op
             && txn.steps().any(has_invalid_name_prefix)
         {
             let reason = "the beginning of a numbered key's name must not contain `/` or NUL";
@@ -318,7 +323,7 @@ impl Client {
             request_id,
             InFlightRequest { started_at: StdInstant::now(), timeout, send_count: 0 },
         );
-        self.sockets.tracer().emit(TraceEvent::Begun { request: request_id, op });
+        self.sockets.tracer().emit(TraceEvent::Started { request_id, op });
         (request_id, self.now().after(to_micros(timeout)))
     }
 
@@ -340,7 +345,7 @@ impl Client {
 
     /// Waits until one of the submitted operations has ended, and returns its result. Returns
     /// `None` if all results were collected.
-    pub fn collect(&mut self) -> Result<Option<CompletedRequest>, ClientError> {
+    pub fn receive(&mut self) -> Result<Option<CompletedRequest>, ClientError> {
         loop {
             if let Some(result) = self.results.pop_first() {
                 return Ok(Some(result));
@@ -420,13 +425,13 @@ impl Client {
         }
     }
 
-    fn handle(&mut self, event: Event<Op, Answer>) {
+    fn handle(&mut self, event: Event<Op, Response>) {
         self.run_state_machine(|state_machine, now, out| state_machine.handle(now, event, out));
     }
 
     fn run_state_machine(
         &mut self,
-        step: impl FnOnce(&mut AnyClient, Instant, &mut Vec<Action<Op, Answer>>),
+        step: impl FnOnce(&mut AnyClient, Instant, &mut Vec<Action<Op, Response>>),
     ) {
         let now = self.now();
         let mut actions = std::mem::take(&mut self.actions);
@@ -437,7 +442,7 @@ impl Client {
         self.actions = actions;
     }
 
-    fn execute_action(&mut self, action: Action<Op, Answer>) {
+    fn execute_action(&mut self, action: Action<Op, Response>) {
         match action {
             Action::Connect { conn, endpoint } => self.sockets.connect(conn, endpoint),
             Action::Close(conn) => self.sockets.close(conn),
@@ -476,25 +481,25 @@ impl Client {
             if in_flight.send_count > 1 {
                 self.sockets
                     .tracer()
-                    .emit(TraceEvent::Retried { request: request_id, sent: in_flight.send_count });
+                    .emit(TraceEvent::Retried { request_id, send_count: in_flight.send_count });
             }
         }
     }
 
     fn to_client_result(
         &self,
-        result: RequestResult<Answer>,
+        result: RequestResult<Response>,
         timeout: Duration,
     ) -> Result<Completion, ClientError> {
         match result {
-            RequestResult::Done { revision, mut answer } => {
+            RequestResult::Done { revision, response: mut answer } => {
                 self.prefix.strip_from_answer(&mut answer);
-                Ok(Completion { revision, answer })
+                Ok(Completion { revision, response: answer })
             }
-            RequestResult::Refused(RefuseReason::TimedOut) => {
+            RequestResult::Refused(Refusal::TimedOut) => {
                 Err(self.sockets.endpoints().timeout_error(timeout))
             }
-            RequestResult::Refused(reason) => Err(ClientError::Refused(reason)),
+            RequestResult::Refused(reason) => Err(ClientError::Refused(reason.into())),
             RequestResult::Invalid(reason) if reason == ENSEMBLE_REPLACED => {
                 Err(ClientError::EnsembleReplaced)
             }

@@ -2,7 +2,7 @@
 
 use super::{ClientError, Listing, Operations};
 use std::vec;
-use zabkeeper_core::store::KeyValue;
+use zabkeeper_core::api::KeyValue;
 use zabkeeper_core::types::{ReadLevel, Revision};
 
 /// The keys of a listing, in order. Each page is requested when it is needed, so the pages can have

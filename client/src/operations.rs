@@ -3,8 +3,8 @@
 use super::typed_op::TypedOp;
 use super::{ClientError, Completion, ListIter, ttl};
 use std::time::Duration;
-use zabkeeper_core::store::{
-    Command, CommandError, CreateMode, ExpectedState, KeyValue, Op, Page, ParentPolicy, Path,
+use zabkeeper_core::api::{
+    Command, CreateMode, ExpectedState, KeyValue, Op, Page, ParentPolicy, Path, RejectReason,
     SessionInfo, Stat, Step, StepResult, Txn, TxnResult,
 };
 use zabkeeper_core::types::{Payload, ReadLevel, Revision, SessionId};
@@ -72,8 +72,13 @@ impl Listing {
 
 /// The operations that a client can execute on an ensemble.
 pub trait Operations {
-    /// Executes one operation and waits for its result.
-    fn call(&mut self, op: Op) -> Result<Completion, ClientError>;
+    /// Executes one operation and waits for its result. Every implementation must provide this
+    /// method. All others are built on it.
+    fn execute(&mut self, op: Op) -> Result<Completion, ClientError> {
+        crate::v0_1::execute_with_call(self, op)
+    }
+
+    v0_1_operations!();
 
     /// Reads one key. A local read never returns an older state than this client has already seen.
     fn get(&mut self, path: &Path, level: ReadLevel) -> Result<Read<KeyValue>, ClientError> {
@@ -92,7 +97,7 @@ pub trait Operations {
     ///
     /// An existing key with a different time to live, or without one, is deleted and created again.
     /// Its `version` then restarts at 0. If such a key has children, the call is rejected with
-    /// [`CommandError::HasChildren`].
+    /// [`RejectReason::HasChildren`].
     fn set_with_ttl(
         &mut self,
         path: &Path,
@@ -131,12 +136,12 @@ pub trait Operations {
     /// [`ClientError::Unknown`].
     fn delete_all(&mut self, path: &Path) -> Result<Deleted, ClientError> {
         match self.delete(path, true) {
-            Err(ClientError::Rejected(CommandError::TooMany)) => {}
+            Err(ClientError::Rejected(RejectReason::TooMany)) => {}
             other => return other.map(|written| Deleted { written, parts: 1 }),
         }
         for write_count in 1.. {
             match self.write(Command::Clear { path: path.clone() }) {
-                Err(ClientError::Rejected(CommandError::Unfinished)) => {}
+                Err(ClientError::Rejected(RejectReason::Unfinished)) => {}
                 // Earlier writes have already deleted some keys, so the error must not claim that
                 // nothing was changed.
                 Err(_) if write_count > 1 => return Err(ClientError::Unknown),
@@ -186,7 +191,7 @@ pub trait Operations {
     }
 
     /// Executes a transaction. Its steps take effect at the same revision, or not at all.
-    fn transact(&mut self, txn: Txn) -> Result<(Revision, TxnResult), ClientError> {
+    fn run_txn(&mut self, txn: Txn) -> Result<(Revision, TxnResult), ClientError> {
         run_typed(self, TypedOp::transact(txn))
     }
 
@@ -197,7 +202,7 @@ pub trait Operations {
 
     /// Iterates over the keys of a listing, and requests further pages as needed. The limit of the
     /// listing applies to all pages together.
-    fn walk(&mut self, listing: Listing, level: ReadLevel) -> ListIter<'_, Self>
+    fn list_iter(&mut self, listing: Listing, level: ReadLevel) -> ListIter<'_, Self>
     where
         Self: Sized,
     {
@@ -210,7 +215,7 @@ pub trait Operations {
     }
 
     /// Creates a key with the given lifetime. Rejected if the key already exists.
-    fn create(
+    fn create_with_mode(
         &mut self,
         path: &Path,
         value: Payload,
@@ -222,7 +227,7 @@ pub trait Operations {
     /// Creates a key below `parent`. Its name consists of `prefix` and a number of at least ten
     /// digits. The number increases with every key created in this way below `parent`, so later
     /// names with the same prefix sort after earlier ones.
-    fn create_next(
+    fn create_sequential(
         &mut self,
         parent: &Path,
         prefix: &str,
@@ -235,10 +240,10 @@ pub trait Operations {
     /// Executes a transaction with one step.
     #[doc(hidden)]
     fn step(&mut self, step: Step) -> Result<(Revision, StepResult), ClientError> {
-        let (revision, txn_result) = self.transact(Txn { then: vec![step], ..Txn::default() })?;
+        let (revision, txn_result) = self.run_txn(Txn { then: vec![step], ..Txn::default() })?;
         match txn_result.steps {
             Ok(mut steps) => steps.pop().map(|step| (revision, step)).ok_or(ClientError::Unknown),
-            Err(failure) => Err(ClientError::Rejected(failure.why)),
+            Err(failure) => Err(ClientError::Rejected(failure.error.into())),
         }
     }
 
@@ -262,7 +267,7 @@ fn run_typed<C: Operations + ?Sized, T>(
     client: &mut C,
     typed_op: TypedOp<T>,
 ) -> Result<T, ClientError> {
-    client.call(typed_op.op).and_then(typed_op.decode)
+    client.execute(typed_op.op).and_then(typed_op.decode)
 }
 
 #[cfg(test)]
@@ -274,7 +279,7 @@ mod tests {
     struct FailingClient(Vec<ClientError>);
 
     impl Operations for FailingClient {
-        fn call(&mut self, _: Op) -> Result<Completion, ClientError> {
+        fn execute(&mut self, _: Op) -> Result<Completion, ClientError> {
             Err(self.0.remove(0))
         }
     }
@@ -283,13 +288,13 @@ mod tests {
     fn a_deletion_that_fails_halfway_ends_as_unknown() {
         let rejected = ClientError::Rejected;
         let unreachable = || ClientError::Unreachable(FailedEndpoints::default());
-        for last in [unreachable(), rejected(CommandError::NotFound)] {
-            let errors = [CommandError::TooMany, CommandError::Unfinished].map(rejected);
+        for last in [unreachable(), rejected(RejectReason::NotFound)] {
+            let errors = [RejectReason::TooMany, RejectReason::Unfinished].map(rejected);
             let mut client = FailingClient(errors.into_iter().chain([last]).collect());
             let key = Path::parse("a").unwrap();
             assert_eq!(client.delete_all(&key), Err(ClientError::Unknown));
         }
-        let mut client = FailingClient(vec![rejected(CommandError::TooMany), unreachable()]);
+        let mut client = FailingClient(vec![rejected(RejectReason::TooMany), unreachable()]);
         assert_eq!(client.delete_all(&Path::parse("a").unwrap()), Err(unreachable()));
     }
 }

@@ -3,8 +3,8 @@
 use super::{ClientError, Hook, random};
 use rand::RngExt;
 use std::time::Duration;
+use zabkeeper_core::api::{MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Path, Secret};
 use zabkeeper_core::client::{Config, SessionConfig};
-use zabkeeper_core::store::{MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Path, Secret};
 use zabkeeper_core::types::{Micros, SessionId};
 
 /// The options of a client.

@@ -3,14 +3,19 @@
 
 use super::ClientError;
 use std::sync::Arc;
-use zabkeeper_core::client::WatchEvent;
-use zabkeeper_core::store::{
-    Answer, Command, Effect, KeyValue, Op, Path, Query, RevisionChanges, Step, StepResult, Txn,
+use zabkeeper_core::api::{
+    Command, Effect, KeyValue, Op, Path, Query, Response, RevisionChanges, Step, StepResult, Txn,
 };
+use zabkeeper_core::client::WatchEvent;
 
 /// The key that a client uses as its root.
 #[derive(Clone, Debug)]
 pub(super) struct Prefix(Path);
+
+/// A request with unknown keys must fail, because it could reach keys outside the prefix.
+fn unknown_request() -> ClientError {
+    ClientError::Options("this request cannot be used with a prefix".to_owned())
+}
 
 impl Prefix {
     pub(super) const fn new(root: Path) -> Self {
@@ -30,8 +35,10 @@ impl Prefix {
                 }
                 Query::Watch { watch, .. } => self.add_to_path(&mut watch.path),
                 Query::Session(_) | Query::Sessions { .. } => Ok(()),
+                _ => Err(unknown_request()),
             },
-            Op::Status => Ok(()),
+            Op::Status | Op::Operator(_) => Ok(()),
+            _ => Err(unknown_request()),
         }
     }
 
@@ -41,13 +48,14 @@ impl Prefix {
             | Command::Set { path, .. }
             | Command::Delete { path, .. }
             | Command::Clear { path }
-            | Command::Reap { path, .. } => self.add_to_path(path),
-            Command::Transact(Txn { checks, then, otherwise }) => {
+            | Command::DeleteExpired { path, .. } => self.add_to_path(path),
+            Command::Txn(Txn { checks, then, otherwise }) => {
                 checks.iter_mut().try_for_each(|check| self.add_to_path(&mut check.path))?;
                 then.iter_mut().chain(otherwise).try_for_each(|step| self.add_to_step(step))
             }
-            Command::Numbered(_, command) => self.add_to_command(command),
+            Command::Sequenced(_, command) => self.add_to_command(command),
             Command::Session(_) => Ok(()),
+            _ => Err(unknown_request()),
         }
     }
 
@@ -56,9 +64,10 @@ impl Prefix {
             Step::Check(check) => self.add_to_path(&mut check.path),
             Step::Get(path)
             | Step::Add { path, .. }
-            | Step::Next { above: path, .. }
+            | Step::AddSequential { parent: path, .. }
             | Step::Set { path, .. }
             | Step::Delete { path, .. } => self.add_to_path(path),
+            _ => Err(unknown_request()),
         }
     }
 
@@ -75,33 +84,37 @@ impl Prefix {
     }
 
     /// Removes the prefix from all keys of an answer.
-    pub(super) fn strip_from_answer(&self, answer: &mut Answer) {
+    pub(super) fn strip_from_answer(&self, answer: &mut Response) {
         match answer {
             _ if self.0.is_root() => {}
-            Answer::Node(key_value) => {
+            Response::KeyValue(key_value) => {
                 key_value.iter_mut().for_each(|key_value| self.strip_from_path(&mut key_value.path))
             }
-            Answer::List(page) => {
+            Response::List(page) => {
                 page.iter_mut().for_each(|page| self.strip_from_nodes(&mut page.nodes));
             }
-            Answer::Transacted(txn_result) => {
+            Response::Txn(txn_result) => {
                 for step in txn_result.steps.iter_mut().flatten() {
                     match step {
-                        StepResult::Got(Some(KeyValue { path, .. }))
-                        | StepResult::Named(path, _) => {
+                        StepResult::Read(Some(KeyValue { path, .. }))
+                        | StepResult::CreatedSequential(path, _) => {
                             self.strip_from_path(path);
                         }
-                        StepResult::Got(None) | StepResult::Held | StepResult::Written(_) => {}
+                        StepResult::Read(None)
+                        | StepResult::CheckPassed
+                        | StepResult::Written(_) => {}
+                        _ => {}
                     }
                 }
             }
-            Answer::Written(_)
-            | Answer::Status(_)
-            | Answer::Session(_)
-            | Answer::Sessions { .. } => {}
-            Answer::Changes(changes) => {
-                changes.told.iter_mut().for_each(|changes| self.strip_from_changes(changes));
+            Response::Written(_)
+            | Response::Status(_)
+            | Response::Session(_)
+            | Response::Sessions { .. } => {}
+            Response::Changes(changes) => {
+                changes.changes.iter_mut().for_each(|changes| self.strip_from_changes(changes));
             }
+            _ => {}
         }
     }
 
@@ -146,7 +159,7 @@ impl Prefix {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zabkeeper_core::store::{MAX_PATH_BYTES, Stat};
+    use zabkeeper_core::api::{MAX_PATH_BYTES, Stat};
 
     fn path(text: &str) -> Path {
         Path::parse(text).unwrap()
@@ -160,13 +173,13 @@ mod tests {
                 let mut prefixed = path(key);
                 prefix.add_to_path(&mut prefixed).unwrap();
                 assert!(prefixed.starts_with(&path(root)), "{root}, {key}: {prefixed}");
-                let mut answer = Answer::Node(Some(KeyValue {
+                let mut answer = Response::KeyValue(Some(KeyValue {
                     path: prefixed,
                     value: None,
                     stat: Stat::default(),
                 }));
                 prefix.strip_from_answer(&mut answer);
-                let Answer::Node(Some(key_value)) = answer else { panic!("{answer:?}") };
+                let Response::KeyValue(Some(key_value)) = answer else { panic!("{answer:?}") };
                 assert_eq!(key_value.path, path(key), "below {root}");
             }
         }

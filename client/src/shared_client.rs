@@ -3,14 +3,14 @@
 //!
 //! ```no_run
 //! use std::time::Duration;
-//! use zabkeeper_client::store::{Lasts, Path};
-//! use zabkeeper_client::{Calls, ClientOptions, SessionOptions, Shared};
+//! use zabkeeper_client::api::{CreateMode, Path};
+//! use zabkeeper_client::{Operations, ClientOptions, SessionOptions, SharedClient};
 //!
 //! let mut options = ClientOptions::new(vec!["127.0.0.1:4213".to_owned()]);
 //! options.session = Some(SessionOptions::new(Duration::from_secs(10)));
-//! let mut client = Shared::start(options)?;
+//! let mut client = SharedClient::start(options)?;
 //! // The key is deleted ten to twenty seconds after this process has ended.
-//! client.create(&Path::parse("workers/7")?, b"here".to_vec().into(), Lasts::Session)?;
+//! client.create_with_mode(&Path::parse("workers/7")?, b"here".to_vec().into(), CreateMode::Ephemeral)?;
 //! let mut other = client.clone();
 //! std::thread::spawn(move || other.set(&Path::parse("a").unwrap(), b"1".to_vec().into()));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
@@ -31,8 +31,8 @@ use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
+use zabkeeper_core::api::{Op, Response, SessionError};
 use zabkeeper_core::client::SessionState;
-use zabkeeper_core::store::{Answer, Op, SessionError};
 use zabkeeper_core::types::{self, Micros, RequestId};
 
 /// Interval at which an idle client checks whether it can still reach the ensemble.
@@ -129,7 +129,7 @@ impl SharedClient {
 
     /// Begins an operation without waiting for its result. The operations of each thread are sent
     /// in order. With a session, writes are also executed in this order.
-    pub fn begin(&self, op: Op) -> PendingReply {
+    pub fn send(&self, op: Op) -> PendingReply {
         self.enqueue(JobKind::Execute(op))
     }
 
@@ -152,11 +152,11 @@ impl SharedClient {
     /// contains the time until which the session certainly lasts, measured by this client's clock.
     ///
     /// ```no_run
-    /// use zabkeeper_client::words::SessionId;
-    /// use zabkeeper_client::{SessionState, Shared};
+    /// use zabkeeper_client::types::SessionId;
+    /// use zabkeeper_client::{SessionState, SharedClient};
     ///
     /// // The id for `SessionOptions::resume`, with which another process continues the session.
-    /// fn id(client: &Shared) -> Option<SessionId> {
+    /// fn id(client: &SharedClient) -> Option<SessionId> {
     ///     let SessionState::Open(info, _) = client.session()? else { return None };
     ///     Some(info.attachment.session)
     /// }
@@ -184,9 +184,9 @@ impl SharedClient {
     /// ended. After [`ClientError::Unknown`], the session may continue until its timeout, but this
     /// client does not use it any more.
     pub fn end_session(&mut self) -> Result<(), ClientError> {
-        match self.enqueue(JobKind::EndSession).wait()?.answer {
-            Answer::Session(Ok(_) | Err(SessionError::Gone)) => Ok(()),
-            Answer::Session(Err(reason)) => Err(ClientError::Session(reason)),
+        match self.enqueue(JobKind::EndSession).wait()?.response {
+            Response::Session(Ok(_) | Err(SessionError::Gone)) => Ok(()),
+            Response::Session(Err(reason)) => Err(ClientError::Session(reason)),
             _ => Err(ClientError::Unknown),
         }
     }
@@ -200,8 +200,8 @@ impl SharedClient {
 }
 
 impl Operations for SharedClient {
-    fn call(&mut self, op: Op) -> Result<Completion, ClientError> {
-        self.begin(op).wait()
+    fn execute(&mut self, op: Op) -> Result<Completion, ClientError> {
+        self.send(op).wait()
     }
 }
 
@@ -322,7 +322,7 @@ mod tests {
     use crate::Hook;
     use crate::sockets::tests::serve_answer;
     use std::net::TcpListener;
-    use zabkeeper_core::store::Path;
+    use zabkeeper_core::api::Path;
     use zabkeeper_core::types::ReadLevel;
 
     fn options(listener: &TcpListener) -> ClientOptions {
@@ -332,10 +332,10 @@ mod tests {
     #[test]
     fn a_panic_in_the_hook_does_not_end_the_client() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let hook = Some(Hook::new(|_| panic!("this hook always fails")));
+        let hook = Some(Hook::from_fn(|_| panic!("this hook always fails")));
         let mut client = SharedClient::start(ClientOptions { hook, ..options(&listener) }).unwrap();
         thread::spawn(move || {
-            let answer = Answer::Node(None);
+            let answer = Response::KeyValue(None);
             listener.incoming().flatten().for_each(|stream| serve_answer(stream, &answer));
         });
         for _ in 0..2 {
@@ -424,7 +424,7 @@ mod tests {
             client.poll_once(None).unwrap();
         }
         assert_eq!(counters.troubles.get(), 0);
-        client.submit(Op::Status).unwrap();
+        client.send(Op::Status).unwrap();
         while counters.troubles.get() == 0 {
             client.poll_once(None).unwrap();
         }

@@ -7,8 +7,8 @@ use std::io::{self, ErrorKind};
 use std::mem;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
+use zabkeeper_core::api::Op;
 use zabkeeper_core::client::{ClientConnection, HANDSHAKE_TIMEOUT};
-use zabkeeper_core::store::Op;
 use zabkeeper_proto::client::{ClientRequest, encode_subscription};
 
 /// The request id of the greeting: a status request, which the client sends first on each

@@ -24,12 +24,12 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use zabkeeper_core::api::{Op, Response};
 use zabkeeper_core::client::{Event as MachineEvent, NodeEnsemble};
-use zabkeeper_core::store::{Answer, Op};
 use zabkeeper_core::types::ConnId;
 use zabkeeper_proto::client::{ClientRequest, encode_request};
 
-type Event = MachineEvent<Op, Answer>;
+type Event = MachineEvent<Op, Response>;
 
 /// An event for the state machine.
 #[derive(Debug)]
@@ -404,7 +404,8 @@ impl SocketSet {
     fn record_failure(&mut self, endpoint: usize, failure: EndpointFailure) {
         if !self.suppress_failures {
             let target = self.endpoints.last_target(endpoint);
-            self.tracer.emit(TraceEvent::Trouble { endpoint: target, why: failure.reason() });
+            self.tracer
+                .emit(TraceEvent::ConnectionFailed { endpoint: target, reason: failure.reason() });
         }
         self.endpoints.record_failure(endpoint, failure);
     }

@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use zabkeeper_core::store::Op;
+use zabkeeper_core::api::Op;
 use zabkeeper_core::types::RequestId;
 
 /// A counter that never decreases.
@@ -44,29 +44,29 @@ pub struct Counters {
 #[allow(missing_docs, reason = "the names describe the fields")]
 pub enum TraceEvent<'a> {
     /// A request has begun.
-    Begun {
+    Started {
         /// Identifies the request in later steps.
-        request: RequestId,
+        request_id: RequestId,
         op: &'a Op,
     },
     /// A request was sent again.
     Retried {
-        request: RequestId,
+        request_id: RequestId,
         /// Number of times that the request was sent, which is at least 2.
-        sent: u32,
+        send_count: u32,
     },
     /// A request has ended.
     Ended {
-        request: RequestId,
-        took: Duration,
+        request_id: RequestId,
+        elapsed: Duration,
         /// The result. If a command was rejected, for example because its key already exists, this
         /// is `Ok`, and the answer contains the reason.
-        outcome: &'a Result<Completion, ClientError>,
+        result: &'a Result<Completion, ClientError>,
     },
     /// A node has answered on a new connection.
     Connected { endpoint: &'a str },
     /// An endpoint could not be reached, or its connection was lost.
-    Trouble { endpoint: &'a str, why: &'a str },
+    ConnectionFailed { endpoint: &'a str, reason: &'a str },
 }
 
 /// A function that is called for each step of a client, in order. The client waits until the
@@ -102,12 +102,12 @@ impl fmt::Debug for Counter {
 
 impl Hook {
     /// Creates a hook that calls `callback` for each step.
-    pub fn new(callback: impl Fn(TraceEvent<'_>) + Send + Sync + 'static) -> Self {
+    pub fn from_fn(callback: impl Fn(TraceEvent<'_>) + Send + Sync + 'static) -> Self {
         Self(Arc::new(callback))
     }
 
     pub(super) fn ignoring_panics(self) -> Self {
-        Self::new(move |event| {
+        Self::from_fn(move |event| {
             // The panic was already reported on stderr, so ignore it here.
             let _ = catch_unwind(AssertUnwindSafe(|| (self.0)(event)));
         })
@@ -130,14 +130,14 @@ impl Tracer {
     pub(super) fn emit(&self, event: TraceEvent<'_>) {
         let counters = &self.counters;
         match event {
-            TraceEvent::Begun { .. } => counters.begun.add(1),
+            TraceEvent::Started { .. } => counters.begun.add(1),
             TraceEvent::Retried { .. } => counters.retries.add(1),
-            TraceEvent::Ended { outcome, .. } => {
+            TraceEvent::Ended { result: outcome, .. } => {
                 counters.ended.add(1);
                 counters.failed.add(outcome.is_err().into());
             }
             TraceEvent::Connected { .. } => counters.connections.add(1),
-            TraceEvent::Trouble { .. } => counters.troubles.add(1),
+            TraceEvent::ConnectionFailed { .. } => counters.troubles.add(1),
         }
         if let Some(Hook(callback)) = &self.hook {
             callback(event);

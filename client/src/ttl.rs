@@ -9,7 +9,7 @@
 use super::typed_op::decode_txn_result;
 use super::{CasResult, ClientError, Operations, Read, Written};
 use std::time::Duration;
-use zabkeeper_core::store::{
+use zabkeeper_core::api::{
     Check, Command, CreateMode, ExpectedState, KeyValue, Op, Owner, ParentPolicy, Path, Step,
     StepResult, Txn,
 };
@@ -34,27 +34,27 @@ pub(super) fn set_with_ttl<C: Operations + ?Sized>(
         let checks = checks.map(|expected| Check { path: path.clone(), expected }).collect();
         let then = write_steps(path, current.as_ref(), &value, ttl_millis);
         let otherwise = vec![Step::Get(path.clone())];
-        let txn = Op::Write(Command::Transact(Txn { checks, then, otherwise }));
-        let (revision, txn_result) = client.call(txn).and_then(decode_txn_result)?;
+        let txn = Op::Write(Command::Txn(Txn { checks, then, otherwise }));
+        let (revision, txn_result) = client.execute(txn).and_then(decode_txn_result)?;
         match txn_result.steps.map(|mut steps| steps.pop()) {
             Ok(Some(StepResult::Written(stat))) => {
                 return Ok(CasResult::Done(Written { revision, stat }));
             }
             // The original answer was lost, and the ensemble has sent its stored copy, which lacks
             // the value. The transaction has changed nothing, so try again.
-            Ok(Some(StepResult::Got(Some(latest)))) if latest.value.is_none() => {
+            Ok(Some(StepResult::Read(Some(latest)))) if latest.value.is_none() => {
                 current = Some(latest)
             }
             // The key has not changed since it was read. So the transaction failed because of the
             // caller's own condition.
-            Ok(Some(StepResult::Got(latest)))
+            Ok(Some(StepResult::Read(latest)))
                 if expect_unchanged(latest.as_ref()) == unchanged_check =>
             {
                 return Ok(CasResult::Differs(Read { revision, answer: latest }));
             }
-            Ok(Some(StepResult::Got(latest))) => current = latest,
+            Ok(Some(StepResult::Read(latest))) => current = latest,
             Ok(_) => return Err(ClientError::Unknown),
-            Err(failure) => return Err(ClientError::Rejected(failure.why)),
+            Err(failure) => return Err(ClientError::Rejected(failure.error.into())),
         }
     }
 }
@@ -73,15 +73,15 @@ fn write_steps(
     ttl_millis: u64,
 ) -> Vec<Step> {
     let (path, value, parents) = (path.clone(), value.clone(), ParentPolicy::Make);
-    let mode = CreateMode::Millis(ttl_millis);
+    let mode = CreateMode::TtlMillis(ttl_millis);
     match current.map(|key_value| key_value.stat.owner) {
         Some(Owner::TimeToLive(existing_ttl)) if existing_ttl == ttl_millis => {
             vec![Step::Set { path, value, parents }]
         }
-        None => vec![Step::Add { path, value, parents, lasts: mode }],
+        None => vec![Step::Add { path, value, parents, mode }],
         Some(_) => {
             let delete = Step::Delete { path: path.clone(), recursive: false };
-            vec![delete, Step::Add { path, value, parents, lasts: mode }]
+            vec![delete, Step::Add { path, value, parents, mode }]
         }
     }
 }
@@ -91,8 +91,9 @@ mod tests {
     use super::super::Completion;
     use super::*;
     use std::mem;
-    use zabkeeper_core::replica::App;
-    use zabkeeper_core::store::{Command, CommandError, Op, Tree};
+    use zabkeeper_core::api::{Command, Op, RejectReason};
+    use zabkeeper_core::replica::application::Application;
+    use zabkeeper_core::store::Store;
     use zabkeeper_core::types::{EntryMeta, WallTime};
 
     const TTL: Duration = Duration::from_secs(30);
@@ -100,7 +101,7 @@ mod tests {
 
     /// A client that executes its operations on a tree in memory, without an ensemble.
     struct InMemoryClient {
-        tree: Tree,
+        tree: Store,
         revision: Revision,
         /// Commands of other clients, which are executed between a read and the next write of this
         /// client.
@@ -109,13 +110,16 @@ mod tests {
 
     impl InMemoryClient {
         fn new() -> Self {
-            Self { tree: Tree::empty(), revision: Revision::ZERO, concurrent_commands: Vec::new() }
+            Self { tree: Store::empty(), revision: Revision::ZERO, concurrent_commands: Vec::new() }
         }
 
         fn apply(&mut self, command: &Command) -> Completion {
             self.revision = Revision::new(self.revision.get() + 1);
             let meta = EntryMeta { revision: self.revision, time: WallTime::from_millis(1) };
-            Completion { revision: meta.revision, answer: self.tree.apply(meta, &command.encode()) }
+            Completion {
+                revision: meta.revision,
+                response: self.tree.apply(meta, &command.encode()),
+            }
         }
 
         fn renew(&mut self, key: &str, value: &str) -> Result<Written, ClientError> {
@@ -128,7 +132,7 @@ mod tests {
     }
 
     impl Operations for InMemoryClient {
-        fn call(&mut self, op: Op) -> Result<Completion, ClientError> {
+        fn execute(&mut self, op: Op) -> Result<Completion, ClientError> {
             match op {
                 Op::Write(command) => {
                     for other in mem::take(&mut self.concurrent_commands) {
@@ -137,9 +141,9 @@ mod tests {
                     Ok(self.apply(&command))
                 }
                 Op::Read { query, .. } => {
-                    Ok(Completion { revision: self.revision, answer: self.tree.query(&query) })
+                    Ok(Completion { revision: self.revision, response: self.tree.query(&query) })
                 }
-                Op::Status => Err(ClientError::Unknown),
+                _ => Err(ClientError::Unknown),
             }
         }
     }
@@ -180,7 +184,7 @@ mod tests {
         client.apply(&set_command("a/b"));
         let before = client.read_key("a");
         let refused = client.renew("a", "b").unwrap_err();
-        assert_eq!(refused, ClientError::Rejected(CommandError::HasChildren));
+        assert_eq!(refused, ClientError::Rejected(RejectReason::HasChildren));
         assert_eq!(client.read_key("a"), before);
     }
 

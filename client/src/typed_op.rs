@@ -2,8 +2,8 @@
 //! clients share them.
 
 use super::{CasResult, ClientError, Completion, Listing, Read, Written};
-use zabkeeper_core::store::{
-    Answer, Command, CreateMode, ExpectedState, KeyValue, Op, Page, ParentPolicy, Path, Query,
+use zabkeeper_core::api::{
+    Command, CreateMode, ExpectedState, KeyValue, Op, Page, ParentPolicy, Path, Query, Response,
     SessionInfo, Step, StepResult, Txn, TxnResult,
 };
 use zabkeeper_core::types::{Payload, ReadLevel, Revision, SessionId};
@@ -19,7 +19,9 @@ impl TypedOp<Read<KeyValue>> {
     pub(super) fn get(path: &Path, level: ReadLevel) -> Self {
         let query = Query::Get { path: path.clone() };
         let decode = |response| match response {
-            Completion { revision, answer: Answer::Node(answer) } => Ok(Read { revision, answer }),
+            Completion { revision, response: Response::KeyValue(answer) } => {
+                Ok(Read { revision, answer })
+            }
             _ => Err(wrong_answer_type_error()),
         };
         Self { op: Op::Read { query, level }, decode }
@@ -29,9 +31,11 @@ impl TypedOp<Read<KeyValue>> {
 impl TypedOp<Read<Page>> {
     pub(super) fn list(listing: &Listing, level: ReadLevel) -> Self {
         let Listing { path, recursive, after, limit, values } = listing.clone();
-        let query = Query::List { path, recursive, after, limit, values };
+        let query = Query::List { path, recursive, after, limit, with_values: values };
         let decode = |response| match response {
-            Completion { revision, answer: Answer::List(answer) } => Ok(Read { revision, answer }),
+            Completion { revision, response: Response::List(answer) } => {
+                Ok(Read { revision, answer })
+            }
             _ => Err(wrong_answer_type_error()),
         };
         Self { op: Op::Read { query, level }, decode }
@@ -40,8 +44,8 @@ impl TypedOp<Read<Page>> {
 
 impl TypedOp<Status> {
     pub(super) fn status() -> Self {
-        let decode = |response: Completion| match response.answer {
-            Answer::Status(status) => Ok(*status),
+        let decode = |response: Completion| match response.response {
+            Response::Status(status) => Ok(*status),
             _ => Err(wrong_answer_type_error()),
         };
         Self { op: Op::Status, decode }
@@ -51,8 +55,8 @@ impl TypedOp<Status> {
 impl TypedOp<(Vec<SessionInfo>, bool)> {
     pub(super) fn sessions(after: Option<SessionId>) -> Self {
         let query = Query::Sessions { after, limit: u32::MAX };
-        let decode = |response: Completion| match response.answer {
-            Answer::Sessions { sessions, more } => Ok((sessions, more)),
+        let decode = |response: Completion| match response.response {
+            Response::Sessions { sessions, has_more: more } => Ok((sessions, more)),
             _ => Err(wrong_answer_type_error()),
         };
         Self { op: Op::Read { query, level: ReadLevel::Linearizable }, decode }
@@ -62,11 +66,11 @@ impl TypedOp<(Vec<SessionInfo>, bool)> {
 impl TypedOp<Written> {
     pub(super) fn write(command: Command) -> Self {
         let decode = |response| match response {
-            Completion { revision, answer: Answer::Written(outcome) } => match outcome {
+            Completion { revision, response: Response::Written(outcome) } => match outcome {
                 Ok(stat) => Ok(Written { revision, stat }),
-                Err(reason) => Err(ClientError::Rejected(reason)),
+                Err(error) => Err(ClientError::Rejected(error.into())),
             },
-            Completion { answer: Answer::Session(Err(reason)), .. } => {
+            Completion { response: Response::Session(Err(reason)), .. } => {
                 Err(ClientError::Session(reason))
             }
             // An answer of any other type is invalid, but the write may have been executed.
@@ -81,7 +85,7 @@ impl TypedOp<Written> {
             (revision, StepResult::Written(stat)) => Ok(Written { revision, stat }),
             _ => Err(ClientError::Unknown),
         };
-        Self { op: single_step_txn(Step::Add { path, value, parents, lasts: mode }), decode }
+        Self { op: single_step_txn(Step::Add { path, value, parents, mode }), decode }
     }
 }
 
@@ -94,11 +98,13 @@ impl TypedOp<(Path, Written)> {
     ) -> Self {
         let (parent, prefix, parents) = (parent.clone(), prefix.to_owned(), ParentPolicy::Make);
         let decode = |response| match decode_last_step(response)? {
-            (revision, StepResult::Named(path, stat)) => Ok((path, Written { revision, stat })),
+            (revision, StepResult::CreatedSequential(path, stat)) => {
+                Ok((path, Written { revision, stat }))
+            }
             _ => Err(ClientError::Unknown),
         };
         Self {
-            op: single_step_txn(Step::Next { above: parent, prefix, value, parents, lasts: mode }),
+            op: single_step_txn(Step::AddSequential { parent, prefix, value, parents, mode }),
             decode,
         }
     }
@@ -112,48 +118,47 @@ impl TypedOp<CasResult> {
             }
             // The original answer was lost, and the ensemble has sent its stored copy, which lacks
             // the value. So the caller must read the key.
-            (_, StepResult::Got(Some(KeyValue { value: None, .. }))) => Err(ClientError::Unknown),
-            (revision, StepResult::Got(answer)) => {
+            (_, StepResult::Read(Some(KeyValue { value: None, .. }))) => Err(ClientError::Unknown),
+            (revision, StepResult::Read(answer)) => {
                 Ok(CasResult::Differs(Read { revision, answer }))
             }
             _ => Err(ClientError::Unknown),
         };
-        Self {
-            op: Op::Write(Command::Transact(Txn::compare_or_get(path, expected, change))),
-            decode,
-        }
+        Self { op: Op::Write(Command::Txn(Txn::compare_or_get(path, expected, change))), decode }
     }
 }
 
 impl TypedOp<(Revision, TxnResult)> {
     pub(super) fn transact(txn: Txn) -> Self {
-        let decode = |response| {
-            let (revision, txn_result) = decode_txn_result(response)?;
-            // If the original answer was lost, the ensemble sends a stored copy, which lacks the
-            // values.
-            let lacks_value = |step: &StepResult| matches!(step, StepResult::Got(Some(key_value)) if key_value.value.is_none());
-            match txn_result.steps.iter().flatten().any(lacks_value) {
-                true => Err(ClientError::Unknown),
-                false => Ok((revision, txn_result)),
-            }
-        };
-        Self { op: Op::Write(Command::Transact(txn)), decode }
+        Self { op: Op::Write(Command::Txn(txn)), decode: complete_txn_result }
     }
+}
+
+/// The result of a transaction, with the values of all keys that it has read.
+pub(super) fn complete_txn_result(
+    completion: Completion,
+) -> Result<(Revision, TxnResult), ClientError> {
+    let (revision, txn_result) = decode_txn_result(completion)?;
+    // If the original answer was lost, the ensemble sends a stored copy, which lacks the values.
+    let lacks_value =
+        |step: &StepResult| matches!(step, StepResult::Read(Some(KeyValue { value: None, .. })));
+    if txn_result.steps.iter().flatten().any(lacks_value) {
+        return Err(ClientError::Unknown);
+    }
+    Ok((revision, txn_result))
 }
 
 /// A transaction with one step.
 fn single_step_txn(step: Step) -> Op {
-    Op::Write(Command::Transact(Txn { then: vec![step], ..Txn::default() }))
+    Op::Write(Command::Txn(Txn { then: vec![step], ..Txn::default() }))
 }
 
 pub(super) fn decode_txn_result(
     response: Completion,
 ) -> Result<(Revision, TxnResult), ClientError> {
     match response {
-        Completion { revision, answer: Answer::Transacted(txn_result) } => {
-            Ok((revision, txn_result))
-        }
-        Completion { answer: Answer::Session(Err(reason)), .. } => {
+        Completion { revision, response: Response::Txn(txn_result) } => Ok((revision, txn_result)),
+        Completion { response: Response::Session(Err(reason)), .. } => {
             Err(ClientError::Session(reason))
         }
         // An answer of any other type is invalid, but the transaction may have been executed.
@@ -166,7 +171,7 @@ fn decode_last_step(response: Completion) -> Result<(Revision, StepResult), Clie
     let (revision, txn_result) = decode_txn_result(response)?;
     match txn_result.steps {
         Ok(mut steps) => steps.pop().map(|step| (revision, step)).ok_or(ClientError::Unknown),
-        Err(failure) => Err(ClientError::Rejected(failure.why)),
+        Err(failure) => Err(ClientError::Rejected(failure.error.into())),
     }
 }
 
@@ -183,12 +188,15 @@ mod tests {
     fn a_write_with_an_answer_of_the_wrong_type_may_have_been_executed() {
         let path = Path::parse("a").unwrap();
         let answers = [
-            Answer::Node(None),
-            Answer::Transacted(TxnResult { held: true, steps: Ok(Vec::new()) }),
-            Answer::Transacted(TxnResult { held: true, steps: Ok(vec![StepResult::Got(None)]) }),
+            Response::KeyValue(None),
+            Response::Txn(TxnResult { checks_passed: true, steps: Ok(Vec::new()) }),
+            Response::Txn(TxnResult {
+                checks_passed: true,
+                steps: Ok(vec![StepResult::Read(None)]),
+            }),
         ];
         for answer in answers {
-            let response = || Completion { revision: Revision::new(7), answer: answer.clone() };
+            let response = || Completion { revision: Revision::new(7), response: answer.clone() };
             let mode = CreateMode::default();
             let created = TypedOp::create(&path, Payload::from(b"v".as_slice()), mode);
             assert_eq!((created.decode)(response()), Err(ClientError::Unknown), "{answer:?}");

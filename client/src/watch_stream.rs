@@ -11,9 +11,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant as StdInstant};
+use zabkeeper_core::api::{Op, RequestResult, Response, Watch};
 use zabkeeper_core::client::{Action, Event, Position, WatchEvent, Watcher};
-use zabkeeper_core::store::{Answer, Op, Watch};
-use zabkeeper_core::types::{ClusterId, Instant, Micros, RequestResult, Revision};
+use zabkeeper_core::types::{ClusterId, Instant, Micros, Revision};
 use zabkeeper_proto::client::ClientRequest;
 
 /// While a watch is not connected, each pause between two calls of [`WatchStream::next_within`] counts
@@ -32,13 +32,13 @@ const MAX_MESSAGE_AGE: Micros = Micros::millis(3_000);
 /// node.
 ///
 /// ```no_run
-/// use zabkeeper_client::store::{Path, Reach, Watch};
-/// use zabkeeper_client::{ClientOptions, Heard, Watching};
+/// use zabkeeper_client::api::{Path, WatchScope, Watch};
+/// use zabkeeper_client::{ClientOptions, WatchEvent, WatchStream};
 ///
 /// let options = ClientOptions::new(vec!["127.0.0.1:4213".to_owned()]);
-/// let watch = Watch { path: Path::parse("app")?, reach: Reach::Subtree, values: true };
-/// for heard in Watching::new(options, watch, None)? {
-///     if let Heard::Changes(told) = heard? {
+/// let watch = Watch { path: Path::parse("app")?, reach: WatchScope::Subtree, values: true };
+/// for heard in WatchStream::new(options, watch, None)? {
+///     if let WatchEvent::Changes(told) = heard? {
 ///         told.effects.iter().for_each(|effect| println!("{} {}", told.revision, effect.path()));
 ///     }
 /// }
@@ -278,20 +278,20 @@ impl WatchStream {
         match self.watcher.last_refusal() {
             _ if failure.is_some() => failure,
             None => None,
-            Some(RequestResult::Refused(reason)) => Some(ClientError::Refused(*reason)),
+            Some(RequestResult::Refused(reason)) => Some(ClientError::Refused((*reason).into())),
             Some(RequestResult::Invalid(reason)) => Some(ClientError::Invalid(reason.clone())),
             Some(RequestResult::Unknown | RequestResult::Done { .. }) => Some(ClientError::Unknown),
         }
     }
 
-    fn handle(&mut self, event: Event<Op, Answer>) {
+    fn handle(&mut self, event: Event<Op, Response>) {
         self.is_request_answered |= matches!(event, Event::Received { .. });
         self.run_watcher(|watcher, now, out, events| watcher.handle(now, event, out, events));
     }
 
     fn run_watcher(
         &mut self,
-        step: impl FnOnce(&mut Watcher, Instant, &mut Vec<Action<Op, Answer>>, &mut Vec<WatchEvent>),
+        step: impl FnOnce(&mut Watcher, Instant, &mut Vec<Action<Op, Response>>, &mut Vec<WatchEvent>),
     ) {
         let (mut actions, mut events) = (Vec::new(), Vec::new());
         let now = self.now();
@@ -328,7 +328,7 @@ mod tests {
     use std::io::ErrorKind;
     use std::net::TcpListener;
     use std::thread;
-    use zabkeeper_core::store::{Path, WatchReport, WatchScope, WatchStatus};
+    use zabkeeper_core::api::{Path, WatchReport, WatchScope, WatchStatus};
 
     fn watch_at(listener: &TcpListener) -> WatchStream {
         watch_with(ClientOptions::new(vec![listener.local_addr().unwrap().to_string()]))
@@ -347,8 +347,10 @@ mod tests {
         options.timeout = Duration::from_millis(100);
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                let answer =
-                    Answer::Changes(WatchReport { told: Vec::new(), then: WatchStatus::Live });
+                let answer = Response::Changes(WatchReport {
+                    changes: Vec::new(),
+                    status: WatchStatus::Live,
+                });
                 thread::spawn(move || serve_answer(stream, &answer));
             }
         });

@@ -4,10 +4,11 @@
 use divan::{Bencher, black_box};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use zabkeeper_core::api::{Command, Path, Query, Response};
 use zabkeeper_core::replica::{ClientOutput, ClientRequest, Input, Outputs, Replica, Request};
-use zabkeeper_core::store::{Answer, Command, Path, Query, Tree};
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{
-    ConnId, Incarnation, Instant, NodeId, Now, ReadLevel, RequestId, RequestResult, WallTime,
+    ConnId, Incarnation, Instant, NodeId, Now, ReadLevel, ReplicaResult, RequestId, WallTime,
 };
 use zabkeeper_core::zab::{
     Action, Config, Event, Identity, Member, Membership, Message, RecoveredState, RoleStatus,
@@ -22,7 +23,7 @@ type QueuedEvent = (usize, Event);
 
 /// Replicas whose network and disks have no delay.
 struct Ensemble {
-    replicas: Vec<Replica<Tree>>,
+    replicas: Vec<Replica<Store>>,
     events: VecDeque<QueuedEvent>,
     /// A connection has a different id at each of its two replicas. Maps each id to the index of
     /// the other replica, and to the id that the other replica uses. The replica that opened the
@@ -30,7 +31,7 @@ struct Ensemble {
     conns: BTreeMap<ConnId, (usize, ConnId)>,
     now_micros: u64,
     last_request_id: u64,
-    replies: Vec<RequestResult<Answer>>,
+    replies: Vec<ReplicaResult<Response>>,
 }
 
 impl Ensemble {
@@ -62,7 +63,7 @@ impl Ensemble {
             let config = Config::new(NodeId::new(id));
             let seed = u64::from(id);
             let restored =
-                Replica::restore(config, recovered, Tree::default(), seed, ensemble.clock());
+                Replica::restore(config, recovered, Store::default(), seed, ensemble.clock());
             let (replica, out) = restored.expect("a fresh disk");
             ensemble.replicas.push(replica);
             ensemble.handle_outputs(id as usize - 1, out);
@@ -70,8 +71,8 @@ impl Ensemble {
         let leader = loop {
             ensemble.drain_events();
             let is_leader =
-                |r: &Replica<Tree>| r.status().role == RoleStatus::Leading { established: true };
-            let is_serving = |r: &Replica<Tree>| {
+                |r: &Replica<Store>| r.status().role == RoleStatus::Leading { established: true };
+            let is_serving = |r: &Replica<Store>| {
                 matches!(r.status().role, RoleStatus::Following { serving: true, .. })
             };
             if ensemble.replicas.iter().all(|r| is_leader(r) || is_serving(r)) {
@@ -108,7 +109,7 @@ impl Ensemble {
         self.handle_outputs(node, out);
     }
 
-    fn handle_outputs(&mut self, node: usize, out: Outputs<Tree>) {
+    fn handle_outputs(&mut self, node: usize, out: Outputs<Store>) {
         for action in out.actions {
             match action {
                 Action::Notify { to, vote } => {
@@ -160,7 +161,7 @@ impl Ensemble {
         &mut self,
         node: usize,
         requests: &[Request<Query>],
-    ) -> Vec<RequestResult<Answer>> {
+    ) -> Vec<ReplicaResult<Response>> {
         let deadline = Instant::from_micros(u64::MAX);
         let requests = requests.iter().map(|request| {
             self.last_request_id += 1;

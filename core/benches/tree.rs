@@ -1,8 +1,9 @@
 //! Measures commands and queries on the tree: `cargo bench -p zabkeeper-core --bench tree`.
 
 use divan::{Bencher, black_box};
-use zabkeeper_core::replica::App;
-use zabkeeper_core::store::{Answer, Command, Path, Query, Tree};
+use zabkeeper_core::api::{Command, Path, Query, Response};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{EntryMeta, Payload, Revision, WallTime};
 use zabkeeper_core::zab::ItemChange;
 
@@ -29,19 +30,19 @@ fn set(key: u64) -> Payload {
 }
 
 /// Creates a tree with the given number of keys. Also returns the revision of the last write.
-fn build_tree(keys: u64) -> (Tree, u64) {
-    let mut tree = Tree::empty();
+fn build_tree(keys: u64) -> (Store, u64) {
+    let mut tree = Store::empty();
     for key in 0..keys {
         let answer = tree.apply_command(entry_meta(key + 1), &set(key));
-        assert!(matches!(answer, Answer::Written(Ok(_))));
+        assert!(matches!(answer, Response::Written(Ok(_))));
     }
     drop(checkpoint_changes(&mut tree));
     (tree, keys)
 }
 
-fn checkpoint_changes(tree: &mut Tree) -> Vec<ItemChange> {
-    tree.begin_changes();
-    tree.read_changes(usize::MAX).0
+fn checkpoint_changes(tree: &mut Store) -> Vec<ItemChange> {
+    tree.begin_checkpoint();
+    tree.read_checkpoint(usize::MAX).0
 }
 
 /// Returns the next key of a pseudo-random sequence.
@@ -83,7 +84,7 @@ fn list_a_hundred_keys(bencher: Bencher<'_, '_>, keys: u64) {
         recursive: false,
         after: Some(path(keys / 2)),
         limit: 100,
-        values: false,
+        with_values: false,
     };
     bencher.bench_local(|| black_box(tree.query(&query)));
 }

@@ -1,45 +1,46 @@
 //! Example of an application: a counter that is replicated by an ensemble of one node. It shows
-//! what an `App` has to implement. See `core/src/store/` for a larger application.
+//! what an `Application` has to implement. See `core/src/store/` for a larger application.
 //!
 //! Run it with `cargo run -p zabkeeper-core --example counter`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
 use std::sync::Arc;
+use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{ClientOutput, ClientRequest, LoadError, Request};
 use zabkeeper_core::types::{
     ConnId, Digest, Digester, EntryMeta, Incarnation, Instant, NodeId, Now, Payload, ReadLevel,
-    RequestId, RequestResult, Revision,
+    ReplicaResult, RequestId, Revision,
 };
 use zabkeeper_core::zab::{Identity, ItemChange, Member, Membership, RecoveredState, SnapshotItem};
-use zabkeeper_core::{Action, App, Config, Event, Input, Outputs, Replica};
+use zabkeeper_core::{Action, Config, Event, Input, Outputs, Replica};
 
 /// A counter. Each command contains a number to add, as eight bytes.
 #[derive(Clone, PartialEq, Debug, Default)]
 struct Counter {
     count: u64,
-    /// The count that the checkpoint in progress must contain. `None` once `read_changes` has
+    /// The count that the checkpoint in progress must contain. `None` once `read_checkpoint` has
     /// returned it.
     checkpoint_count: Option<u64>,
     /// The count in each snapshot that is being sent. The key is the connection to the receiver.
     snapshots: BTreeMap<ConnId, u64>,
 }
 
-impl App for Counter {
+impl Application for Counter {
     type Query = ();
     /// The count, or `None` if the command was invalid.
-    type Answer = Option<u64>;
+    type Response = Option<u64>;
     /// This application does not support watches.
     type Effect = ();
-    type Reign = ();
-    type Signs = ();
-    type Name = ();
+    type LeaderState = ();
+    type Keepalives = ();
+    type CommandId = ();
 
     fn empty() -> Self {
         Self::default()
     }
 
-    fn knows(command: &[u8]) -> bool {
+    fn supports(command: &[u8]) -> bool {
         command.len() == size_of::<u64>()
     }
 
@@ -53,7 +54,7 @@ impl App for Counter {
         Some(self.count)
     }
 
-    fn weight(_: &Option<u64>) -> usize {
+    fn response_cost(_: &Option<u64>) -> usize {
         1
     }
 
@@ -63,11 +64,11 @@ impl App for Counter {
 
     // The whole state is a single element, so every checkpoint writes all of it.
 
-    fn begin_changes(&mut self) {
+    fn begin_checkpoint(&mut self) {
         self.checkpoint_count = Some(self.count);
     }
 
-    fn read_changes(&mut self, _: usize) -> (Vec<ItemChange>, bool) {
+    fn read_checkpoint(&mut self, _: usize) -> (Vec<ItemChange>, bool) {
         let change = |count: u64| ItemChange {
             key: b"count".as_slice().into(),
             value: Some(count.to_be_bytes().as_slice().into()),
@@ -127,7 +128,7 @@ impl SingleNode {
     }
 
     /// Sends a request, and handles events until the replica has nothing left to do.
-    fn execute(&mut self, request: Request<()>) -> Option<RequestResult<Option<u64>>> {
+    fn execute(&mut self, request: Request<()>) -> Option<ReplicaResult<Option<u64>>> {
         self.last_request_id += 1;
         let request_id = RequestId::new(self.last_request_id);
         let deadline = Instant::from_micros(1_000_000);
@@ -155,7 +156,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut node = SingleNode::start()?;
     for increment in [40_u64, 2] {
         let result = node.execute(Request::Write(increment.to_be_bytes().as_slice().into()));
-        let Some(RequestResult::Done { revision, answer }) = result else {
+        let Some(ReplicaResult::Done { revision, answer }) = result else {
             return Err(format!("not written: {result:?}").into());
         };
         println!("{increment} added at revision {revision}: {answer:?}");
@@ -163,7 +164,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let result = node.execute(Request::Read { query: (), level: ReadLevel::Linearizable });
     println!("read: {result:?}");
     match result {
-        Some(RequestResult::Done { answer: Some(42), .. }) => Ok(()),
+        Some(ReplicaResult::Done { answer: Some(42), .. }) => Ok(()),
         _ => Err("the sum is not 42".into()),
     }
 }

@@ -21,7 +21,7 @@
 //!
 //! # Where to begin
 //!
-//! A runtime drives a [`Replica`], and an application implements [`App`]. [`store::Tree`] is the
+//! A runtime drives a [`Replica`], and an application implements [`Application`]. [`store::Store`] is the
 //! application that Zabkeeper replicates.
 //!
 //! The crate consists of layers. Each depends only on those above it in this table:
@@ -54,24 +54,25 @@
 //! ```
 //! use std::collections::{BTreeMap, VecDeque};
 //! use std::sync::Arc;
-//! use zabkeeper_core::replica::{ClientRequest, News, Request};
-//! use zabkeeper_core::store::{Answer, Command, Path, Tree};
-//! use zabkeeper_core::words::{End, Incarnation, Instant, NodeId, Now, Ticket, Txid};
-//! use zabkeeper_core::zab::{Identity, Member, Membership, Recovered};
-//! use zabkeeper_core::{Action, App, Config, Event, Input, Outputs, Replica};
+//! use zabkeeper_core::replica::{ClientRequest, ClientOutput, Request};
+//! use zabkeeper_core::api::{Command, Path, Response};
+//! use zabkeeper_core::store::Store;
+//! use zabkeeper_core::types::{ReplicaResult, Incarnation, Instant, NodeId, Now, RequestId, Txid};
+//! use zabkeeper_core::zab::{Identity, Member, Membership, RecoveredState};
+//! use zabkeeper_core::{Action, Config, Event, Input, Outputs, Replica};
 //!
 //! let node = NodeId::new(1);
 //! let member = Member::initial("host1:5001", "host1:5002");
 //! let membership = Arc::new(Membership::initial(BTreeMap::from([(node, member)])));
 //! let identity =
 //!     Identity { list: membership.list_digest(), node, incarnation: Incarnation::new(7) };
-//! let disk = Recovered::fresh(identity, membership);
+//! let disk = RecoveredState::fresh(identity, membership);
 //! let now = Now::default();
-//! let (mut replica, mut out) = Replica::restore(Config::new(node), disk, Tree::empty(), 1, now)?;
+//! let (mut replica, mut out) = Replica::restore(Config::new(node), disk, Store::default(), 1, now)?;
 //!
 //! let command = Command::Set { path: Path::parse("answer")?, value: b"42".as_slice().into() };
 //! let request = ClientRequest {
-//!     ticket: Ticket::new(1),
+//!     ticket: RequestId::new(1),
 //!     deadline: Instant::from_micros(1_000_000),
 //!     request: Request::Write(command.encode()),
 //! };
@@ -84,12 +85,12 @@
 //!             inputs.push_back(Input::Event(Event::Persisted(id)));
 //!         }
 //!     }
-//!     replies.extend(out.news.drain(..).filter_map(News::into_reply));
+//!     replies.extend(out.news.drain(..).filter_map(ClientOutput::into_reply));
 //!     out.effects.clear(); // This example has no watches.
 //!     let Some(input) = inputs.pop_front() else { break };
 //!     replica.handle(now, input, &mut out);
 //! }
-//! let End::Done { revision, answer: Answer::Written(outcome) } = &replies[0].1 else {
+//! let ReplicaResult::Done { revision, answer: Response::Written(outcome) } = &replies[0].1 else {
 //!     panic!("{replies:?}")
 //! };
 //! assert_eq!(revision.get(), 2); // Revision 1 is the membership.
@@ -107,6 +108,7 @@ extern crate std;
 #[macro_use]
 mod mutant;
 
+pub mod api;
 pub mod client;
 #[cfg(feature = "mutants")]
 pub mod mutants;
@@ -117,7 +119,7 @@ pub mod types;
 mod v0_1;
 pub mod zab;
 
-pub use replica::{App, Input, Outputs, Replica};
+pub use replica::{Input, Outputs, Replica};
 pub use zab::{Action, Config, Event};
 
 #[doc(hidden)]

@@ -2,21 +2,23 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use zabkeeper_core::replica::{App, ClientRequest, Input, Request};
-use zabkeeper_core::store::{Command, Path, Query, Tree};
+use zabkeeper_core::api::{Command, Path, Query};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::replica::{ClientRequest, Input, Request};
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Incarnation, Micros, NodeId, Now, RequestId};
 use zabkeeper_core::zab::{Identity, Member, Membership, RecoveredState};
 use zabkeeper_core::{Action, Config, Event, Outputs, Replica};
 
 /// Handles an input and all resulting disk writes. Returns the number of changes that the replica
 /// has read for a checkpoint, and true if the checkpoint is complete.
-fn handle_input(replica: &mut Replica<Tree>, now: Now, input: Input<Query>) -> (usize, bool) {
+fn handle_input(replica: &mut Replica<Store>, now: Now, input: Input<Query>) -> (usize, bool) {
     let mut out = Outputs::new();
     replica.handle(now, input, &mut out);
     complete_writes(replica, now, out)
 }
 
-fn complete_writes(replica: &mut Replica<Tree>, now: Now, out: Outputs<Tree>) -> (usize, bool) {
+fn complete_writes(replica: &mut Replica<Store>, now: Now, out: Outputs<Store>) -> (usize, bool) {
     let results = out.actions.into_iter().map(|action| match action {
         Action::Persist { id, .. } => {
             handle_input(replica, now, Input::Event(Event::Persisted(id)))
@@ -38,7 +40,7 @@ fn a_paused_checkpoint_continues_after_the_pause() {
     let mut config = Config::new(node);
     (config.limits.checkpoint_entries, config.limits.checkpoint_part) = (20, 2);
     let (disk, mut now) = (RecoveredState::fresh(identity, membership), Now::default());
-    let (mut replica, out) = Replica::restore(config, disk, Tree::empty(), 1, now).unwrap();
+    let (mut replica, out) = Replica::restore(config, disk, Store::empty(), 1, now).unwrap();
     complete_writes(&mut replica, now, out);
     while !replica.node().is_serving() {
         now.at = replica.deadline().unwrap().max(now.at);

@@ -3,11 +3,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use zabkeeper_core::replica::{App, ClientOutput, ClientRequest, Input, Outputs, Replica, Request};
-use zabkeeper_core::store::{Answer, Command, Path, Query, Secret, SessionCommand, Tree};
+use zabkeeper_core::api::{Command, Path, Query, Response, Secret, SessionCommand};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::replica::{ClientOutput, ClientRequest, Input, Outputs, Replica, Request};
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{
-    Epoch, Incarnation, Instant, Micros, NodeId, Now, ReadLevel, RefuseReason, RequestId,
-    RequestResult, Revision, SessionId, Txid, Version,
+    Epoch, Incarnation, Instant, Micros, NodeId, Now, ReadLevel, RefuseReason, ReplicaResult,
+    RequestId, Revision, SessionId, Txid, Version,
 };
 use zabkeeper_core::zab::{
     Action, Config, Entry, EntryBody, Event, Identity, Limits, Member, Membership, Position,
@@ -16,8 +18,8 @@ use zabkeeper_core::zab::{
 
 /// A single node, whose disk completes writes immediately.
 struct SingleNode {
-    replica: Replica<Tree>,
-    out: Outputs<Tree>,
+    replica: Replica<Store>,
+    out: Outputs<Store>,
     last_request_id: u64,
     now: Now,
 }
@@ -39,20 +41,21 @@ impl SingleNode {
     fn with_limits(limits: Limits) -> Self {
         let now = Now::default();
         let config = Config { limits, ..Config::new(NodeId::new(1)) };
-        let (replica, out) = Replica::restore(config, fresh_disk(), Tree::empty(), 1, now).unwrap();
+        let (replica, out) =
+            Replica::restore(config, fresh_disk(), Store::empty(), 1, now).unwrap();
         let mut harness = Self { replica, out, last_request_id: 0, now };
         harness.complete_writes();
         harness
     }
 
     /// Handles an input and the completion of the resulting disk writes. Returns the replies.
-    fn handle_input(&mut self, input: Input<Query>) -> Vec<(RequestId, RequestResult<Answer>)> {
+    fn handle_input(&mut self, input: Input<Query>) -> Vec<(RequestId, ReplicaResult<Response>)> {
         self.now.at = self.now.at.after(Micros::new(1));
         self.replica.handle(self.now, input, &mut self.out);
         self.complete_writes()
     }
 
-    fn complete_writes(&mut self) -> Vec<(RequestId, RequestResult<Answer>)> {
+    fn complete_writes(&mut self) -> Vec<(RequestId, ReplicaResult<Response>)> {
         let mut pending_writes = VecDeque::new();
         loop {
             for action in std::mem::take(&mut self.out.actions) {
@@ -81,10 +84,10 @@ impl SingleNode {
     }
 
     /// Handles an input and all steps that follow. Returns the replies of each step.
-    fn answers_per_step(&mut self, input: Input<Query>) -> Vec<Vec<Answer>> {
-        let answers = |replies: Vec<(RequestId, RequestResult<Answer>)>| {
+    fn answers_per_step(&mut self, input: Input<Query>) -> Vec<Vec<Response>> {
+        let answers = |replies: Vec<(RequestId, ReplicaResult<Response>)>| {
             let answer = |(_, reply)| match reply {
-                RequestResult::Done { answer, .. } => answer,
+                ReplicaResult::Done { answer, .. } => answer,
                 other => panic!("{other:?} is no answer to a read"),
             };
             replies.into_iter().map(answer).collect()
@@ -116,7 +119,7 @@ fn read_budget_limits_answers_per_step() {
 
     let list = |limit| {
         let path = path("dir");
-        Query::List { path, recursive: false, after: None, limit, values: false }
+        Query::List { path, recursive: false, after: None, limit, with_values: false }
     };
     for level in READ_LEVELS {
         let input = node.make_requests((0..4).map(|_| read_request(list(10_000), level)));
@@ -129,7 +132,7 @@ fn read_budget_limits_answers_per_step() {
         let input = node.make_requests((0..1_500).map(|n| read_request(get(n), level)));
         let steps = node.answers_per_step(input);
         assert_eq!(steps.iter().map(Vec::len).collect::<Vec<_>>(), [1_000, 500]);
-        assert!(steps.iter().flatten().all(|answer| matches!(answer, Answer::Node(Some(_)))));
+        assert!(steps.iter().flatten().all(|answer| matches!(answer, Response::KeyValue(Some(_)))));
     }
 }
 
@@ -160,7 +163,7 @@ fn deferred_reads_are_bounded_by_pending_request_limit() {
             let input = node.make_requests((0..5).map(|_| read_request(get.clone(), level)));
             let replies = node.handle_input(input);
             assert!(node.replica.deferred_reads() <= 5);
-            let refused = RequestResult::Refused(RefuseReason::Busy);
+            let refused = ReplicaResult::Refused(RefuseReason::Busy);
             busy += replies.iter().filter(|(_, reply)| *reply == refused).count();
         }
         assert!(busy > 0);
@@ -191,7 +194,7 @@ fn a_step_applies_a_limited_number_of_entries() {
     let first = node.last_request_id - 39;
     // The cost of a write depends on the number of changed keys, here two: the written key and its
     // parent. So a step reaches its cost limit of 10 after a few writes.
-    let mut answered: Vec<(RequestId, RequestResult<Answer>)> = node.handle_input(input);
+    let mut answered: Vec<(RequestId, ReplicaResult<Response>)> = node.handle_input(input);
     let mut steps = 1;
     // This read must see all writes that were committed before it arrived.
     let get = Query::Get { path: path("dir/39") };
@@ -210,8 +213,8 @@ fn a_step_applies_a_limited_number_of_entries() {
     assert!(steps >= 8, "{steps} steps");
     let request_ids: Vec<u64> = answered.iter().map(|(request_id, _)| request_id.get()).collect();
     assert_eq!(request_ids, (first..=first + 40).collect::<Vec<_>>(), "in their order");
-    let Some((_, RequestResult::Done { answer, .. })) = answered.last() else { panic!("a read") };
-    assert!(matches!(answer, Answer::Node(Some(_))));
+    let Some((_, ReplicaResult::Done { answer, .. })) = answered.last() else { panic!("a read") };
+    assert!(matches!(answer, Response::KeyValue(Some(_))));
 }
 
 #[test]
@@ -248,13 +251,13 @@ fn a_cancelled_write_is_not_answered() {
 
 fn open_session() -> Request<Query> {
     let secret = Secret::new([7; Secret::BYTES]);
-    let open = SessionCommand::Open { secret, timeout: 60_000, keeps: true };
+    let open = SessionCommand::Open { secret, timeout: 60_000, stores_results: true };
     Request::Write(Command::Session(open).encode())
 }
 
 fn session_ids(node: &SingleNode) -> Vec<SessionId> {
     match node.replica.app().query(&Query::Sessions { after: None, limit: 100 }) {
-        Answer::Sessions { sessions, .. } => {
+        Response::Sessions { sessions, .. } => {
             sessions.iter().map(|info| info.attachment.session).collect()
         }
         other => panic!("{other:?} is no list of sessions"),
@@ -262,7 +265,7 @@ fn session_ids(node: &SingleNode) -> Vec<SessionId> {
 }
 
 /// Cancels the last request, and returns all replies that follow.
-fn cancel_last_request(node: &mut SingleNode) -> Vec<(RequestId, RequestResult<Answer>)> {
+fn cancel_last_request(node: &mut SingleNode) -> Vec<(RequestId, ReplicaResult<Response>)> {
     let last = RequestId::new(node.last_request_id);
     let mut replies = node.handle_input(Input::Event(Event::Forget(vec![last])));
     while node.replica.is_applying() {
@@ -278,7 +281,7 @@ fn a_session_ends_if_its_client_leaves_before_the_commit() {
     let input = node.make_requests([open_session(), open_session()]);
     node.replica.handle(node.now, input, &mut node.out);
     let replies = cancel_last_request(&mut node);
-    let [(_, RequestResult::Done { answer: Answer::Session(Ok(info)), .. })] = replies.as_slice()
+    let [(_, ReplicaResult::Done { answer: Response::Session(Ok(info)), .. })] = replies.as_slice()
     else {
         panic!("only the first client waits, but the replies are {replies:?}");
     };
@@ -342,7 +345,7 @@ fn unknown_commands_are_refused_before_they_are_logged() {
     let input = node.make_requests([Request::Write([2, 1].as_slice().into())]);
     let refused = node.handle_input(input);
     assert!(
-        matches!(refused[..], [(_, RequestResult::Refused(RefuseReason::Unsupported))]),
+        matches!(refused[..], [(_, ReplicaResult::Refused(RefuseReason::Unsupported))]),
         "{refused:?}"
     );
     assert_eq!(node.replica.status().last, last);
@@ -354,7 +357,7 @@ fn restore_rejects_command_of_newer_release() {
     let newer = EntryBody::Command([2, 1].as_slice().into());
     let newer = Entry::new(Position::ZERO, txid, now.wall, None, newer);
     let disk = RecoveredState { entries: vec![newer], ..fresh_disk() };
-    let started = Replica::restore(Config::new(NodeId::new(1)), disk, Tree::empty(), 2, now);
+    let started = Replica::restore(Config::new(NodeId::new(1)), disk, Store::empty(), 2, now);
     assert_eq!(started.err(), Some(RestoreError::Unsupported(txid)));
 }
 
@@ -363,7 +366,7 @@ fn restore_rejects_newer_feature_level() {
     let (config, mut disk) = (Config::new(NodeId::new(1)), fresh_disk());
     let newer = Version::new(config.versions.newest().get() + 1);
     disk.base.membership = Arc::new(Membership::clone(&disk.base.membership).with_level(newer));
-    let started = Replica::restore(config, disk, Tree::empty(), 2, Now::default());
+    let started = Replica::restore(config, disk, Store::empty(), 2, Now::default());
     assert_eq!(started.err(), Some(RestoreError::Unsupported(Txid::ZERO)));
 }
 
@@ -374,8 +377,8 @@ fn state_size_limit_refuses_writes_before_logging() {
         let value = vec![1; bytes].into();
         Request::Write(Command::Set { path: path(&format!("{n}")), value }.encode())
     };
-    let refused = |replies: &[(RequestId, RequestResult<Answer>)]| {
-        matches!(replies, [(_, RequestResult::Refused(RefuseReason::NoSpace))])
+    let refused = |replies: &[(RequestId, ReplicaResult<Response>)]| {
+        matches!(replies, [(_, ReplicaResult::Refused(RefuseReason::NoSpace))])
     };
     let mut stored = 0;
     loop {

@@ -6,10 +6,11 @@ mod keepalive_rejoin;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use zabkeeper_core::replica::{App, ClientOutput, ClientRequest, Input, LoadError, Request};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::replica::{ClientOutput, ClientRequest, Input, LoadError, Request};
 use zabkeeper_core::types::{
     ConnId, Digest, EntryMeta, Incarnation, Instant, Micros, NodeId, Now, Payload, ReadLevel,
-    RequestId, RequestResult, Revision,
+    ReplicaResult, RequestId, Revision,
 };
 use zabkeeper_core::zab::{
     Identity, ItemChange, KeepaliveGrace, Member, Membership, RecoveredState, SnapshotItem,
@@ -23,20 +24,20 @@ const PROPOSAL_INTERVAL: Micros = Micros::millis(1_000);
 #[derive(Clone, Debug, Default, PartialEq)]
 struct HeartbeatApp(Vec<Payload>);
 
-impl App for HeartbeatApp {
+impl Application for HeartbeatApp {
     type Query = ();
-    type Answer = usize;
+    type Response = usize;
     type Effect = usize;
     /// The time at which the application proposes its next command.
-    type Reign = Option<Instant>;
-    type Signs = ();
-    type Name = ();
+    type LeaderState = Option<Instant>;
+    type Keepalives = ();
+    type CommandId = ();
 
     fn empty() -> Self {
         Self::default()
     }
 
-    fn knows(_: &[u8]) -> bool {
+    fn supports(_: &[u8]) -> bool {
         true
     }
 
@@ -45,11 +46,11 @@ impl App for HeartbeatApp {
         self.0.len()
     }
 
-    fn effects(&mut self) -> impl Iterator<Item = usize> {
+    fn drain_effects(&mut self) -> impl Iterator<Item = usize> {
         [self.0.len()].into_iter()
     }
 
-    fn reign(
+    fn on_leader_step(
         &self,
         next_proposal_at: &mut Option<Instant>,
         (): &mut (),
@@ -72,7 +73,7 @@ impl App for HeartbeatApp {
         self.0.len()
     }
 
-    fn weight(_: &usize) -> usize {
+    fn response_cost(_: &usize) -> usize {
         1
     }
 
@@ -80,9 +81,9 @@ impl App for HeartbeatApp {
         Digest::ZERO
     }
 
-    fn begin_changes(&mut self) {}
+    fn begin_checkpoint(&mut self) {}
 
-    fn read_changes(&mut self, _: usize) -> (Vec<ItemChange>, bool) {
+    fn read_checkpoint(&mut self, _: usize) -> (Vec<ItemChange>, bool) {
         (Vec::new(), true)
     }
 
@@ -188,7 +189,7 @@ fn a_read_waits_for_a_command_that_the_application_has_proposed() {
     assert_eq!(node.out.news, []);
     node.complete_writes();
     let revision = node.replica.status().revision;
-    let done = ClientOutput::Reply(RequestId::new(1), RequestResult::Done { revision, answer: 1 });
+    let done = ClientOutput::Reply(RequestId::new(1), ReplicaResult::Done { revision, answer: 1 });
     assert_eq!(node.out.news.last(), Some(&done));
 }
 
@@ -208,7 +209,7 @@ fn changes_are_reported_before_reads_that_show_them() {
     let done = |request_id, revision, answer| {
         ClientOutput::Reply(
             RequestId::new(request_id),
-            RequestResult::Done { revision: Revision::new(revision), answer },
+            ReplicaResult::Done { revision: Revision::new(revision), answer },
         )
     };
     let applied = |revision, at| ClientOutput::Applied(Revision::new(revision), at..at + 1);

@@ -2,34 +2,37 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv4Addr};
+use zabkeeper_core::api::{
+    Command, Effect, Path, Query, RequestResult, Response, Watch, WatchReport, WatchScope,
+    WatchStatus,
+};
 use zabkeeper_core::client::{Action, Config, Event, WatchEvent, Watcher};
-use zabkeeper_core::replica::{App, Request};
+use zabkeeper_core::replica::Request;
+use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::service::{
     ClientFault, InboundRequest, Limits, NextRequest, NodeBacklog, Reply, Service,
     SocketReadResult, SocketWriteResult, Transport,
 };
-use zabkeeper_core::store::{
-    Answer, Command, Effect, Path, Query, Tree, Watch, WatchReport, WatchScope, WatchStatus,
-};
-use zabkeeper_core::types::{ConnId, EntryMeta, Instant, RequestId, RequestResult, Revision};
+use zabkeeper_core::store::Store;
+use zabkeeper_core::types::{ConnId, EntryMeta, Instant, RequestId, Revision};
 use zabkeeper_core::zab::Status;
 
 const KEY_COUNT: u64 = 20_000;
 
 /// Sets the value of one key at the given revision, and returns the resulting changes.
-fn set_key(tree: &mut Tree, revision: u64, key_index: u64) -> Vec<Effect> {
+fn set_key(tree: &mut Store, revision: u64, key_index: u64) -> Vec<Effect> {
     let path = Path::parse(&format!("a/{key_index:05}")).unwrap();
     let command = Command::Set { path, value: vec![7; 1000].into() };
     let meta = EntryMeta { revision: Revision::new(revision), ..EntryMeta::default() };
     tree.apply(meta, &command.encode());
-    tree.effects().collect()
+    tree.drain_effects().collect()
 }
 
 /// The connection of the only client.
 #[derive(Default)]
 struct FakeTransport {
     requests: VecDeque<InboundRequest>,
-    replies: Vec<RequestResult<Answer>>,
+    replies: Vec<RequestResult<Response>>,
     backlog: usize,
     /// True if the client reads its replies.
     is_reading: bool,
@@ -77,13 +80,13 @@ impl Transport for FakeTransport {
 fn a_changing_tree_is_listed_completely() {
     let now = Instant::from_micros(0);
     let root = Path::parse("a").unwrap();
-    let mut tree = Tree::empty();
+    let mut tree = Store::empty();
     let create_root = Command::Set { path: root.clone(), value: b"".as_slice().into() };
     tree.apply(
         EntryMeta { revision: Revision::new(1), ..EntryMeta::default() },
         &create_root.encode(),
     );
-    tree.effects().for_each(drop);
+    tree.drain_effects().for_each(drop);
     (0..KEY_COUNT).for_each(|key_index| drop(set_key(&mut tree, key_index + 2, key_index)));
     let mut revision = KEY_COUNT + 1;
     let mut service = Service::new(Limits::default(), RequestId::new(0));
@@ -115,12 +118,12 @@ fn a_changing_tree_is_listed_completely() {
         for request in service.take_requests() {
             let Request::Read { query, .. } = request.request else { unreachable!() };
             let (revision, answer) = (Revision::new(revision), tree.query(&query));
-            if let Answer::List(Some(page)) = &answer
+            if let Response::List(Some(page)) = &answer
                 && let Some(key_value) = page.nodes.last()
             {
                 last_listed = key_value.path.as_str().rsplit('/').next().unwrap().parse().unwrap();
             }
-            service.on_result(request.ticket, RequestResult::Done { revision, answer });
+            service.on_result(request.ticket, RequestResult::Done { revision, response: answer });
         }
         if synced_at.is_none() {
             // The tree keeps changing until the client has received the whole state.
@@ -136,9 +139,9 @@ fn a_changing_tree_is_listed_completely() {
         }
         service.write_replies(now, &mut transport);
         for result in transport.replies.drain(..) {
-            let needs_rewatch = |changes: &WatchReport| changes.then == WatchStatus::Ask;
+            let needs_rewatch = |changes: &WatchReport| changes.status == WatchStatus::MustResume;
             ended_watches += usize::from(
-                matches!(&result, RequestResult::Done { answer: Answer::Changes(changes), .. } if needs_rewatch(changes)),
+                matches!(&result, RequestResult::Done { response: Response::Changes(changes), .. } if needs_rewatch(changes)),
             );
             let event = Event::Received { conn: ConnId::new(1), result };
             watcher.handle(now, event, &mut out, &mut watch_events);
@@ -168,7 +171,7 @@ fn a_changing_tree_is_listed_completely() {
     );
     assert_eq!(client_view.len() as u64, KEY_COUNT + 1);
     for (path, version) in client_view {
-        let Answer::Node(Some(key_value)) = tree.query(&Query::Get { path }) else {
+        let Response::KeyValue(Some(key_value)) = tree.query(&Query::Get { path }) else {
             unreachable!()
         };
         assert_eq!(key_value.stat.version, version, "{:?}", key_value.path);

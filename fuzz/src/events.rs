@@ -10,8 +10,9 @@ use crate::input::FuzzInput;
 use messages::MessageGenerator;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use zabkeeper_core::api::{Command, Path, Query};
 use zabkeeper_core::replica::{ClientOutput, ClientRequest, Outputs, Replica, Request};
-use zabkeeper_core::store::{Command, Path, Query, Tree};
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{
     ConnId, Incarnation, Instant, Micros, NodeId, Now, ReadLevel, RequestId, Revision, Txid,
     WallTime, WriteId,
@@ -42,7 +43,7 @@ pub fn reached_transitions(input: &[u8]) -> BTreeSet<String> {
 }
 
 struct NodeDriver {
-    replica: Replica<Tree>,
+    replica: Replica<Store>,
     generator: MessageGenerator,
     now: u64,
     /// Open connections, each with the number of messages received on it.
@@ -89,7 +90,7 @@ impl NodeDriver {
         let fresh = RecoveredState::fresh(identity, membership.clone());
         let base = LogBase { at: Default::default(), membership: membership.clone() };
         let now = Now { at: Instant::from_micros(1), wall: WallTime::from_millis(1) };
-        let restored = Replica::restore(config, fresh, Tree::default(), 7, now);
+        let restored = Replica::restore(config, fresh, Store::default(), 7, now);
         let (replica, out) = restored.expect("a fresh disk is in order");
         let mut driver = Self {
             replica,
@@ -292,7 +293,7 @@ impl NodeDriver {
         self.replica.check_invariants();
     }
 
-    fn process_outputs(&mut self, out: Outputs<Tree>) {
+    fn process_outputs(&mut self, out: Outputs<Store>) {
         for action in out.actions {
             assert!(!self.halted || matches!(action, Action::Note(_)), "{action:?} after the halt");
             match action {

@@ -6,11 +6,12 @@ use rand::rngs::SmallRng;
 use std::collections::BTreeMap;
 use std::fs;
 use std::sync::Arc;
-use zabkeeper_core::replica::App;
-use zabkeeper_core::store::{Command, Op, Path, Query, Tree};
+use zabkeeper_core::api::{Command, Op, Path, Query, RequestResult};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{
-    BootToken, ClusterId, ConnId, Digest, Epoch, Incarnation, Micros, NodeId, ReadLevel,
-    RequestResult, Revision, Rng, Round, Txid, Version, WallTime,
+    BootToken, ClusterId, ConnId, Digest, Epoch, Incarnation, Micros, NodeId, ReadLevel, Revision,
+    Rng, Round, Txid, Version, WallTime,
 };
 use zabkeeper_core::zab::{
     BootTokens, Candidate, Entry, EntryBody, EpochAck, EpochPromise, ForwardedWrite, Identity,
@@ -141,8 +142,8 @@ fn commands() -> Vec<Command> {
     ]
 }
 
-fn tree() -> Tree {
-    let mut tree = Tree::empty();
+fn tree() -> Store {
+    let mut tree = Store::empty();
     for entry in entries() {
         let EntryBody::Command(command) = &entry.body else { continue };
         let _ = tree.apply(entry.position().meta(), command);
@@ -247,7 +248,7 @@ fn client_frames() -> SeedFiles {
         recursive: true,
         after: Some(path.clone()),
         limit: 10,
-        values: true,
+        with_values: true,
     };
     let linearizable = ReadLevel::Linearizable;
     let mut ops: Vec<Op> = commands().into_iter().map(Op::Write).collect();
@@ -261,7 +262,7 @@ fn client_frames() -> SeedFiles {
     });
     let tree = tree();
     let read =
-        |query| RequestResult::Done { revision: Revision::new(6), answer: tree.query(&query) };
+        |query| RequestResult::Done { revision: Revision::new(6), response: tree.query(&query) };
     let results = [
         RequestResult::Unknown,
         RequestResult::Invalid("the key is empty".into()),

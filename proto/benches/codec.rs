@@ -2,8 +2,8 @@
 //! zabkeeper-proto`.
 
 use divan::{Bencher, black_box};
-use zabkeeper_core::store::{Answer, Command, Op, Path, Stat};
-use zabkeeper_core::types::{Epoch, RequestResult, Revision, Txid, Version, WallTime};
+use zabkeeper_core::api::{Command, Op, Path, RequestResult, Response, Stat};
+use zabkeeper_core::types::{Epoch, Revision, Txid, Version, WallTime};
 use zabkeeper_core::zab::{
     Entry, EntryBody, ForwardedWrite, Message, Position, Record, RequestOrigin, SUPPORTED_VERSIONS,
 };
@@ -114,7 +114,7 @@ fn encode_a_reply(bencher: Bencher<'_, '_>) {
         ..Stat::default()
     };
     let result =
-        RequestResult::Done { revision: Revision::new(9), answer: Answer::Written(Ok(stat)) };
+        RequestResult::Done { revision: Revision::new(9), response: Response::Written(Ok(stat)) };
     let reply = ClientReply { id: 9, result };
     let mut out = Vec::new();
     bencher.bench_local(|| {

@@ -2,7 +2,7 @@
 
 use crate::convert::{
     decode_repeated, decode_required, payload_from_wire, payload_to_wire, refuse_reason_from_wire,
-    refuse_reason_to_wire,
+    refuse_reason_to_wire, unknown_variant,
 };
 use crate::error::DecodeError;
 use crate::fast_path::{replies, requests};
@@ -11,12 +11,12 @@ use crate::txn::txn_result_to_wire;
 use crate::{reply_kind, sessions, watches, wire};
 use bytes::Bytes;
 use prost::Message as _;
-use zabkeeper_core::store::{
-    Answer, Command, CommandError, KeyValue, Op, Owner, Page, Path, Query, SessionCommand, Stat,
-    WriteResult,
+use zabkeeper_core::api::{
+    Command, CommandError, KeyValue, Op, Owner, Page, Path, Query, RequestResult, Response,
+    SessionCommand, Stat, WriteResult,
 };
 use zabkeeper_core::types::{
-    Micros, ReadLevel, RequestResult, Revision, SessionId, Version, VersionRange, WallTime,
+    Micros, ReadLevel, Revision, SessionId, Version, VersionRange, WallTime,
 };
 use zabkeeper_core::zab::Status;
 
@@ -44,7 +44,7 @@ pub struct ClientRequest {
 #[allow(missing_docs, reason = "the names describe the fields")]
 pub struct ClientReply {
     pub id: u64,
-    pub result: RequestResult<Answer>,
+    pub result: RequestResult<Response>,
 }
 
 /// Appends the request to `out` as a complete frame.
@@ -104,13 +104,13 @@ pub fn encode_reply(reply: &ClientReply, out: &mut Vec<u8>) {
 }
 
 /// Encodes the reply to the request with this id, and appends it to `out` as a complete frame.
-pub fn encode_result(id: u64, result: &RequestResult<Answer>, out: &mut Vec<u8>) {
+pub fn encode_result(id: u64, result: &RequestResult<Response>, out: &mut Vec<u8>) {
     let frame_start = frame::begin(out, Kind::Reply, VERSIONS.newest());
     match result {
-        RequestResult::Done { revision, answer: Answer::Written(Ok(stat)) } => {
+        RequestResult::Done { revision, response: Response::Written(Ok(stat)) } => {
             replies::encode_write_reply(id, *revision, stat, out);
         }
-        RequestResult::Done { revision, answer: Answer::Node(Some(key_value)) } => {
+        RequestResult::Done { revision, response: Response::KeyValue(Some(key_value)) } => {
             replies::encode_get_reply(id, *revision, key_value, out);
         }
         _ => wire::append_message(&reply_to_wire(id, result), out),
@@ -164,6 +164,10 @@ impl From<&ClientRequest> for wire::ClientRequest {
                     query: Some(query.into()),
                 }),
                 Op::Status => Wire::Status(wire::Empty {}),
+                Op::Operator(request) => {
+                    Wire::Admin(wire::AdminRequest { request: Some((&**request).into()) })
+                }
+                _ => unknown_variant(),
             }),
         }
     }
@@ -181,8 +185,7 @@ impl TryFrom<wire::ClientRequest> for ClientRequest {
                 level: decode_required(read.level, "read.level")?,
             },
             Wire::Status(wire::Empty {}) => Op::Status,
-            // Reject operators' requests, because only `decode_admin` decodes them.
-            Wire::Admin(_) => return Err(DecodeError::Invalid("request.admin")),
+            Wire::Admin(request) => Op::Operator(Box::new(request.try_into()?)),
         };
         Ok(Self { id: wire.id, timeout_ms: wire.timeout_ms, op })
     }
@@ -208,16 +211,17 @@ impl From<&Command> for wire::Write {
                 Command::Clear { path } => {
                     Wire::Clear(wire::Clear { path: path.as_str().to_owned() })
                 }
-                Command::Transact(txn) => Wire::Transact(txn.into()),
-                Command::Reap { path, created } => Wire::Reap(wire::Reap {
+                Command::Txn(txn) => Wire::Transact(txn.into()),
+                Command::DeleteExpired { path, created } => Wire::Reap(wire::Reap {
                     path: path.as_str().to_owned(),
                     created: created.get(),
                 }),
                 Command::Session(session) => sessions::command_to_wire(*session),
-                Command::Numbered(seq, command) => {
+                Command::Sequenced(seq, command) => {
                     let command = Self::from(&**command).command;
                     return Self { command, number: Some((*seq).into()) };
                 }
+                _ => unknown_variant(),
             }),
             number: None,
         }
@@ -240,7 +244,7 @@ impl TryFrom<wire::Write> for Command {
                 Self::Delete { path: Path::parse(&delete.path)?, recursive: delete.recursive }
             }
             Wire::Clear(clear) => Self::Clear { path: Path::parse(&clear.path)? },
-            Wire::Transact(txn) => Self::Transact(txn.try_into()?),
+            Wire::Transact(txn) => Self::Txn(txn.try_into()?),
             // Clients cannot send this command, because only leaders delete expired keys.
             Wire::Reap(_) => return Err(DecodeError::Invalid("write.reap")),
             Wire::OpenSession(open) => Self::Session(open.try_into()?),
@@ -252,7 +256,7 @@ impl TryFrom<wire::Write> for Command {
         match (wire.number, command) {
             (None, command) => Ok(command),
             (Some(_), Self::Session(_)) => Err(DecodeError::Invalid("write.number")),
-            (Some(seq), command) => Ok(Self::Numbered(seq.try_into()?, Box::new(command))),
+            (Some(seq), command) => Ok(Self::Sequenced(seq.try_into()?, Box::new(command))),
         }
     }
 }
@@ -287,19 +291,22 @@ impl From<&Query> for wire::read::Query {
     fn from(query: &Query) -> Self {
         match query {
             Query::Get { path } => Self::Get(wire::Get { path: path.as_str().to_owned() }),
-            Query::List { path, recursive, after, limit, values } => Self::List(wire::List {
-                path: path.as_str().to_owned(),
-                recursive: *recursive,
-                after: after.as_ref().map(|path| path.as_str().to_owned()),
-                limit: *limit,
-                values: *values,
-            }),
+            Query::List { path, recursive, after, limit, with_values: values } => {
+                Self::List(wire::List {
+                    path: path.as_str().to_owned(),
+                    recursive: *recursive,
+                    after: after.as_ref().map(|path| path.as_str().to_owned()),
+                    limit: *limit,
+                    values: *values,
+                })
+            }
             Query::Watch { watch, after } => Self::Watch(watches::watch_to_wire(watch, *after)),
             Query::Session(attachment) => Self::Session((*attachment).into()),
             Query::Sessions { after, limit } => Self::Sessions(wire::Sessions {
                 after: after.map_or(0, SessionId::get),
                 limit: *limit,
             }),
+            _ => unknown_variant(),
         }
     }
 }
@@ -315,7 +322,7 @@ impl TryFrom<wire::read::Query> for Query {
                 recursive: list.recursive,
                 after: list.after.as_deref().map(Path::parse).transpose()?,
                 limit: list.limit,
-                values: list.values,
+                with_values: list.values,
             },
             wire::read::Query::Watch(watch) => watch.try_into()?,
             wire::read::Query::Session(attachment) => Self::Session(attachment.try_into()?),
@@ -332,37 +339,40 @@ impl From<&ClientReply> for wire::ClientReply {
     }
 }
 
-fn reply_to_wire(id: u64, result: &RequestResult<Answer>) -> wire::ClientReply {
+fn reply_to_wire(id: u64, result: &RequestResult<Response>) -> wire::ClientReply {
     use wire::client_reply::Result as Wire;
     wire::ClientReply {
         id,
         result: Some(match result {
-            RequestResult::Done { revision, answer } => match answer {
-                Answer::Written(outcome) => Wire::Written(wire::Written {
+            RequestResult::Done { revision, response: answer } => match answer {
+                Response::Written(outcome) => Wire::Written(wire::Written {
                     revision: revision.get(),
                     outcome: Some(outcome.into()),
                 }),
-                Answer::Transacted(txn_result) => {
+                Response::Txn(txn_result) => {
                     Wire::Transacted(txn_result_to_wire(*revision, txn_result))
                 }
-                Answer::Node(key_value) => {
+                Response::KeyValue(key_value) => {
                     Wire::Read(read_result_to_wire(*revision, get_answer_to_wire(key_value)))
                 }
-                Answer::List(page) => {
+                Response::List(page) => {
                     Wire::Read(read_result_to_wire(*revision, list_answer_to_wire(page)))
                 }
-                Answer::Status(status) => Wire::Status((&**status).into()),
-                Answer::Changes(changes) => {
+                Response::Status(status) => Wire::Status((&**status).into()),
+                Response::Changes(changes) => {
                     Wire::Changes(watches::changes_to_wire(*revision, changes))
                 }
-                Answer::Session(session) => {
+                Response::Session(session) => {
                     Wire::Session(sessions::result_to_wire(*revision, session))
                 }
-                Answer::Sessions { sessions, more } => Wire::Sessions(wire::SessionPage {
-                    revision: revision.get(),
-                    sessions: sessions.iter().map(wire::Session::from).collect(),
-                    more: *more,
-                }),
+                Response::Sessions { sessions, has_more: more } => {
+                    Wire::Sessions(wire::SessionPage {
+                        revision: revision.get(),
+                        sessions: sessions.iter().map(wire::Session::from).collect(),
+                        more: *more,
+                    })
+                }
+                _ => unknown_variant(),
             },
             RequestResult::Refused(reason) => Wire::Refused(refuse_reason_to_wire(*reason)),
             RequestResult::Unknown => Wire::Unknown(wire::Empty {}),
@@ -379,32 +389,35 @@ impl TryFrom<wire::ClientReply> for ClientReply {
         let result = match wire.result.ok_or(DecodeError::Missing("reply.result"))? {
             Wire::Written(written) => RequestResult::Done {
                 revision: nonzero_revision(written.revision, "written.revision")?,
-                answer: Answer::Written(outcome_from_wire(written.outcome)?),
+                response: Response::Written(outcome_from_wire(written.outcome)?),
             },
             Wire::Transacted(txn_result) => RequestResult::Done {
                 revision: nonzero_revision(txn_result.revision, "transacted.revision")?,
-                answer: Answer::Transacted(txn_result.try_into()?),
+                response: Response::Txn(txn_result.try_into()?),
             },
             Wire::Read(read) => RequestResult::Done {
                 revision: Revision::new(read.revision),
-                answer: decode_required(read.answer, "read.answer")?,
+                response: decode_required(read.answer, "read.answer")?,
             },
             Wire::Status(status) => {
                 let status: Status = status.try_into()?;
                 let revision = status.revision;
-                RequestResult::Done { revision, answer: Answer::Status(Box::new(status)) }
+                RequestResult::Done { revision, response: Response::Status(Box::new(status)) }
             }
             Wire::Session(session) => RequestResult::Done {
                 revision: Revision::new(session.revision),
-                answer: Answer::Session(sessions::result_from_wire(session.result)?),
+                response: Response::Session(sessions::result_from_wire(session.result)?),
             },
             Wire::Changes(changes) => RequestResult::Done {
                 revision: Revision::new(changes.revision),
-                answer: Answer::Changes(changes.try_into()?),
+                response: Response::Changes(changes.try_into()?),
             },
             Wire::Sessions(wire::SessionPage { revision, sessions, more }) => RequestResult::Done {
                 revision: Revision::new(revision),
-                answer: Answer::Sessions { sessions: decode_repeated(sessions)?, more },
+                response: Response::Sessions {
+                    sessions: decode_repeated(sessions)?,
+                    has_more: more,
+                },
             },
             Wire::Refused(reason) => RequestResult::Refused(refuse_reason_from_wire(reason)?),
             Wire::Unknown(wire::Empty {}) => RequestResult::Unknown,
@@ -446,17 +459,18 @@ pub(crate) fn command_error_to_wire(error: CommandError) -> i32 {
         CommandError::Exists => Wire::Exists,
         CommandError::NotFound => Wire::NotFound,
         CommandError::HasChildren => Wire::HasChildren,
-        CommandError::Root => Wire::Root,
-        CommandError::TooMany => Wire::TooMany,
-        CommandError::Unfinished => Wire::Unfinished,
+        CommandError::RootNotDeletable => Wire::Root,
+        CommandError::TooManyKeys => Wire::TooMany,
+        CommandError::PartiallyDeleted => Wire::Unfinished,
         CommandError::Reserved => Wire::Reserved,
-        CommandError::Unmet => Wire::Unmet,
+        CommandError::CheckFailed => Wire::Unmet,
         CommandError::NoParent => Wire::NoParent,
         CommandError::TooLarge => Wire::TooLarge,
-        CommandError::Ephemeral => Wire::Ephemeral,
+        CommandError::EphemeralParent => Wire::Ephemeral,
         CommandError::NoSession => Wire::NoSession,
-        CommandError::TooLong => Wire::TooLong,
+        CommandError::PathTooLong => Wire::TooLong,
         CommandError::Other => Wire::Other,
+        _ => unknown_variant(),
     })
 }
 
@@ -466,16 +480,16 @@ pub(crate) fn command_error_from_wire(value: i32) -> Result<CommandError, Decode
         Ok(Wire::Exists) => Ok(CommandError::Exists),
         Ok(Wire::NotFound) => Ok(CommandError::NotFound),
         Ok(Wire::HasChildren) => Ok(CommandError::HasChildren),
-        Ok(Wire::Root) => Ok(CommandError::Root),
-        Ok(Wire::TooMany) => Ok(CommandError::TooMany),
-        Ok(Wire::Unfinished) => Ok(CommandError::Unfinished),
+        Ok(Wire::Root) => Ok(CommandError::RootNotDeletable),
+        Ok(Wire::TooMany) => Ok(CommandError::TooManyKeys),
+        Ok(Wire::Unfinished) => Ok(CommandError::PartiallyDeleted),
         Ok(Wire::Reserved) => Ok(CommandError::Reserved),
-        Ok(Wire::Unmet) => Ok(CommandError::Unmet),
+        Ok(Wire::Unmet) => Ok(CommandError::CheckFailed),
         Ok(Wire::NoParent) => Ok(CommandError::NoParent),
         Ok(Wire::TooLarge) => Ok(CommandError::TooLarge),
-        Ok(Wire::Ephemeral) => Ok(CommandError::Ephemeral),
+        Ok(Wire::Ephemeral) => Ok(CommandError::EphemeralParent),
         Ok(Wire::NoSession) => Ok(CommandError::NoSession),
-        Ok(Wire::TooLong) => Ok(CommandError::TooLong),
+        Ok(Wire::TooLong) => Ok(CommandError::PathTooLong),
         Ok(Wire::Other) | Err(_) => Ok(CommandError::Other),
         Ok(Wire::Unspecified) => Err(DecodeError::Missing("command error")),
     }
@@ -562,14 +576,14 @@ fn list_answer_to_wire(page: &Option<Page>) -> wire::read_result::Answer {
     })
 }
 
-impl TryFrom<wire::read_result::Answer> for Answer {
+impl TryFrom<wire::read_result::Answer> for Response {
     type Error = DecodeError;
 
     fn try_from(wire: wire::read_result::Answer) -> Result<Self, DecodeError> {
         use wire::read_result::Answer as Wire;
         Ok(match wire {
-            Wire::Node(key_value) => Self::Node(Some(key_value.try_into()?)),
-            Wire::NoNode(wire::Empty {}) => Self::Node(None),
+            Wire::Node(key_value) => Self::KeyValue(Some(key_value.try_into()?)),
+            Wire::NoNode(wire::Empty {}) => Self::KeyValue(None),
             Wire::Page(page) => {
                 Self::List(Some(Page { nodes: decode_repeated(page.nodes)?, more: page.more }))
             }

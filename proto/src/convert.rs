@@ -8,14 +8,22 @@ use crate::wire;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use zabkeeper_core::api::Refusal;
 use zabkeeper_core::types::{
-    BootToken, ClusterId, Digest, Epoch, Incarnation, NodeId, Payload, RefuseReason, Revision,
-    Txid, Version, VersionRange, WallTime,
+    BootToken, ClusterId, Digest, Epoch, Incarnation, NodeId, Payload, Revision, Txid, Version,
+    VersionRange, WallTime,
 };
 use zabkeeper_core::zab::{
     Addresses, BootTokens, ChangeStatus, Entry, EntryBody, Member, MemberChanges, MemberKind,
     Membership, Position, RecordedToken, RequestOrigin,
 };
+
+/// The wildcard arm of a `match` on a `#[non_exhaustive]` enum of the core. It is never reached:
+/// this crate requires the core of its own release, and clippy's `wildcard_enum_match_arm` reports
+/// a variant that the arm would cover.
+pub(crate) fn unknown_variant() -> ! {
+    unreachable!("the codec lacks a variant of the core's API")
+}
 
 /// Converts a required field from its protobuf form. If it is missing, the error contains `name`.
 pub(crate) fn decode_required<W, D>(field: Option<W>, name: &'static str) -> Result<D, DecodeError>
@@ -381,34 +389,35 @@ impl TryFrom<payloads::Entry> for Entry {
 
 /// The protobuf value of the reason for a refusal. The match has no default case, so that the
 /// compiler reports every reason that has no protobuf value.
-pub(crate) fn refuse_reason_to_wire(reason: RefuseReason) -> i32 {
+pub(crate) fn refuse_reason_to_wire(reason: Refusal) -> i32 {
     use wire::RefuseReason as Wire;
     i32::from(match reason {
-        RefuseReason::NoLeader => Wire::NoLeader,
-        RefuseReason::Busy => Wire::Busy,
-        RefuseReason::TooLarge => Wire::TooLarge,
-        RefuseReason::Stopping => Wire::Stopping,
-        RefuseReason::Full => Wire::Full,
-        RefuseReason::NoSpace => Wire::NoSpace,
-        RefuseReason::TimedOut => Wire::TimedOut,
-        RefuseReason::Unsupported => Wire::Unsupported,
-        RefuseReason::Other => Wire::Other,
+        Refusal::NoLeader => Wire::NoLeader,
+        Refusal::Busy => Wire::Busy,
+        Refusal::TooLarge => Wire::TooLarge,
+        Refusal::Stopping => Wire::Stopping,
+        Refusal::Full => Wire::Full,
+        Refusal::NoSpace => Wire::NoSpace,
+        Refusal::TimedOut => Wire::TimedOut,
+        Refusal::Unsupported => Wire::Unsupported,
+        Refusal::Other => Wire::Other,
+        _ => unknown_variant(),
     })
 }
 
 /// Converts the reason for a refusal from its protobuf value.
-pub(crate) fn refuse_reason_from_wire(value: i32) -> Result<RefuseReason, DecodeError> {
+pub(crate) fn refuse_reason_from_wire(value: i32) -> Result<Refusal, DecodeError> {
     use wire::RefuseReason as Wire;
     match Wire::try_from(value) {
-        Ok(Wire::NoLeader) => Ok(RefuseReason::NoLeader),
-        Ok(Wire::Busy) => Ok(RefuseReason::Busy),
-        Ok(Wire::TooLarge) => Ok(RefuseReason::TooLarge),
-        Ok(Wire::Stopping) => Ok(RefuseReason::Stopping),
-        Ok(Wire::Full) => Ok(RefuseReason::Full),
-        Ok(Wire::NoSpace) => Ok(RefuseReason::NoSpace),
-        Ok(Wire::TimedOut) => Ok(RefuseReason::TimedOut),
-        Ok(Wire::Unsupported) => Ok(RefuseReason::Unsupported),
-        Ok(Wire::Other) | Err(_) => Ok(RefuseReason::Other),
+        Ok(Wire::NoLeader) => Ok(Refusal::NoLeader),
+        Ok(Wire::Busy) => Ok(Refusal::Busy),
+        Ok(Wire::TooLarge) => Ok(Refusal::TooLarge),
+        Ok(Wire::Stopping) => Ok(Refusal::Stopping),
+        Ok(Wire::Full) => Ok(Refusal::Full),
+        Ok(Wire::NoSpace) => Ok(Refusal::NoSpace),
+        Ok(Wire::TimedOut) => Ok(Refusal::TimedOut),
+        Ok(Wire::Unsupported) => Ok(Refusal::Unsupported),
+        Ok(Wire::Other) | Err(_) => Ok(Refusal::Other),
         Ok(Wire::Unspecified) => Err(DecodeError::Missing("refuse reason")),
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::frame::Kind;
 use std::fmt;
-use zabkeeper_core::store::PathError;
+use zabkeeper_core::api::PathError;
 use zabkeeper_core::types::{Version, VersionRange};
 
 /// The reason why data cannot be decoded.

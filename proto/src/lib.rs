@@ -13,14 +13,13 @@
 //! | peer message | [`peer::encode`] | [`peer::decode`] |
 //! | probe | [`probe::encode`] | [`probe::decode`] |
 //! | client request | [`client::encode_request`] | [`client::decode_request`] |
-//! | operator's request | [`encode_admin`] | [`decode_admin`] |
 //! | client reply | [`client::encode_reply`], [`ReplyEncoder`] | [`client::decode_reply`] |
 //! | journal record | [`record::encode`] | [`record::decode`] |
 //!
 //! Decoders check the length of the data before they allocate memory. No input makes them panic.
 //!
 //! ```
-//! use zabkeeper_core::words::Version;
+//! use zabkeeper_core::types::Version;
 //! use zabkeeper_core::zab::{Message, VERSIONS};
 //! use zabkeeper_proto::{frame, peer};
 //!
@@ -63,10 +62,8 @@ pub use datagram::{
     DATAGRAM_VERSIONS, Datagram, MAX_DATAGRAM_BYTES, MAX_VOTE_BYTES, decode_datagram,
     encode_datagram,
 };
-pub use diagnostic::{DiagnosticRequest, DiagnosticTarget, decode_diagnostic, encode_diagnostic};
 pub use error::{DecodeError, FrameError};
 pub use fast_path::watch_events::ReplyEncoder;
-pub use members::{AdminCall, decode_admin, encode_admin};
 pub use status::{decode_release, encode_status};
 
 #[doc(hidden)]

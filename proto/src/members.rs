@@ -2,73 +2,49 @@
 
 use crate::convert::{
     addresses_from_wire, decode_entry_txid, decode_node_id, decode_repeated, decode_required,
-    decode_version, member_kind_from_wire, member_kind_to_wire,
+    decode_version, member_kind_from_wire, member_kind_to_wire, unknown_variant,
 };
 use crate::error::DecodeError;
-use crate::frame::{self, Frame, Kind};
 use crate::wire;
-use prost::Message as _;
+use zabkeeper_core::api::OperatorRequest;
 use zabkeeper_core::types::{ChangeId, Incarnation, NodeId, Txid};
 use zabkeeper_core::zab::{
     AdminRequest, ChangeOutcome, ChangeRecord, ChangeRequest, ChangeStage, ChangeStatus,
     ChangeStep, TargetRole,
 };
 
-/// A request of an operator to one node.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum AdminCall {
-    /// Asks a node for its addresses and the id of its data directory. The node must be waiting to
-    /// join an ensemble.
-    Identify,
-    /// A request that the leader must execute.
-    Execute(AdminRequest),
-}
-
-/// Appends an operator's request to `out` as a complete frame. The node answers with a
-/// [`ClientReply`](crate::client::ClientReply), which contains its status or an error.
-pub fn encode_admin(id: u64, call: &AdminCall, out: &mut Vec<u8>) {
-    let admin = wire::AdminRequest { request: Some(call.into()) };
-    let op = Some(wire::client_request::Op::Admin(admin));
-    frame::write(out, Kind::Request, &wire::ClientRequest { id, timeout_ms: 0, members_id: 0, op });
-}
-
-/// Decodes an operator's request and its id. `None` if the frame contains another kind of request.
-pub fn decode_admin(frame: &Frame<'_>) -> Option<(u64, Result<AdminCall, DecodeError>)> {
-    let request = wire::ClientRequest::decode(frame.body()).ok()?;
-    match request.op? {
-        wire::client_request::Op::Admin(admin) => Some((request.id, admin.try_into())),
-        _ => None,
-    }
-}
-
-impl From<&AdminCall> for wire::admin_request::Request {
-    fn from(call: &AdminCall) -> Self {
+impl From<&OperatorRequest> for wire::admin_request::Request {
+    fn from(call: &OperatorRequest) -> Self {
         match call {
-            AdminCall::Identify => Self::Identify(wire::Empty {}),
-            AdminCall::Execute(AdminRequest::MoveLeader(to)) => {
+            OperatorRequest::Identify => Self::Identify(wire::Empty {}),
+            OperatorRequest::Diagnose(request) => Self::Diagnostic(request.into()),
+            OperatorRequest::Execute(AdminRequest::MoveLeader(to)) => {
                 Self::MoveLeader(to.map_or(0, NodeId::get))
             }
-            AdminCall::Execute(AdminRequest::Change(change)) => Self::Change(wire::ChangeMembers {
-                id: change.id.get(),
-                base: Some(change.base.into()),
-                steps: change.steps.iter().map(wire::ChangeStep::from).collect(),
-            }),
-            AdminCall::Execute(AdminRequest::Cancel(id)) => Self::Cancel(id.get()),
-            AdminCall::Execute(AdminRequest::RaiseLevel(level)) => {
+            OperatorRequest::Execute(AdminRequest::Change(change)) => {
+                Self::Change(wire::ChangeMembers {
+                    id: change.id.get(),
+                    base: Some(change.base.into()),
+                    steps: change.steps.iter().map(wire::ChangeStep::from).collect(),
+                })
+            }
+            OperatorRequest::Execute(AdminRequest::Cancel(id)) => Self::Cancel(id.get()),
+            OperatorRequest::Execute(AdminRequest::RaiseLevel(level)) => {
                 Self::RaiseLevel(level.get().into())
             }
+            _ => unknown_variant(),
         }
     }
 }
 
-impl TryFrom<wire::AdminRequest> for AdminCall {
+impl TryFrom<wire::AdminRequest> for OperatorRequest {
     type Error = DecodeError;
 
     fn try_from(wire: wire::AdminRequest) -> Result<Self, DecodeError> {
         use wire::admin_request::Request as Wire;
         let request = match wire.request.ok_or(DecodeError::Missing("admin.request"))? {
             Wire::Identify(wire::Empty {}) => return Ok(Self::Identify),
-            Wire::Diagnostic(_) => return Err(DecodeError::Invalid("admin.diagnostic")),
+            Wire::Diagnostic(request) => return Ok(Self::Diagnose(request.try_into()?)),
             Wire::MoveLeader(to) => AdminRequest::MoveLeader((to != 0).then_some(NodeId::new(to))),
             Wire::Change(change) => AdminRequest::Change(ChangeRequest {
                 id: ChangeId::new(change.id),

@@ -130,7 +130,7 @@ impl From<&Message> for Wire {
             Message::ForwardRefused { seqs: origins, why: reason } => {
                 Self::ForwardRefused(wire::ForwardRefused {
                     origins: origins.iter().copied().map(wire::Origin::from).collect(),
-                    why: refuse_reason_to_wire(*reason),
+                    why: refuse_reason_to_wire((*reason).into()),
                 })
             }
             Message::Report { report } => Self::Report(payload_to_wire(report)),
@@ -225,7 +225,7 @@ impl TryFrom<Wire> for Message {
             }
             Wire::ForwardRefused(refused) => Self::ForwardRefused {
                 seqs: decode_repeated(refused.origins)?,
-                why: refuse_reason_from_wire(refused.why)?,
+                why: refuse_reason_from_wire(refused.why)?.into(),
             },
             Wire::LeaderTransfer(transfer) => Self::LeaderTransfer {
                 epoch: decode_epoch(transfer.epoch, "leader_transfer.epoch")?,

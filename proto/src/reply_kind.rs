@@ -70,8 +70,7 @@ mod tests {
     use crate::frame::{self, Kind};
     use crate::strategies;
     use proptest::prelude::*;
-    use zabkeeper_core::store::Answer;
-    use zabkeeper_core::types::RequestResult;
+    use zabkeeper_core::api::{RequestResult, Response};
 
     proptest! {
         #[test]
@@ -80,10 +79,10 @@ mod tests {
             encode_reply(&reply, &mut bytes);
             let frame = frame::parse(&bytes, Kind::Reply, frame::MAX_REPLY_BODY).unwrap().unwrap();
             let expected = match &reply.result {
-                RequestResult::Done { answer: Answer::Written(Ok(_)), .. } => ReplyKind::Written,
-                RequestResult::Done { answer: Answer::Written(Err(_)), .. } => ReplyKind::Failed,
-                RequestResult::Done { answer: Answer::Node(Some(_)), .. } => ReplyKind::Found,
-                RequestResult::Done { answer: Answer::Node(None), .. } => ReplyKind::Missing,
+                RequestResult::Done { response: Response::Written(Ok(_)), .. } => ReplyKind::Written,
+                RequestResult::Done { response: Response::Written(Err(_)), .. } => ReplyKind::Failed,
+                RequestResult::Done { response: Response::KeyValue(Some(_)), .. } => ReplyKind::Found,
+                RequestResult::Done { response: Response::KeyValue(None), .. } => ReplyKind::Missing,
                 RequestResult::Refused(_) => ReplyKind::Refused,
                 RequestResult::Unknown => ReplyKind::Unknown,
                 RequestResult::Done { .. } | RequestResult::Invalid(_) => ReplyKind::Other,

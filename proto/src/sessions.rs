@@ -1,9 +1,9 @@
 //! Converts sessions between the core's types and the wire types.
 
-use crate::convert::decode_required;
+use crate::convert::{decode_required, unknown_variant};
 use crate::error::DecodeError;
 use crate::wire;
-use zabkeeper_core::store::{
+use zabkeeper_core::api::{
     Attachment, MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Secret, SessionCommand, SessionError,
     SessionInfo, SessionSeq,
 };
@@ -14,14 +14,14 @@ pub(crate) fn command_to_wire(command: SessionCommand) -> wire::write::Command {
     use wire::write::Command as Wire;
     let secret_bytes = |secret: Secret| secret.reveal().to_vec().into();
     match command {
-        SessionCommand::Open { secret, timeout, keeps: keeps_results } => {
+        SessionCommand::Open { secret, timeout, stores_results: keeps_results } => {
             Wire::OpenSession(wire::OpenSession {
                 secret: secret_bytes(secret),
                 timeout_ms: timeout,
                 forgets: !keeps_results,
             })
         }
-        SessionCommand::Attach { session, secret, timeout, upto } => {
+        SessionCommand::Attach { session, secret, timeout, max_attached_at: upto } => {
             Wire::AttachSession(wire::AttachSession {
                 session: session.get(),
                 secret: secret_bytes(secret),
@@ -30,6 +30,7 @@ pub(crate) fn command_to_wire(command: SessionCommand) -> wire::write::Command {
             })
         }
         SessionCommand::End(attachment) => Wire::EndSession(attachment.into()),
+        _ => unknown_variant(),
     }
 }
 
@@ -53,7 +54,7 @@ impl TryFrom<wire::OpenSession> for SessionCommand {
         Ok(Self::Open {
             secret: secret_from_wire(&wire.secret)?,
             timeout: timeout_from_wire(wire.timeout_ms)?,
-            keeps: !wire.forgets,
+            stores_results: !wire.forgets,
         })
     }
 }
@@ -66,7 +67,7 @@ impl TryFrom<wire::AttachSession> for SessionCommand {
             session: session_id_from_wire(wire.session)?,
             secret: secret_from_wire(&wire.secret)?,
             timeout: timeout_from_wire(wire.timeout_ms)?,
-            upto: Revision::new(wire.upto),
+            max_attached_at: Revision::new(wire.upto),
         })
     }
 }
@@ -87,7 +88,7 @@ impl TryFrom<wire::Attachment> for Attachment {
 
 impl From<SessionSeq> for wire::Number {
     fn from(seq: SessionSeq) -> Self {
-        Self { by: Some(seq.by.into()), sequence: seq.sequence, awaits: seq.awaits }
+        Self { by: Some(seq.attachment.into()), sequence: seq.sequence, awaits: seq.first_unacked }
     }
 }
 
@@ -99,7 +100,11 @@ impl TryFrom<wire::Number> for SessionSeq {
         if awaits == 0 || awaits > sequence {
             return Err(DecodeError::Invalid("number.awaits"));
         }
-        Ok(Self { by: decode_required(attachment, "number.by")?, sequence, awaits })
+        Ok(Self {
+            attachment: decode_required(attachment, "number.by")?,
+            sequence,
+            first_unacked: awaits,
+        })
     }
 }
 

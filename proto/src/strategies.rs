@@ -7,25 +7,24 @@ mod status;
 
 pub use status::status;
 
+use crate::Datagram;
 use crate::client::{ClientReply, ClientRequest};
 use crate::record::SegmentHead;
-use crate::{AdminCall, Datagram};
 use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use zabkeeper_core::store::{
-    Answer, Attachment, Check, Command, CommandError, CreateMode, Effect, ExpectedState, KeyValue,
-    MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Op, Owner, Page, ParentPolicy, Path, Query,
-    RevisionChanges, Secret, SessionCommand, SessionError, SessionInfo, SessionSeq, Stat, Step,
-    StepResult, Txn, TxnFailure, TxnResult, Watch, WatchReport, WatchScope, WatchStatus,
-    WriteResult,
+use zabkeeper_core::api::{
+    Attachment, Check, Command, CommandError, CreateMode, Effect, ExpectedState, KeyValue,
+    MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Op, OperatorRequest, Owner, Page, ParentPolicy, Path,
+    Query, Refusal, RequestResult, Response, RevisionChanges, Secret, SessionCommand, SessionError,
+    SessionInfo, SessionSeq, Stat, Step, StepResult, Txn, TxnFailure, TxnResult, Watch,
+    WatchReport, WatchScope, WatchStatus, WriteResult,
 };
 use zabkeeper_core::types::{
     BootToken, ChangeId, ClusterId, Digest, Epoch, Incarnation, MemberListDigest, Micros, NodeId,
-    Payload, ReadLevel, RefuseReason, RequestResult, Revision, Round, SessionId, Txid, Version,
-    VersionRange, WallTime,
+    Payload, ReadLevel, Revision, Round, SessionId, Txid, Version, VersionRange, WallTime,
 };
 use zabkeeper_core::zab::{
     Addresses, AdminRequest, BootTokens, Candidate, ChangeOutcome, ChangeRecord, ChangeRequest,
@@ -161,7 +160,7 @@ fn member_changes() -> BoxedStrategy<MemberChanges> {
         .boxed()
 }
 
-pub fn admin_call() -> BoxedStrategy<AdminCall> {
+pub fn operator_request() -> BoxedStrategy<OperatorRequest> {
     let addresses = btree_map("[a-z]{1,9}", address(), 0..4).prop_map(|address_map| {
         let mut addresses = Addresses::default();
         address_map.into_iter().for_each(|(purpose, address)| addresses.set(purpose, address));
@@ -179,11 +178,11 @@ pub fn admin_call() -> BoxedStrategy<AdminCall> {
     let change = (change_id(), txid(), vec(step, 0..4))
         .prop_map(|(id, base, steps)| AdminRequest::Change(ChangeRequest { id, base, steps }));
     prop_oneof![
-        Just(AdminCall::Identify),
-        option::of(node()).prop_map(|to| AdminCall::Execute(AdminRequest::MoveLeader(to))),
-        change.prop_map(AdminCall::Execute),
-        change_id().prop_map(|id| AdminCall::Execute(AdminRequest::Cancel(id))),
-        version().prop_map(|level| AdminCall::Execute(AdminRequest::RaiseLevel(level))),
+        Just(OperatorRequest::Identify),
+        option::of(node()).prop_map(|to| OperatorRequest::Execute(AdminRequest::MoveLeader(to))),
+        change.prop_map(OperatorRequest::Execute),
+        change_id().prop_map(|id| OperatorRequest::Execute(AdminRequest::Cancel(id))),
+        version().prop_map(|level| OperatorRequest::Execute(AdminRequest::RaiseLevel(level))),
     ]
     .boxed()
 }
@@ -273,17 +272,17 @@ fn versions() -> impl Strategy<Value = VersionRange> + Clone {
         .prop_filter_map("nothing", |(a, b)| VersionRange::new(a.min(b), a.max(b)))
 }
 
-pub fn refuse_reason() -> impl Strategy<Value = RefuseReason> + Clone {
+pub fn refuse_reason() -> impl Strategy<Value = Refusal> + Clone {
     prop_oneof![
-        Just(RefuseReason::NoLeader),
-        Just(RefuseReason::Busy),
-        Just(RefuseReason::TooLarge),
-        Just(RefuseReason::Stopping),
-        Just(RefuseReason::Full),
-        Just(RefuseReason::NoSpace),
-        Just(RefuseReason::TimedOut),
-        Just(RefuseReason::Unsupported),
-        Just(RefuseReason::Other),
+        Just(Refusal::NoLeader),
+        Just(Refusal::Busy),
+        Just(Refusal::TooLarge),
+        Just(Refusal::Stopping),
+        Just(Refusal::Full),
+        Just(Refusal::NoSpace),
+        Just(Refusal::TimedOut),
+        Just(Refusal::Unsupported),
+        Just(Refusal::Other),
     ]
 }
 
@@ -445,8 +444,9 @@ fn broadcast_message() -> BoxedStrategy<Message> {
         ),
         payload().prop_map(|report| Message::Report { report }),
         vec(forwarded, 0..4).prop_map(|requests| Message::Forward { requests }),
-        (vec(origin(), 0..4), refuse_reason())
-            .prop_map(|(origins, reason)| Message::ForwardRefused { seqs: origins, why: reason }),
+        (vec(origin(), 0..4), refuse_reason()).prop_map(|(origins, reason)| {
+            Message::ForwardRefused { seqs: origins, why: reason.into() }
+        }),
         (leader_epoch(), node())
             .prop_map(|(epoch, successor)| Message::LeaderTransfer { epoch, successor }),
         any_u64().prop_map(|id| Message::ReadIndex { id }),
@@ -468,10 +468,10 @@ pub fn command() -> BoxedStrategy<Command> {
         (path(), payload()).prop_map(|(path, value)| Command::Set { path, value }),
         (path(), any::<bool>()).prop_map(|(path, recursive)| Command::Delete { path, recursive }),
         path().prop_map(|path| Command::Clear { path }),
-        txn().prop_map(Command::Transact),
+        txn().prop_map(Command::Txn),
         session_command().prop_map(Command::Session),
         (session_seq(), path(), payload()).prop_map(|(seq, path, value)| {
-            Command::Numbered(seq, Box::new(Command::Set { path, value }))
+            Command::Sequenced(seq, Box::new(Command::Set { path, value }))
         }),
     ]
     .boxed()
@@ -484,7 +484,7 @@ fn attachment() -> impl Strategy<Value = Attachment> + Clone {
 
 fn session_seq() -> impl Strategy<Value = SessionSeq> + Clone {
     (attachment(), 1..1_000_000u64, 0..9u64).prop_map(|(attachment, awaits, outstanding)| {
-        SessionSeq { by: attachment, sequence: awaits + outstanding, awaits }
+        SessionSeq { attachment, sequence: awaits + outstanding, first_unacked: awaits }
     })
 }
 
@@ -493,14 +493,14 @@ fn session_command() -> BoxedStrategy<SessionCommand> {
     let timeout = || MIN_SESSION_MILLIS..MAX_SESSION_MILLIS;
     prop_oneof![
         (secret(), timeout(), any::<bool>()).prop_map(|(secret, timeout, keeps_results)| {
-            SessionCommand::Open { secret, timeout, keeps: keeps_results }
+            SessionCommand::Open { secret, timeout, stores_results: keeps_results }
         }),
         (attachment(), secret(), timeout()).prop_map(|(attachment, secret, timeout)| {
             SessionCommand::Attach {
                 session: attachment.session,
                 secret,
                 timeout,
-                upto: attachment.since,
+                max_attached_at: attachment.since,
             }
         }),
         attachment().prop_map(SessionCommand::End),
@@ -520,7 +520,7 @@ fn session_info() -> impl Strategy<Value = SessionInfo> + Clone {
     )
 }
 
-fn session_answer() -> BoxedStrategy<Answer> {
+fn session_answer() -> BoxedStrategy<Response> {
     let error = prop::sample::select(
         &[
             SessionError::Gone,
@@ -532,11 +532,11 @@ fn session_answer() -> BoxedStrategy<Answer> {
         ][..],
     );
     prop_oneof![
-        session_info().prop_map(|info| Answer::Session(Ok(info))),
-        error.prop_map(|error| Answer::Session(Err(error))),
+        session_info().prop_map(|info| Response::Session(Ok(info))),
+        error.prop_map(|error| Response::Session(Err(error))),
         changes_answer(),
         (vec(session_info(), 0..3), any::<bool>())
-            .prop_map(|(sessions, more)| Answer::Sessions { sessions, more }),
+            .prop_map(|(sessions, more)| Response::Sessions { sessions, has_more: more }),
     ]
     .boxed()
 }
@@ -560,11 +560,11 @@ pub fn txn() -> BoxedStrategy<Txn> {
         check().prop_map(Step::Check),
         path().prop_map(Step::Get),
         (put_args.clone(), create_mode()).prop_map(|((path, value, parents), create_mode)| {
-            Step::Add { path, value, parents, lasts: create_mode }
+            Step::Add { path, value, parents, mode: create_mode }
         }),
         (put_args.clone(), "[a-z]{0,5}", create_mode()).prop_map(
             |((parent, value, parents), prefix, create_mode)| {
-                Step::Next { above: parent, prefix, value, parents, lasts: create_mode }
+                Step::AddSequential { parent, prefix, value, parents, mode: create_mode }
             }
         ),
         put_args.prop_map(|(path, value, parents)| Step::Set { path, value, parents }),
@@ -580,16 +580,16 @@ pub fn txn_result() -> BoxedStrategy<TxnResult> {
     let key_value = (path(), option::of(payload()), stat());
     let key_value = key_value.prop_map(|(path, value, stat)| KeyValue { path, value, stat });
     let step_result = prop_oneof![
-        Just(StepResult::Held),
-        option::of(key_value).prop_map(StepResult::Got),
+        Just(StepResult::CheckPassed),
+        option::of(key_value).prop_map(StepResult::Read),
         stat().prop_map(StepResult::Written),
-        (path(), stat()).prop_map(|(path, stat)| StepResult::Named(path, stat)),
+        (path(), stat()).prop_map(|(path, stat)| StepResult::CreatedSequential(path, stat)),
     ];
     let failed = (any::<u32>(), command_error())
-        .prop_map(|(index, reason)| TxnFailure { index, why: reason });
+        .prop_map(|(index, reason)| TxnFailure { index, error: reason });
     let steps = prop_oneof![vec(step_result, 0..4).prop_map(Ok), failed.prop_map(Err)];
     (any::<bool>(), steps)
-        .prop_map(|(checks_passed, steps)| TxnResult { held: checks_passed, steps })
+        .prop_map(|(checks_passed, steps)| TxnResult { checks_passed, steps })
         .boxed()
 }
 
@@ -603,7 +603,7 @@ fn watch() -> impl Strategy<Value = Watch> + Clone {
     })
 }
 
-fn changes_answer() -> BoxedStrategy<Answer> {
+fn changes_answer() -> BoxedStrategy<Response> {
     let versions = (option::of(any::<u64>()), option::of(any::<u64>()));
     let effect = (path(), versions, option::of(payload()))
         .prop_map(|(path, versions, value)| Effect::new(&path, versions, value));
@@ -611,10 +611,11 @@ fn changes_answer() -> BoxedStrategy<Answer> {
         revision: Revision::new(at),
         effects: effects.into(),
     });
-    let status =
-        prop::sample::select(&[WatchStatus::Live, WatchStatus::Ask, WatchStatus::Lost][..]);
+    let status = prop::sample::select(
+        &[WatchStatus::Live, WatchStatus::MustResume, WatchStatus::ChangesLost][..],
+    );
     (vec(changes, 0..3), status)
-        .prop_map(|(changes, status)| Answer::Changes(WatchReport { told: changes, then: status }))
+        .prop_map(|(changes, status)| Response::Changes(WatchReport { changes, status }))
         .boxed()
 }
 
@@ -632,7 +633,7 @@ pub fn query() -> BoxedStrategy<Query> {
             recursive,
             after,
             limit,
-            values,
+            with_values: values,
         }),
     ]
     .boxed()
@@ -651,6 +652,7 @@ pub fn request() -> BoxedStrategy<ClientRequest> {
         4 => command().prop_map(Op::Write),
         4 => (query(), level).prop_map(|(query, level)| Op::Read { query, level }),
         1 => Just(Op::Status),
+        1 => operator_request().prop_map(|request| Op::Operator(Box::new(request))),
     ];
     (any_u64(), any::<u32>(), op)
         .prop_map(|(id, timeout_ms, op)| ClientRequest { id, timeout_ms, op })
@@ -687,16 +689,16 @@ fn command_error() -> BoxedStrategy<CommandError> {
         Just(CommandError::Exists),
         Just(CommandError::NotFound),
         Just(CommandError::HasChildren),
-        Just(CommandError::Root),
-        Just(CommandError::TooMany),
-        Just(CommandError::Unfinished),
+        Just(CommandError::RootNotDeletable),
+        Just(CommandError::TooManyKeys),
+        Just(CommandError::PartiallyDeleted),
         Just(CommandError::Reserved),
-        Just(CommandError::Unmet),
+        Just(CommandError::CheckFailed),
         Just(CommandError::NoParent),
         Just(CommandError::TooLarge),
-        Just(CommandError::Ephemeral),
+        Just(CommandError::EphemeralParent),
         Just(CommandError::NoSession),
-        Just(CommandError::TooLong),
+        Just(CommandError::PathTooLong),
         Just(CommandError::Other),
     ]
     .boxed()
@@ -706,39 +708,39 @@ pub fn outcome() -> BoxedStrategy<WriteResult> {
     prop_oneof![stat().prop_map(Ok), command_error().prop_map(Err)].boxed()
 }
 
-pub fn answer() -> BoxedStrategy<Answer> {
+pub fn answer() -> BoxedStrategy<Response> {
     let key_value = (path(), option::of(payload()), stat())
         .prop_map(|(path, value, stat)| KeyValue { path, value, stat });
     let page = (vec(key_value.clone(), 0..4), any::<bool>())
         .prop_map(|(nodes, more)| Page { nodes, more });
     prop_oneof![
-        option::of(key_value).prop_map(Answer::Node),
-        option::of(page).prop_map(Answer::List),
+        option::of(key_value).prop_map(Response::KeyValue),
+        option::of(page).prop_map(Response::List),
     ]
     .boxed()
 }
 
 fn create_mode() -> impl Strategy<Value = CreateMode> + Clone {
     prop_oneof![
-        2 => Just(CreateMode::Always),
-        1 => Just(CreateMode::Session),
+        2 => Just(CreateMode::Persistent),
+        1 => Just(CreateMode::Ephemeral),
         1 => Just(CreateMode::Container),
-        1 => any_u64().prop_map(CreateMode::Millis),
+        1 => any_u64().prop_map(CreateMode::TtlMillis),
     ]
 }
 
 pub fn reply() -> BoxedStrategy<ClientReply> {
     let result = prop_oneof![
         4 => (revision(), outcome())
-            .prop_map(|(revision, outcome)| RequestResult::Done { revision, answer: Answer::Written(outcome) }),
-        4 => (revision_or_zero(), answer()).prop_map(|(revision, answer)| RequestResult::Done { revision, answer }),
+            .prop_map(|(revision, outcome)| RequestResult::Done { revision, response: Response::Written(outcome) }),
+        4 => (revision_or_zero(), answer()).prop_map(|(revision, answer)| RequestResult::Done { revision, response: answer }),
         1 => (revision_or_zero(), session_answer())
-            .prop_map(|(revision, answer)| RequestResult::Done { revision, answer }),
+            .prop_map(|(revision, answer)| RequestResult::Done { revision, response: answer }),
         1 => (revision(), txn_result()).prop_map(|(revision, txn_result)| {
-            RequestResult::Done { revision, answer: Answer::Transacted(txn_result) }
+            RequestResult::Done { revision, response: Response::Txn(txn_result) }
         }),
         1 => status().prop_map(|status| {
-            RequestResult::Done { revision: status.revision, answer: Answer::Status(Box::new(status)) }
+            RequestResult::Done { revision: status.revision, response: Response::Status(Box::new(status)) }
         }),
         1 => refuse_reason().prop_map(RequestResult::Refused),
         1 => Just(RequestResult::Unknown),

@@ -1,9 +1,9 @@
 //! Converts transactions and their results between the core's types and the wire types.
 
-use crate::convert::{decode_repeated, payload_from_wire, payload_to_wire};
+use crate::convert::{decode_repeated, payload_from_wire, payload_to_wire, unknown_variant};
 use crate::error::DecodeError;
 use crate::wire;
-use zabkeeper_core::store::{
+use zabkeeper_core::api::{
     Check, CreateMode, ExpectedState, KeyValue, ParentPolicy, Path, Step, StepResult, Txn,
     TxnFailure, TxnResult,
 };
@@ -79,21 +79,22 @@ impl From<&Step> for wire::Step {
         let step = match step {
             Step::Check(check) => Wire::Check(check.into()),
             Step::Get(path) => Wire::Get(wire::Get { path: path_to_wire(path) }),
-            Step::Add { path, value, parents, lasts: mode } => {
+            Step::Add { path, value, parents, mode } => {
                 Wire::Add(put_to_wire(path, value, parents, *mode))
             }
-            Step::Next { above: parent, prefix, value, parents, lasts: mode } => {
+            Step::AddSequential { parent, prefix, value, parents, mode } => {
                 Wire::Next(wire::PutNext {
                     put: Some(put_to_wire(parent, value, parents, *mode)),
                     prefix: prefix.clone(),
                 })
             }
             Step::Set { path, value, parents } => {
-                Wire::Set(put_to_wire(path, value, parents, CreateMode::Always))
+                Wire::Set(put_to_wire(path, value, parents, CreateMode::Persistent))
             }
             Step::Delete { path, recursive } => {
                 Wire::Delete(wire::Delete { path: path_to_wire(path), recursive: *recursive })
             }
+            _ => unknown_variant(),
         };
         Self { step: Some(step) }
     }
@@ -119,7 +120,7 @@ impl TryFrom<wire::Step> for Step {
             Wire::Get(get) => Self::Get(Path::parse(&get.path)?),
             Wire::Add(add) => {
                 let (path, value, parents, mode) = put(add)?;
-                Self::Add { path, value, parents, lasts: mode }
+                Self::Add { path, value, parents, mode }
             }
             Wire::Next(next) => {
                 let (parent, value, parents, mode) =
@@ -127,11 +128,11 @@ impl TryFrom<wire::Step> for Step {
                 if next.prefix.contains(['/', '\0']) {
                     return Err(DecodeError::Invalid("next.prefix"));
                 }
-                Self::Next { above: parent, prefix: next.prefix, value, parents, lasts: mode }
+                Self::AddSequential { parent, prefix: next.prefix, value, parents, mode }
             }
             Wire::Set(set) => {
                 let (path, value, parents, mode) = put(set)?;
-                if mode != CreateMode::Always {
+                if mode != CreateMode::Persistent {
                     return Err(DecodeError::Invalid("set.lasts"));
                 }
                 Self::Set { path, value, parents }
@@ -146,21 +147,22 @@ impl TryFrom<wire::Step> for Step {
 fn create_mode_to_wire(mode: CreateMode) -> Option<wire::Lasts> {
     use wire::lasts::Lasts as Wire;
     let mode = match mode {
-        CreateMode::Always => return None,
-        CreateMode::Session => Wire::Session(wire::Empty {}),
+        CreateMode::Persistent => return None,
+        CreateMode::Ephemeral => Wire::Session(wire::Empty {}),
         CreateMode::Container => Wire::Container(wire::Empty {}),
-        CreateMode::Millis(millis) => Wire::TimeToLiveMs(millis),
+        CreateMode::TtlMillis(millis) => Wire::TimeToLiveMs(millis),
+        _ => unknown_variant(),
     };
     Some(wire::Lasts { lasts: Some(mode) })
 }
 
 fn create_mode_from_wire(wire: Option<wire::Lasts>) -> Result<CreateMode, DecodeError> {
     use wire::lasts::Lasts as Wire;
-    let Some(wire) = wire else { return Ok(CreateMode::Always) };
+    let Some(wire) = wire else { return Ok(CreateMode::Persistent) };
     Ok(match wire.lasts.ok_or(DecodeError::Missing("lasts"))? {
-        Wire::Session(wire::Empty {}) => CreateMode::Session,
+        Wire::Session(wire::Empty {}) => CreateMode::Ephemeral,
         Wire::Container(wire::Empty {}) => CreateMode::Container,
-        Wire::TimeToLiveMs(millis) => CreateMode::Millis(millis),
+        Wire::TimeToLiveMs(millis) => CreateMode::TtlMillis(millis),
     })
 }
 
@@ -174,10 +176,14 @@ pub(crate) fn txn_result_to_wire(revision: Revision, txn_result: &TxnResult) -> 
         }
         Err(failed) => Wire::Failed(wire::Failed {
             index: failed.index,
-            why: crate::client::command_error_to_wire(failed.why),
+            why: crate::client::command_error_to_wire(failed.error),
         }),
     };
-    wire::Transacted { revision: revision.get(), held: txn_result.held, end: Some(outcome) }
+    wire::Transacted {
+        revision: revision.get(),
+        held: txn_result.checks_passed,
+        end: Some(outcome),
+    }
 }
 
 impl TryFrom<wire::Transacted> for TxnResult {
@@ -189,10 +195,10 @@ impl TryFrom<wire::Transacted> for TxnResult {
             Wire::Done(done) => Ok(decode_repeated(done.steps)?),
             Wire::Failed(failed) => Err(TxnFailure {
                 index: failed.index,
-                why: crate::client::command_error_from_wire(failed.why)?,
+                error: crate::client::command_error_from_wire(failed.why)?,
             }),
         };
-        Ok(Self { held: wire.held, steps })
+        Ok(Self { checks_passed: wire.held, steps })
     }
 }
 
@@ -200,15 +206,16 @@ impl From<&StepResult> for wire::Stepped {
     fn from(step_result: &StepResult) -> Self {
         use wire::stepped::Stepped as Wire;
         let step_result = match step_result {
-            StepResult::Held => Wire::Held(wire::Empty {}),
-            StepResult::Got(None) => Wire::NoNode(wire::Empty {}),
-            StepResult::Got(Some(key_value)) => Wire::Node(key_value.into()),
+            StepResult::CheckPassed => Wire::Held(wire::Empty {}),
+            StepResult::Read(None) => Wire::NoNode(wire::Empty {}),
+            StepResult::Read(Some(key_value)) => Wire::Node(key_value.into()),
             StepResult::Written(stat) => Wire::Written((*stat).into()),
-            StepResult::Named(path, stat) => Wire::Named(wire::Node {
+            StepResult::CreatedSequential(path, stat) => Wire::Named(wire::Node {
                 path: path_to_wire(path),
                 value: None,
                 stat: Some((*stat).into()),
             }),
+            _ => unknown_variant(),
         };
         Self { stepped: Some(step_result) }
     }
@@ -220,13 +227,13 @@ impl TryFrom<wire::Stepped> for StepResult {
     fn try_from(wire: wire::Stepped) -> Result<Self, DecodeError> {
         use wire::stepped::Stepped as Wire;
         Ok(match wire.stepped.ok_or(DecodeError::Missing("stepped"))? {
-            Wire::Held(wire::Empty {}) => Self::Held,
-            Wire::NoNode(wire::Empty {}) => Self::Got(None),
-            Wire::Node(node) => Self::Got(Some(node.try_into()?)),
+            Wire::Held(wire::Empty {}) => Self::CheckPassed,
+            Wire::NoNode(wire::Empty {}) => Self::Read(None),
+            Wire::Node(node) => Self::Read(Some(node.try_into()?)),
             Wire::Written(stat) => Self::Written(stat.try_into()?),
             Wire::Named(node) => {
                 let KeyValue { path, stat, .. } = node.try_into()?;
-                Self::Named(path, stat)
+                Self::CreatedSequential(path, stat)
             }
         })
     }

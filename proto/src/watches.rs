@@ -3,7 +3,7 @@
 use crate::convert::{decode_repeated, payload_from_wire, payload_to_wire};
 use crate::error::DecodeError;
 use crate::wire;
-use zabkeeper_core::store::{
+use zabkeeper_core::api::{
     Effect, Path, Query, RevisionChanges, Watch, WatchReport, WatchScope, WatchStatus,
 };
 use zabkeeper_core::types::Revision;
@@ -44,14 +44,14 @@ impl TryFrom<wire::Watch> for Query {
 
 /// Converts a report from a watch to its protobuf form, which is part of a reply.
 pub(crate) fn changes_to_wire(revision: Revision, changes: &WatchReport) -> wire::Changes {
-    let status = match changes.then {
+    let status = match changes.status {
         WatchStatus::Live => wire::Then::Live,
-        WatchStatus::Ask => wire::Then::Ask,
-        WatchStatus::Lost => wire::Then::Lost,
+        WatchStatus::MustResume => wire::Then::Ask,
+        WatchStatus::ChangesLost => wire::Then::Lost,
     };
     wire::Changes {
         revision: revision.get(),
-        told: changes.told.iter().map(wire::Told::from).collect(),
+        told: changes.changes.iter().map(wire::Told::from).collect(),
         then: i32::from(status),
     }
 }
@@ -63,12 +63,12 @@ impl TryFrom<wire::Changes> for WatchReport {
         let status = match wire::Then::try_from(wire.then) {
             Ok(wire::Then::Live) => WatchStatus::Live,
             // An unknown value comes from a later release, and may mean that the watch has ended.
-            // Treat it as `Ask`, so that the client sets the watch again.
-            Ok(wire::Then::Ask) | Err(_) => WatchStatus::Ask,
-            Ok(wire::Then::Lost) => WatchStatus::Lost,
+            // Treat it as `MustResume`, so that the client sets the watch again.
+            Ok(wire::Then::Ask) | Err(_) => WatchStatus::MustResume,
+            Ok(wire::Then::Lost) => WatchStatus::ChangesLost,
             Ok(wire::Then::Unspecified) => return Err(DecodeError::Missing("changes.then")),
         };
-        Ok(Self { told: decode_repeated(wire.told)?, then: status })
+        Ok(Self { changes: decode_repeated(wire.told)?, status })
     }
 }
 

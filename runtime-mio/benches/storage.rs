@@ -8,8 +8,9 @@ use std::path::{self, PathBuf};
 use std::process;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use zabkeeper_core::replica::App;
-use zabkeeper_core::store::{Command, Path, Tree};
+use zabkeeper_core::api::{Command, Path};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{BootToken, Digest, Epoch, Incarnation, NodeId, Txid, WallTime};
 use zabkeeper_core::zab::{
     Checkpoint, Entry, EntryBody, ItemChange, LogBase, Member, Membership, Position, Record,
@@ -80,7 +81,7 @@ fn run_benchmarks(dir: &path::Path) -> Result<(), Box<dyn Error>> {
 /// look like `directory/key-0000001`, and the values have 100 bytes.
 fn measure_large_tree(dir: &path::Path) -> Result<(), Box<dyn Error>> {
     let mut store = open_node(dir)?.store;
-    let mut tree = Tree::empty();
+    let mut tree = Store::empty();
     let mut at = Position::ZERO;
     let mut checkpoint_time = Duration::ZERO;
     for n in 0..LARGE_TREE_KEYS {
@@ -96,8 +97,8 @@ fn measure_large_tree(dir: &path::Path) -> Result<(), Box<dyn Error>> {
         store.append(&Record::append(vec![entry]))?;
         if (n + 1) % KEYS_PER_CHECKPOINT == 0 {
             store.flush()?;
-            tree.begin_changes();
-            let (changes, _) = tree.read_changes(usize::MAX);
+            tree.begin_checkpoint();
+            let (changes, _) = tree.read_checkpoint(usize::MAX);
             let started = Instant::now();
             store.checkpoint(&Checkpoint { at, digest: tree.digest(), changes })?;
             checkpoint_time += started.elapsed();
@@ -123,7 +124,7 @@ fn measure_startup(dir: &path::Path) -> Result<(), Box<dyn Error>> {
     let started = Instant::now();
     let opened = open_node(dir)?;
     let open_time = started.elapsed();
-    let mut tree = Tree::empty();
+    let mut tree = Store::empty();
     let mut items = opened.items;
     while let Some((key, value)) = items.next_element().map_err(|damage| damage.to_string())? {
         tree.load(key, value)?;

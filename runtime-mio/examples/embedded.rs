@@ -8,8 +8,8 @@ use std::error::Error;
 use std::path::Path as DirPath;
 use std::sync::Arc;
 use std::time::Duration;
-use zabkeeper_core::store::{Answer, Command, Op, Path, Query};
-use zabkeeper_core::types::{NodeId, ReadLevel, RequestResult};
+use zabkeeper_core::api::{Command, Op, Path, Query, RequestResult, Response};
+use zabkeeper_core::types::{NodeId, ReadLevel};
 use zabkeeper_core::zab::{Member, Membership};
 use zabkeeper_runtime_mio::config::ServerConfig;
 use zabkeeper_runtime_mio::server::{ExitReason, Server, Sockets};
@@ -31,8 +31,8 @@ pub(crate) fn run(dir: &DirPath) -> Result<String, Box<dyn Error>> {
     // Any node accepts writes. If there is no leader yet, the node waits for one until the timeout.
     let write =
         Op::Write(Command::Set { path: key.clone(), value: b"hello, ensemble".as_slice().into() });
-    match servers[0].handle().request(write, timeout) {
-        RequestResult::Done { revision, answer: Answer::Written(outcome) } => {
+    match servers[0].handle().execute(write, timeout) {
+        RequestResult::Done { revision, response: Response::Written(outcome) } => {
             println!("written at revision {revision}: {outcome:?}")
         }
         other => return Err(format!("the write ended as {other:?}").into()),
@@ -40,8 +40,8 @@ pub(crate) fn run(dir: &DirPath) -> Result<String, Box<dyn Error>> {
 
     // A linearizable read through another node returns the written value.
     let read = Op::Read { query: Query::Get { path: key }, level: ReadLevel::Linearizable };
-    let text = match servers[2].handle().request(read, timeout) {
-        RequestResult::Done { answer: Answer::Node(Some(entry)), .. } => {
+    let text = match servers[2].handle().execute(read, timeout) {
+        RequestResult::Done { response: Response::KeyValue(Some(entry)), .. } => {
             let value = entry.value.ok_or("the answer has no value")?;
             String::from_utf8(value.to_vec())?
         }

@@ -10,9 +10,9 @@ use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use zabkeeper_core::store::{
-    Answer, Attachment, Command, CreateMode, Op, ParentPolicy, Path, Query, Secret, SessionCommand,
-    Step, Txn,
+use zabkeeper_core::api::{
+    Attachment, Command, CreateMode, Op, ParentPolicy, Path, Query, Response, Secret,
+    SessionCommand, Step, Txn,
 };
 use zabkeeper_core::types::ReadLevel;
 use zabkeeper_runtime_mio::client::{
@@ -41,14 +41,14 @@ fn measure_ephemerals(endpoints: &[String], count: usize) -> Result<(), Box<dyn 
         let add_step = |number| {
             let path = Path::parse(&format!("owned/{number:08}"))?;
             let (value, parents) = (b"".as_slice().into(), ParentPolicy::Make);
-            Ok(Step::Add { path, value, parents, lasts: CreateMode::Session })
+            Ok(Step::Add { path, value, parents, mode: CreateMode::Ephemeral })
         };
         let then = (first..count.min(first + KEYS_PER_TXN))
             .map(add_step)
             .collect::<Result<_, Box<dyn Error>>>()?;
-        let response = owner.call(Op::Write(Command::Transact(Txn { then, ..Txn::default() })))?;
-        if !matches!(&response.answer, Answer::Transacted(response) if response.steps.is_ok()) {
-            return Err(format!("{:?}", response.answer).into());
+        let response = owner.execute(Op::Write(Command::Txn(Txn { then, ..Txn::default() })))?;
+        if !matches!(&response.response, Response::Txn(response) if response.steps.is_ok()) {
+            return Err(format!("{:?}", response.response).into());
         }
     }
     println!("{count} keys of one session created in {:.1?}", started_at.elapsed());
@@ -85,7 +85,7 @@ fn measure_sessions(endpoints: &[String], count: usize) -> Result<(), Box<dyn Er
     let options = ClientOptions { shuffle: false, ..ClientOptions::new(endpoints.to_vec()) };
     let mut client = Client::connect(options)?;
     let secret = Secret::new([7; 16]);
-    let open = SessionCommand::Open { secret, timeout: 60_000, keeps: true };
+    let open = SessionCommand::Open { secret, timeout: 60_000, stores_results: true };
     let started_at = Instant::now();
     let opened = submit_pipelined(&mut client, count, |_| Op::Write(Command::Session(open)))?;
     println!("{count} sessions opened in {:.1?}", started_at.elapsed());
@@ -117,12 +117,12 @@ fn submit_pipelined(
     let (mut submitted, mut attachments) = (0, Vec::with_capacity(count));
     while attachments.len() < count {
         while submitted < count && submitted < attachments.len() + 500 {
-            client.submit(make_op(submitted))?;
+            client.send(make_op(submitted))?;
             submitted += 1;
         }
-        match client.collect()? {
-            Some((_, Ok(response))) => match response.answer {
-                Answer::Session(Ok(info)) => attachments.push(info.attachment),
+        match client.receive()? {
+            Some((_, Ok(response))) => match response.response {
+                Response::Session(Ok(info)) => attachments.push(info.attachment),
                 other => return Err(format!("{other:?}").into()),
             },
             Some((_, Err(error))) => return Err(error.into()),

@@ -12,8 +12,8 @@ use std::net::TcpStream;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_core::store::{Answer, Command, Op, Path, Query, Watch, WatchScope};
-use zabkeeper_core::types::{ReadLevel, RequestResult};
+use zabkeeper_core::api::{Command, Op, Path, Query, RequestResult, Response, Watch, WatchScope};
+use zabkeeper_core::types::ReadLevel;
 use zabkeeper_proto::client::{ClientRequest, decode_reply, encode_request};
 use zabkeeper_proto::frame::{self, Kind};
 use zabkeeper_runtime_mio::client::{Client, ClientOptions, Operations};
@@ -74,10 +74,10 @@ fn measure_write_rate(client: &mut Client) -> Result<f64, BoxError> {
             && started_at.elapsed() < Duration::from_secs(2)
         {
             let value = vec![b'x'; 100].into();
-            client.submit(Op::Write(Command::Set { path: path.clone(), value }))?;
+            client.send(Op::Write(Command::Set { path: path.clone(), value }))?;
             submitted += 1;
         }
-        match client.collect()? {
+        match client.receive()? {
             Some((_, result)) => result?,
             None => break,
         };
@@ -157,10 +157,11 @@ fn read_watch_replies(mut input: impl Read, notifier: &Sender<()>) -> Result<(),
         while let Some(parsed) = frame::parse(&bytes, Kind::Reply, 1 << 24)? {
             let reply = decode_reply(&parsed)?;
             let consumed = parsed.encoded_len();
-            let RequestResult::Done { answer: Answer::Changes(changes), .. } = reply.result else {
+            let RequestResult::Done { response: Response::Changes(changes), .. } = reply.result
+            else {
                 return Err(format!("{:?} is no answer to a watch", reply.result).into());
             };
-            if registered.insert(reply.id) || !changes.told.is_empty() {
+            if registered.insert(reply.id) || !changes.changes.is_empty() {
                 notifier.send(())?;
             }
             bytes.drain(..consumed);

@@ -20,16 +20,13 @@ pub(crate) use transport::{describe_cause, query_status};
 use connectivity::probe;
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::fmt;
-use std::io;
 use std::sync::Arc;
-use std::thread;
 use std::time::{Duration, Instant};
-use transport::send_admin;
-use zabkeeper_core::store::Answer;
-use zabkeeper_core::types::{ClusterId, NodeId, RefuseReason, RequestResult};
+use std::{fmt, io, thread};
+use transport::send_operator_request;
+use zabkeeper_core::api::{DiagnosticTarget, OperatorRequest, Refusal, RequestResult, Response};
+use zabkeeper_core::types::{ClusterId, NodeId};
 use zabkeeper_core::zab::{Addresses, AdminRequest, Membership, RoleStatus, Status};
-use zabkeeper_proto::{AdminCall, DiagnosticTarget};
 
 #[doc(hidden)]
 pub use crate::v0_1::aliases::admin_client::*;
@@ -180,14 +177,14 @@ impl AdminClient {
         required_leader: Option<NodeId>,
         request: &AdminRequest,
     ) -> Result<bool, AdminError> {
-        let admin_call = AdminCall::Execute(request.clone());
+        let operator_request = OperatorRequest::Execute(request.clone());
         let was_unanswered = Cell::new(false);
         let deadline = Instant::now() + self.timeout;
         let result = self.with_leader(|address, status| {
             if required_leader.is_some_and(|leader| leader != status.node) {
                 return Ok(Some(false));
             }
-            match send_while_busy(address, &admin_call, deadline) {
+            match send_while_busy(address, &operator_request, deadline) {
                 Ok(RequestResult::Done { .. }) => Ok(Some(true)),
                 Ok(RequestResult::Invalid(why)) if why == UNKNOWN_REQUEST_ERROR => {
                     Err(AdminError::Refused(format!(
@@ -196,7 +193,7 @@ impl AdminClient {
                     )))
                 }
                 Ok(RequestResult::Invalid(why)) => Err(AdminError::Refused(why)),
-                Ok(RequestResult::Refused(RefuseReason::Busy)) if !was_unanswered.get() => {
+                Ok(RequestResult::Refused(Refusal::Busy)) if !was_unanswered.get() => {
                     let why =
                         "the leader has not finished testing the new addresses: allow more time";
                     Err(AdminError::Refused(why.to_owned()))
@@ -332,14 +329,12 @@ fn describe_role(address: &str, status: &Status) -> String {
 /// Sends a request, and repeats it while the leader is probing the addresses in it.
 fn send_while_busy(
     address: &str,
-    admin_call: &AdminCall,
+    operator_request: &OperatorRequest,
     deadline: Instant,
-) -> io::Result<RequestResult<Answer>> {
+) -> io::Result<RequestResult<Response>> {
     loop {
-        let result = send_admin(address, admin_call, NODE_TIMEOUT)?;
-        if !matches!(result, RequestResult::Refused(RefuseReason::Busy))
-            || Instant::now() >= deadline
-        {
+        let result = send_operator_request(address, operator_request.clone(), NODE_TIMEOUT)?;
+        if !matches!(result, RequestResult::Refused(Refusal::Busy)) || Instant::now() >= deadline {
             return Ok(result);
         }
         thread::sleep(RETRY_PAUSE);
@@ -350,13 +345,15 @@ fn send_while_busy(
 /// member is the queried node. Retries for up to `timeout`, because the node may still be starting.
 pub fn identify(address: &str, timeout: Duration) -> Result<Arc<Membership>, AdminError> {
     let deadline = Instant::now() + timeout.min(MAX_TIMEOUT);
-    let mut response = send_admin(address, &AdminCall::Identify, NODE_TIMEOUT.min(timeout));
+    let mut response =
+        send_operator_request(address, OperatorRequest::Identify, NODE_TIMEOUT.min(timeout));
     while response.is_err() && Instant::now() < deadline {
         thread::sleep(RETRY_PAUSE);
-        response = send_admin(address, &AdminCall::Identify, NODE_TIMEOUT.min(timeout));
+        response =
+            send_operator_request(address, OperatorRequest::Identify, NODE_TIMEOUT.min(timeout));
     }
     match response {
-        Ok(RequestResult::Done { answer: Answer::Status(status), .. }) => Ok(status.membership),
+        Ok(RequestResult::Done { response: Response::Status(status), .. }) => Ok(status.membership),
         Ok(RequestResult::Invalid(why)) => Err(AdminError::Refused(format!("{address}: {why}"))),
         Ok(_) => Err(AdminError::Refused(format!("{address} does not wait to be added"))),
         Err(error) => Err(AdminError::Refused(format!(

@@ -10,8 +10,8 @@ use server_support::{
 };
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
-use zabkeeper_core::store::Answer;
-use zabkeeper_core::types::{Epoch, Incarnation, NodeId, RequestResult, Round, Txid, Version};
+use zabkeeper_core::api::{RequestResult, Response};
+use zabkeeper_core::types::{Epoch, Incarnation, NodeId, Round, Txid, Version};
 use zabkeeper_core::zab::{
     BootTokens, Candidate, Message, MisaddressedVotes, PeerState, ReplayStamp, Vote,
 };
@@ -58,7 +58,7 @@ fn invalid_tcp_input_is_counted_and_node_keeps_serving() {
     let mut other = RawClient::connect(addrs.request);
     assert!(matches!(
         other.call(1, set_op("other", b"1")),
-        RequestResult::Done { answer: Answer::Written(_), .. }
+        RequestResult::Done { response: Response::Written(_), .. }
     ));
 
     let from_client = encode_request(7, set_op("never", b"this is cut or damaged"));
@@ -151,7 +151,7 @@ fn an_invalid_request_is_refused_and_the_connection_stays_open() {
     assert!(matches!(reply.result, RequestResult::Invalid(_)), "{reply:?}");
     assert!(matches!(
         conn.call(6, set_op("a", b"b")),
-        RequestResult::Done { answer: Answer::Written(_), .. }
+        RequestResult::Done { response: Response::Written(_), .. }
     ));
     assert_eq!(ensemble.counter_value(0, "client.invalid"), 1);
     ensemble.stop();

@@ -10,10 +10,11 @@ use socket2::SockRef;
 use std::io::{Read, Write};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-use zabkeeper_core::store::{
-    Answer, Command, MIN_SESSION_MILLIS, Op, Path, Query, Secret, SessionCommand,
+use zabkeeper_core::api::{
+    Command, MIN_SESSION_MILLIS, Op, Path, Query, Refusal, RequestResult, Response, Secret,
+    SessionCommand,
 };
-use zabkeeper_core::types::{Micros, ReadLevel, RefuseReason, RequestResult, Revision};
+use zabkeeper_core::types::{Micros, ReadLevel, Revision};
 use zabkeeper_runtime_mio::server::{Server, Sockets};
 use zabkeeper_runtime_mio::storage::lock_holder_pid;
 
@@ -37,9 +38,12 @@ fn pipelined_requests_are_answered_in_their_order() {
         let reply = conn.receive();
         assert_eq!(reply.id, id);
         let is_expected = match id % 3 {
-            0 => matches!(reply.result, RequestResult::Done { answer: Answer::Written(Ok(_)), .. }),
+            0 => matches!(
+                reply.result,
+                RequestResult::Done { response: Response::Written(Ok(_)), .. }
+            ),
             1 => matches!(reply.result, RequestResult::Done { .. }),
-            _ => matches!(reply.result, RequestResult::Done { answer: Answer::Status(_), .. }),
+            _ => matches!(reply.result, RequestResult::Done { response: Response::Status(_), .. }),
         };
         assert!(is_expected, "{reply:?}");
     }
@@ -68,7 +72,7 @@ fn a_half_closed_client_still_gets_its_answers() {
     conn.stream.shutdown(std::net::Shutdown::Write).unwrap();
     assert!(matches!(
         conn.receive().result,
-        RequestResult::Done { answer: Answer::Written(_), .. }
+        RequestResult::Done { response: Response::Written(_), .. }
     ));
     assert_eq!(value_of(conn.receive().result), Some(b"v".to_vec()));
     let mut rest = Vec::new();
@@ -81,9 +85,9 @@ fn closing_connections_does_not_keep_session_alive() {
     let ensemble = TestEnsemble::start(1, |_| {});
     let handle = ensemble.servers[0].handle();
     let (secret, timeout) = (Secret::new([7; Secret::BYTES]), MIN_SESSION_MILLIS);
-    let open = SessionCommand::Open { secret, timeout, keeps: false };
-    let opened = handle.request(Op::Write(Command::Session(open)), STEP_TIMEOUT);
-    let RequestResult::Done { answer: Answer::Session(Ok(session)), .. } = opened else {
+    let open = SessionCommand::Open { secret, timeout, stores_results: false };
+    let opened = handle.execute(Op::Write(Command::Session(open)), STEP_TIMEOUT);
+    let RequestResult::Done { response: Response::Session(Ok(session)), .. } = opened else {
         panic!("opening a session ended as {opened:?}");
     };
     let read = |query| Op::Read { query, level: ReadLevel::Local(Revision::ZERO) };
@@ -91,7 +95,7 @@ fn closing_connections_does_not_keep_session_alive() {
         let mut conn = RawClient::connect(ensemble.addrs[0].request);
         let alive = conn.call(id, read(Query::Session(session.attachment)));
         assert!(
-            matches!(alive, RequestResult::Done { answer: Answer::Session(Ok(_)), .. }),
+            matches!(alive, RequestResult::Done { response: Response::Session(Ok(_)), .. }),
             "{alive:?}"
         );
         conn
@@ -107,8 +111,8 @@ fn closing_connections_does_not_keep_session_alive() {
         }
         drop(conn);
         std::thread::sleep(Duration::from_millis(100));
-        match handle.request(read(Query::Sessions { after: None, limit: 1 }), STEP_TIMEOUT) {
-            RequestResult::Done { answer: Answer::Sessions { sessions, .. }, .. } => {
+        match handle.execute(read(Query::Sessions { after: None, limit: 1 }), STEP_TIMEOUT) {
+            RequestResult::Done { response: Response::Sessions { sessions, .. }, .. } => {
                 sessions.is_empty()
             }
             other => panic!("listing the sessions ended as {other:?}"),
@@ -136,7 +140,7 @@ fn burst_of_clients_over_limit_still_gets_status() {
     for conn in &mut conns {
         let result = conn.receive().result;
         assert!(
-            matches!(result, RequestResult::Done { answer: Answer::Status(_), .. }),
+            matches!(result, RequestResult::Done { response: Response::Status(_), .. }),
             "{result:?}"
         );
     }
@@ -158,7 +162,7 @@ fn a_client_that_never_reads_is_dropped_and_delays_no_other() {
         id += 1;
         assert!(matches!(
             other.call(id, set_op("k", b"v")),
-            RequestResult::Done { answer: Answer::Written(_), .. }
+            RequestResult::Done { response: Response::Written(_), .. }
         ));
         ensemble.counter_value(0, "client.stuck") == 1
     });
@@ -192,7 +196,8 @@ fn list_pages_are_built_only_as_clients_read_replies() {
 
     // Twenty clients request listings of 5 GB in total. Nineteen of them do not read the replies.
     let path = Path::parse("dir").unwrap();
-    let list = Query::List { path, recursive: false, after: None, limit: 10_000, values: true };
+    let list =
+        Query::List { path, recursive: false, after: None, limit: 10_000, with_values: true };
     let list = Op::Read { query: list, level: ReadLevel::Local(Revision::ZERO) };
     let before = resident_bytes();
     let mut non_readers: Vec<RawClient> = (0..20)
@@ -214,7 +219,7 @@ fn list_pages_are_built_only_as_clients_read_replies() {
     for id in 1000..1020 {
         assert!(matches!(
             conn.call(id, set_op("k", b"v")),
-            RequestResult::Done { answer: Answer::Written(_), .. }
+            RequestResult::Done { response: Response::Written(_), .. }
         ));
     }
     assert!(
@@ -226,7 +231,7 @@ fn list_pages_are_built_only_as_clients_read_replies() {
     for id in 0..20 {
         let page = reader.receive();
         assert_eq!(page.id, 2 * id);
-        let RequestResult::Done { answer: Answer::List(Some(page)), .. } = page.result else {
+        let RequestResult::Done { response: Response::List(Some(page)), .. } = page.result else {
             panic!("{:?} is no page", page.result);
         };
         assert_eq!(page.nodes.len(), 949, "as many as a page holds");
@@ -293,10 +298,10 @@ fn oversized_value_is_refused_and_connection_stays_usable() {
     let ensemble = TestEnsemble::start(1, |config| config.core.limits.command_bytes = 1 << 10);
     let mut conn = RawClient::connect(ensemble.addrs[0].request);
     let refused = conn.call(1, set_op("k", &[1; 2 << 10]));
-    assert_eq!(refused, RequestResult::Refused(RefuseReason::TooLarge));
+    assert_eq!(refused, RequestResult::Refused(Refusal::TooLarge));
     assert!(matches!(
         conn.call(2, set_op("k", b"small")),
-        RequestResult::Done { answer: Answer::Written(_), .. }
+        RequestResult::Done { response: Response::Written(_), .. }
     ));
     ensemble.stop();
 }
@@ -311,7 +316,7 @@ fn pipelined_listings_without_leader_time_out_concurrently() {
         other.wait();
     }
     let path = Path::parse("dir").unwrap();
-    let list = Query::List { path, recursive: false, after: None, limit: 10, values: false };
+    let list = Query::List { path, recursive: false, after: None, limit: 10, with_values: false };
     let list = Op::Read { query: list, level: ReadLevel::Linearizable };
     let mut conn = RawClient::connect(ensemble.addrs[0].request);
     let mut bytes: Vec<u8> = (0..30).flat_map(|id| encode_request(id, list.clone())).collect();
@@ -320,7 +325,7 @@ fn pipelined_listings_without_leader_time_out_concurrently() {
     conn.stream.write_all(&bytes).unwrap();
     for id in 0..30 {
         let reply = conn.receive();
-        assert_eq!((reply.id, reply.result), (id, RequestResult::Refused(RefuseReason::NoLeader)));
+        assert_eq!((reply.id, reply.result), (id, RequestResult::Refused(Refusal::NoLeader)));
     }
     assert_eq!(conn.receive().id, 30);
     // Without a leader, the node refuses a listing after 500 ms. If the 30 listings waited one
@@ -338,8 +343,8 @@ fn a_stopping_node_refuses_requests() {
     let handle = server.handle();
     server.stop();
     assert_eq!(server.wait().exit_code(), 0);
-    let result = handle.request(set_op("k", b"w"), STEP_TIMEOUT);
-    assert_eq!(result, RequestResult::Refused(RefuseReason::Stopping));
+    let result = handle.execute(set_op("k", b"w"), STEP_TIMEOUT);
+    assert_eq!(result, RequestResult::Refused(Refusal::Stopping));
     assert!(handle.status().is_err());
     assert_eq!(handle.exit_reason().map(|reason| reason.exit_code()), Some(0));
 }

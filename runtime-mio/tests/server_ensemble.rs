@@ -12,8 +12,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use zabkeeper_core::store::Answer;
-use zabkeeper_core::types::{Epoch, Micros, NodeId, RefuseReason, RequestResult, Txid};
+use zabkeeper_core::api::{Refusal, RequestResult, Response};
+use zabkeeper_core::types::{Epoch, Micros, NodeId, Txid};
 use zabkeeper_core::zab::{Member, Membership, Rejection, RoleStatus};
 use zabkeeper_proto::{Datagram, encode_datagram};
 use zabkeeper_runtime_mio::config::ServerConfig;
@@ -28,7 +28,7 @@ fn writes_through_any_node_are_readable_on_all_nodes() {
         for number in 0..20 {
             let key = format!("from/{writer}/{number}");
             match conn.call(number, set_op(&key, key.as_bytes())) {
-                RequestResult::Done { answer: Answer::Written(Ok(_)), .. } => {}
+                RequestResult::Done { response: Response::Written(Ok(_)), .. } => {}
                 other => panic!("{other:?}"),
             }
         }
@@ -96,12 +96,12 @@ fn followers_elect_new_leader_after_leader_stops() {
     drop(ensemble.servers.remove(0));
     let timeout = Duration::from_millis(2_500);
     for op in [set_op("alone", b"3"), get_op("after")] {
-        let result = alone.handle().request(op, timeout);
-        let acceptable = [RequestResult::Refused(RefuseReason::NoLeader), RequestResult::Unknown];
+        let result = alone.handle().execute(op, timeout);
+        let acceptable = [RequestResult::Refused(Refusal::NoLeader), RequestResult::Unknown];
         assert!(acceptable.contains(&result), "{result:?}");
     }
-    let result = alone.handle().request(get_op("after"), timeout);
-    assert_eq!(result, RequestResult::Refused(RefuseReason::NoLeader));
+    let result = alone.handle().execute(get_op("after"), timeout);
+    assert_eq!(result, RequestResult::Refused(Refusal::NoLeader));
 }
 
 #[test]
@@ -119,9 +119,9 @@ fn a_stopping_leader_transfers_its_leadership() {
         let mut written = 0_u32;
         while !done.load(Ordering::Relaxed) {
             let key = format!("of/{}", handle.node());
-            match handle.request(set_op(&key, &written.to_be_bytes()), STEP_TIMEOUT) {
+            match handle.execute(set_op(&key, &written.to_be_bytes()), STEP_TIMEOUT) {
                 RequestResult::Done { .. } => written += 1,
-                RequestResult::Refused(RefuseReason::Stopping) => break,
+                RequestResult::Refused(Refusal::Stopping) => break,
                 other => panic!("{other:?} after {written} writes at {}", handle.node()),
             }
         }
@@ -156,7 +156,7 @@ fn restarted_node_keeps_its_data_and_catches_up() {
     let restarted = Server::start(config).unwrap();
     for (key, value) in [("first", b"1"), ("second", b"2")] {
         assert_eq!(
-            value_of(restarted.handle().request(get_op(key), STEP_TIMEOUT)),
+            value_of(restarted.handle().execute(get_op(key), STEP_TIMEOUT)),
             Some(value.to_vec())
         );
     }
@@ -258,7 +258,7 @@ fn a_halting_node_refuses_waiting_requests() {
     conn.send(1, set_op("k", b"w"));
     eventually("the write waits", || wiped.handle().metrics().count(Counter::ClientRequests) == 1);
     let first = start(1, ensemble.addrs[0].request);
-    assert_eq!(conn.receive().result, RequestResult::Refused(RefuseReason::Stopping));
+    assert_eq!(conn.receive().result, RequestResult::Refused(Refusal::Stopping));
     assert_eq!(wiped.wait().exit_code(), 9);
     drop(first);
     ensemble.stop();
@@ -414,7 +414,7 @@ fn node_keeps_identity_after_address_change() {
     let server = Server::start_with_sockets(moved, sockets).unwrap();
     eventually("it serves again", || is_serving(&server));
     assert_eq!(cluster(&server), before);
-    assert_eq!(value_of(server.handle().request(get_op("k"), STEP_TIMEOUT)), Some(b"v".to_vec()));
+    assert_eq!(value_of(server.handle().execute(get_op("k"), STEP_TIMEOUT)), Some(b"v".to_vec()));
 }
 
 fn loopback_sockets() -> Sockets {

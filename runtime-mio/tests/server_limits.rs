@@ -9,14 +9,15 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use zabkeeper_core::store::{
-    Answer, Command, CommandError, MAX_KEYS_PER_CLEAR, MAX_KEYS_PER_DELETE, Op, ParentPolicy, Path,
-    Query, Step, Txn,
+use zabkeeper_core::api::{
+    Command, Op, ParentPolicy, Path, Query, Refusal, RejectReason, RequestResult, Response, Step,
+    Txn,
 };
-use zabkeeper_core::types::{Micros, ReadLevel, RefuseReason, RequestResult, Revision};
+use zabkeeper_core::store::{MAX_KEYS_PER_CLEAR, MAX_KEYS_PER_DELETE};
+use zabkeeper_core::types::{Micros, ReadLevel, Revision};
 use zabkeeper_runtime_mio::client::{Client, ClientError, ClientOptions, Operations};
 
-fn is_refused(result: &RequestResult<Answer>, why: RefuseReason) -> bool {
+fn is_refused(result: &RequestResult<Response>, why: Refusal) -> bool {
     *result == RequestResult::Refused(why)
 }
 
@@ -34,22 +35,22 @@ fn surplus_clients_get_only_the_status_and_a_redirect() {
     for conn in &mut surplus {
         assert!(matches!(
             conn.call(1, Op::Status),
-            RequestResult::Done { answer: Answer::Status(_), .. }
+            RequestResult::Done { response: Response::Status(_), .. }
         ));
-        assert!(is_refused(&conn.call(2, set_op("k", b"v")), RefuseReason::Full));
-        assert!(is_refused(&conn.call(3, local_get_op("k")), RefuseReason::Full));
+        assert!(is_refused(&conn.call(2, set_op("k", b"v")), Refusal::Full));
+        assert!(is_refused(&conn.call(3, local_get_op("k")), Refusal::Full));
     }
     eventually("it is counted", || ensemble.counter_value(0, "client.too_many") == 12);
     assert!(matches!(
         first.call(2, set_op("k", b"v")),
-        RequestResult::Done { answer: Answer::Written(_), .. }
+        RequestResult::Done { response: Response::Written(_), .. }
     ));
     drop(first);
     eventually("a new client has the free place", || {
         let mut late = RawClient::connect(addr);
         matches!(
             late.call(1, set_op("k", b"w")),
-            RequestResult::Done { answer: Answer::Written(_), .. }
+            RequestResult::Done { response: Response::Written(_), .. }
         )
     });
     ensemble.stop();
@@ -66,7 +67,7 @@ fn idle_clients_over_limit_are_disconnected() {
     // status.
     assert!(matches!(
         RawClient::connect(addr).call(1, Op::Status),
-        RequestResult::Done { answer: Answer::Status(_), .. }
+        RequestResult::Done { response: Response::Status(_), .. }
     ));
     for stream in &mut idle {
         stream.set_read_timeout(Some(server_support::STEP_TIMEOUT)).unwrap();
@@ -74,7 +75,7 @@ fn idle_clients_over_limit_are_disconnected() {
     }
     assert!(matches!(
         first.call(2, set_op("k", b"v")),
-        RequestResult::Done { answer: Answer::Written(_), .. }
+        RequestResult::Done { response: Response::Written(_), .. }
     ));
     ensemble.stop();
 }
@@ -92,7 +93,7 @@ fn idle_clients_are_disconnected() {
         let mut conn = RawClient::connect(addr);
         matches!(
             conn.call(1, set_op("k", b"v")),
-            RequestResult::Done { answer: Answer::Written(_), .. }
+            RequestResult::Done { response: Response::Written(_), .. }
         )
     });
     assert_eq!(idle.stream.read(&mut [0; 1]).unwrap_or(0), 0);
@@ -122,7 +123,7 @@ fn incomplete_request_times_out() {
         slow.stream.write_all(tail).unwrap();
         assert!(matches!(
             slow.receive().result,
-            RequestResult::Done { answer: Answer::Written(_), .. }
+            RequestResult::Done { response: Response::Written(_), .. }
         ));
     }
     ensemble.stop();
@@ -148,7 +149,7 @@ fn incomplete_requests_stay_within_the_memory_limit() {
     let mut other = RawClient::connect(addr);
     assert!(matches!(
         other.call(1, set_op("small", b"v")),
-        RequestResult::Done { answer: Answer::Written(_), .. }
+        RequestResult::Done { response: Response::Written(_), .. }
     ));
     let growth = resident_bytes().saturating_sub(before);
     assert!(growth < 40 << 20, "{growth} bytes for requests that do not end");
@@ -156,7 +157,7 @@ fn incomplete_requests_stay_within_the_memory_limit() {
     // request.
     assert!(matches!(
         other.call(2, set_op("large", &vec![1; 1 << 20])),
-        RequestResult::Done { answer: Answer::Written(_), .. }
+        RequestResult::Done { response: Response::Written(_), .. }
     ));
     assert!(ensemble.counter_value(0, "client.greedy") > 0);
     drop(incomplete);
@@ -180,7 +181,8 @@ fn small_requests_do_not_wait_for_slow_uploads() {
         upload.receive();
     }
     let path = Path::parse("dir").unwrap();
-    let query = Query::List { path, recursive: false, after: None, limit: 10_000, values: true };
+    let query =
+        Query::List { path, recursive: false, after: None, limit: 10_000, with_values: true };
     let list = Op::Read { query, level: ReadLevel::Linearizable };
     let mut other = RawClient::connect(addr);
     for op in [list.clone(), set_op("dir/b", &[1; 8 << 10]), list] {
@@ -199,7 +201,7 @@ fn large_recursive_deletes_start_one_after_another() {
     let ensemble = TestEnsemble::start(1, |_| ());
     let mut conn = RawClient::connect(ensemble.addrs[0].request);
     let root = Path::parse("big").unwrap();
-    let transact = |then| Op::Write(Command::Transact(Txn { then, ..Txn::default() }));
+    let transact = |then| Op::Write(Command::Txn(Txn { then, ..Txn::default() }));
     let create = |number: u32| Step::Set {
         path: root.child(&number.to_string()).unwrap(),
         value: Vec::new().into(),
@@ -238,7 +240,8 @@ fn unread_listings_stay_within_the_memory_limit() {
     conn.stream.write_all(&(0..300).flat_map(set_request).collect::<Vec<u8>>()).unwrap();
     (0..300).for_each(|id| assert_eq!(conn.receive().id, id));
     let path = Path::parse("dir").unwrap();
-    let list = Query::List { path, recursive: false, after: None, limit: 10_000, values: true };
+    let list =
+        Query::List { path, recursive: false, after: None, limit: 10_000, with_values: true };
     let list = Op::Read { query: list, level: ReadLevel::Local(Revision::ZERO) };
     let requests: Vec<u8> = (0..20).flat_map(|id| encode_request(id, list.clone())).collect();
     let before = resident_bytes();
@@ -291,14 +294,14 @@ fn too_large_requests_are_refused_without_disconnecting() {
     let mut conn = RawClient::connect(ensemble.addrs[0].request);
     assert!(matches!(
         conn.call(1, set_op("k", &[1; 1000])),
-        RequestResult::Done { answer: Answer::Written(_), .. }
+        RequestResult::Done { response: Response::Written(_), .. }
     ));
     let last = ensemble.servers[0].handle().status().unwrap().last;
     for (id, excess) in [1, 100, 8_000, 9_000, 16_000, 20_000, 200_000, 3 << 20].iter().enumerate()
     {
         let id = id as u64 + 2;
         let result = conn.call(id, set_op("k", &vec![1; 1000 + excess]));
-        assert!(is_refused(&result, RefuseReason::TooLarge), "{excess} over: {result:?}");
+        assert!(is_refused(&result, Refusal::TooLarge), "{excess} over: {result:?}");
     }
     assert_eq!(ensemble.servers[0].handle().status().unwrap().last, last, "no entry was made");
     assert_eq!(value_of(conn.call(20, local_get_op("k"))).map(|value| value.len()), Some(1000));
@@ -309,29 +312,29 @@ fn too_large_requests_are_refused_without_disconnecting() {
 fn full_tree_refuses_growth_but_accepts_deletes() {
     let ensemble = TestEnsemble::start(3, |config| config.core.limits.state_bytes = 100 << 10);
     let handle = ensemble.servers[1].handle();
-    let send = |op| handle.request(op, server_support::STEP_TIMEOUT);
+    let send = |op| handle.execute(op, server_support::STEP_TIMEOUT);
     let mut stored = 0;
     let result = loop {
         match send(set_op(&format!("dir/{stored}"), &[1; 1 << 10])) {
-            RequestResult::Done { answer: Answer::Written(_), .. } => stored += 1,
+            RequestResult::Done { response: Response::Written(_), .. } => stored += 1,
             result => break result,
         }
         assert!(stored < 200, "it has no end");
     };
-    assert!(is_refused(&result, RefuseReason::NoSpace));
+    assert!(is_refused(&result, Refusal::NoSpace));
     assert!(stored > 50, "{stored} KiB in 100");
     assert!(matches!(
         send(set_op("dir/0", &[2; 1 << 10])),
-        RequestResult::Done { answer: Answer::Written(_), .. }
+        RequestResult::Done { response: Response::Written(_), .. }
     ));
     let delete = Command::Delete { path: Path::parse("dir").unwrap(), recursive: true };
     assert!(matches!(
         send(Op::Write(delete)),
-        RequestResult::Done { answer: Answer::Written(Ok(_)), .. }
+        RequestResult::Done { response: Response::Written(Ok(_)), .. }
     ));
     assert!(matches!(
         send(set_op("new", &[1; 1 << 10])),
-        RequestResult::Done { answer: Answer::Written(_), .. }
+        RequestResult::Done { response: Response::Written(_), .. }
     ));
     ensemble.stop();
 }
@@ -340,13 +343,13 @@ fn full_tree_refuses_growth_but_accepts_deletes() {
 fn tree_at_key_limit_accepts_deletes_and_overwrites() {
     let ensemble = TestEnsemble::start(3, |config| config.core.limits.state_elements = 1_000);
     let handle = ensemble.servers[1].handle();
-    let send = |op| handle.request(op, server_support::STEP_TIMEOUT);
+    let send = |op| handle.execute(op, server_support::STEP_TIMEOUT);
     let is_done =
-        |result| matches!(result, RequestResult::Done { answer: Answer::Written(Ok(_)), .. });
+        |result| matches!(result, RequestResult::Done { response: Response::Written(Ok(_)), .. });
     let stored =
         (0..2_000).take_while(|n| is_done(send(set_op(&format!("dir/{n}"), b"v")))).count();
     assert!((900..1_100).contains(&stored), "{stored} keys of a thousand");
-    assert!(is_refused(&send(set_op("dir/more", b"v")), RefuseReason::NoSpace));
+    assert!(is_refused(&send(set_op("dir/more", b"v")), Refusal::NoSpace));
     assert!(is_done(send(set_op("dir/0", b"w"))));
     let delete = Command::Delete { path: Path::parse("dir").unwrap(), recursive: true };
     assert!(is_done(send(Op::Write(delete))));
@@ -369,7 +372,7 @@ fn a_subtree_too_large_for_one_command_is_deleted_in_parts() {
     let mut client = Client::connect(ClientOptions::new(vec![addr.to_string()])).unwrap();
     let dir = Path::parse("dir").unwrap();
     let refused = client.delete(&dir, true);
-    assert!(matches!(refused, Err(ClientError::Rejected(CommandError::TooMany))));
+    assert!(matches!(refused, Err(ClientError::Rejected(RejectReason::TooMany))));
     let deleted = client.delete_all(&dir).unwrap();
     assert_eq!(deleted.parts, count.div_ceil(u64::from(MAX_KEYS_PER_CLEAR)));
     assert_eq!(client.get(&dir, ReadLevel::Linearizable).unwrap().answer, None);

@@ -2,14 +2,16 @@
 
 use crate::run::options::SimOptions;
 use crate::run::plan::{OpKind, Plan, PlannedOp};
+use crate::variants::unknown_variant;
 use crate::world::{World, WorldEvent};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
-use zabkeeper_core::store::{
-    Answer, Command, CommandError, KeyValue, Path, Query, SessionError, Stat, Txn, TxnResult,
+use zabkeeper_core::api::{
+    Command, KeyValue, Path, Query, RejectReason, RequestResult, Response, SessionError, Stat, Txn,
+    TxnResult,
 };
-use zabkeeper_core::types::{NodeId, ReadLevel, RefuseReason, RequestResult, Revision};
+use zabkeeper_core::types::{NodeId, ReadLevel, RefuseReason, Revision};
 use zabkeeper_core::zab::{RoleStatus, Status};
 
 /// An ensemble of nodes in virtual time, with clients. Nodes are numbered from 1.
@@ -58,11 +60,11 @@ use zabkeeper_core::zab::{RoleStatus, Status};
 /// assert_eq!((stat.children, stat.version), (2, 0));
 /// ```
 ///
-/// [`Cluster::write`] and [`Cluster::read`] accept every command and query of the tree:
+/// [`Cluster::write`] and [`Cluster::query`] accept every command and query of the tree:
 ///
 /// ```
-/// use zabkeeper_core::store::{Answer, Command, Path, Query};
-/// use zabkeeper_core::words::ReadLevel;
+/// use zabkeeper_core::api::{Response, Command, Path, Query};
+/// use zabkeeper_core::types::ReadLevel;
 /// use zabkeeper_sim::{Cluster, Via};
 ///
 /// let mut cluster = Cluster::new(3, 1);
@@ -71,8 +73,8 @@ use zabkeeper_core::zab::{RoleStatus, Status};
 /// }
 /// let path = Path::parse("a").expect("a key");
 /// let query =
-///     Query::List { path: path.clone(), recursive: true, after: None, limit: 2, values: true };
-/// let Ok(Answer::List(Some(page))) = cluster.read(Via::Any, query, ReadLevel::Linearizable) else {
+///     Query::List { path: path.clone(), recursive: true, after: None, limit: 2, with_values: true };
+/// let Ok(Response::List(Some(page))) = cluster.query(Via::Any, query, ReadLevel::Linearizable) else {
 ///     panic!("the key exists");
 /// };
 /// assert!(page.nodes.len() == 2 && page.more);
@@ -115,7 +117,7 @@ pub enum Failure {
     /// The request may or may not have been carried out.
     Unknown,
     /// The tree rejected the command, and nothing has changed.
-    Rejected(CommandError),
+    Rejected(RejectReason),
     /// The session does not exist or refused the command, and nothing has changed.
     Session(SessionError),
 }
@@ -249,7 +251,11 @@ impl Cluster {
     }
 
     /// Executes any command and waits for the result.
-    pub fn write(&mut self, via: impl Into<Via>, command: Command) -> Result<Revision, Failure> {
+    pub fn write(
+        &mut self,
+        via: impl Into<Via>,
+        command: impl Into<Command>,
+    ) -> Result<Revision, Failure> {
         let call = self.begin_write(via, command);
         self.wait_for_outcome(call)
     }
@@ -258,20 +264,20 @@ impl Cluster {
     /// result.
     ///
     /// ```
-    /// use zabkeeper_core::store::{Check, Expected, Path, Txn};
+    /// use zabkeeper_core::api::{Check, ExpectedState, Path, Txn};
     /// use zabkeeper_sim::{Cluster, Via};
     ///
     /// let mut cluster = Cluster::new(3, 1);
-    /// let check = Check { path: Path::parse("lock").expect("a key"), expected: Expected::Absent };
+    /// let check = Check { path: Path::parse("lock").expect("a key"), expected: ExpectedState::Absent };
     /// let txn = || Txn { checks: vec![check.clone()], ..Txn::default() };
-    /// assert!(cluster.transact(Via::Any, txn()).expect("a quorum is up").held);
+    /// assert!(cluster.run_txn(Via::Any, txn()).expect("a quorum is up").checks_passed);
     /// cluster.add(Via::Any, "lock", b"mine").expect("it is free");
-    /// assert!(!cluster.transact(Via::Any, txn()).expect("a quorum is up").held);
+    /// assert!(!cluster.run_txn(Via::Any, txn()).expect("a quorum is up").checks_passed);
     /// ```
-    pub fn transact(&mut self, via: impl Into<Via>, txn: Txn) -> Result<TxnResult, Failure> {
-        let call = self.begin_write(via, Command::Transact(txn));
+    pub fn run_txn(&mut self, via: impl Into<Via>, txn: Txn) -> Result<TxnResult, Failure> {
+        let call = self.begin_write(via, Command::Txn(txn));
         match self.wait_for_answer(call)? {
-            Answer::Transacted(done) => Ok(done),
+            Response::Txn(done) => Ok(done),
             _ => Err(Failure::Unknown),
         }
     }
@@ -298,13 +304,14 @@ impl Cluster {
 
     /// Lists the children of a key linearizably. Returns their complete paths in sorted order, or
     /// `None` if the key does not exist. For pages, values or whole subtrees, see
-    /// [`Cluster::read`].
+    /// [`Cluster::query`].
     pub fn list(&mut self, via: impl Into<Via>, key: &str) -> Result<Option<Vec<String>>, Failure> {
         let (via, mut names, mut after) = (via.into(), Vec::new(), None);
         loop {
             let (limit, path) = (u32::MAX, parse_path(key));
-            let query = Query::List { path, recursive: false, after, limit, values: false };
-            let Answer::List(Some(page)) = self.read(via, query, ReadLevel::Linearizable)? else {
+            let query = Query::List { path, recursive: false, after, limit, with_values: false };
+            let Response::List(Some(page)) = self.query(via, query, ReadLevel::Linearizable)?
+            else {
                 return Ok(None);
             };
             names.extend(page.nodes.iter().map(|entry| entry.path.as_str().to_string()));
@@ -316,12 +323,12 @@ impl Cluster {
     }
 
     /// Executes any query and waits for the answer.
-    pub fn read(
+    pub fn query(
         &mut self,
         via: impl Into<Via>,
         query: Query,
         level: ReadLevel,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<Response, Failure> {
         let call = self.begin_read(via, query, level);
         self.wait_for_answer(call)
     }
@@ -342,15 +349,17 @@ impl Cluster {
     }
 
     /// Submits any command. Does not wait for the result.
-    pub fn begin_write(&mut self, via: impl Into<Via>, command: Command) -> CallId {
+    pub fn begin_write(&mut self, via: impl Into<Via>, command: impl Into<Command>) -> CallId {
+        let command = command.into();
         let kind = match &command {
             Command::Add { .. } => OpKind::Add,
             Command::Set { .. } => OpKind::Set,
             Command::Delete { .. } | Command::Clear { .. } => OpKind::Delete,
-            Command::Transact(_)
-            | Command::Reap { .. }
+            Command::Txn(_)
+            | Command::DeleteExpired { .. }
             | Command::Session(_)
-            | Command::Numbered(..) => OpKind::Transact,
+            | Command::Sequenced(..) => OpKind::Transact,
+            _ => unknown_variant(),
         };
         let path = command.paths().first().map_or_else(Path::root, |path| (*path).clone());
         let query = Query::Get { path };
@@ -358,12 +367,17 @@ impl Cluster {
     }
 
     /// Submits any query. Does not wait for the answer.
-    pub fn begin_read(&mut self, via: impl Into<Via>, query: Query, level: ReadLevel) -> CallId {
+    pub fn begin_read(
+        &mut self,
+        via: impl Into<Via>,
+        query: impl Into<Query>,
+        level: ReadLevel,
+    ) -> CallId {
         let kind = match level {
             ReadLevel::Linearizable => OpKind::Get,
             ReadLevel::Local(_) | ReadLevel::Recent { .. } => OpKind::LocalGet,
         };
-        let call = self.begin_call(via.into(), query, kind, None);
+        let call = self.begin_call(via.into(), query.into(), kind, None);
         self.world.history.calls[call.0].level = level;
         call
     }
@@ -372,14 +386,14 @@ impl Cluster {
     pub fn outcome(&self, call: CallId) -> Option<Result<Revision, Failure>> {
         let (_, result) = self.world.history.calls[call.0].outcome.as_ref()?;
         Some(match result {
-            RequestResult::Done { answer: Answer::Session(Err(why)), .. } => {
+            RequestResult::Done { response: Response::Session(Err(why)), .. } => {
                 Err(Failure::Session(*why))
             }
-            RequestResult::Done { revision, answer } => match answer.command_error() {
-                Some(why) => Err(Failure::Rejected(why)),
+            RequestResult::Done { revision, response: answer } => match answer.command_error() {
+                Some(why) => Err(Failure::Rejected(why.into())),
                 None => Ok(*revision),
             },
-            RequestResult::Refused(why) => Err(Failure::Refused(*why)),
+            RequestResult::Refused(why) => Err(Failure::Refused((*why).into())),
             RequestResult::Invalid(why) => panic!("the request makes no sense: {why}"),
             RequestResult::Unknown => Err(Failure::Unknown),
         })
@@ -465,10 +479,10 @@ impl Cluster {
         self.outcome(call).unwrap_or(Err(Failure::Unknown))
     }
 
-    fn wait_for_answer(&mut self, call: CallId) -> Result<Answer, Failure> {
+    fn wait_for_answer(&mut self, call: CallId) -> Result<Response, Failure> {
         self.wait_for_outcome(call)?;
         match &self.world.history.calls[call.0].outcome {
-            Some((_, RequestResult::Done { answer, .. })) => Ok(answer.clone()),
+            Some((_, RequestResult::Done { response: answer, .. })) => Ok(answer.clone()),
             _ => Err(Failure::Unknown),
         }
     }
@@ -479,8 +493,8 @@ impl Cluster {
         key: &str,
         level: ReadLevel,
     ) -> Result<Option<KeyValue>, Failure> {
-        match self.read(via, Query::Get { path: parse_path(key) }, level)? {
-            Answer::Node(entry) => Ok(entry),
+        match self.query(via, Query::Get { path: parse_path(key) }, level)? {
+            Response::KeyValue(entry) => Ok(entry),
             _ => Err(Failure::Unknown),
         }
     }

@@ -34,6 +34,7 @@ pub mod faults_real;
 pub mod report;
 pub mod run;
 mod v0_1;
+mod variants;
 pub mod world;
 
 pub use cluster::{CallId, Cluster, Failure, Via};

@@ -3,8 +3,8 @@
 
 use proptest::prelude::*;
 use std::time::Duration;
-use zabkeeper_core::store::{
-    Command, CommandError, CreateMode, ParentPolicy, Path, Query, Step, Txn,
+use zabkeeper_core::api::{
+    Command, CreateMode, ParentPolicy, Path, Query, RejectReason, Step, Txn,
 };
 use zabkeeper_core::types::{Micros, ReadLevel, RefuseReason, Revision};
 use zabkeeper_sim::run::plan::{Fault, Plan, PlannedFault};
@@ -32,16 +32,16 @@ fn a_client_gets_the_reason_of_a_rejected_command() {
     let mut cluster = Cluster::new(1, 2);
     cluster.wait_for_leader(ELECTION_TIMEOUT).expect("alone is enough");
     cluster.add(1, "a/b", b"x").expect("new");
-    assert_eq!(cluster.add(1, "a/b", b"y"), Err(Failure::Rejected(CommandError::Exists)));
-    assert_eq!(cluster.delete(1, "a"), Err(Failure::Rejected(CommandError::HasChildren)));
+    assert_eq!(cluster.add(1, "a/b", b"y"), Err(Failure::Rejected(RejectReason::Exists)));
+    assert_eq!(cluster.delete(1, "a"), Err(Failure::Rejected(RejectReason::HasChildren)));
     let add = Step::Add {
         path: Path::parse("a/b").expect("a key"),
         value: b"z".as_slice().into(),
         parents: ParentPolicy::Make,
-        lasts: CreateMode::Always,
+        mode: CreateMode::Persistent,
     };
-    let failing_txn = Command::Transact(Txn { then: vec![add], ..Txn::default() });
-    assert_eq!(cluster.write(1, failing_txn), Err(Failure::Rejected(CommandError::Exists)));
+    let failing_txn = Command::Txn(Txn { then: vec![add], ..Txn::default() });
+    assert_eq!(cluster.write(1, failing_txn), Err(Failure::Rejected(RejectReason::Exists)));
     cluster.delete(1, "a/b").expect("there");
     assert_eq!(cluster.get_local(1, "a/b"), Ok(None));
 }
@@ -107,7 +107,7 @@ fn an_isolated_node_only_answers_local_reads() {
     cluster.set(leader, "a", b"2").expect("two are a quorum");
     let mut read_within = |within| {
         let level = ReadLevel::Recent { within: Micros::millis(within), seen: Revision::default() };
-        cluster.read(Via::Node(alone), Query::Get { path: Path::parse("a").unwrap() }, level)
+        cluster.query(Via::Node(alone), Query::Get { path: Path::parse("a").unwrap() }, level)
     };
     assert!(read_within(60_000).is_ok(), "it was up to date a moment ago");
     assert!(

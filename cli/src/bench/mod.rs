@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use target::{BenchTarget, LoadLevel};
-use zabkeeper_core::store::Path;
+use zabkeeper_core::api::Path;
 use zabkeeper_core::types::{ReadLevel, Revision};
 use zabkeeper_load::{Error, ErrorCounts, Measurement};
 use zabkeeper_runtime_mio::client::{Client, ClientOptions, Operations};

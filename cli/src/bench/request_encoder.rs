@@ -1,7 +1,7 @@
 //! Requests of a load, encoded in advance: sending a request only copies its bytes.
 
 use super::args::LoadKind;
-use zabkeeper_core::store::{Command, Op as StoreOp, Path, Query};
+use zabkeeper_core::api::{Command, Op as StoreOp, Path, Query};
 use zabkeeper_core::types::{Payload, ReadLevel, Revision};
 use zabkeeper_load::Op;
 use zabkeeper_proto::client::{ClientRequest, encode_request};

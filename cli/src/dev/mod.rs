@@ -16,7 +16,7 @@ use std::ops::ControlFlow;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_core::store::{CommandError, Path};
+use zabkeeper_core::api::{Path, RejectReason};
 use zabkeeper_runtime_mio::client::{Client, ClientError, ClientOptions, Operations};
 use zabkeeper_runtime_mio::exit_code::forbids_restart;
 use zabkeeper_runtime_mio::storage::lock_holder_pid;
@@ -277,7 +277,7 @@ pub(super) fn probe_until_writable(endpoints: Vec<String>, sender: &Sender<Super
 /// cannot be deleted.
 fn try_write(client: &mut Client) -> Result<(), ClientError> {
     match client.delete(&Path::root(), false) {
-        Ok(_) | Err(ClientError::Rejected(CommandError::Root)) => Ok(()),
+        Ok(_) | Err(ClientError::Rejected(RejectReason::Root)) => Ok(()),
         Err(error) => Err(error),
     }
 }

@@ -23,7 +23,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use zabkeeper_core::store::Path;
+use zabkeeper_core::api::Path;
 
 /// Maximum time that a command needs to stop after a signal. If it runs longer, it has not taken
 /// the signal as a request to stop.

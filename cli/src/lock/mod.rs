@@ -19,7 +19,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
-use zabkeeper_core::store::{KeyValue, Owner, Path};
+use zabkeeper_core::api::{KeyValue, Owner, Path};
 use zabkeeper_core::types::{Payload, ReadLevel};
 use zabkeeper_runtime_mio::client::{
     BlockReason, Client, ClientError, ClientOptions, Lock, MemberCache, Operations, SessionOptions,

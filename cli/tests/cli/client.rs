@@ -11,13 +11,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
-use zabkeeper_core::store::{
-    Answer, Attachment, Command, KeyValue, Op, Path, Query, SessionError, SessionInfo, Stat,
-    StepResult, TxnResult,
+use zabkeeper_core::api::{
+    Attachment, Command, KeyValue, Op, Path, Query, Refusal, RequestResult, Response, SessionError,
+    SessionInfo, Stat, StepResult, TxnResult,
 };
 use zabkeeper_core::types::{
-    ClusterId, Epoch, Incarnation, NodeId, RefuseReason, RequestResult, Revision, SessionId, Txid,
-    Version, WallTime,
+    ClusterId, Epoch, Incarnation, NodeId, Revision, SessionId, Txid, Version, WallTime,
 };
 use zabkeeper_core::zab::{
     ChangeError, Member, Membership, RoleStatus, SUPPORTED_VERSIONS, Status,
@@ -25,7 +24,6 @@ use zabkeeper_core::zab::{
 use zabkeeper_proto::client::{
     ClientReply, ClientRequest, decode_request, encode_reply, request_id,
 };
-use zabkeeper_proto::decode_admin;
 use zabkeeper_proto::frame::{self, Frame, Kind};
 
 /// Returns the bytes with which a simulated node replies to a request. `None` closes the
@@ -106,7 +104,7 @@ fn serve(mut stream: TcpStream, handler: impl Fn(&Frame<'_>) -> Option<Vec<u8>>)
     }
 }
 
-fn reply(request: &ClientRequest, result: RequestResult<Answer>) -> Option<Vec<u8>> {
+fn reply(request: &ClientRequest, result: RequestResult<Response>) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     let id = request.id;
     encode_reply(&ClientReply { id, result }, &mut bytes);
@@ -117,10 +115,10 @@ fn reply_ok(request: &ClientRequest) -> Option<Vec<u8>> {
     let revision = Revision::new(1);
     let stat = Stat::default();
     let result = match request.op {
-        Op::Write(_) => RequestResult::Done { revision, answer: Answer::Written(Ok(stat)) },
+        Op::Write(_) => RequestResult::Done { revision, response: Response::Written(Ok(stat)) },
         _ => RequestResult::Done {
             revision,
-            answer: Answer::Node(Some(KeyValue {
+            response: Response::KeyValue(Some(KeyValue {
                 path: Path::parse("key").unwrap(),
                 value: Some(b"value".to_vec().into()),
                 stat,
@@ -131,7 +129,7 @@ fn reply_ok(request: &ClientRequest) -> Option<Vec<u8>> {
 }
 
 fn refuse_no_leader(request: &ClientRequest) -> Option<Vec<u8>> {
-    reply(request, RequestResult::Refused(RefuseReason::NoLeader))
+    reply(request, RequestResult::Refused(Refusal::NoLeader))
 }
 
 fn close_connection(_: &ClientRequest) -> Option<Vec<u8>> {
@@ -139,7 +137,7 @@ fn close_connection(_: &ClientRequest) -> Option<Vec<u8>> {
 }
 
 fn refuse_stopping(request: &ClientRequest) -> Option<Vec<u8>> {
-    reply(request, RequestResult::Refused(RefuseReason::Stopping))
+    reply(request, RequestResult::Refused(Refusal::Stopping))
 }
 
 fn reply_garbage(_: &ClientRequest) -> Option<Vec<u8>> {
@@ -168,15 +166,15 @@ fn unknown_write_result_exits_with_4() {
 
 /// Replies to a write with the result `write_result`, and to every other request with a list of one
 /// session. If `write_result` is `None`, the node closes the connection when it receives a write.
-fn reply_with_session(request: &ClientRequest, write_result: Option<Answer>) -> Option<Vec<u8>> {
+fn reply_with_session(request: &ClientRequest, write_result: Option<Response>) -> Option<Vec<u8>> {
     let attachment = Attachment { session: SessionId::new(5), since: Revision::new(5) };
     let opened_at = WallTime::default();
     let info = SessionInfo { attachment, opened_at, timeout: 9_000, last: 0, keys: 0 };
     let answer = match request.op {
         Op::Write(_) => write_result?,
-        _ => Answer::Sessions { sessions: vec![info], more: false },
+        _ => Response::Sessions { sessions: vec![info], has_more: false },
     };
-    reply(request, RequestResult::Done { revision: Revision::new(9), answer })
+    reply(request, RequestResult::Done { revision: Revision::new(9), response: answer })
 }
 
 #[test]
@@ -191,7 +189,7 @@ fn unanswered_session_kill_has_an_unknown_result() {
 fn retried_session_kill_succeeds_if_the_session_is_gone() {
     let closing = MockNode::on_request(|request| reply_with_session(request, None));
     let reply_gone = |request: &ClientRequest| {
-        reply_with_session(request, Some(Answer::Session(Err(SessionError::Gone))))
+        reply_with_session(request, Some(Response::Session(Err(SessionError::Gone))))
     };
     let output = run_against(
         &[&closing.addr, &MockNode::on_request(reply_gone).addr],
@@ -339,17 +337,17 @@ fn a_free_lock_is_acquired_even_if_the_disk_is_slow() {
             Op::Read { query: Query::Watch { .. }, .. } => return never_reply(request),
             Op::Read { query: Query::Get { path }, .. } => {
                 let found = KeyValue { path: path.clone(), value: None, stat };
-                Answer::Node(KEY_CREATED.load(Ordering::SeqCst).then_some(found))
+                Response::KeyValue(KEY_CREATED.load(Ordering::SeqCst).then_some(found))
             }
-            Op::Write(Command::Numbered(..)) => {
+            Op::Write(Command::Sequenced(..)) => {
                 KEY_CREATED.store(true, Ordering::SeqCst);
                 let steps = Ok(vec![StepResult::Written(stat)]);
-                Answer::Transacted(TxnResult { held: true, steps })
+                Response::Txn(TxnResult { checks_passed: true, steps })
             }
             _ => {
                 let attachment = Attachment { session: SessionId::new(1), since: revision };
                 let (opened_at, timeout) = (WallTime::default(), 10_000);
-                Answer::Session(Ok(SessionInfo {
+                Response::Session(Ok(SessionInfo {
                     attachment,
                     opened_at,
                     timeout,
@@ -358,7 +356,7 @@ fn a_free_lock_is_acquired_even_if_the_disk_is_slow() {
                 }))
             }
         };
-        reply(request, RequestResult::Done { revision, answer })
+        reply(request, RequestResult::Done { revision, response: answer })
     });
     let output =
         run(&["lock", "a", "--wait", "0", "--endpoints", &node.addr, "--", "echo", "held"]);
@@ -386,15 +384,14 @@ fn start_refusing_leader(error: &ChangeError, before: Status, after: Status) -> 
     let addr = listener.local_addr().unwrap().to_string();
     let (error, status) = (error.to_string(), Mutex::new(before));
     let handler = Arc::new(move |frame: &Frame<'_>| {
-        let (id, result) = if let Some((id, _)) = decode_admin(frame) {
+        let (id, result) = if let Ok(ClientRequest { id, op: Op::Operator(_), .. }) =
+            decode_request(frame)
+        {
             *status.lock().unwrap() = after.clone();
             (id, RequestResult::Invalid(error.clone()))
         } else {
-            let handler = Answer::Status(Box::new(status.lock().unwrap().clone()));
-            (
-                request_id(frame).unwrap(),
-                RequestResult::Done { revision: Revision::ZERO, answer: handler },
-            )
+            let response = Response::Status(Box::new(status.lock().unwrap().clone()));
+            (request_id(frame).unwrap(), RequestResult::Done { revision: Revision::ZERO, response })
         };
         let mut bytes = Vec::new();
         encode_reply(&ClientReply { id, result }, &mut bytes);

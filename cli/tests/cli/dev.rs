@@ -8,7 +8,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use zabkeeper_core::store::{Answer, Command, Op, Path as Key};
+use zabkeeper_core::api::{Command, Op, Path as Key, Response};
 use zabkeeper_core::types::ReadLevel;
 use zabkeeper_runtime_mio::client::{Client, ClientOptions, Completion, Operations};
 
@@ -339,12 +339,12 @@ fn client_pipelines_writes_in_order() {
     for value in 0..500 {
         let path = path.clone();
         let value = value.to_string().into_bytes().into();
-        client.submit(Op::Write(Command::Set { path, value })).unwrap();
+        client.send(Op::Write(Command::Set { path, value })).unwrap();
     }
     let mut revisions = Vec::new();
-    while let Some((request_id, result)) = client.collect().unwrap() {
+    while let Some((request_id, result)) = client.receive().unwrap() {
         match result.unwrap() {
-            Completion { revision, answer: Answer::Written(outcome) } => {
+            Completion { revision, response: Response::Written(outcome), .. } => {
                 assert!(outcome.is_ok());
                 revisions.push((request_id, revision));
             }

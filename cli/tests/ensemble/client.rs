@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use zabkeeper_core::client::WatchEvent;
-use zabkeeper_core::store::{
+use zabkeeper_core::api::{
     Check, CreateMode, ExpectedState, Op, ParentPolicy, Query, Step, StepResult, Txn, TxnResult,
     Watch, WatchScope,
 };
+use zabkeeper_core::client::WatchEvent;
 use zabkeeper_core::types::{ReadLevel, Revision};
 use zabkeeper_runtime_mio::client::{
     CasResult, Client, ClientError, ClientOptions, Hook, Listing, Operations, SessionOptions,
@@ -37,8 +37,9 @@ fn a_client_with_a_prefix_sees_only_that_part_of_the_tree() {
     assert!(unprefixed.get(&key("apps/one/a/b"), LINEARIZABLE).unwrap().answer.is_some());
     assert_eq!(prefixed.get(&key("a/b"), LINEARIZABLE).unwrap().answer.unwrap().path, key("a/b"));
     assert_eq!(prefixed.get(&key("apps/two"), LINEARIZABLE).unwrap().answer, None);
-    let (next, _) =
-        prefixed.create_next(&key("q"), "n-", b"".as_slice().into(), CreateMode::Always).unwrap();
+    let (next, _) = prefixed
+        .create_sequential(&key("q"), "n-", b"".as_slice().into(), CreateMode::Persistent)
+        .unwrap();
     assert_eq!(next, key("q/n-0000000000"));
     let cas_result =
         prefixed.compare_and_set(&key("a/b"), ExpectedState::Absent, b"2".as_slice().into());
@@ -57,13 +58,15 @@ fn a_client_with_a_prefix_sees_only_that_part_of_the_tree() {
         ],
         otherwise: Vec::new(),
     };
-    let (_, TxnResult { held: true, steps: Ok(steps) }) = prefixed.transact(txn).unwrap() else {
+    let (_, TxnResult { checks_passed: true, steps: Ok(steps) }) = prefixed.run_txn(txn).unwrap()
+    else {
         panic!("the condition holds");
     };
-    assert!(matches!(&steps[1], StepResult::Got(Some(found)) if found.path == key("c")));
+    assert!(matches!(&steps[1], StepResult::Read(Some(found)) if found.path == key("c")));
 
     let all = Listing { recursive: true, ..Listing::below(key("")) };
-    let all = prefixed.walk(all, LINEARIZABLE).map(|found| found.unwrap().path).collect::<Vec<_>>();
+    let all =
+        prefixed.list_iter(all, LINEARIZABLE).map(|found| found.unwrap().path).collect::<Vec<_>>();
     assert_eq!(all, ["a", "a/b", "c", "q", "q/n-0000000000"].map(key));
 
     let watch = Watch { path: key(""), reach: WatchScope::Subtree, values: false };
@@ -102,13 +105,13 @@ fn list_iterator_returns_every_key_once_for_any_page_size() {
     let page = client.list(&listing, LINEARIZABLE).unwrap().answer.unwrap();
     assert!(page.more && page.nodes.len() < 10);
     let mut names = |limit| {
-        let iter = client.walk(Listing { limit, ..listing.clone() }, LINEARIZABLE);
+        let iter = client.list_iter(Listing { limit, ..listing.clone() }, LINEARIZABLE);
         iter.map(|found| found.unwrap().path.name().to_owned()).collect::<Vec<_>>()
     };
     let expected: Vec<_> = (0..10).map(|number| number.to_string()).collect();
     assert_eq!(names(u32::MAX), expected);
     assert_eq!(names(7), expected[..7]);
-    let mut missing = client.walk(Listing::below(key("nothing")), LINEARIZABLE);
+    let mut missing = client.list_iter(Listing::below(key("nothing")), LINEARIZABLE);
     assert!(missing.next().is_none() && missing.is_missing());
 }
 
@@ -131,15 +134,17 @@ fn other_threads_can_observe_a_waiting_client() {
     let mut ensemble = Ensemble::start("");
     let steps = Arc::new(Mutex::new(Vec::new()));
     let recorded = Arc::clone(&steps);
-    let hook = Hook::new(move |step| {
+    let hook = Hook::from_fn(move |step| {
         let line = match step {
-            TraceEvent::Begun { request, .. } => format!("{request:?} begun"),
-            TraceEvent::Retried { request, sent } => format!("{request:?} sent {sent} times"),
-            TraceEvent::Ended { request, outcome, .. } => {
+            TraceEvent::Started { request_id: request, .. } => format!("{request:?} begun"),
+            TraceEvent::Retried { request_id: request, send_count: sent } => {
+                format!("{request:?} sent {sent} times")
+            }
+            TraceEvent::Ended { request_id: request, result: outcome, .. } => {
                 format!("{request:?} {}", outcome.is_ok())
             }
             TraceEvent::Connected { endpoint } => format!("connected {endpoint}"),
-            TraceEvent::Trouble { endpoint, .. } => format!("trouble {endpoint}"),
+            TraceEvent::ConnectionFailed { endpoint, .. } => format!("trouble {endpoint}"),
             other => format!("{other:?}"),
         };
         recorded.lock().unwrap().push(line);
@@ -151,7 +156,7 @@ fn other_threads_can_observe_a_waiting_client() {
     ensemble.kill(1);
     ensemble.kill(2);
     let query = Query::Get { path: key("a") };
-    let pending = client.begin(Op::Read { query, level: LINEARIZABLE });
+    let pending = client.send(Op::Read { query, level: LINEARIZABLE });
     wait_until("the read is sent again", || counters.retries.get() > 0);
     assert_eq!((counters.begun.get(), counters.ended.get()), (2, 1), "{counters:?}");
     ensemble.spawn(1);
@@ -177,7 +182,7 @@ fn each_client_clone_has_its_own_timeout() {
     short_timeout.get(&key("a"), ReadLevel::Local(Revision::ZERO)).unwrap();
     ensemble.kill(1);
     ensemble.kill(2);
-    let (pending, started_at) = (long_timeout.begin(Op::Status), Instant::now());
+    let (pending, started_at) = (long_timeout.send(Op::Status), Instant::now());
     let result = short_timeout.get(&key("a"), LINEARIZABLE);
     assert!(started_at.elapsed() < TEST_TIMEOUT / 2, "{:?}", started_at.elapsed());
     let is_not_done = matches!(result, Err(ClientError::Timeout(..) | ClientError::Refused(_)));
@@ -196,7 +201,7 @@ fn failed_call_leaves_no_result_to_collect() {
     let started_at = Instant::now();
     assert!(client.status().is_err());
     assert!(started_at.elapsed() < timeout);
-    assert_eq!(client.collect().unwrap(), None);
+    assert_eq!(client.receive().unwrap(), None);
     let counters = client.counters();
     assert_eq!((counters.begun.get(), counters.ended.get()), (1, 1));
 }

@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 use zabkeeper_client::kv::{Client, Entry, Error, Event, Options, Watch};
 use zabkeeper_client::{Hook, Operations, TraceEvent};
-use zabkeeper_core::store::Owner;
+use zabkeeper_core::api::Owner;
 use zabkeeper_core::types::ReadLevel;
 
 fn connect(ensemble: &Ensemble) -> Client {
@@ -190,8 +190,8 @@ fn a_standby_outlasts_an_outage_that_is_longer_than_its_time_limit() {
     let mut ensemble = Ensemble::start("");
     let holder = connect(&ensemble).with_timeout(TEST_TIMEOUT).lock("leader").unwrap();
     let (sender, outcomes) = mpsc::channel();
-    let hook = Hook::new(move |step| {
-        if let TraceEvent::Ended { outcome, .. } = step {
+    let hook = Hook::from_fn(move |step| {
+        if let TraceEvent::Ended { result: outcome, .. } = step {
             let _ = sender.send(outcome.is_ok());
         }
     });

@@ -5,8 +5,8 @@ use crate::cli_support::TEST_TIMEOUT;
 use crate::ensemble_support::{Ensemble, key};
 use std::time::Duration;
 use zabkeeper_client::kv;
+use zabkeeper_core::api::{CreateMode, SessionError, Watch, WatchScope};
 use zabkeeper_core::client::{SessionState, WatchEvent};
-use zabkeeper_core::store::{CreateMode, SessionError, Watch, WatchScope};
 use zabkeeper_core::types::{ReadLevel, Revision};
 use zabkeeper_runtime_mio::client::{
     ClientError, ClientOptions, Operations, SessionOptions, SharedClient, WatchStream,
@@ -20,7 +20,7 @@ fn running_clients_notice_a_recreated_ensemble() {
     let session = Some(SessionOptions::new(Duration::from_secs(600)));
     let mut sessionless = SharedClient::start(options.clone()).unwrap();
     let mut worker = SharedClient::start(ClientOptions { session, ..options.clone() }).unwrap();
-    worker.create(&key("lock"), b"".as_slice().into(), CreateMode::Session).unwrap();
+    worker.create_with_mode(&key("lock"), b"".as_slice().into(), CreateMode::Ephemeral).unwrap();
     assert!(worker.lease_expiry().is_some());
     let watch = Watch { path: key("a"), reach: WatchScope::Node, values: true };
     let kv_client = kv::Client::open(options.clone().into()).unwrap();

@@ -4,10 +4,10 @@
 use crate::cli_support::{TEST_TIMEOUT, wait_until};
 use crate::ensemble_support::{Ensemble, key};
 use std::time::{Duration, Instant};
-use zabkeeper_core::client::SessionState;
-use zabkeeper_core::store::{
-    Answer, Command, CreateMode, Op, ParentPolicy, SessionError, Step, StepResult, Txn, TxnResult,
+use zabkeeper_core::api::{
+    Command, CreateMode, Op, ParentPolicy, Response, SessionError, Step, StepResult, Txn, TxnResult,
 };
+use zabkeeper_core::client::SessionState;
 use zabkeeper_core::types::ReadLevel;
 use zabkeeper_runtime_mio::client::{
     ClientError, ClientOptions, Listing, Operations, SessionOptions, SharedClient,
@@ -31,9 +31,10 @@ fn start_session_client(
 /// Returns a write that creates the next numbered key below `q`, with `number` as its value.
 fn create_next_op(number: usize) -> Op {
     let (value, parents, mode) =
-        (number.to_string().into_bytes().into(), ParentPolicy::Make, CreateMode::Always);
-    let step = Step::Next { above: key("q"), prefix: "n-".to_owned(), value, parents, lasts: mode };
-    Op::Write(Command::Transact(Txn { then: vec![step], ..Txn::default() }))
+        (number.to_string().into_bytes().into(), ParentPolicy::Make, CreateMode::Persistent);
+    let step =
+        Step::AddSequential { parent: key("q"), prefix: "n-".to_owned(), value, parents, mode };
+    Op::Write(Command::Txn(Txn { then: vec![step], ..Txn::default() }))
 }
 
 #[test]
@@ -44,18 +45,20 @@ fn pipelined_writes_stay_in_order_while_leaders_are_killed() {
     for _ in 0..5 {
         let leader = ensemble.wait_for_leader(&[0, 1, 2]);
         let first = pending.len();
-        pending.extend((first..first + 300).map(|number| client.begin(create_next_op(number))));
+        pending.extend((first..first + 300).map(|number| client.send(create_next_op(number))));
         ensemble.kill(leader);
         let first = pending.len();
-        pending.extend((first..first + 300).map(|number| client.begin(create_next_op(number))));
+        pending.extend((first..first + 300).map(|number| client.send(create_next_op(number))));
         ensemble.spawn(leader);
     }
     for (number, reply) in pending.into_iter().enumerate() {
         let done = reply.wait().expect("a session knows what became of its writes");
-        let Answer::Transacted(TxnResult { steps: Ok(steps), .. }) = done.answer else {
-            panic!("write {number}: {:?}", done.answer);
+        let Response::Txn(TxnResult { steps: Ok(steps), .. }) = done.response else {
+            panic!("write {number}: {:?}", done.response);
         };
-        let Some(StepResult::Named(path, _)) = steps.first() else { panic!("{steps:?}") };
+        let Some(StepResult::CreatedSequential(path, _)) = steps.first() else {
+            panic!("{steps:?}")
+        };
         // The name of each key contains the number of keys that were created before it. A missing
         // or repeated write would therefore change all later names.
         assert_eq!(path.name(), format!("n-{number:010}"));
@@ -80,7 +83,7 @@ fn a_client_that_retries_to_open_a_session_leaves_only_one() {
     let followers = [(leader + 1) % 3, (leader + 2) % 3];
     followers.iter().for_each(|node| ensemble.pause(*node));
     let (client, _) = start_session_client(&ensemble, &[leader], 10 * TEST_TIMEOUT);
-    let write = client.begin(create_next_op(0));
+    let write = client.send(create_next_op(0));
     wait_until("the client has tried again", || last_counter() >= before + 2);
     followers.iter().for_each(|node| ensemble.resume(*node));
     write.wait().expect("the session opens");
@@ -96,8 +99,10 @@ fn keys_of_a_dead_client_disappear_although_its_node_is_isolated() {
     let (mut isolated, _) = start_session_client(&ensemble, &[others[0]], timeout);
     let (mut other, _) = start_session_client(&ensemble, &[leader], timeout);
     let value = || b"here".as_slice().into();
-    isolated.create(&key("w/mine"), value(), CreateMode::Session).expect("a write works");
-    other.create(&key("w/other"), value(), CreateMode::Session).expect("a write works");
+    isolated
+        .create_with_mode(&key("w/mine"), value(), CreateMode::Ephemeral)
+        .expect("a write works");
+    other.create_with_mode(&key("w/other"), value(), CreateMode::Ephemeral).expect("a write works");
     assert!(matches!(isolated.session(), Some(SessionState::Open(..))));
     let mut reader = ensemble.client(&[leader]);
     let mut exists = |name| {
@@ -137,7 +142,9 @@ fn keys_of_a_dead_client_disappear_although_its_node_is_isolated() {
 fn a_session_moves_to_another_process() {
     let ensemble = Ensemble::start("");
     let (mut first, session) = start_session_client(&ensemble, &[0], Duration::from_secs(10));
-    first.create(&key("mine"), b"1".as_slice().into(), CreateMode::Session).expect("a write works");
+    first
+        .create_with_mode(&key("mine"), b"1".as_slice().into(), CreateMode::Ephemeral)
+        .expect("a write works");
     let Some(SessionState::Open(info, _)) = first.session() else {
         panic!("{:?}", first.session())
     };

@@ -3,8 +3,8 @@
 use crate::cli_support::TEST_TIMEOUT;
 use crate::ensemble_support::{Ensemble, key};
 use std::time::Duration;
+use zabkeeper_core::api::{Watch, WatchScope};
 use zabkeeper_core::client::WatchEvent;
-use zabkeeper_core::store::{Watch, WatchScope};
 use zabkeeper_core::types::Revision;
 use zabkeeper_runtime_mio::client::{
     ClientOptions, Operations, SessionOptions, SharedClient, WatchStream,

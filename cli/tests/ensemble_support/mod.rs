@@ -9,7 +9,7 @@ use std::path::{Path as FilePath, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
-use zabkeeper_core::store::Path;
+use zabkeeper_core::api::Path;
 use zabkeeper_core::zab::{RoleStatus, Status};
 use zabkeeper_runtime_mio::client::{Client, ClientOptions, Operations};
 

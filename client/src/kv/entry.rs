@@ -1,7 +1,7 @@
 //! A key with its value.
 
 use std::fmt;
-use zabkeeper_core::store::KeyValue;
+use zabkeeper_core::api::KeyValue;
 use zabkeeper_core::types::{Payload, Revision};
 
 /// A key with its value, as it was read.

@@ -2,7 +2,7 @@
 
 use crate::ClientError;
 use std::fmt;
-use zabkeeper_core::store::{CommandError, PathError};
+use zabkeeper_core::api::{CommandError, PathError, RejectReason};
 use zabkeeper_core::types::RefuseReason;
 
 /// The reason why a request failed. Only [`Error::Unknown`] means that the request may have been
@@ -49,9 +49,15 @@ impl From<CommandError> for Error {
             CommandError::Exists => Self::Exists,
             CommandError::NotFound => Self::NotFound,
             CommandError::HasChildren => Self::HasChildren,
-            CommandError::Unmet => Self::Changed,
+            CommandError::CheckFailed => Self::Changed,
             other => Self::Invalid(other.to_string()),
         }
+    }
+}
+
+impl From<RejectReason> for Error {
+    fn from(reason: RejectReason) -> Self {
+        CommandError::from(reason).into()
     }
 }
 

@@ -35,7 +35,7 @@ use crate::{
     Read, SharedClient,
 };
 use std::time::{Duration, Instant};
-use zabkeeper_core::store::{
+use zabkeeper_core::api::{
     Command, CreateMode, ExpectedState, KeyValue, Owner, ParentPolicy, Path, Step, Txn,
 };
 use zabkeeper_core::types::{Payload, ReadLevel, Revision};
@@ -82,7 +82,7 @@ impl Client {
     }
 
     fn call<T>(&self, typed_op: TypedOp<T>) -> Result<T, Error> {
-        Ok(self.shared.begin(typed_op.op).wait().and_then(typed_op.decode)?)
+        Ok(self.shared.send(typed_op.op).wait().and_then(typed_op.decode)?)
     }
 
     /// Reads a key. The result reflects every write that was acknowledged before this call.
@@ -133,7 +133,7 @@ impl Client {
         let (parent, name) = prefix.rsplit_once('/').unwrap_or(("", prefix));
         let parent = Path::parse(parent)?;
         let created =
-            TypedOp::create_sequential(&parent, name, to_payload(value), CreateMode::Always);
+            TypedOp::create_sequential(&parent, name, to_payload(value), CreateMode::Persistent);
         self.call(created).map(|(path, _)| path.as_str().to_owned())
     }
 
@@ -230,9 +230,9 @@ impl Client {
     fn transact(&self, txn: Txn) -> Result<Revision, Error> {
         let (revision, txn_result) = self.call(TypedOp::transact(txn))?;
         match txn_result.steps {
-            Ok(_) if txn_result.held => Ok(revision),
+            Ok(_) if txn_result.checks_passed => Ok(revision),
             Ok(_) => Err(Error::Changed),
-            Err(failure) => Err(failure.why.into()),
+            Err(failure) => Err(failure.error.into()),
         }
     }
 

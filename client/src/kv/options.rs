@@ -3,7 +3,7 @@
 use super::Error;
 use crate::{ClientOptions, Hook, endpoint_list};
 use std::time::Duration;
-use zabkeeper_core::store::Path;
+use zabkeeper_core::api::Path;
 
 /// The options of a [`Client`](super::Client).
 #[derive(Clone, Debug)]

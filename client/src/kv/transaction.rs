@@ -1,7 +1,7 @@
 //! Changes several keys atomically.
 
 use super::{Client, Entry, Error, to_payload};
-use zabkeeper_core::store::{
+use zabkeeper_core::api::{
     Check, CreateMode, ExpectedState, ParentPolicy, Path, PathError, Step, Txn,
 };
 use zabkeeper_core::types::Revision;
@@ -61,8 +61,9 @@ impl<'a> Transaction<'a> {
 
     /// Creates a key. The transaction fails with [`Error::Exists`] if the key exists.
     pub fn create(self, key: &str, value: impl AsRef<[u8]>) -> Self {
-        let (value, parents, mode) = (to_payload(value), ParentPolicy::Make, CreateMode::Always);
-        self.add_step(key, |path| Step::Add { path, value, parents, lasts: mode })
+        let (value, parents, mode) =
+            (to_payload(value), ParentPolicy::Make, CreateMode::Persistent);
+        self.add_step(key, |path| Step::Add { path, value, parents, mode })
     }
 
     /// Deletes a key. The transaction fails with [`Error::NotFound`] if the key does not exist.

@@ -4,8 +4,9 @@ use super::{Entry, Error};
 use crate::{Canceller, ClientOptions, MemberCache, WatchStream};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
+use zabkeeper_core::api;
+use zabkeeper_core::api::{Path, WatchScope};
 use zabkeeper_core::client::{Position, WatchEvent};
-use zabkeeper_core::store::{self, Path, WatchScope};
 use zabkeeper_core::types::{ClusterId, Revision};
 
 /// A report of a [`Watch`].
@@ -61,7 +62,7 @@ impl Watch {
         path: Path,
         cache: &MemberCache,
     ) -> Result<Self, Error> {
-        let watch = store::Watch { path, reach: WatchScope::Subtree, values: true };
+        let watch = api::Watch { path, reach: WatchScope::Subtree, values: true };
         let options = ClientOptions { session: None, ..options };
         // No ensemble has the id 0. So the watch treats this as a position in another ensemble, and
         // first reports the current values.

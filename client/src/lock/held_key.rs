@@ -4,8 +4,8 @@ use crate::{
     ClientError, ClientOptions, MemberCache, Operations, SessionOptions, SharedClient, WatchStream,
 };
 use std::time::{Duration, Instant};
+use zabkeeper_core::api::{CreateMode, KeyValue, Path, RejectReason, Watch, WatchScope};
 use zabkeeper_core::client::{Position, SessionState, WatchEvent};
-use zabkeeper_core::store::{CommandError, CreateMode, KeyValue, Path, Watch, WatchScope};
 use zabkeeper_core::types::{Payload, ReadLevel, RefuseReason, Revision};
 
 /// Timeout of the lock's session if the options do not contain a session.
@@ -69,30 +69,33 @@ impl HeldKey {
         loop {
             let blocked = match client.get(path, ReadLevel::Linearizable).map(|read| read.answer) {
                 Ok(Some(key_value)) => BlockReason::Held(key_value),
-                Ok(None) => match client.create(path, value.clone(), CreateMode::Session) {
-                    Ok(written) => {
-                        let (path, token) = (path.clone(), written.revision);
-                        // The watch begins just before the creation of the key. So it reports the
-                        // creation and all later changes, but not the deletion of the previous
-                        // holder's key.
-                        let start_position = Position::new(Revision::new(token.get() - 1), None);
-                        let watch_stream = WatchStream::start_with(
-                            without_session,
-                            watch,
-                            Some(start_position),
-                            cache,
-                        );
-                        let watch_stream =
-                            watch_stream.inspect_err(|_| drop(client.end_session()))?;
-                        let mut lock = Self::new(client, watch_stream, path, token);
-                        lock.wait_for_watch();
-                        return Ok(Some(lock));
+                Ok(None) => {
+                    match client.create_with_mode(path, value.clone(), CreateMode::Ephemeral) {
+                        Ok(written) => {
+                            let (path, token) = (path.clone(), written.revision);
+                            // The watch begins just before the creation of the key. So it reports the
+                            // creation and all later changes, but not the deletion of the previous
+                            // holder's key.
+                            let start_position =
+                                Position::new(Revision::new(token.get() - 1), None);
+                            let watch_stream = WatchStream::start_with(
+                                without_session,
+                                watch,
+                                Some(start_position),
+                                cache,
+                            );
+                            let watch_stream =
+                                watch_stream.inspect_err(|_| drop(client.end_session()))?;
+                            let mut lock = Self::new(client, watch_stream, path, token);
+                            lock.wait_for_watch();
+                            return Ok(Some(lock));
+                        }
+                        // Another client has just acquired the lock. The next read returns that
+                        // client's value.
+                        Err(ClientError::Rejected(RejectReason::Exists)) => continue,
+                        Err(error) => BlockReason::Failed(error),
                     }
-                    // Another client has just acquired the lock. The next read returns that
-                    // client's value.
-                    Err(ClientError::Rejected(CommandError::Exists)) => continue,
-                    Err(error) => BlockReason::Failed(error),
-                },
+                }
                 Err(error) => BlockReason::Failed(error),
             };
             let max_wait = match &blocked {
@@ -313,29 +316,31 @@ mod tests {
     use crate::sockets::tests::serve_with;
     use std::net::TcpListener;
     use std::thread;
-    use zabkeeper_core::store::{Answer, Attachment, Command, Op, Query, SessionInfo, Stat};
-    use zabkeeper_core::types::{RequestResult, SessionId, WallTime};
+    use zabkeeper_core::api::{
+        Attachment, Command, Op, Query, Refusal, RequestResult, Response, SessionInfo, Stat,
+    };
+    use zabkeeper_core::types::{SessionId, WallTime};
 
     /// Starts a simulated node, and returns options for its clients. The node opens sessions, and
     /// answers reads of a key with `key_value`, but never answers a watch. If `refusal` is given, the
     /// node refuses all writes for this reason.
-    fn start_fake_node(
-        key_value: Option<KeyValue>,
-        refusal: Option<RefuseReason>,
-    ) -> ClientOptions {
+    fn start_fake_node(key_value: Option<KeyValue>, refusal: Option<Refusal>) -> ClientOptions {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let options = ClientOptions::new(vec![listener.local_addr().unwrap().to_string()]);
         let attachment = Attachment { session: SessionId::new(1), since: Revision::new(1) };
         let (opened_at, timeout) = (WallTime::from_millis(0), 10_000);
         let info = SessionInfo { attachment, opened_at, timeout, last: 0, keys: 1 };
-        let done = |answer| Some(RequestResult::Done { revision: Revision::new(1), answer });
+        let done =
+            |answer| Some(RequestResult::Done { revision: Revision::new(1), response: answer });
         let answer = move |op: &Op| match op {
             Op::Read { query: Query::Watch { .. }, .. } => None,
-            Op::Read { query: Query::Get { .. }, .. } => done(Answer::Node(key_value.clone())),
-            Op::Write(Command::Numbered(..)) if refusal.is_some() => {
+            Op::Read { query: Query::Get { .. }, .. } => {
+                done(Response::KeyValue(key_value.clone()))
+            }
+            Op::Write(Command::Sequenced(..)) if refusal.is_some() => {
                 refusal.map(RequestResult::Refused)
             }
-            _ => done(Answer::Session(Ok(info))),
+            _ => done(Response::Session(Ok(info))),
         };
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
@@ -364,7 +369,7 @@ mod tests {
     fn a_lost_lock_is_noticed_while_the_watch_is_not_connected() {
         let mut lock = lock_with_token(Revision::new(5), None);
         let write = Command::Set { path: Path::root(), value: b"".as_slice().into() };
-        lock.client.call(Op::Write(write)).unwrap();
+        lock.client.execute(Op::Write(write)).unwrap();
         assert!(lock.lease_expiry().is_some());
         // A call notices the loss when its read of the key is answered. On a busy machine, this may
         // take several calls.
@@ -380,7 +385,8 @@ mod tests {
                 assert_ne!(*blocked, BlockReason::Failed(refused.clone()));
                 true
             };
-            let (options, value) = (start_fake_node(None, Some(reason)), b"".as_slice().into());
+            let (options, value) =
+                (start_fake_node(None, Some(reason.into())), b"".as_slice().into());
             let lock =
                 HeldKey::acquire(options, &Path::root(), value, &MemberCache::new(), keep_waiting);
             assert_eq!(lock.unwrap_err(), refused);

@@ -9,14 +9,14 @@ use crate::{ClientError, ClientOptions, MemberCache};
 use held_key::HeldKey;
 use registration::{Registration, ServiceInstance};
 use std::time::{Duration, Instant};
-use zabkeeper_core::store::Path;
+use zabkeeper_core::api::Path;
 use zabkeeper_core::types::{Payload, Revision};
 
 /// A lock that this process holds. The lock is a key that is deleted when its session ends.
 ///
 /// ```no_run
 /// use std::time::Duration;
-/// use zabkeeper_client::store::Path;
+/// use zabkeeper_client::api::Path;
 /// use zabkeeper_client::{ClientOptions, Lock};
 ///
 /// let options = ClientOptions::new(vec!["127.0.0.1:4213".to_owned()]);

@@ -5,7 +5,7 @@ use crate::{ClientError, ClientOptions, Hook, MemberCache, SharedClient};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_core::store::Path;
+use zabkeeper_core::api::Path;
 use zabkeeper_core::types::{Payload, Revision};
 
 /// Interval at which the lease is checked, and failed attempts are repeated.

@@ -10,8 +10,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_core::store::{Answer, Op};
-use zabkeeper_core::types::RequestResult;
+use zabkeeper_core::api::{Op, RequestResult, Response};
 use zabkeeper_core::zab::Status;
 use zabkeeper_proto::client::{ClientRequest, decode_reply, encode_request};
 use zabkeeper_proto::frame::{self, Kind};
@@ -134,7 +133,7 @@ impl ProbeWorker {
         loop {
             if let Some(frame) = frame::parse(&received, Kind::Reply, frame::MAX_REPLY_BODY).ok()? {
                 return match decode_reply(&frame).ok()?.result {
-                    RequestResult::Done { answer: Answer::Status(status), .. } => Some(status),
+                    RequestResult::Done { response: Response::Status(status), .. } => Some(status),
                     _ => None,
                 };
             }

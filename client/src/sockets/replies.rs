@@ -10,9 +10,9 @@ use crate::member_cache::NodeReport;
 use crate::socket::{HANDSHAKE_ID, MEMBERS_NOTIFICATION_ID};
 use crate::trace::TraceEvent;
 use std::iter;
+use zabkeeper_core::api::{RequestResult, Response};
 use zabkeeper_core::client::{NodeEnsemble, ReplyAction};
-use zabkeeper_core::store::Answer;
-use zabkeeper_core::types::{ConnId, RequestResult};
+use zabkeeper_core::types::ConnId;
 use zabkeeper_proto::client::{ClientReply, decode_reply};
 use zabkeeper_proto::frame::{self, Kind};
 
@@ -49,7 +49,7 @@ impl SocketSet {
         let mut report = None;
         if let (
             HANDSHAKE_ID | MEMBERS_NOTIFICATION_ID,
-            RequestResult::Done { answer: Answer::Status(status), .. },
+            RequestResult::Done { response: Response::Status(status), .. },
         ) = (id, &result)
         {
             socket.is_serving = status.role.is_serving();
@@ -75,7 +75,7 @@ impl SocketSet {
                 return Err(EndpointFailure::Invalid("an answer to another question".to_owned()));
             }
             Some(ReplyAction::Refused(reason)) => {
-                return Err(EndpointFailure::Lost(describe_refusal(reason).to_owned()));
+                return Err(EndpointFailure::Lost(describe_refusal(reason.into()).to_owned()));
             }
             Some(ReplyAction::Deliver(_)) if id == HANDSHAKE_ID => {}
             Some(ReplyAction::Deliver(result)) => {

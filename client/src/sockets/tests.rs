@@ -10,8 +10,8 @@ use std::sync::mpsc::channel;
 use std::sync::{Mutex, OnceLock};
 use std::thread;
 use std::time::Instant;
-use zabkeeper_core::store::{Command, Path, Query};
-use zabkeeper_core::types::{ReadLevel, RequestResult, Revision};
+use zabkeeper_core::api::{Command, Path, Query, RequestResult};
+use zabkeeper_core::types::{ReadLevel, Revision};
 use zabkeeper_proto::client::{ClientReply, decode_request, encode_reply};
 use zabkeeper_proto::frame::{self, Kind};
 
@@ -24,20 +24,20 @@ fn fake_lookup(_: &str) -> LookupResult {
 /// Serves one connection: answers the greeting, and answers each request as if the key did not
 /// exist.
 fn serve(stream: TcpStream) {
-    serve_answer(stream, &Answer::Node(None));
+    serve_answer(stream, &Response::KeyValue(None));
 }
 
 /// Serves one connection: answers the greeting, and gives the same answer to each request.
-pub(crate) fn serve_answer(stream: TcpStream, answer: &Answer) {
+pub(crate) fn serve_answer(stream: TcpStream, answer: &Response) {
     let revision = Revision::new(1);
-    serve_with(stream, |_| Some(RequestResult::Done { revision, answer: answer.clone() }));
+    serve_with(stream, |_| Some(RequestResult::Done { revision, response: answer.clone() }));
 }
 
 /// Serves one connection: answers the greeting, and the requests for which `respond` returns a
 /// result.
 pub(crate) fn serve_with(
     mut stream: TcpStream,
-    respond: impl Fn(&Op) -> Option<RequestResult<Answer>>,
+    respond: impl Fn(&Op) -> Option<RequestResult<Response>>,
 ) {
     let (mut bytes, mut chunk) = (Vec::new(), [0; 4096]);
     while let Ok(count @ 1..) = stream.read(&mut chunk) {
@@ -49,7 +49,7 @@ pub(crate) fn serve_with(
             let result = match (&request.op, respond(&request.op)) {
                 (
                     Op::Status,
-                    Some(result @ RequestResult::Done { answer: Answer::Status(_), .. }),
+                    Some(result @ RequestResult::Done { response: Response::Status(_), .. }),
                 ) => result,
                 (Op::Status, _) => RequestResult::Unknown,
                 (_, Some(result)) => result,
@@ -230,7 +230,7 @@ fn requests_are_sent_while_the_caller_submits_more() {
     });
     while received.try_recv().is_err() {
         let query = Query::Get { path: Path::root() };
-        client.submit(Op::Read { query, level: ReadLevel::Linearizable }).unwrap();
+        client.send(Op::Read { query, level: ReadLevel::Linearizable }).unwrap();
         thread::sleep(Duration::from_millis(1));
     }
 }

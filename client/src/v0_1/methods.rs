@@ -1,8 +1,48 @@
 //! The former names of public methods.
 
-use crate::{ClientError, Lock, SharedClient, WatchStream};
+use super::results::{Asked, Completed, Done};
+use crate::typed_op::{self, TypedOp};
+use crate::{AsyncClient, Client, ClientError, Lock, Reply, SharedClient, WatchStream, Written};
 use std::time::Instant;
-use zabkeeper_core::types::Revision;
+use zabkeeper_core::api::{self, Path};
+use zabkeeper_core::store::{Lasts, Op, Transacted, Txn};
+use zabkeeper_core::types::{Payload, RequestId, Revision};
+
+#[doc(hidden)]
+impl AsyncClient {
+    pub fn create(&self, path: &Path, value: Payload, lasts: Lasts) -> Reply<Written> {
+        self.create_with_mode(path, value, lasts.into())
+    }
+
+    pub fn create_next(
+        &self,
+        above: &Path,
+        prefix: &str,
+        value: Payload,
+        lasts: Lasts,
+    ) -> Reply<(Path, Written)> {
+        self.create_sequential(above, prefix, value, lasts.into())
+    }
+
+    pub fn transact(&self, txn: Txn) -> Reply<(Revision, Transacted)> {
+        let decode = |completion| {
+            let (revision, result) = typed_op::complete_txn_result(completion)?;
+            Ok((revision, result.into()))
+        };
+        self.submit(TypedOp { op: api::Op::Write(api::Command::Txn(txn.into())), decode })
+    }
+}
+
+#[doc(hidden)]
+impl Client {
+    pub fn submit(&mut self, op: Op) -> Result<RequestId, ClientError> {
+        self.send(op.into())
+    }
+
+    pub fn collect(&mut self) -> Result<Option<Completed>, ClientError> {
+        Ok(self.receive()?.map(|(request_id, result)| (request_id, result.map(Done::from))))
+    }
+}
 
 #[doc(hidden)]
 impl Lock {
@@ -14,6 +54,10 @@ impl Lock {
 
 #[doc(hidden)]
 impl SharedClient {
+    pub fn begin(&self, op: Op) -> Asked {
+        Asked(self.send(op.into()))
+    }
+
     #[deprecated = "renamed to `lease_expiry`"]
     pub fn lives_until(&self) -> Option<Instant> {
         self.lease_expiry()

@@ -1,5 +1,12 @@
 //! Keeps programs compiling that were written for releases 0.1.0 and 0.2.0. New code uses nothing
-//! of this module.
+//! of this module, and its types never change.
+#![allow(missing_docs, reason = "the documentation shows only the successors of these items")]
 
 pub(crate) mod aliases;
 mod methods;
+#[macro_use]
+mod operations;
+mod results;
+mod trace;
+
+pub(crate) use operations::execute_with_call;

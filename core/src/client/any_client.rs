@@ -3,7 +3,7 @@
 use super::connection::is_watch;
 use super::session::{Session, SessionConfig};
 use super::{Action, Client, Config, Event, NodeEnsemble};
-use crate::store::{Answer, Op, SessionError};
+use crate::api::{Op, Response, SessionError};
 use crate::types::{ConnId, Instant, RequestId};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -32,8 +32,8 @@ impl AnyClient {
     pub fn handle(
         &mut self,
         now: Instant,
-        event: Event<Op, Answer>,
-        out: &mut Vec<Action<Op, Answer>>,
+        event: Event<Op, Response>,
+        out: &mut Vec<Action<Op, Response>>,
     ) {
         match self {
             Self::Sessionless(client) => client.handle(now, event, out),
@@ -56,7 +56,7 @@ impl AnyClient {
         now: Instant,
         conn: ConnId,
         ensemble: NodeEnsemble,
-        out: &mut Vec<Action<Op, Answer>>,
+        out: &mut Vec<Action<Op, Response>>,
     ) {
         match self {
             Self::Sessionless(client) => client.on_connected(now, conn, ensemble, out),
@@ -71,7 +71,7 @@ impl AnyClient {
         now: Instant,
         id: RequestId,
         deadline: Instant,
-        out: &mut Vec<Action<Op, Answer>>,
+        out: &mut Vec<Action<Op, Response>>,
     ) {
         match self {
             Self::Sessionless(_) => {
@@ -84,7 +84,7 @@ impl AnyClient {
 
     /// Ends all requests as if their deadlines had passed. The runtime calls this if it knows that
     /// waiting is useless.
-    pub fn expire_all(&mut self, out: &mut Vec<Action<Op, Answer>>) {
+    pub fn expire_all(&mut self, out: &mut Vec<Action<Op, Response>>) {
         match self {
             Self::Sessionless(client) => client.expire_all(out),
             Self::Session(session) => session.expire_all(out),

@@ -4,8 +4,8 @@
 //! node's status, and sends no other request before the answer arrives. Otherwise, it could send a
 //! write to a node that hangs, and the result of the write would be unknown.
 
-use crate::store::{Answer, Op, Query, WatchStatus};
-use crate::types::{ClusterId, Micros, RefuseReason, RequestResult};
+use crate::api::{Op, Query, Refusal, RequestResult, Response, WatchStatus};
+use crate::types::{ClusterId, Micros};
 use alloc::collections::{BTreeSet, VecDeque};
 
 /// Timeout sent to a node with the first request on a connection. The client itself gives up after
@@ -60,10 +60,10 @@ pub enum ReplyAction {
     Open,
     /// The node accepts no clients at the moment. Close the connection, and pass
     /// [`Event::ConnectFailed`](super::Event::ConnectFailed) to the client.
-    Refused(RefuseReason),
+    Refused(Refusal),
     /// The node has sent the result of a request, or a report of a watch. The caller must pass it
     /// to the client as [`Event::Received`](super::Event::Received).
-    Deliver(RequestResult<Answer>),
+    Deliver(RequestResult<Response>),
 }
 
 /// True if the operation sets a watch, which can get any number of answers.
@@ -109,15 +109,17 @@ impl ClientConnection {
 
     /// Interprets an answer. `None` if the answer belongs to no request, or arrives out of order.
     /// The caller must then close the connection.
-    pub fn on_reply(&mut self, id: u64, result: RequestResult<Answer>) -> Option<ReplyAction> {
+    pub fn on_reply(&mut self, id: u64, result: RequestResult<Response>) -> Option<ReplyAction> {
         let is_oldest = self.unanswered_ids.pop_front_if(|oldest| *oldest == id).is_some();
         let watch_status = match &result {
-            RequestResult::Done { answer: Answer::Changes(changes), .. } => Some(changes.then),
+            RequestResult::Done { response: Response::Changes(changes), .. } => {
+                Some(changes.status)
+            }
             _ => None,
         };
         let is_known_watch = match watch_status {
-            None | Some(WatchStatus::Ask) => self.watch_ids.remove(&id),
-            Some(WatchStatus::Live | WatchStatus::Lost) => self.watch_ids.contains(&id),
+            None | Some(WatchStatus::MustResume) => self.watch_ids.remove(&id),
+            Some(WatchStatus::Live | WatchStatus::ChangesLost) => self.watch_ids.contains(&id),
         };
         if !(is_oldest || watch_status.is_some() && is_known_watch) {
             return None;
@@ -126,7 +128,7 @@ impl ClientConnection {
             result if self.is_open => ReplyAction::Deliver(result),
             RequestResult::Refused(reason) => ReplyAction::Refused(reason),
             result => {
-                if let RequestResult::Done { answer: Answer::Status(status), .. } = result {
+                if let RequestResult::Done { response: Response::Status(status), .. } = result {
                     self.ensemble = match status.membership.cluster() {
                         None => NodeEnsemble::Unformed,
                         Some(cluster) if status.role.is_serving() => NodeEnsemble::Serving(cluster),
@@ -143,21 +145,21 @@ impl ClientConnection {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::{Path, Watch, WatchReport, WatchScope};
+    use crate::api::{Path, Watch, WatchReport, WatchScope};
     use crate::types::{ReadLevel, Revision};
     use alloc::vec::Vec;
 
-    fn changes(watch_status: WatchStatus) -> RequestResult<Answer> {
-        let answer = Answer::Changes(WatchReport { told: Vec::new(), then: watch_status });
-        RequestResult::Done { revision: Revision::new(1), answer }
+    fn changes(watch_status: WatchStatus) -> RequestResult<Response> {
+        let answer = Response::Changes(WatchReport { changes: Vec::new(), status: watch_status });
+        RequestResult::Done { revision: Revision::new(1), response: answer }
     }
 
     #[test]
     fn connection_opens_after_handshake_reply() {
         let (mut connection, op) = ClientConnection::start_handshake(7);
         assert_eq!((op, connection.is_open()), (Op::Status, false));
-        let refused = connection.clone().on_reply(7, RequestResult::Refused(RefuseReason::Full));
-        assert_eq!(refused, Some(ReplyAction::Refused(RefuseReason::Full)));
+        let refused = connection.clone().on_reply(7, RequestResult::Refused(Refusal::Full));
+        assert_eq!(refused, Some(ReplyAction::Refused(Refusal::Full)));
         assert_eq!(connection.on_reply(7, RequestResult::Unknown), Some(ReplyAction::Open));
         assert!(connection.is_open());
     }
@@ -182,7 +184,7 @@ mod tests {
         );
         assert!(connection.on_reply(1, changes(WatchStatus::Live)).is_some(), "again and again");
         assert!(connection.on_reply(2, RequestResult::Unknown).is_some());
-        assert!(connection.on_reply(1, changes(WatchStatus::Ask)).is_some());
+        assert!(connection.on_reply(1, changes(WatchStatus::MustResume)).is_some());
         assert_eq!(connection.on_reply(1, changes(WatchStatus::Live)), None, "it was over");
     }
 }

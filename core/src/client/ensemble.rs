@@ -3,7 +3,8 @@
 //! invalid.
 
 use super::{Action, ActiveConn, Client, NodeEnsemble, PendingRequest};
-use crate::types::{ClusterId, ConnId, Instant, Operation, RefuseReason, RequestResult, Revision};
+use crate::api::{Refusal, RequestResult};
+use crate::types::{ClusterId, ConnId, Instant, Operation, Revision};
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
@@ -60,7 +61,7 @@ impl<O: Operation> Client<O> {
             && !self.queue.iter().any(|it| self.can_send_to_unformed_node(&it.op))
         {
             for pending in &mut self.queue {
-                pending.last_refusal.get_or_insert(RefuseReason::NoLeader);
+                pending.last_refusal.get_or_insert(Refusal::NoLeader);
             }
             self.switch_endpoint();
         }

@@ -27,10 +27,8 @@
 //!
 //! Operations and replies are opaque to the client: the runtime encodes them, and owns the sockets.
 
-use crate::types::{
-    ClusterId, ConnId, Instant, Micros, Operation, RefuseReason, RequestId, RequestResult,
-    Revision, Rng,
-};
+use crate::api::{Refusal, RequestResult};
+use crate::types::{ClusterId, ConnId, Instant, Micros, Operation, RequestId, Revision, Rng};
 use adaptive_timeout::AdaptiveTimeout;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -79,7 +77,7 @@ struct PendingRequest<O> {
     queue_order: u64,
     op: O,
     deadline: Instant,
-    last_refusal: Option<RefuseReason>,
+    last_refusal: Option<Refusal>,
     /// Number of attempts that timed out. Later attempts get a longer timeout, since the answer may
     /// take long to compute or to transfer.
     timed_out_attempts: u32,
@@ -374,23 +372,23 @@ impl<O: Operation> Client<O> {
         &mut self,
         conn: ConnId,
         mut pending: PendingRequest<O>,
-        reason: RefuseReason,
+        reason: Refusal,
         out: &mut Vec<Action<O, R>>,
     ) {
         pending.last_refusal = Some(reason);
         let earlier_copies = pending.unresolved_copies.saturating_sub(1);
         match reason {
-            RefuseReason::NoLeader
-            | RefuseReason::Busy
-            | RefuseReason::Stopping
-            | RefuseReason::Full
-            | RefuseReason::TimedOut
-            | RefuseReason::Other => {
+            Refusal::NoLeader
+            | Refusal::Busy
+            | Refusal::Stopping
+            | Refusal::Full
+            | Refusal::TimedOut
+            | Refusal::Other => {
                 pending.unresolved_copies = earlier_copies;
                 self.retry(conn, pending);
             }
             // Another node may have free space, so retry the write there.
-            RefuseReason::NoSpace
+            Refusal::NoSpace
                 if self.active_conn != ActiveConn::Open(conn) || !self.are_all_endpoints_full() =>
             {
                 pending.unresolved_copies = earlier_copies;
@@ -401,7 +399,7 @@ impl<O: Operation> Client<O> {
                 }
             }
             // A retry is useless: every node would refuse the request for the same reason.
-            RefuseReason::TooLarge | RefuseReason::NoSpace | RefuseReason::Unsupported => {
+            Refusal::TooLarge | Refusal::NoSpace | Refusal::Unsupported => {
                 self.fail_refused(pending, RequestResult::Refused(reason), out);
             }
         }
@@ -447,8 +445,7 @@ impl<O: Operation> Client<O> {
     /// stays open for its other requests.
     fn retry(&mut self, conn: ConnId, pending: PendingRequest<O>) {
         // A busy node works, and new connections would only add to its load.
-        let keeps_conn =
-            self.config.endpoints == 1 && pending.last_refusal == Some(RefuseReason::Busy);
+        let keeps_conn = self.config.endpoints == 1 && pending.last_refusal == Some(Refusal::Busy);
         self.requeue(pending);
         // A series of refusals on one connection causes a single pause.
         if self.active_conn == ActiveConn::Open(conn) && self.paused_until <= self.now {
@@ -611,7 +608,7 @@ impl<O: Operation> Client<O> {
         mutant!(CallSentTimedOut: was_sent = false);
         let result = match pending.last_refusal {
             _ if was_sent && pending.op.has_effect() => RequestResult::Unknown,
-            reason => RequestResult::Refused(reason.unwrap_or(RefuseReason::TimedOut)),
+            reason => RequestResult::Refused(reason.unwrap_or(Refusal::TimedOut)),
         };
         self.complete(pending, result, out);
     }

@@ -16,12 +16,11 @@
 
 use super::connection::is_watch;
 use super::{Action, ActiveConn, Client, Config, Event};
-use crate::store::{
-    Answer, Attachment, Command, Op, Query, Secret, SessionCommand, SessionError, SessionInfo, Txn,
+use crate::api::{
+    Attachment, Command, Op, Query, Refusal, RequestResult, Response, Secret, SessionCommand,
+    SessionError, SessionInfo, Txn,
 };
-use crate::types::{
-    Instant, Micros, ReadLevel, RefuseReason, RequestId, RequestResult, Revision, SessionId,
-};
+use crate::types::{Instant, Micros, Operation, ReadLevel, RequestId, Revision, SessionId};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
@@ -78,7 +77,7 @@ struct PendingWrite {
     /// Number of copies of this write that were sent and may have taken effect.
     unresolved_copies: u32,
     /// Reason for the last refusal of this write.
-    last_refusal: Option<RefuseReason>,
+    last_refusal: Option<Refusal>,
     /// True if this write repeats an executed write, to get the values that the stored answer
     /// lacks.
     is_repeat: bool,
@@ -99,7 +98,7 @@ enum SendState {
 
 impl PendingWrite {
     /// Result for the caller if the session ends before the write is answered.
-    fn result_on_session_end(&self, reason: SessionError) -> RequestResult<Answer> {
+    fn result_on_session_end(&self, reason: SessionError) -> RequestResult<Response> {
         if self.unresolved_copies > 0 {
             RequestResult::Unknown
         } else {
@@ -179,7 +178,7 @@ pub struct Session {
     is_end_unconfirmed: bool,
     /// Reason for the last refusal of a request to open or attach the session. `None` once the
     /// session is open.
-    last_open_refusal: Option<RefuseReason>,
+    last_open_refusal: Option<Refusal>,
 }
 
 impl Session {
@@ -283,8 +282,8 @@ impl Session {
     pub fn handle(
         &mut self,
         now: Instant,
-        event: Event<Op, Answer>,
-        out: &mut Vec<Action<Op, Answer>>,
+        event: Event<Op, Response>,
+        out: &mut Vec<Action<Op, Response>>,
     ) {
         self.now = self.now.max(now);
         match event {
@@ -306,7 +305,7 @@ impl Session {
     }
 
     /// Ends expired requests, and sends all requests that are due.
-    fn run_due_work(&mut self, out: &mut Vec<Action<Op, Answer>>) {
+    fn run_due_work(&mut self, out: &mut Vec<Action<Op, Response>>) {
         self.expire(self.now, out);
         self.maybe_open(out);
         if self.state != SessionState::Opening {
@@ -326,7 +325,7 @@ impl Session {
         id: RequestId,
         op: Op,
         deadline: Instant,
-        out: &mut Vec<Action<Op, Answer>>,
+        out: &mut Vec<Action<Op, Response>>,
     ) {
         match (op, self.state) {
             (Op::Write(Command::Session(SessionCommand::End(_))), SessionState::Ended(reason)) => {
@@ -350,7 +349,7 @@ impl Session {
                 self.deadlines.insert((deadline, self.next_sequence));
                 self.next_sequence += 1;
             }
-            (op, SessionState::Opening) if self.config.resume.is_some() && op != Op::Status => {
+            (op, SessionState::Opening) if self.config.resume.is_some() && !op.is_about_node() => {
                 self.deferred_requests.push((id, op, deadline));
             }
             (
@@ -369,7 +368,7 @@ impl Session {
         purpose: RequestPurpose,
         op: Op,
         deadline: Instant,
-        out: &mut Vec<Action<Op, Answer>>,
+        out: &mut Vec<Action<Op, Response>>,
     ) {
         self.last_request_id += 1;
         let id = RequestId::new(self.last_request_id);
@@ -378,7 +377,7 @@ impl Session {
     }
 
     /// Passes an event to the wrapped client, and handles the resulting actions.
-    fn forward_event(&mut self, event: Event<Op, Answer>, out: &mut Vec<Action<Op, Answer>>) {
+    fn forward_event(&mut self, event: Event<Op, Response>, out: &mut Vec<Action<Op, Response>>) {
         let mut actions = Vec::new();
         self.client.handle(self.now, event, &mut actions);
         self.handle_inner_actions(actions, out);
@@ -386,8 +385,8 @@ impl Session {
 
     fn handle_inner_actions(
         &mut self,
-        actions: Vec<Action<Op, Answer>>,
-        out: &mut Vec<Action<Op, Answer>>,
+        actions: Vec<Action<Op, Response>>,
+        out: &mut Vec<Action<Op, Response>>,
     ) {
         for action in actions {
             match action {
@@ -409,8 +408,8 @@ impl Session {
     fn on_inner_result(
         &mut self,
         id: RequestId,
-        result: RequestResult<Answer>,
-        out: &mut Vec<Action<Op, Answer>>,
+        result: RequestResult<Response>,
+        out: &mut Vec<Action<Op, Response>>,
     ) {
         let purpose = self.inner_requests.remove(&id);
         let belongs_to_session = purpose.is_some_and(RequestPurpose::belongs_to_session);
@@ -432,12 +431,12 @@ impl Session {
                     // The session was attached again, perhaps by an earlier copy of this request
                     // whose answer was lost. So the client tries again with a newer revision.
                     RequestResult::Done {
-                        answer: Answer::Session(Err(SessionError::Moved)),
+                        response: Response::Session(Err(SessionError::Moved)),
                         ..
                     } if self.state == SessionState::Opening => {
                         self.attach_revision = None;
                     }
-                    RequestResult::Done { answer: Answer::Session(Ok(info)), .. } => {
+                    RequestResult::Done { response: Response::Session(Ok(info)), .. } => {
                         if self.state == SessionState::Opening {
                             self.next_sequence = self.next_sequence.max(info.last + 1);
                             self.renumber(info.last);
@@ -452,12 +451,12 @@ impl Session {
                     // An error that this release does not recognize is decoded as `Answered`. Such
                     // an error does not prove that the session has ended.
                     RequestResult::Done {
-                        answer: Answer::Session(Err(SessionError::Answered)),
+                        response: Response::Session(Err(SessionError::Answered)),
                         ..
                     } => {
                         self.next_attempt_at = self.now.after(RETRY_DELAY);
                     }
-                    RequestResult::Done { answer: Answer::Session(Err(reason)), .. } => {
+                    RequestResult::Done { response: Response::Session(Err(reason)), .. } => {
                         self.on_session_lost(reason, out)
                     }
                     _ => self.next_attempt_at = self.now.after(RETRY_DELAY),
@@ -473,7 +472,7 @@ impl Session {
 
     /// Handles the end of the session. Writes in progress end when the wrapped client reports their
     /// results. All other writes end immediately.
-    fn on_session_lost(&mut self, reason: SessionError, out: &mut Vec<Action<Op, Answer>>) {
+    fn on_session_lost(&mut self, reason: SessionError, out: &mut Vec<Action<Op, Response>>) {
         self.state = SessionState::Ended(reason);
         let unsent_result = |(sequence, write): (&u64, &PendingWrite)| {
             (write.send_state != SendState::InFlight)
@@ -486,7 +485,7 @@ impl Session {
     }
 
     /// Ends all requests as if their deadlines had passed. The session itself continues.
-    pub(super) fn expire_all(&mut self, out: &mut Vec<Action<Op, Answer>>) {
+    pub(super) fn expire_all(&mut self, out: &mut Vec<Action<Op, Response>>) {
         let mut actions = Vec::new();
         self.client.expire_all(&mut actions);
         self.handle_inner_actions(actions, out);
@@ -494,9 +493,9 @@ impl Session {
     }
 
     /// Ends requests whose deadline is not later than `now`.
-    fn expire(&mut self, now: Instant, out: &mut Vec<Action<Op, Answer>>) {
+    fn expire(&mut self, now: Instant, out: &mut Vec<Action<Op, Response>>) {
         let timeout_result =
-            RequestResult::Refused(self.last_open_refusal.unwrap_or(RefuseReason::TimedOut));
+            RequestResult::Refused(self.last_open_refusal.unwrap_or(Refusal::TimedOut));
         for (id, ..) in self.deferred_requests.extract_if(.., |(_, _, deadline)| *deadline <= now) {
             out.push(Action::Done { id, result: timeout_result.clone() });
         }
@@ -521,10 +520,7 @@ impl Session {
                     self.expired_unsent_writes +=
                         usize::from(write.send_state == SendState::NeverSent);
                     RequestResult::Refused(
-                        write
-                            .last_refusal
-                            .or(self.last_open_refusal)
-                            .unwrap_or(RefuseReason::TimedOut),
+                        write.last_refusal.or(self.last_open_refusal).unwrap_or(Refusal::TimedOut),
                     )
                 }
             };
@@ -544,7 +540,7 @@ impl Session {
     }
 
     /// Opens or attaches the session, if it is needed and not open yet.
-    fn maybe_open(&mut self, out: &mut Vec<Action<Op, Answer>>) {
+    fn maybe_open(&mut self, out: &mut Vec<Action<Op, Response>>) {
         let is_due = self.state == SessionState::Opening
             && !self.awaits_session_reply
             && self.next_attempt_at <= self.now;
@@ -565,10 +561,13 @@ impl Session {
                     out,
                 );
             }
-            Some((session, Some(attach_revision))) => {
-                SessionCommand::Attach { session, secret, timeout, upto: attach_revision }
-            }
-            None => SessionCommand::Open { secret, timeout, keeps: true },
+            Some((session, Some(attach_revision))) => SessionCommand::Attach {
+                session,
+                secret,
+                timeout,
+                max_attached_at: attach_revision,
+            },
+            None => SessionCommand::Open { secret, timeout, stores_results: true },
         };
         self.awaits_session_reply = true;
         let deadline = self.now.after(INNER_REQUEST_TIMEOUT);
@@ -577,7 +576,7 @@ impl Session {
     }
 
     /// Sends a keepalive.
-    fn send_keepalive(&mut self, out: &mut Vec<Action<Op, Answer>>) {
+    fn send_keepalive(&mut self, out: &mut Vec<Action<Op, Response>>) {
         if let SessionState::Open(SessionInfo { attachment, .. }, _) = self.state {
             self.awaits_session_reply = true;
             let query = Query::Session(attachment);
@@ -604,10 +603,10 @@ impl Session {
 /// Empty command. It replaces a write that must not be executed, and keeps the number of the write,
 /// because the numbers of a session's writes must be consecutive.
 fn noop_command() -> Command {
-    Command::Transact(Txn::default())
+    Command::Txn(Txn::default())
 }
 
 /// Creates the answer to a request whose session has ended.
-pub(super) fn session_ended_result(reason: SessionError) -> RequestResult<Answer> {
-    RequestResult::Done { revision: Revision::ZERO, answer: Answer::Session(Err(reason)) }
+pub(super) fn session_ended_result(reason: SessionError) -> RequestResult<Response> {
+    RequestResult::Done { revision: Revision::ZERO, response: Response::Session(Err(reason)) }
 }

@@ -52,15 +52,15 @@ fn parse_event(words: &[&str]) -> Event<Op, ()> {
         "closed" => Event::Closed(conn),
         "done" => received(RequestResult::Done {
             revision: Revision::new(parse_number(words[2])),
-            answer: (),
+            response: (),
         }),
-        "no-leader" => received(RequestResult::Refused(RefuseReason::NoLeader)),
-        "busy" => received(RequestResult::Refused(RefuseReason::Busy)),
-        "full" => received(RequestResult::Refused(RefuseReason::Full)),
-        "no-space" => received(RequestResult::Refused(RefuseReason::NoSpace)),
-        "stopping" => received(RequestResult::Refused(RefuseReason::Stopping)),
-        "other" => received(RequestResult::Refused(RefuseReason::Other)),
-        "too-large" => received(RequestResult::Refused(RefuseReason::TooLarge)),
+        "no-leader" => received(RequestResult::Refused(Refusal::NoLeader)),
+        "busy" => received(RequestResult::Refused(Refusal::Busy)),
+        "full" => received(RequestResult::Refused(Refusal::Full)),
+        "no-space" => received(RequestResult::Refused(Refusal::NoSpace)),
+        "stopping" => received(RequestResult::Refused(Refusal::Stopping)),
+        "other" => received(RequestResult::Refused(Refusal::Other)),
+        "too-large" => received(RequestResult::Refused(Refusal::TooLarge)),
         "unknown" => received(RequestResult::Unknown),
         "tick" => Event::Tick,
         other => panic!("no such event: {other}"),
@@ -77,7 +77,7 @@ fn format_action(action: &Action<Op, ()>) -> String {
         Action::Close(conn) => format!("close {conn}"),
         Action::Done { id, result } => match result {
             RequestResult::Done { revision, .. } => format!("{id} done {revision}"),
-            RequestResult::Refused(RefuseReason::TimedOut) => format!("{id} timed out"),
+            RequestResult::Refused(Refusal::TimedOut) => format!("{id} timed out"),
             RequestResult::Refused(reason) => format!("{id} refused {reason:?}"),
             RequestResult::Invalid(reason) => format!("{id} invalid: {reason}"),
             RequestResult::Unknown => format!("{id} unknown"),
@@ -487,8 +487,8 @@ proptest! {
                     Event::Submit { id, op, deadline: ms(now + 5000) }
                 }
                 3 => { open_conns.insert(conn); Event::Connected(conn) }
-                4 => received(RequestResult::Done { revision: Revision::ZERO, answer: () }),
-                5 => received(RequestResult::Refused(RefuseReason::Busy)),
+                4 => received(RequestResult::Done { revision: Revision::ZERO, response: () }),
+                5 => received(RequestResult::Refused(Refusal::Busy)),
                 6 => { open_conns.remove(&conn); Event::Closed(conn) }
                 7 => { client.on_transfer_progress(ms(now), conn); Event::Tick }
                 _ => Event::Tick,

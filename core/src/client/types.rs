@@ -1,6 +1,7 @@
 //! Configuration, events and actions of a client.
 
-use crate::types::{ConnId, Instant, Micros, RequestId, RequestResult};
+use crate::api::RequestResult;
+use crate::types::{ConnId, Instant, Micros, RequestId};
 
 /// Maximum number of times that the time limit for connecting is doubled. The client connects to
 /// one endpoint at a time. If the time limit grew further, a single dead node could use up the
@@ -104,6 +105,6 @@ pub enum Action<O, R> {
     /// the latest.
     ///
     /// A refusal contains the last reason that a node gave, or
-    /// [`TimedOut`](crate::types::RefuseReason::TimedOut) if no node gave a reason.
+    /// [`TimedOut`](crate::api::TimedOut) if no node gave a reason.
     Done { id: RequestId, result: RequestResult<R> },
 }

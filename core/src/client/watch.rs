@@ -7,14 +7,11 @@
 //! the caller in a separate list.
 
 use super::{Action, Config, Event, NodeEnsemble, Position};
-use crate::store::{
-    Answer, KeyValue, Op, Page, Path, Query, RevisionChanges, Watch, WatchReport, WatchScope,
-    WatchStatus,
+use crate::api::{
+    KeyValue, Op, Page, Path, Query, Refusal, RequestResult, Response, RevisionChanges, Watch,
+    WatchReport, WatchScope, WatchStatus,
 };
-use crate::types::{
-    ClusterId, ConnId, Instant, Micros, ReadLevel, RefuseReason, RequestId, RequestResult,
-    Revision, Rng,
-};
+use crate::types::{ClusterId, ConnId, Instant, Micros, ReadLevel, RequestId, Revision, Rng};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -99,7 +96,7 @@ pub struct Watcher {
     /// of their last changes. The answer to the read may be older than these changes.
     changed_during_read: BTreeMap<Path, Revision>,
     /// The last reason why a node refused the watch. `None` once a node accepts it.
-    last_refusal: Option<RequestResult<Answer>>,
+    last_refusal: Option<RequestResult<Response>>,
 }
 
 impl Watcher {
@@ -171,7 +168,7 @@ impl Watcher {
     }
 
     /// The last reason why a node refused the watch. `None` once a node accepts it.
-    pub const fn last_refusal(&self) -> Option<&RequestResult<Answer>> {
+    pub const fn last_refusal(&self) -> Option<&RequestResult<Response>> {
         self.last_refusal.as_ref()
     }
 
@@ -186,8 +183,8 @@ impl Watcher {
     pub fn handle(
         &mut self,
         now: Instant,
-        event: Event<Op, Answer>,
-        out: &mut Vec<Action<Op, Answer>>,
+        event: Event<Op, Response>,
+        out: &mut Vec<Action<Op, Response>>,
         events: &mut Vec<WatchEvent>,
     ) {
         self.now = self.now.max(now);
@@ -235,7 +232,7 @@ impl Watcher {
         now: Instant,
         conn: ConnId,
         ensemble: NodeEnsemble,
-        out: &mut Vec<Action<Op, Answer>>,
+        out: &mut Vec<Action<Op, Response>>,
         events: &mut Vec<WatchEvent>,
     ) {
         if self.conn != WatchConn::Connecting(conn) {
@@ -244,7 +241,7 @@ impl Watcher {
         match ensemble.for_client_of(self.ensemble) {
             NodeEnsemble::Unknown | NodeEnsemble::Idle(_) => {}
             NodeEnsemble::Unformed => {
-                self.last_refusal = Some(RequestResult::Refused(RefuseReason::NoLeader));
+                self.last_refusal = Some(RequestResult::Refused(Refusal::NoLeader));
                 out.push(Action::Close(conn));
                 return self.handle(now, Event::ConnectFailed(conn), out, events);
             }
@@ -271,7 +268,7 @@ impl Watcher {
         Micros::new((self.config.attempt_timeout.get() * SILENCE_TIMEOUT_MULTIPLIER) << doublings)
     }
 
-    fn connect(&mut self, out: &mut Vec<Action<Op, Answer>>) {
+    fn connect(&mut self, out: &mut Vec<Action<Op, Response>>) {
         self.last_conn_id += 1;
         let conn = ConnId::new(self.last_conn_id);
         self.conn = WatchConn::Connecting(conn);
@@ -299,7 +296,7 @@ impl Watcher {
         conn: ConnId,
         query: Query,
         level: ReadLevel,
-        out: &mut Vec<Action<Op, Answer>>,
+        out: &mut Vec<Action<Op, Response>>,
     ) {
         self.last_request_id += 1;
         self.deadline = self.now.after(self.silence_timeout());
@@ -313,7 +310,7 @@ impl Watcher {
 
     /// Sets the watch at the node. The watch begins after the last change that was reported to the
     /// caller.
-    fn send_watch_request(&mut self, conn: ConnId, out: &mut Vec<Action<Op, Answer>>) {
+    fn send_watch_request(&mut self, conn: ConnId, out: &mut Vec<Action<Op, Response>>) {
         let level = self.last_revision.map_or(ReadLevel::Linearizable, ReadLevel::Local);
         let query = Query::Watch { watch: self.watch.clone(), after: self.last_revision };
         self.send_query(conn, query, level, out);
@@ -322,24 +319,24 @@ impl Watcher {
     fn on_reply(
         &mut self,
         conn: ConnId,
-        result: RequestResult<Answer>,
-        out: &mut Vec<Action<Op, Answer>>,
+        result: RequestResult<Response>,
+        out: &mut Vec<Action<Op, Response>>,
         events: &mut Vec<WatchEvent>,
     ) {
-        let RequestResult::Done { revision, answer } = result else {
+        let RequestResult::Done { revision, response: answer } = result else {
             self.last_refusal = Some(result);
             out.push(Action::Close(conn));
             return self.switch_endpoint();
         };
         self.last_refusal = None;
-        if matches!(answer, Answer::Node(_) | Answer::List(_))
+        if matches!(answer, Response::KeyValue(_) | Response::List(_))
             && let Some(replacement) = self.replacement_read.take()
         {
             return self.read_next_part(Some(replacement), conn, out, events);
         }
         match answer {
-            Answer::Changes(changes) => self.on_changes(conn, revision, changes, out, events),
-            Answer::Node(key_value) => {
+            Response::Changes(changes) => self.on_changes(conn, revision, changes, out, events),
+            Response::KeyValue(key_value) => {
                 let key_value = key_value
                     .map(|it| KeyValue { value: it.value.filter(|_| self.watch.values), ..it });
                 events.push(WatchEvent::State(
@@ -350,7 +347,7 @@ impl Watcher {
                     _ => self.read_next_part(Some(StateRead::KeysBelow(None)), conn, out, events),
                 }
             }
-            Answer::List(page) => {
+            Response::List(page) => {
                 let Page { nodes, more } = page.unwrap_or(Page { nodes: Vec::new(), more: false });
                 let last = nodes.last().map(|key_value| key_value.path.clone()).filter(|_| more);
                 events.push(WatchEvent::State(self.without_outdated_keys(revision, nodes)));
@@ -394,8 +391,8 @@ impl Watcher {
         &mut self,
         conn: ConnId,
         revision: Revision,
-        WatchReport { told: revisions, then: status }: WatchReport,
-        out: &mut Vec<Action<Op, Answer>>,
+        WatchReport { changes: revisions, status }: WatchReport,
+        out: &mut Vec<Action<Op, Response>>,
         events: &mut Vec<WatchEvent>,
     ) {
         for changes in revisions {
@@ -410,7 +407,7 @@ impl Watcher {
             }
         }
         match status {
-            WatchStatus::Ask => {
+            WatchStatus::MustResume => {
                 // The watch has ended, and is set again. The answer to a read in progress may
                 // already contain changes that the new watch reports later. The caller could then
                 // get an old value of a key after a newer one. So the client ignores the answer,
@@ -429,7 +426,7 @@ impl Watcher {
                     return;
                 }
             }
-            WatchStatus::Lost => {
+            WatchStatus::ChangesLost => {
                 self.last_revision = self.last_revision.max(Some(revision));
                 self.needs_resync = false;
             }
@@ -448,7 +445,7 @@ impl Watcher {
         &mut self,
         next: Option<StateRead>,
         conn: ConnId,
-        out: &mut Vec<Action<Op, Answer>>,
+        out: &mut Vec<Action<Op, Response>>,
         events: &mut Vec<WatchEvent>,
     ) {
         let path = self.watch.path.clone();
@@ -463,7 +460,7 @@ impl Watcher {
                 recursive: self.watch.reach == WatchScope::Subtree,
                 after,
                 limit: MAX_KEYS_PER_PAGE,
-                values: self.watch.values,
+                with_values: self.watch.values,
             }),
         };
         self.read_in_flight = next;

@@ -1,11 +1,11 @@
 //! Copies of the application's state for purposes outside the protocol, such as backups.
 
-use super::{App, Replica};
+use super::{Application, Replica};
 use crate::types::{ConnId, Digest};
 use crate::zab::{Position, SnapshotItem};
 use alloc::vec::Vec;
 
-impl<A: App> Replica<A> {
+impl<A: Application> Replica<A> {
     /// Freezes the current state, and returns its position and digest. `id` identifies the copy. It
     /// must differ from all connection ids, which identify the snapshots for followers.
     ///

@@ -5,7 +5,7 @@
 //! *orphan*: the replica waits for the answer, and then submits a command that undoes the write.
 
 use super::Replica;
-use super::app::App;
+use super::application::Application;
 use crate::types::{Micros, Now, Payload, RequestId};
 use crate::zab::{Actions, EntryBody, Event, Submission, Upcall};
 use alloc::collections::BTreeSet;
@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 /// Timeout of a command that undoes an orphan.
 const UNDO_TIMEOUT: Micros = Micros::millis(60_000);
 
-impl<A: App> Replica<A> {
+impl<A: Application> Replica<A> {
     /// Cancels requests, including those whose entries are committed but not applied yet. Returns
     /// the tickets that the caller must also cancel at the consensus node.
     pub(super) fn cancel_requests(&mut self, mut request_ids: Vec<RequestId>) -> Vec<RequestId> {
@@ -33,7 +33,7 @@ impl<A: App> Replica<A> {
             _ => None,
         });
         for (request_id, command) in self.node.sent_writes().chain(committed) {
-            if A::needs_answer(command) && cancelled.remove(&request_id) {
+            if A::needs_undo_if_unanswered(command) && cancelled.remove(&request_id) {
                 self.orphaned_writes.insert(request_id);
             }
         }
@@ -57,10 +57,12 @@ impl<A: App> Replica<A> {
         &mut self,
         now: Now,
         request_id: RequestId,
-        (command, answer): (&Payload, &A::Answer),
+        (command, answer): (&Payload, &A::Response),
         actions: &mut Actions,
     ) {
-        let Some(body) = A::needs_answer(command).then(|| A::undo(answer)).flatten() else {
+        let Some(body) =
+            A::needs_undo_if_unanswered(command).then(|| A::undo_command(answer)).flatten()
+        else {
             self.orphaned_writes.remove(&request_id);
             return;
         };

@@ -1,6 +1,6 @@
 //! An application state that is being built from an arriving snapshot.
 
-use super::app::App;
+use super::application::Application;
 use crate::zab::{SnapshotHeader, SnapshotItem};
 
 #[derive(Clone, Debug)]
@@ -11,11 +11,11 @@ pub(super) struct IncomingSnapshot<A> {
     pub(super) is_valid: bool,
 }
 
-impl<A: App> IncomingSnapshot<A> {
+impl<A: Application> IncomingSnapshot<A> {
     /// Loads the next part of the snapshot.
     pub(super) fn load_items(&mut self, items: &[SnapshotItem]) {
         let mut load = |item: &SnapshotItem| {
-            !A::is_own(&item.key) && self.app.load(&item.key, &item.value).is_ok()
+            !A::is_node_local(&item.key) && self.app.load(&item.key, &item.value).is_ok()
         };
         self.is_valid = self.is_valid && items.iter().all(&mut load);
     }
@@ -24,7 +24,8 @@ impl<A: App> IncomingSnapshot<A> {
     /// have arrived. An estimate is needed because the leader announces only the size of the state
     /// in memory.
     pub(super) fn estimate_total_bytes(&self, received: u64) -> Option<u64> {
-        let (loaded_memory, total_memory) = (self.app.bytes() as u128, u128::from(self.head.bytes));
+        let (loaded_memory, total_memory) =
+            (self.app.memory_bytes() as u128, u128::from(self.head.bytes));
         let total = (u128::from(received) * total_memory)
             .checked_div(loaded_memory)
             .filter(|_| total_memory > 0 && received > 0)?;
@@ -35,7 +36,8 @@ impl<A: App> IncomingSnapshot<A> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::{Command, Path, Tree};
+    use crate::api::{Command, Path};
+    use crate::store::Store;
     use crate::types::{ConnId, EntryMeta, Revision};
     use crate::zab::{Membership, Position};
     use alloc::collections::BTreeMap;
@@ -44,7 +46,7 @@ mod tests {
 
     #[test]
     fn total_size_of_incoming_snapshot_is_estimated() {
-        let mut source = Tree::empty();
+        let mut source = Store::empty();
         for n in 0..100_u8 {
             let path = Path::parse(&alloc::format!("/key{n}")).unwrap();
             let set = Command::Set { path, value: alloc::vec![n; 50].into() };
@@ -59,9 +61,9 @@ mod tests {
             |items: &[SnapshotItem]| items.iter().map(|it| it.key.len() + it.value.len()).sum();
         let actual_bytes: usize = stream_bytes(&items);
         let membership = Arc::new(Membership::initial(BTreeMap::new()));
-        let (at, bytes) = (Position::ZERO, source.bytes() as u64);
+        let (at, bytes) = (Position::ZERO, source.memory_bytes() as u64);
         let head = SnapshotHeader { at, membership, digest: source.digest(), bytes };
-        let mut incoming = IncomingSnapshot { app: Tree::empty(), head, is_valid: true };
+        let mut incoming = IncomingSnapshot { app: Store::empty(), head, is_valid: true };
         assert_eq!(incoming.estimate_total_bytes(0), None, "nothing is here");
         let half: &[SnapshotItem] = &items[..50];
         incoming.load_items(half);
@@ -80,23 +82,23 @@ mod tests {
 
     #[test]
     fn snapshot_with_node_local_elements_is_rejected() {
-        let mut source = Tree::empty();
+        let mut source = Store::empty();
         let set = Command::Set { path: Path::parse("/a").unwrap(), value: b"1".as_slice().into() };
         let meta = EntryMeta { revision: Revision::new(1), ..EntryMeta::default() };
         source.apply(meta, &set.encode());
-        source.effects().for_each(drop);
-        source.begin_changes();
-        let (changes, _) = source.read_changes(usize::MAX);
+        source.drain_effects().for_each(drop);
+        source.begin_checkpoint();
+        let (changes, _) = source.read_checkpoint(usize::MAX);
         let node_local = changes
             .into_iter()
             .filter_map(|it| Some(SnapshotItem { key: it.key, value: it.value? }));
         let node_local: Vec<SnapshotItem> =
-            node_local.filter(|item| Tree::is_own(&item.key)).collect();
+            node_local.filter(|item| Store::is_node_local(&item.key)).collect();
         assert!(!node_local.is_empty());
         let membership = Arc::new(Membership::initial(BTreeMap::new()));
         let head =
             SnapshotHeader { at: Position::ZERO, membership, digest: source.digest(), bytes: 0 };
-        let mut incoming = IncomingSnapshot { app: Tree::empty(), head, is_valid: true };
+        let mut incoming = IncomingSnapshot { app: Store::empty(), head, is_valid: true };
         incoming.load_items(&node_local);
         assert!(!incoming.is_valid);
     }

@@ -1,6 +1,8 @@
 //! Combines a consensus node with its application. A runtime passes all events to a [`Replica`].
 
-mod app;
+// Not re-exported: in a program that imports `replica::*`, the methods of `Application` would be
+// ambiguous with those of its predecessor `App`.
+pub mod application;
 mod backup;
 mod cancel;
 mod dedup;
@@ -11,7 +13,7 @@ mod mutant;
 mod outputs;
 mod upcalls;
 
-pub use app::{App, LoadError};
+pub use application::LoadError;
 pub use inputs::{ClientRequest, Input, Request};
 pub use outputs::{ClientOutput, Outputs};
 
@@ -25,6 +27,7 @@ use crate::zab::{
 };
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
+use application::Application;
 use core::mem;
 use dedup::InFlightCommands;
 use incoming_snapshot::IncomingSnapshot;
@@ -37,7 +40,7 @@ const MAX_REPORTS_PER_STEP: usize = 256;
 
 /// A consensus node together with its application.
 #[derive(Clone, Debug)]
-pub struct Replica<A: App> {
+pub struct Replica<A: Application> {
     node: Node,
     app: A,
     /// The position of the last entry that the application has applied. Later committed entries may
@@ -68,30 +71,30 @@ pub struct Replica<A: App> {
     shares_step_limits: bool,
     /// The application state that is being built from an arriving snapshot.
     incoming_snapshot: Option<IncomingSnapshot<A>>,
-    /// Data that the application keeps while this node leads, and the time by which [`App::reign`]
+    /// Data that the application keeps while this node leads, and the time by which [`Application::on_leader_step`]
     /// must be called again.
-    leader_state: Option<(A::Reign, Option<Instant>)>,
+    leader_state: Option<(A::LeaderState, Option<Instant>)>,
     /// True once this node serves clients, and the application has applied the backlog of committed
     /// entries. Until then, the application proposes nothing and starts no timers, because its
     /// state is too old.
     is_caught_up: bool,
     /// The keepalives from this node's clients, and the connection on which all of them were last
     /// reported to a leader.
-    keepalives: (A::Signs, Option<ConnId>),
+    keepalives: (A::Keepalives, Option<ConnId>),
     /// Commands in progress that clients may send more than once.
-    in_flight: InFlightCommands<A::Name>,
-    /// Cancelled writes that must be undone once they are applied. See [`App::needs_answer`].
+    in_flight: InFlightCommands<A::CommandId>,
+    /// Cancelled writes that must be undone once they are applied. See [`Application::needs_undo_if_unanswered`].
     orphaned_writes: BTreeSet<RequestId>,
     /// Writes that need not be logged because their answers are already known, together with these
     /// answers.
-    known_answers: Vec<(RequestId, Revision, A::Answer)>,
+    known_answers: Vec<(RequestId, Revision, A::Response)>,
     /// Position and digest of the state whose checkpoint is being read.
     active_checkpoint: Option<(Position, Digest)>,
     /// True while the runtime wants no further parts of the checkpoint.
     checkpoints_paused: bool,
 }
 
-impl<A: App> Replica<A> {
+impl<A: Application> Replica<A> {
     /// Starts a replica from its disk. `app` is the application's state at `recovered.applied`. `seed`
     /// must differ at each start.
     pub fn restore(
@@ -103,8 +106,8 @@ impl<A: App> Replica<A> {
     ) -> Result<(Self, Outputs<A>), RestoreError> {
         let mut actions = Actions::new();
         let applied = recovered.applied;
-        app.enter_level(recovered.applied_level());
-        let config = Config { knows: CommandFilter(A::knows), ..config };
+        app.set_feature_level(recovered.applied_level());
+        let config = Config { knows: CommandFilter(A::supports), ..config };
         let node = Node::restore(config, recovered, seed, now, &mut actions)?;
         let mut replica = Self {
             node,
@@ -283,8 +286,8 @@ impl<A: App> Replica<A> {
     /// True if a write need not be logged, because its answer is already known, or because another
     /// copy of it is being processed.
     fn deduplicate_write(&mut self, request_id: RequestId, body: &[u8]) -> bool {
-        let Some(command_id) = A::name(body) else { return false };
-        match self.app.recall(body, |previous| self.in_flight.contains(previous)) {
+        let Some(command_id) = A::command_id(body) else { return false };
+        match self.app.known_response(body, |previous| self.in_flight.contains(previous)) {
             Some((revision, answer)) => {
                 self.known_answers.push((request_id, revision, answer));
                 true
@@ -304,7 +307,7 @@ impl<A: App> Replica<A> {
         let (is_state_full, has_leader) = (self.node.is_out_of_space(), self.node.is_serving());
         let disk_full = mutant!(OverwriteOnFullDisk, self.node.is_disk_full() => false);
         for request in &requests {
-            self.app.notice(&mut self.keepalives.0, now, &request.request);
+            self.app.on_request(&mut self.keepalives.0, now, &request.request);
         }
         // The leader must know that these clients are alive before it answers their requests. So
         // the node first queues a new report of keepalives, even if an earlier report is still
@@ -320,8 +323,8 @@ impl<A: App> Replica<A> {
             match request {
                 Request::Write(body) if self.deduplicate_write(request_id, &body) => {}
                 Request::Write(body)
-                    if is_state_full && self.app.grows(&body)
-                        || disk_full && self.app.brings_data(&body) =>
+                    if is_state_full && self.app.may_grow(&body)
+                        || disk_full && self.app.writes_data(&body) =>
                 {
                     actions
                         .upcall(Upcall::Refuse { ticket: request_id, why: RefuseReason::NoSpace });
@@ -329,7 +332,7 @@ impl<A: App> Replica<A> {
                 Request::Write(body) => {
                     // Without a leader, the write must wait. Mark it if it makes the state grow:
                     // once there is a leader, the node refuses such writes if space is short.
-                    let grows = !has_leader && self.app.grows(&body);
+                    let grows = !has_leader && self.app.may_grow(&body);
                     writes.push(Submission { ticket: request_id, body, deadline, grows });
                 }
                 Request::Read { query, level } => {
@@ -374,7 +377,7 @@ impl<A: App> Replica<A> {
         }
         let (leader_state, next_step_at) = self.leader_state.get_or_insert_default();
         for report in mem::take(&mut actions.reports) {
-            self.app.hear(leader_state, now, &report);
+            self.app.on_keepalive_report(leader_state, now, &report);
         }
         if !self.node.accepts_commands() {
             // While the node transfers its leadership, it does not propose commands.
@@ -382,7 +385,8 @@ impl<A: App> Replica<A> {
             return;
         }
         let grace = self.node.keepalive_grace();
-        let (commands, next) = self.app.reign(leader_state, &mut self.keepalives.0, now, grace);
+        let (commands, next) =
+            self.app.on_leader_step(leader_state, &mut self.keepalives.0, now, grace);
         *next_step_at = next;
         if !commands.is_empty() {
             let delays_reads = commands.iter().any(|command| self.app.delays_reads(command));
@@ -407,7 +411,9 @@ impl<A: App> Replica<A> {
     fn queue_reports(&mut self, now: Now, leader: ConnId) {
         for _ in 0..MAX_REPORTS_PER_STEP {
             let include_all = self.keepalives.1.replace(leader) != Some(leader);
-            let Some(report) = self.app.report(&mut self.keepalives.0, now, include_all) else {
+            let Some(report) =
+                self.app.build_keepalive_report(&mut self.keepalives.0, now, include_all)
+            else {
                 return;
             };
             self.node.queue_keepalive_report(report);
@@ -417,9 +423,9 @@ impl<A: App> Replica<A> {
     /// True if the state has reached its limit of elements or bytes. Writes in progress count
     /// towards the bytes.
     fn is_state_full(&self) -> bool {
-        let bytes = self.app.bytes().saturating_add(self.node.pending_write_bytes());
+        let bytes = self.app.memory_bytes().saturating_add(self.node.pending_write_bytes());
         let limits = self.node.limits();
-        bytes >= limits.state_bytes || self.app.elements() >= limits.state_elements
+        bytes >= limits.state_bytes || self.app.element_count() >= limits.state_elements
     }
 }
 

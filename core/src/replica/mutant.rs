@@ -1,17 +1,17 @@
 //! Deliberate bugs in the replica. Test builds activate them to prove that the simulator finds
 //! them.
 
-use super::{App, Replica};
+use super::{Application, Replica};
 use crate::types::Digest;
 use crate::zab::Position;
 
-impl<A: App> Replica<A> {
+impl<A: Application> Replica<A> {
     /// Planted bug: raises the application's feature level when the new level is logged, not when
     /// it is committed.
     pub(super) fn enter_proposed_level(&mut self) {
         let ensemble = self.node.ensemble();
         if ensemble.latest().level() > ensemble.committed().level() {
-            self.app.enter_level(ensemble.latest().level());
+            self.app.set_feature_level(ensemble.latest().level());
         }
     }
 

@@ -2,17 +2,17 @@
 //! step.
 
 use super::Replica;
-use super::app::App;
+use super::application::Application;
 use super::incoming_snapshot::IncomingSnapshot;
 use super::outputs::{ClientOutput, Outputs};
-use crate::types::{Now, Payload, RefuseReason, RequestId, RequestResult};
+use crate::types::{Now, Payload, RefuseReason, ReplicaResult, RequestId};
 use crate::zab::{Action, Actions, Checkpoint, EntryBody, Event, Upcall};
 use core::mem;
 
-/// Number of commands that one call of [`App::prefetch`] announces.
+/// Number of commands that one call of [`Application::prefetch`] announces.
 const PREFETCH_COMMANDS: usize = 32;
 
-impl<A: App> Replica<A> {
+impl<A: Application> Replica<A> {
     /// True if the next [`Event::Tick`] applies a command that may take long.
     ///
     /// The runtime should send all pending messages before that tick. Then the leader and its
@@ -21,7 +21,7 @@ impl<A: App> Replica<A> {
         self.pending_upcalls
             .front()
             .and_then(command_of)
-            .is_some_and(|command| self.app.is_long(command))
+            .is_some_and(|command| self.app.is_slow_to_apply(command))
     }
 
     /// Makes the requested calls to the application, in order, until a limit is reached.
@@ -36,7 +36,7 @@ impl<A: App> Replica<A> {
         out: &mut Outputs<A>,
     ) {
         for (request_id, revision, answer) in mem::take(&mut self.known_answers) {
-            out.reply(request_id, RequestResult::Done { revision, answer });
+            out.reply(request_id, ReplicaResult::Done { revision, answer });
         }
         self.last_leader_contact = self.node.last_leader_contact().or(self.last_leader_contact);
         let (budget_since, mut cost_left, mut bytes_left) = self.apply_budget;
@@ -71,7 +71,7 @@ impl<A: App> Replica<A> {
                 prefetched = prefetched.saturating_sub(1);
                 let answer = self.run_upcall(now, upcall, &mut actions, out);
                 assert!(answer.is_none(), "an entry was answered");
-                cost_left = cost_left.saturating_sub(self.app.effort());
+                cost_left = cost_left.saturating_sub(self.app.last_apply_cost());
             } else {
                 has_read_snapshot = matches!(upcall, Upcall::ReadSnapshot { .. });
                 if let Some(event) = self.run_upcall(now, upcall, &mut actions, out) {
@@ -115,7 +115,7 @@ impl<A: App> Replica<A> {
             self.active_checkpoint = None;
         }
         let Some((position, digest)) = self.active_checkpoint else { return };
-        let (changes, is_last) = self.app.read_changes(max_elements);
+        let (changes, is_last) = self.app.read_checkpoint(max_elements);
         if !is_last {
             actions.actions.push(Action::CheckpointPart { at: position.txid, changes });
             return;
@@ -142,14 +142,14 @@ impl<A: App> Replica<A> {
                 let command = match body {
                     EntryBody::Command(command) => command,
                     EntryBody::Membership(membership) => {
-                        self.app.enter_level(membership.level());
+                        self.app.set_feature_level(membership.level());
                         return None;
                     }
                     EntryBody::Lives(_) => return None,
                 };
                 let answer = self.app.apply(position.meta(), &command);
                 let first_effect = out.effects.len();
-                out.effects.extend(self.app.effects());
+                out.effects.extend(self.app.drain_effects());
                 if out.effects.len() > first_effect {
                     out.news.push(ClientOutput::Applied(
                         position.revision,
@@ -161,10 +161,10 @@ impl<A: App> Replica<A> {
                         self.undo_orphan(now, request_id, (&command, &answer), actions);
                     }
                     Some(request_id) => {
-                        let revision = self.app.original().unwrap_or(position.revision);
+                        let revision = self.app.original_revision().unwrap_or(position.revision);
                         self.reply_to_waiters(
                             request_id,
-                            RequestResult::Done { revision, answer },
+                            ReplicaResult::Done { revision, answer },
                             out,
                         );
                     }
@@ -177,21 +177,21 @@ impl<A: App> Replica<A> {
                 } else if self.deferred_reads.len() < self.node.limits().pending_requests {
                     self.deferred_reads.push_back(request_id);
                 } else if self.pending_reads.remove(request_id).is_some() {
-                    out.reply(request_id, RequestResult::Refused(RefuseReason::Busy));
+                    out.reply(request_id, ReplicaResult::Refused(RefuseReason::Busy));
                 }
             }
             Upcall::Refuse { ticket: request_id, .. } | Upcall::Unknown(request_id)
                 if self.orphaned_writes.remove(&request_id) => {}
             Upcall::Refuse { ticket: request_id, why: reason } => {
                 self.pending_reads.remove(request_id);
-                self.reply_to_waiters(request_id, RequestResult::Refused(reason), out);
+                self.reply_to_waiters(request_id, ReplicaResult::Refused(reason), out);
             }
             Upcall::Unknown(request_id) => {
-                self.reply_to_waiters(request_id, RequestResult::Unknown, out)
+                self.reply_to_waiters(request_id, ReplicaResult::Unknown, out)
             }
             Upcall::OpenSnapshot(conn) => {
                 self.app.open_snapshot(conn);
-                let (digest, bytes) = (self.app.digest(), self.app.bytes() as u64);
+                let (digest, bytes) = (self.app.digest(), self.app.memory_bytes() as u64);
                 return Some(Event::SnapshotOpened { conn, digest, bytes });
             }
             Upcall::ReadSnapshot { conn, max_bytes } => {
@@ -217,15 +217,15 @@ impl<A: App> Replica<A> {
             Upcall::FinishInstall => {
                 if let Some(incoming) = self.incoming_snapshot.take() {
                     self.app = incoming.app;
-                    self.app.enter_level(incoming.head.membership.level());
+                    self.app.set_feature_level(incoming.head.membership.level());
                     self.applied = incoming.head.at;
                     out.news.push(ClientOutput::Installed(self.applied.revision));
                 }
             }
             Upcall::AbortInstall => self.incoming_snapshot = None,
             Upcall::Checkpoint(position) => {
-                self.app.begin_changes();
-                self.node.set_state_bytes(self.app.bytes());
+                self.app.begin_checkpoint();
+                self.node.set_state_bytes(self.app.memory_bytes());
                 self.active_checkpoint = Some((position, self.app.digest()));
             }
         }
@@ -238,8 +238,8 @@ impl<A: App> Replica<A> {
             self.fresh_as_of =
                 self.fresh_as_of.into_iter().chain(received_at).max_by_key(|it| (it.at, it.wall));
             let answer = self.app.query(&query);
-            self.read_budget = self.read_budget.saturating_sub(A::weight(&answer));
-            out.reply(request_id, RequestResult::Done { revision: self.applied.revision, answer });
+            self.read_budget = self.read_budget.saturating_sub(A::response_cost(&answer));
+            out.reply(request_id, ReplicaResult::Done { revision: self.applied.revision, answer });
         }
     }
 
@@ -258,7 +258,7 @@ impl<A: App> Replica<A> {
     fn reply_to_waiters(
         &mut self,
         request_id: RequestId,
-        result: RequestResult<A::Answer>,
+        result: ReplicaResult<A::Response>,
         out: &mut Outputs<A>,
     ) {
         if self.in_flight.is_empty() {
@@ -273,11 +273,11 @@ impl<A: App> Replica<A> {
     /// this write from another node was applied.
     fn reply_to_duplicates(&mut self, command: &[u8], out: &mut Outputs<A>) {
         if !self.in_flight.is_empty()
-            && let Some(command_id) = A::name(command)
-            && let Some((revision, answer)) = self.app.recall(command, |_| true)
+            && let Some(command_id) = A::command_id(command)
+            && let Some((revision, answer)) = self.app.known_response(command, |_| true)
         {
             for request_id in self.in_flight.complete(&command_id) {
-                out.reply(request_id, RequestResult::Done { revision, answer: answer.clone() });
+                out.reply(request_id, ReplicaResult::Done { revision, answer: answer.clone() });
             }
         }
     }

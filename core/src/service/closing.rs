@@ -3,7 +3,8 @@
 use super::Service;
 use super::conn::{BlockedOn, Conn};
 use super::transport::{ClientFault, Transport};
-use crate::types::{ConnId, Instant, Micros, RefuseReason, RequestResult};
+use crate::api::{Refusal, RequestResult};
+use crate::types::{ConnId, Instant, Micros};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::mem;
@@ -69,7 +70,7 @@ impl Service {
                 conn.next_request.as_mut().filter(|_| conn.start_deadline <= now && !awaits_state)
             {
                 (request.op, request.bytes) =
-                    (Err(Box::new(RequestResult::Refused(RefuseReason::TimedOut))), 0);
+                    (Err(Box::new(RequestResult::Refused(Refusal::TimedOut))), 0);
                 timed_out.push(conn_id);
             }
             if conn.needs_write_probe(now, &self.limits) {

@@ -3,8 +3,8 @@
 use super::budget::{MAX_UNRESERVED_BYTES, ResourceCharge};
 use super::limits::Limits;
 use super::transport::{ClientFault, InboundRequest, SocketWriteResult};
-use crate::store::{Answer, Watch};
-use crate::types::{Instant, Micros, RequestId, RequestResult, SessionId};
+use crate::api::{RequestResult, Response, Watch};
+use crate::types::{Instant, Micros, RequestId, SessionId};
 use alloc::collections::{BTreeMap, VecDeque};
 use core::mem;
 use core::net::IpAddr;
@@ -122,7 +122,7 @@ pub(super) struct PendingRequest {
     /// True if the reply is a page of a listing.
     pub(super) is_page: bool,
     /// The reply, once it is known.
-    pub(super) result: Option<RequestResult<Answer>>,
+    pub(super) result: Option<RequestResult<Response>>,
     /// Memory of the reply in bytes, or of the request while the reply is unknown.
     pub(super) bytes: usize,
     /// Number of checks and steps, if the request is a transaction.
@@ -189,7 +189,7 @@ impl Conn {
     }
 
     /// Stores the reply to a request.
-    pub(super) fn set_result(&mut self, request_id: RequestId, result: RequestResult<Answer>) {
+    pub(super) fn set_result(&mut self, request_id: RequestId, result: RequestResult<Response>) {
         let Some(request) = self.find_unanswered(request_id) else { return };
         let bytes = reply_memory_bytes(&result);
         let request_bytes = mem::replace(&mut request.bytes, bytes);
@@ -204,7 +204,7 @@ impl Conn {
     }
 
     /// The oldest request, if its reply is ready to be sent.
-    pub(super) fn ready_reply(&self) -> Option<(&PendingRequest, &RequestResult<Answer>)> {
+    pub(super) fn ready_reply(&self) -> Option<(&PendingRequest, &RequestResult<Response>)> {
         let request = self.requests.front()?;
         Some((request, request.result.as_ref()?))
     }
@@ -391,9 +391,9 @@ impl Conn {
 }
 
 /// Approximate memory of a reply that is not encoded yet, in bytes.
-pub(super) fn reply_memory_bytes(result: &RequestResult<Answer>) -> usize {
+pub(super) fn reply_memory_bytes(result: &RequestResult<Response>) -> usize {
     MESSAGE_OVERHEAD_BYTES
-        + if let RequestResult::Done { answer, .. } = result {
+        + if let RequestResult::Done { response: answer, .. } = result {
             answer.memory_bytes(MESSAGE_OVERHEAD_BYTES)
         } else {
             0

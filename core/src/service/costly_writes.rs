@@ -2,7 +2,7 @@
 
 use super::Service;
 use super::transport::Transport;
-use crate::store::Command;
+use crate::api::Command;
 use crate::types::ConnId;
 use core::mem;
 

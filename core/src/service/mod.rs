@@ -49,11 +49,10 @@ pub use transport::{
     ClientFault, InboundRequest, NextRequest, Reply, SocketReadResult, SocketWriteResult, Transport,
 };
 
+use crate::api::{Query, RequestResult, Response};
 use crate::replica::ClientRequest;
-use crate::store::{Answer, Query, WatchFanout};
-use crate::types::{
-    ConnId, ConnTable, Instant, RequestId, RequestResult, Revision, SessionId, slot_index,
-};
+use crate::store::WatchFanout;
+use crate::types::{ConnId, ConnTable, Instant, RequestId, Revision, SessionId, slot_index};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use budget::{MemoryBudget, ResourceCharge};
@@ -126,7 +125,7 @@ pub struct Service {
     /// them.
     local_requests: BTreeMap<RequestId, u64>,
     /// Replies to requests from this process itself, until [`Service::next_local_reply`] returns them.
-    local_replies: VecDeque<(u64, RequestResult<Answer>)>,
+    local_replies: VecDeque<(u64, RequestResult<Response>)>,
     /// Encoding buffer, reused to save allocations.
     scratch: Vec<u8>,
     is_stopping: bool,

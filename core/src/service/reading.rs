@@ -8,11 +8,9 @@ use super::budget::MAX_UNRESERVED_BYTES;
 use super::conn::{BlockedOn, Conn, MAX_EXEMPT_TXN_STEPS, PendingRequest};
 use super::transport::{InboundRequest, NextRequest, Transport};
 use super::{LOCAL_SLOT, NodeBacklog, SLOT_BITS, Service};
+use crate::api::{Op, Query, Refusal, RequestResult, Response};
 use crate::replica::{ClientRequest, Request};
-use crate::store::{Answer, Op, Query};
-use crate::types::{
-    ConnId, Instant, Micros, ReadLevel, RefuseReason, RequestId, RequestResult, slot_index,
-};
+use crate::types::{ConnId, Instant, Micros, Operation, ReadLevel, RequestId, slot_index};
 use crate::zab::Status;
 use alloc::boxed::Box;
 use core::mem;
@@ -194,7 +192,7 @@ impl Service {
         let Some(conn) = self.conns.get_mut(conn_id) else { return true };
         // If a client slot is free, the status-only connection becomes a normal one. So its client
         // need not reconnect to send other requests.
-        let wants_slot = conn.status_only && request.op != Ok(Op::Status);
+        let wants_slot = conn.status_only && !request.op.as_ref().is_ok_and(Op::is_about_node);
         if wants_slot && conn.addr.is_some_and(|addr| self.slots.try_acquire(addr)) {
             conn.status_only = false;
             self.status_only.retain(|other| *other != conn_id);
@@ -254,6 +252,12 @@ impl Service {
         match request.op {
             Err(result) => pending.result = Some(*result),
             Ok(Op::Status) => pending.result = Some(status(transport.status())),
+            Ok(Op::Operator(request)) => {
+                pending.result = Some(match transport.execute_operator_request(*request) {
+                    Ok(()) => status(transport.status()),
+                    Err(result) => *result,
+                });
+            }
             Ok(op) => self.pass_to_replica(conn_id, &mut pending, deadline, op),
         }
         if pending.result.is_some() {
@@ -272,23 +276,23 @@ impl Service {
     /// timed out, and there is still no leader.
     fn maybe_refuse(
         &self,
-        op: &mut Result<Op, Box<RequestResult<Answer>>>,
+        op: &mut Result<Op, Box<RequestResult<Response>>>,
         status_only: bool,
         leaderless: bool,
     ) {
         let reason = match &*op {
-            Ok(Op::Status) | Err(_) => return,
-            Ok(_) if status_only => RefuseReason::Full,
+            Ok(Op::Status | Op::Operator(_)) | Err(_) => return,
+            Ok(_) if status_only => Refusal::Full,
             Ok(Op::Read { query, level })
                 if leaderless
                     && query.is_paged()
                     && !self.is_fresh_enough(query.effective_level(*level)) =>
             {
-                RefuseReason::NoLeader
+                Refusal::NoLeader
             }
-            Ok(_) if self.is_stopping => RefuseReason::Stopping,
+            Ok(_) if self.is_stopping => Refusal::Stopping,
             Ok(Op::Write(write)) if write.max_value_bytes() > self.limits.value => {
-                RefuseReason::TooLarge
+                Refusal::TooLarge
             }
             Ok(_) => return,
         };
@@ -399,7 +403,7 @@ impl Service {
             Op::Read { query, level } => {
                 Request::Read { level: query.effective_level(level), query }
             }
-            Op::Status => unreachable!("the service answers it"),
+            Op::Status | Op::Operator(_) => unreachable!("the service answers it"),
         };
         let count = (self.last_request_id.get() >> SLOT_BITS) + 1;
         self.last_request_id = RequestId::new(count << SLOT_BITS | slot as u64);
@@ -425,6 +429,10 @@ impl Service {
         match request.op {
             Err(result) => self.local_replies.push_back((request.id, *result)),
             Ok(Op::Status) => self.local_replies.push_back((request.id, status(get_status()))),
+            Ok(Op::Operator(_)) => {
+                let reason = "send requests of operators to the node's client port".into();
+                self.local_replies.push_back((request.id, RequestResult::Invalid(reason)));
+            }
             Ok(op) => {
                 let request_id = self.submit(
                     LOCAL_SLOT,
@@ -459,6 +467,6 @@ impl Service {
     }
 }
 
-fn status(status: Status) -> RequestResult<Answer> {
-    RequestResult::Done { revision: status.revision, answer: Answer::Status(Box::new(status)) }
+fn status(status: Status) -> RequestResult<Response> {
+    RequestResult::Done { revision: status.revision, response: Response::Status(Box::new(status)) }
 }

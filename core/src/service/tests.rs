@@ -1,12 +1,12 @@
 //! Tests of the service with connections in memory. There are no sockets, no replica, and no clock.
 
 use super::*;
-use crate::replica::Request;
-use crate::store::{
-    Command, Effect, KeyValue, Op, Page, Path, RevisionChanges, Stat, Watch, WatchReport,
+use crate::api::{
+    Command, Effect, KeyValue, Op, Page, Path, Refusal, RevisionChanges, Stat, Watch, WatchReport,
     WatchScope, WatchStatus,
 };
-use crate::types::{Micros, ReadLevel, RefuseReason};
+use crate::replica::Request;
+use crate::types::{Micros, ReadLevel};
 use alloc::collections::BTreeMap;
 use alloc::vec;
 use core::net::Ipv4Addr;
@@ -43,7 +43,7 @@ fn get() -> Op {
 
 fn list_at(level: ReadLevel) -> Op {
     let (path, after) = (path("a"), None);
-    let query = Query::List { path, recursive: false, after, limit: 10, values: true };
+    let query = Query::List { path, recursive: false, after, limit: 10, with_values: true };
     Op::Read { query, level }
 }
 
@@ -51,26 +51,26 @@ fn list() -> Op {
     list_at(ReadLevel::Local(Revision::ZERO))
 }
 
-fn ok_reply(answer: Answer) -> RequestResult<Answer> {
-    RequestResult::Done { revision: Revision::ZERO, answer }
+fn ok_reply(answer: Response) -> RequestResult<Response> {
+    RequestResult::Done { revision: Revision::ZERO, response: answer }
 }
 
-fn write_reply() -> RequestResult<Answer> {
-    ok_reply(Answer::Written(Ok(Stat::default())))
+fn write_reply() -> RequestResult<Response> {
+    ok_reply(Response::Written(Ok(Stat::default())))
 }
 
 /// A reply that contains a value of `bytes` bytes.
-fn value_reply(bytes: usize) -> RequestResult<Answer> {
+fn value_reply(bytes: usize) -> RequestResult<Response> {
     let key_value =
         KeyValue { path: path("a"), value: Some(vec![0; bytes].into()), stat: Stat::default() };
-    ok_reply(Answer::Node(Some(key_value)))
+    ok_reply(Response::KeyValue(Some(key_value)))
 }
 
 /// A reply that contains a page with a single value of `bytes` bytes.
-fn page_reply(bytes: usize) -> RequestResult<Answer> {
+fn page_reply(bytes: usize) -> RequestResult<Response> {
     let value = Some(vec![0; bytes].into());
     let node = KeyValue { path: path("a/b"), value, stat: Stat::default() };
-    ok_reply(Answer::List(Some(Page { nodes: vec![node], more: false })))
+    ok_reply(Response::List(Some(Page { nodes: vec![node], more: false })))
 }
 
 /// A client, with the data in transit in both directions.
@@ -88,7 +88,7 @@ struct FakeClient {
     /// Number of bytes that the client's socket accepts in each write. `None` means no limit.
     bytes_per_write: Option<usize>,
     unsent_bytes: usize,
-    replies: Vec<(u64, RequestResult<Answer>, bool)>,
+    replies: Vec<(u64, RequestResult<Response>, bool)>,
 }
 
 /// A transport in memory, with all clients.
@@ -257,7 +257,7 @@ impl ServiceHarness {
         all
     }
 
-    fn answer(&mut self, request: &ClientRequest<Query>, result: RequestResult<Answer>) {
+    fn answer(&mut self, request: &ClientRequest<Query>, result: RequestResult<Response>) {
         self.service.on_result(request.ticket, result);
     }
 
@@ -314,9 +314,9 @@ fn replies_are_sent_in_the_order_of_the_requests() {
     assert_eq!(harness.service.request_origin(requests[1].ticket), Some((Some(conn), 8)));
     harness.answer(&requests[1], write_reply());
     assert_eq!(harness.write(), []);
-    harness.answer(&requests[0], ok_reply(Answer::Node(None)));
+    harness.answer(&requests[0], ok_reply(Response::KeyValue(None)));
     assert_eq!(harness.write(), [(conn, 7), (conn, 8)]);
-    harness.answer(&requests[2], RequestResult::Refused(RefuseReason::NoLeader));
+    harness.answer(&requests[2], RequestResult::Refused(Refusal::NoLeader));
     assert_eq!(harness.write(), [(conn, 9)]);
     // A second answer to the same request is dropped.
     harness.answer(&requests[2], RequestResult::Unknown);
@@ -339,7 +339,7 @@ fn requests_of_a_closed_connection_are_cancelled() {
     assert_eq!(harness.service.take_cancelled().len(), 2);
     harness.send(next, 1, get());
     harness.read();
-    harness.answer(&requests[0], ok_reply(Answer::Node(None)));
+    harness.answer(&requests[0], ok_reply(Response::KeyValue(None)));
     assert_eq!(harness.write(), []);
     harness.service.on_closed(next);
     harness.service.check_invariants();
@@ -368,7 +368,7 @@ fn each_client_gets_a_share_of_the_replies() {
     (0..9).for_each(|id| harness.send(conns[0], id, get()));
     harness.send(conns[1], 9, get());
     for request in harness.read_all() {
-        harness.answer(&request, ok_reply(Answer::Node(None)));
+        harness.answer(&request, ok_reply(Response::KeyValue(None)));
     }
     harness.service.write_replies(at_millis(0), &mut harness.transport);
     let sent = conns.map(|conn| harness.client(conn).replies.len());
@@ -399,7 +399,7 @@ fn a_client_with_too_many_requests_is_read_again_after_replies() {
     (1..5).for_each(|id| harness.send(conn, id, get()));
     let requests = harness.read_all();
     assert_eq!(requests.len(), 2);
-    requests.iter().for_each(|request| harness.answer(request, ok_reply(Answer::Node(None))));
+    requests.iter().for_each(|request| harness.answer(request, ok_reply(Response::KeyValue(None))));
     harness.write();
     assert_eq!(harness.read_all().len(), 2);
 }
@@ -437,7 +437,7 @@ fn listings_without_a_leader_are_refused_together() {
     harness.backlog = NodeBacklog { is_leaderless: true, ..NO_BACKLOG };
     let requests = harness.read_all();
     assert!(requests.len() == 1 && !is_page_request(&requests[0]), "it first asks for the state");
-    harness.answer(&requests[0], RequestResult::Refused(RefuseReason::NoLeader));
+    harness.answer(&requests[0], RequestResult::Refused(Refusal::NoLeader));
     assert_eq!(harness.read_all(), []);
     assert_eq!(harness.write(), [1, 2, 3, 4].map(|id| (conn, id)));
 }
@@ -450,8 +450,9 @@ fn listing_waits_until_the_state_is_fresh() {
     harness.send(conn, 2, get());
     let requests = harness.read_all();
     assert_eq!(requests.len(), 1, "the next request waits behind it");
-    let answer = Answer::Sessions { sessions: Vec::new(), more: false };
-    harness.answer(&requests[0], RequestResult::Done { revision: Revision::new(7), answer });
+    let answer = Response::Sessions { sessions: Vec::new(), has_more: false };
+    harness
+        .answer(&requests[0], RequestResult::Done { revision: Revision::new(7), response: answer });
     let requests = harness.read_all();
     let Request::Read { level, .. } = &requests[0].request else { unreachable!() };
     assert_eq!((requests.len(), *level), (2, ReadLevel::Local(Revision::new(7))));
@@ -465,7 +466,7 @@ fn clients_without_a_slot_only_get_the_status() {
     harness.send(late, 1, get());
     assert_eq!(harness.read(), []);
     harness.service.write_replies(at_millis(0), &mut harness.transport);
-    assert_eq!(harness.client(late).replies[0].1, RequestResult::Refused(RefuseReason::Full));
+    assert_eq!(harness.client(late).replies[0].1, RequestResult::Refused(Refusal::Full));
     let later = harness.connect();
     harness.read();
     assert_eq!(harness.transport.closed, [(late, Some(ClientFault::TooManyStatusOnly))]);
@@ -491,8 +492,8 @@ fn requests_of_this_process_are_answered_separately() {
     harness.service.submit_local(at_millis(0), inbound(5, get()), status);
     let request = harness.service.take_requests().remove(0);
     assert_eq!(request.deadline, at_millis(10));
-    harness.answer(&request, ok_reply(Answer::Node(None)));
-    assert_eq!(harness.service.next_local_reply(), Some((5, ok_reply(Answer::Node(None)))));
+    harness.answer(&request, ok_reply(Response::KeyValue(None)));
+    assert_eq!(harness.service.next_local_reply(), Some((5, ok_reply(Response::KeyValue(None)))));
     harness.service.submit_local(at_millis(0), inbound(6, get()), status);
     let request = harness.service.take_requests().remove(0);
     harness.service.cancel_local(request.ticket);
@@ -501,7 +502,7 @@ fn requests_of_this_process_are_answered_separately() {
     harness.service.submit_local(at_millis(0), inbound(7, get()), status);
     assert_eq!(
         harness.service.next_local_reply(),
-        Some((7, RequestResult::Refused(RefuseReason::Stopping)))
+        Some((7, RequestResult::Refused(Refusal::Stopping)))
     );
 }
 
@@ -517,7 +518,7 @@ fn refusals_are_sent_in_order_too() {
     harness.client(conn).in_socket.push_back(request);
     let requests = harness.read();
     assert_eq!((requests.len(), harness.write()), (1, vec![]));
-    harness.answer(&requests[0], ok_reply(Answer::Node(None)));
+    harness.answer(&requests[0], ok_reply(Response::KeyValue(None)));
     assert_eq!(harness.write(), [(conn, 1), (conn, 2), (conn, 3)]);
 }
 
@@ -529,7 +530,7 @@ fn a_client_that_has_closed_its_side_gets_all_its_replies() {
     harness.client(conn).is_read_closed = true;
     let requests = harness.read();
     assert_eq!((harness.write(), harness.transport.closed.len()), (vec![], 0));
-    harness.answer(&requests[0], ok_reply(Answer::Node(None)));
+    harness.answer(&requests[0], ok_reply(Response::KeyValue(None)));
     harness.service.write_replies(at_millis(0), &mut harness.transport);
     assert_eq!(harness.transport.closed, [(conn, None)]);
 }

@@ -1,8 +1,8 @@
 //! Interface through which the [`Service`](super::Service) reads and writes its connections. The
 //! runtime and the simulator implement it.
 
-use crate::store::{Answer, Command, Op, Query};
-use crate::types::{ConnId, Micros, RequestResult};
+use crate::api::{Command, Op, OperatorRequest, Query, Refusal, RequestResult, Response};
+use crate::types::{ConnId, Micros};
 use crate::zab::Status;
 use alloc::boxed::Box;
 
@@ -39,12 +39,20 @@ pub trait Transport {
     /// Status of this node.
     fn status(&mut self) -> Status;
 
-    /// The result of `Tree::page_bytes` for this node's state.
+    /// Starts an operator's request. If it is not accepted, returns the result for the operator.
+    fn execute_operator_request(
+        &mut self,
+        _request: OperatorRequest,
+    ) -> Result<(), Box<RequestResult<Response>>> {
+        Err(Box::new(RequestResult::Refused(Refusal::Unsupported)))
+    }
+
+    /// The result of `Store::page_bytes` for this node's state.
     fn page_bytes(&mut self, _query: &Query) -> usize {
         usize::MAX
     }
 
-    /// The result of `Tree::implicit_key_count` for this node's state.
+    /// The result of `Store::implicit_key_count` for this node's state.
     fn implicit_key_count(&mut self, _command: &Command, _limit: usize) -> usize {
         0
     }
@@ -88,7 +96,7 @@ pub struct InboundRequest {
     /// Size of the request in bytes.
     pub bytes: usize,
     /// The operation, or an error reply if the request cannot be executed.
-    pub op: Result<Op, Box<RequestResult<Answer>>>,
+    pub op: Result<Op, Box<RequestResult<Response>>>,
 }
 
 /// A reply to a client.
@@ -97,7 +105,7 @@ pub struct Reply<'a> {
     /// Id that the client gave the request.
     pub id: u64,
     /// Result of the request, or changes that a watch reports.
-    pub result: &'a RequestResult<Answer>,
+    pub result: &'a RequestResult<Response>,
     /// True for every message of a watch after the first reply. False for all other replies.
     pub is_event: bool,
 }

@@ -10,8 +10,10 @@ use super::budget::MAX_UNRESERVED_BYTES;
 use super::conn::ActiveWatch;
 use super::transport::{Reply, Transport};
 use super::{Service, WatcherId};
-use crate::store::{Answer, Effect, Watch, WatchReport, WatchStatus, total_effect_bytes};
-use crate::types::{ConnId, Micros, RefuseReason, RequestResult, Revision};
+use crate::api::{
+    Effect, Refusal, RequestResult, Response, Watch, WatchReport, WatchStatus, total_effect_bytes,
+};
+use crate::types::{ConnId, Micros, Revision};
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
@@ -40,7 +42,7 @@ impl Service {
         &mut self,
         watcher: WatcherId,
         watch: &Watch,
-    ) -> Option<RequestResult<Answer>> {
+    ) -> Option<RequestResult<Response>> {
         let (conn_id, id) = watcher;
         let conn = self.conns.get_mut(conn_id)?;
         if conn.watches.contains_key(&id) {
@@ -51,7 +53,7 @@ impl Service {
         let active = ActiveWatch { watch: watch.clone(), topic_id: None, is_started: false };
         let bytes = active.memory_bytes();
         if conn.watches.len() >= MAX_WATCHES_PER_CONN || !self.budget.has_space_for_watch(bytes) {
-            return Some(RequestResult::Refused(RefuseReason::Full));
+            return Some(RequestResult::Refused(Refusal::Full));
         }
         conn.watches.insert(id, active);
         conn.watch_bytes += bytes;
@@ -65,12 +67,12 @@ impl Service {
         &mut self,
         conn_id: ConnId,
         id: u64,
-        result: &RequestResult<Answer>,
+        result: &RequestResult<Response>,
     ) {
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
         match (result, conn.watches.get_mut(&id)) {
-            (RequestResult::Done { answer: Answer::Changes(report), .. }, Some(active))
-                if report.then != WatchStatus::Ask =>
+            (RequestResult::Done { response: Response::Changes(report), .. }, Some(active))
+                if report.status != WatchStatus::MustResume =>
             {
                 active.topic_id = Some(self.fanout.add(&active.watch, (conn_id, id)));
             }
@@ -143,7 +145,7 @@ impl Service {
                     Some((revision, changes)) => (revision, changes, WatchStatus::Live),
                     // A change was dropped, or there is no memory to report it. So the watch ends, and
                     // the client must set it again to get the missed changes.
-                    None => (self.applied_revision, Vec::new(), WatchStatus::Ask),
+                    None => (self.applied_revision, Vec::new(), WatchStatus::MustResume),
                 };
             let bytes: usize = changes.iter().map(|entry| total_effect_bytes(&entry.effects)).sum();
             total += bytes;
@@ -151,7 +153,7 @@ impl Service {
                 changes.into_iter().filter(|changes| !changes.effects.is_empty()).collect();
             let result = RequestResult::Done {
                 revision,
-                answer: Answer::Changes(WatchReport { told: changes, then: status }),
+                response: Response::Changes(WatchReport { changes, status }),
             };
             conn.unsent_bytes =
                 transport.reply(conn_id, Reply { id, result: &result, is_event: true });
@@ -159,7 +161,7 @@ impl Service {
                 self.update_buffer_charge(conn_id, transport);
             }
             self.queue_for_writing(conn_id);
-            if status == WatchStatus::Ask {
+            if status == WatchStatus::MustResume {
                 self.remove_watch(watcher);
             }
         }

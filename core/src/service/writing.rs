@@ -4,13 +4,13 @@ use super::budget::MAX_UNRESERVED_BYTES;
 use super::conn::{BlockedOn, Conn};
 use super::transport::{Reply, Transport};
 use super::{LOCAL_SLOT, SLOT_BITS, Service};
-use crate::store::{Answer, Op, SessionError, WatchStatus};
-use crate::types::{ConnId, Instant, ReadLevel, RefuseReason, RequestId, RequestResult};
+use crate::api::{Op, Refusal, RequestResult, Response, SessionError, WatchStatus};
+use crate::types::{ConnId, Instant, ReadLevel, RequestId};
 use alloc::boxed::Box;
 
 impl Service {
     /// Processes the replica's reply to a request.
-    pub fn on_result(&mut self, request_id: RequestId, result: RequestResult<Answer>) {
+    pub fn on_result(&mut self, request_id: RequestId, result: RequestResult<Response>) {
         if let RequestResult::Done { revision, .. } = &result {
             self.applied_revision = self.applied_revision.max(*revision);
         }
@@ -43,7 +43,7 @@ impl Service {
             self.subscribe_watch(conn_id, id, &result);
         }
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
-        if let RequestResult::Done { answer: Answer::Session(Err(error)), .. } = &result
+        if let RequestResult::Done { response: Response::Session(Err(error)), .. } = &result
             && matches!(error, SessionError::Gone | SessionError::Moved)
             // The connection may have switched to another session after this request. Data from the
             // client must still count as a keepalive for the new session.
@@ -64,7 +64,7 @@ impl Service {
 
     /// Continues a read request that waited until this node's state was recent enough. If the
     /// replica has returned an error instead, the error becomes the reply.
-    fn on_state_fresh(&mut self, conn_id: ConnId, result: RequestResult<Answer>) {
+    fn on_state_fresh(&mut self, conn_id: ConnId, result: RequestResult<Response>) {
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
         let Some(request) = &mut conn.next_request else { return };
         match (result, &mut request.op) {
@@ -73,8 +73,7 @@ impl Service {
                 conn.timed_out_without_leader = false;
             }
             (result, op) => {
-                conn.timed_out_without_leader =
-                    result == RequestResult::Refused(RefuseReason::NoLeader);
+                conn.timed_out_without_leader = result == RequestResult::Refused(Refusal::NoLeader);
                 *op = Err(Box::new(result));
             }
         }
@@ -83,7 +82,7 @@ impl Service {
 
     /// Returns the next reply to a request that this process itself has sent, with the id of the
     /// request.
-    pub fn next_local_reply(&mut self) -> Option<(u64, RequestResult<Answer>)> {
+    pub fn next_local_reply(&mut self) -> Option<(u64, RequestResult<Response>)> {
         self.local_replies.pop_front()
     }
 
@@ -226,11 +225,11 @@ impl Service {
 
 /// A watch that this process itself has requested ends with its first reply. To get further
 /// changes, the caller must repeat the request.
-fn make_watch_one_shot(mut result: RequestResult<Answer>) -> RequestResult<Answer> {
-    if let RequestResult::Done { answer: Answer::Changes(report), .. } = &mut result
-        && report.then == WatchStatus::Live
+fn make_watch_one_shot(mut result: RequestResult<Response>) -> RequestResult<Response> {
+    if let RequestResult::Done { response: Response::Changes(report), .. } = &mut result
+        && report.status == WatchStatus::Live
     {
-        report.then = WatchStatus::Ask;
+        report.status = WatchStatus::MustResume;
     }
     result
 }

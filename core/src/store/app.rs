@@ -1,23 +1,20 @@
-//! Implementation of [`App`] for the tree.
+//! Implementation of [`Application`] for the tree.
 
 use super::codec::command::{self, CommandRef, KeyOp};
 use super::codec::txn::StepOp;
-use super::effects::Effect;
 use super::expiry::earlier_timeouts::EarlierTimeouts;
 use super::expiry::keepalives::{ExpiryState, Keepalives};
-use super::key::Key;
-use super::session::record::{Attachment, SessionCommand};
 use super::snapshot::checkpoint::{CheckpointCursor, DirtyKeys};
 use super::snapshot::format::ElementKind;
 use super::snapshot::frozen::FrozenSnapshot;
-use super::stat::Stat;
 use super::tree::indexes::DerivedIndexes;
 use super::tree::node::Node;
 use super::tree::node_map::NodeMap;
-use super::tree::{Tree, element_bytes};
-use super::types::{Answer, Command, Query};
+use super::tree::{Store, element_bytes};
 use super::watch::history::{History, MAX_SCANNED_PER_ANSWER};
-use crate::replica::{App, LoadError, Request};
+use crate::api::{Attachment, Command, Effect, Key, Query, Response, SessionCommand, Stat};
+use crate::replica::application::Application;
+use crate::replica::{LoadError, Request};
 use crate::types::{
     ConnId, Digest, EntryMeta, Instant, Now, Payload, Revision, SessionId, Version,
 };
@@ -26,20 +23,20 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 /// Ending a session with at least this many ephemeral keys counts as a long operation: see
-/// [`App::is_long`].
+/// [`Application::is_slow_to_apply`].
 const MIN_KEYS_OF_SLOW_SESSION_END: usize = 1_000;
 
 /// While there are fewer open sessions than this, clients can open further ones even if the state
 /// has reached its memory limit.
 const MAX_SESSIONS_WHEN_FULL: usize = 10_000;
 
-impl App for Tree {
+impl Application for Store {
     type Query = Query;
-    type Answer = Answer;
+    type Response = Response;
     type Effect = Effect;
-    type Reign = ExpiryState;
-    type Signs = Keepalives;
-    type Name = (Attachment, u64);
+    type LeaderState = ExpiryState;
+    type Keepalives = Keepalives;
+    type CommandId = (Attachment, u64);
 
     fn empty() -> Self {
         let root = Node::new("", b"", Stat::default());
@@ -66,11 +63,11 @@ impl App for Tree {
         }
     }
 
-    fn enter_level(&mut self, level: Version) {
+    fn set_feature_level(&mut self, level: Version) {
         self.feature_level = level;
     }
 
-    fn knows(command: &[u8]) -> bool {
+    fn supports(command: &[u8]) -> bool {
         command::decode_ref(command).is_ok()
     }
 
@@ -79,65 +76,65 @@ impl App for Tree {
         self.nodes.prefetch(paths.map(Key::from_path));
     }
 
-    fn apply(&mut self, meta: EntryMeta, command: &Payload) -> Answer {
+    fn apply(&mut self, meta: EntryMeta, command: &Payload) -> Response {
         self.current_command = Some(command.clone());
         let answer = self.apply_command(meta, command);
         self.current_command = None;
         answer
     }
 
-    fn query(&self, query: &Query) -> Answer {
+    fn query(&self, query: &Query) -> Response {
         match query {
-            Query::Get { path } => Answer::Node(self.get(path)),
-            Query::List { path, recursive, after, limit, values } => {
-                Answer::List(self.list(path, *recursive, after.as_ref(), *limit, *values))
+            Query::Get { path } => Response::KeyValue(self.get(path)),
+            Query::List { path, recursive, after, limit, with_values: values } => {
+                Response::List(self.list(path, *recursive, after.as_ref(), *limit, *values))
             }
-            Query::Watch { watch, after } => Answer::Changes(self.changes_since(watch, *after)),
+            Query::Watch { watch, after } => Response::Changes(self.changes_since(watch, *after)),
             Query::Session(attachment) => self.query_session(*attachment),
             Query::Sessions { after, limit } => self.list_sessions(*after, *limit),
         }
     }
 
-    fn weight(answer: &Answer) -> usize {
+    fn response_cost(answer: &Response) -> usize {
         match answer {
-            Answer::Written(_)
-            | Answer::Node(_)
-            | Answer::List(None)
-            | Answer::Status(_)
-            | Answer::Session(_) => 1,
-            Answer::Sessions { sessions, .. } => 1 + sessions.len(),
-            Answer::Transacted(result) => 1 + result.steps.as_ref().map_or(0, Vec::len),
-            Answer::List(Some(page)) => 1 + page.nodes.len(),
+            Response::Written(_)
+            | Response::KeyValue(_)
+            | Response::List(None)
+            | Response::Status(_)
+            | Response::Session(_) => 1,
+            Response::Sessions { sessions, .. } => 1 + sessions.len(),
+            Response::Txn(result) => 1 + result.steps.as_ref().map_or(0, Vec::len),
+            Response::List(Some(page)) => 1 + page.nodes.len(),
             // The unit of cost is one reported change. The replica also examines up to `MAX_SCANNED_PER_ANSWER`
             // changes, and examining 64 changes costs about as much as reporting one.
-            Answer::Changes(report) => MAX_SCANNED_PER_ANSWER / 64 + report.told.len(),
+            Response::Changes(report) => MAX_SCANNED_PER_ANSWER / 64 + report.changes.len(),
         }
     }
 
-    fn effects(&mut self) -> impl Iterator<Item = Effect> {
+    fn drain_effects(&mut self) -> impl Iterator<Item = Effect> {
         if !self.effects.is_empty() {
             self.history.add(self.last_revision, &self.effects);
         }
         self.effects.drain(..)
     }
 
-    fn name(command: &[u8]) -> Option<(Attachment, u64)> {
-        command::peek_session_seq(command).map(|seq| (seq.by, seq.sequence))
+    fn command_id(command: &[u8]) -> Option<(Attachment, u64)> {
+        command::peek_session_seq(command).map(|seq| (seq.attachment, seq.sequence))
     }
 
-    fn recall(
+    fn known_response(
         &self,
         command: &[u8],
         is_in_flight: impl Fn(&(Attachment, u64)) -> bool,
-    ) -> Option<(Revision, Answer)> {
+    ) -> Option<(Revision, Response)> {
         self.known_result(command::peek_session_seq(command)?, is_in_flight)
     }
 
-    fn original(&self) -> Option<Revision> {
+    fn original_revision(&self) -> Option<Revision> {
         self.original_revision
     }
 
-    fn needs_answer(command: &[u8]) -> bool {
+    fn needs_undo_if_unanswered(command: &[u8]) -> bool {
         command::is_session_command(command)
             && matches!(
                 command::decode_ref(command),
@@ -145,12 +142,12 @@ impl App for Tree {
             )
     }
 
-    fn undo(answer: &Answer) -> Option<Payload> {
-        let Answer::Session(Ok(info)) = answer else { return None };
+    fn undo_command(answer: &Response) -> Option<Payload> {
+        let Response::Session(Ok(info)) = answer else { return None };
         Some(Command::Session(SessionCommand::End(info.attachment)).encode())
     }
 
-    fn notice(&self, keepalives: &mut Keepalives, now: Now, request: &Request<Query>) {
+    fn on_request(&self, keepalives: &mut Keepalives, now: Now, request: &Request<Query>) {
         self.record_request_keepalive(keepalives, now, request);
     }
 
@@ -163,15 +160,20 @@ impl App for Tree {
         keepalives.earlier_leases.update(&self.earlier_timeouts, now.at);
     }
 
-    fn report(&self, keepalives: &mut Keepalives, now: Now, include_all: bool) -> Option<Payload> {
+    fn build_keepalive_report(
+        &self,
+        keepalives: &mut Keepalives,
+        now: Now,
+        include_all: bool,
+    ) -> Option<Payload> {
         self.build_keepalive_report(keepalives, now, include_all)
     }
 
-    fn hear(&self, expiry: &mut ExpiryState, now: Now, report: &[u8]) {
+    fn on_keepalive_report(&self, expiry: &mut ExpiryState, now: Now, report: &[u8]) {
         self.on_keepalive_report(expiry, now, report);
     }
 
-    fn reign(
+    fn on_leader_step(
         &self,
         expiry: &mut ExpiryState,
         keepalives: &mut Keepalives,
@@ -185,11 +187,11 @@ impl App for Tree {
         command::is_session_command(command)
     }
 
-    fn effort(&self) -> usize {
+    fn last_apply_cost(&self) -> usize {
         self.apply_cost
     }
 
-    fn is_long(&self, command: &[u8]) -> bool {
+    fn is_slow_to_apply(&self, command: &[u8]) -> bool {
         if command::is_large_transaction(command) {
             return true;
         }
@@ -213,15 +215,15 @@ impl App for Tree {
         }
     }
 
-    fn bytes(&self) -> usize {
+    fn memory_bytes(&self) -> usize {
         self.memory_bytes
     }
 
-    fn elements(&self) -> usize {
+    fn element_count(&self) -> usize {
         self.nodes.len()
     }
 
-    fn grows(&self, command: &[u8]) -> bool {
+    fn may_grow(&self, command: &[u8]) -> bool {
         let decoded = match command::decode_ref(command) {
             Ok((Some(seq), _)) if self.has_result_backlog(seq) => return true,
             decoded => decoded.map(|(_, decoded)| decoded),
@@ -245,17 +247,17 @@ impl App for Tree {
         }
     }
 
-    fn brings_data(&self, command: &[u8]) -> bool {
+    fn writes_data(&self, command: &[u8]) -> bool {
         let is_set =
             matches!(command::decode_ref(command), Ok((_, CommandRef::Key(_, KeyOp::Set(_)))));
-        is_set || self.grows(command)
+        is_set || self.may_grow(command)
     }
 
     fn digest(&self) -> Digest {
         self.digest
     }
 
-    fn begin_changes(&mut self) {
+    fn begin_checkpoint(&mut self) {
         assert!(self.checkpoint.is_none(), "the changes before were not read to their end");
         let dirty_keys = core::mem::take(&mut self.dirty_keys);
         self.checkpoint =
@@ -264,7 +266,7 @@ impl App for Tree {
         mutant!(SaveHistoryLate, self.history.begin_checkpoint() => ());
     }
 
-    fn read_changes(&mut self, max: usize) -> (Vec<ItemChange>, bool) {
+    fn read_checkpoint(&mut self, max: usize) -> (Vec<ItemChange>, bool) {
         let Some(cursor) = &mut self.checkpoint else { return (Vec::new(), true) };
         let (mut changes, is_last) = cursor.read(&self.nodes, max);
         if !is_last {
@@ -309,7 +311,7 @@ impl App for Tree {
         self.load_element(key, value)
     }
 
-    fn is_own(key: &[u8]) -> bool {
+    fn is_node_local(key: &[u8]) -> bool {
         matches!(ElementKind::split_name(key), Ok((ElementKind::HistoryBlock, _)))
     }
 

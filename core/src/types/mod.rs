@@ -19,7 +19,7 @@ pub use ids::{
 };
 pub use payload::Payload;
 pub(crate) use queue_map::QueueMap;
-pub use request::{Operation, ReadLevel, RefuseReason, RequestResult};
+pub use request::{Operation, ReadLevel, RefuseReason, ReplicaResult};
 pub use rng::Rng;
 pub use time::{EntryMeta, Instant, Micros, Now, WallTime};
 pub use version::{Version, VersionRange};

@@ -70,7 +70,8 @@ pub trait Operation: Clone {
     fn see(&mut self, seen: Revision);
 }
 
-/// The reason why a request was refused. A refused request was not executed, and never will be.
+/// The reason why a replica refused a request. A refused request was not executed, and never will
+/// be. Clients receive it as [`Refusal`](crate::api::Refusal), which can have further reasons.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum RefuseReason {
     /// No leader with a quorum was found in time.
@@ -94,9 +95,9 @@ pub enum RefuseReason {
     Other,
 }
 
-/// The result of a request. Every request gets exactly one result.
+/// The result of a request to a [`Replica`](crate::Replica). Every request gets exactly one result.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum RequestResult<T> {
+pub enum ReplicaResult<T> {
     /// The request was executed.
     Done {
         /// For a write, the revision of the log entry that executed it. For a read, the newest
@@ -113,7 +114,7 @@ pub enum RequestResult<T> {
     Unknown,
 }
 
-impl<T> RequestResult<T> {
+impl<T> ReplicaResult<T> {
     /// The revision that this result reports to the client; zero if the result contains no
     /// revision.
     pub const fn seen_revision(&self) -> Revision {

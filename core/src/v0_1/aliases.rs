@@ -2,6 +2,7 @@
 
 pub(crate) mod root {
     pub use crate::types as words;
+    pub use crate::v0_1::app::App;
 }
 
 pub(crate) mod client {
@@ -13,6 +14,7 @@ pub(crate) mod client {
 
 pub(crate) mod replica {
     pub use crate::replica::ClientOutput as News;
+    pub use crate::v0_1::app::App;
 }
 
 pub(crate) mod service {
@@ -23,22 +25,28 @@ pub(crate) mod service {
 }
 
 pub(crate) mod store {
-    pub use crate::store::{
-        AclRef as Access, CreateMode as Lasts, ExpectedState as Expected, ExpiryState as Reign,
-        Keepalives as Signs, KeyValue as Found, MAX_EVENT_BYTES_PER_ENTRY as TOLD_BYTES,
-        MAX_KEYS_PER_CLEAR as CLEAR_NODES, MAX_KEYS_PER_DELETE as DELETE_NODES,
-        MAX_STORED_RESULT_BYTES as KEPT_BYTES, ParentPolicy as Parents, RevisionChanges as Told,
-        SessionSeq as Number, StepResult as Stepped, TxnFailure as Failed, TxnResult as Transacted,
-        WatchFanout as Topics, WatchIndex as Watches, WatchReport as Changes, WatchScope as Reach,
-        WatchStatus as Then, WriteResult as Outcome, common_ancestor as common_parent,
-        exceeds_event_limits as is_too_much, total_effect_bytes as bytes_of,
+    pub use crate::api::{
+        AclRef as Access, Attachment, Check, Effect, ExpectedState as Expected, KeyValue as Found,
+        MAX_PATH_BYTES, MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Owner, Page,
+        ParentPolicy as Parents, Path, PathError, RejectReason as CommandError,
+        RevisionChanges as Told, Secret, SessionError, SessionInfo, Stat, Watch,
+        WatchScope as Reach, common_ancestor as common_parent, total_effect_bytes as bytes_of,
     };
+    pub use crate::store::{
+        ExpiryState as Reign, Keepalives as Signs, MAX_EVENT_BYTES_PER_ENTRY as TOLD_BYTES,
+        MAX_KEYS_PER_CLEAR as CLEAR_NODES, MAX_KEYS_PER_DELETE as DELETE_NODES,
+        MAX_STORED_RESULT_BYTES as KEPT_BYTES, WatchFanout as Topics, WatchIndex as Watches,
+        exceeds_event_limits as is_too_much,
+    };
+    pub use crate::v0_1::requests::{Command, Lasts, Number, Op, Query, SessionCommand, Step, Txn};
+    pub use crate::v0_1::responses::{Answer, Changes, Failed, Outcome, Stepped, Then, Transacted};
+    pub use crate::v0_1::tree::Tree;
 }
 
 pub(crate) mod types {
     pub use crate::types::{
         BootToken as Life, EntryMeta as Moment, MemberListDigest as ListDigest,
-        RequestId as Ticket, RequestResult as End, VersionRange as Versions,
+        ReplicaResult as End, RequestId as Ticket, VersionRange as Versions,
         slot_index as place_of,
     };
 }

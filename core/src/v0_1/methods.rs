@@ -1,13 +1,12 @@
 //! The former names of public methods.
 
-use crate::replica::{App, Replica};
-use crate::store::{
-    Answer, Command, CommandError, Effect, ExpectedState, Path, RevisionChanges, Step, Tree, Txn,
-    Watch, WatchFanout, WatchIndex,
-};
+use crate::api::{Effect, RevisionChanges, Watch};
+use crate::replica::Replica;
+use crate::replica::application::Application;
+use crate::store::{WatchFanout, WatchIndex};
 use crate::types::{
     BootToken, ConnId, ConnTable, Digest, EntryMeta, Epoch, Incarnation, NodeId, Payload,
-    ReadLevel, RequestResult, Revision, Txid, Version,
+    ReadLevel, ReplicaResult, Revision, Txid,
 };
 use crate::zab::{
     Addresses, BootTokens, ContinuityError, Ensemble, Entry, Identity, JournalState, Log, Member,
@@ -23,14 +22,6 @@ impl Addresses {
     #[deprecated = "renamed to `contains`"]
     pub fn has(&self, address: &str) -> bool {
         self.contains(address)
-    }
-}
-
-#[doc(hidden)]
-impl Answer {
-    #[deprecated = "renamed to `command_error`"]
-    pub const fn rejected(&self) -> Option<CommandError> {
-        self.command_error()
     }
 }
 
@@ -57,19 +48,6 @@ impl BootTokens {
     #[deprecated = "renamed to `is_consistent_with`"]
     pub fn fit(&self, known: RecordedToken) -> bool {
         self.is_consistent_with(known)
-    }
-}
-
-#[doc(hidden)]
-impl Command {
-    #[deprecated = "renamed to `encode_into`"]
-    pub fn put(&self, out: &mut Vec<u8>) {
-        self.encode_into(out)
-    }
-
-    #[deprecated = "renamed to `max_value_bytes`"]
-    pub fn value_bytes(&self) -> usize {
-        self.max_value_bytes()
     }
 }
 
@@ -313,7 +291,7 @@ impl ReadLevel {
 }
 
 #[doc(hidden)]
-impl<A: App> Replica<A> {
+impl<A: Application> Replica<A> {
     #[deprecated = "renamed to `is_next_apply_slow`"]
     pub fn takes_long(&self) -> bool {
         self.is_next_apply_slow()
@@ -351,7 +329,7 @@ impl<A: App> Replica<A> {
 }
 
 #[doc(hidden)]
-impl<T> RequestResult<T> {
+impl<T> ReplicaResult<T> {
     #[deprecated = "renamed to `seen_revision`"]
     pub const fn seen(&self) -> Revision {
         self.seen_revision()
@@ -363,32 +341,6 @@ impl Status {
     #[deprecated = "renamed to `absent_members`"]
     pub fn absent(&self) -> Vec<NodeId> {
         self.absent_members()
-    }
-}
-
-#[doc(hidden)]
-impl Tree {
-    #[deprecated = "renamed to `feature_level`"]
-    pub const fn level(&self) -> Version {
-        self.feature_level()
-    }
-
-    #[deprecated = "renamed to `session_count`"]
-    pub fn sessions(&self) -> usize {
-        self.session_count()
-    }
-
-    #[deprecated = "renamed to `apply_command`"]
-    pub fn change(&mut self, meta: EntryMeta, command: &[u8]) -> Answer {
-        self.apply_command(meta, command)
-    }
-}
-
-#[doc(hidden)]
-impl Txn {
-    #[deprecated = "renamed to `compare_or_get`"]
-    pub fn compare(path: Path, expected: ExpectedState, then: Step) -> Self {
-        Self::compare_or_get(path, expected, then)
     }
 }
 

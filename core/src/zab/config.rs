@@ -89,23 +89,23 @@ pub struct Limits {
     /// completes the checkpoint in fewer steps, but makes each step longer.
     pub checkpoint_part: usize,
     /// The maximum total weight of the reads answered in one step, see
-    /// [`App::weight`](crate::replica::App::weight). The last read can exceed the limit. Further
+    /// [`Application::response_cost`](crate::replica::Application::response_cost). The last read can exceed the limit. Further
     /// reads wait for the next step, so that the node stays responsive.
     pub read_part: usize,
     /// The maximum total effort of the commands applied in one step, see
-    /// [`App::effort`](crate::replica::App::effort). The last command can exceed the limit. Further
+    /// [`Application::last_apply_cost`](crate::replica::Application::last_apply_cost). The last command can exceed the limit. Further
     /// commands wait for a later step. Several steps can share one limit, see
     /// [`Replica::share_step_limits`](crate::replica::Replica::share_step_limits).
     ///
     /// The total size of these commands is also limited, to `window_bytes`.
     pub apply_part: usize,
     /// The approximate maximum size in bytes of the application's state in memory, see
-    /// [`App::bytes`](crate::replica::App::bytes). Above this limit, the node refuses new client
+    /// [`Application::memory_bytes`](crate::replica::Application::memory_bytes). Above this limit, the node refuses new client
     /// requests that make the state grow. It still applies all logged commands, because every node
     /// must apply the same commands.
     pub state_bytes: usize,
     /// The approximate maximum number of elements in the application's state, see
-    /// [`App::elements`](crate::replica::App::elements). Reaching this limit has the same effect as
+    /// [`Application::element_count`](crate::replica::Application::element_count). Reaching this limit has the same effect as
     /// reaching `state_bytes`.
     pub state_elements: usize,
     /// While earlier writes are being stored, the leader collects new ones. It proposes them

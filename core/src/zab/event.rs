@@ -303,7 +303,7 @@ pub struct Actions {
     /// Calls to the application.
     pub upcalls: Vec<Upcall>,
     /// Reports that this leader has received from followers, for the application: see
-    /// [`App::report`](crate::replica::App::report).
+    /// [`Application::build_keepalive_report`](crate::replica::Application::build_keepalive_report).
     pub reports: Vec<Payload>,
 }
 

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use zabkeeper_core::api::{Command, Query, Response, Secret, SessionCommand};
 use zabkeeper_core::replica::{ClientOutput, ClientRequest, Input, Outputs, Replica, Request};
-use zabkeeper_core::store::{Answer, Command, Query, Secret, SessionCommand, Tree};
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{
-    ConnId, Incarnation, Instant, NodeId, Now, ReadLevel, RequestId, RequestResult, WallTime,
+    ConnId, Incarnation, Instant, NodeId, Now, ReadLevel, ReplicaResult, RequestId, WallTime,
 };
 use zabkeeper_core::zab::{Action, Config, Event, Identity, Member, Membership, RecoveredState};
 
@@ -17,14 +18,14 @@ const SESSION_TIMEOUT_MS: u64 = 2_000;
 /// Three replicas with instant disks and a network without losses.
 #[derive(Default)]
 struct TestNetwork {
-    replicas: Vec<Replica<Tree>>,
+    replicas: Vec<Replica<Store>>,
     events: BTreeMap<(u64, u64), (usize, Event)>,
     conns: BTreeMap<ConnId, (usize, usize)>,
     /// No new connection opens before this time.
     connects_blocked_until: u64,
     now: u64,
     next_id: u64,
-    replies: Vec<RequestResult<Answer>>,
+    replies: Vec<ReplicaResult<Response>>,
 }
 
 impl TestNetwork {
@@ -38,7 +39,7 @@ impl TestNetwork {
             let identity = Identity { list: members.list_digest(), node, incarnation };
             let disk = RecoveredState::fresh(identity, members.clone());
             let (replica, out) =
-                Replica::restore(Config::new(node), disk, Tree::default(), id.into(), net.clock())
+                Replica::restore(Config::new(node), disk, Store::default(), id.into(), net.clock())
                     .unwrap();
             net.replicas.push(replica);
             net.execute_outputs(id as usize - 1, out);
@@ -72,7 +73,7 @@ impl TestNetwork {
         );
     }
 
-    fn execute_outputs(&mut self, node: usize, out: Outputs<Tree>) {
+    fn execute_outputs(&mut self, node: usize, out: Outputs<Store>) {
         let delivery_at = self.now + LATENCY_MICROS;
         let peer = |ends: (usize, usize)| if ends.0 == node { ends.1 } else { ends.0 };
         for action in out.actions {
@@ -116,7 +117,7 @@ impl TestNetwork {
 
     fn run_until(&mut self, until: u64) {
         loop {
-            let timer = |(node, replica): (usize, &Replica<Tree>)| {
+            let timer = |(node, replica): (usize, &Replica<Store>)| {
                 Some((replica.deadline()?.as_micros(), node))
             };
             let (tick, node) = self.replicas.iter().enumerate().filter_map(timer).min().unwrap();
@@ -144,11 +145,11 @@ fn is_lease_broken(offset: u64) -> bool {
     let open = SessionCommand::Open {
         secret: Secret::new([1; 16]),
         timeout: SESSION_TIMEOUT_MS,
-        keeps: true,
+        stores_results: true,
     };
     net.request(follower, Request::Write(Command::Session(open).encode()));
     net.run_until(opened_at + 2_500 * MS);
-    let Some(RequestResult::Done { answer: Answer::Session(Ok(info)), .. }) = net.replies.pop()
+    let Some(ReplicaResult::Done { answer: Response::Session(Ok(info)), .. }) = net.replies.pop()
     else {
         panic!("the session was not opened")
     };
@@ -169,7 +170,7 @@ fn is_lease_broken(offset: u64) -> bool {
     net.run_until(requested_at + 300 * MS);
     let confirmed = matches!(
         net.replies.pop(),
-        Some(RequestResult::Done { answer: Answer::Session(Ok(_)), .. })
+        Some(ReplicaResult::Done { answer: Response::Session(Ok(_)), .. })
     );
     confirmed && net.replicas[leader].app().session_count() == 0
 }

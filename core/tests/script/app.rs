@@ -2,7 +2,8 @@
 //! to X.
 
 use std::fmt;
-use zabkeeper_core::replica::{App, LoadError, Request};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::replica::{LoadError, Request};
 use zabkeeper_core::types::{ConnId, Digest, Digester, EntryMeta, Now, Payload, Revision};
 use zabkeeper_core::zab::{ItemChange, SnapshotItem};
 
@@ -27,20 +28,20 @@ pub(crate) struct LinesApp {
     checkpoint_text: String,
 }
 
-impl App for LinesApp {
+impl Application for LinesApp {
     type Query = ();
-    type Answer = LinesAnswer;
+    type Response = LinesAnswer;
     type Effect = ();
-    type Reign = ();
+    type LeaderState = ();
     /// The number of client requests since the last report to the leader.
-    type Signs = usize;
-    type Name = ();
+    type Keepalives = usize;
+    type CommandId = ();
 
     fn empty() -> Self {
         Self::default()
     }
 
-    fn knows(command: &[u8]) -> bool {
+    fn supports(command: &[u8]) -> bool {
         !command.starts_with(b"newer ")
     }
 
@@ -55,11 +56,11 @@ impl App for LinesApp {
         LinesAnswer::Applied(format!("line {}", self.lines.len()))
     }
 
-    fn notice(&self, requests: &mut usize, _: Now, _: &Request<()>) {
+    fn on_request(&self, requests: &mut usize, _: Now, _: &Request<()>) {
         *requests += 1;
     }
 
-    fn report(&self, requests: &mut usize, _: Now, _: bool) -> Option<Payload> {
+    fn build_keepalive_report(&self, requests: &mut usize, _: Now, _: bool) -> Option<Payload> {
         let count = core::mem::take(requests);
         (count > 0).then(|| count.to_string().into_bytes().into())
     }
@@ -68,11 +69,11 @@ impl App for LinesApp {
         LinesAnswer::Read(self.lines.join(" "))
     }
 
-    fn weight(_: &LinesAnswer) -> usize {
+    fn response_cost(_: &LinesAnswer) -> usize {
         1
     }
 
-    fn grows(&self, command: &[u8]) -> bool {
+    fn may_grow(&self, command: &[u8]) -> bool {
         !command.starts_with(b"del ")
     }
 
@@ -81,12 +82,12 @@ impl App for LinesApp {
         self.lines.iter().fold(start, |digest, line| digest.bytes(line.as_bytes())).finish()
     }
 
-    fn begin_changes(&mut self) {
+    fn begin_checkpoint(&mut self) {
         // The checkpoint stores all lines as a single element.
         self.checkpoint_text = self.lines.join("\n");
     }
 
-    fn read_changes(&mut self, _: usize) -> (Vec<ItemChange>, bool) {
+    fn read_checkpoint(&mut self, _: usize) -> (Vec<ItemChange>, bool) {
         let text = core::mem::take(&mut self.checkpoint_text).into_bytes();
         (vec![ItemChange { key: b"lines".as_slice().into(), value: Some(text.into()) }], true)
     }

@@ -8,12 +8,11 @@ use crate::format;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write as _;
 use std::sync::Arc;
-use zabkeeper_core::replica::{
-    App as _, ClientOutput, ClientRequest, Input, Outputs, Replica, Request,
-};
+use zabkeeper_core::replica::application::Application as _;
+use zabkeeper_core::replica::{ClientOutput, ClientRequest, Input, Outputs, Replica, Request};
 use zabkeeper_core::types::{
-    BootToken, ConnId, Incarnation, Instant, Micros, NodeId, Now, ReadLevel, RequestId,
-    RequestResult, Revision, Txid, WallTime, WriteId,
+    BootToken, ConnId, Incarnation, Instant, Micros, NodeId, Now, ReadLevel, ReplicaResult,
+    RequestId, Revision, Txid, WallTime, WriteId,
 };
 use zabkeeper_core::zab::{
     Action, Config, Entry, EntryBody, Event, Identity, ItemChange, JournalState, LogBase, Member,
@@ -471,15 +470,15 @@ impl ScriptEnv {
         }
         for (request_id, reply) in out.news.into_iter().filter_map(ClientOutput::into_reply) {
             let text = match reply {
-                RequestResult::Done { revision, answer: LinesAnswer::Applied(text) } => {
+                ReplicaResult::Done { revision, answer: LinesAnswer::Applied(text) } => {
                     format!("done at {revision}: {text}")
                 }
-                RequestResult::Done { revision, answer: LinesAnswer::Read(text) } => {
+                ReplicaResult::Done { revision, answer: LinesAnswer::Read(text) } => {
                     format!("at {revision}: [{text}]")
                 }
-                RequestResult::Refused(reason) => format!("refused: {reason:?}"),
-                RequestResult::Invalid(reason) => format!("invalid: {reason}"),
-                RequestResult::Unknown => "unknown".to_owned(),
+                ReplicaResult::Refused(reason) => format!("refused: {reason:?}"),
+                ReplicaResult::Invalid(reason) => format!("invalid: {reason}"),
+                ReplicaResult::Unknown => "unknown".to_owned(),
             };
             let _ = writeln!(self.output, "{node} answers {request_id}: {text}");
         }

@@ -4,8 +4,9 @@
 use crate::input::FuzzInput;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use zabkeeper_core::replica::App;
-use zabkeeper_core::store::{Command, Path, Tree};
+use zabkeeper_core::api::{Command, Path};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{
     BootToken, ClusterId, ConnId, Digest, EntryMeta, Epoch, Incarnation, MemberListDigest, Micros,
     NodeId, Payload, RefuseReason, Revision, Round, Txid, Version, VersionRange, WallTime,
@@ -548,8 +549,8 @@ fn random_command(input: &mut FuzzInput<'_>) -> Payload {
 }
 
 /// Creates a tree by executing up to two commands, which the input determines.
-fn random_tree(input: &mut FuzzInput<'_>) -> Tree {
-    let mut tree = Tree::empty();
+fn random_tree(input: &mut FuzzInput<'_>) -> Store {
+    let mut tree = Store::empty();
     for counter in 1..=input.next_below(3) as u64 {
         let meta =
             EntryMeta { revision: Revision::new(counter), time: WallTime::from_millis(counter) };

@@ -2,15 +2,16 @@
 //! checkpoints.
 
 use crate::input::FuzzInput;
-use zabkeeper_core::replica::App;
-use zabkeeper_core::store::{Command, Tree};
+use zabkeeper_core::api::Command;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{ConnId, EntryMeta, Revision, WallTime};
 
 /// Fuzz target for a log of commands. A byte before each command contains its length. Loading a
 /// snapshot of the final tree must give an equal tree.
 pub fn tree_commands(input: &[u8]) {
-    let mut tree = Tree::empty();
-    let known_commands = split_length_prefixed(input).filter(|command| Tree::knows(command));
+    let mut tree = Store::empty();
+    let known_commands = split_length_prefixed(input).filter(|command| Store::supports(command));
     for (command, number) in known_commands.zip(1..) {
         if let Ok(decoded) = Command::decode(command) {
             assert_eq!(decoded.encode().as_slice(), command, "{decoded:?}");
@@ -19,16 +20,19 @@ pub fn tree_commands(input: &[u8]) {
             EntryMeta { revision: Revision::new(number), time: WallTime::from_millis(number) };
         let _ = tree.apply(meta, &command.into());
     }
-    tree.begin_changes();
-    let _ = tree.read_changes(usize::MAX);
-    assert_eq!(reload_from_snapshot(&mut tree).as_ref().map(App::digest), Some(tree.digest()));
+    tree.begin_checkpoint();
+    let _ = tree.read_checkpoint(usize::MAX);
+    assert_eq!(
+        reload_from_snapshot(&mut tree).as_ref().map(Application::digest),
+        Some(tree.digest())
+    );
 }
 
 /// Fuzz target for the elements of a snapshot. A byte before each key and each value contains its
 /// length. If the elements form a valid tree, loading a snapshot of this tree must give an equal
 /// tree.
 pub fn snapshots(input: &[u8]) {
-    let mut tree = Tree::empty();
+    let mut tree = Store::empty();
     let parts: Vec<&[u8]> = split_length_prefixed(input).collect();
     let mut pairs = parts.chunks_exact(2);
     let loaded = pairs.all(|pair| tree.load(pair[0], pair[1]).is_ok());
@@ -45,10 +49,10 @@ pub fn snapshots(input: &[u8]) {
 const MAX_REVISION: Revision = Revision::new(u64::MAX);
 
 /// Creates another tree from a snapshot of this tree.
-fn reload_from_snapshot(tree: &mut Tree) -> Option<Tree> {
+fn reload_from_snapshot(tree: &mut Store) -> Option<Store> {
     let id = ConnId::new(1);
     tree.open_snapshot(id);
-    let mut reloaded = Tree::empty();
+    let mut reloaded = Store::empty();
     loop {
         let (items, is_last) = tree.read_snapshot(id, 64);
         items.iter().try_for_each(|item| reloaded.load(&item.key, &item.value)).ok()?;

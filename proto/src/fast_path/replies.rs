@@ -3,7 +3,7 @@
 
 use crate::fast_path::small_buf::{SmallBuf, delimited_len, uint64_field_len};
 use prost::encoding::encoded_len_varint;
-use zabkeeper_core::store::{KeyValue, Owner, Stat};
+use zabkeeper_core::api::{KeyValue, Owner, Stat};
 use zabkeeper_core::types::Revision;
 
 /// Appends the reply to a successful write.
@@ -87,8 +87,8 @@ mod tests {
     use crate::frame::{self, Kind};
     use crate::{strategies, wire};
     use proptest::prelude::*;
-    use zabkeeper_core::store::{Answer, KeyValue, Owner, Path, Stat};
-    use zabkeeper_core::types::{RequestResult, Revision, WallTime};
+    use zabkeeper_core::api::{KeyValue, Owner, Path, RequestResult, Response, Stat};
+    use zabkeeper_core::types::{Revision, WallTime};
 
     fn check_against_prost(reply: &ClientReply) {
         let (mut bytes, mut expected) = (Vec::new(), Vec::new());
@@ -118,16 +118,16 @@ mod tests {
             id,
             result: RequestResult::Done {
                 revision: max_revision,
-                answer: Answer::Written(Ok(stat)),
+                response: Response::Written(Ok(stat)),
             },
         });
         for (path, size) in [("", 0), ("a", 1), (&*"a".repeat(4096), 1 << 20)] {
             let value = vec![7; size].into();
             let key_value = KeyValue { path: Path::parse(path).unwrap(), value: Some(value), stat };
-            let answer = Answer::Node(Some(key_value));
+            let answer = Response::KeyValue(Some(key_value));
             check_against_prost(&ClientReply {
                 id,
-                result: RequestResult::Done { revision: max_revision, answer },
+                result: RequestResult::Done { revision: max_revision, response: answer },
             });
         }
     }

@@ -3,7 +3,7 @@
 
 use crate::client::ClientRequest;
 use crate::fast_path::fields::FieldReader;
-use zabkeeper_core::store::{Command, Op, Path, Query};
+use zabkeeper_core::api::{Command, Op, Path, Query};
 use zabkeeper_core::types::{ReadLevel, Revision};
 
 /// Decodes a request to set, add or get a key. Returns `None` if the request must be decoded by

@@ -48,18 +48,15 @@ fn read_varint(bytes: &mut &[u8]) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::strategies;
-    use crate::wire;
+    use crate::{strategies, wire};
     use proptest::prelude::*;
     use prost::Message as _;
-    use zabkeeper_core::store::{Command, Op};
+    use zabkeeper_core::api::{Command, Op};
 
     fn expected_count(op: &Op) -> usize {
         match op {
-            Op::Write(Command::Transact(txn)) => {
-                txn.checks.len() + txn.then.len() + txn.otherwise.len()
-            }
-            Op::Write(Command::Numbered(_, command)) => {
+            Op::Write(Command::Txn(txn)) => txn.checks.len() + txn.then.len() + txn.otherwise.len(),
+            Op::Write(Command::Sequenced(_, command)) => {
                 expected_count(&Op::Write((**command).clone()))
             }
             _ => 0,

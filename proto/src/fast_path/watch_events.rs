@@ -7,8 +7,8 @@ use crate::{watches, wire};
 use prost::encoding::{WireType, encode_key, encode_varint, uint64};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use zabkeeper_core::store::{Answer, RevisionChanges, WatchReport, WatchStatus};
-use zabkeeper_core::types::{RequestResult, Revision};
+use zabkeeper_core::api::{RequestResult, Response, RevisionChanges, WatchReport, WatchStatus};
+use zabkeeper_core::types::Revision;
 
 /// Field number of `ClientReply.changes`.
 const CHANGES_TAG: u32 = 19;
@@ -46,10 +46,10 @@ impl CachedEncoding {
             a.revision == b.revision && Arc::ptr_eq(&a.effects, &b.effects)
         };
         self.key.as_ref().is_some_and(|(cached_revision, cached)| {
-            let same_shape = *cached_revision == revision && cached.len() == changes.told.len();
+            let same_shape = *cached_revision == revision && cached.len() == changes.changes.len();
             same_shape
-                && changes.then == WatchStatus::Live
-                && cached.iter().zip(&changes.told).all(is_same)
+                && changes.status == WatchStatus::Live
+                && cached.iter().zip(&changes.changes).all(is_same)
         })
     }
 }
@@ -62,8 +62,8 @@ impl ReplyEncoder {
     }
 
     /// Appends the reply to request `id` to `out`, as a complete frame.
-    pub fn encode_result(&mut self, id: u64, result: &RequestResult<Answer>, out: &mut Vec<u8>) {
-        let RequestResult::Done { revision, answer: Answer::Changes(changes) } = result else {
+    pub fn encode_result(&mut self, id: u64, result: &RequestResult<Response>, out: &mut Vec<u8>) {
+        let RequestResult::Done { revision, response: Response::Changes(changes) } = result else {
             return encode_result(id, result, out);
         };
         let bytes = self.get_or_encode(*revision, changes);
@@ -98,7 +98,8 @@ impl ReplyEncoder {
         wire::append_message(&watches::changes_to_wire(revision, changes), &mut bytes);
         // A reused buffer may be much larger than this message.
         bytes.shrink_to(2 * bytes.len());
-        let key = (changes.then == WatchStatus::Live).then(|| (revision, changes.told.clone()));
+        let key =
+            (changes.status == WatchStatus::Live).then(|| (revision, changes.changes.clone()));
         self.cache.push_front(CachedEncoding { key, bytes });
         self.cache.front().map_or(&[], |it| &it.bytes)
     }
@@ -110,7 +111,7 @@ mod tests {
     use crate::client::encode_reply;
     use crate::strategies;
     use proptest::prelude::*;
-    use zabkeeper_core::store::{Effect, Path};
+    use zabkeeper_core::api::{Effect, Path};
 
     #[test]
     fn a_backlog_of_several_messages_is_encoded_once() {
@@ -121,7 +122,7 @@ mod tests {
             let changes = vec![RevisionChanges { revision, effects: [effect].into() }];
             RequestResult::Done {
                 revision,
-                answer: Answer::Changes(WatchReport { told: changes, then: status }),
+                response: Response::Changes(WatchReport { changes, status }),
             }
         };
         let backlog: Vec<_> = (1..=16).map(|n| message(n, 64 << 10)).collect();
@@ -148,9 +149,9 @@ mod tests {
             for id in 0..1000 {
                 let revision = Revision::new(revision);
                 let changes = vec![RevisionChanges { revision, effects: effects.clone() }];
-                let answer =
-                    Answer::Changes(WatchReport { told: changes, then: WatchStatus::Live });
-                let reply = ClientReply { id, result: RequestResult::Done { revision, answer } };
+                let answer = Response::Changes(WatchReport { changes, status: WatchStatus::Live });
+                let reply =
+                    ClientReply { id, result: RequestResult::Done { revision, response: answer } };
                 let (mut cached, mut uncached) = (Vec::new(), Vec::new());
                 encoder.encode(&reply, &mut cached);
                 encode_reply(&reply, &mut uncached);

@@ -6,8 +6,10 @@ use crate::frame::{self, Kind};
 use crate::{DecodeError, client, strategies, wire};
 use proptest::prelude::*;
 use prost::Message as _;
-use zabkeeper_core::store::{Answer, Owner, Query, SessionError, WatchReport, WatchStatus};
-use zabkeeper_core::types::{RequestResult, Version};
+use zabkeeper_core::api::{
+    Owner, Query, RequestResult, Response, SessionError, WatchReport, WatchStatus,
+};
+use zabkeeper_core::types::Version;
 use zabkeeper_core::zab::{HealthIssue, MemberKind, RoleStatus, Status};
 
 /// The rules by which clients of 0.1.0 check a status. If a rule is violated, such a client stops
@@ -97,7 +99,7 @@ proptest! {
 
 /// Decodes a reply as a client does. The reply contains the encoded result `result` in the field
 /// `tag`.
-fn decode_answer(tag: u8, result: &[u8]) -> Result<Answer, DecodeError> {
+fn decode_answer(tag: u8, result: &[u8]) -> Result<Response, DecodeError> {
     let reply = encode_to_vec(|out| {
         let frame_start = frame::begin(out, Kind::Reply, Version::FIRST);
         prost::encoding::encode_varint(u64::from(tag) << 3 | 2, out);
@@ -106,7 +108,7 @@ fn decode_answer(tag: u8, result: &[u8]) -> Result<Answer, DecodeError> {
         frame::finish(out, frame_start);
     });
     match client::decode_reply(&parse_frame(&reply, Kind::Reply))?.result {
-        RequestResult::Done { answer, .. } => Ok(answer),
+        RequestResult::Done { response: answer, .. } => Ok(answer),
         other => panic!("{other:?}"),
     }
 }
@@ -134,7 +136,7 @@ fn decode_modified_status(modify: impl FnOnce(&mut wire::Status), unknown_fields
     };
     modify(&mut status);
     match decode_answer(12, &[&status.encode_to_vec(), unknown_fields].concat()) {
-        Ok(Answer::Status(status)) => *status,
+        Ok(Response::Status(status)) => *status,
         other => panic!("{other:?}"),
     }
 }
@@ -160,16 +162,16 @@ fn answers_with_values_of_a_later_release_are_read() {
     let error = wire::session_result::Result::Error(99);
     let result = wire::SessionResult { revision: 1, result: Some(error) };
     let decoded = decode_answer(17, &result.encode_to_vec());
-    assert_eq!(decoded, Ok(Answer::Session(Err(SessionError::Answered))));
+    assert_eq!(decoded, Ok(Response::Session(Err(SessionError::Answered))));
 
     let changes = wire::Changes { revision: 1, told: Vec::new(), then: 99 };
-    let expected = WatchReport { told: Vec::new(), then: WatchStatus::Ask };
-    assert_eq!(decode_answer(19, &changes.encode_to_vec()), Ok(Answer::Changes(expected)));
+    let expected = WatchReport { changes: Vec::new(), status: WatchStatus::MustResume };
+    assert_eq!(decode_answer(19, &changes.encode_to_vec()), Ok(Response::Changes(expected)));
 
     // The written key has an owner with field number 4, which this release does not know.
     let written = [0x08, 0x01, 0x12, 0x04, 0x4a, 0x02, 0x20, 0x07];
     match decode_answer(10, &written) {
-        Ok(Answer::Written(Ok(stat))) => assert_eq!(stat.owner, Owner::TimeToLive(0)),
+        Ok(Response::Written(Ok(stat))) => assert_eq!(stat.owner, Owner::TimeToLive(0)),
         other => panic!("{other:?}"),
     }
 }

@@ -4,8 +4,8 @@
 use super::{encode_to_vec, parse_frame};
 use crate::frame::{self, Kind};
 use crate::{
-    Datagram, MAX_DATAGRAM_BYTES, MAX_VOTE_BYTES, client, decode_admin, decode_datagram,
-    encode_admin, encode_datagram, peer, record, strategies as any,
+    Datagram, MAX_DATAGRAM_BYTES, MAX_VOTE_BYTES, client, decode_datagram, encode_datagram, peer,
+    record, strategies as any,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -71,10 +71,6 @@ fn check_body_roundtrips(bytes: &[u8]) {
         let reencoded = encode_to_vec(|out| client::encode_request(&request, out));
         let reencoded = client::decode_request(&parse_frame(&reencoded, Kind::Request));
         assert_eq!(reencoded, Ok(request));
-    }
-    if let Some((id, Ok(call))) = decode_admin(&parse_frame(&frame, Kind::Request)) {
-        let reencoded = encode_to_vec(|out| encode_admin(id, &call, out));
-        assert_eq!(decode_admin(&parse_frame(&reencoded, Kind::Request)), Some((id, Ok(call))));
     }
     let frame = frame_with_body(bytes, Kind::Reply);
     if let Ok(reply) = client::decode_reply(&parse_frame(&frame, Kind::Reply)) {
@@ -148,12 +144,6 @@ proptest! {
         let decoded = client::decode_request(&parse_frame(&bytes, Kind::Request)).unwrap();
         prop_assert_eq!(&decoded, &sent);
         prop_assert_eq!(encode_to_vec(|out| client::encode_request(&decoded, out)), bytes);
-    }
-
-    #[test]
-    fn admin_requests_roundtrip(id in 0..=u64::MAX, sent in any::admin_call()) {
-        let bytes = encode_to_vec(|out| encode_admin(id, &sent, out));
-        prop_assert_eq!(decode_admin(&parse_frame(&bytes, Kind::Request)), Some((id, Ok(sent))));
     }
 
     #[test]

@@ -6,8 +6,8 @@ use crate::fast_path::payloads;
 use crate::frame::{self, Kind};
 use crate::{DecodeError, client, peer, record, wire};
 use prost::Message as _;
-use zabkeeper_core::store::{Answer, CommandError, PathError};
-use zabkeeper_core::types::{RefuseReason, RequestResult, Revision, Version};
+use zabkeeper_core::api::{CommandError, PathError, Refusal, RequestResult, Response};
+use zabkeeper_core::types::{Revision, Version};
 use zabkeeper_core::zab::{Message, SUPPORTED_VERSIONS};
 
 const FIRST_TXID: wire::Txid = wire::Txid { epoch: 1, counter: 1 };
@@ -31,7 +31,9 @@ fn reply_error(result: wire::client_reply::Result) -> DecodeError {
     decode_reply(result).unwrap_err()
 }
 
-fn decode_reply(result: wire::client_reply::Result) -> Result<RequestResult<Answer>, DecodeError> {
+fn decode_reply(
+    result: wire::client_reply::Result,
+) -> Result<RequestResult<Response>, DecodeError> {
     let reply = wire::ClientReply { id: 7, result: Some(result) };
     let bytes = encode_to_vec(|out| frame::write(out, Kind::Reply, &reply));
     client::decode_reply(&parse_frame(&bytes, Kind::Reply)).map(|reply| reply.result)
@@ -132,9 +134,9 @@ fn unknown_error_codes_decode_as_other() {
         wire::client_reply::Result::Written(wire::Written { revision: 1, outcome })
     };
     for value in [99, -1, i32::MAX] {
-        assert_eq!(decode_reply(refused(value)), Ok(RequestResult::Refused(RefuseReason::Other)));
-        let answer = Answer::Written(Err(CommandError::Other));
-        let done = RequestResult::Done { revision: Revision::new(1), answer };
+        assert_eq!(decode_reply(refused(value)), Ok(RequestResult::Refused(Refusal::Other)));
+        let answer = Response::Written(Err(CommandError::Other));
+        let done = RequestResult::Done { revision: Revision::new(1), response: answer };
         assert_eq!(decode_reply(failed(value)), Ok(done));
     }
     assert_eq!(reply_error(refused(0)), DecodeError::Missing("refuse reason"));

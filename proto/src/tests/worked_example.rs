@@ -3,8 +3,10 @@
 use super::encode_to_vec;
 use crate::client::{self, ClientReply, ClientRequest};
 use crate::frame::{self, Kind};
-use zabkeeper_core::store::{Answer, Attachment, Command, Op, Path, SessionSeq, Stat};
-use zabkeeper_core::types::{RequestResult, Revision, SessionId, WallTime};
+use zabkeeper_core::api::{
+    Attachment, Command, Op, Path, RequestResult, Response, SessionSeq, Stat,
+};
+use zabkeeper_core::types::{Revision, SessionId, WallTime};
 
 /// The bytes in the code block after `heading` in the document. Each line contains hexadecimal
 /// digits, two spaces and a comment.
@@ -43,8 +45,8 @@ fn documented_session_write_matches_encoder() {
     let attachment = Attachment { session: SessionId::new(9), since: Revision::new(12) };
     let value = b"42".as_slice().into();
     let set = Command::Set { path: Path::parse("answer").unwrap(), value };
-    let seq = SessionSeq { by: attachment, sequence: 3, awaits: 2 };
-    let op = Op::Write(Command::Numbered(seq, Box::new(set)));
+    let seq = SessionSeq { attachment, sequence: 3, first_unacked: 2 };
+    let op = Op::Write(Command::Sequenced(seq, Box::new(set)));
     let request = ClientRequest { id: 1, timeout_ms: 5000, op };
     let documented = documented_bytes("### A write of a session");
     let written = encode_to_vec(|out| client::encode_request(&request, out));
@@ -59,7 +61,7 @@ fn documented_reply_matches_encoder() {
         id: 1,
         result: RequestResult::Done {
             revision,
-            answer: Answer::Written(Ok(Stat {
+            response: Response::Written(Ok(Stat {
                 created: revision,
                 modified: revision,
                 created_at: time,

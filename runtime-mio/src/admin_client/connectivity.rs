@@ -3,14 +3,16 @@
 //! Followers connect to their leader, so an ensemble works although nobody can reach the followers.
 //! Their ports are first needed in the next election.
 
-use super::transport::{self, send_diagnostic};
+use super::transport::{self, send_operator_request};
 use super::{NODE_TIMEOUT, RETRY_PAUSE, UNKNOWN_ADMIN_REQUEST_ERROR, UNKNOWN_REQUEST_ERROR};
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_core::types::{NodeId, RefuseReason, RequestResult};
+use zabkeeper_core::api::{
+    DiagnosticRequest, DiagnosticTarget, OperatorRequest, Refusal, RequestResult,
+};
+use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::Status;
-use zabkeeper_proto::{DiagnosticRequest, DiagnosticTarget};
 
 /// Time limit for the results of a node's probes. The node gives up earlier.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -52,8 +54,12 @@ pub(crate) fn probe_all(
             if Instant::now() >= deadline {
                 return false;
             }
-            **verdict = match send_diagnostic(address, request, NODE_TIMEOUT) {
-                Ok(RequestResult::Refused(RefuseReason::Busy)) => return true,
+            **verdict = match send_operator_request(
+                address,
+                OperatorRequest::Diagnose(request.clone()),
+                NODE_TIMEOUT,
+            ) {
+                Ok(RequestResult::Refused(Refusal::Busy)) => return true,
                 Ok(RequestResult::Done { .. }) => ProbeVerdict::Passed,
                 Ok(RequestResult::Invalid(why))
                     if why != UNKNOWN_REQUEST_ERROR && why != UNKNOWN_ADMIN_REQUEST_ERROR =>

@@ -4,12 +4,10 @@ use crate::client::{Client, ClientError, ClientOptions, Operations};
 use crate::net::exchange;
 use std::io;
 use std::time::Duration;
-use zabkeeper_core::store::Answer;
-use zabkeeper_core::types::RequestResult;
+use zabkeeper_core::api::{Op, OperatorRequest, RequestResult, Response};
 use zabkeeper_core::zab::Status;
-use zabkeeper_proto::client;
+use zabkeeper_proto::client::{self, ClientRequest};
 use zabkeeper_proto::frame::{Frame, Kind};
-use zabkeeper_proto::{AdminCall, DiagnosticRequest, encode_admin, encode_diagnostic};
 
 /// Queries the status of the node at `endpoint`. The error does not name the endpoint.
 pub(crate) fn query_status(endpoint: &str, timeout: Duration) -> Result<Status, String> {
@@ -30,31 +28,14 @@ pub(crate) fn describe_cause(error: &ClientError) -> String {
     }
 }
 
-pub(super) fn send_admin(
+pub(super) fn send_operator_request(
     address: &str,
-    admin_call: &AdminCall,
+    request: OperatorRequest,
     timeout: Duration,
-) -> io::Result<RequestResult<Answer>> {
-    let mut request = Vec::new();
-    encode_admin(1, admin_call, &mut request);
-    call_node(address, &request, timeout)
-}
-
-pub(super) fn send_diagnostic(
-    address: &str,
-    probe: &DiagnosticRequest,
-    timeout: Duration,
-) -> io::Result<RequestResult<Answer>> {
-    let mut request = Vec::new();
-    encode_diagnostic(1, probe, &mut request);
-    call_node(address, &request, timeout)
-}
-
-fn call_node(
-    address: &str,
-    request: &[u8],
-    timeout: Duration,
-) -> io::Result<RequestResult<Answer>> {
+) -> io::Result<RequestResult<Response>> {
+    let mut bytes = Vec::new();
+    let op = Op::Operator(Box::new(request));
+    client::encode_request(&ClientRequest { id: 1, timeout_ms: 0, op }, &mut bytes);
     let decode = |frame: &Frame<'_>| client::decode_reply(frame).ok().map(|reply| reply.result);
-    exchange(address, request, Kind::Reply, timeout, decode)
+    exchange(address, &bytes, Kind::Reply, timeout, decode)
 }

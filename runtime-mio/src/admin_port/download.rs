@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
-use zabkeeper_core::store::{Op, Path, Query};
-use zabkeeper_core::types::{ReadLevel, RequestResult};
+use zabkeeper_core::api::{Op, Path, Query, RequestResult};
+use zabkeeper_core::types::ReadLevel;
 
 const MAX_BUFFERED_PARTS: usize = 2;
 /// Length of the pause after each part, as a multiple of the time needed to copy the part. Without
@@ -66,7 +66,7 @@ async fn begin_backup(state: &Arc<PortState>) -> Result<(StateCopy, BackupHeader
         // read first: the node answers it once its state contains all acknowledged writes.
         let query = Query::Get { path: Path::root() };
         let read = Op::Read { query, level: ReadLevel::Linearizable };
-        match handle.request(read, CATCH_UP_TIMEOUT) {
+        match handle.execute(read, CATCH_UP_TIMEOUT) {
             RequestResult::Done { .. } => Ok(handle.copy_state()?),
             _ => Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "the node is not up to date")),
         }

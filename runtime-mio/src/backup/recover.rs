@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use zabkeeper_core::replica::App;
+use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::types::{ConnId, NodeId, Revision};
 use zabkeeper_core::zab::Membership;
 

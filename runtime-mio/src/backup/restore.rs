@@ -7,8 +7,10 @@ use crate::storage::OpenError;
 use std::fmt;
 use std::io::Read;
 use std::path::PathBuf;
-use zabkeeper_core::replica::{App, LoadError};
-use zabkeeper_core::store::{Answer, KeyValue, Path, Query, Tree};
+use zabkeeper_core::api::{KeyValue, Path, Query, Response};
+use zabkeeper_core::replica::LoadError;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{ClusterId, Digest, Epoch, Revision, WallTime};
 
 /// The ensemble that was created from a backup or from stopped nodes.
@@ -72,8 +74,8 @@ impl From<BackupError> for RestoreFailure {
 }
 
 /// Reads a whole backup into memory, and verifies it.
-pub(super) fn load_tree<R: Read>(reader: &mut BackupReader<R>) -> Result<Tree, RestoreFailure> {
-    let mut tree = Tree::empty();
+pub(super) fn load_tree<R: Read>(reader: &mut BackupReader<R>) -> Result<Store, RestoreFailure> {
+    let mut tree = Store::empty();
     while let Some(items) = reader.next_part()? {
         for item in items {
             tree.load(&item.key, &item.value).map_err(RestoreFailure::Load)?;
@@ -93,17 +95,17 @@ pub fn read_keys<R: Read>(reader: &mut BackupReader<R>) -> Result<Vec<KeyValue>,
 }
 
 /// All keys in ascending order, with their values. Includes the root only if it has a value.
-pub(super) fn list_all_keys(tree: &Tree) -> Vec<KeyValue> {
+pub(super) fn list_all_keys(tree: &Store) -> Vec<KeyValue> {
     let (mut entries, mut after) = (Vec::new(), None);
     // A listing contains only the keys below the root, so read the root separately.
     let has_value = |root: &KeyValue| root.value.as_ref().is_some_and(|value| !value.is_empty());
-    if let Answer::Node(root) = tree.query(&Query::Get { path: Path::root() }) {
+    if let Response::KeyValue(root) = tree.query(&Query::Get { path: Path::root() }) {
         entries.extend(root.filter(has_value));
     }
     loop {
         let (path, recursive, limit, values) = (Path::root(), true, 1_000, true);
-        let Answer::List(Some(page)) =
-            tree.query(&Query::List { path, recursive, after, limit, values })
+        let Response::List(Some(page)) =
+            tree.query(&Query::List { path, recursive, after, limit, with_values: values })
         else {
             return entries;
         };

@@ -6,8 +6,9 @@ use crate::storage::{OfflineDir, OpenError, has_node_data};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use zabkeeper_core::replica::App;
-use zabkeeper_core::store::{KeyValue, Tree};
+use zabkeeper_core::api::KeyValue;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Digest, Epoch, NodeId, Revision, Txid, Version};
 use zabkeeper_core::zab::{EntryBody, Membership, Position};
 
@@ -130,24 +131,24 @@ impl StoppedNode {
     }
 
     /// The state as of the last log entry.
-    pub(super) fn load_tree(&self) -> Result<Tree, StoppedNodeError> {
+    pub(super) fn load_tree(&self) -> Result<Store, StoppedNodeError> {
         let open_error = |error| StoppedNodeError::Open(self.dir.clone(), error);
         let stored = self.offline.open_state().map_err(open_error)?;
         let (log, applied) = (&self.offline.journal_state.log, stored.meta.applied);
         let tree = load_state(stored.items, stored.meta.digest, applied);
         let mut tree =
             tree.map_err(|error| StoppedNodeError::State(self.dir.clone(), Box::new(error)))?;
-        tree.enter_level(log.membership_at(applied.txid).level());
+        tree.set_feature_level(log.membership_at(applied.txid).level());
         for entry in log.entries_after(applied.txid) {
             match &entry.body {
-                EntryBody::Command(command) if !Tree::knows(command) => {
+                EntryBody::Command(command) if !Store::supports(command) => {
                     return Err(StoppedNodeError::Newer(self.dir.clone()));
                 }
                 EntryBody::Command(command) => {
                     tree.apply(entry.position().meta(), command);
-                    tree.effects().for_each(drop);
+                    tree.drain_effects().for_each(drop);
                 }
-                EntryBody::Membership(membership) => tree.enter_level(membership.level()),
+                EntryBody::Membership(membership) => tree.set_feature_level(membership.level()),
                 EntryBody::Lives(_) => {}
             }
         }

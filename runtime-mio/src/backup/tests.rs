@@ -5,14 +5,15 @@ use crate::config::ServerConfig;
 use crate::storage::{self, OpenError};
 use std::cell::Cell;
 use std::sync::Arc;
-use zabkeeper_core::replica::App;
-use zabkeeper_core::store::{Command, Path, Tree};
+use zabkeeper_core::api::{Command, Path};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{ConnId, EntryMeta, Revision, WallTime};
 use zabkeeper_core::zab::Member;
 
 /// A backup of a state with one key.
 fn backup_with_value(value: &str) -> Vec<u8> {
-    let mut tree = Tree::empty();
+    let mut tree = Store::empty();
     let meta = EntryMeta { revision: Revision::new(1), time: WallTime::default() };
     let path = Path::parse("key").unwrap();
     tree.apply(meta, &Command::Set { path, value: value.as_bytes().into() }.encode());

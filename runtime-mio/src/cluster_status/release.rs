@@ -5,12 +5,12 @@ use crate::net::exchange;
 use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
-use zabkeeper_core::store::Op;
-use zabkeeper_core::types::{Incarnation, RequestResult, Version};
+use zabkeeper_core::api::{Op, OperatorRequest, RequestResult};
+use zabkeeper_core::types::{Incarnation, Version};
 use zabkeeper_core::zab::Status;
 use zabkeeper_proto::client::{self, ClientRequest};
+use zabkeeper_proto::decode_release;
 use zabkeeper_proto::frame::Kind;
-use zabkeeper_proto::{AdminCall, decode_release, encode_admin};
 
 const FIRST_RELEASE: &str = "0.1.0";
 const SECOND_RELEASE: &str = "0.2.0";
@@ -59,7 +59,8 @@ fn query_release(address: &str, timeout: Duration) -> Option<(Incarnation, Strin
     }
     // The first two releases do not name themselves, but only the second knows operators' requests.
     request.clear();
-    encode_admin(1, &AdminCall::Identify, &mut request);
+    let op = Op::Operator(Box::new(OperatorRequest::Identify));
+    client::encode_request(&ClientRequest { id: 1, timeout_ms: 0, op }, &mut request);
     let reply =
         exchange(address, &request, Kind::Reply, timeout, |it| client::decode_reply(it).ok());
     let release = match reply.ok()?.result {

@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 use zabkeeper_core::replica::Replica;
-use zabkeeper_core::store::Tree;
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{ConnId, Digest};
 use zabkeeper_core::zab::{Position, SnapshotItem};
 
@@ -71,7 +71,7 @@ pub(super) struct BackupTracker {
 }
 
 impl BackupTracker {
-    pub(super) fn handle_request(&mut self, replica: &mut Replica<Tree>, call: CopyRequest) {
+    pub(super) fn handle_request(&mut self, replica: &mut Replica<Store>, call: CopyRequest) {
         match call {
             CopyRequest::Begin(reply_sender) if self.current_copy_id.is_some() => {
                 let _ = reply_sender.try_send(None);
@@ -99,7 +99,7 @@ impl BackupTracker {
         }
     }
 
-    fn end_copy(&mut self, replica: &mut Replica<Tree>) {
+    fn end_copy(&mut self, replica: &mut Replica<Store>) {
         replica.end_backup(BACKUP_CONN_ID);
         self.current_copy_id = None;
     }

@@ -1,6 +1,6 @@
 //! The sockets of all clients.
 
-use super::codec::{self, OperatorCall};
+use super::codec;
 use super::context::Context;
 use super::latency::{self, LatencyTracker};
 use super::ports::Port;
@@ -10,19 +10,18 @@ use crate::net::{Conn, ReadStatus};
 use log::Level;
 use mio::event::Event as PollEvent;
 use mio::net::TcpStream;
-use std::io;
-use std::mem;
 use std::net::SocketAddr;
 use std::task::Poll;
 use std::time::Duration;
+use std::{io, mem};
 use zabkeeper_client::parts::Clock;
+use zabkeeper_core::api::{Command, OperatorRequest, Query, Refusal, RequestResult, Response};
 use zabkeeper_core::service::{
     ClientFault, NextRequest, Reply, SocketReadResult, SocketWriteResult, Transport,
 };
-use zabkeeper_core::store::{Answer, Command, Query};
-use zabkeeper_core::types::{ConnId, RefuseReason, RequestResult, Txid, slot_index};
+use zabkeeper_core::types::{ConnId, Txid, slot_index};
 use zabkeeper_core::zab::{AdminRequest, ChangeError, Event, Status};
-use zabkeeper_proto::{AdminCall, ReplyEncoder, encode_status};
+use zabkeeper_proto::{ReplyEncoder, encode_status};
 
 /// Approximate maximum time per turn of the event loop for reading from clients. The same limit
 /// applies separately to writing to clients. If writing uses it up, watches with a backlog get the
@@ -108,7 +107,7 @@ impl ClientSockets {
         let status = cx.status();
         let result = RequestResult::Done {
             revision: status.revision,
-            answer: Answer::Status(Box::new(status)),
+            response: Response::Status(Box::new(status)),
         };
         for socket in self.sockets.iter_mut().flatten() {
             let Some(id) = socket.members_subscription_id else { continue };
@@ -175,21 +174,13 @@ impl Transport for ClientTransport<'_> {
                 return NextRequest::Invalid;
             }
         };
-        let codec::DecodedRequest {
-            mut inbound,
-            operator_call: admin,
-            members_subscription_id,
-            consumed,
-            bytes_to_skip,
-        } = request;
+        let codec::DecodedRequest { inbound, members_subscription_id, consumed, bytes_to_skip } =
+            request;
         socket.members_subscription_id = members_subscription_id.or(socket.members_subscription_id);
         socket.conn.consume(consumed);
         socket.bytes_to_skip = bytes_to_skip;
         let timer = inbound.op.as_ref().map_or(Timer::ClientRead, latency::timer_for);
         socket.latency.on_request(self.cx.now.at, timer);
-        if let Some(refused) = admin.and_then(|call| handle_operator_call(self.cx, call)) {
-            inbound.op = Err(Box::new(refused));
-        }
         let metrics = self.cx.telemetry.metrics();
         metrics.increment(Counter::ClientRequests);
         if inbound.op.as_ref().is_err_and(|result| matches!(**result, RequestResult::Invalid(_))) {
@@ -210,7 +201,7 @@ impl Transport for ClientTransport<'_> {
             self.cx.telemetry.metrics().increment(Counter::ClientRefused);
         }
         match result {
-            RequestResult::Done { answer: Answer::Status(status), .. } => {
+            RequestResult::Done { response: Response::Status(status), .. } => {
                 encode_status(id, status, crate::build_info::VERSION, socket.conn.output());
             }
             _ => append_exact(socket.conn.output(), |output| {
@@ -218,6 +209,16 @@ impl Transport for ClientTransport<'_> {
             }),
         }
         socket.conn.unsent_len()
+    }
+
+    fn execute_operator_request(
+        &mut self,
+        request: OperatorRequest,
+    ) -> Result<(), Box<RequestResult<Response>>> {
+        match handle_operator_request(self.cx, request) {
+            None => Ok(()),
+            Some(result) => Err(Box::new(result)),
+        }
     }
 
     fn write(&mut self, conn: ConnId) -> Option<SocketWriteResult> {
@@ -293,21 +294,25 @@ impl Transport for ClientTransport<'_> {
 
 /// Checks an operator's request, and queues it for the node if it is acceptable. Otherwise, returns
 /// the answer for the operator.
-fn handle_operator_call(cx: &mut Context, call: OperatorCall) -> Option<RequestResult<Answer>> {
-    let request = match call {
-        OperatorCall::Admin(AdminCall::Execute(request)) => request,
-        OperatorCall::Admin(AdminCall::Identify) => {
+fn handle_operator_request(
+    cx: &mut Context,
+    request: OperatorRequest,
+) -> Option<RequestResult<Response>> {
+    let request = match request {
+        OperatorRequest::Execute(request) => request,
+        OperatorRequest::Identify => {
             let why = "this node already belongs to an ensemble, and does not wait to be added";
             return Some(RequestResult::Invalid(why.to_owned()));
         }
-        OperatorCall::Diagnostic(probe) => {
+        OperatorRequest::Diagnose(probe) => {
             return probe_refusal(cx.diagnostics.poll_request(&cx.replica, &probe, cx.now.at));
         }
+        _ => return Some(RequestResult::Refused(Refusal::Unsupported)),
     };
     match cx.replica.node().check_admin(&request) {
         Ok(()) => {}
         Err(ChangeError::NotLeading) => {
-            return Some(RequestResult::Refused(RefuseReason::NoLeader));
+            return Some(RequestResult::Refused(Refusal::NoLeader));
         }
         Err(error) => return Some(RequestResult::Invalid(error.to_string())),
     }
@@ -323,9 +328,9 @@ fn handle_operator_call(cx: &mut Context, call: OperatorCall) -> Option<RequestR
 }
 
 /// The answer to a request whose probes are still running, or have failed.
-fn probe_refusal(probes: Poll<Result<(), String>>) -> Option<RequestResult<Answer>> {
+fn probe_refusal(probes: Poll<Result<(), String>>) -> Option<RequestResult<Response>> {
     match probes {
-        Poll::Pending => Some(RequestResult::Refused(RefuseReason::Busy)),
+        Poll::Pending => Some(RequestResult::Refused(Refusal::Busy)),
         Poll::Ready(result) => result.err().map(RequestResult::Invalid),
     }
 }

@@ -11,12 +11,10 @@ use mio::event::Event as PollEvent;
 use mio::net::TcpStream;
 use std::net::SocketAddr;
 use std::sync::mpsc::SyncSender;
+use zabkeeper_core::api::{Effect, Op, Query, RequestResult, Response};
 use zabkeeper_core::replica::ClientRequest;
 use zabkeeper_core::service::{InboundRequest, Service};
-use zabkeeper_core::store::{Answer, Effect, Op, Query};
-use zabkeeper_core::types::{
-    ConnId, Instant, Micros, RequestId, RequestResult, Revision, SessionId,
-};
+use zabkeeper_core::types::{ConnId, Instant, Micros, RequestId, Revision, SessionId};
 
 /// Time for which requests from a client may remain unread before a warning is logged.
 const OVERLOAD_WARNING_DELAY: Micros = Micros::millis(1_000);
@@ -127,7 +125,7 @@ impl ClientHandler {
         cx: &Context,
         op: Op,
         timeout: Micros,
-        reply_sender: SyncSender<RequestResult<Answer>>,
+        reply_sender: SyncSender<RequestResult<Response>>,
     ) {
         let request = InboundRequest {
             id: self.local_requests.add(reply_sender),
@@ -162,7 +160,7 @@ impl ClientHandler {
     }
 
     /// Passes the result of a request to the client service.
-    pub(super) fn on_result(&mut self, request_id: RequestId, result: RequestResult<Answer>) {
+    pub(super) fn on_result(&mut self, request_id: RequestId, result: RequestResult<Response>) {
         self.service.on_result(request_id, result);
     }
 

@@ -3,16 +3,14 @@
 
 use crate::metrics::Counter;
 use std::fmt;
+use zabkeeper_core::api::{Op, Refusal, RequestResult, Response};
 use zabkeeper_core::service::InboundRequest;
-use zabkeeper_core::store::{Answer, Op, request_cost};
-use zabkeeper_core::types::{Micros, RefuseReason, RequestResult, Version};
+use zabkeeper_core::store::request_cost;
+use zabkeeper_core::types::{Micros, Version};
 use zabkeeper_core::zab::{Message, Probe, SUPPORTED_VERSIONS};
 use zabkeeper_proto::client::{self, ClientRequest};
 use zabkeeper_proto::fragments::{self, Reassembler};
-use zabkeeper_proto::{
-    AdminCall, DecodeError, DiagnosticRequest, FrameError, decode_admin, decode_diagnostic, frame,
-    peer,
-};
+use zabkeeper_proto::{DecodeError, FrameError, frame, peer};
 
 /// Maximum size in bytes of everything in a request except the command, such as the frame header
 /// and the request's id and timeout. It is added to the maximum size of a command, which already
@@ -70,19 +68,10 @@ pub(super) fn decode_probe(bytes: &[u8], limit: usize) -> Option<Probe> {
     zabkeeper_proto::probe::decode(&frame::parse(bytes, frame::Kind::Peer, limit).ok()??)
 }
 
-/// A request that the runtime handles, not the client service.
-pub(super) enum OperatorCall {
-    Admin(AdminCall),
-    Diagnostic(DiagnosticRequest),
-}
-
 /// A complete request, or the start of one that is too long.
 pub(super) struct DecodedRequest {
     /// The request itself, or its result if the request is too long or invalid.
     pub(super) inbound: InboundRequest,
-    /// The operator's command, if the request contains one. In this case, `inbound` is a status
-    /// query, because the node answers an accepted command with its status.
-    pub(super) operator_call: Option<OperatorCall>,
     /// The id with which the client wants to be notified of changes of the membership.
     pub(super) members_subscription_id: Option<u64>,
     /// Number of bytes to remove from the buffer.
@@ -118,17 +107,15 @@ pub(super) fn decode_request(
         let id = client::peek_request_id(parsed.body());
         let inbound = InboundRequest {
             bytes: limit,
-            ..rejected_request(id, RequestResult::Refused(RefuseReason::TooLarge))
+            ..rejected_request(id, RequestResult::Refused(Refusal::TooLarge))
         };
         return Ok(Some(DecodedRequest {
             inbound,
-            operator_call: None,
             members_subscription_id: None,
             consumed: parsed.encoded_len(),
             bytes_to_skip: 0,
         }));
     }
-    let mut operator_call = None;
     let inbound = match client::decode_request(&parsed) {
         Ok(ClientRequest { id, timeout_ms, op }) => InboundRequest {
             id,
@@ -139,37 +126,23 @@ pub(super) fn decode_request(
         Err(error @ (DecodeError::Version { .. } | DecodeError::VersionRejected(_))) => {
             return Err(error.into());
         }
-        Err(error) => match (decode_operator_call(&parsed), client::request_id(&parsed)) {
-            (Some((id, call)), _) => {
-                operator_call = Some(call);
-                InboundRequest { id, timeout: Micros::new(0), bytes: cost, op: Ok(Op::Status) }
-            }
-            (_, Some(id)) => rejected_request(id, RequestResult::Invalid(error.to_string())),
-            (_, None) => return Err(error.into()),
+        Err(error) => match client::request_id(&parsed) {
+            Some(id) => rejected_request(id, RequestResult::Invalid(error.to_string())),
+            None => return Err(error.into()),
         },
     };
     let is_status = matches!(inbound.op, Ok(Op::Status));
     let members_subscription_id = if is_status { client::subscription_id(&parsed) } else { None };
     Ok(Some(DecodedRequest {
         inbound,
-        operator_call,
         members_subscription_id,
         consumed: parsed.encoded_len(),
         bytes_to_skip: 0,
     }))
 }
 
-fn decode_operator_call(parsed: &frame::Frame<'_>) -> Option<(u64, OperatorCall)> {
-    match decode_admin(parsed)? {
-        (id, Ok(call)) => Some((id, OperatorCall::Admin(call))),
-        (_, Err(_)) => {
-            decode_diagnostic(parsed).map(|(id, probe)| (id, OperatorCall::Diagnostic(probe)))
-        }
-    }
-}
-
 /// A request that is not executed, but answered with the result `result`.
-fn rejected_request(id: u64, result: RequestResult<Answer>) -> InboundRequest {
+fn rejected_request(id: u64, result: RequestResult<Response>) -> InboundRequest {
     InboundRequest { id, timeout: Micros::new(0), bytes: 0, op: Err(Box::new(result)) }
 }
 
@@ -183,17 +156,9 @@ pub(super) fn missing_request_bytes(bytes: &[u8], max_command_bytes: usize) -> u
 fn reject_oversized(bytes: &[u8], len: usize) -> Option<DecodedRequest> {
     let start = bytes.get(frame::HEADER_BYTES..)?.first_chunk::<REQUEST_ID_PREFIX_BYTES>()?;
     let (consumed, bytes_to_skip) = (frame::HEADER_BYTES + start.len(), len - start.len());
-    let inbound = rejected_request(
-        client::peek_request_id(start),
-        RequestResult::Refused(RefuseReason::TooLarge),
-    );
-    Some(DecodedRequest {
-        inbound,
-        operator_call: None,
-        members_subscription_id: None,
-        consumed,
-        bytes_to_skip,
-    })
+    let inbound =
+        rejected_request(client::peek_request_id(start), RequestResult::Refused(Refusal::TooLarge));
+    Some(DecodedRequest { inbound, members_subscription_id: None, consumed, bytes_to_skip })
 }
 
 /// Appends a message between nodes to `out`, encoded in the given protocol version.
@@ -280,7 +245,7 @@ impl fmt::Display for ProtocolError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zabkeeper_core::store::{Check, Command, ExpectedState, Path, Step, Txn};
+    use zabkeeper_core::api::{Check, Command, ExpectedState, Path, Step, Txn};
 
     const REQUEST_ID: u64 = 7;
     /// With this limit for commands, a request may cost 64 KiB, which is 1,024 checks and steps.
@@ -288,7 +253,7 @@ mod tests {
 
     fn txn_of_tiny_elements(checks: usize, then: usize, otherwise: usize) -> Command {
         let path = Path::parse("a").unwrap();
-        Command::Transact(Txn {
+        Command::Txn(Txn {
             checks: vec![Check { path: path.clone(), expected: ExpectedState::Absent }; checks],
             then: vec![Step::Get(path.clone()); then],
             otherwise: vec![Step::Get(path); otherwise],
@@ -318,7 +283,7 @@ mod tests {
         for (checks, then, otherwise) in [(1_025, 0, 0), (0, 1_025, 0), (0, 0, 1_025)] {
             let (inbound, consumed) = round_trip(txn_of_tiny_elements(checks, then, otherwise));
             assert!(consumed < MAX_COMMAND_BYTES);
-            let refused = Box::new(RequestResult::Refused(RefuseReason::TooLarge));
+            let refused = Box::new(RequestResult::Refused(Refusal::TooLarge));
             assert_eq!((inbound.id, inbound.op), (REQUEST_ID, Err(refused)));
             assert_eq!(inbound.bytes, 1_024 * 64, "counting the elements is work too");
         }
@@ -328,7 +293,7 @@ mod tests {
     fn a_transaction_with_large_elements_costs_its_size() {
         let expected = ExpectedState::Value(vec![0; 1_000].into());
         let checks = vec![Check { path: Path::root(), expected }; 10];
-        let (inbound, consumed) = round_trip(Command::Transact(Txn { checks, ..Txn::default() }));
+        let (inbound, consumed) = round_trip(Command::Txn(Txn { checks, ..Txn::default() }));
         assert_eq!(inbound.bytes, consumed);
     }
 }

@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use zabkeeper_core::replica::Replica;
 use zabkeeper_core::service::NodeBacklog;
-use zabkeeper_core::store::Tree;
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{NodeId, Now};
 use zabkeeper_core::zab::{Event, Member, Membership, Note, Status};
 
@@ -25,7 +25,7 @@ pub(super) struct Context {
     pub(super) telemetry: Telemetry,
     pub(super) diagnostics: Diagnostics,
     /// The node and its tree. Only the event loop passes input to the node.
-    pub(super) replica: Replica<Tree>,
+    pub(super) replica: Replica<Store>,
     /// Events that the node has not processed yet, in order.
     pub(super) pending_events: VecDeque<Event>,
     pub(super) shared: Arc<ServerShared>,

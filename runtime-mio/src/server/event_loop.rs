@@ -33,10 +33,11 @@ use std::mem;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 use zabkeeper_client::parts::Clock;
+use zabkeeper_core::api::{Refusal, RequestResult};
 use zabkeeper_core::replica::{ClientOutput, Input, Outputs};
 use zabkeeper_core::service::NodeBacklog;
-use zabkeeper_core::store::Tree;
-use zabkeeper_core::types::{Instant, Micros, RefuseReason, RequestResult};
+use zabkeeper_core::store::Store;
+use zabkeeper_core::types::{Instant, Micros};
 use zabkeeper_core::zab::{Action, Event, HaltReason};
 
 /// Interval at which connections are checked for missed deadlines.
@@ -58,7 +59,7 @@ pub(super) struct EventLoop {
     listeners: Listeners,
     pub(super) handlers: PortHandlers,
     disk: DiskQueue,
-    outputs: Outputs<Tree>,
+    outputs: Outputs<Store>,
     inbox: Receiver<LoopRequest>,
     backup: BackupTracker,
     next_sweep_at: Option<Instant>,
@@ -79,7 +80,7 @@ impl EventLoop {
         cx: Context,
         (listeners, handlers): (Listeners, PortHandlers),
         disk: DiskQueue,
-        outputs: Outputs<Tree>,
+        outputs: Outputs<Store>,
         inbox: Receiver<LoopRequest>,
     ) -> Self {
         Self {
@@ -326,7 +327,7 @@ impl EventLoop {
         if self.exit_reason.is_some() {
             // The node has halted, so refuse these requests: they are certainly not executed.
             for request in requests {
-                let refused = RequestResult::Refused(RefuseReason::Stopping);
+                let refused = RequestResult::Refused(Refusal::Stopping);
                 self.handlers.clients.on_result(request.ticket, refused);
             }
         } else if !requests.is_empty() {
@@ -370,7 +371,9 @@ impl EventLoop {
         let clients = &mut self.handlers.clients;
         for output in client_outputs.drain(..) {
             match output {
-                ClientOutput::Reply(request_id, result) => clients.on_result(request_id, result),
+                ClientOutput::Reply(request_id, result) => {
+                    clients.on_result(request_id, result.into())
+                }
                 ClientOutput::Applied(revision, effect_range) => {
                     clients.on_applied(revision, &effects[effect_range])
                 }

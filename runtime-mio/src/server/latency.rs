@@ -2,8 +2,8 @@
 
 use crate::metrics::{Counter, Metrics, Timer};
 use std::collections::VecDeque;
-use zabkeeper_core::store::Op;
-use zabkeeper_core::types::{Instant, RequestResult};
+use zabkeeper_core::api::{Op, RequestResult};
+use zabkeeper_core::types::Instant;
 
 /// The start times of the requests that wait for an answer, oldest first. The oldest entry is
 /// stored outside the queue, so that a client with one request at a time causes no allocation.
@@ -38,7 +38,7 @@ pub(super) const fn result_counter<T>(timer: Timer, result: &RequestResult<T>) -
 pub(super) const fn timer_for(op: &Op) -> Timer {
     match op {
         Op::Write(_) => Timer::ClientWrite,
-        Op::Read { .. } | Op::Status => Timer::ClientRead,
+        _ => Timer::ClientRead,
     }
 }
 
@@ -74,7 +74,7 @@ impl LatencyTracker {
 mod tests {
     use super::*;
     use std::time::Duration;
-    use zabkeeper_core::types::RefuseReason;
+    use zabkeeper_core::api::Refusal;
 
     #[test]
     fn latency_is_measured_from_request_to_reply() {
@@ -87,7 +87,7 @@ mod tests {
         }
         let outcomes = [
             RequestResult::Unknown,
-            RequestResult::Refused(RefuseReason::Busy),
+            RequestResult::Refused(Refusal::Busy),
             RequestResult::Invalid(String::new()),
         ];
         for (answered, result) in [3, 4, 5].into_iter().zip(outcomes) {

@@ -61,8 +61,8 @@ use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
-use zabkeeper_core::store::{Answer, Op};
-use zabkeeper_core::types::{Micros, NodeId, RefuseReason, RequestResult};
+use zabkeeper_core::api::{Op, Refusal, RequestResult, Response};
+use zabkeeper_core::types::{Micros, NodeId};
 use zabkeeper_core::zab::{HaltReason, ProbeResult, Status};
 
 #[doc(hidden)]
@@ -135,11 +135,11 @@ enum LoopRequest {
 /// A caller that waits for the answer to a request. If the event loop ends before it takes the
 /// request, the caller receives a refusal, because the request was certainly not executed.
 #[derive(Debug)]
-struct ReplyGuard(Option<SyncSender<RequestResult<Answer>>>);
+struct ReplyGuard(Option<SyncSender<RequestResult<Response>>>);
 
 impl ReplyGuard {
     /// Records that the event loop has taken the request. Returns the channel for the answer.
-    fn into_sender(mut self) -> Option<SyncSender<RequestResult<Answer>>> {
+    fn into_sender(mut self) -> Option<SyncSender<RequestResult<Response>>> {
         self.0.take()
     }
 }
@@ -147,7 +147,7 @@ impl ReplyGuard {
 impl Drop for ReplyGuard {
     fn drop(&mut self) {
         if let Some(reply_sender) = &self.0 {
-            let _ = reply_sender.try_send(RequestResult::Refused(RefuseReason::Stopping));
+            let _ = reply_sender.try_send(RequestResult::Refused(Refusal::Stopping));
         }
     }
 }
@@ -245,14 +245,14 @@ impl Handle {
     /// Executes `op` on the node. If there is no leader, waits for one. Returns after about
     /// `timeout` at the latest. The result of a write is `Unknown` if it is uncertain whether the
     /// write was executed, for example because the leader did not answer in time.
-    pub fn request(&self, op: Op, timeout: Duration) -> RequestResult<Answer> {
+    pub fn execute(&self, op: Op, timeout: Duration) -> RequestResult<Response> {
         let started_at = Instant::now();
         loop {
             // The node waits for a leader only briefly, and then refuses the request. A refused
             // request was not executed, so it is safe to repeat it.
             let result =
                 self.request_once(op.clone(), timeout.saturating_sub(started_at.elapsed()));
-            let has_no_leader = matches!(result, RequestResult::Refused(RefuseReason::NoLeader));
+            let has_no_leader = matches!(result, RequestResult::Refused(Refusal::NoLeader));
             if !has_no_leader || started_at.elapsed() + NO_LEADER_RETRY_DELAY >= timeout {
                 return result;
             }
@@ -260,7 +260,7 @@ impl Handle {
         }
     }
 
-    fn request_once(&self, op: Op, timeout: Duration) -> RequestResult<Answer> {
+    fn request_once(&self, op: Op, timeout: Duration) -> RequestResult<Response> {
         let is_write = matches!(op, Op::Write(_));
         let (reply_sender, reply_receiver) = sync_channel(1);
         let timeout_micros = Micros::new(u64::try_from(timeout.as_micros()).unwrap_or(u64::MAX));
@@ -269,12 +269,12 @@ impl Handle {
             .send_request(LoopRequest::Request { op, timeout: timeout_micros, reply_sender })
             .is_err()
         {
-            return RequestResult::Refused(RefuseReason::Stopping);
+            return RequestResult::Refused(Refusal::Stopping);
         }
         reply_receiver.recv().unwrap_or(if is_write {
             RequestResult::Unknown
         } else {
-            RequestResult::Refused(RefuseReason::Stopping)
+            RequestResult::Refused(Refusal::Stopping)
         })
     }
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
-use zabkeeper_core::replica::App;
+use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::types::WallTime;
 use zabkeeper_core::zab::Status;
 
@@ -113,7 +113,7 @@ impl EventLoop {
             Gauge::LogMemory => status.log_bytes,
             Gauge::StateKeys => tree.len(),
             Gauge::StateSessions => tree.session_count(),
-            Gauge::StateMemory => tree.bytes(),
+            Gauge::StateMemory => tree.memory_bytes(),
             Gauge::StateMemoryLimit => self.cx.shared.max_state_bytes,
         };
         let gauges = Gauge::ALL.iter().map(|gauge| (*gauge, gauge_value(*gauge) as u64)).collect();

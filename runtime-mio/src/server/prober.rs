@@ -9,8 +9,7 @@ use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
-use zabkeeper_core::store::{Answer, Op};
-use zabkeeper_core::types::RequestResult;
+use zabkeeper_core::api::{Op, RequestResult, Response};
 use zabkeeper_core::zab::{
     MAX_VOTERS, Member, Probe, ProbeOrigin, ProbeReply, ProbeResult, RoleStatus, SenderRecord,
     Status,
@@ -79,7 +78,7 @@ impl ProbeTarget {
             &mut request,
         );
         let decode = |frame: &frame::Frame<'_>| match client::decode_reply(frame).ok()?.result {
-            RequestResult::Done { answer: Answer::Status(status), .. } => Some(status),
+            RequestResult::Done { response: Response::Status(status), .. } => Some(status),
             _ => None,
         };
         let kind = frame::Kind::Reply;

@@ -25,9 +25,10 @@ use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex};
 use std::{fmt, io};
 use zabkeeper_client::parts::Clock;
-use zabkeeper_core::replica::{App, LoadError, Replica};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::replica::{LoadError, Replica};
 use zabkeeper_core::service::{Limits, NodeBacklog, Service};
-use zabkeeper_core::store::Tree;
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{BootToken, Digest, Incarnation, NodeId, RequestId, Txid};
 use zabkeeper_core::zab::{JoinInfo, Member, Membership, Position, RestoreError};
 
@@ -449,8 +450,8 @@ pub(crate) fn load_state(
     mut items: storage::StateIter,
     stored: Digest,
     applied: Position,
-) -> Result<Tree, StartError> {
-    let (mut tree, at) = (Tree::empty(), applied.txid);
+) -> Result<Store, StartError> {
+    let (mut tree, at) = (Store::empty(), applied.txid);
     let state_error = |error| StartError::State { at, error };
     while let Some((key, value)) = items.read_next()? {
         tree.load(key, value).map_err(state_error)?;

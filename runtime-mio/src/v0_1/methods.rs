@@ -15,8 +15,10 @@ use crate::storage::{
 use serde_json::Value;
 use std::io::{self, Read};
 use std::path::Path;
+use std::time::Duration;
 use zabkeeper_client::{ClientError, ClientOptions};
-use zabkeeper_core::types::{Digest, NodeId, Revision};
+use zabkeeper_core::store::{Answer, Op};
+use zabkeeper_core::types::{Digest, NodeId, ReplicaResult, Revision};
 use zabkeeper_core::zab::{Position, Retention, SnapshotItem, Status};
 
 #[doc(hidden)]
@@ -185,6 +187,10 @@ impl Generations {
 
 #[doc(hidden)]
 impl Handle {
+    pub fn request(&self, op: Op, timeout: Duration) -> ReplicaResult<Answer> {
+        self.execute(op.into(), timeout).into()
+    }
+
     #[deprecated = "renamed to `exit_reason`"]
     pub fn exited(&self) -> Option<ExitReason> {
         self.exit_reason()

@@ -9,8 +9,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
-use zabkeeper_core::store::{Answer, Command, Op, Path, Query};
-use zabkeeper_core::types::{NodeId, ReadLevel, RequestResult, Revision};
+use zabkeeper_core::api::{Command, Op, Path, Query, RequestResult, Response};
+use zabkeeper_core::types::{NodeId, ReadLevel, Revision};
 use zabkeeper_core::zab::{Member, Membership, RoleStatus};
 use zabkeeper_proto::client::{self, ClientReply, ClientRequest};
 use zabkeeper_proto::frame;
@@ -54,15 +54,15 @@ impl TestEnsemble {
 
     /// Writes a key through the node with this index.
     pub(crate) fn set(&self, index: usize, key: &str, value: &[u8]) {
-        match self.servers[index].handle().request(set_op(key, value), STEP_TIMEOUT) {
-            RequestResult::Done { answer: Answer::Written(Ok(_)), .. } => {}
+        match self.servers[index].handle().execute(set_op(key, value), STEP_TIMEOUT) {
+            RequestResult::Done { response: Response::Written(Ok(_)), .. } => {}
             other => panic!("writing {key} ended as {other:?}"),
         }
     }
 
     /// Reads a key through the node with this index.
     pub(crate) fn get(&self, index: usize, key: &str) -> Option<Vec<u8>> {
-        value_of(self.servers[index].handle().request(get_op(key), STEP_TIMEOUT))
+        value_of(self.servers[index].handle().execute(get_op(key), STEP_TIMEOUT))
     }
 
     /// Returns the value of the counter `name` of the node with this index.
@@ -153,9 +153,9 @@ fn read_op(key: &str, level: ReadLevel) -> Op {
 }
 
 /// Extracts the value from the result of a `get`. Returns `None` if the key does not exist.
-pub(crate) fn value_of(result: RequestResult<Answer>) -> Option<Vec<u8>> {
+pub(crate) fn value_of(result: RequestResult<Response>) -> Option<Vec<u8>> {
     match result {
-        RequestResult::Done { answer: Answer::Node(found), .. } => {
+        RequestResult::Done { response: Response::KeyValue(found), .. } => {
             found.map(|found| found.value.unwrap().to_vec())
         }
         other => panic!("reading ended as {other:?}"),
@@ -196,7 +196,7 @@ impl RawClient {
         }
     }
 
-    pub(crate) fn call(&mut self, id: u64, op: Op) -> RequestResult<Answer> {
+    pub(crate) fn call(&mut self, id: u64, op: Op) -> RequestResult<Response> {
         self.send(id, op);
         let reply = self.receive();
         assert_eq!(reply.id, id);

@@ -12,20 +12,20 @@ use super::sessions::is_same_answer;
 use super::{CheckResult, ensure};
 use crate::clients::history::{CallHistory, ClientCall};
 use crate::run::plan::OpKind;
-use zabkeeper_core::store::{Answer, Command};
-use zabkeeper_core::types::{RequestResult, Revision};
+use zabkeeper_core::api::{Command, RequestResult, Response};
+use zabkeeper_core::types::Revision;
 use zabkeeper_core::zab::EntryBody;
 
 /// Checks a node's answer to a call.
 pub fn check_answer(
     call: &ClientCall,
-    result: &RequestResult<Answer>,
+    result: &RequestResult<Response>,
     log: &GlobalLog,
 ) -> CheckResult {
     match result {
         RequestResult::Done {
             revision,
-            answer: answer @ (Answer::Written(_) | Answer::Transacted(_)),
+            response: answer @ (Response::Written(_) | Response::Txn(_)),
         } => {
             let committed = log.entry_at_revision(*revision).and_then(|entry| match &entry.body {
                 EntryBody::Command(bytes) => Command::decode(bytes).ok(),
@@ -47,10 +47,10 @@ pub fn check_answer(
             );
         }
         // A write that the session refused must not have taken effect.
-        RequestResult::Done { answer: Answer::Session(Err(_)), .. } => {
+        RequestResult::Done { response: Response::Session(Err(_)), .. } => {
             check_not_committed(call, log)?
         }
-        RequestResult::Done { revision: applied, answer } => {
+        RequestResult::Done { revision: applied, response: answer } => {
             ensure!(
                 *applied == Revision::ZERO || log.entry_at_revision(*applied).is_some(),
                 "NoUncommittedRead (22)",
@@ -76,9 +76,9 @@ pub fn check_answer(
 
 /// Checks the result that a client receives: the order of revisions must agree with the order of
 /// calls.
-pub fn check_real_time_order(call: &ClientCall, result: &RequestResult<Answer>) -> CheckResult {
+pub fn check_real_time_order(call: &ClientCall, result: &RequestResult<Response>) -> CheckResult {
     match result {
-        RequestResult::Done { revision, answer: Answer::Written(_) | Answer::Transacted(_) } => {
+        RequestResult::Done { revision, response: Response::Written(_) | Response::Txn(_) } => {
             ensure!(
                 *revision > call.min_revision,
                 "Linearizable (23)",
@@ -87,7 +87,7 @@ pub fn check_real_time_order(call: &ClientCall, result: &RequestResult<Answer>) 
                 call.min_revision
             );
         }
-        RequestResult::Done { answer: Answer::Session(Err(_)), .. } => {}
+        RequestResult::Done { response: Response::Session(Err(_)), .. } => {}
         RequestResult::Done { revision: applied, .. } => {
             ensure!(
                 *applied >= call.min_revision,
@@ -143,10 +143,11 @@ pub fn check_ended_by_deadline(call: &ClientCall) -> CheckResult {
 /// Checks at the end of a run that no refused request took effect.
 pub fn check_refused_calls(clients: &CallHistory, log: &GlobalLog) -> CheckResult {
     for call in clients.calls.iter().filter(|call| !call.from_old_ensemble) {
-        let is_refusal = |result: &RequestResult<Answer>| {
+        let is_refusal = |result: &RequestResult<Response>| {
             matches!(
                 result,
-                RequestResult::Refused(_) | RequestResult::Done { answer: Answer::Session(_), .. }
+                RequestResult::Refused(_)
+                    | RequestResult::Done { response: Response::Session(_), .. }
             )
         };
         if call.outcome.as_ref().is_some_and(|(_, result)| is_refusal(result)) {

@@ -3,7 +3,7 @@
 
 use super::{Violation, ensure};
 use crate::world::World;
-use zabkeeper_core::store::{KeyValue, Owner};
+use zabkeeper_core::api::{KeyValue, Owner};
 
 /// The run does not wait for longer timeouts, because simulating them takes too long.
 const MAX_AWAITED_TIMEOUT_MILLIS: u64 = 3_000;

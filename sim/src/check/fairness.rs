@@ -3,9 +3,11 @@
 
 use super::{CheckResult, ensure};
 use std::collections::BTreeMap;
-use zabkeeper_core::replica::{App, ClientRequest, Request};
+use zabkeeper_core::api::{Command, Query, Response, Step};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::replica::{ClientRequest, Request};
 use zabkeeper_core::service::Service;
-use zabkeeper_core::store::{Answer, Command, Query, Step, Tree};
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::RequestId;
 
 /// Checks that no connection waits for a small part of the memory that is still free.
@@ -33,7 +35,7 @@ impl LargeDeletions {
     pub fn on_requests_started(
         &mut self,
         service: &Service,
-        tree: &Tree,
+        tree: &Store,
         requests: &[ClientRequest<Query>],
     ) -> CheckResult {
         let batch = service.limits().batch;
@@ -59,11 +61,11 @@ impl LargeDeletions {
 }
 
 /// Number of children of the key that a transaction deletes recursively in its first step.
-fn deleted_children(tree: &Tree, request: &Request<Query>) -> usize {
+fn deleted_children(tree: &Store, request: &Request<Query>) -> usize {
     if let Request::Write(body) = request
-        && let Ok(Command::Transact(txn)) = Command::decode(body)
+        && let Ok(Command::Txn(txn)) = Command::decode(body)
         && let Some(Step::Delete { path, recursive: true }) = txn.then.first()
-        && let Answer::Node(Some(key)) = tree.query(&Query::Get { path: path.clone() })
+        && let Response::KeyValue(Some(key)) = tree.query(&Query::Get { path: path.clone() })
     {
         return key.stat.children as usize;
     }

@@ -10,8 +10,9 @@ use super::{CheckResult, ensure, members};
 use crate::world::host::Host;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use zabkeeper_core::replica::App;
-use zabkeeper_core::store::{Answer, Command, Effect, KeyValue, Path, Query, Tree};
+use zabkeeper_core::api::{Command, Effect, KeyValue, Path, Query, Response};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Digest, NodeId, Payload, Revision, Txid};
 use zabkeeper_core::zab::{
     Entry, EntryBody, Membership, Position, RecordedToken, RequestOrigin, Status,
@@ -30,21 +31,21 @@ pub struct GlobalLog {
     /// Last committed *life* of each member. A life is a random number that a node chooses at each
     /// start and stores on its disk. A disk that lacks the committed life is an old copy.
     boot_tokens: BTreeMap<NodeId, RecordedToken>,
-    reference_tree: Tree,
+    reference_tree: Store,
     digests: BTreeMap<Txid, Digest>,
-    answers: BTreeMap<Revision, Answer>,
+    answers: BTreeMap<Revision, Response>,
     effects: BTreeMap<Revision, Arc<[Effect]>>,
     /// Sessions and their commands.
     pub sessions: SessionChecker,
     /// Lifetimes of keys that can expire.
     pub ttls: TtlChecker,
-    key_history: BTreeMap<Path, Vec<(Revision, Answer)>>,
+    key_history: BTreeMap<Path, Vec<(Revision, Response)>>,
 }
 
 impl GlobalLog {
     /// Creates the history of an ensemble with these initial members.
     pub fn new(initial: Arc<Membership>) -> Self {
-        let reference_tree = Tree::empty();
+        let reference_tree = Store::empty();
         let root = Path::root();
         let empty = reference_tree.query(&Query::Get { path: root.clone() });
         Self {
@@ -152,17 +153,22 @@ impl GlobalLog {
     }
 
     /// Answer to the command of an entry.
-    pub fn answer(&self, at: Revision) -> Option<&Answer> {
+    pub fn answer(&self, at: Revision) -> Option<&Response> {
         self.answers.get(&at)
     }
 
     /// True if `answer` is the correct answer to a query of the state after the entry `at`. A
     /// listing may be cut short if it reports that more keys follow.
-    pub fn is_correct_answer(&self, query: &Query, at: Revision, answer: &Answer) -> bool {
+    pub fn is_correct_answer(&self, query: &Query, at: Revision, answer: &Response) -> bool {
         match (query, answer) {
-            (Query::Get { path }, Answer::Node(found)) => self.key_at(path, at) == found.as_ref(),
-            (Query::List { path, .. }, Answer::List(None)) => self.key_at(path, at).is_none(),
-            (Query::List { path, recursive, after, limit, values }, Answer::List(Some(page))) => {
+            (Query::Get { path }, Response::KeyValue(found)) => {
+                self.key_at(path, at) == found.as_ref()
+            }
+            (Query::List { path, .. }, Response::List(None)) => self.key_at(path, at).is_none(),
+            (
+                Query::List { path, recursive, after, limit, with_values: values },
+                Response::List(Some(page)),
+            ) => {
                 let below =
                     self.key_history.range(path..).take_while(|(key, _)| key.starts_with(path));
                 let is_listed = |key: &Path| {
@@ -190,7 +196,7 @@ impl GlobalLog {
         let changes = self.key_history.get(path)?;
         let end = changes.partition_point(|(revision, _)| *revision <= at);
         match changes.get(end.checked_sub(1)?)? {
-            (_, Answer::Node(found)) => found.as_ref(),
+            (_, Response::KeyValue(found)) => found.as_ref(),
             _ => None,
         }
     }
@@ -305,7 +311,7 @@ impl GlobalLog {
                 members::check_successor(&self.memberships, &self.boot_tokens, membership)?;
                 self.boot_tokens = members::boot_tokens(membership);
                 self.memberships.push(membership.clone());
-                self.reference_tree.enter_level(membership.level());
+                self.reference_tree.set_feature_level(membership.level());
             }
         }
         self.digests.insert(entry.txid, self.reference_tree.digest());
@@ -322,9 +328,9 @@ impl GlobalLog {
         let leader_command = command.as_ref().filter(|_| entry.origin.is_none());
         let expired = leader_command.map(TtlChecker::expired_paths).unwrap_or_default();
         let before = |path: &Path| self.reference_tree.query(&Query::Get { path: path.clone() });
-        let expired: Vec<Answer> = expired.into_iter().map(before).collect();
+        let expired: Vec<Response> = expired.into_iter().map(before).collect();
         let answer = self.reference_tree.apply_command(entry.position().meta(), bytes);
-        let effects: Arc<[Effect]> = self.reference_tree.effects().collect();
+        let effects: Arc<[Effect]> = self.reference_tree.drain_effects().collect();
         for effect in &*effects {
             // The state of the parent key may change as well, because it includes the number of
             // children.
@@ -340,7 +346,7 @@ impl GlobalLog {
         }
         let Some(command) = command else { return Ok(()) };
         for key in expired {
-            if let Answer::Node(Some(key)) = key
+            if let Response::KeyValue(Some(key)) = key
                 && !effects.is_empty()
             {
                 self.ttls.check_expired(entry, &key)?;
@@ -351,7 +357,7 @@ impl GlobalLog {
         self.sessions.apply(&command, &applied)?;
         // If the session refuses a command, the client may send it again. Only the entry that
         // executes the command is recorded.
-        if !matches!(answer, Answer::Session(Err(_))) {
+        if !matches!(answer, Response::Session(Err(_))) {
             self.txid_by_command.entry(without_session_seq(command).encode()).or_insert(entry.txid);
         }
         self.answers.insert(entry.revision, answer);
@@ -392,7 +398,7 @@ impl GlobalLog {
 /// Removes the session's sequence number from a command, if it has one.
 pub(crate) fn without_session_seq(command: Command) -> Command {
     match command {
-        Command::Numbered(_, command) => *command,
+        Command::Sequenced(_, command) => *command,
         command => command,
     }
 }

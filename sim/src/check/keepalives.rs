@@ -3,7 +3,7 @@
 
 use super::{CheckResult, ensure};
 use std::collections::{BTreeMap, BTreeSet};
-use zabkeeper_core::store::Command;
+use zabkeeper_core::api::Command;
 use zabkeeper_core::types::{NodeId, SessionId};
 use zabkeeper_core::zab::Message;
 
@@ -24,9 +24,9 @@ impl KeepaliveReports {
             Message::Forward { requests } => {
                 let reported = self.reported.entry(node).or_default();
                 for request in requests {
-                    if let Ok(Command::Numbered(seq, _)) = Command::decode(&request.body) {
+                    if let Ok(Command::Sequenced(seq, _)) = Command::decode(&request.body) {
                         ensure!(
-                            reported.contains(&seq.by.session),
+                            reported.contains(&seq.attachment.session),
                             "keepalives precede requests",
                             "{node} forwards {seq:?}, and has not reported its session"
                         );

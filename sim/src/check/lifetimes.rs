@@ -3,7 +3,7 @@
 
 use super::ensure;
 use std::collections::BTreeMap;
-use zabkeeper_core::store::{Command, KeyValue, Owner, Path, Step};
+use zabkeeper_core::api::{Command, KeyValue, Owner, Path, Step};
 use zabkeeper_core::types::{NodeId, Revision, Txid};
 use zabkeeper_core::zab::Entry;
 
@@ -60,7 +60,7 @@ impl TtlChecker {
     /// Returns the keys that a leader's own command deletes because they have expired.
     pub fn expired_paths(command: &Command) -> Vec<&Path> {
         match command {
-            Command::Transact(txn) => txn.steps().map(Step::path).collect(),
+            Command::Txn(txn) => txn.steps().map(Step::path).collect(),
             _ => Vec::new(),
         }
     }

@@ -8,8 +8,7 @@ use crate::clients::commands;
 use crate::clients::history::CallHistory;
 use crate::run::plan::{FIRST_TXN_KEY, OpKind};
 use std::collections::{BTreeMap, BTreeSet};
-use zabkeeper_core::store::{Answer, CommandError};
-use zabkeeper_core::types::RequestResult;
+use zabkeeper_core::api::{CommandError, RequestResult, Response};
 
 /// Call on one key, with the times and the result that its client observed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -63,11 +62,11 @@ pub fn histories_by_key(history: &CallHistory) -> BTreeMap<u32, Vec<KeyOp>> {
         let (ended_at, outcome) = match result {
             RequestResult::Refused(_)
             | RequestResult::Invalid(_)
-            | RequestResult::Done { answer: Answer::Session(_), .. } => {
+            | RequestResult::Done { response: Response::Session(_), .. } => {
                 continue;
             }
             RequestResult::Unknown => (None, None),
-            RequestResult::Done { answer: Answer::Written(outcome), .. } => {
+            RequestResult::Done { response: Response::Written(outcome), .. } => {
                 (ended_at, Some(outcome))
             }
             RequestResult::Done { .. } => (ended_at, None),
@@ -80,7 +79,7 @@ pub fn histories_by_key(history: &CallHistory) -> BTreeMap<u32, Vec<KeyOp>> {
             (OpKind::Delete, _) => {
                 KeyOpKind::Delete(outcome.map(|o| *o != Err(CommandError::NotFound)))
             }
-            (OpKind::Get, RequestResult::Done { answer, .. }) => {
+            (OpKind::Get, RequestResult::Done { response: answer, .. }) => {
                 KeyOpKind::Get(commands::observed_writer(answer))
             }
             _ => continue,

@@ -14,7 +14,8 @@ use crate::world::rng::{RngExt, RngStream, stream_rng};
 use crate::world::{World, WorldEvent};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use zabkeeper_core::types::{Epoch, NodeId, RequestResult, Txid};
+use zabkeeper_core::api::RequestResult;
+use zabkeeper_core::types::{Epoch, NodeId, Txid};
 use zabkeeper_core::zab::{Log, Membership, RoleStatus};
 
 /// State of the quiet period.

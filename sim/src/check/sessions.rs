@@ -3,12 +3,14 @@
 //! delete its keys. The checks do not use the session code of the store.
 
 use super::{CheckResult, ensure};
+use crate::variants::unknown_variant;
 use std::collections::{BTreeMap, BTreeSet};
-use zabkeeper_core::replica::App;
-use zabkeeper_core::store::{
-    Answer, Command, Effect, KeyValue, Owner, Path, Query, Secret, SessionCommand, SessionError,
-    SessionSeq, Stat, StepResult, Tree, TxnResult,
+use zabkeeper_core::api::{
+    Command, Effect, KeyValue, Owner, Path, Query, Response, Secret, SessionCommand, SessionError,
+    SessionSeq, Stat, StepResult, TxnResult,
 };
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Revision, SessionId, Txid};
 use zabkeeper_core::zab::Entry;
 
@@ -27,7 +29,7 @@ pub struct SessionChecker {
     /// Time at which the end of each session was proposed.
     end_times: BTreeMap<SessionId, u64>,
     /// Answer to each command of a session, by session and sequence number of the command.
-    answers: BTreeMap<(SessionId, u64), Answer>,
+    answers: BTreeMap<(SessionId, u64), Response>,
     /// Numbers that occur in generated key names, by the parent key and the revision that created
     /// the parent.
     sequential_suffixes: BTreeMap<(Path, Revision), BTreeSet<String>>,
@@ -51,10 +53,10 @@ struct OpenSession {
 pub struct AppliedEntry<'a> {
     pub entry: &'a Entry,
     /// Answer to the command in the entry.
-    pub answer: &'a Answer,
+    pub answer: &'a Response,
     pub effects: &'a [Effect],
     /// State of the tree after the entry was applied.
-    pub tree: &'a Tree,
+    pub tree: &'a Store,
 }
 
 impl SessionChecker {
@@ -83,8 +85,8 @@ impl SessionChecker {
     pub fn apply(&mut self, command: &Command, applied: &AppliedEntry<'_>) -> CheckResult {
         match command {
             Command::Session(command) => self.check_session_command(*command, applied),
-            Command::Numbered(seq, command) => self.check_numbered_command(*seq, command, applied),
-            Command::Reap { .. } => Ok(()),
+            Command::Sequenced(seq, command) => self.check_numbered_command(*seq, command, applied),
+            Command::DeleteExpired { .. } => Ok(()),
             command => self.check_atomicity(command, applied),
         }
     }
@@ -95,7 +97,7 @@ impl SessionChecker {
         applied: &AppliedEntry<'_>,
     ) -> CheckResult {
         let at = applied.entry.revision;
-        let Answer::Session(answer) = applied.answer else {
+        let Response::Session(answer) = applied.answer else {
             return violation("a command about a session is answered by the session", applied);
         };
         let proposed_at = self.proposal_times.get(&applied.entry.txid).copied().unwrap_or_default();
@@ -120,7 +122,7 @@ impl SessionChecker {
                 );
                 expect_answer(answer.map(|info| info.attachment.session), Ok(id), applied)
             }
-            SessionCommand::Attach { session: id, secret, upto, timeout } => {
+            SessionCommand::Attach { session: id, secret, max_attached_at: upto, timeout } => {
                 let Some(open) = self.open.get_mut(&id) else {
                     return expect_answer(answer.map(|_| ()), Err(SessionError::Gone), applied);
                 };
@@ -155,6 +157,7 @@ impl SessionChecker {
                     check_no_ephemeral_keys(by.session, applied)
                 }
             },
+            _ => unknown_variant(),
         }
     }
 
@@ -164,14 +167,14 @@ impl SessionChecker {
         command: &Command,
         applied: &AppliedEntry<'_>,
     ) -> CheckResult {
-        let id = seq.by.session;
+        let id = seq.attachment.session;
         let refused = match self.open.get_mut(&id) {
             None => Some(SessionError::Gone),
-            Some(open) if open.attached_at != seq.by.since => Some(SessionError::Moved),
+            Some(open) if open.attached_at != seq.attachment.since => Some(SessionError::Moved),
             Some(open) if seq.sequence > open.last_seq + 1 => Some(SessionError::Gap),
             Some(open) if seq.sequence <= open.last_seq => {
                 let first = self.answers.get(&(id, seq.sequence));
-                let forgotten = Answer::Session(Err(SessionError::Answered));
+                let forgotten = Response::Session(Err(SessionError::Answered));
                 ensure!(
                     applied.effects.is_empty()
                         && (*applied.answer == forgotten
@@ -190,18 +193,18 @@ impl SessionChecker {
             }
             // The session has too many stored answers. The client may send the command again, with
             // the same sequence number.
-            Some(_) if *applied.answer == Answer::Session(Err(SessionError::Full)) => {
+            Some(_) if *applied.answer == Response::Session(Err(SessionError::Full)) => {
                 Some(SessionError::Full)
             }
             Some(open) => {
                 open.last_seq += 1;
-                open.first_awaited_seq = open.first_awaited_seq.max(seq.awaits);
+                open.first_awaited_seq = open.first_awaited_seq.max(seq.first_unacked);
                 None
             }
         };
         if let Some(why) = refused {
             ensure!(
-                applied.effects.is_empty() && *applied.answer == Answer::Session(Err(why)),
+                applied.effects.is_empty() && *applied.answer == Response::Session(Err(why)),
                 "SessionExactlyOnce (24)",
                 "{seq:?} should be refused as {why:?}, and did {:?}: {:?}",
                 applied.effects,
@@ -216,10 +219,10 @@ impl SessionChecker {
     /// Checks that a command that changes the tree is carried out completely or not at all.
     fn check_atomicity(&mut self, command: &Command, applied: &AppliedEntry<'_>) -> CheckResult {
         let failed = match applied.answer {
-            Answer::Written(outcome) => {
+            Response::Written(outcome) => {
                 outcome.is_err() && !matches!(command, Command::Clear { .. })
             }
-            Answer::Transacted(done) => done.steps.is_err(),
+            Response::Txn(done) => done.steps.is_err(),
             _ => return violation("a command of the tree has an outcome", applied),
         };
         ensure!(
@@ -229,11 +232,11 @@ impl SessionChecker {
             applied.answer,
             applied.effects
         );
-        let Answer::Transacted(TxnResult { steps: Ok(steps), .. }) = applied.answer else {
+        let Response::Txn(TxnResult { steps: Ok(steps), .. }) = applied.answer else {
             return Ok(());
         };
         for step in steps {
-            if let StepResult::Named(path, _) = step {
+            if let StepResult::CreatedSequential(path, _) = step {
                 self.check_suffix_increases(path, applied)?;
             }
         }
@@ -262,9 +265,9 @@ impl SessionChecker {
     }
 }
 
-fn get_key(tree: &Tree, path: &Path) -> Option<KeyValue> {
+fn get_key(tree: &Store, path: &Path) -> Option<KeyValue> {
     match tree.query(&Query::Get { path: path.clone() }) {
-        Answer::Node(found) => found,
+        Response::KeyValue(found) => found,
         _ => None,
     }
 }
@@ -286,9 +289,9 @@ fn check_no_ephemeral_keys(id: SessionId, applied: &AppliedEntry<'_>) -> CheckRe
         recursive: true,
         after: None,
         limit: u32::MAX,
-        values: false,
+        with_values: false,
     };
-    let Answer::List(Some(page)) = applied.tree.query(&query) else { return Ok(()) };
+    let Response::List(Some(page)) = applied.tree.query(&query) else { return Ok(()) };
     let leftover = page.nodes.iter().find(|found| found.stat.owner == Owner::Session(id));
     ensure!(leftover.is_none(), "what ends with a session ends with it", "{id} left {leftover:?}");
     Ok(())
@@ -296,12 +299,12 @@ fn check_no_ephemeral_keys(id: SessionId, applied: &AppliedEntry<'_>) -> CheckRe
 
 /// True if two answers to a command are equal. Ignores the values that a transaction has read,
 /// because the store omits them when it repeats an answer.
-pub(crate) fn is_same_answer(first: &Answer, repeated: &Answer) -> bool {
-    let without_values = |answer: &Answer| {
+pub(crate) fn is_same_answer(first: &Response, repeated: &Response) -> bool {
+    let without_values = |answer: &Response| {
         let mut answer = answer.clone();
-        if let Answer::Transacted(TxnResult { steps: Ok(steps), .. }) = &mut answer {
+        if let Response::Txn(TxnResult { steps: Ok(steps), .. }) = &mut answer {
             for step in steps {
-                if let StepResult::Got(Some(found)) = step {
+                if let StepResult::Read(Some(found)) = step {
                     found.value = None;
                 }
             }

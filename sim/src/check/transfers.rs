@@ -5,8 +5,8 @@ use super::{CheckResult, ensure};
 use crate::world::host::Host;
 use crate::world::host_index;
 use std::collections::{BTreeMap, BTreeSet};
+use zabkeeper_core::api::Query;
 use zabkeeper_core::replica::Input;
-use zabkeeper_core::store::Query;
 use zabkeeper_core::types::{Epoch, Instant, NodeId, Txid};
 use zabkeeper_core::zab::{Action, EntryBody, Event, LeaveReason, Message, Node, Note, Record};
 

@@ -5,9 +5,11 @@
 use super::global_log::GlobalLog;
 use super::{CheckResult, ensure};
 use std::collections::BTreeMap;
+use zabkeeper_core::api::{
+    Path, RequestResult, Response, RevisionChanges, Watch, WatchScope, WatchStatus,
+};
 use zabkeeper_core::client::WatchEvent;
-use zabkeeper_core::store::{Answer, Path, RevisionChanges, Watch, WatchScope, WatchStatus};
-use zabkeeper_core::types::{Payload, RequestResult, Revision};
+use zabkeeper_core::types::{Payload, Revision};
 
 /// Events that a watch has reported, and the state that follows from them.
 #[derive(Clone, Debug)]
@@ -125,12 +127,12 @@ impl WatchChecker {
     pub fn check_watch_order(
         &self,
         is_set: &mut bool,
-        result: &RequestResult<Answer>,
+        result: &RequestResult<Response>,
         log: &GlobalLog,
     ) -> CheckResult {
-        let RequestResult::Done { revision, answer } = result else { return Ok(()) };
-        if let Answer::Changes(changes) = answer {
-            *is_set = changes.then != WatchStatus::Ask;
+        let RequestResult::Done { revision, response: answer } = result else { return Ok(()) };
+        if let Response::Changes(changes) = answer {
+            *is_set = changes.status != WatchStatus::MustResume;
             return Ok(());
         }
         let missed = self.first_missed(*revision, log).filter(|_| *is_set);

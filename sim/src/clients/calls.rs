@@ -4,8 +4,8 @@ use crate::check::{CheckResult, Violation, client};
 use crate::report::trace::TraceEventKind;
 use crate::world::rng::RngExt;
 use crate::world::{World, WorldEvent};
-use zabkeeper_core::store::Answer;
-use zabkeeper_core::types::{NodeId, RefuseReason, RequestId, RequestResult};
+use zabkeeper_core::api::{Refusal, RequestResult, Response};
+use zabkeeper_core::types::{NodeId, RequestId};
 
 /// Id of the client that tests the whole ensemble after the faults have ended. This client may use
 /// any node. The client with the id `PROBE_CLIENT_ID + n` tests only node `n`.
@@ -41,7 +41,7 @@ impl World {
             return Ok(());
         }
         for call in calls {
-            let result = Box::new(RequestResult::Refused(RefuseReason::Stopping));
+            let result = Box::new(RequestResult::Refused(Refusal::Stopping));
             self.queue.push(self.now + 100, WorldEvent::CallResult { call, result });
         }
         Ok(())
@@ -52,7 +52,7 @@ impl World {
         &mut self,
         node: NodeId,
         request_id: RequestId,
-        result: RequestResult<Answer>,
+        result: RequestResult<Response>,
     ) -> CheckResult {
         let now = self.now;
         self.check_refused_when_full(
@@ -94,21 +94,21 @@ impl World {
     pub(crate) fn on_call_result(
         &mut self,
         call: usize,
-        result: RequestResult<Answer>,
+        result: RequestResult<Response>,
     ) -> CheckResult {
         if self.history.calls[call].outcome.is_some() {
             return Ok(());
         }
         client::check_real_time_order(&self.history.calls[call], &result)?;
         self.count_event(match &result {
-            RequestResult::Done { answer: Answer::Written(_), .. } => "client: written",
-            RequestResult::Done { answer: Answer::Transacted(done), .. } if done.steps.is_err() => {
+            RequestResult::Done { response: Response::Written(_), .. } => "client: written",
+            RequestResult::Done { response: Response::Txn(done), .. } if done.steps.is_err() => {
                 "client: a transaction was undone"
             }
-            RequestResult::Done { answer: Answer::Transacted(_), .. } => "client: transacted",
-            RequestResult::Done { answer: Answer::List(_), .. } => "client: listed",
+            RequestResult::Done { response: Response::Txn(_), .. } => "client: transacted",
+            RequestResult::Done { response: Response::List(_), .. } => "client: listed",
             RequestResult::Done { .. } => "client: read",
-            RequestResult::Refused(RefuseReason::TimedOut) => "client: timed out",
+            RequestResult::Refused(Refusal::TimedOut) => "client: timed out",
             RequestResult::Refused(_) => "client: refused",
             RequestResult::Invalid(_) => "client: invalid",
             RequestResult::Unknown => "client: unknown",

@@ -2,8 +2,9 @@
 //! it, so all written values differ.
 
 use crate::run::plan::{EXPIRING_KEY, FIRST_TXN_KEY, OpKind, PlannedOp};
-use zabkeeper_core::store::{
-    Answer, Check, Command, CreateMode, ExpectedState, ParentPolicy, Path, Query, Step, Txn,
+use crate::variants::unknown_variant;
+use zabkeeper_core::api::{
+    Check, Command, CreateMode, ExpectedState, ParentPolicy, Path, Query, Response, Step, Txn,
 };
 use zabkeeper_core::types::Payload;
 
@@ -32,7 +33,7 @@ pub fn to_command(id: usize, op: &PlannedOp) -> Option<Command> {
         OpKind::Set => Some(Command::Set { path, value: unique_value(id, op.size) }),
         OpKind::Add => Some(Command::Add { path, value: unique_value(id, op.size) }),
         OpKind::Delete => Some(Command::Delete { path, recursive: false }),
-        OpKind::Transact => Some(Command::Transact(transaction(id, op))),
+        OpKind::Transact => Some(Command::Txn(transaction(id, op))),
         OpKind::Get | OpKind::LocalGet | OpKind::List | OpKind::LocalList => None,
     }
 }
@@ -51,7 +52,7 @@ fn transaction(id: usize, op: &PlannedOp) -> Txn {
         path: path.clone(),
         value: unique_value(id, size),
         parents,
-        lasts: CreateMode::Always,
+        mode: CreateMode::Persistent,
     };
     let delete = |path: &Path| Step::Delete { path: path.clone(), recursive: false };
     let check = |path: &Path, expected| Check { path: path.clone(), expected };
@@ -59,12 +60,12 @@ fn transaction(id: usize, op: &PlannedOp) -> Txn {
         path: path.clone(),
         value: unique_value(id, size),
         parents,
-        lasts: mode,
+        mode,
     };
     if op.key == EXPIRING_KEY {
         let key = own_path.child(&id.to_string()).expect("a plain segment");
         return Txn {
-            then: vec![add_with_mode(&key, CreateMode::Millis(3_000))],
+            then: vec![add_with_mode(&key, CreateMode::TtlMillis(3_000))],
             ..Txn::default()
         };
     }
@@ -97,21 +98,21 @@ fn transaction(id: usize, op: &PlannedOp) -> Txn {
         // If the client has a session, the key is deleted when the session ends.
         4 | 5 => Txn {
             checks: vec![check(&own_path, ExpectedState::Present)],
-            then: vec![delete(&own_path), add_with_mode(&own_path, CreateMode::Session)],
-            otherwise: vec![add_with_mode(&own_path, CreateMode::Session), set(&next_path)],
+            then: vec![delete(&own_path), add_with_mode(&own_path, CreateMode::Ephemeral)],
+            otherwise: vec![add_with_mode(&own_path, CreateMode::Ephemeral), set(&next_path)],
         },
         6 => Txn {
             then: vec![
                 set(&next_path),
-                Step::Next {
-                    above: own_path,
+                Step::AddSequential {
+                    parent: own_path,
                     prefix: "n".to_owned(),
                     value: unique_value(id, size),
                     parents,
-                    lasts: if id.is_multiple_of(2) {
-                        CreateMode::Session
+                    mode: if id.is_multiple_of(2) {
+                        CreateMode::Ephemeral
                     } else {
-                        CreateMode::Millis(700)
+                        CreateMode::TtlMillis(700)
                     },
                 },
             ],
@@ -124,7 +125,7 @@ fn transaction(id: usize, op: &PlannedOp) -> Txn {
         },
         _ => Txn {
             checks: vec![check(&own_path, ExpectedState::Absent)],
-            then: vec![add_with_mode(&own_path, CreateMode::Millis(300))],
+            then: vec![add_with_mode(&own_path, CreateMode::TtlMillis(300))],
             otherwise: vec![delete(&own_path)],
         },
     }
@@ -139,7 +140,7 @@ pub fn to_query(op: &PlannedOp) -> Query {
             recursive: false,
             after: (!op.key.is_multiple_of(2)).then_some(path),
             limit: if op.key.is_multiple_of(3) { 2 } else { u32::MAX },
-            values: true,
+            with_values: true,
         },
         OpKind::Set
         | OpKind::Add
@@ -151,17 +152,18 @@ pub fn to_query(op: &PlannedOp) -> Query {
 }
 
 /// Id of the request that wrote the value found by a Get query; `None` if the query found no value.
-pub fn observed_writer(answer: &Answer) -> Option<usize> {
+pub fn observed_writer(answer: &Response) -> Option<usize> {
     match answer {
-        Answer::Node(Some(found)) => writer_id(found.value.as_ref()?),
-        Answer::Written(_)
-        | Answer::Transacted(_)
-        | Answer::Node(None)
-        | Answer::List(_)
-        | Answer::Status(_)
-        | Answer::Session(_)
-        | Answer::Sessions { .. }
-        | Answer::Changes(_) => None,
+        Response::KeyValue(Some(found)) => writer_id(found.value.as_ref()?),
+        Response::Written(_)
+        | Response::Txn(_)
+        | Response::KeyValue(None)
+        | Response::List(_)
+        | Response::Status(_)
+        | Response::Session(_)
+        | Response::Sessions { .. }
+        | Response::Changes(_) => None,
+        _ => unknown_variant(),
     }
 }
 

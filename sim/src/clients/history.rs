@@ -3,8 +3,8 @@
 use crate::clients::commands;
 use crate::run::plan::{self, OpKind};
 use std::collections::BTreeMap;
-use zabkeeper_core::store::{Answer, Command, Op, Query};
-use zabkeeper_core::types::{Micros, Operation, Payload, ReadLevel, RequestResult, Revision};
+use zabkeeper_core::api::{Command, Op, Query, RequestResult, Response};
+use zabkeeper_core::types::{Micros, Operation, Payload, ReadLevel, Revision};
 
 /// Request of a simulated client, with its times and its result.
 #[derive(Clone, Debug)]
@@ -25,7 +25,7 @@ pub struct ClientCall {
     /// Newest revision that this client had seen when the call began.
     pub seen_revision: Revision,
     /// Time at which the call ended, and its result.
-    pub outcome: Option<(u64, RequestResult<Answer>)>,
+    pub outcome: Option<(u64, RequestResult<Response>)>,
     /// True if the call ended before a new ensemble replaced the old one. The checks at the end of
     /// the run skip such a call.
     pub from_old_ensemble: bool,
@@ -151,7 +151,7 @@ impl CallHistory {
     }
 
     /// Records the result of a call. Returns false if the call had already ended.
-    pub fn record_result(&mut self, id: usize, now: u64, result: RequestResult<Answer>) -> bool {
+    pub fn record_result(&mut self, id: usize, now: u64, result: RequestResult<Response>) -> bool {
         let call = &mut self.calls[id];
         if call.outcome.is_some() {
             return false;

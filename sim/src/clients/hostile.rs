@@ -7,8 +7,9 @@ use crate::run::plan::{Fault, HostileKind, Plan, PlannedFault};
 use crate::world::World;
 use std::iter;
 use std::net::{IpAddr, Ipv4Addr};
-use zabkeeper_core::store::{
-    self, Command, ExpectedState, Op, ParentPolicy, Path, Query, Step, Txn, Watch, WatchScope,
+use zabkeeper_core::api;
+use zabkeeper_core::api::{
+    Command, ExpectedState, Op, ParentPolicy, Path, Query, Step, Txn, Watch, WatchScope,
 };
 use zabkeeper_core::types::{NodeId, ReadLevel, Revision};
 use zabkeeper_proto::client::ClientRequest;
@@ -62,7 +63,7 @@ impl HostileClient {
             HostileKind::NeverReading | HostileKind::SlowReading => {
                 let after = None;
                 let (path, limit) = (parent, u32::MAX);
-                let query = Query::List { path, recursive: true, after, limit, values: true };
+                let query = Query::List { path, recursive: true, after, limit, with_values: true };
                 Op::Read { query, level }
             }
             HostileKind::StatusPolling | HostileKind::InvalidRequests => Op::Status,
@@ -83,7 +84,7 @@ impl HostileClient {
                 let path = Path::parse(&["a"; 2_000].join("/")).expect("a plain segment");
                 Op::Read { query: Query::Get { path }, level }
             }
-            HostileKind::Transacting => Op::Write(Command::Transact(txn_of_tiny_elements())),
+            HostileKind::Transacting => Op::Write(Command::Txn(txn_of_tiny_elements())),
             HostileKind::WritingDeep => return to_requests(deep_writes(self.request_count)),
         };
         let watch = || {
@@ -140,7 +141,7 @@ fn to_requests(ops: impl Iterator<Item = Op>) -> Vec<ClientRequest> {
 fn txn_of_tiny_elements() -> Txn {
     let path = Path::parse("t").expect("a plain segment");
     Txn {
-        checks: vec![store::Check { path: path.clone(), expected: ExpectedState::Absent }; 120],
+        checks: vec![api::Check { path: path.clone(), expected: ExpectedState::Absent }; 120],
         then: vec![Step::Get(path.clone()); 16],
         otherwise: vec![Step::Get(path); 120],
     }
@@ -157,7 +158,7 @@ fn failing_deletes(count: u32) -> impl Iterator<Item = Op> {
     let create = (0..SUBTREE_KEYS).map(set).collect();
     let delete = vec![Step::Delete { path: parent, recursive: true }; 2];
     let steps = iter::once(create).chain(iter::repeat_n(delete, count as usize));
-    steps.map(|then| Op::Write(Command::Transact(Txn { then, ..Txn::default() })))
+    steps.map(|then| Op::Write(Command::Txn(Txn { then, ..Txn::default() })))
 }
 
 /// Sets watches around the deep key, creates the key in several steps, and then overwrites it

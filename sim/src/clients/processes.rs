@@ -12,13 +12,13 @@ use crate::world::net::{Packet, PipeEnd, machine_of};
 use crate::world::rng::{RngExt, RngStream, stream_rng};
 use crate::world::{World, WorldEvent, codec};
 use std::collections::{BTreeMap, BTreeSet};
+use zabkeeper_core::api::{Attachment, Op, RequestResult, Response, Secret, SessionError};
 use zabkeeper_core::client::{
     Action, AnyClient, ClientConnection, Event, HANDSHAKE_TIMEOUT, NodeEnsemble, ReplyAction,
     Session as ClientSession, SessionConfig, SessionState, WatchEvent, Watcher,
 };
-use zabkeeper_core::store::{Answer, Attachment, Op, Secret, SessionError};
 use zabkeeper_core::types::{
-    ConnId, Instant, Micros, NodeId, Operation, RequestId, RequestResult, Rng, SessionId,
+    ConnId, Instant, Micros, NodeId, Operation, RequestId, Rng, SessionId,
 };
 use zabkeeper_proto::client::ClientRequest;
 
@@ -276,7 +276,7 @@ impl World {
     }
 
     /// Passes an event to a client and carries out its actions.
-    fn drive_client(&mut self, client: u32, event: Event<Op, Answer>) -> CheckResult {
+    fn drive_client(&mut self, client: u32, event: Event<Op, Response>) -> CheckResult {
         self.drive_client_with(client, event, NodeEnsemble::Unknown)
     }
 
@@ -285,7 +285,7 @@ impl World {
     fn drive_client_with(
         &mut self,
         client: u32,
-        event: Event<Op, Answer>,
+        event: Event<Op, Response>,
         ensemble: NodeEnsemble,
     ) -> CheckResult {
         let now = Instant::from_micros(self.now);
@@ -361,7 +361,7 @@ impl World {
         self.drive_client(client, Event::Tick)
     }
 
-    fn execute_client_action(&mut self, client: u32, action: Action<Op, Answer>) -> CheckResult {
+    fn execute_client_action(&mut self, client: u32, action: Action<Op, Response>) -> CheckResult {
         let now = self.now;
         let Some(process) = self.clients.by_client.get_mut(&client) else { return Ok(()) };
         match action {
@@ -526,8 +526,8 @@ impl World {
                     }
                     _ => {}
                 }
-                let answer_forgotten = Answer::Session(Err(SessionError::Answered));
-                let is_forgotten = matches!(&reply.result, RequestResult::Done { answer, .. } if *answer == answer_forgotten);
+                let answer_forgotten = Response::Session(Err(SessionError::Answered));
+                let is_forgotten = matches!(&reply.result, RequestResult::Done { response: answer, .. } if *answer == answer_forgotten);
                 let internal_id = RequestId::new(reply.id.saturating_sub(INTERNAL_ID_OFFSET));
                 ensure!(
                     !is_forgotten || process.machine.call_of(internal_id).is_none(),
@@ -550,7 +550,7 @@ impl World {
     }
 
     /// Checks the result that a client reports to its caller.
-    fn finish_call(&mut self, id: RequestId, result: RequestResult<Answer>) -> CheckResult {
+    fn finish_call(&mut self, id: RequestId, result: RequestResult<Response>) -> CheckResult {
         let call = id.get() as usize;
         let record = &self.history.calls[call];
         client::check_ends_once(record, self.now)?;

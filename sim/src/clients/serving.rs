@@ -8,19 +8,16 @@ use crate::world::net::Packet;
 use crate::world::rng::RngExt;
 use crate::world::{World, WorldEvent, bandwidth, codec, host_index, size};
 use std::collections::BTreeMap;
-use zabkeeper_core::App;
+use zabkeeper_core::api::{Command, Effect, Op, Query, RequestResult, Response, Txn, TxnResult};
 use zabkeeper_core::mutants::{self, Mutant};
+use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{ClientRequest, Input, Replica, Request};
 use zabkeeper_core::service::{
     ClientFault, InboundRequest, NextRequest, NodeBacklog, Reply, Service, SocketReadResult,
     SocketWriteResult, Transport,
 };
-use zabkeeper_core::store::{
-    Answer, Command, Effect, Op, Query, Tree, Txn, TxnResult, request_cost,
-};
-use zabkeeper_core::types::{
-    ConnId, EntryMeta, Instant, Micros, NodeId, RequestResult, Revision, Rng,
-};
+use zabkeeper_core::store::{Store, request_cost};
+use zabkeeper_core::types::{ConnId, EntryMeta, Instant, Micros, NodeId, Revision, Rng};
 use zabkeeper_core::zab::{Event, Status};
 use zabkeeper_proto::client::ClientReply;
 
@@ -39,7 +36,7 @@ const EVENT_LIMIT_SLACK: usize = 64;
 /// connections.
 pub(super) struct SimTransport<'a> {
     connections: &'a mut BTreeMap<ConnId, ClientConnection>,
-    replica: &'a Replica<Tree>,
+    replica: &'a Replica<Store>,
     /// If set, some randomly chosen calls of `is_out_of_time` return true, as if the time of the turn had
     /// run out.
     rng: Option<&'a mut Rng>,
@@ -135,9 +132,9 @@ impl Transport for SimTransport<'_> {
         self.event_counts.0 += usize::from(is_event);
         self.event_counts.1 = self.event_counts.1.max(self.event_counts.0);
         match result {
-            RequestResult::Done { answer: Answer::Changes(changes), .. } if is_event => {
+            RequestResult::Done { response: Response::Changes(changes), .. } if is_event => {
                 let late_change = changes
-                    .told
+                    .changes
                     .iter()
                     .find(|changed| changed.revision <= connection.shown_revision);
                 if let Some(changed) = late_change {
@@ -486,22 +483,22 @@ fn next_chunk_bytes(remaining: usize, rate: u64) -> usize {
 
 /// Planted bug: evaluates the conditions of transactions when they arrive, instead of when they are
 /// applied.
-fn evaluate_checks_early(tree: &Tree, revision: Revision, requests: &mut [ClientRequest<Query>]) {
+fn evaluate_checks_early(tree: &Store, revision: Revision, requests: &mut [ClientRequest<Query>]) {
     let resolve = |txn: Txn| {
         let checks = Txn { checks: txn.checks, ..Txn::default() };
         let meta = EntryMeta { revision, ..EntryMeta::default() };
-        let answer = tree.clone().apply(meta, &Command::Transact(checks).encode());
-        let checks_passed = matches!(answer, Answer::Transacted(TxnResult { held: true, .. }));
+        let answer = tree.clone().apply(meta, &Command::Txn(checks).encode());
+        let checks_passed = matches!(answer, Response::Txn(TxnResult { checks_passed: true, .. }));
         let then = if checks_passed { txn.then } else { txn.otherwise };
-        Command::Transact(Txn { then, ..Txn::default() })
+        Command::Txn(Txn { then, ..Txn::default() })
     };
     for request in requests {
         let Request::Write(body) = &mut request.request else { continue };
         match Command::decode(body) {
-            Ok(Command::Transact(txn)) => *body = resolve(txn).encode(),
-            Ok(Command::Numbered(seq, command)) => {
-                if let Command::Transact(txn) = *command {
-                    *body = Command::Numbered(seq, Box::new(resolve(txn))).encode();
+            Ok(Command::Txn(txn)) => *body = resolve(txn).encode(),
+            Ok(Command::Sequenced(seq, command)) => {
+                if let Command::Txn(txn) = *command {
+                    *body = Command::Sequenced(seq, Box::new(resolve(txn))).encode();
                 }
             }
             _ => {}

@@ -5,8 +5,8 @@ use crate::check::watches::WatchChecker;
 use crate::clients::processes::{ClientMachine, ClientProcesses};
 use crate::world::rng::RngExt;
 use crate::world::{World, WorldEvent};
+use zabkeeper_core::api::{Path, Watch, WatchScope};
 use zabkeeper_core::client::Watcher;
-use zabkeeper_core::store::{Path, Watch, WatchScope};
 use zabkeeper_core::types::{Instant, Micros, NodeId, Revision};
 
 /// Id of the first watching client.

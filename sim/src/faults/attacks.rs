@@ -7,7 +7,7 @@ use crate::run::plan::{
 };
 use crate::world::rng::{RngStream, stream_rng};
 use crate::world::{World, WorldEvent};
-use zabkeeper_core::store::{Command, Path, Query};
+use zabkeeper_core::api::{Command, Path, Query};
 use zabkeeper_core::types::{
     BootToken, Epoch, Incarnation, NodeId, ReadLevel, Revision, Round, Txid,
 };

@@ -5,7 +5,7 @@
 
 use crate::check::{CheckResult, ensure};
 use zabkeeper_core::replica::Replica;
-use zabkeeper_core::store::Tree;
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::Membership;
 
@@ -25,7 +25,7 @@ fn is_firewalled(members: &Membership, node: NodeId, now: u64) -> bool {
 }
 
 /// Reports the result of the probes to a node whose log contains an incomplete change.
-pub(crate) fn report_probes(replica: &mut Replica<Tree>, now: u64) {
+pub(crate) fn report_probes(replica: &mut Replica<Store>, now: u64) {
     let members = replica.node().ensemble().committed();
     if members.changes().running().is_none() && replica.node().ensemble().pending().is_none() {
         return;
@@ -39,7 +39,7 @@ pub(crate) fn report_probes(replica: &mut Replica<Tree>, now: u64) {
 }
 
 /// Checks that no node logs a membership in which a node behind a firewall has become a voter.
-pub(crate) fn check_new_voters_reachable(replica: &Replica<Tree>, now: u64) -> CheckResult {
+pub(crate) fn check_new_voters_reachable(replica: &Replica<Store>, now: u64) -> CheckResult {
     let ensemble = replica.node().ensemble();
     let Some(pending) = ensemble.pending() else { return Ok(()) };
     for node in pending.voters() {

@@ -15,7 +15,8 @@ use crate::world::host::Host;
 use crate::world::rng::{RngExt, RngStream, stream_rng};
 use crate::world::{World, WorldEvent, host_index};
 use std::sync::Arc;
-use zabkeeper_core::types::{BootToken, ClusterId, Epoch, NodeId, RequestResult, Txid, WallTime};
+use zabkeeper_core::api::RequestResult;
+use zabkeeper_core::types::{BootToken, ClusterId, Epoch, NodeId, Txid, WallTime};
 use zabkeeper_core::zab::{
     BootTokens, Entry, EntryBody, EpochPromise, Event, HaltReason, Membership, Position, Record,
     RecordedToken,

@@ -10,11 +10,11 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread;
 use std::time::Duration;
+use zabkeeper_core::api::{Op, RequestResult, Response};
 use zabkeeper_core::client::{
     Action, Client, ClientConnection, Config, Event, HANDSHAKE_TIMEOUT, ReplyAction,
 };
-use zabkeeper_core::store::{Answer, Op};
-use zabkeeper_core::types::{ConnId, Instant, Micros, RequestId, RequestResult, Rng};
+use zabkeeper_core::types::{ConnId, Instant, Micros, RequestId, Rng};
 use zabkeeper_proto::client::{ClientRequest, decode_reply, encode_request};
 use zabkeeper_proto::frame::{self, Kind};
 
@@ -25,13 +25,13 @@ const ACTIVE_KEY_COUNT: u64 = 4;
 const KEY_ROTATION_MICROS: u64 = 3_000_000;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
-type ClientEvent = Event<Op, Answer>;
+type ClientEvent = Event<Op, Response>;
 
 /// Event that a thread reports when it opens a connection or reads from it.
 enum SocketEvent {
     Connected(ConnId, TcpStream),
     ConnectFailed(ConnId),
-    Reply(ConnId, u64, RequestResult<Answer>),
+    Reply(ConnId, u64, RequestResult<Response>),
     DecodeError(ConnId, String),
     Closed(ConnId),
 }
@@ -320,7 +320,7 @@ pub(super) fn fetch_status(
         let parsed = frame::parse(&bytes, Kind::Reply, frame::MAX_REPLY_BODY).ok()?;
         if let Some(frame) = parsed {
             let result = decode_reply(&frame).ok()?.result;
-            let RequestResult::Done { answer: Answer::Status(status), .. } = result else {
+            let RequestResult::Done { response: Response::Status(status), .. } = result else {
                 return None;
             };
             return Some(*status);

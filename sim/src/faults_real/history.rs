@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
-use zabkeeper_core::store::{self, Answer};
-use zabkeeper_core::types::RequestResult;
+use zabkeeper_core::api;
+use zabkeeper_core::api::{RequestResult, Response};
 
 /// Maximum number of states that the linearizability search visits for each key.
 const MAX_SEARCH_STATES: usize = 300_000;
@@ -55,7 +55,7 @@ impl History {
     }
 
     /// Records a request. Returns the id of the call, and the operation that the client must send.
-    pub(super) fn record_request(&self, mut op: PlannedOp) -> (usize, store::Op) {
+    pub(super) fn record_request(&self, mut op: PlannedOp) -> (usize, api::Op) {
         let mut state = self.lock();
         op.at = self.now_micros();
         let at = op.at;
@@ -69,7 +69,7 @@ impl History {
     }
 
     /// Records the result of a request.
-    pub(super) fn record_result(&self, id: usize, result: RequestResult<Answer>) {
+    pub(super) fn record_result(&self, id: usize, result: RequestResult<Response>) {
         let mut state = self.lock();
         let now_micros = self.now_micros();
         let Some(call) = state.clients.calls.get(id).cloned() else { return };
@@ -140,11 +140,14 @@ impl History {
             let _ = write!(text, "k/{key}: {id} c{} {op:?} {invoked_at}..", call.op.client);
             let _ = match &call.outcome {
                 None => writeln!(text, " never ended"),
-                Some((at, RequestResult::Done { revision, answer: Answer::Written(outcome) })) => {
+                Some((
+                    at,
+                    RequestResult::Done { revision, response: Response::Written(outcome) },
+                )) => {
                     let outcome = outcome.as_ref().map(|_| "done");
                     writeln!(text, "{at} {revision} {outcome:?}")
                 }
-                Some((at, RequestResult::Done { revision: applied, answer })) => {
+                Some((at, RequestResult::Done { revision: applied, response: answer })) => {
                     writeln!(
                         text,
                         "{at} at {applied} v{:?}",
@@ -176,7 +179,7 @@ fn linearize_by_revision(clients: &CallHistory) -> Result<CallHistory, String> {
         let Some((at, result)) = &mut call.outcome else { continue };
         *at = (*at + 1) * TICKS_PER_MICRO;
         match result {
-            RequestResult::Done { revision, answer: Answer::Written(_) } => {
+            RequestResult::Done { revision, response: Response::Written(_) } => {
                 order.push((*revision, false, *at, id))
             }
             RequestResult::Done { revision: applied, .. } if call.op.kind == OpKind::Get => {
@@ -278,27 +281,27 @@ pub(super) fn new_op(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zabkeeper_core::store::{Answer, CommandError, KeyValue, Stat};
+    use zabkeeper_core::api::{CommandError, KeyValue, Refusal, Response, Stat};
     use zabkeeper_core::types::Revision;
 
-    fn value_answer(call: usize) -> Answer {
+    fn value_answer(call: usize) -> Response {
         let value = Some(crate::clients::commands::unique_value(call, 0));
-        Answer::Node(Some(KeyValue {
+        Response::KeyValue(Some(KeyValue {
             path: crate::clients::commands::key_path(1),
             value,
             stat: Stat::default(),
         }))
     }
 
-    fn write_result(counter: u64) -> RequestResult<Answer> {
+    fn write_result(counter: u64) -> RequestResult<Response> {
         RequestResult::Done {
             revision: Revision::new(counter),
-            answer: Answer::Written(Ok(Stat::default())),
+            response: Response::Written(Ok(Stat::default())),
         }
     }
 
     /// Creates a history of calls on one key. Each call begins after the previous call has ended.
-    fn history(calls: Vec<(OpKind, RequestResult<Answer>)>) -> History {
+    fn history(calls: Vec<(OpKind, RequestResult<Response>)>) -> History {
         let history = History::new(Instant::now());
         for (kind, result) in calls {
             let (id, _) = history.record_request(new_op(0, kind, 1, 0, 1));
@@ -307,19 +310,19 @@ mod tests {
         history
     }
 
-    fn read_call(counter: u64, answer: Answer) -> (OpKind, RequestResult<Answer>) {
-        (OpKind::Get, RequestResult::Done { revision: Revision::new(counter), answer })
+    fn read_call(counter: u64, answer: Response) -> (OpKind, RequestResult<Response>) {
+        (OpKind::Get, RequestResult::Done { revision: Revision::new(counter), response: answer })
     }
 
     #[test]
     fn history_explained_by_unknown_writes_is_accepted() {
-        let answer = Answer::Written(Err(CommandError::Exists));
-        let exists = RequestResult::Done { revision: Revision::new(3), answer };
+        let answer = Response::Written(Err(CommandError::Exists));
+        let exists = RequestResult::Done { revision: Revision::new(3), response: answer };
         let calls = vec![
             (OpKind::Set, write_result(1)),
             (OpKind::Delete, RequestResult::Unknown),
             (OpKind::Add, RequestResult::Unknown),
-            read_call(2, Answer::Node(None)),
+            read_call(2, Response::KeyValue(None)),
             (OpKind::Add, exists),
             read_call(3, value_answer(2)),
         ];
@@ -341,21 +344,21 @@ mod tests {
         let mut calls = vec![(OpKind::Set, write_result(1))];
         calls.extend((0..30).map(|_| (OpKind::Set, RequestResult::Unknown)));
         calls.extend((0..5).map(|_| (OpKind::Delete, RequestResult::Unknown)));
-        calls.push(read_call(50, Answer::Node(None)));
+        calls.push(read_call(50, Response::KeyValue(None)));
         calls.push(read_call(60, value_answer(7)));
         assert_eq!(history(calls).check_linearizable(), Ok(()));
     }
 
     #[test]
     fn lost_write_is_detected() {
-        let calls = vec![(OpKind::Set, write_result(1)), read_call(1, Answer::Node(None))];
+        let calls = vec![(OpKind::Set, write_result(1)), read_call(1, Response::KeyValue(None))];
         let violation = history(calls).check_linearizable().expect_err("the write is lost");
         assert!(violation.contains("no order whatever"), "{violation}");
     }
 
     #[test]
     fn executed_refused_write_is_detected() {
-        let refused = RequestResult::Refused(zabkeeper_core::types::RefuseReason::NoLeader);
+        let refused = RequestResult::Refused(Refusal::NoLeader);
         let calls = vec![(OpKind::Set, refused), read_call(1, value_answer(0))];
         assert!(history(calls).check_linearizable().is_err());
     }

@@ -3,8 +3,8 @@
 #![allow(missing_docs, reason = "each function describes its argument")]
 
 use std::fmt::Debug;
+use zabkeeper_core::api::{Command, Query};
 use zabkeeper_core::replica::{Input, Request};
-use zabkeeper_core::store::{Command, Query};
 use zabkeeper_core::zab::{Entry, EntryBody, Event, Message, Note, Record, Vote};
 
 /// Returns the variant name of an enum value.

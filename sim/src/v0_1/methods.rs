@@ -1,14 +1,28 @@
 //! The former names of public methods.
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Failure, Via};
 use crate::run::options::SimOptions;
 use crate::run::service::ServiceOptions;
 use std::time::Duration;
 use zabkeeper_core::service;
-use zabkeeper_core::types::Rng;
+use zabkeeper_core::store::{Answer, Query, Transacted, Txn};
+use zabkeeper_core::types::{ReadLevel, Rng};
 
 #[doc(hidden)]
 impl Cluster {
+    pub fn transact(&mut self, via: impl Into<Via>, txn: Txn) -> Result<Transacted, Failure> {
+        self.run_txn(via, txn.into()).map(Transacted::from)
+    }
+
+    pub fn read(
+        &mut self,
+        via: impl Into<Via>,
+        query: Query,
+        level: ReadLevel,
+    ) -> Result<Answer, Failure> {
+        self.query(via, query.into(), level).map(Answer::from)
+    }
+
     #[deprecated = "renamed to `set_timeout`"]
     pub fn set_patience(&mut self, timeout: Duration) {
         self.set_timeout(timeout)

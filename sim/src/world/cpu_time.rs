@@ -4,8 +4,9 @@
 use crate::check::{CheckResult, bounds};
 use crate::world::host::Process;
 use crate::world::{World, WorldEvent, bandwidth, host_index, size};
+use zabkeeper_core::api::Query;
 use zabkeeper_core::replica::{ClientOutput, Input, Outputs};
-use zabkeeper_core::store::{Query, Tree};
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{NodeId, Txid};
 use zabkeeper_core::zab::{Action, Event};
 
@@ -33,7 +34,7 @@ pub(crate) fn input_cost(input: &Input<Query>, scale: u64) -> u64 {
 }
 
 /// Work to produce the output of a step, measured in bytes.
-pub(crate) fn output_cost(out: &Outputs<Tree>, scale: u64) -> u64 {
+pub(crate) fn output_cost(out: &Outputs<Store>, scale: u64) -> u64 {
     let action = |action: &Action| match action {
         Action::Send { to, msg } => {
             to.len() as u64 * size::OVERHEAD_BYTES

@@ -9,8 +9,8 @@ use crate::world::disk_queue::{DiskFile, DiskQueue, QueuedOp};
 use crate::world::rng::RngExt;
 use crate::world::size;
 use std::collections::{BTreeMap, VecDeque};
-use zabkeeper_core::replica::App;
-use zabkeeper_core::store::Tree;
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Digest, Payload, Revision, Rng, Txid, WriteId};
 use zabkeeper_core::zab::{
     Checkpoint, Identity, JournalState, LogBase, Position, Record, RecoveredState, ReplayError,
@@ -117,7 +117,7 @@ impl Disk {
             journal_state: JournalState::new(base),
             state: StoredState {
                 at: Position::ZERO,
-                digest: Tree::empty().digest(),
+                digest: Store::empty().digest(),
                 items: BTreeMap::new(),
             },
             stalled_until: 0,
@@ -260,7 +260,7 @@ impl Disk {
 
     /// Returns the data that a starting process recovers from the disk, and the application's
     /// state.
-    pub fn recover(&self) -> Result<(RecoveredState, Tree), String> {
+    pub fn recover(&self) -> Result<(RecoveredState, Store), String> {
         let tree = load_tree(
             self.state.at.revision,
             self.state
@@ -375,8 +375,8 @@ impl Disk {
     }
 }
 
-fn load_tree(at: Revision, mut items: impl Iterator<Item = SnapshotItem>) -> Result<Tree, String> {
-    let mut tree = Tree::empty();
+fn load_tree(at: Revision, mut items: impl Iterator<Item = SnapshotItem>) -> Result<Store, String> {
+    let mut tree = Store::empty();
     items
         .try_for_each(|item| tree.load(&item.key, &item.value))
         .and_then(|()| tree.finish_load(at))

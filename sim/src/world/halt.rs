@@ -6,7 +6,7 @@ use crate::run::plan::REMOVED_TRIGGER;
 use crate::world::World;
 use crate::world::disk_queue::DiskFile;
 use zabkeeper_core::replica::Outputs;
-use zabkeeper_core::store::Tree;
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::{Action, HaltReason};
 
@@ -48,7 +48,7 @@ impl World {
 }
 
 /// Checks that a node whose disk failed does nothing but halt.
-pub(super) fn check_only_halts(node: NodeId, out: &Outputs<Tree>) -> CheckResult {
+pub(super) fn check_only_halts(node: NodeId, out: &Outputs<Store>) -> CheckResult {
     let halts = out.actions.iter().any(|action| matches!(action, Action::Halt(_)));
     let sends_or_persists = out.actions.iter().any(|action| {
         matches!(action, Action::Send { .. } | Action::Notify { .. } | Action::Persist { .. })

@@ -8,8 +8,9 @@ use crate::world::disk_queue::DiskFile;
 use crate::world::rng::{RngExt, RngStream, stream_rng};
 use crate::world::space::FreeSpace;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use zabkeeper_core::api::Query;
 use zabkeeper_core::replica::{Input, Replica};
-use zabkeeper_core::store::{Query, Tree};
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{ConnId, Instant, NodeId, Now, RequestId, Rng, Round, Txid, WallTime};
 use zabkeeper_core::zab::{
     Config, Event, HaltReason, Identity, ItemChange, JournalState, LogBase, Status,
@@ -80,7 +81,7 @@ pub struct Host {
 #[derive(Debug)]
 pub struct Process {
     /// The node and its application.
-    pub replica: Replica<Tree>,
+    pub replica: Replica<Store>,
     /// Status of the replica after its last step.
     pub status: Status,
     /// Inputs that arrived during a pause; `None` while the process is not paused.

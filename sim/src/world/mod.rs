@@ -38,9 +38,9 @@ use crate::world::queue::EventQueue;
 use crate::world::rng::RngExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use zabkeeper_core::api::{RequestResult, Response};
 use zabkeeper_core::replica::Input;
-use zabkeeper_core::store::Answer;
-use zabkeeper_core::types::{ConnId, Incarnation, NodeId, RequestResult};
+use zabkeeper_core::types::{ConnId, Incarnation, NodeId};
 use zabkeeper_core::zab::{Event, Identity, LogBase, Member, Membership, Vote};
 
 #[doc(hidden)]
@@ -106,7 +106,7 @@ pub enum WorldEvent {
     /// Requests arrive at a node.
     DeliverCalls(Vec<usize>),
     /// An answer arrives at the client.
-    CallResult { call: usize, result: Box<RequestResult<Answer>> },
+    CallResult { call: usize, result: Box<RequestResult<Response>> },
     /// A slow client has read an answer or a part of one.
     SlowClientRead { node: NodeId, boot: u64, conn: ConnId },
     /// A process looks for client connections that it must close.

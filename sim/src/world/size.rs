@@ -2,13 +2,15 @@
 //! They are used to model transfer times and to check the sizes of queues, so they need not be
 //! exact.
 
+use crate::variants::unknown_variant;
 use crate::world::disk::DiskOp;
 use crate::world::net::Packet;
-use zabkeeper_core::replica::{App as _, Request};
-use zabkeeper_core::store::{
-    Answer, Command, KeyValue, Op, Query, StepResult, Tree, total_effect_bytes,
+use zabkeeper_core::api::{
+    Command, KeyValue, Op, Query, RequestResult, Response, StepResult, total_effect_bytes,
 };
-use zabkeeper_core::types::RequestResult;
+use zabkeeper_core::replica::Request;
+use zabkeeper_core::replica::application::Application as _;
+use zabkeeper_core::store::Store;
 use zabkeeper_core::zab::{Entry, ItemChange, Message, Record, SnapshotItem};
 
 /// Fixed overhead in bytes of each message, record or datagram.
@@ -34,7 +36,7 @@ pub fn items_bytes(items: &[SnapshotItem]) -> u64 {
 pub fn changes_bytes(changes: &[ItemChange]) -> u64 {
     let value_len =
         |change: &ItemChange| change.value.as_ref().map_or(0, |value_len| value_len.len());
-    let state = changes.iter().filter(|change| !Tree::is_own(&change.key));
+    let state = changes.iter().filter(|change| !Store::is_node_local(&change.key));
     state.map(|change| (change.key.len() + value_len(change)) as u64).sum()
 }
 
@@ -72,6 +74,7 @@ pub fn client_op_bytes(op: &Op) -> usize {
         Op::Write(command) => command.max_value_bytes(),
         Op::Read { query: Query::Get { path }, .. } => path.as_str().len(),
         Op::Read { .. } | Op::Status => 0,
+        _ => unknown_variant(),
     };
     (OVERHEAD_BYTES as usize + value).max(MIN_TXN_ELEMENT_BYTES * txn_elements(op))
 }
@@ -80,39 +83,44 @@ pub fn client_op_bytes(op: &Op) -> usize {
 pub fn txn_elements(op: &Op) -> usize {
     fn count(command: &Command) -> usize {
         match command {
-            Command::Transact(txn) => txn.checks.len() + txn.steps().count(),
-            Command::Numbered(_, command) => count(command),
+            Command::Txn(txn) => txn.checks.len() + txn.steps().count(),
+            Command::Sequenced(_, command) => count(command),
             _ => 0,
         }
     }
     match op {
         Op::Write(command) => count(command),
         Op::Read { .. } | Op::Status => 0,
+        _ => unknown_variant(),
     }
 }
 
 /// Size of an answer to a client.
-pub fn result_bytes(result: &RequestResult<Answer>) -> usize {
+pub fn result_bytes(result: &RequestResult<Response>) -> usize {
     let entry_size =
         |entry: &KeyValue| OVERHEAD_BYTES as usize + entry.value.as_ref().map_or(0, |it| it.len());
-    let RequestResult::Done { answer, .. } = result else { return OVERHEAD_BYTES as usize };
+    let RequestResult::Done { response: answer, .. } = result else {
+        return OVERHEAD_BYTES as usize;
+    };
     match answer {
-        Answer::Node(Some(entry)) => entry_size(entry),
-        Answer::List(Some(page)) => {
+        Response::KeyValue(Some(entry)) => entry_size(entry),
+        Response::List(Some(page)) => {
             OVERHEAD_BYTES as usize + page.nodes.iter().map(entry_size).sum::<usize>()
         }
-        Answer::Transacted(done) => {
+        Response::Txn(done) => {
             let step = |step: &StepResult| match step {
-                StepResult::Got(Some(entry)) => entry_size(entry),
-                StepResult::Held
-                | StepResult::Got(None)
+                StepResult::Read(Some(entry)) => entry_size(entry),
+                StepResult::CheckPassed
+                | StepResult::Read(None)
                 | StepResult::Written(_)
-                | StepResult::Named(..) => OVERHEAD_BYTES as usize,
+                | StepResult::CreatedSequential(..) => OVERHEAD_BYTES as usize,
+                _ => unknown_variant(),
             };
             OVERHEAD_BYTES as usize + done.steps.iter().flatten().map(step).sum::<usize>()
         }
-        Answer::Changes(changes) => {
-            let changed = changes.told.iter().map(|changed| total_effect_bytes(&changed.effects));
+        Response::Changes(changes) => {
+            let changed =
+                changes.changes.iter().map(|changed| total_effect_bytes(&changed.effects));
             OVERHEAD_BYTES as usize + changed.sum::<usize>()
         }
         _ => OVERHEAD_BYTES as usize,

@@ -8,9 +8,9 @@ use crate::check::{CheckResult, Violation};
 use crate::world::disk_queue::DiskFile;
 use crate::world::{World, WorldEvent};
 use std::collections::BTreeSet;
-use zabkeeper_core::App;
+use zabkeeper_core::api::{Command, Query};
+use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{ClientRequest, Request};
-use zabkeeper_core::store::{Command, Query};
 use zabkeeper_core::types::{NodeId, RequestId};
 use zabkeeper_core::zab::Event;
 
@@ -110,8 +110,8 @@ impl World {
         let app = process.replica.app();
         let stores_data = |request: &&ClientRequest<Query>| match &request.request {
             Request::Write(body) => {
-                let numbered = matches!(Command::decode(body), Ok(Command::Numbered(..)));
-                !numbered && app.brings_data(body)
+                let numbered = matches!(Command::decode(body), Ok(Command::Sequenced(..)));
+                !numbered && app.writes_data(body)
             }
             Request::Read { .. } => false,
         };

@@ -14,9 +14,10 @@ use crate::world::log_reads::LogReadRequest;
 use crate::world::net::client_of;
 use crate::world::rng::RngExt;
 use crate::world::{World, WorldEvent, codec, cpu_time, host_index};
+use zabkeeper_core::api::Query;
 use zabkeeper_core::mutants::{self, Mutant};
 use zabkeeper_core::replica::{ClientOutput, ClientRequest, Input, Outputs, Request};
-use zabkeeper_core::store::{Query, Tree};
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{ConnId, NodeId, ReadLevel};
 use zabkeeper_core::zab::{Action, CloseReason, Event, Message, Note, Rejection};
 
@@ -129,7 +130,7 @@ impl World {
 
     /// Checks the output of a step. Then carries out its actions, and passes replies and state
     /// changes to the service.
-    pub(crate) fn after_step(&mut self, node: NodeId, out: Outputs<Tree>) -> CheckResult {
+    pub(crate) fn after_step(&mut self, node: NodeId, out: Outputs<Store>) -> CheckResult {
         self.trace.steps += 1;
         self.check_step(node, &out)?;
         let boot = self.host(node).boot_count;
@@ -150,8 +151,8 @@ impl World {
                 break;
             }
             match output {
-                ClientOutput::Reply(request_id, end) => {
-                    self.on_replica_reply(node, request_id, end)?
+                ClientOutput::Reply(request_id, result) => {
+                    self.on_replica_reply(node, request_id, result.into())?
                 }
                 ClientOutput::Applied(revision, range) => {
                     let mut effects = out.effects[range].to_vec();
@@ -183,7 +184,7 @@ impl World {
         Ok(())
     }
 
-    fn check_step(&mut self, node: NodeId, out: &Outputs<Tree>) -> CheckResult {
+    fn check_step(&mut self, node: NodeId, out: &Outputs<Store>) -> CheckResult {
         let votes = out.actions.iter().filter_map(|action| match action {
             Action::Notify { vote, .. } => Some(vote),
             _ => None,

@@ -11,10 +11,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_core::store::{Answer, Op, Path, Watch, WatchScope};
-use zabkeeper_core::types::{
-    ClusterId, Epoch, Incarnation, NodeId, ReadLevel, RequestResult, Revision, Txid,
-};
+use zabkeeper_core::api::{Op, Path, RequestResult, Response, Watch, WatchScope};
+use zabkeeper_core::types::{ClusterId, Epoch, Incarnation, NodeId, ReadLevel, Revision, Txid};
 use zabkeeper_core::zab::{Addresses, Member, Membership, RoleStatus, Status};
 
 /// Much longer than a test may take, so that an error cannot be the result of a timeout.
@@ -56,14 +54,14 @@ impl FakeNode {
         node
     }
 
-    fn answer(&self, op: &Op) -> Option<RequestResult<Answer>> {
+    fn answer(&self, op: &Op) -> Option<RequestResult<Response>> {
         let answer = if *op == Op::Status {
-            Answer::Status(Box::new(self.status.lock().unwrap().clone()?))
+            Response::Status(Box::new(self.status.lock().unwrap().clone()?))
         } else {
             self.request_count.fetch_add(1, Ordering::SeqCst);
-            Answer::Node(None)
+            Response::KeyValue(None)
         };
-        Some(RequestResult::Done { revision: Revision::new(1), answer })
+        Some(RequestResult::Done { revision: Revision::new(1), response: answer })
     }
 
     fn set_status(&self, role: RoleStatus, membership: Membership) {

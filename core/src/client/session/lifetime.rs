@@ -1,9 +1,11 @@
 //! Lifetime of a session: the lease that its client can rely on, and the end of the session.
 
 use super::{RequestPurpose, Session, SessionState, session_ended_result};
+use crate::api::{
+    Attachment, Command, Op, RequestResult, Response, SessionCommand, SessionError, SessionInfo,
+};
 use crate::client::{Action, NodeEnsemble};
-use crate::store::{Answer, Attachment, Command, Op, SessionCommand, SessionError, SessionInfo};
-use crate::types::{ConnId, Instant, Micros, RequestId, RequestResult};
+use crate::types::{ConnId, Instant, Micros, RequestId};
 use alloc::vec::Vec;
 
 /// The client's lease is shorter than the timeout by `1 / CLOCK_ERROR` of the timeout. This allows
@@ -40,7 +42,7 @@ impl Session {
         now: Instant,
         id: RequestId,
         deadline: Instant,
-        out: &mut Vec<Action<Op, Answer>>,
+        out: &mut Vec<Action<Op, Response>>,
     ) {
         self.now = self.now.max(now);
         match self.state {
@@ -58,7 +60,7 @@ impl Session {
     }
 
     /// Sends the requests to end the session, once it is open.
-    pub(super) fn send_queued_end_requests(&mut self, out: &mut Vec<Action<Op, Answer>>) {
+    pub(super) fn send_queued_end_requests(&mut self, out: &mut Vec<Action<Op, Response>>) {
         if self.state == SessionState::Opening {
             return;
         }
@@ -80,7 +82,7 @@ impl Session {
         attachment: Attachment,
         id: RequestId,
         deadline: Instant,
-        out: &mut Vec<Action<Op, Answer>>,
+        out: &mut Vec<Action<Op, Response>>,
     ) {
         self.end_requests_in_flight += 1;
         let op = Op::Write(Command::Session(SessionCommand::End(attachment)));
@@ -94,8 +96,8 @@ impl Session {
     pub(super) fn on_end_result(
         &mut self,
         id: RequestId,
-        result: RequestResult<Answer>,
-        out: &mut Vec<Action<Op, Answer>>,
+        result: RequestResult<Response>,
+        out: &mut Vec<Action<Op, Response>>,
     ) {
         self.end_requests_in_flight -= 1;
         let result = match (self.state, result) {
@@ -108,7 +110,7 @@ impl Session {
         };
         let end_reason = match &result {
             RequestResult::Refused(_) | RequestResult::Invalid(_) => None,
-            RequestResult::Done { answer: Answer::Session(Err(reason)), .. } => match reason {
+            RequestResult::Done { response: Response::Session(Err(reason)), .. } => match reason {
                 SessionError::Gone | SessionError::Moved | SessionError::Denied => Some(*reason),
                 SessionError::Gap | SessionError::Answered | SessionError::Full => None,
             },
@@ -126,7 +128,7 @@ impl Session {
     /// The result of a request to end a session that the client has already stopped using. It is
     /// unknown if an earlier request to end the session was not answered, because the session may
     /// then still exist.
-    pub(super) fn repeated_end_result(&self, reason: SessionError) -> RequestResult<Answer> {
+    pub(super) fn repeated_end_result(&self, reason: SessionError) -> RequestResult<Response> {
         if self.is_end_unconfirmed { RequestResult::Unknown } else { session_ended_result(reason) }
     }
 
@@ -155,7 +157,7 @@ impl Session {
         now: Instant,
         conn: ConnId,
         ensemble: NodeEnsemble,
-        out: &mut Vec<Action<Op, Answer>>,
+        out: &mut Vec<Action<Op, Response>>,
     ) {
         self.now = self.now.max(now);
         let known = self.client.ensemble();

@@ -4,8 +4,7 @@
 //! answer. Stored answers do not contain the values that the transaction has read.
 
 use super::{PendingWrite, SendState, Session};
-use crate::store::{Answer, Command, StepResult};
-use crate::types::RequestResult;
+use crate::api::{Command, RequestResult, Response, StepResult};
 
 impl Session {
     /// Submits the write `sequence` again as a new write, if the answer lacks values that the write
@@ -16,16 +15,17 @@ impl Session {
     pub(super) fn maybe_repeat_transaction(
         &mut self,
         sequence: u64,
-        result: &RequestResult<Answer>,
+        result: &RequestResult<Response>,
     ) {
-        let RequestResult::Done { answer: Answer::Transacted(txn_result), .. } = result else {
+        let RequestResult::Done { response: Response::Txn(txn_result), .. } = result else {
             return;
         };
         let (Ok(steps), Some(write)) = (&txn_result.steps, self.writes.get_mut(&sequence)) else {
             return;
         };
-        let is_read = |step: &StepResult| matches!(step, StepResult::Got(_) | StepResult::Held);
-        let lacks_value = |step: &StepResult| matches!(step, StepResult::Got(Some(key_value)) if key_value.value.is_none());
+        let is_read =
+            |step: &StepResult| matches!(step, StepResult::Read(_) | StepResult::CheckPassed);
+        let lacks_value = |step: &StepResult| matches!(step, StepResult::Read(Some(key_value)) if key_value.value.is_none());
         let can_repeat = sequence + 1 == self.next_sequence && steps.iter().all(is_read);
         if !can_repeat || !steps.iter().any(lacks_value) {
             return;

@@ -4,9 +4,11 @@ use super::{
     INNER_REQUEST_TIMEOUT, MAX_WRITES_IN_FLIGHT, PendingWrite, RequestPurpose, SendState, Session,
     SessionState, noop_command,
 };
+use crate::api::{
+    Command, Op, Refusal, RequestResult, Response, SessionError, SessionInfo, SessionSeq,
+};
 use crate::client::Action;
-use crate::store::{Answer, Command, Op, SessionError, SessionInfo, SessionSeq};
-use crate::types::{ConnId, Instant, RefuseReason, RequestResult};
+use crate::types::{ConnId, Instant};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
@@ -18,7 +20,7 @@ const LARGE_WRITE_BYTES: usize = 64 << 10;
 
 impl Session {
     /// Sends the writes that are due, in order.
-    pub(super) fn send_writes(&mut self, out: &mut Vec<Action<Op, Answer>>) {
+    pub(super) fn send_writes(&mut self, out: &mut Vec<Action<Op, Response>>) {
         let SessionState::Open(SessionInfo { attachment, .. }, _) = self.state else {
             return;
         };
@@ -46,8 +48,8 @@ impl Session {
         for sequence in due_sequences {
             let Some(write) = self.writes.get_mut(&sequence) else { continue };
             write.send_state = SendState::InFlight;
-            let session_seq = SessionSeq { by: attachment, sequence, awaits: oldest_sequence };
-            let op = Op::Write(Command::Numbered(session_seq, Box::new(write.command.clone())));
+            let session_seq = SessionSeq { attachment, sequence, first_unacked: oldest_sequence };
+            let op = Op::Write(Command::Sequenced(session_seq, Box::new(write.command.clone())));
             let caller_deadline = write.caller.map_or(Instant::from_micros(u64::MAX), |(_, at)| at);
             let deadline = self.now.after(INNER_REQUEST_TIMEOUT).min(caller_deadline);
             self.submit_inner(RequestPurpose::Write(sequence), op, deadline, out);
@@ -56,7 +58,11 @@ impl Session {
 
     /// Makes a keepalive the first request on the new connection `conn`, if a large write waits for
     /// this connection.
-    pub(super) fn prioritize_keepalive(&mut self, conn: ConnId, out: &mut Vec<Action<Op, Answer>>) {
+    pub(super) fn prioritize_keepalive(
+        &mut self,
+        conn: ConnId,
+        out: &mut Vec<Action<Op, Response>>,
+    ) {
         let is_large_in_flight =
             |write: &PendingWrite| write.send_state == SendState::InFlight && is_large(write);
         if !self.client.is_connecting(conn) || !self.writes.values().any(is_large_in_flight) {
@@ -78,7 +84,7 @@ impl Session {
 
     /// If this answer proves that a copy of a write had no effect, reduces the number of copies
     /// that may have taken effect.
-    pub(super) fn record_refusal(&mut self, conn: ConnId, result: &RequestResult<Answer>) {
+    pub(super) fn record_refusal(&mut self, conn: ConnId, result: &RequestResult<Response>) {
         let purpose =
             self.client.oldest_unanswered_id(conn).and_then(|id| self.inner_requests.get(&id));
         if let (
@@ -93,7 +99,7 @@ impl Session {
         match result {
             RequestResult::Refused(reason) => write.last_refusal = Some(*reason),
             RequestResult::Invalid(_)
-            | RequestResult::Done { answer: Answer::Session(Err(_)), .. } => {}
+            | RequestResult::Done { response: Response::Session(Err(_)), .. } => {}
             RequestResult::Done { .. } | RequestResult::Unknown => return,
         }
         write.unresolved_copies = write.unresolved_copies.saturating_sub(1);
@@ -103,14 +109,14 @@ impl Session {
     pub(super) fn on_write_result(
         &mut self,
         sequence: u64,
-        result: RequestResult<Answer>,
-        out: &mut Vec<Action<Op, Answer>>,
+        result: RequestResult<Response>,
+        out: &mut Vec<Action<Op, Response>>,
     ) {
         let Some(write) = self.writes.get_mut(&sequence) else { return };
         write.send_state = SendState::NeedsResend;
         if let SessionState::Ended(reason) = self.state {
             let result = match result {
-                RequestResult::Done { answer: Answer::Session(Err(_)), .. } => {
+                RequestResult::Done { response: Response::Session(Err(_)), .. } => {
                     write.result_on_session_end(reason)
                 }
                 RequestResult::Done { .. } => result,
@@ -119,7 +125,7 @@ impl Session {
             return self.finish_write(sequence, result, out);
         }
         match result {
-            RequestResult::Done { answer: Answer::Session(Err(reason)), .. } => match reason {
+            RequestResult::Done { response: Response::Session(Err(reason)), .. } => match reason {
                 SessionError::Gap => write.send_state = SendState::AwaitsEarlierWrite,
                 SessionError::Full => {
                     write.send_state = SendState::AwaitsEarlierWrite;
@@ -142,12 +148,12 @@ impl Session {
             RequestResult::Unknown => {}
             // The write is retried until its deadline.
             RequestResult::Refused(
-                RefuseReason::TimedOut
-                | RefuseReason::NoLeader
-                | RefuseReason::Busy
-                | RefuseReason::Stopping
-                | RefuseReason::Full
-                | RefuseReason::Other,
+                Refusal::TimedOut
+                | Refusal::NoLeader
+                | Refusal::Busy
+                | Refusal::Stopping
+                | Refusal::Full
+                | Refusal::Other,
             ) => {}
             // Every node would refuse this write. An empty command replaces it and keeps its
             // number, because the numbers of a session's writes must be consecutive.
@@ -168,8 +174,8 @@ impl Session {
     pub(super) fn finish_write(
         &mut self,
         sequence: u64,
-        result: RequestResult<Answer>,
-        out: &mut Vec<Action<Op, Answer>>,
+        result: RequestResult<Response>,
+        out: &mut Vec<Action<Op, Response>>,
     ) {
         self.report_result(sequence, result, out);
         self.writes.remove(&sequence);
@@ -185,8 +191,8 @@ impl Session {
     pub(super) fn report_result(
         &mut self,
         sequence: u64,
-        result: RequestResult<Answer>,
-        out: &mut Vec<Action<Op, Answer>>,
+        result: RequestResult<Response>,
+        out: &mut Vec<Action<Op, Response>>,
     ) {
         let write = self.writes.get_mut(&sequence);
         let Some(write) = write else { return };
@@ -194,7 +200,7 @@ impl Session {
         // unknown, and never as refused.
         let is_result = matches!(
             result,
-            RequestResult::Done { answer: Answer::Written(_) | Answer::Transacted(_), .. }
+            RequestResult::Done { response: Response::Written(_) | Response::Txn(_), .. }
         );
         let result = if write.is_repeat && !is_result { RequestResult::Unknown } else { result };
         if let Some((id, deadline)) = write.caller.take() {

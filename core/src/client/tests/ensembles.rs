@@ -3,25 +3,22 @@
 
 use super::ms;
 use super::sessions::{SessionHarness, done_result, path};
+use crate::api::{
+    Attachment, Command, Op, Query, Refusal, RequestResult, Response, Secret, SessionCommand,
+    SessionError, Watch, WatchReport, WatchScope, WatchStatus,
+};
 use crate::client::{
     Action, AnyClient, Client, Config, Event, NodeEnsemble, Position, SessionConfig, SessionState,
     WatchEvent, Watcher,
 };
-use crate::store::{
-    Answer, Attachment, Command, Op, Query, Secret, SessionCommand, SessionError, Watch,
-    WatchReport, WatchScope, WatchStatus,
-};
-use crate::types::{
-    ClusterId, ConnId, Micros, ReadLevel, RefuseReason, RequestId, RequestResult, Revision,
-    SessionId,
-};
+use crate::types::{ClusterId, ConnId, Micros, ReadLevel, RequestId, Revision, SessionId};
 use alloc::vec;
 use alloc::vec::Vec;
 
 const FIRST_ENSEMBLE: NodeEnsemble = NodeEnsemble::Serving(ClusterId::new(1));
 const SECOND_ENSEMBLE: NodeEnsemble = NodeEnsemble::Serving(ClusterId::new(2));
 
-fn submit(id: u64, op: Op) -> Event<Op, Answer> {
+fn submit(id: u64, op: Op) -> Event<Op, Response> {
     Event::Submit { id: RequestId::new(id), op, deadline: ms(5_000) }
 }
 
@@ -30,7 +27,7 @@ fn local_read() -> Op {
     Op::Read { query, level: ReadLevel::Local(Revision::ZERO) }
 }
 
-fn sent_ops(out: &[Action<Op, Answer>]) -> Vec<&Op> {
+fn sent_ops(out: &[Action<Op, Response>]) -> Vec<&Op> {
     let sent_ops = out.iter().filter_map(|action| match action {
         Action::Send { op, .. } => Some(op),
         _ => None,
@@ -44,7 +41,7 @@ fn a_client_forgets_the_revisions_of_a_replaced_ensemble() {
     let mut out = Vec::new();
     client.handle(ms(0), submit(1, local_read()), &mut out);
     client.on_connected(ms(0), ConnId::new(1), FIRST_ENSEMBLE, &mut out);
-    let result = done_result(60, Answer::Node(None));
+    let result = done_result(60, Response::KeyValue(None));
     client.handle(ms(1), Event::Received { conn: ConnId::new(1), result }, &mut out);
     assert_eq!(client.last_seen_revision(), Revision::new(60));
     client.handle(ms(2), Event::Closed(ConnId::new(1)), &mut out);
@@ -93,7 +90,7 @@ fn unformed_node_receives_only_status_requests() {
     assert!(matches!(out[..], [Action::Connect { endpoint: 1, .. }]), "{out:?}");
     client.on_connected(ms(2), ConnId::new(2), NodeEnsemble::Unformed, &mut out);
     client.handle(ms(5_000), Event::Tick, &mut out);
-    let result = RequestResult::Refused(RefuseReason::NoLeader);
+    let result = RequestResult::Refused(Refusal::NoLeader);
     assert!(out.contains(&Action::Done { id: RequestId::new(1), result }), "{out:?}");
 }
 
@@ -147,7 +144,7 @@ fn requests_that_are_expired_early_are_never_sent() {
         out.clear();
         client.expire_all(&mut out);
         for id in [1, 2].map(RequestId::new) {
-            let result = RequestResult::Refused(RefuseReason::TimedOut);
+            let result = RequestResult::Refused(Refusal::TimedOut);
             assert!(out.contains(&Action::Done { id, result }), "{out:?}");
         }
         assert_eq!(client.pending_count(), 0);
@@ -174,7 +171,7 @@ fn a_session_ends_with_its_ensemble() {
         );
     }
     assert_eq!(harness.session.state(), SessionState::Ended(SessionError::Gone));
-    let result = done_result(0, Answer::Session(Err(SessionError::Gone)));
+    let result = done_result(0, Response::Session(Err(SessionError::Gone)));
     let last = Action::Done { id: RequestId::new(3), result };
     assert!(harness.out.contains(&last), "{:?}", harness.out);
 }
@@ -189,8 +186,8 @@ fn resume_watch(ensemble: NodeEnsemble) -> (Vec<WatchEvent>, Option<Position>) {
     watcher.handle(ms(0), Event::Tick, &mut out, &mut events);
     let conn = ConnId::new(1);
     watcher.on_connected(ms(0), conn, ensemble, &mut out, &mut events);
-    let watch_reply = Answer::Changes(WatchReport { told: vec![], then: WatchStatus::Live });
-    for answer in [watch_reply, Answer::Node(None)] {
+    let watch_reply = Response::Changes(WatchReport { changes: vec![], status: WatchStatus::Live });
+    for answer in [watch_reply, Response::KeyValue(None)] {
         let event = Event::Received { conn, result: done_result(5, answer) };
         watcher.handle(ms(1), event, &mut out, &mut events);
     }

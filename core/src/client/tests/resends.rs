@@ -2,10 +2,11 @@
 
 use super::ms;
 use super::sessions::path;
+use crate::api::{Command, Op, ParentPolicy, RequestResult, Response, Secret, Step, Txn};
 use crate::client::{Action, Config, Event, Session, SessionConfig};
-use crate::replica::App;
-use crate::store::{Answer, Command, Op, ParentPolicy, Secret, Step, Tree, Txn};
-use crate::types::{EntryMeta, Micros, RequestId, RequestResult, Revision, WallTime};
+use crate::replica::application::Application;
+use crate::store::Store;
+use crate::types::{EntryMeta, Micros, RequestId, Revision, WallTime};
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec::Vec;
@@ -15,8 +16,8 @@ use core::mem;
 struct SessionHarness {
     session: Session,
     now_ms: u64,
-    out: Vec<Action<Op, Answer>>,
-    tree: Tree,
+    out: Vec<Action<Op, Response>>,
+    tree: Store,
     /// Number of log entries.
     log_entries: u64,
 }
@@ -30,10 +31,10 @@ impl SessionHarness {
         let (timeout, secret) = (Micros::millis(millis), Secret::new([7; 16]));
         let config = SessionConfig { timeout, secret, resume: None };
         let session = Session::new(Config::new(3), config, 7, ms(0));
-        Self { session, now_ms: 0, out: Vec::new(), tree: Tree::empty(), log_entries: 0 }
+        Self { session, now_ms: 0, out: Vec::new(), tree: Store::empty(), log_entries: 0 }
     }
 
-    fn handle(&mut self, event: Event<Op, Answer>) {
+    fn handle(&mut self, event: Event<Op, Response>) {
         self.session.handle(ms(self.now_ms), event, &mut self.out);
     }
 
@@ -45,7 +46,7 @@ impl SessionHarness {
             parents: ParentPolicy::Make,
         };
         let txn = Txn { then: (0..steps).map(step).collect(), ..Txn::default() };
-        let (id, op) = (RequestId::new(id), Op::Write(Command::Transact(txn)));
+        let (id, op) = (RequestId::new(id), Op::Write(Command::Txn(txn)));
         self.handle(Event::Submit { id, op, deadline: ms(self.now_ms + 60_000) });
     }
 
@@ -62,12 +63,14 @@ impl SessionHarness {
                     Action::Send { conn, op: Op::Write(command), .. } => {
                         let command = command.encode();
                         let stored_result =
-                            self.tree.recall(&command, |name| in_flight.contains(name));
-                        in_flight.extend(Tree::name(&command).filter(|_| stored_result.is_none()));
+                            self.tree.known_response(&command, |name| in_flight.contains(name));
+                        in_flight.extend(
+                            Store::command_id(&command).filter(|_| stored_result.is_none()),
+                        );
                         requests.push((conn, command, stored_result));
                     }
                     Action::Done {
-                        result: RequestResult::Done { answer: Answer::Transacted(txn_result), .. },
+                        result: RequestResult::Done { response: Response::Txn(txn_result), .. },
                         ..
                     } => {
                         succeeded += u64::from(txn_result.steps.is_ok());
@@ -85,7 +88,7 @@ impl SessionHarness {
                 });
                 self.handle(Event::Received {
                     conn,
-                    result: RequestResult::Done { revision, answer },
+                    result: RequestResult::Done { revision, response: answer },
                 });
             }
         }

@@ -1,19 +1,16 @@
 //! Tests of clients with a session, and of watches.
 
 use super::ms;
+use crate::api::{
+    Attachment, Command, Effect, ExpectedState, KeyValue, Op, Page, Path, Query, Refusal,
+    RequestResult, Response, RevisionChanges, Secret, SessionCommand, SessionError, SessionInfo,
+    Stat, Step, StepResult, Txn, TxnResult, Watch, WatchReport, WatchScope, WatchStatus,
+};
 use crate::client::{
     Action, AnyClient, Client, Config, Event, Session, SessionConfig, SessionState, WatchEvent,
     Watcher,
 };
-use crate::store::{
-    Answer, Attachment, Command, Effect, ExpectedState, KeyValue, Op, Page, Path, Query,
-    RevisionChanges, Secret, SessionCommand, SessionError, SessionInfo, Stat, Step, StepResult,
-    Txn, TxnResult, Watch, WatchReport, WatchScope, WatchStatus,
-};
-use crate::types::{
-    ConnId, Instant, Micros, ReadLevel, RefuseReason, RequestId, RequestResult, Revision,
-    SessionId, WallTime,
-};
+use crate::types::{ConnId, Instant, Micros, ReadLevel, RequestId, Revision, SessionId, WallTime};
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -25,7 +22,7 @@ pub(super) fn path(text: &str) -> Path {
 pub(super) struct SessionHarness {
     pub(super) session: Session,
     pub(super) now_ms: u64,
-    pub(super) out: Vec<Action<Op, Answer>>,
+    pub(super) out: Vec<Action<Op, Response>>,
 }
 
 impl SessionHarness {
@@ -43,14 +40,14 @@ impl SessionHarness {
         harness.handle(Event::Received { conn, result: session_opened_reply() });
         harness.handle(Event::Received {
             conn,
-            result: done_result(6, Answer::Written(Ok(Stat::default()))),
+            result: done_result(6, Response::Written(Ok(Stat::default()))),
         });
         assert_eq!(harness.session.pending_count(), 0);
         harness.out.clear();
         harness
     }
 
-    pub(super) fn handle(&mut self, event: Event<Op, Answer>) {
+    pub(super) fn handle(&mut self, event: Event<Op, Response>) {
         self.session.handle(ms(self.now_ms), event, &mut self.out);
     }
 
@@ -60,7 +57,7 @@ impl SessionHarness {
         self.handle(Event::Submit { id, op, deadline: ms(deadline_ms) });
     }
 
-    fn sent_command(action: &Action<Op, Answer>) -> Option<&Command> {
+    fn sent_command(action: &Action<Op, Response>) -> Option<&Command> {
         match action {
             Action::Send { op: Op::Write(command), .. } => Some(command),
             _ => None,
@@ -69,7 +66,7 @@ impl SessionHarness {
 
     /// Refuses every request until the caller gets a result. Returns the time in milliseconds, and
     /// the result.
-    fn refuse_until_done(&mut self) -> (u64, RequestResult<Answer>) {
+    fn refuse_until_done(&mut self) -> (u64, RequestResult<Response>) {
         loop {
             let mut actions = core::mem::take(&mut self.out);
             actions.reverse();
@@ -77,7 +74,7 @@ impl SessionHarness {
                 match action {
                     Action::Connect { conn, .. } => self.handle(Event::Connected(conn)),
                     Action::Send { conn, .. } => {
-                        let result = RequestResult::Refused(RefuseReason::NoLeader);
+                        let result = RequestResult::Refused(Refusal::NoLeader);
                         self.handle(Event::Received { conn, result });
                     }
                     Action::Done { result, .. } => return (self.now_ms, result),
@@ -93,7 +90,7 @@ impl SessionHarness {
 }
 
 /// The answer to a command that opens a session.
-fn session_opened_reply() -> RequestResult<Answer> {
+fn session_opened_reply() -> RequestResult<Response> {
     let info = SessionInfo {
         attachment: Attachment { session: SessionId::new(5), since: Revision::new(5) },
         opened_at: WallTime::default(),
@@ -101,11 +98,11 @@ fn session_opened_reply() -> RequestResult<Answer> {
         last: 0,
         keys: 0,
     };
-    done_result(5, Answer::Session(Ok(info)))
+    done_result(5, Response::Session(Ok(info)))
 }
 
-pub(super) fn done_result(revision: u64, answer: Answer) -> RequestResult<Answer> {
-    RequestResult::Done { revision: Revision::new(revision), answer }
+pub(super) fn done_result(revision: u64, answer: Response) -> RequestResult<Response> {
+    RequestResult::Done { revision: Revision::new(revision), response: answer }
 }
 
 #[test]
@@ -115,7 +112,7 @@ fn a_refused_write_is_retried_until_its_deadline() {
         harness.submit_write(2, deadline_ms);
         assert_eq!(
             harness.refuse_until_done(),
-            (deadline_ms, RequestResult::Refused(RefuseReason::NoLeader))
+            (deadline_ms, RequestResult::Refused(Refusal::NoLeader))
         );
     }
 }
@@ -128,7 +125,7 @@ fn a_session_continues_after_unrelated_errors() {
     // A keepalive can be repeated, so the client sends it on the idle connection.
     let conn = ConnId::new(1);
     assert!(matches!(harness.out[..], [Action::Send { .. }]), "{:?}", harness.out);
-    let result = done_result(7, Answer::Session(Err(SessionError::Answered)));
+    let result = done_result(7, Response::Session(Err(SessionError::Answered)));
     harness.handle(Event::Received { conn, result });
     assert!(matches!(harness.session.state(), SessionState::Open(..)));
 }
@@ -145,7 +142,7 @@ fn an_unanswered_copy_makes_a_write_unknown() {
 
 /// Sends a request to end a session, answers it with `make_result`, and returns the session's new state.
 fn state_after_end_request(
-    make_result: impl FnOnce(SessionInfo) -> RequestResult<Answer>,
+    make_result: impl FnOnce(SessionInfo) -> RequestResult<Response>,
 ) -> SessionState {
     let mut harness = SessionHarness::new();
     let SessionState::Open(info, lease_end) = harness.session.state() else { panic!("it is open") };
@@ -167,7 +164,7 @@ fn state_after_end_request(
 
 #[test]
 fn a_write_tries_other_nodes_if_one_has_no_space() {
-    let no_space: RequestResult<Answer> = RequestResult::Refused(RefuseReason::NoSpace);
+    let no_space: RequestResult<Response> = RequestResult::Refused(Refusal::NoSpace);
     let (mut client, mut out) = (Client::new(Config::new(3), 7, ms(0)), Vec::new());
     let command = Command::Set { path: path("a"), value: b"1".as_slice().into() };
     for id in [1, 2, 3].map(RequestId::new) {
@@ -204,15 +201,15 @@ fn a_write_tries_other_nodes_if_one_has_no_space() {
 #[test]
 fn session_state_follows_result_of_end_request() {
     let gone = SessionState::Ended(SessionError::Gone);
-    assert_eq!(state_after_end_request(|info| done_result(9, Answer::Session(Ok(info)))), gone);
+    assert_eq!(state_after_end_request(|info| done_result(9, Response::Session(Ok(info)))), gone);
     assert_eq!(
-        state_after_end_request(|_| done_result(9, Answer::Session(Err(SessionError::Gone)))),
+        state_after_end_request(|_| done_result(9, Response::Session(Err(SessionError::Gone)))),
         gone
     );
     let moved =
-        state_after_end_request(|_| done_result(9, Answer::Session(Err(SessionError::Moved))));
+        state_after_end_request(|_| done_result(9, Response::Session(Err(SessionError::Moved))));
     assert_eq!(moved, SessionState::Ended(SessionError::Moved));
-    let refused = state_after_end_request(|_| RequestResult::Refused(RefuseReason::Busy));
+    let refused = state_after_end_request(|_| RequestResult::Refused(Refusal::Busy));
     assert!(
         matches!(refused, SessionState::Open(_, lease_end) if lease_end == ms(540_000)),
         "{refused:?}"
@@ -245,7 +242,7 @@ fn a_session_that_is_being_opened_is_ended_once_it_is_open() {
     let mut session = Session::new(Config::new(1), config, 7, ms(0));
     let mut out = Vec::new();
     session.end(ms(0), RequestId::new(1), ms(900), &mut out);
-    let gone = done_result(0, Answer::Session(Err(SessionError::Gone)));
+    let gone = done_result(0, Response::Session(Err(SessionError::Gone)));
     assert_eq!(out, [Action::Done { id: RequestId::new(1), result: gone }], "there is none");
     out.clear();
     let mut harness = SessionHarness { session, now_ms: 0, out };
@@ -257,7 +254,7 @@ fn a_session_that_is_being_opened_is_ended_once_it_is_open() {
     harness.handle(Event::Received { conn: ConnId::new(1), result: session_opened_reply() });
     let sent: Vec<_> = harness.out.iter().filter_map(SessionHarness::sent_command).collect();
     assert!(
-        matches!(sent[..], [Command::Numbered(..), Command::Session(SessionCommand::End(_))]),
+        matches!(sent[..], [Command::Sequenced(..), Command::Session(SessionCommand::End(_))]),
         "{sent:?}"
     );
 }
@@ -294,8 +291,8 @@ fn a_write_is_not_sent_again_after_its_result_was_reported() {
         if let Action::Connect { conn, .. } = action {
             harness.handle(Event::Connected(conn));
         }
-        if let Some(Command::Numbered(_, command)) = SessionHarness::sent_command(&action) {
-            assert_eq!(**command, Command::Transact(Txn::default()));
+        if let Some(Command::Sequenced(_, command)) = SessionHarness::sent_command(&action) {
+            assert_eq!(**command, Command::Txn(Txn::default()));
         }
         actions.append(&mut harness.out);
     }
@@ -324,9 +321,9 @@ fn watch_reports_missed_changes_before_state_is_complete() {
     let mut watcher = Watcher::new(Config::new(1), watch, Some(Revision::new(1)), 7, ms(0));
     let conn = ConnId::new(1);
     let key_value = |text: &str| KeyValue { path: path(text), value: None, stat: Stat::default() };
-    let page = |text: &str, more| Answer::List(Some(Page { nodes: vec![key_value(text)], more }));
+    let page = |text: &str, more| Response::List(Some(Page { nodes: vec![key_value(text)], more }));
     let changes = |changes_by_revision, status| {
-        Answer::Changes(WatchReport { told: changes_by_revision, then: status })
+        Response::Changes(WatchReport { changes: changes_by_revision, status })
     };
     let deleted = Effect::new(&path("a/1"), (Some(0), None), None);
     let created = Effect::new(&path("a/9"), (None, Some(0)), None);
@@ -337,11 +334,11 @@ fn watch_reports_missed_changes_before_state_is_complete() {
     handle_event(Event::Tick);
     handle_event(Event::Connected(conn));
     for (revision, answer) in [
-        (10, changes(vec![], WatchStatus::Lost)),
-        (10, Answer::Node(Some(key_value("a")))),
+        (10, changes(vec![], WatchStatus::ChangesLost)),
+        (10, Response::KeyValue(Some(key_value("a")))),
         (10, page("a/1", true)),
         // The node ends the watch, so the client must set it again.
-        (12, changes(vec![], WatchStatus::Ask)),
+        (12, changes(vec![], WatchStatus::MustResume)),
         (20, page("a/9", false)),
         (20, changes(vec![move_changes], WatchStatus::Live)),
         (20, page("a/9", false)),
@@ -402,8 +399,10 @@ fn later_reports_of_a_watch_do_not_answer_other_requests() {
     let (first, second) = (ConnId::new(1), ConnId::new(2));
     client.handle(ms(1), Event::Connected(first), &mut out);
     out.clear();
-    let report =
-        done_result(5, Answer::Changes(WatchReport { told: vec![], then: WatchStatus::Live }));
+    let report = done_result(
+        5,
+        Response::Changes(WatchReport { changes: vec![], status: WatchStatus::Live }),
+    );
     for _ in 0..3 {
         client.handle(ms(2), Event::Received { conn: first, result: report.clone() }, &mut out);
     }
@@ -411,7 +410,7 @@ fn later_reports_of_a_watch_do_not_answer_other_requests() {
     let connect = Action::Connect { conn: second, endpoint: 0 };
     assert_eq!(out, [watch_done, Action::Close(first), connect]);
     client.handle(ms(3), Event::Connected(second), &mut out);
-    let result = done_result(6, Answer::Node(None));
+    let result = done_result(6, Response::KeyValue(None));
     client.handle(ms(4), Event::Received { conn: second, result: result.clone() }, &mut out);
     assert_eq!(out.last(), Some(&Action::Done { id: RequestId::new(2), result }));
 }
@@ -446,7 +445,7 @@ fn a_client_renews_its_lease_before_a_large_write() {
     // The keepalive is answered. When the next keepalive is due, the write is still being
     // transferred, so this keepalive must wait behind the write.
     let SessionState::Open(info, _) = harness.session.state() else { panic!("it is open") };
-    let result = done_result(7, Answer::Session(Ok(info)));
+    let result = done_result(7, Response::Session(Ok(info)));
     harness.handle(Event::Received { conn: ConnId::new(1), result });
     harness.now_ms = 200_000;
     harness.session.on_transfer_progress(ms(199_999), ConnId::new(1));
@@ -474,12 +473,12 @@ fn a_failed_comparison_reports_the_value_although_its_answer_was_lost() {
     let key = KeyValue { path: path("a"), value: None, stat: Stat::default() };
     let answer = |checks_passed, value: Option<&[u8]>| {
         let key_value = KeyValue { value: value.map(Into::into), ..key.clone() };
-        let steps = Ok(vec![StepResult::Got(Some(key_value))]);
-        Answer::Transacted(TxnResult { held: checks_passed, steps })
+        let steps = Ok(vec![StepResult::Read(Some(key_value))]);
+        Response::Txn(TxnResult { checks_passed, steps })
     };
     let change = Step::Delete { path: path("a"), recursive: false };
     let txn = Txn::compare_or_get(path("a"), ExpectedState::Absent, change);
-    let op = Op::Write(Command::Transact(txn));
+    let op = Op::Write(Command::Txn(txn));
     harness.handle(Event::Submit { id: RequestId::new(2), op, deadline: ms(1_000) });
     // The ensemble repeats a stored answer, which has no values.
     harness.handle(Event::Received { conn, result: done_result(7, answer(false, None)) });
@@ -495,7 +494,7 @@ fn client_closes_connection_of_ended_session() {
     let mut harness = SessionHarness::new();
     let conn = ConnId::new(1);
     harness.submit_write(2, 1_000);
-    let gone = Answer::Session(Err(SessionError::Gone));
+    let gone = Response::Session(Err(SessionError::Gone));
     harness.handle(Event::Received { conn, result: done_result(7, gone) });
     let query = Query::Get { path: path("a") };
     let op = Op::Read { query, level: ReadLevel::Linearizable };

@@ -20,7 +20,7 @@ fn slow_and_idle_clients_are_disconnected() {
         [(partial, Some(ClientFault::IncompleteRequest))]
     );
     assert_eq!(harness.advance_and_sweep(4_000_000), [], "its reply is not there yet");
-    harness.answer(&requests[1], ok_reply(Answer::Node(None)));
+    harness.answer(&requests[1], ok_reply(Response::KeyValue(None)));
     harness.write();
     assert_eq!(harness.advance_and_sweep(8_000_000), [(unanswered, Some(ClientFault::Idle))]);
 }
@@ -66,8 +66,7 @@ fn a_client_that_reads_is_not_disconnected_although_its_socket_reports_no_space(
 fn clients_that_the_node_does_not_read_keep_their_sessions() {
     let mut harness = ServiceHarness::new(|_| ());
     let conn = harness.connect();
-    let attachment =
-        crate::store::Attachment { session: SessionId::new(5), since: Revision::new(5) };
+    let attachment = crate::api::Attachment { session: SessionId::new(5), since: Revision::new(5) };
     let keepalive = Op::Read { query: Query::Session(attachment), level: ReadLevel::Linearizable };
     harness.send(conn, 1, keepalive.clone());
     harness.read();

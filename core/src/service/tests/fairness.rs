@@ -1,7 +1,7 @@
 //! Tests that small work does not wait behind large or costly work.
 
 use super::*;
-use crate::store::Attachment;
+use crate::api::Attachment;
 
 /// Connects clients that have begun to upload requests of this size.
 fn begin_uploads(harness: &mut ServiceHarness, count: usize, bytes: usize) -> Vec<ConnId> {

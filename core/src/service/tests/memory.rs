@@ -230,7 +230,7 @@ fn a_listing_that_times_out_returns_its_memory_before_older_requests_are_answere
     harness.write();
     assert_eq!(harness.advance_and_sweep(5_000), []);
     assert!(harness.read_all().is_empty(), "the listing has timed out");
-    harness.answer(&requests[0], ok_reply(Answer::Node(None)));
+    harness.answer(&requests[0], ok_reply(Response::KeyValue(None)));
     assert_eq!(harness.write(), [(conn, 1), (conn, 2)]);
 }
 

@@ -1,12 +1,13 @@
 //! Tests of the limit on transactions in progress.
 
 use super::*;
-use crate::store::{Step, Txn, request_cost};
+use crate::api::{Step, Txn};
+use crate::store::request_cost;
 
 /// Sends a transaction with this number of steps.
 fn send_txn(harness: &mut ServiceHarness, conn: ConnId, steps: usize) {
     let txn = Txn { then: vec![Step::Get(path("a")); steps], ..Txn::default() };
-    let (op, bytes) = (Ok(Op::Write(Command::Transact(txn))), request_cost(0, steps));
+    let (op, bytes) = (Ok(Op::Write(Command::Txn(txn))), request_cost(0, steps));
     harness.client(conn).in_socket.push_back(InboundRequest {
         id: 1,
         timeout: Micros::millis(5_000),

@@ -7,8 +7,8 @@ fn watch_at(text: &str, scope: WatchScope) -> Op {
     Op::Read { query: Query::Watch { watch, after: None }, level: ReadLevel::Linearizable }
 }
 
-fn live_reply() -> RequestResult<Answer> {
-    ok_reply(Answer::Changes(WatchReport { told: Vec::new(), then: WatchStatus::Live }))
+fn live_reply() -> RequestResult<Response> {
+    ok_reply(Response::Changes(WatchReport { changes: Vec::new(), status: WatchStatus::Live }))
 }
 
 /// The effect of setting a key to a value of `bytes` bytes.
@@ -28,12 +28,12 @@ fn connect_watcher(harness: &mut ServiceHarness, text: &str, count: u64) -> Conn
     conn
 }
 
-fn revisions_and_status(reply: &(u64, RequestResult<Answer>, bool)) -> (Vec<u64>, WatchStatus) {
-    let RequestResult::Done { answer: Answer::Changes(report), .. } = &reply.1 else {
+fn revisions_and_status(reply: &(u64, RequestResult<Response>, bool)) -> (Vec<u64>, WatchStatus) {
+    let RequestResult::Done { response: Response::Changes(report), .. } = &reply.1 else {
         panic!("{reply:?} reports no changes");
     };
     let revision = |entry: &RevisionChanges| entry.revision.get();
-    (report.told.iter().map(revision).collect(), report.then)
+    (report.changes.iter().map(revision).collect(), report.status)
 }
 
 #[test]
@@ -47,7 +47,8 @@ fn a_change_precedes_every_reply_that_can_show_it() {
     harness.service.on_applied(Revision::new(5), &change("a", 1));
     harness.service.on_applied(Revision::new(6), &change("a/b", 1));
     assert_eq!(harness.write(), [], "the reply that starts the watch waits for the first request");
-    let result = RequestResult::Done { revision: Revision::new(6), answer: Answer::Node(None) };
+    let result =
+        RequestResult::Done { revision: Revision::new(6), response: Response::KeyValue(None) };
     harness.answer(&requests[2], result);
     harness.answer(&requests[0], write_reply());
     assert_eq!(harness.write(), [1, 2, 2, 3].map(|id| (conn, id)));
@@ -69,7 +70,8 @@ fn many_watches_of_a_key_report_it_in_parts() {
     harness.send(other, 1, get());
     harness.send(conns[0], 1_000, get());
     let requests = harness.read_all();
-    let result = RequestResult::Done { revision: Revision::new(50), answer: Answer::Node(None) };
+    let result =
+        RequestResult::Done { revision: Revision::new(50), response: Response::KeyValue(None) };
     requests.iter().for_each(|request| harness.answer(request, result.clone()));
     harness.service.write_replies(at_millis(0), &mut harness.transport);
     let count = |harness: &mut ServiceHarness, conn| harness.client(conn).replies.len();
@@ -123,7 +125,7 @@ fn replies_do_not_wait_behind_watches_with_a_backlog() {
     harness
         .read_all()
         .iter()
-        .for_each(|request| harness.answer(request, ok_reply(Answer::Node(None))));
+        .for_each(|request| harness.answer(request, ok_reply(Response::KeyValue(None))));
     harness.service.write_replies(at_millis(0), &mut harness.transport);
     assert_eq!(harness.client(other).replies.len(), 1);
     while harness.service.has_work(NO_BACKLOG) {
@@ -150,7 +152,11 @@ fn slow_watch_ends_and_must_be_resumed() {
     let events: Vec<_> = replies.iter().map(revisions_and_status).collect();
     assert_eq!(
         events,
-        [(vec![1], WatchStatus::Live), (vec![2], WatchStatus::Live), (vec![], WatchStatus::Ask)]
+        [
+            (vec![1], WatchStatus::Live),
+            (vec![2], WatchStatus::Live),
+            (vec![], WatchStatus::MustResume)
+        ]
     );
     harness.service.check_invariants();
     assert_eq!((harness.service.fanout.watch_count(), harness.service.fanout.bytes()), (0, 0));
@@ -210,7 +216,7 @@ fn nested_watches_of_a_deep_key_cost_limited_work() {
     apply(&mut harness, 3..1_000, &key(200));
     assert_eq!(
         last(&mut harness, nested[0]),
-        Some((vec![], WatchStatus::Ask)),
+        Some((vec![], WatchStatus::MustResume)),
         "too much for one turn"
     );
     apply(&mut harness, 1_000..1_001, "b");

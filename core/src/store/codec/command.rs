@@ -4,11 +4,8 @@ use super::primitives::{
     DecodeError, PathDecoder, Reader, put_bytes, put_varint, read_path, read_text, read_value,
 };
 use super::txn::TxnRef;
-use crate::store::path::Path;
-use crate::store::session::record::{SessionCommand, SessionSeq};
+use crate::api::{Command, Path, SessionCommand, SessionSeq, Step};
 use crate::store::tree::apply_limits::{MAX_KEYS_PER_CLEAR, MAX_KEYS_PER_DELETE};
-use crate::store::txn::Step;
-use crate::store::types::Command;
 use crate::types::{Payload, Revision};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -34,10 +31,10 @@ impl Command {
             | Self::Set { path, .. }
             | Self::Delete { path, .. }
             | Self::Clear { path }
-            | Self::Reap { path, .. } => alloc::vec![path],
-            Self::Transact(txn) => txn.steps().map(Step::path).collect(),
+            | Self::DeleteExpired { path, .. } => alloc::vec![path],
+            Self::Txn(txn) => txn.steps().map(Step::path).collect(),
             Self::Session(_) => Vec::new(),
-            Self::Numbered(_, command) => command.paths(),
+            Self::Sequenced(_, command) => command.paths(),
         }
     }
 
@@ -45,9 +42,12 @@ impl Command {
     pub fn max_value_bytes(&self) -> usize {
         match self {
             Self::Add { value, .. } | Self::Set { value, .. } => value.len(),
-            Self::Delete { .. } | Self::Clear { .. } | Self::Reap { .. } | Self::Session(_) => 0,
-            Self::Transact(txn) => txn.max_value_bytes(),
-            Self::Numbered(_, command) => command.max_value_bytes(),
+            Self::Delete { .. }
+            | Self::Clear { .. }
+            | Self::DeleteExpired { .. }
+            | Self::Session(_) => 0,
+            Self::Txn(txn) => txn.max_value_bytes(),
+            Self::Sequenced(_, command) => command.max_value_bytes(),
         }
     }
 
@@ -71,7 +71,7 @@ impl Command {
                 (OP_DELETE_RECURSIVE, path, None, Some(MAX_KEYS_PER_DELETE))
             }
             Self::Clear { path } => (OP_CLEAR, path, None, Some(MAX_KEYS_PER_CLEAR)),
-            Self::Transact(txn) => {
+            Self::Txn(txn) => {
                 out.extend([FORMAT_VERSION, OP_TRANSACT]);
                 return txn.encode_into(out);
             }
@@ -79,12 +79,12 @@ impl Command {
                 out.extend([FORMAT_VERSION, OP_SESSION]);
                 return session.encode_into(out);
             }
-            Self::Numbered(seq, command) => {
+            Self::Sequenced(seq, command) => {
                 out.extend([FORMAT_VERSION, OP_SEQUENCED]);
                 seq.encode_into(out);
                 return command.encode_into(out);
             }
-            Self::Reap { path, created } => {
+            Self::DeleteExpired { path, created } => {
                 out.extend([FORMAT_VERSION, OP_REAP]);
                 put_bytes(out, path.as_str().as_bytes());
                 return put_varint(out, created.get());
@@ -112,7 +112,7 @@ impl Command {
         let (seq, decoded) = decode_ref(bytes)?;
         let command = Self::from_ref(decoded)?;
         Ok(match seq {
-            Some(seq) => Self::Numbered(seq, Box::new(command)),
+            Some(seq) => Self::Sequenced(seq, Box::new(command)),
             None => command,
         })
     }
@@ -120,7 +120,7 @@ impl Command {
     fn from_ref(decoded: CommandRef<'_>) -> Result<Self, DecodeError> {
         let (path, op) = match decoded {
             CommandRef::Key(path, op) => (path, op),
-            CommandRef::Txn(txn) => return Ok(Self::Transact(txn.decode())),
+            CommandRef::Txn(txn) => return Ok(Self::Txn(txn.decode())),
             CommandRef::Session(session) => return Ok(Self::Session(session)),
         };
         let path = Path::parse(path).map_err(DecodeError::Path)?;
@@ -130,7 +130,7 @@ impl Command {
             KeyOp::Delete => Self::Delete { path, recursive: false },
             KeyOp::DeleteRecursive(MAX_KEYS_PER_DELETE) => Self::Delete { path, recursive: true },
             KeyOp::Clear(MAX_KEYS_PER_CLEAR) => Self::Clear { path },
-            KeyOp::Reap(created) => Self::Reap { path, created },
+            KeyOp::Reap(created) => Self::DeleteExpired { path, created },
             KeyOp::DeleteRecursive(_) | KeyOp::Clear(_) => return Err(DecodeError::Number),
         })
     }
@@ -278,8 +278,8 @@ fn read_key_limit(reader: &mut Reader<'_>) -> Result<u32, DecodeError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::PathError;
     use crate::store::codec::primitives::MAX_VALUE_BYTES;
-    use crate::store::path::PathError;
     use proptest::prelude::*;
 
     fn add(path: &str, value: &[u8]) -> Command {

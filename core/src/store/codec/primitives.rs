@@ -3,8 +3,8 @@
 //!
 //! Every value has exactly one valid encoding. The decoder refuses all others.
 
+use crate::api::{Path, PathError};
 use crate::replica::LoadError;
-use crate::store::path::{Path, PathError};
 use crate::types::{Revision, WallTime};
 use alloc::vec::Vec;
 use core::fmt;

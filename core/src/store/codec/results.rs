@@ -2,12 +2,9 @@
 //! not stored. So a client that repeats the transaction gets the result without these values.
 
 use super::primitives::{DecodeError, Reader, put_bytes, put_varint, read_path};
-use crate::store::path::Path;
+use crate::api::{CommandError, KeyValue, Path, Response, Stat, StepResult, TxnFailure, TxnResult};
 use crate::store::session::record::read_flag;
-use crate::store::stat::{CommandError, KeyValue, Stat};
 use crate::store::tree::node::{put_stat, read_stat};
-use crate::store::txn::{StepResult, TxnFailure, TxnResult};
-use crate::store::types::Answer;
 use alloc::vec::Vec;
 
 const TAG_WRITE_OK: u8 = 1;
@@ -23,20 +20,20 @@ const STEP_SEQUENTIAL_KEY: u8 = 5;
 
 /// Encodes the result of a command on keys. Returns `None` for all other answers, since they are
 /// never stored.
-pub(crate) fn encode(answer: &Answer) -> Option<Vec<u8>> {
+pub(crate) fn encode(answer: &Response) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     match answer {
-        Answer::Written(Ok(stat)) => {
+        Response::Written(Ok(stat)) => {
             out.push(TAG_WRITE_OK);
             put_stat(&mut out, stat);
         }
-        Answer::Written(Err(error)) => out.extend([TAG_WRITE_FAILED, error.code()]),
-        Answer::Transacted(TxnResult { held: checks_passed, steps: Ok(steps) }) => {
+        Response::Written(Err(error)) => out.extend([TAG_WRITE_FAILED, error.code()]),
+        Response::Txn(TxnResult { checks_passed, steps: Ok(steps) }) => {
             out.extend([TAG_TXN_OK, u8::from(*checks_passed)]);
             steps.iter().for_each(|step| put_step(&mut out, step));
         }
-        Answer::Transacted(TxnResult { held: checks_passed, steps: Err(failure) }) => {
-            out.extend([TAG_TXN_FAILED, u8::from(*checks_passed), failure.why.code()]);
+        Response::Txn(TxnResult { checks_passed, steps: Err(failure) }) => {
+            out.extend([TAG_TXN_FAILED, u8::from(*checks_passed), failure.error.code()]);
             put_varint(&mut out, failure.index.into());
         }
         _ => return None,
@@ -51,12 +48,12 @@ fn put_step(out: &mut Vec<u8>, step: &StepResult) {
         put_stat(out, stat);
     };
     match step {
-        StepResult::Held => out.push(STEP_CHECK_PASSED),
-        StepResult::Got(None) => out.push(STEP_KEY_ABSENT),
-        StepResult::Got(Some(key_value)) => {
+        StepResult::CheckPassed => out.push(STEP_CHECK_PASSED),
+        StepResult::Read(None) => out.push(STEP_KEY_ABSENT),
+        StepResult::Read(Some(key_value)) => {
             put_key(STEP_KEY_READ, &key_value.path, &key_value.stat)
         }
-        StepResult::Named(path, stat) => put_key(STEP_SEQUENTIAL_KEY, path, stat),
+        StepResult::CreatedSequential(path, stat) => put_key(STEP_SEQUENTIAL_KEY, path, stat),
         StepResult::Written(stat) => {
             out.push(STEP_KEY_WRITTEN);
             put_stat(out, stat);
@@ -65,27 +62,24 @@ fn put_step(out: &mut Vec<u8>, step: &StepResult) {
 }
 
 /// Decodes a result that [`encode`] has encoded.
-pub(crate) fn decode(bytes: &[u8]) -> Result<Answer, DecodeError> {
+pub(crate) fn decode(bytes: &[u8]) -> Result<Response, DecodeError> {
     let mut reader = Reader(bytes);
     let reader = &mut reader;
     let answer = match reader.byte()? {
-        TAG_WRITE_OK => Answer::Written(Ok(read_stat(reader)?)),
-        TAG_WRITE_FAILED => Answer::Written(Err(read_error(reader)?)),
+        TAG_WRITE_OK => Response::Written(Ok(read_stat(reader)?)),
+        TAG_WRITE_FAILED => Response::Written(Err(read_error(reader)?)),
         TAG_TXN_OK => {
             let checks_passed = read_flag(reader)?;
             let mut steps = Vec::new();
             while !reader.0.is_empty() {
                 steps.push(read_step(reader)?);
             }
-            Answer::Transacted(TxnResult { held: checks_passed, steps: Ok(steps) })
+            Response::Txn(TxnResult { checks_passed, steps: Ok(steps) })
         }
         TAG_TXN_FAILED => {
             let (checks_passed, why) = (read_flag(reader)?, read_error(reader)?);
             let index = u32::try_from(reader.varint()?).map_err(|_| DecodeError::Number)?;
-            Answer::Transacted(TxnResult {
-                held: checks_passed,
-                steps: Err(TxnFailure { index, why }),
-            })
+            Response::Txn(TxnResult { checks_passed, steps: Err(TxnFailure { index, error: why }) })
         }
         kind => return Err(DecodeError::Kind(kind)),
     };
@@ -98,16 +92,16 @@ fn read_step(reader: &mut Reader<'_>) -> Result<StepResult, DecodeError> {
         Ok((path, read_stat(reader)?))
     };
     Ok(match reader.byte()? {
-        STEP_CHECK_PASSED => StepResult::Held,
-        STEP_KEY_ABSENT => StepResult::Got(None),
+        STEP_CHECK_PASSED => StepResult::CheckPassed,
+        STEP_KEY_ABSENT => StepResult::Read(None),
         STEP_KEY_READ => {
             let (path, stat) = read_key(reader)?;
-            StepResult::Got(Some(KeyValue { path, value: None, stat }))
+            StepResult::Read(Some(KeyValue { path, value: None, stat }))
         }
         STEP_KEY_WRITTEN => StepResult::Written(read_stat(reader)?),
         STEP_SEQUENTIAL_KEY => {
             let (path, stat) = read_key(reader)?;
-            StepResult::Named(path, stat)
+            StepResult::CreatedSequential(path, stat)
         }
         kind => return Err(DecodeError::Kind(kind)),
     })
@@ -138,32 +132,39 @@ mod tests {
     fn stored_results_round_trip_without_read_values() {
         let read_result = |value: Option<&[u8]>| {
             let value = value.map(Into::into);
-            StepResult::Got(Some(KeyValue {
+            StepResult::Read(Some(KeyValue {
                 path: Path::parse("a/b").unwrap(),
                 value,
                 stat: stat(),
             }))
         };
         let txn_answer = |read_result| {
-            let created = StepResult::Named(Path::parse("a/b-1").unwrap(), stat());
-            let steps =
-                alloc::vec![StepResult::Held, read_result, StepResult::Written(stat()), created];
-            Answer::Transacted(TxnResult { held: true, steps: Ok(steps) })
+            let created = StepResult::CreatedSequential(Path::parse("a/b-1").unwrap(), stat());
+            let steps = alloc::vec![
+                StepResult::CheckPassed,
+                read_result,
+                StepResult::Written(stat()),
+                created
+            ];
+            Response::Txn(TxnResult { checks_passed: true, steps: Ok(steps) })
         };
-        let failure = TxnFailure { index: 3, why: CommandError::Unmet };
+        let failure = TxnFailure { index: 3, error: CommandError::CheckFailed };
         for (original, decoded) in [
             (txn_answer(read_result(Some(b"value"))), txn_answer(read_result(None))),
-            (txn_answer(StepResult::Got(None)), txn_answer(StepResult::Got(None))),
-            (Answer::Written(Ok(stat())), Answer::Written(Ok(stat()))),
-            (Answer::Written(Err(CommandError::Root)), Answer::Written(Err(CommandError::Root))),
+            (txn_answer(StepResult::Read(None)), txn_answer(StepResult::Read(None))),
+            (Response::Written(Ok(stat())), Response::Written(Ok(stat()))),
             (
-                Answer::Transacted(TxnResult { held: false, steps: Err(failure.clone()) }),
-                Answer::Transacted(TxnResult { held: false, steps: Err(failure) }),
+                Response::Written(Err(CommandError::RootNotDeletable)),
+                Response::Written(Err(CommandError::RootNotDeletable)),
+            ),
+            (
+                Response::Txn(TxnResult { checks_passed: false, steps: Err(failure.clone()) }),
+                Response::Txn(TxnResult { checks_passed: false, steps: Err(failure) }),
             ),
         ] {
             assert_eq!(decode(&encode(&original).unwrap()), Ok(decoded));
         }
-        assert_eq!(encode(&Answer::Node(None)), None);
+        assert_eq!(encode(&Response::KeyValue(None)), None);
     }
 
     proptest! {

@@ -6,9 +6,8 @@
 use super::primitives::{
     DecodeError, PathDecoder, Reader, put_bytes, put_varint, read_text, read_value,
 };
-use crate::store::path::{Path, PathError};
+use crate::api::{Check, CreateMode, ExpectedState, ParentPolicy, Path, PathError, Step, Txn};
 use crate::store::session::record::read_flag;
-use crate::store::txn::{Check, CreateMode, ExpectedState, ParentPolicy, Step, Txn};
 use alloc::vec::Vec;
 
 const EXPECT_ABSENT: u8 = 1;
@@ -131,14 +130,14 @@ impl StepOp<'_> {
             Self::Check(expected) => Step::Check(Check { path, expected }),
             Self::Get => Step::Get(path),
             Self::Add { value, parents, mode } => {
-                Step::Add { path, value: value.into(), parents, lasts: mode }
+                Step::Add { path, value: value.into(), parents, mode }
             }
-            Self::AddSequential { prefix, value, parents, mode } => Step::Next {
-                above: path,
+            Self::AddSequential { prefix, value, parents, mode } => Step::AddSequential {
+                parent: path,
                 prefix: prefix.into(),
                 value: value.into(),
                 parents,
-                lasts: mode,
+                mode,
             },
             Self::Set { value, parents } => Step::Set { path, value: value.into(), parents },
             Self::Delete { recursive } => Step::Delete { path, recursive },
@@ -186,11 +185,11 @@ fn read_step<'a>(
     let op = match kind {
         STEP_GET => StepOp::Get,
         STEP_ADD | STEP_ADD_REQUIRE_PARENT => {
-            StepOp::Add { value: read_value(reader)?, parents, mode: CreateMode::Always }
+            StepOp::Add { value: read_value(reader)?, parents, mode: CreateMode::Persistent }
         }
         STEP_ADD_WITH_MODE => {
             let (parents, mode) = (ParentPolicy::read(reader)?, CreateMode::read(reader)?);
-            if mode == CreateMode::Always {
+            if mode == CreateMode::Persistent {
                 return Err(DecodeError::Kind(kind));
             }
             StepOp::Add { value: read_value(reader)?, parents, mode }
@@ -255,7 +254,7 @@ impl Step {
                 out.push(STEP_CHECK);
                 return check.encode_into(out);
             }
-            Self::Next { above: parent, prefix, value, parents, lasts: mode } => {
+            Self::AddSequential { parent, prefix, value, parents, mode } => {
                 out.push(STEP_ADD_SEQUENTIAL);
                 put_path(out, parent);
                 put_bytes(out, prefix.as_bytes());
@@ -263,7 +262,7 @@ impl Step {
                 mode.encode_into(out);
                 return put_bytes(out, value);
             }
-            Self::Add { path, value, parents, lasts: mode } if *mode != CreateMode::Always => {
+            Self::Add { path, value, parents, mode } if *mode != CreateMode::Persistent => {
                 out.push(STEP_ADD_WITH_MODE);
                 put_path(out, path);
                 parents.encode_into(out);
@@ -299,10 +298,10 @@ impl ParentPolicy {
 impl CreateMode {
     fn encode_into(self, out: &mut Vec<u8>) {
         match self {
-            Self::Always => out.push(0),
-            Self::Session => out.push(MODE_EPHEMERAL),
+            Self::Persistent => out.push(0),
+            Self::Ephemeral => out.push(MODE_EPHEMERAL),
             Self::Container => out.push(MODE_CONTAINER),
-            Self::Millis(millis) => {
+            Self::TtlMillis(millis) => {
                 out.push(MODE_TTL);
                 put_varint(out, millis);
             }
@@ -311,10 +310,10 @@ impl CreateMode {
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(match reader.byte()? {
-            0 => Self::Always,
-            MODE_EPHEMERAL => Self::Session,
+            0 => Self::Persistent,
+            MODE_EPHEMERAL => Self::Ephemeral,
             MODE_CONTAINER => Self::Container,
-            MODE_TTL => Self::Millis(reader.varint()?),
+            MODE_TTL => Self::TtlMillis(reader.varint()?),
             kind => return Err(DecodeError::Kind(kind)),
         })
     }

@@ -2,8 +2,7 @@
 
 use super::earlier_timeouts::EarlierLeases;
 use super::timers::ExpiryTimers;
-use crate::store::key::Key;
-use crate::store::session::record::Attachment;
+use crate::api::{Attachment, Key};
 use crate::types::{Instant, Revision, SessionId};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -7,15 +7,13 @@
 //! keepalives need no log entries.
 
 use super::keepalives::{DeletionProposal, ExpiryState, Keepalives};
-use crate::replica::{App, Request};
+use crate::api::{
+    Attachment, Check, Command, ExpectedState, Key, Path, Query, SessionCommand, Stat, Step, Txn,
+};
+use crate::replica::Request;
+use crate::replica::application::Application;
 use crate::store::codec::primitives::{Reader, put_varint};
-use crate::store::key::Key;
-use crate::store::path::Path;
-use crate::store::session::record::{Attachment, SessionCommand};
-use crate::store::stat::Stat;
-use crate::store::tree::Tree;
-use crate::store::txn::{Check, ExpectedState, Step, Txn};
-use crate::store::types::{Command, Query};
+use crate::store::tree::Store;
 use crate::types::{Instant, Micros, Now, Payload, SessionId};
 use crate::zab::KeepaliveGrace;
 use alloc::collections::BTreeMap;
@@ -69,7 +67,7 @@ const BATCHES_PER_CONFLICT: usize = 8;
 /// also deletes other keys, and has no effect if any of them has changed.
 const SWEEPS_BEFORE_SINGLE_DELETE: u32 = 10;
 
-impl Tree {
+impl Store {
     /// Records a keepalive if the request proves that the client of a session is alive.
     pub(crate) fn record_request_keepalive(
         &self,
@@ -80,9 +78,8 @@ impl Tree {
         let session = match request {
             Request::Read { query: Query::Session(attachment), .. } => Some(attachment.session),
             Request::Read { .. } => None,
-            Request::Write(command) => {
-                crate::store::codec::command::peek_session_seq(command).map(|it| it.by.session)
-            }
+            Request::Write(command) => crate::store::codec::command::peek_session_seq(command)
+                .map(|it| it.attachment.session),
         };
         if let Some(session) = session {
             self.record_keepalive(keepalives, now, session);
@@ -319,7 +316,7 @@ impl Tree {
     /// Returns transactions that delete expired keys. A transaction has no effect if one of its
     /// keys changes before the transaction is applied.
     ///
-    /// A [`Reap`](Command::Reap) is not suitable, since its effect depends on wall clocks.
+    /// A [`Reap`](Command::DeleteExpired) is not suitable, since its effect depends on wall clocks.
     fn delete_expired_keys(
         &self,
         expiry: &mut ExpiryState,
@@ -455,5 +452,5 @@ fn propose_deletion(
         txn.checks.push(Check { path: path.clone(), expected });
         txn.then.push(Step::Delete { path, recursive: false });
     }
-    Command::Transact(txn)
+    Command::Txn(txn)
 }

@@ -4,8 +4,7 @@
 //! measures them, since it may become the leader. Wall clocks only determine the age of changes
 //! that were made before the replica first caught up with its leader.
 
-use crate::store::key::Key;
-use crate::store::stat::{Owner, Stat};
+use crate::api::{Key, Owner, Stat};
 use crate::store::tree::apply_limits::UNUSED_CONTAINER_TTL_MILLIS;
 use crate::store::tree::indexes::DerivedIndexes;
 use crate::store::tree::node::Node;

@@ -1,37 +1,35 @@
 //! Opens, attaches and ends sessions, and applies each numbered command exactly once.
 
-use super::record::{
-    Attachment, IssuingSession, SessionCommand, SessionError, SessionInfo, SessionSeq, SessionState,
+use super::record::{IssuingSession, SessionState};
+use crate::api::{
+    Attachment, CommandError, Key, Response, SessionCommand, SessionError, SessionInfo, SessionSeq,
+    TxnFailure, TxnResult,
 };
 use crate::replica::LoadError;
 use crate::store::codec::command::CommandRef;
 use crate::store::codec::results;
-use crate::store::key::Key;
 use crate::store::snapshot::format::{
     parse_session_key, result_key, session_key, session_key_range,
 };
-use crate::store::stat::CommandError;
-use crate::store::tree::Tree;
+use crate::store::tree::Store;
 use crate::store::tree::apply_limits::{
     MAX_SINGLE_RESULT_BYTES, MAX_STORED_RESULT_BYTES, RESULT_OVERHEAD_BYTES, stored_result_cost,
 };
 use crate::store::tree::node::Node;
-use crate::store::txn::{TxnFailure, TxnResult};
-use crate::store::types::Answer;
 use crate::types::{EntryMeta, Micros, Revision, SessionId};
 use alloc::vec::Vec;
 
 /// Maximum number of sessions in one answer.
 const MAX_SESSIONS_PER_PAGE: u32 = 10_000;
 
-impl Tree {
+impl Store {
     pub(crate) fn apply_session_command(
         &mut self,
         meta: EntryMeta,
         command: SessionCommand,
-    ) -> Answer {
-        Answer::Session(match command {
-            SessionCommand::Open { secret, timeout, keeps: stores_results } => {
+    ) -> Response {
+        Response::Session(match command {
+            SessionCommand::Open { secret, timeout, stores_results } => {
                 let attached_at = meta.revision;
                 let session = SessionState {
                     secret,
@@ -47,7 +45,7 @@ impl Tree {
                 self.put_session(meta, id, &session);
                 Ok(self.session_info(id, &session))
             }
-            SessionCommand::Attach { session: id, secret, timeout, upto: max_attached_at } => {
+            SessionCommand::Attach { session: id, secret, timeout, max_attached_at } => {
                 match self.get_session(id) {
                     None => Err(SessionError::Gone),
                     Some(session) if session.secret != secret => Err(SessionError::Denied),
@@ -87,11 +85,11 @@ impl Tree {
         meta: EntryMeta,
         seq: SessionSeq,
         command: CommandRef<'_>,
-    ) -> Answer {
-        let SessionSeq { by: attachment, sequence, awaits: first_unacked } = seq;
+    ) -> Response {
+        let SessionSeq { attachment, sequence, first_unacked } = seq;
         let mut session = match self.attached_session(attachment) {
             Ok(session) => session,
-            Err(error) => return Answer::Session(Err(error)),
+            Err(error) => return Response::Session(Err(error)),
         };
         let is_duplicate = sequence <= session.last_sequence;
         if mutant!(DoAgain, is_duplicate => false) {
@@ -99,14 +97,14 @@ impl Tree {
         }
         let has_gap = sequence > session.last_sequence + 1;
         if mutant!(AllowGaps, has_gap => false) {
-            return Answer::Session(Err(SessionError::Gap));
+            return Response::Session(Err(SessionError::Gap));
         }
         self.delete_acked_results(attachment.session, &mut session, first_unacked);
         let max_result_bytes = MAX_STORED_RESULT_BYTES
             .saturating_sub(session.stored_result_bytes + RESULT_OVERHEAD_BYTES);
         if session.stores_results && max_result_bytes < MAX_SINGLE_RESULT_BYTES {
             self.put_session(meta, attachment.session, &session);
-            return Answer::Session(Err(SessionError::Full));
+            return Response::Session(Err(SessionError::Full));
         }
         let max_result_bytes = if session.stores_results { max_result_bytes } else { u64::MAX };
         let answer = self.dispatch(
@@ -118,7 +116,7 @@ impl Tree {
             // The result might fit if no earlier results were stored. So the client can confirm
             // these results, and then send the command again.
             self.put_session(meta, attachment.session, &session);
-            return Answer::Session(Err(SessionError::Full));
+            return Response::Session(Err(SessionError::Full));
         }
         session.last_sequence = sequence;
         if session.stores_results
@@ -132,7 +130,7 @@ impl Tree {
     }
 
     /// The stored result of a command, with the revision at which the command was applied.
-    fn stored_result(&self, id: SessionId, sequence: u64) -> Option<(Revision, Answer)> {
+    fn stored_result(&self, id: SessionId, sequence: u64) -> Option<(Revision, Response)> {
         let stored = self.nodes.get(&result_key(id, sequence));
         mutant!(ForgetAnswers: stored = stored.filter(|it| it.stat().created > self.history.start_revision()));
         let stored = stored?;
@@ -140,13 +138,13 @@ impl Tree {
     }
 
     /// Returns the stored result of a command that was applied before.
-    fn replay_result(&mut self, id: SessionId, sequence: u64) -> Answer {
+    fn replay_result(&mut self, id: SessionId, sequence: u64) -> Response {
         match self.stored_result(id, sequence) {
             Some((revision, answer)) => {
                 self.original_revision = Some(revision);
                 answer
             }
-            None => Answer::Session(Err(SessionError::Answered)),
+            None => Response::Session(Err(SessionError::Answered)),
         }
     }
 
@@ -158,9 +156,9 @@ impl Tree {
     /// received the result of that command, and this replica is only lagging behind.
     pub(crate) fn known_result(
         &self,
-        SessionSeq { by: attachment, sequence, awaits: first_unacked }: SessionSeq,
+        SessionSeq { attachment, sequence, first_unacked }: SessionSeq,
         is_in_flight: impl Fn(&(Attachment, u64)) -> bool,
-    ) -> Option<(Revision, Answer)> {
+    ) -> Option<(Revision, Response)> {
         let session = self.attached_session(attachment).ok()?;
         mutant!(DoAgain => return None);
         if sequence <= session.last_sequence {
@@ -170,7 +168,7 @@ impl Tree {
         let is_in_order = previous <= session.last_sequence
             || previous < first_unacked
             || is_in_flight(&(attachment, previous));
-        (!is_in_order).then(|| (self.last_revision(), Answer::Session(Err(SessionError::Gap))))
+        (!is_in_order).then(|| (self.last_revision(), Response::Session(Err(SessionError::Gap))))
     }
 
     /// Deletes the results of all commands before the number `first_unacked`, since the client has
@@ -195,7 +193,7 @@ impl Tree {
     /// does not confirm any of them.
     pub(crate) fn has_result_backlog(
         &self,
-        SessionSeq { by: attachment, awaits: first_unacked, .. }: SessionSeq,
+        SessionSeq { attachment, first_unacked, .. }: SessionSeq,
     ) -> bool {
         let has_backlog = |session: SessionState| {
             session.stored_result_bytes > MAX_STORED_RESULT_BYTES / 2
@@ -253,8 +251,8 @@ impl Tree {
     }
 
     /// Answers a client's query about its own session.
-    pub(crate) fn query_session(&self, attachment: Attachment) -> Answer {
-        Answer::Session(
+    pub(crate) fn query_session(&self, attachment: Attachment) -> Response {
+        Response::Session(
             self.attached_session(attachment)
                 .map(|session| self.session_info(attachment.session, &session)),
         )
@@ -262,7 +260,7 @@ impl Tree {
 
     /// Lists the sessions that were opened after the session `after`, in the order in which they
     /// were opened.
-    pub(crate) fn list_sessions(&self, after: Option<SessionId>, limit: u32) -> Answer {
+    pub(crate) fn list_sessions(&self, after: Option<SessionId>, limit: u32) -> Response {
         let first = SessionId::new(after.map_or(1, |after| after.get().saturating_add(1)));
         let limit = limit.min(MAX_SESSIONS_PER_PAGE) as usize;
         let to_info = |(key, node): (&Key, &Node)| {
@@ -274,7 +272,7 @@ impl Tree {
             all.filter_map(to_info).take(limit.saturating_add(1)).collect();
         let has_more = sessions.len() > limit;
         sessions.truncate(limit);
-        Answer::Sessions { sessions, more: has_more }
+        Response::Sessions { sessions, has_more }
     }
 }
 
@@ -285,9 +283,9 @@ fn stored_node_cost(result: &Node) -> u64 {
 }
 
 /// True if a transaction was undone because the transaction or its result was too large.
-fn is_too_large(answer: &Answer) -> bool {
-    let too_large = |failure: &TxnFailure| failure.why == CommandError::TooLarge;
-    matches!(answer, Answer::Transacted(TxnResult { steps: Err(failure), .. }) if too_large(failure))
+fn is_too_large(answer: &Response) -> bool {
+    let too_large = |failure: &TxnFailure| failure.error == CommandError::TooLarge;
+    matches!(answer, Response::Txn(TxnResult { steps: Err(failure), .. }) if too_large(failure))
 }
 
 /// Checks a loaded session. The stored results must have the recorded total size and valid sequence

@@ -8,8 +8,7 @@
 //! of limited length when they are added, and the runs are merged while the keys are read.
 
 use super::format::element_name;
-use crate::store::key::Key;
-use crate::store::stat::Stat;
+use crate::api::{Key, Stat};
 use crate::store::tree::node::Node;
 use crate::store::tree::node_map::NodeMap;
 use crate::types::Revision;

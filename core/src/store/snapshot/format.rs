@@ -4,9 +4,8 @@
 //! element is a NUL followed by the element's name. No path begins with a NUL, so such a key is
 //! never the path of a node.
 
+use crate::api::{Key, check_key};
 use crate::store::codec::primitives::DecodeError;
-use crate::store::key::Key;
-use crate::store::path::check_key;
 use crate::store::tree::node::Node;
 use crate::types::{Payload, SessionId};
 use crate::zab::SnapshotItem;
@@ -151,7 +150,7 @@ pub(crate) fn from_item(name: &[u8], value: &[u8]) -> Result<(Key, Node), Decode
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::stat::Stat;
+    use crate::api::Stat;
     use proptest::prelude::*;
 
     #[test]

@@ -4,8 +4,7 @@
 //! since the state was frozen. So freezing a state copies nothing.
 
 use super::format::to_item;
-use crate::store::key::Key;
-use crate::store::stat::Stat;
+use crate::api::{Key, Stat};
 use crate::store::tree::node::Node;
 use crate::store::tree::node_map::NodeMap;
 use crate::types::Revision;

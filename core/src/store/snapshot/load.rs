@@ -1,15 +1,13 @@
 //! Loading of a tree from the elements of a snapshot or checkpoint.
 
 use super::format::{ElementKind, from_item, is_internal_key, parse_session_key};
+use crate::api::{Key, Owner, parent_key};
 use crate::replica::LoadError;
-use crate::store::key::Key;
-use crate::store::path::parent_key;
 use crate::store::session::apply::check_stored_results;
 use crate::store::session::record::SessionState;
-use crate::store::stat::Owner;
 use crate::store::tree::node::Node;
 use crate::store::tree::node_map::NodeMap;
-use crate::store::tree::{Tree, element_bytes};
+use crate::store::tree::{Store, element_bytes};
 use crate::types::{Revision, SessionId};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -31,7 +29,7 @@ impl ChildCounter<'_> {
     }
 }
 
-impl Tree {
+impl Store {
     /// Adds an element to the state that is being loaded.
     pub(crate) fn load_element(&mut self, name: &[u8], value: &[u8]) -> Result<(), LoadError> {
         if let Ok((ElementKind::HistoryBlock, index)) = ElementKind::split_name(name) {

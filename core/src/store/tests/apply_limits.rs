@@ -3,20 +3,21 @@
 
 use super::sessions::{TreeFixture, add, txn, txn_failure};
 use super::{path, set};
-use crate::store::{
-    Answer, Check, Command, CommandError, CreateMode, ExpectedState, SessionError, SessionSeq, Step,
+use crate::api::{
+    Check, Command, CommandError, CreateMode, ExpectedState, Response, SessionError, SessionSeq,
+    Step,
 };
 use alloc::boxed::Box;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
-fn is_txn_ok(answer: &Answer) -> bool {
-    matches!(answer, Answer::Transacted(result) if result.steps.is_ok())
+fn is_txn_ok(answer: &Response) -> bool {
+    matches!(answer, Response::Txn(result) if result.steps.is_ok())
 }
 
 fn create_children(parent: &str, count: u32) -> Vec<Command> {
     let keys: Vec<Step> =
-        (0..count).map(|n| add(&alloc::format!("{parent}/{n}"), CreateMode::Always)).collect();
+        (0..count).map(|n| add(&alloc::format!("{parent}/{n}"), CreateMode::Persistent)).collect();
     keys.chunks(10_000).map(|steps| txn(steps.to_vec())).collect()
 }
 
@@ -29,8 +30,8 @@ fn a_recursive_delete_removes_100_000_keys_at_most() {
     let delete = || Command::Delete { path: path("a"), recursive: true };
     let in_txn = || txn(alloc::vec![Step::Delete { path: path("a"), recursive: true }]);
     fixture.apply(&set("a/more", ""));
-    assert_eq!(fixture.apply(&delete()), Answer::Written(Err(CommandError::TooMany)));
-    assert_eq!(fixture.apply(&in_txn()), txn_failure(0, CommandError::TooMany));
+    assert_eq!(fixture.apply(&delete()), Response::Written(Err(CommandError::TooManyKeys)));
+    assert_eq!(fixture.apply(&in_txn()), txn_failure(0, CommandError::TooManyKeys));
     fixture.apply(&Command::Delete { path: path("a/more"), recursive: false });
     assert!(is_txn_ok(&fixture.apply(&in_txn())));
 }
@@ -39,7 +40,7 @@ fn a_recursive_delete_removes_100_000_keys_at_most() {
 fn a_transaction_makes_110_000_changes_at_most() {
     // Creating a key below the root changes two nodes: the key and the root. So does deleting it.
     let steps = |pairs: usize| {
-        let add = add("a", CreateMode::Always);
+        let add = add("a", CreateMode::Persistent);
         let delete = Step::Delete { path: path("a"), recursive: false };
         txn((0..pairs).flat_map(|_| [add.clone(), delete.clone()]).collect())
     };
@@ -48,7 +49,7 @@ fn a_transaction_makes_110_000_changes_at_most() {
     // reaches the limit of 110,000 changes. So the next transactions create keys with many missing
     // parents: each step then makes more changes.
     assert_eq!(fixture.apply(&steps(21_846)), txn_failure(43_690, CommandError::TooLarge));
-    let deep = |n: usize| add(&alloc::format!("{n}{}", "/a".repeat(31)), CreateMode::Always);
+    let deep = |n: usize| add(&alloc::format!("{n}{}", "/a".repeat(31)), CreateMode::Persistent);
     let changes_per_step = 33;
     let max_steps = 110_000 / changes_per_step;
     assert!(is_txn_ok(&fixture.apply(&txn((0..max_steps).map(deep).collect()))));
@@ -76,8 +77,8 @@ fn a_transaction_has_a_result_of_4_mib_at_most() {
 fn a_new_key_creates_32_parents_at_most() {
     let mut fixture = TreeFixture::new();
     let deep = |parents: usize| set(&alloc::format!("{}key", "p/".repeat(parents)), "");
-    assert_eq!(fixture.apply(&deep(33)), Answer::Written(Err(CommandError::NoParent)));
-    assert!(matches!(fixture.apply(&deep(32)), Answer::Written(Ok(_))));
+    assert_eq!(fixture.apply(&deep(33)), Response::Written(Err(CommandError::NoParent)));
+    assert!(matches!(fixture.apply(&deep(32)), Response::Written(Ok(_))));
 }
 
 #[test]
@@ -86,10 +87,10 @@ fn a_session_stores_at_most_64_kib_of_results() {
     let attachment = fixture.open_session();
     let mut applied = 0;
     loop {
-        let seq = SessionSeq { by: attachment, sequence: applied + 1, awaits: 1 };
-        match fixture.apply(&Command::Numbered(seq, Box::new(set("a", "1")))) {
-            Answer::Written(Ok(_)) => applied += 1,
-            refused => break assert_eq!(refused, Answer::Session(Err(SessionError::Full))),
+        let seq = SessionSeq { attachment, sequence: applied + 1, first_unacked: 1 };
+        match fixture.apply(&Command::Sequenced(seq, Box::new(set("a", "1")))) {
+            Response::Written(Ok(_)) => applied += 1,
+            refused => break assert_eq!(refused, Response::Session(Err(SessionError::Full))),
         }
     }
     assert_eq!(applied, 465);
@@ -97,7 +98,7 @@ fn a_session_stores_at_most_64_kib_of_results() {
     let mut fixture = TreeFixture::new();
     let attachment = fixture.open_session();
     let steps =
-        |count: u32| txn((0..count).map(|n| add(&n.to_string(), CreateMode::Always)).collect());
+        |count: u32| txn((0..count).map(|n| add(&n.to_string(), CreateMode::Persistent)).collect());
     let fits = |count| is_txn_ok(&fixture.clone().apply_sequenced(attachment, 1, steps(count)));
     assert_eq!((fits(5_946), fits(5_947)), (true, false));
 }
@@ -107,7 +108,7 @@ fn a_container_without_children_lasts_for_five_minutes() {
     let mut fixture = TreeFixture::new();
     fixture.apply(&txn(alloc::vec![add("box", CreateMode::Container)]));
     let created = fixture.tree.get(&path("box")).unwrap().stat.created;
-    let reap = Command::Reap { path: path("box"), created }.encode();
+    let reap = Command::DeleteExpired { path: path("box"), created }.encode();
     let meta_after = |fixture: &TreeFixture, millis| {
         let mut meta = super::entry_meta(fixture.applied + 1);
         let created_millis = super::entry_meta(1).time.as_millis();
@@ -115,8 +116,11 @@ fn a_container_without_children_lasts_for_five_minutes() {
         meta
     };
     let early = meta_after(&fixture, 299_999);
-    assert_eq!(fixture.tree.apply_command(early, &reap), Answer::Written(Err(CommandError::Unmet)));
+    assert_eq!(
+        fixture.tree.apply_command(early, &reap),
+        Response::Written(Err(CommandError::CheckFailed))
+    );
     fixture.applied += 1;
     let on_time = meta_after(&fixture, 300_000);
-    assert!(matches!(fixture.tree.apply_command(on_time, &reap), Answer::Written(Ok(_))));
+    assert!(matches!(fixture.tree.apply_command(on_time, &reap), Response::Written(Ok(_))));
 }

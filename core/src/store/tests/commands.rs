@@ -5,10 +5,9 @@ use super::{
     TreePair, arb_command, arb_commands, arb_path, checkpoint_changes, path, set, snapshot_items,
     write_result,
 };
-use crate::replica::App;
-use crate::store::{
-    Answer, Command, CommandError, MAX_PAGE_BYTES, MAX_VALUE_BYTES, Page, Query, Tree,
-};
+use crate::api::{Command, CommandError, Page, Query, Response};
+use crate::replica::application::Application;
+use crate::store::{MAX_PAGE_BYTES, MAX_VALUE_BYTES, Store};
 use crate::types::{Digest, Payload};
 use crate::zab::ItemChange;
 use alloc::collections::BTreeMap;
@@ -16,14 +15,14 @@ use alloc::format;
 use alloc::vec::Vec;
 use proptest::prelude::*;
 
-fn list(tree: &Tree, query: Query) -> Option<Page> {
+fn list(tree: &Store, query: Query) -> Option<Page> {
     match tree.query(&query) {
-        Answer::List(page) => page,
+        Response::List(page) => page,
         other => panic!("asked for a list: {other:?}"),
     }
 }
 
-pub(super) fn snapshot_map(tree: &mut Tree) -> BTreeMap<Payload, Payload> {
+pub(super) fn snapshot_map(tree: &mut Store) -> BTreeMap<Payload, Payload> {
     snapshot_items(tree).into_iter().map(|item| (item.key, item.value)).collect()
 }
 
@@ -45,7 +44,7 @@ proptest! {
         let mut versions = BTreeMap::from([(path(""), 0)]);
         for command in &commands {
             trees.apply(command);
-            for effect in trees.tree.effects() {
+            for effect in trees.tree.drain_effects() {
                 let path = effect.path();
                 prop_assert_eq!(versions.get(&path).copied(), effect.before, "{:?}", path);
                 let has_parent = path.parent().is_none_or(|has_parent| versions.contains_key(&has_parent));
@@ -56,7 +55,7 @@ proptest! {
                 }
             }
             let all = trees.tree.nodes.iter().map(|(key, node)| {
-                (crate::store::Path::from_key(key), node.stat().version)
+                (crate::api::Path::from_key(key), node.stat().version)
             });
             prop_assert_eq!(&versions, &all.collect());
         }
@@ -71,7 +70,7 @@ proptest! {
         }
         prop_assert_eq!(snapshot_items(&mut trees.tree), trees.reference.items());
         let answer = trees.tree.query(&Query::Get { path: queried.clone() });
-        prop_assert_eq!(answer, Answer::Node(trees.reference.get(&queried)));
+        prop_assert_eq!(answer, Response::KeyValue(trees.reference.get(&queried)));
     }
 
     #[test]
@@ -88,7 +87,7 @@ proptest! {
             // parent, and the recorded number of children.
             let all_items = snapshot_items(&mut trees.tree);
             prop_assert_eq!(&all_items, &trees.reference.items());
-            let mut loaded = Tree::empty();
+            let mut loaded = Store::empty();
             all_items.iter().for_each(|item| loaded.load(&item.key, &item.value).unwrap());
             prop_assert_eq!(loaded.finish_load(entry_meta(trees.applied).revision), Ok(()));
         }
@@ -98,17 +97,17 @@ proptest! {
     fn memory_estimate_tracks_current_nodes(commands in arb_commands()) {
         let mut trees = TreePair::from_commands(&commands);
         let all_items = snapshot_items(&mut trees.tree);
-        let mut loaded = Tree::empty();
-        let empty = loaded.bytes();
+        let mut loaded = Store::empty();
+        let empty = loaded.memory_bytes();
         all_items.iter().for_each(|item| loaded.load(&item.key, &item.value).unwrap());
         loaded.finish_load(entry_meta(trees.applied.max(1)).revision).unwrap();
         // The memory sizes are estimates, so those of the original and the loaded tree may differ
         // slightly.
-        prop_assert!(loaded.bytes().abs_diff(trees.tree.bytes()) <= empty + 256);
+        prop_assert!(loaded.memory_bytes().abs_diff(trees.tree.memory_bytes()) <= empty + 256);
         for parent in ["a", "b", "a-", "a\u{1}"] {
             trees.apply(&Command::Delete { path: path(parent), recursive: true });
         }
-        prop_assert!(trees.tree.bytes() <= 256, "{} bytes of nothing", trees.tree.bytes());
+        prop_assert!(trees.tree.memory_bytes() <= 256, "{} bytes of nothing", trees.tree.memory_bytes());
     }
 
     #[test]
@@ -122,7 +121,7 @@ proptest! {
     ) {
         let trees = TreePair::from_commands(&commands);
         let expected = trees.reference.list(&parent, recursive, after.as_ref(), limit, values);
-        let page = list(&trees.tree, Query::List { path: parent, recursive, after, limit, values });
+        let page = list(&trees.tree, Query::List { path: parent, recursive, after, limit, with_values: values });
         prop_assert_eq!(page, expected);
     }
 
@@ -140,7 +139,7 @@ proptest! {
             trees.apply(command);
         }
         let expected = snapshot_map(&mut trees.tree);
-        trees.tree.begin_changes();
+        trees.tree.begin_checkpoint();
         // The changes of commands that are applied during this loop belong to the next checkpoint.
         let mut concurrent = concurrent.iter();
         let mut is_last = false;
@@ -149,7 +148,7 @@ proptest! {
                 trees.apply(command);
             }
             let batch;
-            (batch, is_last) = trees.tree.read_changes(batch_size);
+            (batch, is_last) = trees.tree.read_checkpoint(batch_size);
             prop_assert!(batch.len() <= batch_size && (is_last || batch.len() == batch_size));
             prop_assert!(batch.is_sorted_by(|a, b| a.key < b.key));
             apply_changes(&mut stored, batch);
@@ -173,12 +172,12 @@ proptest! {
 
     #[test]
     fn tree_supports_exactly_the_decodable_commands(command in arb_command(), bytes: Vec<u8>) {
-        prop_assert!(Tree::knows(&command.encode()));
-        // An encoded deletion of a subtree contains the maximum number of keys to delete. `knows`
+        prop_assert!(Store::supports(&command.encode()));
+        // An encoded deletion of a subtree contains the maximum number of keys to delete. `supports`
         // also accepts the maximum of another release, but `decode` does not. So the test ignores
         // such deletions.
         let is_subtree_delete = matches!(bytes[..], [1, 4 | 5, ..]);
-        prop_assert!(is_subtree_delete || Tree::knows(&bytes) == Command::decode(&bytes).is_ok());
+        prop_assert!(is_subtree_delete || Store::supports(&bytes) == Command::decode(&bytes).is_ok());
     }
 }
 
@@ -217,7 +216,7 @@ fn a_page_is_limited_by_its_bytes_but_never_empty() {
             recursive: false,
             after: after.map(path),
             limit: 100,
-            values,
+            with_values: values,
         };
         let page = list(&trees.tree, query).unwrap();
         let names: Vec<_> = page.nodes.iter().map(|key_value| key_value.path.name()).collect();
@@ -238,7 +237,7 @@ fn a_subtree_that_is_too_large_is_not_deleted_at_once() {
     let before = trees.tree.digest();
     let mut command = Command::Delete { path: path("a"), recursive: true }.encode().to_vec();
     command.truncate(command.len() - 3);
-    for (max_keys, outcome) in [(4, Some(CommandError::TooMany)), (5, None)] {
+    for (max_keys, outcome) in [(4, Some(CommandError::TooManyKeys)), (5, None)] {
         let bytes = [&*command, &[max_keys]].concat();
         let meta = entry_meta(10 + u64::from(max_keys));
         assert_eq!(write_result(trees.tree.apply_command(meta, &bytes)).err(), outcome);
@@ -259,14 +258,14 @@ fn only_enlarging_commands_count_as_growth() {
         (Command::Clear { path: path("a") }, false, false),
     ] {
         let bytes = command.encode();
-        let actual = (trees.tree.grows(&bytes), trees.tree.brings_data(&bytes));
+        let actual = (trees.tree.may_grow(&bytes), trees.tree.writes_data(&bytes));
         assert_eq!(actual, (grows, brings_data), "{command:?}");
     }
 }
 
 #[test]
 fn checkpoint_merges_sorted_runs_without_duplicates() {
-    let mut tree = Tree::empty();
+    let mut tree = Store::empty();
     let count = 40_000;
     for n in 0..count {
         let meta = entry_meta(n + 1);
@@ -275,10 +274,10 @@ fn checkpoint_merges_sorted_runs_without_duplicates() {
         let command = set(&format!("{}", n * 7919 % (count / 2)), "x");
         assert!(write_result(tree.apply_command(meta, &command.encode())).is_ok());
     }
-    tree.begin_changes();
+    tree.begin_checkpoint();
     let mut keys: Vec<Payload> = Vec::new();
     loop {
-        let (changes, is_last) = tree.read_changes(1000);
+        let (changes, is_last) = tree.read_checkpoint(1000);
         assert!(changes.len() <= 1000);
         keys.extend(changes.into_iter().map(|change| change.key));
         if is_last {
@@ -295,14 +294,14 @@ fn a_checkpoint_records_a_deletion_although_the_key_is_created_again_later() {
     trees.apply(&set("a", "1"));
     checkpoint_changes(&mut trees.tree);
     trees.apply(&Command::Delete { path: path("a"), recursive: false });
-    trees.tree.begin_changes();
+    trees.tree.begin_checkpoint();
     trees.apply(&set("a", "2"));
     trees.apply(&set("a", "3"));
     let value = |changes: Vec<ItemChange>| {
         let change = changes.into_iter().find(|change| change.key.as_slice() == b"\x01a");
         change.unwrap().value
     };
-    let (batch, is_last) = trees.tree.read_changes(usize::MAX);
+    let (batch, is_last) = trees.tree.read_checkpoint(usize::MAX);
     assert!(is_last);
     assert_eq!(value(batch), None);
     assert!(value(checkpoint_changes(&mut trees.tree)).is_some());
@@ -310,7 +309,7 @@ fn a_checkpoint_records_a_deletion_although_the_key_is_created_again_later() {
 
 #[test]
 fn the_root_cannot_be_deleted_and_reserved_keys_are_refused() {
-    let mut tree = Tree::empty();
+    let mut tree = Store::empty();
     let mut revision = 0;
     let mut run = |command: Command| {
         revision += 1;
@@ -321,14 +320,14 @@ fn the_root_cannot_be_deleted_and_reserved_keys_are_refused() {
     assert_eq!(run(Command::Add { path: path(""), value: value() }), Err(CommandError::Exists));
     for recursive in [false, true] {
         let delete = Command::Delete { path: path(""), recursive };
-        assert_eq!(run(delete), Err(CommandError::Root));
+        assert_eq!(run(delete), Err(CommandError::RootNotDeletable));
     }
     for reserved in ["zookeeper", "zookeeper/config"] {
         let set = Command::Set { path: path(reserved), value: value() };
         assert_eq!(run(set), Err(CommandError::Reserved));
     }
     assert!(run(Command::Set { path: path("zookeepers"), value: value() }).is_ok());
-    let mut reloaded = Tree::empty();
+    let mut reloaded = Store::empty();
     for item in snapshot_items(&mut tree) {
         reloaded.load(&item.key, &item.value).unwrap();
     }

@@ -2,10 +2,9 @@
 
 use super::path;
 use super::sessions::{TreeFixture, add, add_sequential, txn};
-use crate::replica::App;
-use crate::store::{
-    Command, CreateMode, MAX_PAGE_BYTES, Query, SessionCommand, SessionSeq, Step, Txn,
-};
+use crate::api::{Command, CreateMode, Query, SessionCommand, SessionSeq, Step, Txn};
+use crate::replica::application::Application;
+use crate::store::MAX_PAGE_BYTES;
 use crate::types::Version;
 use alloc::boxed::Box;
 use alloc::{format, vec};
@@ -13,47 +12,48 @@ use alloc::{format, vec};
 /// A tree with 100 children of `big`, each of which has a child.
 fn populated_tree() -> TreeFixture {
     let mut fixture = TreeFixture::new();
-    fixture
-        .apply(&txn((0..100).map(|n| add(&format!("big/{n}x/c"), CreateMode::Always)).collect()));
-    fixture.apply(&txn(vec![add("leaf", CreateMode::Always)]));
+    fixture.apply(&txn((0..100)
+        .map(|n| add(&format!("big/{n}x/c"), CreateMode::Persistent))
+        .collect()));
+    fixture.apply(&txn(vec![add("leaf", CreateMode::Persistent)]));
     fixture
 }
 
 #[test]
 fn recursive_deletes_count_their_keys_in_every_form() {
     let mut fixture = populated_tree();
-    let seq = SessionSeq { by: fixture.open_session(), sequence: 1, awaits: 1 };
+    let seq = SessionSeq { attachment: fixture.open_session(), sequence: 1, first_unacked: 1 };
     let step = |key| Step::Delete { path: path(key), recursive: true };
     let commands = |key| {
         [
             Command::Delete { path: path(key), recursive: true },
             Command::Clear { path: path(key) },
-            txn(vec![step(key), add("leaf", CreateMode::Always)]),
-            Command::Transact(Txn { otherwise: vec![step(key)], ..Txn::default() }),
-            Command::Numbered(seq, Box::new(txn(vec![step("leaf"), step(key)]))),
+            txn(vec![step(key), add("leaf", CreateMode::Persistent)]),
+            Command::Txn(Txn { otherwise: vec![step(key)], ..Txn::default() }),
+            Command::Sequenced(seq, Box::new(txn(vec![step("leaf"), step(key)]))),
         ]
     };
     let tree = &fixture.tree;
     for command in commands("big") {
         assert_eq!(tree.implicit_key_count(&command, 1_000), 200, "{command:?}");
         assert_eq!(tree.implicit_key_count(&command, 50), 50, "{command:?}");
-        assert!(tree.is_long(&command.encode()), "{command:?}");
+        assert!(tree.is_slow_to_apply(&command.encode()), "{command:?}");
     }
     for command in commands("leaf").into_iter().chain(commands("absent")) {
         assert_eq!(tree.implicit_key_count(&command, 1_000), 0, "{command:?}");
-        assert!(!tree.is_long(&command.encode()), "{command:?}");
+        assert!(!tree.is_slow_to_apply(&command.encode()), "{command:?}");
     }
 }
 
 #[test]
 fn ephemeral_keys_and_skipped_names_count_as_implicit_keys() {
     let mut fixture = populated_tree();
-    fixture.tree.enter_level(Version::new(2));
+    fixture.tree.set_feature_level(Version::new(2));
     let attachment = fixture.open_session();
     fixture.apply_sequenced(
         attachment,
         1,
-        txn((0..7).map(|n| add(&format!("own/{n}"), CreateMode::Session)).collect()),
+        txn((0..7).map(|n| add(&format!("own/{n}"), CreateMode::Ephemeral)).collect()),
     );
     assert_eq!(
         fixture.tree.implicit_key_count(&Command::Session(SessionCommand::End(attachment)), 1_000),
@@ -71,7 +71,13 @@ fn the_size_of_a_page_is_known_in_advance() {
     let mut fixture = populated_tree();
     fixture.apply(&Command::Set { path: path("big/7x"), value: vec![0; MAX_PAGE_BYTES].into() });
     let bytes = |key, limit, values| {
-        let query = Query::List { path: path(key), recursive: false, after: None, limit, values };
+        let query = Query::List {
+            path: path(key),
+            recursive: false,
+            after: None,
+            limit,
+            with_values: values,
+        };
         fixture.tree.page_bytes(&query)
     };
     assert_eq!(bytes("leaf", 100, true), 0);

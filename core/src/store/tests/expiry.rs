@@ -3,8 +3,9 @@
 
 use super::sessions::{TreeFixture, add, txn};
 use super::{path, set};
-use crate::replica::App;
-use crate::store::{Command, CreateMode, ExpiryState, Keepalives};
+use crate::api::{Command, CreateMode};
+use crate::replica::application::Application;
+use crate::store::{ExpiryState, Keepalives};
 use crate::types::{Instant, Micros, Now, WallTime};
 use crate::zab::KeepaliveGrace;
 use alloc::format;
@@ -31,7 +32,7 @@ impl SkewedReplica {
     /// proposes.
     fn step_as_leader(&mut self, fixture: &TreeFixture, millis: u64) -> usize {
         let now = self.now(millis);
-        fixture.tree.reign(&mut self.expiry, &mut self.keepalives, now, GRACE).0.len()
+        fixture.tree.on_leader_step(&mut self.expiry, &mut self.keepalives, now, GRACE).0.len()
     }
 
     fn step_as_follower(&mut self, fixture: &TreeFixture, millis: u64) {
@@ -49,7 +50,7 @@ impl SkewedReplica {
 }
 
 fn create_with_ttl(name: &str, millis: u64) -> Command {
-    txn(alloc::vec![add(name, CreateMode::Millis(millis))])
+    txn(alloc::vec![add(name, CreateMode::TtlMillis(millis))])
 }
 
 #[test]

@@ -3,8 +3,9 @@
 
 use super::sessions::{TreeFixture, add, txn};
 use super::{entry_meta, set};
-use crate::replica::App;
-use crate::store::{Command, CreateMode, ExpiryState, Keepalives, Secret, SessionCommand};
+use crate::api::{Command, CreateMode, Secret, SessionCommand};
+use crate::replica::application::Application;
+use crate::store::{ExpiryState, Keepalives};
 use crate::types::{Instant, Micros, Now, Payload, Rng, WallTime};
 use crate::zab::KeepaliveGrace;
 use alloc::format;
@@ -50,7 +51,7 @@ impl TestLeader {
     fn step(&mut self) -> Vec<Payload> {
         let now = self.clocks();
         let (commands, next) =
-            self.fixture.tree.reign(&mut self.expiry, &mut self.keepalives, now, GRACE);
+            self.fixture.tree.on_leader_step(&mut self.expiry, &mut self.keepalives, now, GRACE);
         assert!(next.is_none_or(|next| next > now.at), "the leader never rests");
         self.now_millis = next.map_or(self.now_millis + 100, |next| next.as_micros() / 1000);
         commands
@@ -74,7 +75,7 @@ impl TestLeader {
 
     /// Creates keys with a time to live of one second.
     fn create_with_ttl(&mut self, names: impl Iterator<Item = String>) {
-        let steps: Vec<_> = names.map(|name| add(&name, CreateMode::Millis(1_000))).collect();
+        let steps: Vec<_> = names.map(|name| add(&name, CreateMode::TtlMillis(1_000))).collect();
         for chunk in steps.chunks(500) {
             self.apply(&[txn(chunk.to_vec()).encode()]);
         }
@@ -153,7 +154,12 @@ fn a_session_that_was_just_attached_survives_a_flood_of_new_sessions() {
     // The session's timer is due before the leader has processed the new attachment.
     (0..11_000).for_each(|_| _ = leader.fixture.open_session());
     let (session, secret) = (attachment.session, Secret::new([7; 16]));
-    let attach = SessionCommand::Attach { session, secret, timeout: 2_000, upto: attachment.since };
+    let attach = SessionCommand::Attach {
+        session,
+        secret,
+        timeout: 2_000,
+        max_attached_at: attachment.since,
+    };
     leader.fixture.apply(&Command::Session(attach));
     assert_eq!(leader.steps_until(4_400), []);
     assert_eq!(leader.steps_until(5_000).len(), 11_001);
@@ -207,7 +213,7 @@ fn renewed_keys_do_not_delay_the_deletion_of_others() {
         let commands = leader.step();
         // One key in a hundred is renewed just before its deletion is applied.
         for command in &commands {
-            let Ok(Command::Transact(txn)) = Command::decode(command) else { panic!() };
+            let Ok(Command::Txn(txn)) = Command::decode(command) else { panic!() };
             for check in txn.checks.iter().filter(|_| rng.below(100) == 0) {
                 leader.fixture.apply(&set(check.path.as_str(), "renewed"));
                 renewed += 1;

@@ -8,11 +8,12 @@
 //! own. `UPDATE=1 cargo test -p zabkeeper-core golden` writes the file if it does not exist.
 
 use super::path;
-use crate::replica::App;
-use crate::store::{
+use crate::api::{
     Attachment, Check, Command, CreateMode, ExpectedState, ParentPolicy, Secret, SessionCommand,
-    SessionSeq, Step, Tree, Txn,
+    SessionSeq, Step, Txn,
 };
+use crate::replica::application::Application;
+use crate::store::Store;
 use crate::types::{Digest, EntryMeta, Payload, Revision, SessionId, WallTime};
 use alloc::boxed::Box;
 use alloc::format;
@@ -25,16 +26,16 @@ fn value(text: &str) -> Payload {
 }
 
 fn transact(then: Vec<Step>) -> Command {
-    Command::Transact(Txn { then, ..Txn::default() })
+    Command::Txn(Txn { then, ..Txn::default() })
 }
 
 fn add(key: &str, mode: CreateMode) -> Step {
-    Step::Add { path: path(key), value: value("v"), parents: ParentPolicy::Make, lasts: mode }
+    Step::Add { path: path(key), value: value("v"), parents: ParentPolicy::Make, mode }
 }
 
 fn add_sequential(mode: CreateMode, parents: ParentPolicy) -> Step {
     let (parent, prefix) = (path("jobs"), "job-".into());
-    Step::Next { above: parent, prefix, value: value("v"), parents, lasts: mode }
+    Step::AddSequential { parent, prefix, value: value("v"), parents, mode }
 }
 
 /// Commands that cover every kind of command, check and step in release 0.1.0. They are applied at
@@ -53,10 +54,7 @@ fn commands_of_0_1_0() -> Vec<Command> {
     let session = SessionId::new(9);
     let attachment = Attachment { session, since: Revision::new(10) };
     let sequenced = |sequence, first_unacked, command| {
-        Command::Numbered(
-            SessionSeq { by: attachment, sequence, awaits: first_unacked },
-            Box::new(command),
-        )
+        Command::Sequenced(SessionSeq { attachment, sequence, first_unacked }, Box::new(command))
     };
     [
         Command::Add { path: path("a/b"), value: value("") },
@@ -67,38 +65,48 @@ fn commands_of_0_1_0() -> Vec<Command> {
         Command::Delete { path: path("tree"), recursive: true },
         Command::Set { path: path("part/x/y"), value: value("v") },
         Command::Clear { path: path("part") },
-        Command::Session(SessionCommand::Open { secret, timeout: 86_400_000, keeps: true }),
+        Command::Session(SessionCommand::Open {
+            secret,
+            timeout: 86_400_000,
+            stores_results: true,
+        }),
         Command::Session(SessionCommand::Attach {
             session,
             secret,
             timeout: 10_000,
-            upto: Revision::new(9),
+            max_attached_at: Revision::new(9),
         }),
         sequenced(
             1,
             1,
-            transact([add("lock", CreateMode::Session), add("a/c", CreateMode::Always)].into()),
+            transact(
+                [add("lock", CreateMode::Ephemeral), add("a/c", CreateMode::Persistent)].into(),
+            ),
         ),
         sequenced(2, 1, Command::Add { path: path("a"), value: value("v") }),
         sequenced(3, 1, Command::Set { path: path("lock"), value: value("w") }),
         sequenced(4, 2, transact([Step::Get(path("a/b")), Step::Get(path("none"))].into())),
-        sequenced(5, 2, transact([add_sequential(CreateMode::Session, ParentPolicy::Make)].into())),
+        sequenced(
+            5,
+            2,
+            transact([add_sequential(CreateMode::Ephemeral, ParentPolicy::Make)].into()),
+        ),
         sequenced(6, 2, transact([Step::Check(check(ExpectedState::Absent))].into())),
-        Command::Session(SessionCommand::Open { secret, timeout: 1_000, keeps: false }),
+        Command::Session(SessionCommand::Open { secret, timeout: 1_000, stores_results: false }),
         Command::Session(SessionCommand::End(Attachment {
             session: SessionId::new(17),
             since: Revision::new(17),
         })),
-        transact([add("c", CreateMode::Container), add("c/d", CreateMode::Always)].into()),
+        transact([add("c", CreateMode::Container), add("c/d", CreateMode::Persistent)].into()),
         transact(
             [
-                add("t", CreateMode::Millis(1)),
-                add_sequential(CreateMode::Millis(1 << 40), ParentPolicy::Need),
+                add("t", CreateMode::TtlMillis(1)),
+                add_sequential(CreateMode::TtlMillis(1 << 40), ParentPolicy::Need),
             ]
             .into(),
         ),
-        Command::Reap { path: path("t"), created: Revision::new(20) },
-        Command::Transact(Txn {
+        Command::DeleteExpired { path: path("t"), created: Revision::new(20) },
+        Command::Txn(Txn {
             checks: expected.map(check).into(),
             then: [Step::Set { path: path("a"), value: value("v"), parents: ParentPolicy::Need }]
                 .into(),
@@ -125,19 +133,19 @@ fn from_hex(hex: &str) -> Vec<u8> {
 /// Encodes the commands, and the elements and digest of the state that results from them.
 fn encode_golden(commands: &[Command]) -> String {
     let mut text = String::new();
-    let mut tree = Tree::empty();
+    let mut tree = Store::empty();
     for (revision, command) in (1..).zip(commands) {
         let encoded = command.encode();
         text += &format!("command {}\n", to_hex(&encoded));
         let time = WallTime::from_millis(1_800_000_000_000 + 10 * revision);
         tree.apply(EntryMeta { revision: Revision::new(revision), time }, &encoded);
-        // Calling `effects` also adds the changes to the history. The checkpoint contains this
+        // Calling `drain_effects` also adds the changes to the history. The checkpoint contains this
         // history.
-        tree.effects().for_each(drop);
+        tree.drain_effects().for_each(drop);
     }
-    tree.begin_changes();
+    tree.begin_checkpoint();
     loop {
-        let (changes, is_last) = tree.read_changes(usize::MAX);
+        let (changes, is_last) = tree.read_checkpoint(usize::MAX);
         for change in changes {
             if let Some(value) = change.value {
                 text += &format!("element {} {}\n", to_hex(&change.key), to_hex(&value));
@@ -164,7 +172,7 @@ fn check_golden_file(name: &str, commands: &[Command]) {
     }
     assert_eq!(actual.len(), golden.len(), "{name}");
 
-    let mut tree = Tree::empty();
+    let mut tree = Store::empty();
     let mut decoded = Vec::new();
     for line in golden.lines() {
         match *line.split(' ').collect::<Vec<_>>() {

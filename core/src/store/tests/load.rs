@@ -2,9 +2,11 @@
 
 use super::reference_tree::entry_meta;
 use super::{TreePair, arb_commands, checkpoint_changes, set, snapshot_items};
-use crate::replica::{App, LoadError};
+use crate::api::{Owner, Stat};
+use crate::replica::LoadError;
+use crate::replica::application::Application;
+use crate::store::Store;
 use crate::store::tree::node::Node;
-use crate::store::{Owner, Stat, Tree};
 use crate::types::{Revision, SessionId};
 use crate::zab::SnapshotItem;
 use alloc::vec::Vec;
@@ -13,8 +15,8 @@ use proptest::prelude::*;
 /// A revision that is higher than those of all entries in the tests.
 const FUTURE_REVISION: Revision = Revision::new(1_000_000);
 
-fn load(parts: Vec<Vec<SnapshotItem>>) -> Result<Tree, LoadError> {
-    let mut tree = Tree::empty();
+fn load(parts: Vec<Vec<SnapshotItem>>) -> Result<Store, LoadError> {
+    let mut tree = Store::empty();
     for item in parts.iter().flatten() {
         tree.load(&item.key, &item.value)?;
     }
@@ -68,7 +70,7 @@ proptest! {
 
 #[test]
 fn no_elements_make_an_empty_tree() {
-    assert_eq!(load(Vec::new()).map(|tree| tree.digest()), Ok(Tree::empty().digest()));
+    assert_eq!(load(Vec::new()).map(|tree| tree.digest()), Ok(Store::empty().digest()));
 }
 
 #[test]
@@ -77,7 +79,7 @@ fn a_node_changed_after_the_position_of_the_state_is_refused() {
     // the next checkpoint already includes the node. Later changes to the node would then be
     // missing from that checkpoint.
     let finish = |revision| {
-        let mut tree = Tree::empty();
+        let mut tree = Store::empty();
         for item in sample_items() {
             tree.load(&item.key, &item.value)?;
         }

@@ -15,8 +15,9 @@ mod snapshot;
 mod txns;
 mod watches;
 
-use super::{Answer, Command, Path, Tree, WriteResult};
-use crate::replica::App;
+use super::Store;
+use crate::api::{Command, Path, Response, WriteResult};
+use crate::replica::application::Application;
 use crate::zab::{ItemChange, SnapshotItem};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -51,14 +52,14 @@ fn arb_commands() -> impl Strategy<Value = Vec<Command>> {
 
 /// A tree, and a naive implementation of it. Both must always give the same results.
 struct TreePair {
-    tree: Tree,
+    tree: Store,
     reference: ReferenceTree,
     applied: u64,
 }
 
 impl TreePair {
     fn new() -> Self {
-        Self { tree: Tree::empty(), reference: ReferenceTree::new(), applied: 0 }
+        Self { tree: Store::empty(), reference: ReferenceTree::new(), applied: 0 }
     }
 
     fn from_commands(commands: &[Command]) -> Self {
@@ -91,23 +92,23 @@ impl TreePair {
 }
 
 /// Returns the result of a command that is not a transaction.
-fn write_result(answer: Answer) -> WriteResult {
+fn write_result(answer: Response) -> WriteResult {
     match answer {
-        Answer::Written(result) => result,
+        Response::Written(result) => result,
         other => panic!("{other:?} is no outcome of a command"),
     }
 }
 
 /// Reads all changes for a checkpoint in a single call.
-fn checkpoint_changes(tree: &mut Tree) -> Vec<ItemChange> {
-    tree.begin_changes();
-    let (changes, is_last) = tree.read_changes(usize::MAX);
+fn checkpoint_changes(tree: &mut Store) -> Vec<ItemChange> {
+    tree.begin_checkpoint();
+    let (changes, is_last) = tree.read_checkpoint(usize::MAX);
     assert!(is_last);
     changes
 }
 
 /// Reads all elements of a new snapshot in a single call.
-fn snapshot_items(tree: &mut Tree) -> Vec<SnapshotItem> {
+fn snapshot_items(tree: &mut Store) -> Vec<SnapshotItem> {
     let id = crate::types::ConnId::new(u64::MAX);
     tree.open_snapshot(id);
     let (items, is_last) = tree.read_snapshot(id, usize::MAX);

@@ -1,12 +1,12 @@
 //! Naive implementation of the tree: a plain map from paths to nodes. Each operation examines all
 //! nodes.
 
-use crate::store::snapshot::format::to_item;
-use crate::store::tree::node::Node;
-use crate::store::{
+use crate::api::{
     Check, Command, CommandError, ExpectedState, KeyValue, Page, ParentPolicy, Path, Stat, Step,
     StepResult, Txn, TxnFailure, TxnResult, WriteResult,
 };
+use crate::store::snapshot::format::to_item;
+use crate::store::tree::node::Node;
 use crate::types::{Digest, EntryMeta, Payload, Revision, WallTime};
 use crate::zab::SnapshotItem;
 use alloc::collections::BTreeMap;
@@ -54,7 +54,7 @@ impl ReferenceTree {
         let meta = entry_meta(n);
         match command {
             Command::Delete { .. } | Command::Clear { .. } if path.is_empty() => {
-                Err(CommandError::Root)
+                Err(CommandError::RootNotDeletable)
             }
             Command::Add { .. } if self.0.contains_key(&path) => Err(CommandError::Exists),
             Command::Add { value, .. } => Ok(self.create(n, &path, value.clone())),
@@ -95,13 +95,13 @@ impl ReferenceTree {
         if let Some(index) = results.iter().position(Result::is_err) {
             let error = *results[index].as_ref().unwrap_err();
             return TxnResult {
-                held: checks_passed,
-                steps: Err(TxnFailure { index: index as u32, why: error }),
+                checks_passed,
+                steps: Err(TxnFailure { index: index as u32, error }),
             };
         }
         *self = copy;
         TxnResult {
-            held: checks_passed,
+            checks_passed,
             steps: results.into_iter().collect::<Result<_, _>>().map_err(|_| panic!()),
         }
     }
@@ -128,10 +128,10 @@ impl ReferenceTree {
 
     fn step(&mut self, n: u64, step: &Step) -> Result<StepResult, CommandError> {
         let (required_parent, command) = match step.clone() {
-            Step::Check(check) if self.is_satisfied(&check) => return Ok(StepResult::Held),
-            Step::Check(_) => return Err(CommandError::Unmet),
-            Step::Get(path) => return Ok(StepResult::Got(self.get(&path))),
-            Step::Add { path, value, parents, lasts: _ } => (
+            Step::Check(check) if self.is_satisfied(&check) => return Ok(StepResult::CheckPassed),
+            Step::Check(_) => return Err(CommandError::CheckFailed),
+            Step::Get(path) => return Ok(StepResult::Read(self.get(&path))),
+            Step::Add { path, value, parents, mode: _ } => (
                 path.clone().parent().filter(|_| parents == ParentPolicy::Need),
                 Command::Add { path, value },
             ),
@@ -139,7 +139,7 @@ impl ReferenceTree {
                 path.clone().parent().filter(|_| parents == ParentPolicy::Need),
                 Command::Set { path, value },
             ),
-            Step::Next { .. } => panic!("names with numbers have tests of their own"),
+            Step::AddSequential { .. } => panic!("names with numbers have tests of their own"),
             Step::Delete { path, recursive } => (None, Command::Delete { path, recursive }),
         };
         if required_parent.is_some_and(|parent| self.get(&parent).is_none()) {
@@ -152,7 +152,7 @@ impl ReferenceTree {
         let path = Self::path_string(path);
         let meta = entry_meta(n);
         let stat = match self.0.get(&path) {
-            _ if path.is_empty() => return Err(CommandError::Root),
+            _ if path.is_empty() => return Err(CommandError::RootNotDeletable),
             None => return Err(CommandError::NotFound),
             Some((_, stat)) => *stat,
         };
@@ -167,7 +167,7 @@ impl ReferenceTree {
                 self.update_parent_stat(meta, child);
             }
         }
-        if removed.len() < all.len() { Err(CommandError::Unfinished) } else { Ok(stat) }
+        if removed.len() < all.len() { Err(CommandError::PartiallyDeleted) } else { Ok(stat) }
     }
 
     fn create(&mut self, n: u64, path: &str, value: Payload) -> Stat {

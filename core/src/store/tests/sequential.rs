@@ -2,19 +2,19 @@
 
 use super::sessions::{TreeFixture, add, add_sequential, txn};
 use super::{path, set};
-use crate::replica::App;
-use crate::store::{Answer, Command, CommandError, CreateMode, Step, StepResult, TxnResult};
+use crate::api::{Command, CommandError, CreateMode, Response, Step, StepResult, TxnResult};
+use crate::replica::application::Application;
 use crate::types::Version;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 fn created_path(fixture: &mut TreeFixture, steps: Vec<Step>) -> Result<String, CommandError> {
     match fixture.apply(&txn(steps)) {
-        Answer::Transacted(TxnResult { steps: Ok(steps), .. }) => match steps.last() {
-            Some(StepResult::Named(path, _)) => Ok(path.to_string()),
+        Response::Txn(TxnResult { steps: Ok(steps), .. }) => match steps.last() {
+            Some(StepResult::CreatedSequential(path, _)) => Ok(path.to_string()),
             other => panic!("{other:?}"),
         },
-        Answer::Transacted(TxnResult { steps: Err(failure), .. }) => Err(failure.why),
+        Response::Txn(TxnResult { steps: Err(failure), .. }) => Err(failure.error),
         other => panic!("{other:?}"),
     }
 }
@@ -25,7 +25,7 @@ fn next_job_path(fixture: &mut TreeFixture) -> Result<String, CommandError> {
 
 fn tree_at_level(level: u8) -> TreeFixture {
     let mut fixture = TreeFixture::new();
-    fixture.tree.enter_level(Version::new(level));
+    fixture.tree.set_feature_level(Version::new(level));
     fixture
 }
 
@@ -41,7 +41,7 @@ fn sequential_suffix_counts_all_children_ever_created() {
         "/q/0000000001"
     );
     fixture.apply(&Command::Delete { path: path("q/0000000001"), recursive: false });
-    let undone = alloc::vec![add_sequential("q", "x"), add("q", CreateMode::Always)];
+    let undone = alloc::vec![add_sequential("q", "x"), add("q", CreateMode::Persistent)];
     assert_eq!(created_path(&mut fixture, undone), Err(CommandError::Exists));
     assert_eq!(
         created_path(&mut fixture, alloc::vec![add_sequential("q", "job-")]).unwrap(),
@@ -50,7 +50,7 @@ fn sequential_suffix_counts_all_children_ever_created() {
     let long = "p".repeat(4_090);
     assert_eq!(
         created_path(&mut fixture, alloc::vec![add_sequential("q", &long)]),
-        Err(CommandError::TooLong)
+        Err(CommandError::PathTooLong)
     );
     assert_eq!(fixture.tree.get(&path("q")).unwrap().stat.children, 2);
 }
@@ -72,7 +72,7 @@ fn sequential_suffix_exceeds_manually_created_ones() {
         "/q/0000000009"
     );
     let digest = fixture.tree.digest();
-    let undone = alloc::vec![add_sequential("q", "job-"), add("q", CreateMode::Always)];
+    let undone = alloc::vec![add_sequential("q", "job-"), add("q", CreateMode::Persistent)];
     assert_eq!(created_path(&mut fixture, undone), Err(CommandError::Exists));
     assert_eq!(fixture.tree.digest(), digest);
     // The number of a deleted key is not used again.
@@ -125,7 +125,7 @@ fn all_searches_of_a_transaction_share_one_limit() {
     );
     // For each new name, the command makes one search for the highest number, and changes two keys:
     // the new key and its parent.
-    assert!(fixture.tree.effort() < 17_000, "{}", fixture.tree.effort());
+    assert!(fixture.tree.last_apply_cost() < 17_000, "{}", fixture.tree.last_apply_cost());
 }
 
 #[test]

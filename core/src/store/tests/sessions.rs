@@ -2,13 +2,13 @@
 
 use super::reference_tree::entry_meta;
 use super::{checkpoint_changes, path, snapshot_items};
-use crate::replica::{App, Request};
-use crate::store::{
-    Answer, Attachment, Command, CommandError, CreateMode, Keepalives, MAX_KEYS_PER_DELETE,
-    MAX_STORED_RESULT_BYTES, Owner, ParentPolicy, Query, Secret, SessionCommand, SessionError,
-    SessionInfo, SessionSeq, Tree, Txn, TxnResult,
+use crate::api::{
+    Attachment, Command, CommandError, CreateMode, Owner, ParentPolicy, Query, Response, Secret,
+    SessionCommand, SessionError, SessionInfo, SessionSeq, Step, Txn, TxnFailure, TxnResult,
 };
-use crate::store::{Step, TxnFailure};
+use crate::replica::Request;
+use crate::replica::application::Application;
+use crate::store::{Keepalives, MAX_KEYS_PER_DELETE, MAX_STORED_RESULT_BYTES, Store};
 use crate::types::{EntryMeta, Instant, Micros, Now, ReadLevel, Revision, SessionId, WallTime};
 use crate::zab::KeepaliveGrace;
 use alloc::boxed::Box;
@@ -21,16 +21,16 @@ const SECRET: Secret = Secret::new([7; 16]);
 /// A tree, and the number of entries applied to it.
 #[derive(Clone)]
 pub(super) struct TreeFixture {
-    pub(super) tree: Tree,
+    pub(super) tree: Store,
     pub(super) applied: u64,
 }
 
 impl TreeFixture {
     pub(super) fn new() -> Self {
-        Self { tree: Tree::empty(), applied: 0 }
+        Self { tree: Store::empty(), applied: 0 }
     }
 
-    pub(super) fn apply(&mut self, command: &Command) -> Answer {
+    pub(super) fn apply(&mut self, command: &Command) -> Response {
         self.applied += 1;
         let bytes = command.encode();
         assert_eq!(Command::decode(&bytes).as_ref(), Ok(command));
@@ -39,13 +39,13 @@ impl TreeFixture {
 
     fn apply_session(&mut self, command: SessionCommand) -> Result<SessionInfo, SessionError> {
         match self.apply(&Command::Session(command)) {
-            Answer::Session(answer) => answer,
+            Response::Session(answer) => answer,
             other => panic!("{other:?}"),
         }
     }
 
     pub(super) fn open_session(&mut self) -> Attachment {
-        let open = SessionCommand::Open { secret: SECRET, timeout: 2_000, keeps: true };
+        let open = SessionCommand::Open { secret: SECRET, timeout: 2_000, stores_results: true };
         self.apply_session(open).unwrap().attachment
     }
 
@@ -54,9 +54,9 @@ impl TreeFixture {
         attachment: Attachment,
         sequence: u64,
         command: Command,
-    ) -> Answer {
-        let seq = SessionSeq { by: attachment, sequence, awaits: sequence };
-        self.apply(&Command::Numbered(seq, Box::new(command)))
+    ) -> Response {
+        let seq = SessionSeq { attachment, sequence, first_unacked: sequence };
+        self.apply(&Command::Sequenced(seq, Box::new(command)))
     }
 
     fn keys(&self) -> Vec<String> {
@@ -66,26 +66,21 @@ impl TreeFixture {
 }
 
 pub(super) fn add(text: &str, mode: CreateMode) -> Step {
-    Step::Add {
-        path: path(text),
-        value: b"v".as_slice().into(),
-        parents: ParentPolicy::Make,
-        lasts: mode,
-    }
+    Step::Add { path: path(text), value: b"v".as_slice().into(), parents: ParentPolicy::Make, mode }
 }
 
 pub(super) fn add_sequential(parent: &str, prefix: &str) -> Step {
-    let (parents, mode) = (ParentPolicy::Make, CreateMode::Always);
+    let (parents, mode) = (ParentPolicy::Make, CreateMode::Persistent);
     let value = b"".as_slice().into();
-    Step::Next { above: path(parent), prefix: prefix.into(), value, parents, lasts: mode }
+    Step::AddSequential { parent: path(parent), prefix: prefix.into(), value, parents, mode }
 }
 
 pub(super) fn txn(steps: Vec<Step>) -> Command {
-    Command::Transact(Txn { then: steps, ..Txn::default() })
+    Command::Txn(Txn { then: steps, ..Txn::default() })
 }
 
-pub(super) fn txn_failure(index: u32, error: CommandError) -> Answer {
-    Answer::Transacted(TxnResult { held: true, steps: Err(TxnFailure { index, why: error }) })
+pub(super) fn txn_failure(index: u32, error: CommandError) -> Response {
+    Response::Txn(TxnResult { checks_passed: true, steps: Err(TxnFailure { index, error }) })
 }
 
 fn set(text: &str, value: &str) -> Command {
@@ -99,19 +94,23 @@ fn a_repeated_command_is_executed_once() {
     let first = fixture.apply_sequenced(attachment, 1, set("a", "1"));
     let digest = fixture.tree.digest();
     assert_eq!(fixture.apply_sequenced(attachment, 1, set("a", "1")), first);
-    assert_eq!(fixture.tree.original(), Some(entry_meta(2).revision), "as it was when it was done");
+    assert_eq!(
+        fixture.tree.original_revision(),
+        Some(entry_meta(2).revision),
+        "as it was when it was done"
+    );
     assert_eq!(fixture.tree.digest(), digest);
     assert_eq!(fixture.tree.get(&path("a")).unwrap().stat.version, 0);
     assert!(matches!(
         fixture.apply_sequenced(attachment, 2, set("a", "2")),
-        Answer::Written(Ok(_))
+        Response::Written(Ok(_))
     ));
-    assert_eq!(fixture.tree.original(), None);
+    assert_eq!(fixture.tree.original_revision(), None);
     // The second command has confirmed the result of the first command, so the tree has deleted
     // that result.
     assert_eq!(
         fixture.apply_sequenced(attachment, 1, set("a", "1")),
-        Answer::Session(Err(SessionError::Answered))
+        Response::Session(Err(SessionError::Answered))
     );
 }
 
@@ -122,7 +121,7 @@ fn out_of_order_command_fails_with_a_gap() {
     let digest = fixture.tree.digest();
     assert_eq!(
         fixture.apply_sequenced(attachment, 2, set("a", "2")),
-        Answer::Session(Err(SessionError::Gap))
+        Response::Session(Err(SessionError::Gap))
     );
     assert_eq!(fixture.tree.digest(), digest);
 }
@@ -133,15 +132,15 @@ fn out_of_order_command_is_answered_without_logging() {
     let attachment = fixture.open_session();
     fixture.apply_sequenced(attachment, 1, set("a", "1"));
     let known_answer = |sequence, first_unacked, in_flight: u64| {
-        let seq = SessionSeq { by: attachment, sequence, awaits: first_unacked };
-        let command = Command::Numbered(seq, Box::new(set("a", "2"))).encode();
+        let seq = SessionSeq { attachment, sequence, first_unacked };
+        let command = Command::Sequenced(seq, Box::new(set("a", "2"))).encode();
         fixture
             .tree
-            .recall(&command, |name| *name == (attachment, in_flight))
+            .known_response(&command, |name| *name == (attachment, in_flight))
             .map(|(_, answer)| answer)
     };
     assert_eq!(known_answer(2, 1, 0), None, "the one before it is done");
-    assert_eq!(known_answer(3, 2, 0), Some(Answer::Session(Err(SessionError::Gap))));
+    assert_eq!(known_answer(3, 2, 0), Some(Response::Session(Err(SessionError::Gap))));
     assert_eq!(known_answer(3, 2, 2), None, "the one before it is under way");
     assert_eq!(
         known_answer(9, 9, 0),
@@ -159,21 +158,21 @@ fn attach_fences_off_the_previous_client() {
         session,
         secret,
         timeout: 5_000,
-        upto: Revision::new(u64::MAX),
+        max_attached_at: Revision::new(u64::MAX),
     };
     assert_eq!(fixture.apply_session(attach(Secret::new([8; 16]))), Err(SessionError::Denied));
-    assert!(matches!(fixture.apply_sequenced(old, 1, set("a", "1")), Answer::Written(Ok(_))));
+    assert!(matches!(fixture.apply_sequenced(old, 1, set("a", "1")), Response::Written(Ok(_))));
     let info = fixture.apply_session(attach(SECRET)).unwrap();
     assert_eq!((info.attachment.session, info.timeout, info.last), (session, 5_000, 1));
     assert_eq!(
         fixture.apply_sequenced(old, 2, set("a", "2")),
-        Answer::Session(Err(SessionError::Moved))
+        Response::Session(Err(SessionError::Moved))
     );
     // The client that has lost the session cannot end it.
     assert_eq!(fixture.apply_session(SessionCommand::End(old)), Err(SessionError::Moved));
     assert!(matches!(
         fixture.apply_sequenced(info.attachment, 2, set("a", "2")),
-        Answer::Written(Ok(_))
+        Response::Written(Ok(_))
     ));
     fixture.apply_session(SessionCommand::End(info.attachment)).unwrap();
     assert_eq!(fixture.apply_session(attach(SECRET)), Err(SessionError::Gone));
@@ -187,14 +186,14 @@ fn a_late_copy_of_an_attachment_has_no_effect() {
         session,
         secret: SECRET,
         timeout: 2_000,
-        upto: max_attached_at,
+        max_attached_at,
     };
     let first = attach(Revision::new(1));
     let attachment = fixture.apply_session(first).unwrap().attachment;
     assert_eq!(fixture.apply_session(first), Err(SessionError::Moved));
     assert!(matches!(
         fixture.apply_sequenced(attachment, 1, set("a", "1")),
-        Answer::Written(Ok(_))
+        Response::Written(Ok(_))
     ));
     assert!(fixture.apply_session(attach(attachment.since)).is_ok());
 }
@@ -205,35 +204,35 @@ fn unacked_results_are_stored_up_to_a_limit() {
     let attachment = fixture.open_session();
     let mut sequence = 0;
     let mut send = |fixture: &mut TreeFixture, first_unacked| {
-        let seq = SessionSeq { by: attachment, sequence: sequence + 1, awaits: first_unacked };
-        let answer = fixture.apply(&Command::Numbered(seq, Box::new(set("a", "1"))));
-        sequence += u64::from(matches!(answer, Answer::Written(Ok(_))));
+        let seq = SessionSeq { attachment, sequence: sequence + 1, first_unacked };
+        let answer = fixture.apply(&Command::Sequenced(seq, Box::new(set("a", "1"))));
+        sequence += u64::from(matches!(answer, Response::Written(Ok(_))));
         (answer, sequence)
     };
     let (refused, applied) = loop {
         let (answer, sequence) = send(&mut fixture, 1);
-        if let Answer::Session(Err(error)) = answer {
+        if let Response::Session(Err(error)) = answer {
             break (error, sequence);
         }
     };
     assert_eq!(refused, SessionError::Full);
     assert!((400..MAX_STORED_RESULT_BYTES).contains(&applied), "{applied} answers are kept");
     assert_eq!(fixture.tree.get(&path("a")).unwrap().stat.version, applied - 1);
-    assert!(matches!(send(&mut fixture, applied).0, Answer::Written(Ok(_))));
+    assert!(matches!(send(&mut fixture, applied).0, Response::Written(Ok(_))));
 }
 
 #[test]
 fn transaction_fails_if_its_result_cannot_be_stored() {
     let mut fixture = TreeFixture::new();
     let attachment = fixture.open_session();
-    let steps = |count| (0..count).map(|n| add(&n.to_string(), CreateMode::Always)).collect();
+    let steps = |count| (0..count).map(|n| add(&n.to_string(), CreateMode::Persistent)).collect();
     assert_eq!(
         fixture.apply_sequenced(attachment, 1, txn(steps(20_000))),
         txn_failure(19_999, CommandError::TooLarge)
     );
     assert_eq!(fixture.keys(), [""; 0]);
     assert!(
-        matches!(fixture.apply_sequenced(attachment, 2, txn(steps(1_000))), Answer::Transacted(result) if result.steps.is_ok())
+        matches!(fixture.apply_sequenced(attachment, 2, txn(steps(1_000))), Response::Txn(result) if result.steps.is_ok())
     );
 }
 
@@ -242,12 +241,12 @@ fn ending_a_session_deletes_its_keys_atomically() {
     let mut fixture = TreeFixture::new();
     let before = fixture.tree.digest();
     assert_eq!(
-        fixture.apply(&txn(alloc::vec![add("a", CreateMode::Session)])),
+        fixture.apply(&txn(alloc::vec![add("a", CreateMode::Ephemeral)])),
         txn_failure(0, CommandError::NoSession)
     );
     let attachment = fixture.open_session();
     let ephemeral_keys =
-        alloc::vec![add("a/1", CreateMode::Session), add("b", CreateMode::Session)];
+        alloc::vec![add("a/1", CreateMode::Ephemeral), add("b", CreateMode::Ephemeral)];
     fixture.apply_sequenced(attachment, 1, txn(ephemeral_keys));
     let stat = fixture.tree.get(&path("a/1")).unwrap().stat;
     assert_eq!(stat.owner, Owner::Session(attachment.session));
@@ -260,7 +259,7 @@ fn ending_a_session_deletes_its_keys_atomically() {
     assert_eq!(fixture.tree.len(), 4, "sessions are no nodes");
     let info = fixture.apply_session(SessionCommand::End(attachment)).unwrap();
     assert_eq!((info.keys, info.last), (2, 1));
-    let deleted: Vec<_> = fixture.tree.effects().map(|effect| effect.path()).collect();
+    let deleted: Vec<_> = fixture.tree.drain_effects().map(|effect| effect.path()).collect();
     assert_eq!(deleted, [path("a/1"), path("b")]);
     assert_eq!(fixture.keys(), ["/a"]);
     fixture.apply(&Command::Delete { path: path("a"), recursive: false });
@@ -277,23 +276,23 @@ fn a_session_has_a_limited_number_of_keys() {
     let max_keys = u64::from(MAX_KEYS_PER_DELETE);
     for (index, first) in (0..max_keys).step_by(1_000).enumerate() {
         let keys = first..max_keys.min(first + 1_000);
-        let steps = keys.map(|n| add(&n.to_string(), CreateMode::Session)).collect();
+        let steps = keys.map(|n| add(&n.to_string(), CreateMode::Ephemeral)).collect();
         let answer = fixture.apply_sequenced(attachment, index as u64 + 1, txn(steps));
-        assert!(matches!(answer, Answer::Transacted(result) if result.steps.is_ok()));
+        assert!(matches!(answer, Response::Txn(result) if result.steps.is_ok()));
     }
-    let one_more = || txn(alloc::vec![add("more", CreateMode::Session)]);
+    let one_more = || txn(alloc::vec![add("more", CreateMode::Ephemeral)]);
     assert_eq!(
         fixture.apply_sequenced(attachment, 101, one_more()),
-        txn_failure(0, CommandError::TooMany)
+        txn_failure(0, CommandError::TooManyKeys)
     );
     let deleted = fixture.apply_sequenced(
         attachment,
         102,
         Command::Delete { path: path("7"), recursive: false },
     );
-    assert!(matches!(deleted, Answer::Written(Ok(_))));
+    assert!(matches!(deleted, Response::Written(Ok(_))));
     assert!(
-        matches!(fixture.apply_sequenced(attachment, 103, one_more()), Answer::Transacted(result) if result.steps.is_ok())
+        matches!(fixture.apply_sequenced(attachment, 103, one_more()), Response::Txn(result) if result.steps.is_ok())
     );
     assert_eq!(fixture.apply_session(SessionCommand::End(attachment)).unwrap().keys, max_keys);
     assert!(fixture.tree.is_empty(), "all ended with it");
@@ -303,22 +302,22 @@ fn a_session_has_a_limited_number_of_keys() {
 fn ephemeral_keys_cannot_have_children() {
     let mut fixture = TreeFixture::new();
     let attachment = fixture.open_session();
-    fixture.apply_sequenced(attachment, 1, txn(alloc::vec![add("a", CreateMode::Session)]));
+    fixture.apply_sequenced(attachment, 1, txn(alloc::vec![add("a", CreateMode::Ephemeral)]));
     let digest = fixture.tree.digest();
     for child in ["a/b", "a/b/c"] {
-        let refused = Answer::Written(Err(CommandError::Ephemeral));
+        let refused = Response::Written(Err(CommandError::EphemeralParent));
         assert_eq!(fixture.apply(&set(child, "1")), refused);
         assert_eq!(
             fixture.apply(&txn(alloc::vec![
-                add("x", CreateMode::Always),
-                add(child, CreateMode::Always)
+                add("x", CreateMode::Persistent),
+                add(child, CreateMode::Persistent)
             ])),
-            txn_failure(1, CommandError::Ephemeral)
+            txn_failure(1, CommandError::EphemeralParent)
         );
     }
     assert_eq!(
         fixture.apply(&txn(alloc::vec![add_sequential("a", "n")])),
-        txn_failure(0, CommandError::Ephemeral)
+        txn_failure(0, CommandError::EphemeralParent)
     );
     assert_eq!(fixture.tree.digest(), digest);
 }
@@ -344,7 +343,7 @@ fn session_expires_only_if_no_node_receives_keepalives() {
     let mut first_end_between = |from: u64, to: u64, leader_keepalives: &mut Keepalives| {
         let mut times = (from..to).step_by(50);
         times.find(|millis| {
-            !tree.reign(&mut expiry, leader_keepalives, now(*millis), GRACE).0.is_empty()
+            !tree.on_leader_step(&mut expiry, leader_keepalives, now(*millis), GRACE).0.is_empty()
         })
     };
     assert_eq!(
@@ -352,25 +351,29 @@ fn session_expires_only_if_no_node_receives_keepalives() {
         None,
         "a new leader grants the whole time"
     );
-    tree.notice(&mut leader_keepalives, now(11_000), &session_query(attachment));
+    tree.on_request(&mut leader_keepalives, now(11_000), &session_query(attachment));
     assert_eq!(first_end_between(11_000, 13_000, &mut leader_keepalives), None);
     let end = first_end_between(13_000, 20_000, &mut leader_keepalives).unwrap();
     assert!((13_300..13_600).contains(&end), "it ended {end}");
     // Another replica receives a keepalive, and reports it late.
     let mut expiry = Default::default();
-    tree.reign(&mut expiry, &mut leader_keepalives, now(20_000), GRACE);
-    tree.notice(&mut follower_keepalives, now(21_900), &session_query(attachment));
-    let report = tree.report(&mut follower_keepalives, now(22_100), false).unwrap();
-    assert_eq!(tree.report(&mut follower_keepalives, now(22_200), false), None, "once is enough");
+    tree.on_leader_step(&mut expiry, &mut leader_keepalives, now(20_000), GRACE);
+    tree.on_request(&mut follower_keepalives, now(21_900), &session_query(attachment));
+    let report = tree.build_keepalive_report(&mut follower_keepalives, now(22_100), false).unwrap();
     assert_eq!(
-        tree.report(&mut follower_keepalives, now(22_100), true),
+        tree.build_keepalive_report(&mut follower_keepalives, now(22_200), false),
+        None,
+        "once is enough"
+    );
+    assert_eq!(
+        tree.build_keepalive_report(&mut follower_keepalives, now(22_100), true),
         Some(report.clone()),
         "or for a new one"
     );
-    tree.hear(&mut expiry, now(22_150), &report);
+    tree.on_keepalive_report(&mut expiry, now(22_150), &report);
     let ended = |millis| {
         !tree
-            .reign(&mut expiry.clone(), &mut Keepalives::default(), now(millis), GRACE)
+            .on_leader_step(&mut expiry.clone(), &mut Keepalives::default(), now(millis), GRACE)
             .0
             .is_empty()
     };
@@ -378,7 +381,7 @@ fn session_expires_only_if_no_node_receives_keepalives() {
     // it first waits for the reports of the other replicas, and does not end the session yet.
     assert!(!ended(24_400));
     for garbage in [b"\xff".as_slice(), b"\x01\x00", &[0xff; 40]] {
-        tree.hear(&mut expiry, now(22_150), garbage);
+        tree.on_keepalive_report(&mut expiry, now(22_150), garbage);
     }
 }
 
@@ -401,11 +404,11 @@ fn each_keepalive_removes_only_a_few_outdated_ones() {
 #[test]
 fn a_shorter_timeout_applies_after_the_earlier_one() {
     let mut fixture = TreeFixture::new();
-    let open = SessionCommand::Open { secret: SECRET, timeout: 60_000, keeps: true };
+    let open = SessionCommand::Open { secret: SECRET, timeout: 60_000, stores_results: true };
     let attachment = fixture.apply_session(open).unwrap().attachment;
     let (session, max_attached_at) = (attachment.session, attachment.since);
     let attach =
-        SessionCommand::Attach { session, secret: SECRET, timeout: 2_000, upto: max_attached_at };
+        SessionCommand::Attach { session, secret: SECRET, timeout: 2_000, max_attached_at };
     let attachment = fixture.apply_session(attach).unwrap().attachment;
     // Returns the time at which a new leader ends the session, if the last keepalive of the session
     // arrives at the time `last_keepalive`.
@@ -414,9 +417,13 @@ fn a_shorter_timeout_applies_after_the_earlier_one() {
         let mut times = (10_000..200_000).step_by(100);
         times.find(|millis| {
             if *millis <= last_keepalive {
-                fixture.tree.notice(&mut keepalives, now(*millis), &session_query(attachment));
+                fixture.tree.on_request(&mut keepalives, now(*millis), &session_query(attachment));
             }
-            !fixture.tree.reign(&mut expiry, &mut keepalives, now(*millis), GRACE).0.is_empty()
+            !fixture
+                .tree
+                .on_leader_step(&mut expiry, &mut keepalives, now(*millis), GRACE)
+                .0
+                .is_empty()
         })
     };
     assert_eq!(end_time(0), Some(70_000), "the earlier client may rely on it until then");
@@ -427,7 +434,7 @@ fn a_shorter_timeout_applies_after_the_earlier_one() {
 #[test]
 fn a_new_leader_does_not_restart_an_earlier_timeout() {
     let mut fixture = TreeFixture::new();
-    let open = SessionCommand::Open { secret: SECRET, timeout: 60_000, keeps: true };
+    let open = SessionCommand::Open { secret: SECRET, timeout: 60_000, stores_results: true };
     let attachment = fixture.apply_session(open).unwrap().attachment;
     let (session, max_attached_at) = (attachment.session, attachment.since);
     fixture
@@ -435,7 +442,7 @@ fn a_new_leader_does_not_restart_an_earlier_timeout() {
             session,
             secret: SECRET,
             timeout: 2_000,
-            upto: max_attached_at,
+            max_attached_at,
         })
         .unwrap();
     // The replica applies the attachment as a follower, at 10 s.
@@ -444,7 +451,11 @@ fn a_new_leader_does_not_restart_an_earlier_timeout() {
         fixture.tree.update_timers(&mut keepalives, now(10_000));
         let mut times = (leads_from..200_000).step_by(100);
         times.find(|millis| {
-            !fixture.tree.reign(&mut expiry, &mut keepalives, now(*millis), GRACE).0.is_empty()
+            !fixture
+                .tree
+                .on_leader_step(&mut expiry, &mut keepalives, now(*millis), GRACE)
+                .0
+                .is_empty()
         })
     };
     assert_eq!(end_time(40_000), Some(70_000));
@@ -456,7 +467,7 @@ fn deletion_of_a_reused_container_is_proposed_again() {
     let mut fixture = TreeFixture::new();
     fixture.apply(&txn(alloc::vec![
         add("box", CreateMode::Container),
-        add("box/in", CreateMode::Always)
+        add("box/in", CreateMode::Persistent)
     ]));
     let (mut expiry, mut keepalives) = Default::default();
     let delete = Command::Delete { path: path("box/in"), recursive: false };
@@ -465,7 +476,7 @@ fn deletion_of_a_reused_container_is_proposed_again() {
         fixture.apply(&delete);
         let now = now(begin + round * 100);
         assert_eq!(
-            fixture.tree.reign(&mut expiry, &mut keepalives, now, GRACE).0.len(),
+            fixture.tree.on_leader_step(&mut expiry, &mut keepalives, now, GRACE).0.len(),
             1,
             "{round}"
         );
@@ -481,8 +492,8 @@ fn equal_numbers_of_different_attachments_are_independent() {
     let old = fixture.open_session();
     let new = Attachment { since: Revision::new(9), ..old };
     let command_id = |attachment| {
-        let seq = SessionSeq { by: attachment, sequence: 1, awaits: 1 };
-        Tree::name(&Command::Numbered(seq, Box::new(set("a", "1"))).encode())
+        let seq = SessionSeq { attachment, sequence: 1, first_unacked: 1 };
+        Store::command_id(&Command::Sequenced(seq, Box::new(set("a", "1"))).encode())
     };
     assert_eq!(command_id(old), command_id(old));
     assert_ne!(command_id(old), command_id(new));
@@ -493,16 +504,20 @@ fn a_proposed_deletion_has_no_effect_once_the_key_has_changed() {
     let mut fixture = TreeFixture::new();
     fixture.apply(&txn(alloc::vec![
         add("box", CreateMode::Container),
-        add("box/in", CreateMode::Always),
-        add("short", CreateMode::Millis(1_000)),
+        add("box/in", CreateMode::Persistent),
+        add("short", CreateMode::TtlMillis(1_000)),
     ]));
     let time = |fixture: &TreeFixture| entry_meta(fixture.applied).time.as_millis();
     let propose = |fixture: &TreeFixture, after: u64| -> Vec<Command> {
         let now = now(time(fixture) + after);
         let (mut expiry, mut keepalives) = Default::default();
-        let commands = fixture.tree.reign(&mut expiry, &mut keepalives, now, GRACE).0;
+        let commands = fixture.tree.on_leader_step(&mut expiry, &mut keepalives, now, GRACE).0;
         let again = Now { at: now.at.after(Micros::millis(100)), ..now };
-        assert_eq!(fixture.tree.reign(&mut expiry, &mut keepalives, again, GRACE).0, [], "once");
+        assert_eq!(
+            fixture.tree.on_leader_step(&mut expiry, &mut keepalives, again, GRACE).0,
+            [],
+            "once"
+        );
         commands.iter().map(|bytes| Command::decode(bytes).unwrap()).collect()
     };
     assert_eq!(propose(&fixture, 899), []);
@@ -525,21 +540,21 @@ fn a_proposed_deletion_has_no_effect_once_the_key_has_changed() {
 #[test]
 fn old_logs_with_wall_clock_expiry_can_be_applied() {
     let mut fixture = TreeFixture::new();
-    fixture.apply(&txn(alloc::vec![add("short", CreateMode::Millis(1_000))]));
-    let reap = |created| Command::Reap { path: path("short"), created };
+    fixture.apply(&txn(alloc::vec![add("short", CreateMode::TtlMillis(1_000))]));
+    let reap = |created| Command::DeleteExpired { path: path("short"), created };
     let created = entry_meta(1).revision;
     // All log entries so far are only a few milliseconds apart, so the key has not expired yet.
-    assert_eq!(fixture.apply(&reap(created)), Answer::Written(Err(CommandError::Unmet)));
+    assert_eq!(fixture.apply(&reap(created)), Response::Written(Err(CommandError::CheckFailed)));
     let late = WallTime::from_millis(entry_meta(1).time.as_millis() + 1_000);
     let other = fixture.tree.apply_command(
         EntryMeta { time: late, ..entry_meta(80) },
         &reap(entry_meta(7).revision).encode(),
     );
-    assert_eq!(other, Answer::Written(Err(CommandError::Unmet)));
+    assert_eq!(other, Response::Written(Err(CommandError::CheckFailed)));
     let deleted = fixture
         .tree
         .apply_command(EntryMeta { time: late, ..entry_meta(90) }, &reap(created).encode());
-    assert!(matches!(deleted, Answer::Written(Ok(_))));
+    assert!(matches!(deleted, Response::Written(Ok(_))));
 }
 
 /// Random actions of clients that use a few sessions. Many commands are repeated or out of order.
@@ -555,11 +570,11 @@ enum ClientAction {
 fn arb_command() -> impl Strategy<Value = Command> {
     let mode = prop::sample::select(
         &[
-            CreateMode::Always,
-            CreateMode::Session,
-            CreateMode::Session,
+            CreateMode::Persistent,
+            CreateMode::Ephemeral,
+            CreateMode::Ephemeral,
             CreateMode::Container,
-            CreateMode::Millis(20),
+            CreateMode::TtlMillis(20),
         ][..],
     );
     let text = prop::sample::select(&["a", "a/b", "b", "b/c"][..]);
@@ -586,21 +601,18 @@ fn arb_action() -> impl Strategy<Value = ClientAction> {
 impl TreeFixture {
     /// Returns the open session with this index, if there is one.
     fn nth_session(&self, index: u64) -> Option<SessionInfo> {
-        let Answer::Sessions { sessions, more: false } = self.tree.list_sessions(None, 100) else {
+        let Response::Sessions { sessions, has_more: false } = self.tree.list_sessions(None, 100)
+        else {
             panic!("that many sessions were not opened");
         };
         sessions.get(index as usize).copied()
     }
 
-    fn perform(&mut self, action: ClientAction) -> Option<Answer> {
+    fn perform(&mut self, action: ClientAction) -> Option<Response> {
         let command = match action {
             ClientAction::Open => {
                 let (timeout, stores_results) = (2_000, !self.applied.is_multiple_of(3));
-                Command::Session(SessionCommand::Open {
-                    secret: SECRET,
-                    timeout,
-                    keeps: stores_results,
-                })
+                Command::Session(SessionCommand::Open { secret: SECRET, timeout, stores_results })
             }
             ClientAction::Attach(index) => {
                 let session = self.nth_session(index)?.attachment.session;
@@ -609,7 +621,7 @@ impl TreeFixture {
                     session,
                     secret: SECRET,
                     timeout: 3_000,
-                    upto: max_attached_at,
+                    max_attached_at,
                 })
             }
             ClientAction::End(index) => {
@@ -619,11 +631,11 @@ impl TreeFixture {
                 let info = self.nth_session(session)?;
                 let sequence = (info.last + 2).saturating_sub(rewind).max(1);
                 let seq = SessionSeq {
-                    by: info.attachment,
+                    attachment: info.attachment,
                     sequence,
-                    awaits: sequence.saturating_sub(1).max(1),
+                    first_unacked: sequence.saturating_sub(1).max(1),
                 };
-                Command::Numbered(seq, Box::new(command))
+                Command::Sequenced(seq, Box::new(command))
             }
             ClientAction::Unsequenced(command) => command,
         };
@@ -652,7 +664,7 @@ proptest! {
                 None => drop(stored.remove(&change.key)),
             }
         }
-        let mut copy = TreeFixture { tree: Tree::empty(), applied: fixture.applied };
+        let mut copy = TreeFixture { tree: Store::empty(), applied: fixture.applied };
         for (key, value) in &stored {
             copy.tree.load(key, value).unwrap();
         }
@@ -670,10 +682,10 @@ proptest! {
 fn load_rejects_elements_of_a_missing_session() {
     let mut fixture = TreeFixture::new();
     let attachment = fixture.open_session();
-    fixture.apply_sequenced(attachment, 1, txn(alloc::vec![add("a", CreateMode::Session)]));
+    fixture.apply_sequenced(attachment, 1, txn(alloc::vec![add("a", CreateMode::Ephemeral)]));
     let all = snapshot_items(&mut fixture.tree);
     let load = |skip: u8| {
-        let mut tree = Tree::empty();
+        let mut tree = Store::empty();
         for item in all.iter().filter(|item| item.key.first() != Some(&skip)) {
             tree.load(&item.key, &item.value)?;
         }
@@ -690,12 +702,9 @@ fn many_stored_answers_count_as_growth() {
     let attachment = fixture.open_session();
     let delete = |sequence, first_unacked| {
         let delete = Command::Delete { path: path("none"), recursive: false };
-        Command::Numbered(
-            SessionSeq { by: attachment, sequence, awaits: first_unacked },
-            Box::new(delete),
-        )
+        Command::Sequenced(SessionSeq { attachment, sequence, first_unacked }, Box::new(delete))
     };
-    let grows = |fixture: &TreeFixture, command: &Command| fixture.tree.grows(&command.encode());
+    let grows = |fixture: &TreeFixture, command: &Command| fixture.tree.may_grow(&command.encode());
     let stored_count = (1..1_000).take_while(|sequence| {
         let command = delete(*sequence, 1);
         let grows = grows(&fixture, &command);
@@ -716,18 +725,18 @@ fn sequenced_recursive_delete_counts_as_slow() {
     let attachment = fixture.open_session();
     fixture.apply(&set("a/b", "1"));
     let delete = Command::Delete { path: path("a"), recursive: true };
-    assert!(fixture.tree.is_long(&delete.encode()));
-    let seq = SessionSeq { by: attachment, sequence: 1, awaits: 1 };
-    assert!(fixture.tree.is_long(&Command::Numbered(seq, Box::new(delete)).encode()));
+    assert!(fixture.tree.is_slow_to_apply(&delete.encode()));
+    let seq = SessionSeq { attachment, sequence: 1, first_unacked: 1 };
+    assert!(fixture.tree.is_slow_to_apply(&Command::Sequenced(seq, Box::new(delete)).encode()));
 }
 
 #[test]
 fn a_command_creates_a_limited_number_of_parents() {
     let mut fixture = TreeFixture::new();
     let deep = |levels| set(&["a"; 2_000][..levels].join("/"), "1");
-    assert_eq!(fixture.apply(&deep(34)), Answer::Written(Err(CommandError::NoParent)));
+    assert_eq!(fixture.apply(&deep(34)), Response::Written(Err(CommandError::NoParent)));
     assert_eq!(fixture.tree.len(), 1);
-    assert!(matches!(fixture.apply(&deep(33)), Answer::Written(Ok(_))));
-    assert!(matches!(fixture.apply(&deep(65)), Answer::Written(Ok(_))));
+    assert!(matches!(fixture.apply(&deep(33)), Response::Written(Ok(_))));
+    assert!(matches!(fixture.apply(&deep(65)), Response::Written(Ok(_))));
     assert_eq!(fixture.tree.len(), 1 + 65);
 }

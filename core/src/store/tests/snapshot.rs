@@ -2,8 +2,9 @@
 
 use super::reference_tree::{ReferenceTree, entry_meta};
 use super::{TreePair, arb_command, path, set, snapshot_items};
-use crate::replica::App;
-use crate::store::{Command, Tree};
+use crate::api::Command;
+use crate::replica::application::Application;
+use crate::store::Store;
 use crate::types::ConnId;
 use crate::zab::SnapshotItem;
 use alloc::collections::BTreeMap;
@@ -103,7 +104,7 @@ fn a_snapshot_contains_no_later_changes() {
 
 #[test]
 fn snapshot_needs_no_memory_for_later_keys() {
-    let mut tree = Tree::empty();
+    let mut tree = Store::empty();
     tree.apply_command(entry_meta(1), &set("z", "old").encode());
     tree.open_snapshot(ConnId::new(1));
     // The first new key changes the root, so the root's old version is kept. Further new keys must
@@ -121,7 +122,7 @@ fn snapshot_needs_no_memory_for_later_keys() {
 
 #[test]
 fn a_part_skips_a_limited_number_of_new_keys() {
-    let mut tree = Tree::empty();
+    let mut tree = Store::empty();
     tree.apply_command(entry_meta(1), &set("z", "old").encode());
     let expected = snapshot_items(&mut tree);
     let conn = ConnId::new(1);

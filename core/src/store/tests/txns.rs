@@ -3,11 +3,12 @@
 
 use super::reference_tree::entry_meta;
 use super::{TreePair, arb_command, arb_commands, arb_path, commands, path, snapshot_items};
-use crate::replica::App;
-use crate::store::{
-    Answer, Check, Command, CommandError, CreateMode, ExpectedState, ParentPolicy, Step,
-    StepResult, Tree, Txn, TxnFailure,
+use crate::api::{
+    Check, Command, CommandError, CreateMode, ExpectedState, ParentPolicy, Response, Step,
+    StepResult, Txn, TxnFailure,
 };
+use crate::replica::application::Application;
+use crate::store::Store;
 use crate::types::{ConnId, Payload, Revision};
 use alloc::vec::Vec;
 use proptest::prelude::*;
@@ -35,7 +36,7 @@ fn arb_step() -> impl Strategy<Value = Step> {
         1 => arb_check().prop_map(Step::Check),
         2 => arb_path().prop_map(Step::Get),
         3 => new.clone().prop_map(|(path, value, parents)| {
-            Step::Add { path, value, parents, lasts: CreateMode::Always }
+            Step::Add { path, value, parents, mode: CreateMode::Persistent }
         }),
         5 => new.prop_map(|(path, value, parents)| Step::Set { path, value, parents }),
         3 => (arb_path(), any::<bool>()).prop_map(|(path, recursive)| Step::Delete { path, recursive }),
@@ -51,13 +52,13 @@ fn arb_txn() -> impl Strategy<Value = Txn> {
 impl TreePair {
     fn transact(&mut self, txn: &Txn) {
         self.applied += 1;
-        let command = Command::Transact(txn.clone()).encode();
+        let command = Command::Txn(txn.clone()).encode();
         let answer = self.tree.apply_command(entry_meta(self.applied), &command);
         let expected = self.reference.transact(self.applied, txn);
         let is_rolled_back = expected.steps.is_err();
-        assert_eq!(answer, Answer::Transacted(expected), "{txn:?}");
+        assert_eq!(answer, Response::Txn(expected), "{txn:?}");
         assert!(
-            !is_rolled_back || self.tree.effects().next().is_none(),
+            !is_rolled_back || self.tree.drain_effects().next().is_none(),
             "effects of what was undone"
         );
         assert_eq!(self.tree.digest(), self.reference.digest());
@@ -75,11 +76,11 @@ proptest! {
         let expected = snapshot_items(&mut trees.tree);
         trees.tree.open_snapshot(snapshot_id);
         for txn in &txns {
-            let bytes = trees.tree.bytes();
+            let bytes = trees.tree.memory_bytes();
             let digest = trees.reference.digest();
             trees.transact(txn);
             if trees.reference.digest() == digest {
-                prop_assert_eq!(trees.tree.bytes(), bytes);
+                prop_assert_eq!(trees.tree.memory_bytes(), bytes);
             }
         }
         // Later transactions have changed the tree, and some of them were undone. The frozen state
@@ -101,19 +102,19 @@ proptest! {
         txns.iter().for_each(|txn| trees.transact(txn));
         let expected: Vec<_> =
             snapshot_items(&mut trees.tree).into_iter().map(|item| (item.key, item.value)).collect();
-        trees.tree.begin_changes();
+        trees.tree.begin_checkpoint();
         let mut is_finished = false;
         for (txn, command) in &later {
             trees.transact(txn);
             trees.apply(command);
             if !is_finished {
-                let (changes, is_last) = trees.tree.read_changes(1);
+                let (changes, is_last) = trees.tree.read_checkpoint(1);
                 commands::apply_changes(&mut stored, changes);
                 is_finished = is_last;
             }
         }
         while !is_finished {
-            let (changes, is_last) = trees.tree.read_changes(1);
+            let (changes, is_last) = trees.tree.read_checkpoint(1);
             commands::apply_changes(&mut stored, changes);
             is_finished = is_last;
         }
@@ -122,14 +123,14 @@ proptest! {
 
     #[test]
     fn transactions_round_trip(txn in arb_txn()) {
-        let command = Command::Transact(txn);
+        let command = Command::Txn(txn);
         prop_assert_eq!(Command::decode(&command.encode()), Ok(command));
     }
 }
 
 #[test]
 fn compare_and_set_returns_the_present_value() {
-    let mut tree = Tree::empty();
+    let mut tree = Store::empty();
     let key = path("a");
     let set = |text: &[u8]| Step::Set {
         path: path("a"),
@@ -140,16 +141,16 @@ fn compare_and_set_returns_the_present_value() {
     let mut run = |expected, then| {
         revision += 1;
         let txn = Txn::compare_or_get(key.clone(), expected, then);
-        let Answer::Transacted(result) =
-            tree.apply_command(entry_meta(revision), &Command::Transact(txn).encode())
+        let Response::Txn(result) =
+            tree.apply_command(entry_meta(revision), &Command::Txn(txn).encode())
         else {
             panic!("a transaction has another answer")
         };
-        (result.held, result.steps.unwrap().remove(0))
+        (result.checks_passed, result.steps.unwrap().remove(0))
     };
     assert!(run(ExpectedState::Absent, set(b"1")).0);
     let (checks_passed, step_result) = run(ExpectedState::Version(7), set(b"2"));
-    let StepResult::Got(Some(key_value)) = step_result else { panic!("{step_result:?}") };
+    let StepResult::Read(Some(key_value)) = step_result else { panic!("{step_result:?}") };
     assert!(
         !checks_passed && key_value.value.as_deref() == Some(b"1") && key_value.stat.version == 0
     );
@@ -161,34 +162,33 @@ fn compare_and_set_returns_the_present_value() {
         )
         .0
     );
-    assert_eq!(run(ExpectedState::Present, set(b"3")), (false, StepResult::Got(None)));
+    assert_eq!(run(ExpectedState::Present, set(b"3")), (false, StepResult::Read(None)));
 }
 
 #[test]
 fn failed_transaction_reports_first_failing_step_and_rolls_back() {
-    let mut tree = Tree::empty();
+    let mut tree = Store::empty();
     let empty = tree.clone();
     let add = |text| Step::Add {
         path: path(text),
         value: b"".as_slice().into(),
         parents: ParentPolicy::Make,
-        lasts: CreateMode::Always,
+        mode: CreateMode::Persistent,
     };
     let txn =
         Txn { then: alloc::vec![add("a/b"), add("c"), add("a/b"), add("d")], ..Txn::default() };
-    let Answer::Transacted(result) =
-        tree.apply_command(entry_meta(1), &Command::Transact(txn).encode())
+    let Response::Txn(result) = tree.apply_command(entry_meta(1), &Command::Txn(txn).encode())
     else {
         panic!("a transaction has another answer")
     };
-    assert_eq!(result.steps, Err(TxnFailure { index: 2, why: CommandError::Exists }));
+    assert_eq!(result.steps, Err(TxnFailure { index: 2, error: CommandError::Exists }));
     assert_eq!(tree.digest(), empty.digest());
     assert_eq!(tree.len(), 1);
 }
 
 #[test]
 fn transaction_result_size_is_limited() {
-    let mut tree = Tree::empty();
+    let mut tree = Store::empty();
     let value = Payload::from(alloc::vec![7; 1 << 20]);
     let set = Command::Set { path: path("a"), value };
     tree.apply_command(entry_meta(1), &set.encode());
@@ -198,9 +198,8 @@ fn transaction_result_size_is_limited() {
         (4, Step::Delete { path: path("a"), recursive: false }, 0),
     ] {
         let then = alloc::vec![step; 50_000];
-        let txn = Command::Transact(Txn { then, ..Txn::default() });
-        let Answer::Transacted(result) = tree.apply_command(entry_meta(revision), &txn.encode())
-        else {
+        let txn = Command::Txn(Txn { then, ..Txn::default() });
+        let Response::Txn(result) = tree.apply_command(entry_meta(revision), &txn.encode()) else {
             panic!("a transaction has another answer")
         };
         let failure = result.steps.unwrap_err();
@@ -211,22 +210,22 @@ fn transaction_result_size_is_limited() {
 
 #[test]
 fn a_transaction_that_changes_too_many_keys_is_undone() {
-    let mut tree = Tree::empty();
+    let mut tree = Store::empty();
     let deep = |n: usize| path(&alloc::format!("x{n}{}", "/a".repeat(32)));
     let value = || Payload::from(b"".as_slice());
     let add = |n| Step::Add {
         path: deep(n),
         value: value(),
         parents: ParentPolicy::Make,
-        lasts: CreateMode::Always,
+        mode: CreateMode::Persistent,
     };
-    let txn = Command::Transact(Txn { then: (0..5_000).map(add).collect(), ..Txn::default() });
-    let Answer::Transacted(result) = tree.apply_command(entry_meta(1), &txn.encode()) else {
+    let txn = Command::Txn(Txn { then: (0..5_000).map(add).collect(), ..Txn::default() });
+    let Response::Txn(result) = tree.apply_command(entry_meta(1), &txn.encode()) else {
         panic!("a transaction has another answer")
     };
     let failure = result.steps.unwrap_err();
-    assert!(failure.why == CommandError::TooLarge && failure.index < 4_000, "{failure:?}");
+    assert!(failure.error == CommandError::TooLarge && failure.index < 4_000, "{failure:?}");
     assert_eq!(tree.len(), 1);
-    tree.begin_changes();
-    assert_eq!(tree.read_changes(usize::MAX), (Vec::new(), true), "nothing was changed");
+    tree.begin_checkpoint();
+    assert_eq!(tree.read_checkpoint(usize::MAX), (Vec::new(), true), "nothing was changed");
 }

@@ -2,11 +2,13 @@
 
 use super::reference_tree::entry_meta;
 use super::{path, set};
-use crate::replica::App;
+use crate::api::{
+    Command, Effect, ParentPolicy, Query, Response, Step, Txn, Watch, WatchReport, WatchScope,
+    WatchStatus, common_ancestor, total_effect_bytes,
+};
+use crate::replica::application::Application;
 use crate::store::{
-    Answer, Command, Effect, HISTORY_BYTES, MAX_EVENT_BYTES_PER_ENTRY, ParentPolicy, Query, Step,
-    Tree, Txn, Watch, WatchFanout, WatchIndex, WatchReport, WatchScope, WatchStatus,
-    common_ancestor, exceeds_event_limits, total_effect_bytes,
+    HISTORY_BYTES, MAX_EVENT_BYTES_PER_ENTRY, Store, WatchFanout, WatchIndex, exceeds_event_limits,
 };
 use crate::types::{ConnId, Revision};
 use alloc::collections::BTreeMap;
@@ -14,9 +16,9 @@ use alloc::vec::Vec;
 use alloc::{format, vec};
 
 /// Sets a key at the revision `number`.
-fn write(tree: &mut Tree, number: u64, key: &str, value: &str) {
+fn write(tree: &mut Store, number: u64, key: &str, value: &str) {
     tree.apply(entry_meta(number), &set(key, value).encode());
-    drop(tree.effects());
+    drop(tree.drain_effects());
 }
 
 fn watch(text: &str, scope: WatchScope) -> Watch {
@@ -24,12 +26,12 @@ fn watch(text: &str, scope: WatchScope) -> Watch {
 }
 
 fn revisions(report: &WatchReport) -> Vec<u64> {
-    report.told.iter().map(|entry| entry.revision.get()).collect()
+    report.changes.iter().map(|entry| entry.revision.get()).collect()
 }
 
 #[test]
 fn watch_reports_later_changes_in_its_scope() {
-    let mut tree = Tree::empty();
+    let mut tree = Store::empty();
     for (number, key) in [(1, "a"), (2, "a/b"), (3, "a/b/c"), (4, "b"), (5, "a")] {
         write(&mut tree, number, key, "v");
     }
@@ -40,7 +42,7 @@ fn watch_reports_later_changes_in_its_scope() {
     ] {
         let report = tree.history.changes_after(&watch("a", scope), Some(Revision::ZERO));
         assert_eq!(
-            (revisions(&report).as_slice(), report.then),
+            (revisions(&report).as_slice(), report.status),
             (expected, WatchStatus::Live),
             "{scope:?}"
         );
@@ -50,17 +52,17 @@ fn watch_reports_later_changes_in_its_scope() {
     assert_eq!(revisions(&report), [5]);
     let without_values = Watch { values: false, ..watch("a", WatchScope::Subtree) };
     let report = tree.history.changes_after(&without_values, Some(Revision::new(3)));
-    assert_eq!(report.told[0].effects[0].value, None);
+    assert_eq!(report.changes[0].effects[0].value, None);
 }
 
 #[test]
 fn history_starts_after_a_loaded_snapshot() {
-    let mut tree = Tree::empty();
+    let mut tree = Store::empty();
     write(&mut tree, 1, "a", "1");
     let conn = ConnId::new(1);
     tree.open_snapshot(conn);
     let (items, _) = tree.read_snapshot(conn, usize::MAX);
-    let mut loaded = Tree::empty();
+    let mut loaded = Store::empty();
     items.iter().for_each(|item| loaded.load(&item.key, &item.value).unwrap());
     loaded.finish_load(Revision::new(3)).unwrap();
     write(&mut loaded, 4, "a", "2");
@@ -68,18 +70,18 @@ fn history_starts_after_a_loaded_snapshot() {
         loaded.history.changes_after(&watch("a", WatchScope::Node), Some(Revision::new(after)))
     };
     assert_eq!(
-        (revisions(&resume(2)).as_slice(), resume(2).then),
-        ([].as_slice(), WatchStatus::Lost)
+        (revisions(&resume(2)).as_slice(), resume(2).status),
+        ([].as_slice(), WatchStatus::ChangesLost)
     );
     assert_eq!(
-        (revisions(&resume(3)).as_slice(), resume(3).then),
+        (revisions(&resume(3)).as_slice(), resume(3).status),
         ([4].as_slice(), WatchStatus::Live)
     );
 }
 
 #[test]
 fn a_state_from_a_checkpoint_has_the_saved_history() {
-    let mut tree = Tree::empty();
+    let mut tree = Store::empty();
     let mut stored = BTreeMap::new();
     let mut number = 0;
     let mut checkpoint = |count: usize, size: usize| {
@@ -87,14 +89,14 @@ fn a_state_from_a_checkpoint_has_the_saved_history() {
             number += 1;
             write(&mut tree, number, "a", &"v".repeat(size));
         }
-        tree.begin_changes();
-        let (changes, mut is_finished) = tree.read_changes(1);
+        tree.begin_checkpoint();
+        let (changes, mut is_finished) = tree.read_checkpoint(1);
         let mut all = changes;
         while !is_finished {
             // The checkpoint must not contain changes that are made while it is read.
             number += 1;
             write(&mut tree, number, "a", "later");
-            let (changes, is_last) = tree.read_changes(1);
+            let (changes, is_last) = tree.read_checkpoint(1);
             all.extend(changes);
             is_finished = is_last;
         }
@@ -104,28 +106,28 @@ fn a_state_from_a_checkpoint_has_the_saved_history() {
                 None => stored.remove(&change.key),
             };
         }
-        let mut loaded = Tree::empty();
+        let mut loaded = Store::empty();
         stored.iter().for_each(|(key, value)| loaded.load(key, value).unwrap());
         loaded.finish_load(Revision::new(number)).unwrap();
         (loaded, stored.len())
     };
-    let resume = |tree: &Tree, after| {
+    let resume = |tree: &Store, after| {
         let report =
             tree.history.changes_after(&watch("a", WatchScope::Node), Some(Revision::new(after)));
-        (revisions(&report), report.then)
+        (revisions(&report), report.status)
     };
     let (loaded, elements) = checkpoint(3, 10);
     assert_eq!((resume(&loaded, 0), elements), ((vec![1, 2, 3], WatchStatus::Live), 3));
     // These changes fit into the history in memory, but exceed the limit for the history in a
     // checkpoint.
     let (loaded, element_count) = checkpoint(10, 300 << 10);
-    assert_eq!(resume(&loaded, 3), (vec![], WatchStatus::Lost), "only the latest are saved");
+    assert_eq!(resume(&loaded, 3), (vec![], WatchStatus::ChangesLost), "only the latest are saved");
     assert!((4..8).contains(&element_count), "{element_count} elements");
 }
 
 #[test]
 fn the_history_is_limited_and_reported_in_parts() {
-    let mut tree = Tree::empty();
+    let mut tree = Store::empty();
     let value = "v".repeat(1 << 20);
     for number in 1..=20 {
         write(&mut tree, number, "a", &value);
@@ -134,9 +136,9 @@ fn the_history_is_limited_and_reported_in_parts() {
         tree.history.changes_after(&watch("a", WatchScope::Node), Some(Revision::new(after)))
     };
     let oldest = 20 - (HISTORY_BYTES >> 20) as u64;
-    assert_eq!(resume(oldest - 2).then, WatchStatus::Lost);
+    assert_eq!(resume(oldest - 2).status, WatchStatus::ChangesLost);
     let report = resume(oldest - 1);
-    assert_eq!((revisions(&report), report.then), (vec![oldest], WatchStatus::Ask));
+    assert_eq!((revisions(&report), report.status), (vec![oldest], WatchStatus::MustResume));
     // The replica examines a limited number of changes for each answer. This number includes
     // changes to keys that are not watched.
     for number in 21..=9_000 {
@@ -146,10 +148,10 @@ fn the_history_is_limited_and_reported_in_parts() {
     loop {
         let report = tree.history.changes_after(&watch("a", WatchScope::Node), Some(after));
         requests += 1;
-        assert!(report.told.iter().all(|entry| entry.effects.is_empty()));
-        match report.told.last() {
+        assert!(report.changes.iter().all(|entry| entry.effects.is_empty()));
+        match report.changes.last() {
             Some(last) => after = last.revision,
-            None => break assert_eq!(report.then, WatchStatus::Live),
+            None => break assert_eq!(report.status, WatchStatus::Live),
         }
     }
     assert_eq!(requests, 9);
@@ -157,7 +159,7 @@ fn the_history_is_limited_and_reported_in_parts() {
 
 #[test]
 fn changes_of_quiet_keys_outlast_a_flood_of_other_changes() {
-    let mut tree = Tree::empty();
+    let mut tree = Store::empty();
     let value = "v".repeat(10_000);
     for number in 1..=2_500 {
         match number {
@@ -169,22 +171,22 @@ fn changes_of_quiet_keys_outlast_a_flood_of_other_changes() {
         tree.history.changes_after(&watch(key, WatchScope::Subtree), Some(Revision::new(after)))
     };
     let report = resume("app/config", 1);
-    assert_eq!((revisions(&report), report.then), (vec![5, 700, 2_490], WatchStatus::Live));
-    assert_eq!(resume("app/jobs", 1_000).then, WatchStatus::Lost);
+    assert_eq!((revisions(&report), report.status), (vec![5, 700, 2_490], WatchStatus::Live));
+    assert_eq!(resume("app/jobs", 1_000).status, WatchStatus::ChangesLost);
     assert_eq!(revisions(&resume("app/jobs", 2_200)).first(), Some(&2_201));
 }
 
 #[test]
 fn a_change_too_large_to_report_leaves_a_gap() {
-    let mut tree = Tree::empty();
+    let mut tree = Store::empty();
     for number in 0..6_u64 {
         write(&mut tree, number + 1, &format!("a/{number}"), &"v".repeat(1 << 20));
     }
     let delete_all = Command::Delete { path: path("a"), recursive: true };
     tree.apply(entry_meta(7), &delete_all.encode());
-    drop(tree.effects());
-    let resume = |tree: &Tree, key| {
-        tree.history.changes_after(&watch(key, WatchScope::Subtree), Some(Revision::new(6))).then
+    drop(tree.drain_effects());
+    let resume = |tree: &Store, key| {
+        tree.history.changes_after(&watch(key, WatchScope::Subtree), Some(Revision::new(6))).status
     };
     assert_eq!(resume(&tree, "a"), WatchStatus::Live, "deletions have no values");
     let step = |number| Step::Set {
@@ -193,9 +195,11 @@ fn a_change_too_large_to_report_leaves_a_gap() {
         parents: ParentPolicy::Make,
     };
     let txn = Txn { then: (0..6).map(step).collect(), ..Txn::default() };
-    tree.apply(entry_meta(8), &Command::Transact(txn).encode());
-    assert!(total_effect_bytes(&tree.effects().collect::<Vec<_>>()) > MAX_EVENT_BYTES_PER_ENTRY);
-    assert_eq!(["b", "b/3", ""].map(|key| resume(&tree, key)), [WatchStatus::Lost; 3]);
+    tree.apply(entry_meta(8), &Command::Txn(txn).encode());
+    assert!(
+        total_effect_bytes(&tree.drain_effects().collect::<Vec<_>>()) > MAX_EVENT_BYTES_PER_ENTRY
+    );
+    assert_eq!(["b", "b/3", ""].map(|key| resume(&tree, key)), [WatchStatus::ChangesLost; 3]);
     assert_eq!(resume(&tree, "a"), WatchStatus::Live, "other keys are not affected");
     write(&mut tree, 9, "a", "v");
     let report = tree.history.changes_after(&watch("a", WatchScope::Node), Some(Revision::new(6)));
@@ -204,32 +208,37 @@ fn a_change_too_large_to_report_leaves_a_gap() {
 
 #[test]
 fn large_deletion_leaves_a_gap_only_in_its_subtree() {
-    let mut tree = Tree::empty();
+    let mut tree = Store::empty();
     write(&mut tree, 1, "quiet", "v");
     for number in 0..11_000 {
         write(&mut tree, number + 2, &format!("a/{}/{number}", number % 7), "v");
     }
     let delete_all = Command::Delete { path: path("a"), recursive: true };
     tree.apply(entry_meta(20_000), &delete_all.encode());
-    let effects: Vec<Effect> = tree.effects().collect();
+    let effects: Vec<Effect> = tree.drain_effects().collect();
     assert!(exceeds_event_limits(&effects) && common_ancestor(&effects) == path("a"));
     let resume = |key| {
         let query = Query::Watch {
             watch: watch(key, WatchScope::Subtree),
             after: Some(Revision::new(19_999)),
         };
-        let Answer::Changes(report) = tree.query(&query) else { unreachable!() };
-        report.then
+        let Response::Changes(report) = tree.query(&query) else { unreachable!() };
+        report.status
     };
     assert_eq!(
         ["a", "a/3", "", "quiet"].map(resume),
-        [WatchStatus::Lost, WatchStatus::Lost, WatchStatus::Lost, WatchStatus::Live]
+        [
+            WatchStatus::ChangesLost,
+            WatchStatus::ChangesLost,
+            WatchStatus::ChangesLost,
+            WatchStatus::Live
+        ]
     );
 }
 
 #[test]
 fn a_watch_of_unchanged_keys_resumes_without_a_history() {
-    let mut tree = Tree::empty();
+    let mut tree = Store::empty();
     for (number, key) in (1..).zip(["a/b/c", "a/d", "e", "other"]) {
         write(&mut tree, number, key, "v");
     }
@@ -238,8 +247,8 @@ fn a_watch_of_unchanged_keys_resumes_without_a_history() {
     tree.history.reset_after(Revision::new(16));
     let resume = |(key, scope, after): (&str, WatchScope, u64)| {
         let query = Query::Watch { watch: watch(key, scope), after: Some(Revision::new(after)) };
-        let Answer::Changes(report) = tree.query(&query) else { unreachable!() };
-        report.then
+        let Response::Changes(report) = tree.query(&query) else { unreachable!() };
+        report.status
     };
     let unchanged = [
         ("a/b/c", WatchScope::Node, 1),
@@ -258,7 +267,7 @@ fn a_watch_of_unchanged_keys_resumes_without_a_history() {
         ("other", WatchScope::Node, 5),
         ("", WatchScope::Subtree, 5),
     ];
-    assert_eq!(changed.map(resume), [WatchStatus::Lost; 6]);
+    assert_eq!(changed.map(resume), [WatchStatus::ChangesLost; 6]);
 }
 
 #[test]

@@ -4,9 +4,7 @@
 //! must give the same results. Changing a limit therefore requires a new feature level of the
 //! ensemble.
 
-use crate::store::stat::{AclRef, Owner, Stat};
-use crate::store::txn::{StepResult, TxnResult};
-use crate::store::types::Answer;
+use crate::api::{AclRef, Owner, Response, Stat, StepResult, TxnResult};
 
 /// Maximum number of keys below the path of a recursive delete. If there are more, the delete
 /// fails. All recursive deletes in a transaction share this limit.
@@ -14,7 +12,7 @@ use crate::store::types::Answer;
 /// This is also the maximum number of ephemeral keys of one session.
 pub const MAX_KEYS_PER_DELETE: u32 = 100_000;
 
-/// Maximum number of keys that one [`Clear`](crate::store::Command::Clear) removes.
+/// Maximum number of keys that one [`Clear`](crate::api::Clear) removes.
 pub const MAX_KEYS_PER_CLEAR: u32 = 10_000;
 
 /// Maximum number of changes in a transaction, including changes to parents. The number is checked
@@ -51,15 +49,15 @@ pub(crate) const RESULT_OVERHEAD_BYTES: u64 = 128;
 ///
 /// This size decides which commands a session refuses. So it must be the same in all releases, even
 /// if the encoding of results changes.
-pub(crate) fn stored_result_cost(answer: &Answer) -> u64 {
+pub(crate) fn stored_result_cost(answer: &Response) -> u64 {
     RESULT_OVERHEAD_BYTES + result_bytes(answer)
 }
 
-fn result_bytes(answer: &Answer) -> u64 {
+fn result_bytes(answer: &Response) -> u64 {
     match answer {
-        Answer::Written(Ok(stat)) => 1 + stat_bytes(stat),
-        Answer::Written(Err(_)) => 2,
-        Answer::Transacted(result) => txn_result_bytes(result),
+        Response::Written(Ok(stat)) => 1 + stat_bytes(stat),
+        Response::Written(Err(_)) => 2,
+        Response::Txn(result) => txn_result_bytes(result),
         _ => 0,
     }
 }
@@ -78,9 +76,9 @@ fn step_bytes(step: &StepResult) -> u64 {
         1 + varint_bytes(length) + length + stat_bytes(stat)
     };
     match step {
-        StepResult::Held | StepResult::Got(None) => 1,
-        StepResult::Got(Some(key_value)) => key_bytes(key_value.path.as_str(), &key_value.stat),
-        StepResult::Named(path, stat) => key_bytes(path.as_str(), stat),
+        StepResult::CheckPassed | StepResult::Read(None) => 1,
+        StepResult::Read(Some(key_value)) => key_bytes(key_value.path.as_str(), &key_value.stat),
+        StepResult::CreatedSequential(path, stat) => key_bytes(path.as_str(), stat),
         StepResult::Written(stat) => 1 + stat_bytes(stat),
     }
 }
@@ -120,10 +118,8 @@ fn varint_bytes(number: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::{CommandError, KeyValue, Path, TxnFailure};
     use crate::store::codec::results;
-    use crate::store::path::Path;
-    use crate::store::stat::{CommandError, KeyValue};
-    use crate::store::txn::TxnFailure;
     use crate::types::{Revision, SessionId, WallTime};
     use proptest::prelude::*;
 
@@ -167,27 +163,29 @@ mod tests {
         )
     }
 
-    fn answer() -> impl Strategy<Value = Answer> {
+    fn answer() -> impl Strategy<Value = Response> {
         let path = || "[a-c]{1,200}".prop_map(|text| Path::parse(&text).unwrap());
         let key_value =
             (path(), stat()).prop_map(|(path, stat)| KeyValue { path, value: None, stat });
         let step = prop_oneof![
-            Just(StepResult::Held),
-            proptest::option::of(key_value).prop_map(StepResult::Got),
+            Just(StepResult::CheckPassed),
+            proptest::option::of(key_value).prop_map(StepResult::Read),
             stat().prop_map(StepResult::Written),
-            (path(), stat()).prop_map(|(path, stat)| StepResult::Named(path, stat)),
+            (path(), stat()).prop_map(|(path, stat)| StepResult::CreatedSequential(path, stat)),
         ];
-        let failure = any::<u32>().prop_map(|index| TxnFailure { index, why: CommandError::Unmet });
+        let failure =
+            any::<u32>().prop_map(|index| TxnFailure { index, error: CommandError::CheckFailed });
         let steps = prop_oneof![
             4 => prop::collection::vec(step, 0..5).prop_map(Ok),
             1 => failure.prop_map(Err),
         ];
         prop_oneof![
-            stat().prop_map(|stat| Answer::Written(Ok(stat))),
-            Just(Answer::Written(Err(CommandError::Exists))),
-            (any::<bool>(), steps).prop_map(|(checks_passed, steps)| Answer::Transacted(
-                TxnResult { held: checks_passed, steps }
-            )),
+            stat().prop_map(|stat| Response::Written(Ok(stat))),
+            Just(Response::Written(Err(CommandError::Exists))),
+            (any::<bool>(), steps).prop_map(|(checks_passed, steps)| Response::Txn(TxnResult {
+                checks_passed,
+                steps
+            })),
         ]
     }
 

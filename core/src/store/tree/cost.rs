@@ -1,10 +1,7 @@
 //! The cost of a request, which a node estimates before it starts the request.
 
-use super::Tree;
-use crate::store::path::Path;
-use crate::store::session::record::SessionCommand;
-use crate::store::txn::Step;
-use crate::store::types::Command;
+use super::Store;
+use crate::api::{Command, Path, SessionCommand, Step};
 
 /// Minimum cost of each check and each step of a transaction, in bytes. An element can be encoded
 /// in four bytes, but takes as long to process as a much larger part of a value.
@@ -23,14 +20,14 @@ impl Command {
     /// Number of checks and steps, or 0 if the command is not a transaction.
     pub(crate) fn txn_element_count(&self) -> usize {
         match self {
-            Self::Transact(txn) => txn.checks.len() + txn.then.len() + txn.otherwise.len(),
-            Self::Numbered(_, command) => command.txn_element_count(),
+            Self::Txn(txn) => txn.checks.len() + txn.then.len() + txn.otherwise.len(),
+            Self::Sequenced(_, command) => command.txn_element_count(),
             _ => 0,
         }
     }
 }
 
-impl Tree {
+impl Store {
     /// Number of keys that a command would delete or examine in the current state, in addition to
     /// those that it names. Counts both branches of a transaction, and stops at about `limit`.
     #[doc(hidden)]
@@ -39,15 +36,15 @@ impl Tree {
             Command::Delete { path, recursive: true } | Command::Clear { path } => {
                 self.count_descendants(path, limit)
             }
-            Command::Transact(txn) => self.implicit_key_count_of_steps(txn.steps(), limit),
+            Command::Txn(txn) => self.implicit_key_count_of_steps(txn.steps(), limit),
             Command::Session(SessionCommand::End(attachment)) => {
                 self.indexes.ephemeral_key_count(attachment.session).min(limit)
             }
-            Command::Numbered(_, command) => self.implicit_key_count(command, limit),
+            Command::Sequenced(_, command) => self.implicit_key_count(command, limit),
             Command::Add { .. }
             | Command::Set { .. }
             | Command::Delete { recursive: false, .. }
-            | Command::Reap { .. }
+            | Command::DeleteExpired { .. }
             | Command::Session(_) => 0,
         }
     }
@@ -64,7 +61,7 @@ impl Tree {
                 Step::Delete { path, recursive: true } => {
                     deleted += self.count_descendants(path, limit - deleted);
                 }
-                Step::Next { above: parent, prefix, .. } => {
+                Step::AddSequential { parent, prefix, .. } => {
                     self.highest_suffix(&parent.to_key(), prefix, &mut skipped_names);
                 }
                 _ => {}

@@ -2,8 +2,7 @@
 //! change, and sessions by their last attachment.
 
 use super::apply_limits::UNUSED_CONTAINER_TTL_MILLIS;
-use crate::store::key::Key;
-use crate::store::stat::{Owner, Stat};
+use crate::api::{Key, Owner, Stat};
 use crate::types::{Revision, SessionId, WallTime};
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::ops::Bound;
@@ -24,7 +23,7 @@ fn can_expire(stat: &Stat) -> bool {
     matches!(stat.owner, Owner::Container { .. } | Owner::TimeToLive(_))
 }
 
-/// Wall-clock time at which a key expires. Only the command [`Reap`](crate::store::Command::Reap) uses
+/// Wall-clock time at which a key expires. Only the command [`Reap`](crate::api::DeleteExpired) uses
 /// this time, and only old logs contain this command. Leaders measure lifetimes with monotonic
 /// clocks.
 pub(crate) fn wall_clock_expiry(stat: &Stat) -> Option<WallTime> {

@@ -1,14 +1,11 @@
 //! Listings, page by page. The cost of a page depends on its own size, not on the number of keys
 //! below the listed keys.
 
-use super::Tree;
+use super::Store;
 use super::node::Node;
-use crate::replica::App;
-use crate::store::key::Key;
-use crate::store::path::{Path, end_of_subtree, is_below};
+use crate::api::{Key, KeyValue, Page, Path, Query, end_of_subtree, is_below};
+use crate::replica::application::Application;
 use crate::store::snapshot::format::FIRST_CHILD_KEY;
-use crate::store::stat::KeyValue;
-use crate::store::types::{Page, Query};
 use alloc::vec::Vec;
 use core::ops::Bound;
 
@@ -18,7 +15,7 @@ pub const MAX_PAGE_BYTES: usize = 1 << 20;
 /// Approximate size of a listed node in bytes, without its path and value.
 const NODE_OVERHEAD_BYTES: usize = 96;
 
-impl Tree {
+impl Store {
     pub(crate) fn list(
         &self,
         path: &Path,
@@ -54,7 +51,7 @@ impl Tree {
     /// [`MAX_PAGE_BYTES`].
     #[doc(hidden)]
     pub fn page_bytes(&self, query: &Query) -> usize {
-        let Query::List { path, recursive, after, limit, values: with_values } = query else {
+        let Query::List { path, recursive, after, limit, with_values } = query else {
             return self.query(query).memory_bytes(NODE_OVERHEAD_BYTES);
         };
         let parent = path.to_key();

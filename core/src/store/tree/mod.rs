@@ -10,18 +10,17 @@ pub(crate) mod sequential;
 pub(crate) mod txn;
 
 use super::codec::command::{self, CommandRef, KeyOp};
-use super::effects::Effect;
 use super::expiry::earlier_timeouts::EarlierTimeouts;
-use super::key::Key;
-use super::path::{Path, end_of_subtree, is_below, parent_key};
 use super::session::record::IssuingSession;
 use super::snapshot::checkpoint::{CheckpointCursor, DirtyKeys};
 use super::snapshot::format::is_internal_key;
 use super::snapshot::frozen::FrozenSnapshot;
-use super::stat::{CommandError, KeyValue, Owner, Stat, WriteResult};
-use super::types::Answer;
 use super::watch::history::{History, MAX_EVENTS_PER_ENTRY};
-use crate::replica::App;
+use crate::api::{
+    CommandError, Effect, Key, KeyValue, Owner, Path, Response, Stat, WriteResult, end_of_subtree,
+    is_below, parent_key,
+};
+use crate::replica::application::Application;
 use crate::types::{ConnId, Digest, EntryMeta, Payload, Revision, Version};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -36,7 +35,7 @@ const SCANS_PER_CHANGE: usize = 8;
 
 /// The metadata tree. The root always exists.
 #[derive(Clone, Debug)]
-pub struct Tree {
+pub struct Store {
     pub(super) nodes: NodeMap,
     /// Sum of the digests of all elements.
     pub(super) digest: Digest,
@@ -63,7 +62,7 @@ pub struct Tree {
     pub(super) indexes: DerivedIndexes,
     /// `None` outside of transactions.
     pub(super) undo_log: Option<UndoLog>,
-    /// Keys changed since the last [`App::begin_changes`], possibly with duplicates.
+    /// Keys changed since the last [`Application::begin_checkpoint`], possibly with duplicates.
     pub(super) dirty_keys: DirtyKeys,
     /// Changes that are being read for a checkpoint.
     pub(super) checkpoint: Option<CheckpointCursor>,
@@ -86,7 +85,7 @@ pub(super) struct UndoLog {
     pub(super) change_count: usize,
 }
 
-impl Tree {
+impl Store {
     /// Number of nodes, including the root.
     pub fn len(&self) -> usize {
         self.nodes.len() - self.indexes.internal_key_count
@@ -120,7 +119,7 @@ impl Tree {
 
     /// Applies a committed command, and returns its result. `meta` is the revision and time of the
     /// command's log entry. This release must [support](App::knows) the command.
-    pub fn apply_command(&mut self, meta: EntryMeta, command: &[u8]) -> Answer {
+    pub fn apply_command(&mut self, meta: EntryMeta, command: &[u8]) -> Response {
         debug_assert!(meta.revision > self.last_revision, "entries are applied in their order");
         (self.last_revision, self.history.last_entry_time) = (meta.revision, meta.time);
         (self.apply_cost, self.skipped_names) = (1, 0);
@@ -139,10 +138,10 @@ impl Tree {
         meta: EntryMeta,
         decoded: CommandRef<'_>,
         issuer: Option<IssuingSession>,
-    ) -> Answer {
+    ) -> Response {
         match decoded {
-            CommandRef::Key(path, op) => Answer::Written(self.apply_key_op(meta, path, op)),
-            CommandRef::Txn(txn) => Answer::Transacted(self.apply_txn(meta, &txn, issuer)),
+            CommandRef::Key(path, op) => Response::Written(self.apply_key_op(meta, path, op)),
+            CommandRef::Txn(txn) => Response::Txn(self.apply_txn(meta, &txn, issuer)),
             CommandRef::Session(command) => self.apply_session_command(meta, command),
         }
     }
@@ -165,7 +164,7 @@ impl Tree {
     /// Refuses changes to reserved keys, and the deletion of the root.
     pub(super) fn check_writable(&self, path: &str, is_delete: bool) -> Result<(), CommandError> {
         match path {
-            "" if is_delete => Err(CommandError::Root),
+            "" if is_delete => Err(CommandError::RootNotDeletable),
             path if is_reserved(path) => Err(CommandError::Reserved),
             _ => Ok(()),
         }
@@ -206,7 +205,7 @@ impl Tree {
         {
             // When a session ends, a single command deletes all its ephemeral keys. So their number
             // is limited.
-            return Err(CommandError::TooMany);
+            return Err(CommandError::TooManyKeys);
         }
         let mut missing = Vec::new();
         let mut child: &str = key;
@@ -237,7 +236,7 @@ impl Tree {
         let stat = self.nodes.get(key).map(Node::stat).ok_or(CommandError::NotFound)?;
         let is_expired = wall_clock_expiry(&stat).is_some_and(|expires_at| expires_at <= meta.time);
         if stat.created != created || !is_expired {
-            return Err(CommandError::Unmet);
+            return Err(CommandError::CheckFailed);
         }
         self.delete_node(meta, key, None)
     }
@@ -265,7 +264,7 @@ impl Tree {
                 .collect();
             if descendants.len() > max_keys {
                 self.apply_cost += descendants.len() / SCANS_PER_CHANGE;
-                return Err(CommandError::TooMany);
+                return Err(CommandError::TooManyKeys);
             }
             for key in descendants.into_iter().rev() {
                 self.remove_element(&key);
@@ -287,7 +286,7 @@ impl Tree {
         let tail_keys = self.nodes.range::<[u8], _>(bounds).rev().map(|(key, _)| key.clone());
         let tail_keys: Vec<Key> = tail_keys.take(max_keys.max(1)).collect();
         self.remove_nodes(meta, &tail_keys);
-        if self.nodes.contains_key(key) { Err(CommandError::Unfinished) } else { Ok(stat) }
+        if self.nodes.contains_key(key) { Err(CommandError::PartiallyDeleted) } else { Ok(stat) }
     }
 
     /// Removes the nodes with the keys `keys`. If one of these nodes has children, `keys` must also
@@ -361,7 +360,7 @@ impl Tree {
         let before = node.stat();
         let after = before.with_child_count(meta.revision, update(before.children));
         if matches!(before.owner, Owner::Session(_)) && after.children > 0 {
-            return Err(CommandError::Ephemeral);
+            return Err(CommandError::EphemeralParent);
         }
         self.set_stat(key, after);
         Ok(true)
@@ -522,7 +521,7 @@ pub(super) fn element_bytes(key: &Key, node: &Node) -> usize {
 
 /// Two trees are equal if they have the same nodes and frozen states, and if the same changes
 /// remain for the next checkpoint.
-impl PartialEq for Tree {
+impl PartialEq for Store {
     fn eq(&self, other: &Self) -> bool {
         let dirty_keys =
             |tree: &Self| -> BTreeSet<Key> { tree.dirty_keys.keys().cloned().collect() };
@@ -536,9 +535,9 @@ impl PartialEq for Tree {
     }
 }
 
-impl Eq for Tree {}
+impl Eq for Store {}
 
-impl Default for Tree {
+impl Default for Store {
     fn default() -> Self {
         Self::empty()
     }

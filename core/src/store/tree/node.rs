@@ -1,8 +1,8 @@
 //! A node of the tree: its representation in memory, its digest, and its encoding in snapshots and
 //! checkpoints.
 
+use crate::api::{AclRef, Owner, Stat};
 use crate::store::codec::primitives::{DecodeError, MAX_VALUE_BYTES, Reader, put_varint};
-use crate::store::stat::{AclRef, Owner, Stat};
 use crate::types::{Digest, Digester, EntryMeta, Payload, Revision, SessionId, WallTime};
 use alloc::boxed::Box;
 use alloc::sync::Arc;

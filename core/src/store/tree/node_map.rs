@@ -5,7 +5,7 @@
 //! cache affects only the speed, never a result or the order of keys.
 
 use super::node::Node;
-use crate::store::key::Key;
+use crate::api::Key;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::borrow::Borrow;
@@ -208,7 +208,7 @@ impl PartialEq for NodeMap {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::stat::{Owner, Stat};
+    use crate::api::{Owner, Stat};
     use crate::types::Rng;
     use alloc::format;
 

@@ -5,9 +5,8 @@
 //! the number of additions minus the number of deletions. So the mean of both is the number of
 //! additions.
 
-use super::Tree;
-use crate::store::path::Path;
-use crate::store::stat::{CommandError, Stat};
+use super::Store;
+use crate::api::{CommandError, Path, Stat};
 use crate::types::{EntryMeta, Version};
 use alloc::format;
 use alloc::string::String;
@@ -30,7 +29,7 @@ fn children_ever_created(stat: &Stat) -> u64 {
     stat.children_version.midpoint(stat.children)
 }
 
-impl Tree {
+impl Store {
     /// Path of the next numbered child.
     pub(crate) fn next_sequential_path(
         &mut self,
@@ -64,7 +63,7 @@ impl Tree {
             );
         }
         mutant!(NumberByPresent: number = stat.children);
-        parent_path.child(&format!("{prefix}{number:010}")).map_err(|_| CommandError::TooLong)
+        parent_path.child(&format!("{prefix}{number:010}")).map_err(|_| CommandError::PathTooLong)
     }
 
     /// Highest number that follows the prefix in the name of an existing child. Adds the examined

@@ -4,15 +4,13 @@ use super::apply_limits::{
     self, MAX_CHANGES_PER_TXN, MAX_KEYS_PER_DELETE, MAX_TXN_RESULT_BYTES, STEP_OVERHEAD_BYTES,
 };
 use super::node::Node;
-use super::{Tree, UndoLog, element_bytes};
-use crate::store::codec::txn::{StepOp, TxnRef};
-use crate::store::key::Key;
-use crate::store::path::{Path, parent_key};
-use crate::store::session::record::IssuingSession;
-use crate::store::stat::{CommandError, Owner};
-use crate::store::txn::{
-    CreateMode, ExpectedState, ParentPolicy, StepResult, TxnFailure, TxnResult,
+use super::{Store, UndoLog, element_bytes};
+use crate::api::{
+    CommandError, CreateMode, ExpectedState, Key, Owner, ParentPolicy, Path, StepResult,
+    TxnFailure, TxnResult, parent_key,
 };
+use crate::store::codec::txn::{StepOp, TxnRef};
+use crate::store::session::record::IssuingSession;
 use crate::types::EntryMeta;
 use alloc::vec::Vec;
 
@@ -42,15 +40,15 @@ impl CreateMode {
     /// `issuer` is the session that creates the key.
     fn to_owner(self, issuer: Option<IssuingSession>) -> Result<Owner, CommandError> {
         Ok(match self {
-            Self::Always => Owner::None,
-            Self::Session => Owner::Session(issuer.ok_or(CommandError::NoSession)?.session),
+            Self::Persistent => Owner::None,
+            Self::Ephemeral => Owner::Session(issuer.ok_or(CommandError::NoSession)?.session),
             Self::Container => Owner::Container { used: false },
-            Self::Millis(millis) => Owner::TimeToLive(millis),
+            Self::TtlMillis(millis) => Owner::TimeToLive(millis),
         })
     }
 }
 
-impl Tree {
+impl Store {
     /// Executes a transaction completely or not at all.
     pub(crate) fn apply_txn(
         &mut self,
@@ -76,15 +74,12 @@ impl Tree {
                 result => {
                     let error = result.err().unwrap_or(CommandError::TooLarge);
                     self.roll_back();
-                    return TxnResult {
-                        held: checks_passed,
-                        steps: Err(TxnFailure { index, why: error }),
-                    };
+                    return TxnResult { checks_passed, steps: Err(TxnFailure { index, error }) };
                 }
             }
         }
         let index = results.len().saturating_sub(1) as u32;
-        let result = TxnResult { held: checks_passed, steps: Ok(results) };
+        let result = TxnResult { checks_passed, steps: Ok(results) };
         if issuer
             .is_some_and(|issuer| apply_limits::txn_result_bytes(&result) > issuer.max_result_bytes)
         {
@@ -92,8 +87,8 @@ impl Tree {
             // step.
             self.roll_back();
             return TxnResult {
-                held: checks_passed,
-                steps: Err(TxnFailure { index, why: CommandError::TooLarge }),
+                checks_passed,
+                steps: Err(TxnFailure { index, error: CommandError::TooLarge }),
             };
         }
         for (key, old) in self.undo_log.take().unwrap_or_default().old_nodes {
@@ -130,8 +125,8 @@ impl Tree {
             StepOp::Check(expected) => {
                 budget.charge_result(0)?;
                 return match self.is_satisfied(&key, expected) {
-                    true => Ok(StepResult::Held),
-                    false => Err(CommandError::Unmet),
+                    true => Ok(StepResult::CheckPassed),
+                    false => Err(CommandError::CheckFailed),
                 };
             }
             StepOp::Get => {
@@ -139,7 +134,7 @@ impl Tree {
                 let key_value = self.get(&Path::from_validated(path));
                 let value = key_value.iter().filter_map(|key_value| key_value.value.as_ref());
                 budget.charge_result(path.len() + value.map(|value| value.len()).sum::<usize>())?;
-                return Ok(StepResult::Got(key_value));
+                return Ok(StepResult::Read(key_value));
             }
             StepOp::AddSequential { parents: ParentPolicy::Need, .. }
                 if !self.nodes.contains_key(&key) =>
@@ -166,7 +161,7 @@ impl Tree {
                 budget.charge_result(path.as_str().len())?;
                 let stat =
                     self.add_node(meta, &path.to_key(), value, mode.to_owner(budget.issuer)?)?;
-                return Ok(StepResult::Named(path, stat));
+                return Ok(StepResult::CreatedSequential(path, stat));
             }
             StepOp::Set { value, .. } => self.put_node(meta, &key, value)?,
             StepOp::Delete { recursive } => {
@@ -177,7 +172,7 @@ impl Tree {
                     budget.deletes_left.saturating_sub(len_before - self.nodes.len() - 1);
                 stat
             }
-            StepOp::Check(_) | StepOp::Get => return Ok(StepResult::Held),
+            StepOp::Check(_) | StepOp::Get => return Ok(StepResult::CheckPassed),
         };
         Ok(StepResult::Written(stat))
     }

@@ -5,9 +5,7 @@
 //! So the replica gives up only the changes of the busiest subtrees, and keeps all others.
 
 use super::history_block::HistoryBlock;
-use super::report::Watch;
-use crate::store::key::SEPARATOR;
-use crate::store::path::Path;
+use crate::api::{Path, SEPARATOR, Watch};
 use crate::types::{Revision, WallTime};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
@@ -182,7 +180,7 @@ fn child_towards<'a>(root: &[u8], key: &'a [u8]) -> &'a [u8] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::{Effect, WatchScope};
+    use crate::api::{Effect, WatchScope};
     use alloc::{format, vec};
     use proptest::prelude::*;
 

@@ -4,12 +4,11 @@
 //! position of each watch in this list. So the cost of adding a change does not depend on the
 //! number of watches.
 
-use super::history::{exceeds_event_limits, total_effect_bytes};
+use super::history::exceeds_event_limits;
 use super::index::WatchIndex;
-use super::report::{RevisionChanges, Watch};
-use crate::store::effects::{Effect, common_ancestor};
-use crate::store::key::SEPARATOR;
-use crate::store::path::Path;
+use crate::api::{
+    Effect, Path, RevisionChanges, SEPARATOR, Watch, common_ancestor, total_effect_bytes,
+};
 use crate::types::Revision;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;

@@ -8,10 +8,11 @@
 use super::cold_history::ColdHistory;
 use super::history_block::HistoryBlock;
 use super::history_checkpoint::HistoryWriter;
-use super::report::{RevisionChanges, Watch, WatchReport, WatchStatus};
+use crate::api::{
+    Effect, Path, RevisionChanges, Watch, WatchReport, WatchStatus, common_ancestor,
+    total_effect_bytes,
+};
 use crate::replica::LoadError;
-use crate::store::effects::{Effect, common_ancestor};
-use crate::store::path::Path;
 use crate::types::{Revision, WallTime};
 use crate::zab::ItemChange;
 use alloc::collections::VecDeque;
@@ -198,11 +199,11 @@ impl History {
     /// none.
     pub(crate) fn changes_after(&self, watch: &Watch, after: Option<Revision>) -> WatchReport {
         let Some(after) = after else {
-            return WatchReport { told: Vec::new(), then: WatchStatus::Live };
+            return WatchReport { changes: Vec::new(), status: WatchStatus::Live };
         };
         let affects_watch = |gap: &(Revision, Path)| gap.0 > after && watch.overlaps(&gap.1);
         if self.cold.may_lack_changes(watch, after) || self.gaps.iter().any(affects_watch) {
-            return WatchReport { told: Vec::new(), then: WatchStatus::Lost };
+            return WatchReport { changes: Vec::new(), status: WatchStatus::ChangesLost };
         }
         let subtree = watch.path.to_key();
         let first = self.sealed_blocks.partition_point(|block| block.last_revision <= after);
@@ -229,10 +230,10 @@ impl History {
             // Check the limits before the iterator decodes the next entry, which may be large.
             let is_last = entry.revision >= self.open_block.last_revision;
             if !is_last && (scanned >= MAX_SCANNED_PER_ANSWER || bytes >= MAX_ANSWER_BYTES) {
-                return WatchReport { told: changes, then: WatchStatus::Ask };
+                return WatchReport { changes, status: WatchStatus::MustResume };
             }
         }
-        WatchReport { told: changes, then: WatchStatus::Live }
+        WatchReport { changes, status: WatchStatus::Live }
     }
 }
 
@@ -244,13 +245,4 @@ pub fn exceeds_event_limits(effects: &[Effect]) -> bool {
         return false;
     }
     effects.len() > MAX_EVENTS_PER_ENTRY || total_effect_bytes(effects) > MAX_EVENT_BYTES_PER_ENTRY
-}
-
-/// Approximate size of changes in bytes, as counted towards the limits for memory and answers.
-pub fn total_effect_bytes(effects: &[Effect]) -> usize {
-    let effect_bytes = |effect: &Effect| {
-        let value = effect.value.as_ref().map_or(0, |value| value.len());
-        size_of::<Effect>() + effect.key.heap_bytes() + value
-    };
-    effects.iter().map(effect_bytes).sum()
 }

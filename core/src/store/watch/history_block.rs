@@ -1,10 +1,8 @@
 //! Compact encoding of the recent changes, grouped by log entry. A replica keeps them in memory and
 //! in its checkpoints.
 
+use crate::api::{Effect, Key, SEPARATOR, check_key};
 use crate::store::codec::primitives::{DecodeError, Reader, put_bytes, put_varint, read_value};
-use crate::store::effects::Effect;
-use crate::store::key::{Key, SEPARATOR};
-use crate::store::path::check_key;
 use crate::types::{Payload, Revision};
 use alloc::vec::Vec;
 
@@ -298,7 +296,7 @@ fn put_effect(out: &mut Vec<u8>, effect: &Effect) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::path::Path;
+    use crate::api::Path;
 
     fn effects(n: u64) -> [Effect; 2] {
         let path = Path::parse(&alloc::format!("/a/{n}")).unwrap();

@@ -1,10 +1,7 @@
 //! Index of watches by path and scope. The scope is the key itself, its children, or its subtree.
 //! The time to find the watches for a change hardly depends on the number of other watches.
 
-use super::report::{Watch, WatchScope};
-use crate::store::effects::Effect;
-use crate::store::key::Key;
-use crate::store::path::{common_ancestor, is_below, parent_key};
+use crate::api::{Effect, Key, Watch, WatchScope, common_ancestor_key, is_below, parent_key};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::Bound;
@@ -105,7 +102,7 @@ impl<T: Copy + Ord> WatchIndex<T> {
                     bound = parent_key(key.get(..found.len()).unwrap_or_default());
                     return Some((found, by_scope));
                 }
-                bound = mutant!(SearchEveryLevel, Some(common_ancestor(key, found)) => parent_key(upper));
+                bound = mutant!(SearchEveryLevel, Some(common_ancestor_key(key, found)) => parent_key(upper));
             }
             None
         })
@@ -129,7 +126,7 @@ impl<T: Copy + Ord> Default for WatchIndex<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::Path;
+    use crate::api::Path;
     use alloc::string::String;
     use proptest::prelude::*;
 
@@ -148,7 +145,7 @@ mod tests {
             ("ab", "a", ""),
             ("", "a", ""),
         ] {
-            assert_eq!(common_ancestor(&key(a), &key(b)), &*key(parent), "{a} and {b}");
+            assert_eq!(common_ancestor_key(&key(a), &key(b)), &*key(parent), "{a} and {b}");
         }
     }
 

@@ -6,5 +6,4 @@ pub(crate) mod history;
 pub(crate) mod history_block;
 pub(crate) mod history_checkpoint;
 pub(crate) mod index;
-pub(crate) mod report;
 pub(crate) mod resume;

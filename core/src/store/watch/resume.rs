@@ -5,22 +5,23 @@
 //! value was last set, and at which a child was last added or deleted.
 
 use super::history::MAX_SCANNED_PER_ANSWER;
-use super::report::{Watch, WatchReport, WatchScope, WatchStatus};
-use crate::store::path::{is_below, parent_key};
+use crate::api::{Watch, WatchReport, WatchScope, WatchStatus, is_below, parent_key};
 use crate::store::snapshot::format::FIRST_CHILD_KEY;
-use crate::store::tree::Tree;
+use crate::store::tree::Store;
 use crate::types::Revision;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
-impl Tree {
+impl Store {
     /// Returns the changes that a watch must report to a client that has received all changes up to
     /// `after`.
     pub(crate) fn changes_since(&self, watch: &Watch, after: Option<Revision>) -> WatchReport {
         let report = self.history.changes_after(watch, after);
         match after {
-            Some(after) if report.then == WatchStatus::Lost && self.is_unchanged(watch, after) => {
-                WatchReport { told: Vec::new(), then: WatchStatus::Live }
+            Some(after)
+                if report.status == WatchStatus::ChangesLost && self.is_unchanged(watch, after) =>
+            {
+                WatchReport { changes: Vec::new(), status: WatchStatus::Live }
             }
             _ => report,
         }

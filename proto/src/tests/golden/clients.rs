@@ -2,15 +2,14 @@
 
 use super::values::{EPOCH, membership, path, payload, refuse_reasons, txid};
 use crate::client::{ClientReply, ClientRequest};
-use zabkeeper_core::store::{
-    Answer, Attachment, Check, Command, CommandError, CreateMode, Effect, ExpectedState, KeyValue,
-    Op, Owner, Page, ParentPolicy, Path, Query, RevisionChanges, Secret, SessionCommand,
-    SessionError, SessionInfo, SessionSeq, Stat, Step, StepResult, Txn, TxnFailure, TxnResult,
-    Watch, WatchReport, WatchScope, WatchStatus,
+use zabkeeper_core::api::{
+    Attachment, Check, Command, CommandError, CreateMode, Effect, ExpectedState, KeyValue, Op,
+    Owner, Page, ParentPolicy, Path, Query, Refusal, RequestResult, Response, RevisionChanges,
+    Secret, SessionCommand, SessionError, SessionInfo, SessionSeq, Stat, Step, StepResult, Txn,
+    TxnFailure, TxnResult, Watch, WatchReport, WatchScope, WatchStatus,
 };
 use zabkeeper_core::types::{
-    Digest, Incarnation, Micros, NodeId, ReadLevel, RefuseReason, RequestResult, Revision, Round,
-    SessionId, Txid, WallTime,
+    Digest, Incarnation, Micros, NodeId, ReadLevel, Revision, Round, SessionId, Txid, WallTime,
 };
 use zabkeeper_core::zab::{FollowerStatus, HealthIssue, MisaddressedVotes, RoleStatus, Status};
 
@@ -24,25 +23,25 @@ pub(super) fn requests() -> Vec<ClientRequest> {
         Op::Write(Command::Set { path: path("a/b"), value }),
         Op::Write(Command::Delete { path: path("a/b"), recursive: true }),
         Op::Write(Command::Clear { path: path("a/b") }),
-        Op::Write(Command::Transact(Txn::compare_or_get(
+        Op::Write(Command::Txn(Txn::compare_or_get(
             path("a"),
             ExpectedState::Version(300),
             Step::Set { path: path("a"), value: payload("v"), parents: ParentPolicy::Need },
         ))),
-        Op::Write(Command::Transact(Txn {
+        Op::Write(Command::Txn(Txn {
             then: vec![
                 Step::Add {
                     path: path("a"),
                     value: payload("v"),
                     parents: ParentPolicy::Make,
-                    lasts: CreateMode::Session,
+                    mode: CreateMode::Ephemeral,
                 },
-                Step::Next {
-                    above: path("q"),
+                Step::AddSequential {
+                    parent: path("q"),
                     prefix: "job-".into(),
                     value: payload("v"),
                     parents: ParentPolicy::Need,
-                    lasts: CreateMode::Millis(300),
+                    mode: CreateMode::TtlMillis(300),
                 },
             ],
             ..Txn::default()
@@ -50,17 +49,17 @@ pub(super) fn requests() -> Vec<ClientRequest> {
         Op::Write(Command::Session(SessionCommand::Open {
             secret: SECRET,
             timeout: 10_000,
-            keeps: true,
+            stores_results: true,
         })),
         Op::Write(Command::Session(SessionCommand::Attach {
             session: ATTACHMENT.session,
             secret: SECRET,
             timeout: 10_000,
-            upto: Revision::new(300),
+            max_attached_at: Revision::new(300),
         })),
         Op::Write(Command::Session(SessionCommand::End(ATTACHMENT))),
-        Op::Write(Command::Numbered(
-            SessionSeq { by: ATTACHMENT, sequence: 5, awaits: 3 },
+        Op::Write(Command::Sequenced(
+            SessionSeq { attachment: ATTACHMENT, sequence: 5, first_unacked: 3 },
             Box::new(Command::Set { path: path("a"), value: payload("v") }),
         )),
         Op::Read { query: Query::Session(ATTACHMENT), level: ReadLevel::Linearizable },
@@ -78,16 +77,16 @@ pub(super) fn requests() -> Vec<ClientRequest> {
                 recursive: true,
                 after: Some(path("a")),
                 limit: 100,
-                values: true,
+                with_values: true,
             },
             level: ReadLevel::Local(Revision::new(2)),
         },
         Op::Status,
-        Op::Write(Command::Transact(txn_with_every_check_and_step())),
+        Op::Write(Command::Txn(txn_with_every_check_and_step())),
         Op::Write(Command::Session(SessionCommand::Open {
             secret: SECRET,
             timeout: 10_000,
-            keeps: false,
+            stores_results: false,
         })),
         Op::Read {
             query: Query::Get { path: Path::root() },
@@ -121,14 +120,14 @@ fn txn_with_every_check_and_step() -> Txn {
         path: path("a"),
         value: payload("v"),
         parents: ParentPolicy::Need,
-        lasts: mode,
+        mode,
     };
     Txn {
         checks: expected.into_iter().map(check).collect(),
         then: vec![
             Step::Check(check(ExpectedState::Present)),
             Step::Get(path("a")),
-            add(CreateMode::Always),
+            add(CreateMode::Persistent),
             add(CreateMode::Container),
             Step::Set { path: path("a"), value: payload("v"), parents: ParentPolicy::Make },
             Step::Delete { path: path("a"), recursive: true },
@@ -155,42 +154,42 @@ pub(super) fn replies() -> Vec<ClientReply> {
         CommandError::Exists,
         CommandError::NotFound,
         CommandError::HasChildren,
-        CommandError::Root,
-        CommandError::TooMany,
-        CommandError::Unfinished,
+        CommandError::RootNotDeletable,
+        CommandError::TooManyKeys,
+        CommandError::PartiallyDeleted,
         CommandError::Reserved,
-        CommandError::Unmet,
+        CommandError::CheckFailed,
         CommandError::NoParent,
         CommandError::TooLarge,
-        CommandError::Ephemeral,
+        CommandError::EphemeralParent,
         CommandError::NoSession,
-        CommandError::TooLong,
+        CommandError::PathTooLong,
     ];
     let outcomes = errors.map(Err).into_iter().chain([Ok(stat)]);
     let answers = [
-        Answer::Node(None),
-        Answer::Node(Some(key_value(Some(payload("v"))))),
-        Answer::List(None),
-        Answer::List(Some(Page {
+        Response::KeyValue(None),
+        Response::KeyValue(Some(key_value(Some(payload("v"))))),
+        Response::List(None),
+        Response::List(Some(Page {
             nodes: vec![key_value(None), key_value(Some(payload("")))],
             more: true,
         })),
     ];
-    let mut results: Vec<RequestResult<Answer>> =
-        outcomes.map(|outcome| done_result(4, Answer::Written(outcome))).collect();
+    let mut results: Vec<RequestResult<Response>> =
+        outcomes.map(|outcome| done_result(4, Response::Written(outcome))).collect();
     results.extend(answers.map(|answer| done_result(5, answer)));
-    let get_result = StepResult::Got(Some(key_value(Some(payload("v")))));
+    let get_result = StepResult::Read(Some(key_value(Some(payload("v")))));
     let steps = vec![
-        StepResult::Held,
-        StepResult::Got(None),
+        StepResult::CheckPassed,
+        StepResult::Read(None),
         get_result,
         StepResult::Written(stat),
-        StepResult::Named(path("q/1"), stat),
+        StepResult::CreatedSequential(path("q/1"), stat),
     ];
-    let failed = TxnFailure { index: 1, why: CommandError::Unmet };
+    let failed = TxnFailure { index: 1, error: CommandError::CheckFailed };
     let transactions = [(true, Ok(steps)), (false, Err(failed))];
     results.extend(transactions.map(|(checks_passed, steps)| {
-        done_result(6, Answer::Transacted(TxnResult { held: checks_passed, steps }))
+        done_result(6, Response::Txn(TxnResult { checks_passed, steps }))
     }));
     let info = SessionInfo {
         attachment: ATTACHMENT,
@@ -207,9 +206,9 @@ pub(super) fn replies() -> Vec<ClientReply> {
         SessionError::Answered,
         SessionError::Full,
     ];
-    results.push(done_result(7, Answer::Session(Ok(info))));
-    results.extend(errors.map(|error| done_result(7, Answer::Session(Err(error)))));
-    results.push(done_result(7, Answer::Sessions { sessions: vec![info], more: true }));
+    results.push(done_result(7, Response::Session(Ok(info))));
+    results.extend(errors.map(|error| done_result(7, Response::Session(Err(error)))));
+    results.push(done_result(7, Response::Sessions { sessions: vec![info], has_more: true }));
     let effect = |before, after, value| Effect::new(&path("a"), (before, after), value);
     let effects = [
         effect(None, Some(0), Some(payload("v"))),
@@ -219,11 +218,11 @@ pub(super) fn replies() -> Vec<ClientReply> {
     let changes = vec![RevisionChanges { revision: Revision::new(6), effects: effects.into() }];
     results.push(done_result(
         7,
-        Answer::Changes(WatchReport { told: changes, then: WatchStatus::Live }),
+        Response::Changes(WatchReport { changes, status: WatchStatus::Live }),
     ));
-    let empty = [WatchStatus::Ask, WatchStatus::Lost]
-        .map(|status| WatchReport { told: Vec::new(), then: status });
-    results.extend(empty.map(|empty| done_result(7, Answer::Changes(empty))));
+    let empty = [WatchStatus::MustResume, WatchStatus::ChangesLost]
+        .map(|status| WatchReport { changes: Vec::new(), status });
+    results.extend(empty.map(|empty| done_result(7, Response::Changes(empty))));
     results.extend(status_results());
     results.extend(refuse_reasons().map(RequestResult::Refused));
     results.push(RequestResult::Unknown);
@@ -234,18 +233,19 @@ pub(super) fn replies() -> Vec<ClientReply> {
         Owner::Container { used: true },
         Owner::TimeToLive(300),
     ];
-    results.extend(owners.map(|owner| done_result(4, Answer::Written(Ok(Stat { owner, ..stat })))));
-    results.push(done_result(4, Answer::Written(Err(CommandError::Other))));
-    results.push(RequestResult::Refused(RefuseReason::Other));
+    results
+        .extend(owners.map(|owner| done_result(4, Response::Written(Ok(Stat { owner, ..stat })))));
+    results.push(done_result(4, Response::Written(Err(CommandError::Other))));
+    results.push(RequestResult::Refused(Refusal::Other));
     let reply = |result| ClientReply { id: 7, result };
     results.into_iter().map(reply).collect()
 }
 
-fn done_result(revision: u64, answer: Answer) -> RequestResult<Answer> {
-    RequestResult::Done { revision: Revision::new(revision), answer }
+fn done_result(revision: u64, answer: Response) -> RequestResult<Response> {
+    RequestResult::Done { revision: Revision::new(revision), response: answer }
 }
 
-fn status_results() -> [RequestResult<Answer>; 4] {
+fn status_results() -> [RequestResult<Response>; 4] {
     let roles = [
         RoleStatus::Looking,
         RoleStatus::Following { leader: NodeId::new(3), serving: true },
@@ -304,6 +304,6 @@ fn status_results() -> [RequestResult<Answer>; 4] {
                 HealthIssue::EnsembleFull,
             ],
         };
-        done_result(status.revision.get(), Answer::Status(Box::new(status)))
+        done_result(status.revision.get(), Response::Status(Box::new(status)))
     })
 }

@@ -129,7 +129,7 @@ pub(super) fn messages() -> Vec<Message> {
     messages.extend(rejections().map(Message::Rejected));
     messages.extend(refuse_reasons().map(|reason| Message::ForwardRefused {
         seqs: vec![RequestOrigin { boot: 9, seq: 300 }],
-        why: reason,
+        why: reason.into(),
     }));
     messages.extend([
         Message::EpochAck(EpochAck {

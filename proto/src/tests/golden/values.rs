@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use zabkeeper_core::store::Path;
+use zabkeeper_core::api::{Path, Refusal};
 use zabkeeper_core::types::{
-    BootToken, ClusterId, Digest, Epoch, Incarnation, MemberListDigest, NodeId, Payload,
-    RefuseReason, Revision, Txid, WallTime,
+    BootToken, ClusterId, Digest, Epoch, Incarnation, MemberListDigest, NodeId, Payload, Revision,
+    Txid, WallTime,
 };
 use zabkeeper_core::zab::{
     BootTokens, Entry, EntryBody, Member, MemberKind, Membership, Position, RecordedToken,
@@ -69,15 +69,15 @@ pub(super) fn boot_tokens() -> BootTokens {
     BootTokens { recorded, drawn: vec![BootToken::new(7), BootToken::new(8)] }
 }
 
-pub(super) fn refuse_reasons() -> [RefuseReason; 8] {
+pub(super) fn refuse_reasons() -> [Refusal; 8] {
     [
-        RefuseReason::NoLeader,
-        RefuseReason::Busy,
-        RefuseReason::TooLarge,
-        RefuseReason::Stopping,
-        RefuseReason::Full,
-        RefuseReason::NoSpace,
-        RefuseReason::TimedOut,
-        RefuseReason::Unsupported,
+        Refusal::NoLeader,
+        Refusal::Busy,
+        Refusal::TooLarge,
+        Refusal::Stopping,
+        Refusal::Full,
+        Refusal::NoSpace,
+        Refusal::TimedOut,
+        Refusal::Unsupported,
     ]
 }

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::thread;
+use zabkeeper_core::api::DiagnosticTarget;
 use zabkeeper_core::replica::Replica;
-use zabkeeper_core::store::Tree;
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Instant, Micros, NodeId, Txid};
 use zabkeeper_core::zab::{Status, TargetRole};
-use zabkeeper_proto::DiagnosticTarget;
 
 /// Interval at which the leader checks whether more future voters can be probed.
 const CHECK_INTERVAL: Micros = Micros::millis(50);
@@ -39,7 +39,7 @@ impl ChangeGate {
     /// client port.
     pub(super) fn drive_probes(
         &mut self,
-        replica: &mut Replica<Tree>,
+        replica: &mut Replica<Store>,
         address: SocketAddr,
         now: Instant,
     ) {
@@ -83,7 +83,7 @@ impl ChangeGate {
         self.running_round = Some(receiver);
     }
 
-    fn report_result(&mut self, replica: &mut Replica<Tree>, result: Connectivity) {
+    fn report_result(&mut self, replica: &mut Replica<Store>, result: Connectivity) {
         for problem in result.problems.iter().filter(|it| !self.problems.contains(it)) {
             log::warn!("{}: {problem}; check the address and the firewalls", replica.node().id());
         }

@@ -16,11 +16,11 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::thread;
+use zabkeeper_core::api::{DiagnosticRequest, DiagnosticTarget};
 use zabkeeper_core::replica::Replica;
-use zabkeeper_core::store::Tree;
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Instant, Micros, NodeId, Txid};
 use zabkeeper_core::zab::{Addresses, ChangeRequest, ChangeStep, TargetRole, Vote};
-use zabkeeper_proto::{DiagnosticRequest, DiagnosticTarget};
 
 /// Maximum number of probes that run, or whose results wait for their clients.
 const MAX_PROBES: usize = 64;
@@ -53,7 +53,7 @@ impl Diagnostics {
         shared: Arc<ServerShared>,
         election: UdpSocket,
         resolver: Arc<ResolveFn>,
-        replica: &mut Replica<Tree>,
+        replica: &mut Replica<Store>,
     ) -> Self {
         replica.report_reachable(Txid::ZERO, []);
         let election = Arc::new(ElectionPort::new(election));
@@ -66,7 +66,7 @@ impl Diagnostics {
     }
 
     /// Continues the probes for the running change, if this node leads. Call this in each turn.
-    pub(super) fn drive_change_probes(&mut self, replica: &mut Replica<Tree>, now: Instant) {
+    pub(super) fn drive_change_probes(&mut self, replica: &mut Replica<Store>, now: Instant) {
         let node = replica.node();
         if node.ensemble().committed().changes().running().is_some() && node.is_established() {
             let gate = self.change_gate.get_or_insert_default();
@@ -80,7 +80,7 @@ impl Diagnostics {
     /// Starts the requested probe, or returns its result.
     pub(super) fn poll_request(
         &mut self,
-        replica: &Replica<Tree>,
+        replica: &Replica<Store>,
         request: &DiagnosticRequest,
         now: Instant,
     ) -> Poll<Result<(), String>> {
@@ -108,7 +108,7 @@ impl Diagnostics {
     /// depends on a stopped node.
     pub(super) fn poll_change(
         &mut self,
-        replica: &Replica<Tree>,
+        replica: &Replica<Store>,
         change: &ChangeRequest,
         now: Instant,
     ) -> Poll<Result<(), String>> {
@@ -144,7 +144,7 @@ impl Diagnostics {
 
     fn poll_probe(
         &mut self,
-        replica: &Replica<Tree>,
+        replica: &Replica<Store>,
         id: u64,
         target: &DiagnosticTarget,
         now: Instant,
@@ -176,7 +176,7 @@ impl Diagnostics {
 
     fn start_probe(
         &mut self,
-        replica: &Replica<Tree>,
+        replica: &Replica<Store>,
         id: u64,
         target: &DiagnosticTarget,
         now: Instant,
@@ -221,7 +221,7 @@ fn to_failure(text: String) -> ProbeFailure {
 /// The voters and future voters whose election or message address a change replaces. An ensemble's
 /// only member is omitted, because no other node uses its addresses.
 fn voters_with_new_addresses<'a>(
-    replica: &Replica<Tree>,
+    replica: &Replica<Store>,
     change: &'a ChangeRequest,
 ) -> Vec<(NodeId, &'a Addresses)> {
     let members = replica.node().ensemble().latest();

@@ -7,11 +7,11 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
-use zabkeeper_core::store::Answer;
-use zabkeeper_core::types::{RefuseReason, RequestResult, Revision};
+use zabkeeper_core::api::{Op, OperatorRequest, Refusal, RequestResult, Response};
+use zabkeeper_core::types::Revision;
 use zabkeeper_core::zab::Status;
-use zabkeeper_proto::client::{self, ClientReply};
-use zabkeeper_proto::{AdminCall, decode_admin, frame};
+use zabkeeper_proto::client::{self, ClientReply, ClientRequest};
+use zabkeeper_proto::frame;
 
 /// If more clients connect, the oldest connection is closed.
 const MAX_CONNECTIONS: usize = 128;
@@ -73,13 +73,16 @@ impl Connection {
 }
 
 fn build_reply(request: &frame::Frame<'_>, status: &Status) -> ClientReply {
-    if let Some((id, Ok(AdminCall::Identify))) = decode_admin(request) {
-        let answer = Answer::Status(Box::new(status.clone()));
+    if let Ok(ClientRequest { id, op: Op::Operator(operator), .. }) =
+        client::decode_request(request)
+        && *operator == OperatorRequest::Identify
+    {
+        let answer = Response::Status(Box::new(status.clone()));
         return ClientReply {
             id,
-            result: RequestResult::Done { revision: Revision::ZERO, answer },
+            result: RequestResult::Done { revision: Revision::ZERO, response: answer },
         };
     }
     let id = client::request_id(request).unwrap_or_default();
-    ClientReply { id, result: RequestResult::Refused(RefuseReason::NoLeader) }
+    ClientReply { id, result: RequestResult::Refused(Refusal::NoLeader) }
 }

@@ -7,11 +7,12 @@ use crate::check::sessions::{AppliedEntry, SessionChecker};
 use crate::check::{CheckResult, ensure};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use zabkeeper_core::replica::App;
-use zabkeeper_core::store::{
-    Answer, Attachment, Command, Effect, Owner, Path, Query, SessionCommand, SessionError,
-    SessionSeq, Tree,
+use zabkeeper_core::api::{
+    Attachment, Command, Effect, Owner, Path, Query, Response, SessionCommand, SessionError,
+    SessionSeq,
 };
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Digest, Epoch, Revision, SessionId, Txid, WallTime};
 use zabkeeper_core::zab::{Entry, EntryBody, Position};
 
@@ -24,14 +25,14 @@ pub(super) struct History {
     attachments: Vec<(Attachment, u64)>,
     /// Answer to each command of the session, and the revision of the entry that executed the
     /// command.
-    first_results: BTreeMap<(SessionId, u64), (Revision, Answer)>,
+    first_results: BTreeMap<(SessionId, u64), (Revision, Response)>,
     session_checker: SessionChecker,
 }
 
 /// Result of an entry.
 #[derive(Clone, PartialEq, Debug)]
 struct ApplyOutcome {
-    answer: Answer,
+    answer: Response,
     /// Revision of the entry that executed the command. This is an earlier entry if the command had
     /// already been executed.
     executed_at: Revision,
@@ -59,12 +60,12 @@ impl History {
         outcome: ApplyOutcome,
     ) -> CheckResult {
         match (&proposal.command, applied.answer) {
-            (Command::Session(SessionCommand::End(attachment)), Answer::Session(Ok(_))) => {
+            (Command::Session(SessionCommand::End(attachment)), Response::Session(Ok(_))) => {
                 self.check_session_end(*attachment, applied.entry.revision)?;
             }
-            (_, Answer::Session(Ok(info))) => self.attachments.push((info.attachment, info.last)),
-            (_, Answer::Session(Err(_))) => {}
-            (Command::Numbered(seq, _), _) => self.check_exactly_once(seq, &outcome)?,
+            (_, Response::Session(Ok(info))) => self.attachments.push((info.attachment, info.last)),
+            (_, Response::Session(Err(_))) => {}
+            (Command::Sequenced(seq, _), _) => self.check_exactly_once(seq, &outcome)?,
             _ => {}
         }
         self.session_checker.on_proposed(applied.entry.txid, proposal.proposed_at);
@@ -90,7 +91,7 @@ impl History {
     /// Checks that only one entry executes a command, and that repetitions of the command get the
     /// same answer.
     fn check_exactly_once(&mut self, seq: &SessionSeq, outcome: &ApplyOutcome) -> CheckResult {
-        let key = (seq.by.session, seq.sequence);
+        let key = (seq.attachment.session, seq.sequence);
         let result = (outcome.executed_at, outcome.answer.clone());
         let first = self.first_results.entry(key).or_insert_with(|| result.clone());
         ensure!(
@@ -118,8 +119,8 @@ impl World {
         let proposal = self.log[replica.applied].clone();
         let entry = make_entry(replica.applied, &proposal);
         let answer = replica.tree.apply(entry.position().meta(), &proposal.bytes);
-        let effects: Vec<Effect> = replica.tree.effects().collect();
-        let executed_at = replica.tree.original().unwrap_or(entry.revision);
+        let effects: Vec<Effect> = replica.tree.drain_effects().collect();
+        let executed_at = replica.tree.original_revision().unwrap_or(entry.revision);
         let outcome = ApplyOutcome { answer, executed_at, digest: replica.tree.digest() };
         if let Some(first) = self.history.outcomes.get(replica.applied) {
             ensure!(
@@ -149,11 +150,13 @@ impl World {
 
     /// Checks that a replica that remembers a command returns the command's first answer.
     fn check_cached_answer(&self, replica: &Replica, proposal: &Proposal) -> CheckResult {
-        let Command::Numbered(seq, _) = &proposal.command else { return Ok(()) };
-        let Some(result) = replica.tree.recall(&proposal.bytes, |_| false) else { return Ok(()) };
-        let first = self.history.first_results.get(&(seq.by.session, seq.sequence));
+        let Command::Sequenced(seq, _) = &proposal.command else { return Ok(()) };
+        let Some(result) = replica.tree.known_response(&proposal.bytes, |_| false) else {
+            return Ok(());
+        };
+        let first = self.history.first_results.get(&(seq.attachment.session, seq.sequence));
         ensure!(
-            Some(&result) == first || result.1 == Answer::Session(Err(SessionError::Gap)),
+            Some(&result) == first || result.1 == Response::Session(Err(SessionError::Gap)),
             "SessionExactlyOnce (24)",
             "command {} led to {first:?}, and who asks for it after entry {} is told {result:?}",
             seq.sequence,
@@ -165,16 +168,16 @@ impl World {
 
 /// Checks that each open session has one key for each command that it has executed, and that ended
 /// sessions have no keys.
-fn check_ephemeral_keys(tree: &Tree) -> CheckResult {
+fn check_ephemeral_keys(tree: &Store) -> CheckResult {
     let list_all = Query::List {
         path: Path::root(),
         recursive: true,
         after: None,
         limit: u32::MAX,
-        values: false,
+        with_values: false,
     };
     let mut keys: BTreeMap<SessionId, u64> = BTreeMap::new();
-    if let Answer::List(Some(page)) = tree.query(&list_all) {
+    if let Response::List(Some(page)) = tree.query(&list_all) {
         for entry in page.nodes {
             if let Owner::Session(session) = entry.stat.owner {
                 *keys.entry(session).or_default() += 1;
@@ -182,7 +185,7 @@ fn check_ephemeral_keys(tree: &Tree) -> CheckResult {
         }
     }
     let mut executed = BTreeMap::new();
-    if let Answer::Sessions { sessions, .. } =
+    if let Response::Sessions { sessions, .. } =
         tree.query(&Query::Sessions { after: None, limit: 9 })
     {
         let sessions = sessions.iter().filter(|info| info.last > 0);

@@ -5,9 +5,10 @@ use super::check::last_revision;
 use super::world::{Proposal, Replica, World, attach_command, sequenced_command};
 use crate::check::{CheckResult, Violation, ensure};
 use std::sync::Arc;
+use zabkeeper_core::api::{Command, Query, Response};
 use zabkeeper_core::mutants::{self, Mutant};
-use zabkeeper_core::replica::App;
-use zabkeeper_core::store::{Answer, Command, ExpiryState, Keepalives, Query, Tree};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::store::{ExpiryState, Keepalives, Store};
 use zabkeeper_core::types::{ConnId, Instant, Micros, Now, WallTime};
 use zabkeeper_core::zab::KeepaliveGrace;
 
@@ -161,7 +162,7 @@ impl World {
         let conn = ConnId::new(1);
         let mut source = self.replica(from).clone();
         source.tree.open_snapshot(conn);
-        let mut tree = Tree::empty();
+        let mut tree = Store::empty();
         let at = last_revision(source.applied);
         let loaded = loop {
             let (items, last) = source.tree.read_snapshot(conn, usize::MAX);
@@ -181,20 +182,20 @@ impl World {
     }
 }
 
-fn has_session(tree: &Tree) -> bool {
+fn has_session(tree: &Store) -> bool {
     let all = tree.query(&Query::Sessions { after: None, limit: 1 });
-    matches!(all, Answer::Sessions { sessions, .. } if !sessions.is_empty())
+    matches!(all, Response::Sessions { sessions, .. } if !sessions.is_empty())
 }
 
 /// Returns the commands that a leader proposes if it hears nothing from any client, and the time of
 /// the proposal.
-fn expiry_commands(tree: &Tree) -> (Vec<Command>, Instant) {
+fn expiry_commands(tree: &Store) -> (Vec<Command>, Instant) {
     let (mut expiry, mut keepalives) = (ExpiryState::default(), Keepalives::default());
     let grace = KeepaliveGrace { silence: Micros::millis(100), blind: Instant::default() };
     let mut at = Instant::default();
     for _ in 0..MAX_EXPIRY_SWEEPS {
         let now = Now { at, wall: WallTime::default() };
-        let (commands, next) = tree.reign(&mut expiry, &mut keepalives, now, grace);
+        let (commands, next) = tree.on_leader_step(&mut expiry, &mut keepalives, now, grace);
         let commands = commands.iter().filter_map(|bytes| Command::decode(bytes).ok());
         let commands: Vec<Command> = commands.collect();
         let Some(next) = next.filter(|_| commands.is_empty()) else { return (commands, at) };

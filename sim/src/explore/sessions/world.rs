@@ -5,11 +5,12 @@ use super::{Budget, Scenario};
 use crate::check::Violation;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
-use zabkeeper_core::replica::App;
-use zabkeeper_core::store::{
+use zabkeeper_core::api::{
     Attachment, Command, CreateMode, MIN_SESSION_MILLIS, ParentPolicy, Path, Secret,
-    SessionCommand, SessionSeq, Step as Change, Tree, Txn,
+    SessionCommand, SessionSeq, Step as Change, Txn,
 };
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Payload, SessionId};
 
 /// Secret with which clients attach to the session.
@@ -49,7 +50,7 @@ impl Proposal {
 
 #[derive(Clone, Debug)]
 pub(super) struct Replica {
-    pub(super) tree: Tree,
+    pub(super) tree: Store,
     /// Number of log entries that the replica's state includes.
     pub(super) applied: usize,
     /// Number of log entries that the replica did not apply itself, because the state that it
@@ -74,12 +75,12 @@ impl Hash for World {
 impl World {
     /// Creates the initial state, in which all replicas have opened the session.
     pub(super) fn with_open_session(scenario: &Scenario) -> Result<Self, Violation> {
-        let tree = Tree::empty();
+        let tree = Store::empty();
         let replica = Arc::new(Replica { tree, applied: 0, loaded: 0 });
         let open = SessionCommand::Open {
             secret: SESSION_SECRET,
             timeout: MIN_SESSION_MILLIS,
-            keeps: true,
+            stores_results: true,
         };
         let mut world = Self {
             log: vec![Proposal::new(Command::Session(open), 0)],
@@ -106,18 +107,18 @@ pub(super) fn sequenced_command(
     sequence: u64,
     first_unacked: u64,
 ) -> Command {
-    let add = Change::Next {
-        above: Path::parse("jobs").expect("it is a path"),
+    let add = Change::AddSequential {
+        parent: Path::parse("jobs").expect("it is a path"),
         prefix: String::new(),
         // The value depends on the attachment, because different clients write different values.
         value: format!("{sequence} of {}", attachment.since.get()).into_bytes().into(),
         parents: ParentPolicy::Make,
-        lasts: CreateMode::Session,
+        mode: CreateMode::Ephemeral,
     };
     let txn = Txn { then: vec![add], ..Txn::default() };
-    Command::Numbered(
-        SessionSeq { by: attachment, sequence, awaits: first_unacked },
-        Box::new(Command::Transact(txn)),
+    Command::Sequenced(
+        SessionSeq { attachment, sequence, first_unacked },
+        Box::new(Command::Txn(txn)),
     )
 }
 
@@ -128,6 +129,6 @@ pub(super) fn attach_command(session: SessionId, seen: Attachment) -> Command {
         session,
         secret: SESSION_SECRET,
         timeout: MIN_SESSION_MILLIS,
-        upto: seen.since,
+        max_attached_at: seen.since,
     })
 }

@@ -1,20 +1,18 @@
-//! Requests to the tree, and the answers to them.
+//! The requests of clients.
 
+use super::operator::OperatorRequest;
 use super::path::Path;
-use super::session::record::{Attachment, SessionCommand, SessionError, SessionInfo, SessionSeq};
-use super::stat::{CommandError, KeyValue, WriteResult};
-use super::txn::{StepResult, Txn, TxnResult};
-use super::watch::history::total_effect_bytes;
-use super::watch::report::{Watch, WatchReport};
+use super::session::{Attachment, SessionCommand, SessionSeq};
+use super::txn::Txn;
+use super::watch::Watch;
 use crate::types::{Operation, Payload, ReadLevel, Revision, SessionId};
-use crate::zab::Status;
 use alloc::boxed::Box;
-use alloc::vec::Vec;
 
 /// A command that changes keys or sessions. `Add` and `Set` create missing parents with empty
 /// values.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[allow(missing_docs, reason = "the names describe the fields")]
+#[non_exhaustive]
 pub enum Command {
     /// Creates a key. Fails if the key exists.
     Add { path: Path, value: Payload },
@@ -25,26 +23,26 @@ pub enum Command {
     Delete {
         path: Path,
         /// Also deletes all keys below `path`. The command fails if there are more than
-        /// [`MAX_KEYS_PER_DELETE`](super::MAX_KEYS_PER_DELETE) such keys.
+        /// [`MAX_KEYS_PER_DELETE`](crate::store::MAX_KEYS_PER_DELETE) such keys.
         recursive: bool,
     },
     /// Deletes a large subtree in parts. Each command deletes the last
-    /// [`MAX_KEYS_PER_CLEAR`](super::MAX_KEYS_PER_CLEAR) keys of the subtree. Children sort after their parent,
+    /// [`MAX_KEYS_PER_CLEAR`](crate::store::MAX_KEYS_PER_CLEAR) keys of the subtree. Children sort after their parent,
     /// so no remaining key loses its parent.
     ///
     /// The client must repeat the command as long as its result is
-    /// [`CommandError::Unfinished`](super::CommandError::Unfinished).
+    /// [`CommandError::PartiallyDeleted`](crate::store::CommandError::PartiallyDeleted).
     Clear {
         /// Path of the subtree's topmost key, which is deleted last.
         path: Path,
     },
     /// Executes a transaction: either all of its steps take effect, or none does.
-    Transact(Txn),
+    Txn(Txn),
     /// Deletes the key if it has expired and was created at the revision `created`. Whether the key
     /// has expired depends on the wall-clock time of the log entry that contains this command.
     ///
     /// Only old logs contain this command. Leaders delete expired keys with transactions.
-    Reap {
+    DeleteExpired {
         path: Path,
         /// Revision at which the key was created.
         created: Revision,
@@ -53,12 +51,13 @@ pub enum Command {
     Session(SessionCommand),
     /// A command with its sequence number in a session. The command takes effect exactly once,
     /// however often the client sends it. Session commands cannot be numbered.
-    Numbered(SessionSeq, Box<Self>),
+    Sequenced(SessionSeq, Box<Self>),
 }
 
 /// A read of the tree.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[allow(missing_docs, reason = "the names describe the fields")]
+#[non_exhaustive]
 pub enum Query {
     /// Reads a key.
     Get { path: Path },
@@ -73,7 +72,7 @@ pub enum Query {
         /// Maximum number of keys in the answer.
         limit: u32,
         /// Whether the answer includes the values of the keys.
-        values: bool,
+        with_values: bool,
     },
     /// Reads the state of the client's own session. This query also counts as a keepalive.
     Session(Attachment),
@@ -115,6 +114,7 @@ impl Query {
 
 /// A client's request.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub enum Op {
     /// A command that changes keys or sessions.
     Write(Command),
@@ -123,13 +123,15 @@ pub enum Op {
     Read { query: Query, level: ReadLevel },
     /// Reads the status of the replica that receives the request.
     Status,
+    /// A request of an operator to the node that receives it.
+    Operator(Box<OperatorRequest>),
 }
 
 impl Op {
     /// The session to which this request belongs.
     pub(crate) const fn session(&self) -> Option<SessionId> {
         match self {
-            Self::Write(Command::Numbered(seq, _)) => Some(seq.by.session),
+            Self::Write(Command::Sequenced(seq, _)) => Some(seq.attachment.session),
             Self::Read { query: Query::Session(attachment), .. } => Some(attachment.session),
             _ => None,
         }
@@ -142,14 +144,15 @@ impl Operation for Op {
             // Numbered commands and session commands can safely be sent twice. A numbered command
             // takes effect only once. If a repeated session command opens a second session, the
             // unused session expires.
-            Self::Write(Command::Numbered(..) | Command::Session(_)) => false,
+            Self::Write(Command::Sequenced(..) | Command::Session(_)) => false,
             Self::Write(_) => true,
+            Self::Operator(request) => matches!(**request, OperatorRequest::Execute(_)),
             Self::Read { .. } | Self::Status => false,
         }
     }
 
     fn has_effect(&self) -> bool {
-        matches!(self, Self::Write(_))
+        matches!(self, Self::Write(_)) || self.is_write()
     }
 
     fn is_bound_to_ensemble(&self) -> bool {
@@ -157,15 +160,15 @@ impl Operation for Op {
             Self::Write(Command::Session(command)) => {
                 !matches!(command, SessionCommand::Open { .. })
             }
-            Self::Write(Command::Transact(txn)) => txn.has_revision_check(),
-            Self::Write(command) => matches!(command, Command::Numbered(..)),
+            Self::Write(Command::Txn(txn)) => txn.has_revision_check(),
+            Self::Write(command) => matches!(command, Command::Sequenced(..)),
             Self::Read { query, .. } => matches!(query, Query::Session(_)),
-            Self::Status => false,
+            Self::Status | Self::Operator(_) => false,
         }
     }
 
     fn is_about_node(&self) -> bool {
-        *self == Self::Status
+        matches!(self, Self::Status | Self::Operator(_))
     }
 
     fn is_local(&self) -> bool {
@@ -177,79 +180,4 @@ impl Operation for Op {
             *level = level.not_older_than(seen);
         }
     }
-}
-
-/// Answer to an [`Op`].
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Answer {
-    /// Result of a command on a single key. A failed command is committed too, and fails on every
-    /// replica.
-    Written(WriteResult),
-    /// Result of a transaction.
-    Transacted(TxnResult),
-    /// Answer to [`Query::Get`]. `None` if the key does not exist.
-    Node(Option<KeyValue>),
-    /// Answer to [`Query::List`]. `None` if the parent does not exist.
-    List(Option<Page>),
-    /// Status of the replica that received the request.
-    Status(Box<Status>),
-    /// Answer to a command or query about a session: the state of the session. If the command ended
-    /// the session, this is the session's last state.
-    ///
-    /// Also the answer to a numbered command that the session refused.
-    Session(Result<SessionInfo, SessionError>),
-    /// Answer to a listing of sessions.
-    Sessions {
-        /// The sessions, in the order in which they were opened.
-        sessions: Vec<SessionInfo>,
-        /// True if more sessions follow.
-        more: bool,
-    },
-    /// Answer to a watch. The replica sends the first answer without waiting for a change, and
-    /// further answers when keys change. After each answer, the client has received all changes up
-    /// to the answer's revision, unless [`Changes::then`] says that some changes are lost.
-    Changes(WatchReport),
-}
-
-impl Answer {
-    /// Reason why a command on keys failed. `None` for a successful command, and for all other
-    /// kinds of answers.
-    pub const fn command_error(&self) -> Option<CommandError> {
-        match self {
-            Self::Written(Err(error)) => Some(*error),
-            Self::Transacted(TxnResult { steps: Err(failure), .. }) => Some(failure.why),
-            _ => None,
-        }
-    }
-
-    /// Approximate memory of the answer's contents in bytes. Each key, step or session counts as
-    /// `element_bytes` bytes plus its value.
-    pub(crate) fn memory_bytes(&self, element_bytes: usize) -> usize {
-        let node_bytes = |key_value: &KeyValue| {
-            element_bytes + key_value.value.as_ref().map_or(0, |value| value.len())
-        };
-        let step_bytes = |step_bytes: &StepResult| match step_bytes {
-            StepResult::Got(Some(key_value)) => node_bytes(key_value),
-            _ => element_bytes,
-        };
-        match self {
-            Self::Node(Some(key_value)) => node_bytes(key_value),
-            Self::List(Some(page)) => page.nodes.iter().map(node_bytes).sum(),
-            Self::Transacted(result) => result.steps.iter().flatten().map(step_bytes).sum(),
-            Self::Changes(report) => {
-                report.told.iter().map(|entry| total_effect_bytes(&entry.effects)).sum()
-            }
-            Self::Sessions { sessions, .. } => sessions.len() * element_bytes,
-            _ => 0,
-        }
-    }
-}
-
-/// One page of a listing.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Page {
-    /// The keys, parents before their children.
-    pub nodes: Vec<KeyValue>,
-    /// True if more keys follow, because the page has reached its limit of keys or bytes.
-    pub more: bool,
 }

@@ -1,8 +1,9 @@
 //! Transactions: conditions on any keys, and steps that depend on them. All steps take effect at
 //! one revision, or none does.
 
+use super::error::CommandError;
 use super::path::Path;
-use super::stat::{CommandError, KeyValue, Stat};
+use super::stat::{KeyValue, Stat};
 use crate::types::{Payload, Revision};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -49,26 +50,27 @@ pub enum ExpectedState {
 /// One step of a transaction.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[allow(missing_docs, reason = "the names describe the fields")]
+#[non_exhaustive]
 pub enum Step {
     /// Checks a condition. The step fails if the condition does not hold.
     Check(Check),
     /// Reads a key, including the changes of earlier steps.
     Get(Path),
     /// Creates a key. Fails if the key exists.
-    Add { path: Path, value: Payload, parents: ParentPolicy, lasts: CreateMode },
+    Add { path: Path, value: Payload, parents: ParentPolicy, mode: CreateMode },
     /// Creates a key with a generated name: the prefix, followed by a number with at least ten
     /// digits.
     ///
     /// The number is higher than every number that was generated earlier for the same parent. So
     /// later names sort after earlier names with the same prefix.
-    Next {
+    AddSequential {
         /// Path of the parent.
-        above: Path,
+        parent: Path,
         /// Prefix of the name. May be empty.
         prefix: String,
         value: Payload,
         parents: ParentPolicy,
-        lasts: CreateMode,
+        mode: CreateMode,
     },
     /// Sets the value of a key. Creates the key if it does not exist.
     Set { path: Path, value: Payload, parents: ParentPolicy },
@@ -93,26 +95,27 @@ pub enum ParentPolicy {
 
 /// Lifetime of a new key, unless a command deletes it earlier.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+#[non_exhaustive]
 pub enum CreateMode {
     /// The key exists until a command deletes it.
     #[default]
-    Always,
+    Persistent,
     /// Ephemeral: the key exists until the end of the session that created it. An ephemeral key
     /// cannot have children.
-    Session,
+    Ephemeral,
     /// Container: the key exists until its last child is deleted, or for five minutes if it never
     /// has a child.
     Container,
     /// Time to live, in milliseconds since the value was last set. An expired key is kept as long
     /// as it has children.
-    Millis(u64),
+    TtlMillis(u64),
 }
 
 /// Result of a transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TxnResult {
     /// True if all checks held, so that the steps of `then` were executed.
-    pub held: bool,
+    pub checks_passed: bool,
     /// Results of the steps, or the index of the step that failed and the reason. A transaction
     /// with a failed step changes nothing.
     pub steps: Result<Vec<StepResult>, TxnFailure>,
@@ -120,15 +123,16 @@ pub struct TxnResult {
 
 /// Result of a step.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub enum StepResult {
     /// Result of a [`Step::Check`] whose condition holds.
-    Held,
+    CheckPassed,
     /// The key that was read, or `None` if it does not exist.
-    Got(Option<KeyValue>),
+    Read(Option<KeyValue>),
     /// Stat of the key after the change. For a deleted key, its last stat.
     Written(Stat),
-    /// Path and stat of the key that a [`Step::Next`] created.
-    Named(Path, Stat),
+    /// Path and stat of the key that a [`Step::AddSequential`] created.
+    CreatedSequential(Path, Stat),
 }
 
 /// Failure of a transaction.
@@ -137,7 +141,7 @@ pub struct TxnFailure {
     /// Index of the step that failed, from 0.
     pub index: u32,
     /// Reason for the failure.
-    pub why: CommandError,
+    pub error: CommandError,
 }
 
 impl Txn {
@@ -181,12 +185,12 @@ impl Check {
 }
 
 impl Step {
-    /// Path of the key that the step checks, reads or changes. For [`Step::Next`], the path of the
+    /// Path of the key that the step checks, reads or changes. For [`Step::AddSequential`], the path of the
     /// parent.
     pub const fn path(&self) -> &Path {
         match self {
             Self::Check(check) => &check.path,
-            Self::Next { above: parent, .. } => parent,
+            Self::AddSequential { parent, .. } => parent,
             Self::Get(path)
             | Self::Add { path, .. }
             | Self::Set { path, .. }
@@ -197,9 +201,9 @@ impl Step {
     /// Value that the step sets, if any.
     pub const fn value(&self) -> Option<&Payload> {
         match self {
-            Self::Add { value, .. } | Self::Next { value, .. } | Self::Set { value, .. } => {
-                Some(value)
-            }
+            Self::Add { value, .. }
+            | Self::AddSequential { value, .. }
+            | Self::Set { value, .. } => Some(value),
             Self::Check(_) | Self::Get(_) | Self::Delete { .. } => None,
         }
     }

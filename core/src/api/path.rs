@@ -194,7 +194,7 @@ pub(crate) fn is_below(key: &str, ancestor: &str) -> bool {
 }
 
 /// Deepest key whose subtree contains both keys.
-pub(crate) fn common_ancestor<'a>(a: &'a str, b: &str) -> &'a str {
+pub(crate) fn common_ancestor_key<'a>(a: &'a str, b: &str) -> &'a str {
     if a == b || is_below(b, a) {
         return a;
     }

@@ -46,7 +46,7 @@ impl Effect {
     /// Replaces the change's key with the deepest common parent of that key and `key`. The change
     /// then stands for any changes at or below this parent.
     pub(crate) fn widen_to_cover(&mut self, key: &str) {
-        let parent = path::common_ancestor(key, &self.key);
+        let parent = path::common_ancestor_key(key, &self.key);
         if *parent != *self.key {
             *self = Self { key: parent.into(), before: None, after: None, access: 0, value: None };
         }
@@ -63,6 +63,15 @@ pub fn common_ancestor(effects: &[Effect]) -> Path {
     let Some((first, others)) = effects.split_first() else { return Path::root() };
     let parent = others
         .iter()
-        .fold(&*first.key, |ancestor, next| path::common_ancestor(ancestor, &next.key));
+        .fold(&*first.key, |ancestor, next| path::common_ancestor_key(ancestor, &next.key));
     Path::from_key(parent)
+}
+
+/// Approximate size of changes in bytes, as counted towards the limits for memory and answers.
+pub fn total_effect_bytes(effects: &[Effect]) -> usize {
+    let effect_bytes = |effect: &Effect| {
+        let value = effect.value.as_ref().map_or(0, |value| value.len());
+        size_of::<Effect>() + effect.key.heap_bytes() + value
+    };
+    effects.iter().map(effect_bytes).sum()
 }

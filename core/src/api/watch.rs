@@ -1,8 +1,8 @@
 //! Watches: which changes a client wants, and how they are reported.
 
-use crate::store::effects::Effect;
-use crate::store::key::Key;
-use crate::store::path::{Path, is_below, parent_key};
+use super::effects::Effect;
+use super::key::Key;
+use super::path::{Path, is_below, parent_key};
 use crate::types::Revision;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -40,14 +40,14 @@ pub struct RevisionChanges {
     pub effects: Arc<[Effect]>,
 }
 
-/// A report of a watch. The reports skip no change, unless `then` is [`WatchStatus::Lost`].
+/// A report of a watch. The reports skip no change, unless `status` is [`WatchStatus::ChangesLost`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WatchReport {
     /// Changes since the last report, oldest first. The list is empty if the report is a heartbeat,
     /// or only says how the watch continues.
-    pub told: Vec<RevisionChanges>,
+    pub changes: Vec<RevisionChanges>,
     /// How the watch continues.
-    pub then: WatchStatus,
+    pub status: WatchStatus,
 }
 
 /// How a watch continues after a report.
@@ -57,10 +57,10 @@ pub enum WatchStatus {
     Live,
     /// The watch has ended. To receive the changes after the last reported revision, the client
     /// must set the watch again.
-    Ask,
+    MustResume,
     /// The watch is active, but the replica no longer has all changes that the client missed. The
     /// client must read the current state.
-    Lost,
+    ChangesLost,
 }
 
 impl Watch {

@@ -1,0 +1,44 @@
+//! What clients send and receive: requests, responses and errors, and the values in them.
+//!
+//! The enums that will get further variants are `#[non_exhaustive]`. The types of the same names
+//! that [`store`](crate::store) has had since release 0.1.0 cannot grow; they remain, hidden, for
+//! existing programs, and convert to the types of this module.
+
+mod effects;
+mod error;
+mod key;
+mod operator;
+mod path;
+mod reject_reason;
+mod request;
+mod response;
+mod result;
+mod session;
+mod stat;
+mod txn;
+mod watch;
+
+pub use effects::{Effect, common_ancestor, total_effect_bytes};
+pub use error::{CommandError, WriteResult};
+pub(crate) use key::Key;
+pub(crate) use key::SEPARATOR;
+pub use operator::{DiagnosticRequest, DiagnosticTarget, OperatorRequest};
+pub(crate) use path::check_key;
+pub(crate) use path::common_ancestor_key;
+pub(crate) use path::end_of_subtree;
+pub(crate) use path::is_below;
+pub(crate) use path::parent_key;
+pub use path::{MAX_PATH_BYTES, Path, PathError};
+pub use reject_reason::RejectReason;
+pub use request::{Command, Op, Query};
+pub use response::{Page, Response};
+pub use result::{Refusal, RequestResult};
+pub use session::{
+    Attachment, MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Secret, SessionCommand, SessionError,
+    SessionInfo, SessionSeq,
+};
+pub use stat::{AclRef, KeyValue, Owner, Stat};
+pub use txn::{
+    Check, CreateMode, ExpectedState, ParentPolicy, Step, StepResult, Txn, TxnFailure, TxnResult,
+};
+pub use watch::{RevisionChanges, Watch, WatchReport, WatchScope, WatchStatus};

@@ -1,0 +1,87 @@
+//! The responses to requests that were executed.
+
+use super::effects::total_effect_bytes;
+use super::error::{CommandError, WriteResult};
+use super::session::{SessionError, SessionInfo};
+use super::stat::KeyValue;
+use super::txn::{StepResult, TxnResult};
+use super::watch::WatchReport;
+use crate::zab::Status;
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+/// Response to an [`Op`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Response {
+    /// Result of a command on a single key. A failed command is committed too, and fails on every
+    /// replica.
+    Written(WriteResult),
+    /// Result of a transaction.
+    Txn(TxnResult),
+    /// Response to [`Query::Get`]. `None` if the key does not exist.
+    KeyValue(Option<KeyValue>),
+    /// Response to [`Query::List`]. `None` if the parent does not exist.
+    List(Option<Page>),
+    /// Status of the replica that received the request.
+    Status(Box<Status>),
+    /// Response to a command or query about a session: the state of the session. If the command ended
+    /// the session, this is the session's last state.
+    ///
+    /// Also the answer to a numbered command that the session refused.
+    Session(Result<SessionInfo, SessionError>),
+    /// Response to a listing of sessions.
+    Sessions {
+        /// The sessions, in the order in which they were opened.
+        sessions: Vec<SessionInfo>,
+        /// True if more sessions follow.
+        has_more: bool,
+    },
+    /// Response to a watch. The replica sends the first answer without waiting for a change, and
+    /// further answers when keys change. After each answer, the client has received all changes up
+    /// to the answer's revision, unless [`Changes::then`] says that some changes are lost.
+    Changes(WatchReport),
+}
+
+impl Response {
+    /// Reason why a command on keys failed. `None` for a successful command, and for all other
+    /// kinds of answers.
+    pub const fn command_error(&self) -> Option<CommandError> {
+        match self {
+            Self::Written(Err(error)) => Some(*error),
+            Self::Txn(TxnResult { steps: Err(failure), .. }) => Some(failure.error),
+            _ => None,
+        }
+    }
+
+    /// Approximate memory of the answer's contents in bytes. Each key, step or session counts as
+    /// `element_bytes` bytes plus its value.
+    pub(crate) fn memory_bytes(&self, element_bytes: usize) -> usize {
+        let node_bytes = |key_value: &KeyValue| {
+            element_bytes + key_value.value.as_ref().map_or(0, |value| value.len())
+        };
+        let step = |step: &StepResult| match step {
+            StepResult::Read(Some(key_value)) => node_bytes(key_value),
+            _ => element_bytes,
+        };
+        match self {
+            Self::KeyValue(Some(key_value)) => node_bytes(key_value),
+            Self::List(Some(page)) => page.nodes.iter().map(node_bytes).sum(),
+            Self::Txn(result) => result.steps.iter().flatten().map(step).sum(),
+            Self::Changes(report) => {
+                report.changes.iter().map(|entry| total_effect_bytes(&entry.effects)).sum()
+            }
+            Self::Sessions { sessions, .. } => sessions.len() * element_bytes,
+            _ => 0,
+        }
+    }
+}
+
+/// One page of a listing.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Page {
+    /// The keys, parents before their children.
+    pub nodes: Vec<KeyValue>,
+    /// True if more keys follow, because the page has reached its limit of keys or bytes.
+    pub more: bool,
+}
