@@ -3,7 +3,6 @@
 // `println!` and `eprintln!` panic if the stream is closed. Use the functions of `output` instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
-mod allocator;
 mod args;
 mod atomic_file;
 mod backup;

@@ -2,7 +2,6 @@
 
 mod check;
 
-use super::allocator::with_large_buffers_apart;
 use super::args::ServerArgs;
 use super::env;
 use super::exit::{OTHER_FAILURE, USAGE_ERROR};
@@ -120,7 +119,7 @@ fn run_node(
         info!("admin port: http://{}/", port.addr());
         addresses += &format!(" admin={}", port.addr());
     }
-    let server = with_large_buffers_apart(|| start_server(config, &endpoints, args.learner));
+    let server = start_server(config, &endpoints, args.learner);
     let server = server.map_err(|error| exit_error(error.exit_code(), error))?;
     streams.err.set_metrics(server.handle().metrics());
     *phase.lock().unwrap_or_else(PoisonError::into_inner) = ProcessPhase::Running(server.handle());

@@ -13,13 +13,6 @@ use zabkeeper_runtime_mio::exit_code::EXIT_CODES;
 const TAIL_LINES: usize = 12;
 const TAIL_BYTES: u64 = 8 << 10;
 
-/// Settings for glibc's allocator, the same as in the systemd unit in `contrib/`.
-///
-/// Huge pages avoid many TLB misses. Only the main arena gets them reliably, so all other arenas
-/// are disabled.
-const MALLOC_TUNABLES_ENV: (&str, &str) =
-    ("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1:glibc.malloc.arena_max=1");
-
 /// An event that `dev` detects on the stdout of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProcessEvent {
@@ -47,11 +40,7 @@ impl NodeProcess {
         on_event: impl Fn(ProcessEvent) + Send + 'static,
     ) -> io::Result<Self> {
         let log = File::options().create(true).append(true).mode(0o600).open(&spec.log_file)?;
-        let mut command = Command::new(std::env::current_exe()?);
-        if std::env::var_os(MALLOC_TUNABLES_ENV.0).is_none() {
-            command.env(MALLOC_TUNABLES_ENV.0, MALLOC_TUNABLES_ENV.1);
-        }
-        let mut child = command
+        let mut child = Command::new(std::env::current_exe()?)
             .args(["server", "--watch-stdin", "--config"])
             .arg(&spec.config_file)
             .arg("--data-dir")

@@ -272,21 +272,6 @@ fn the_nodes_die_with_their_parent() {
 }
 
 #[test]
-fn the_nodes_get_the_environment_that_the_unit_file_gives() {
-    let unit = include_str!("../../../contrib/zabkeeper.service");
-    let lines = unit.lines().filter_map(|line| line.strip_prefix("Environment="));
-    let unit_settings: Vec<&str> = lines.collect();
-    let settings = "glibc.malloc.hugetlb=1:glibc.malloc.arena_max=1";
-    assert_eq!(unit_settings, [format!("GLIBC_TUNABLES={settings}")]);
-    let dev = DevEnsemble::start(&["--nodes", "1"]);
-    let environment = std::fs::read(format!("/proc/{}/environ", dev.pids()[0])).unwrap();
-    // glibc may replace the colon in `GLIBC_TUNABLES` with a zero byte, so restore the colon.
-    let environment = String::from_utf8_lossy(&environment).replace('\0', ":");
-    assert!(environment.contains(unit_settings[0]), "{environment}");
-    stop_dev(dev);
-}
-
-#[test]
 fn the_interactive_client_works_through_a_pipe() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
     // As in gometa, a client with `--prompts` asks for missing arguments: the key, the value and
