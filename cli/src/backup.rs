@@ -219,8 +219,8 @@ pub(super) fn run_restore(args: &RestoreArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Reports that a new ensemble was created, and tells the user how to continue. `data_dir_arg` is the
-/// data directory from the command line. The user must also pass it to the node.
+/// Reports that a new ensemble was created, and tells the user how to continue. `data_dir_arg` is
+/// the data directory from the command line. The user must also pass it to the node.
 pub(super) fn report_ensemble_created(
     restored: &RestoredEnsemble,
     data_dir: &Path,

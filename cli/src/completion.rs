@@ -49,8 +49,8 @@ impl ReplHelper {
         Self { client: RefCell::new(Client::connect(options).ok()), commands }
     }
 
-    /// Returns the keys that begin with the typed text. If `append_slash` is true, appends a slash to
-    /// keys that have children.
+    /// Returns the keys that begin with the typed text. If `append_slash` is true, appends a slash
+    /// to keys that have children.
     fn complete_key(&self, prefix: &str, append_slash: bool) -> Option<Vec<String>> {
         let (parent, name) = prefix.rsplit_once('/').unwrap_or(("", prefix));
         let path = if parent.is_empty() { Path::root() } else { Path::parse(parent).ok()? };

@@ -124,8 +124,8 @@ fn forward_signal(state: &Mutex<RunnerState>, own_group: bool, number: i32, from
     let mut state = lock(state);
     let repeated = state.stop_signal.replace(number).is_some();
     if repeated && state.shell_pid.is_none() {
-        // The command has ended after an earlier signal. `CommandRunner::run` waits for its remaining
-        // processes, and then ends this process.
+        // The command has ended after an earlier signal. `CommandRunner::run` waits for its
+        // remaining processes, and then ends this process.
         return;
     }
     let (Some(shell_pid), Some(signal)) = (state.shell_pid, Signal::from_named_raw(number)) else {

@@ -25,8 +25,8 @@ pub(super) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Err
     let name = args.first().and_then(|program| Path::new(program).file_name());
     match name == Some(OsStr::new("gometa")) {
         true => Cli::try_parse_from(translate_gometa_flags(args.get(1..).unwrap_or_default())?),
-        // A key or a value may look like a misspelled option, and must not be corrected. So first try
-        // to parse the command line as it was typed.
+        // A key or a value may look like a misspelled option, and must not be corrected. So first
+        // try to parse the command line as it was typed.
         false => Cli::try_parse_from(&args)
             .or_else(|_| Cli::try_parse_from(normalize_long_options(args.clone())))
             .map_err(|error| reject_accidental_help(error, &args))

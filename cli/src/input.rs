@@ -105,8 +105,8 @@ impl LineReader {
         }
     }
 
-    /// Like [`LineReader::next_line`], but ignores the remaining pasted lines, which are not an answer to this
-    /// prompt.
+    /// Like [`LineReader::next_line`], but ignores the remaining pasted lines, which are not an
+    /// answer to this prompt.
     pub(super) fn read_unpasted_line(&mut self, prompt: &str) -> InputLine {
         let Some(editor) = &mut self.editor else {
             self.lines_read += 1;
@@ -175,8 +175,8 @@ impl LineEditor {
         Some(Self { editor, history_path })
     }
 
-    /// Adds a command to the history. Saves it at once, because other clients may use the same file,
-    /// and this one may be killed. The history is not important enough to report errors.
+    /// Adds a command to the history. Saves it at once, because other clients may use the same
+    /// file, and this one may be killed. The history is not important enough to report errors.
     fn add_to_history(&mut self, command: &str) {
         let _ = self.editor.add_history_entry(command);
         if let Some(file) = &self.history_path {

@@ -256,7 +256,8 @@ fn print_list_entry(out: &mut impl Write, node: &KeyValue, output: OutputFormat)
     }
 }
 
-/// Parses the key of a command that only reads. An empty key means the root, as in `list "$PREFIX"`.
+/// Parses the key of a command that only reads. An empty key means the root, as in `list
+/// "$PREFIX"`.
 pub(super) fn parse_path_or_root(key: &str) -> Result<Path, Failure> {
     if key.is_empty() { Ok(Path::root()) } else { parse_path(key) }
 }
@@ -325,8 +326,8 @@ pub(super) fn key_failure(path: &Path, error: ClientError) -> Failure {
     }
 }
 
-/// Like [`key_failure`], but for commands whose outcome cannot be determined by reading the key. `remedy`
-/// tells the user how to find out whether the command was executed.
+/// Like [`key_failure`], but for commands whose outcome cannot be determined by reading the key.
+/// `remedy` tells the user how to find out whether the command was executed.
 fn unknown_outcome_failure(path: &Path, error: ClientError, remedy: &str) -> Failure {
     match error {
         ClientError::Unknown => {
@@ -345,8 +346,8 @@ pub(super) fn failure_with_key(path: &Path, error: ClientError) -> Failure {
     Failure::new(code, format_args!("{}: {text}", printable_path(path)))
 }
 
-/// The exit code of a command that has written `keys_written` keys and then failed with `code`. If `keys_written`
-/// is not zero, the exit code must not claim that nothing was done.
+/// The exit code of a command that has written `keys_written` keys and then failed with `code`. If
+/// `keys_written` is not zero, the exit code must not claim that nothing was done.
 pub(super) fn partial_failure_code(keys_written: usize, code: u8) -> u8 {
     match code {
         USAGE_ERROR | NOT_EXECUTED | INCOMPATIBLE if keys_written > 0 => OUTCOME_UNKNOWN,

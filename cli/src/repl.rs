@@ -349,8 +349,9 @@ impl Repl {
         Ok(())
     }
 
-    /// Asks for a confirmation if the number of repetitions is above [`MAX_UNCONFIRMED_REPETITIONS`], unless the
-    /// user entered it at a prompt. Scripts need no confirmation.
+    /// Asks for a confirmation if the number of repetitions is above
+    /// [`MAX_UNCONFIRMED_REPETITIONS`], unless the user entered it at a prompt. Scripts need no
+    /// confirmation.
     fn confirm(&mut self, verb: &str, request: &RepeatedRequest) -> Result<(), Failure> {
         let RepeatedRequest { key, repetitions, count_was_prompted, .. } = request;
         if *repetitions <= MAX_UNCONFIRMED_REPETITIONS
@@ -375,7 +376,8 @@ impl Repl {
         }
     }
 
-    /// Parses the arguments of a command. If it has none and `self.prompts_for_args` is true, prompts for them.
+    /// Parses the arguments of a command. If it has none and `self.prompts_for_args` is true,
+    /// prompts for them.
     fn read_request(
         &mut self,
         words: Vec<String>,

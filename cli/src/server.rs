@@ -35,8 +35,8 @@ const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The default log level.
 const DEFAULT_LOG_LEVEL: &str = "info";
 
-/// Runs the node until it stops, and returns the documented exit code. `signals` contains the signals
-/// that arrived since the process started.
+/// Runs the node until it stops, and returns the documented exit code. `signals` contains the
+/// signals that arrived since the process started.
 pub(super) fn run(args: &ServerArgs, signals: StopSignals) -> ExitCode {
     let streams = NonblockingWriter::new("log", io::stderr()).and_then(|err| {
         Ok(OutputStreams { err, out: NonblockingWriter::new("out", io::stdout())? })
@@ -352,8 +352,8 @@ fn find_address(endpoints: &[String], dir: &Path, timeout: Duration) -> Result<S
             return Ok(address);
         }
         // If the node has run before, this machine has lost the node's old address. Perhaps a VPN
-        // is not connected yet, and `detect_local_address` returns an address in the wrong network. So use
-        // that address only after a third of `timeout` has passed.
+        // is not connected yet, and `detect_local_address` returns an address in the wrong network.
+        // So use that address only after a third of `timeout` has passed.
         let is_first_start = !dir.join("addresses").exists();
         if let Some(address) = detect_local_address(endpoints)
             && (is_first_start || started_at.elapsed() >= timeout / 3)

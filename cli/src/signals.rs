@@ -12,7 +12,8 @@ use std::io::{self, Read};
 use std::sync::Arc;
 use std::thread;
 
-/// Signals that ask the process to stop. They are held back until [`StopSignals::spawn_handler`] handles them.
+/// Signals that ask the process to stop. They are held back until [`StopSignals::spawn_handler`]
+/// handles them.
 #[derive(Debug)]
 pub(crate) struct StopSignals {
     signals: io::Result<Signals>,
@@ -28,8 +29,8 @@ impl StopSignals {
         Self { signals: Signals::new(stop_signals()), has_terminal: File::open("/dev/tty").is_ok() }
     }
 
-    /// Calls `on_stop` with the reason for each request to stop, including requests that have arrived
-    /// since the call of [`StopSignals::install`].
+    /// Calls `on_stop` with the reason for each request to stop, including requests that have
+    /// arrived since the call of [`StopSignals::install`].
     pub(crate) fn spawn_handler(
         self,
         watch_stdin: bool,

@@ -159,7 +159,8 @@ impl AsyncClient {
     }
 }
 
-/// A [`WatchStream`] for async programs. It has its own thread, which ends when this value is dropped.
+/// A [`WatchStream`] for async programs. It has its own thread, which ends when this value is
+/// dropped.
 #[derive(Debug)]
 pub struct AsyncWatchStream {
     queue: Arc<EventQueue>,
@@ -228,10 +229,10 @@ impl Drop for CloseOnDrop {
 }
 
 impl AsyncWatchStream {
-    /// Starts a watch. Its first report is [`WatchEvent::Upto`] with a revision. The watch then reports
-    /// all changes after this revision. To miss no change after an earlier read or write, call
-    /// [`AsyncWatchStream::new`] with a [`WatchStream`] that begins at the revision of that read or
-    /// write.
+    /// Starts a watch. Its first report is [`WatchEvent::Upto`] with a revision. The watch then
+    /// reports all changes after this revision. To miss no change after an earlier read or write,
+    /// call [`AsyncWatchStream::new`] with a [`WatchStream`] that begins at the revision of that
+    /// read or write.
     pub fn start(options: ClientOptions, watch: Watch) -> Result<Self, ClientError> {
         Self::new(WatchStream::new(options, watch, None)?)
     }

@@ -173,8 +173,8 @@ impl Conn {
             event.is_read_closed() || event.is_error() || event.is_priority();
     }
 
-    /// Reads until the socket is empty, about `budget` bytes were read, or an expected large message
-    /// is complete.
+    /// Reads until the socket is empty, about `budget` bytes were read, or an expected large
+    /// message is complete.
     pub fn read(&mut self, budget: usize) -> io::Result<ReadStatus> {
         let mut bytes_read = 0;
         loop {

@@ -77,8 +77,8 @@ impl EndpointFailure {
 }
 
 impl Endpoints {
-    /// Creates the list of endpoints. If `follows_members` is true, the client may also connect to other
-    /// members of the ensemble.
+    /// Creates the list of endpoints. If `follows_members` is true, the client may also connect to
+    /// other members of the ensemble.
     pub(super) fn new(names: Vec<String>, follows_members: bool, cache: MemberCache) -> Self {
         let endpoint = |name: &String| {
             // An endpoint whose node is known to be removed counts as having failed once.

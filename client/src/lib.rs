@@ -218,8 +218,8 @@ impl Client {
         }
         let request_id = self.send(op)?;
         let result = self.wait_for_result(request_id, is_write);
-        // If the call has failed before its time limit, the node may still answer. `record_completion` removes
-        // the request, so that the client ignores this answer.
+        // If the call has failed before its time limit, the node may still answer.
+        // `record_completion` removes the request, so that the client ignores this answer.
         self.record_completion(request_id, &result);
         result
     }

@@ -129,8 +129,9 @@ pub trait Operations {
     }
 
     /// Deletes a key and everything below it. If there are more than
-    /// [`MAX_KEYS_PER_DELETE`](zabkeeper_core::store::MAX_KEYS_PER_DELETE) keys, they are deleted in several
-    /// writes, children before their parents. Other clients can then see a partly deleted tree.
+    /// [`MAX_KEYS_PER_DELETE`](zabkeeper_core::store::MAX_KEYS_PER_DELETE) keys, they are deleted
+    /// in several writes, children before their parents. Other clients can then see a partly
+    /// deleted tree.
     ///
     /// If an error occurs after some keys have been deleted, the result is
     /// [`ClientError::Unknown`].

@@ -12,8 +12,8 @@ use zabkeeper_core::types::{Micros, SessionId};
 pub struct ClientOptions {
     /// The addresses at which nodes serve clients, as `host:port`. The client uses one endpoint
     /// until it fails, and then the next. If the members of the ensemble change while the client is
-    /// running, it learns the new addresses. If the endpoints belong to different ensembles, requests
-    /// fail with [`ClientError::MixedEnsembles`].
+    /// running, it learns the new addresses. If the endpoints belong to different ensembles,
+    /// requests fail with [`ClientError::MixedEnsembles`].
     pub endpoints: Vec<String>,
     /// True to shuffle the endpoints, so that many clients spread over the nodes. If false, the
     /// client begins with the first endpoint, so the nearest node can be listed first.

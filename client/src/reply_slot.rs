@@ -66,8 +66,8 @@ impl Drop for ReplySender {
     }
 }
 
-/// An operation in progress. Wait for its result with [`PendingReply::wait`], or with `.await`. Dropping
-/// it does not cancel the operation.
+/// An operation in progress. Wait for its result with [`PendingReply::wait`], or with `.await`.
+/// Dropping it does not cancel the operation.
 #[derive(Debug)]
 pub struct PendingReply(Arc<ReplySlot>);
 

@@ -124,8 +124,9 @@ impl Resolver {
         }
     }
 
-    /// Returns the results of completed lookups for which a connection is still waiting. If a lookup
-    /// takes longer than [`LOOKUP_FALLBACK_DELAY`], returns the earlier addresses of the name, if there are any.
+    /// Returns the results of completed lookups for which a connection is still waiting. If a
+    /// lookup takes longer than [`LOOKUP_FALLBACK_DELAY`], returns the earlier addresses of the
+    /// name, if there are any.
     pub(super) fn take_results(&mut self) -> Vec<(ConnId, usize, LookupResult)> {
         let mut results = Vec::new();
         while let Ok((key, result, resolved_at)) = self.result_receiver.try_recv() {
@@ -154,8 +155,8 @@ impl Resolver {
         results
     }
 
-    /// Time until [`Resolver::take_results`] returns earlier addresses for a lookup in progress. `None` if no
-    /// connection waits for a name with earlier addresses.
+    /// Time until [`Resolver::take_results`] returns earlier addresses for a lookup in progress.
+    /// `None` if no connection waits for a name with earlier addresses.
     pub(super) fn time_until_fallback(&self) -> Option<Duration> {
         let with_fallback = self
             .pending_lookups

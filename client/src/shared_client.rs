@@ -77,7 +77,8 @@ impl SharedClient {
         Self::start_with(options, &MemberCache::new())
     }
 
-    /// Like [`SharedClient::start`], but shares what it learns about the ensemble with other clients.
+    /// Like [`SharedClient::start`], but shares what it learns about the ensemble with other
+    /// clients.
     pub fn start_with(options: ClientOptions, cache: &MemberCache) -> Result<Self, ClientError> {
         let timeout = options.timeout;
         let mut client = Client::connect_with(options, cache)?;
@@ -141,8 +142,8 @@ impl SharedClient {
             reply_sender.send(Err(ClientError::from_poll_error(error)));
             return pending;
         }
-        // If the client's thread has ended, the job is dropped together with `reply_sender`, the sender
-        // of its result. The caller then gets an error.
+        // If the client's thread has ended, the job is dropped together with `reply_sender`, the
+        // sender of its result. The caller then gets an error.
         let _ = self.job_sender.send((kind, self.timeout, reply_sender));
         let _ = self.waker.0.wake();
         pending
@@ -282,8 +283,8 @@ impl ClientThread {
         *self.session_state.lock().unwrap_or_else(PoisonError::into_inner) = self.client.session();
     }
 
-    /// Accepts new jobs, but not more than [`MAX_JOBS_PER_ITERATION`]. Otherwise, a long queue would delay answers
-    /// and keepalives.
+    /// Accepts new jobs, but not more than [`MAX_JOBS_PER_ITERATION`]. Otherwise, a long queue
+    /// would delay answers and keepalives.
     fn accept_jobs(&mut self) -> JobQueueStatus {
         for _ in 0..MAX_JOBS_PER_ITERATION {
             let (kind, timeout, reply_sender) = match self.job_receiver.try_recv() {

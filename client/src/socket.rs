@@ -28,7 +28,8 @@ const MAX_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 const MAX_KERNEL_BACKLOG_BYTES: usize = 64 << 10;
 
 /// Maximum time for which the client assumes that the kernel is still sending the last bytes of a
-/// large request. In this time, a link with 128 kbit/s transfers [`MAX_KERNEL_BACKLOG_BYTES`] bytes.
+/// large request. In this time, a link with 128 kbit/s transfers [`MAX_KERNEL_BACKLOG_BYTES`]
+/// bytes.
 const MAX_KERNEL_DRAIN_TIME: Duration = Duration::from_secs(4);
 
 /// A connection to a node. Until a node has answered, there can be several attempts in progress,
@@ -62,8 +63,9 @@ pub(super) struct NodeSocket {
 
 impl NodeSocket {
     /// Creates a connection whose first attempt, `conn`, is already in progress. Until a node
-    /// answers, the client also tries the addresses in `untried_addrs`, one after another. The pauses
-    /// between these attempts are so short that all attempts begin within the time `connect_timeout`.
+    /// answers, the client also tries the addresses in `untried_addrs`, one after another. The
+    /// pauses between these attempts are so short that all attempts begin within the time
+    /// `connect_timeout`.
     pub(super) fn new(
         endpoint: usize,
         conn: Conn,

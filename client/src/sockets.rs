@@ -283,7 +283,8 @@ impl SocketSet {
         self.conns.values_mut().filter(is_due).for_each(NodeSocket::send_status_request);
     }
 
-    /// Forgets earlier failures, so that [`Endpoints::fail_fast_error`] considers only later attempts.
+    /// Forgets earlier failures, so that [`Endpoints::fail_fast_error`] considers only later
+    /// attempts.
     pub(super) fn clear_failures(&mut self) {
         self.endpoints.clear_failures();
     }

@@ -16,9 +16,9 @@ use zabkeeper_core::client::{Action, Event, Position, WatchEvent, Watcher};
 use zabkeeper_core::types::{ClusterId, Instant, Micros, Revision};
 use zabkeeper_proto::client::ClientRequest;
 
-/// While a watch is not connected, each pause between two calls of [`WatchStream::next_within`] counts
-/// as at most 1 / `PAUSE_LIMIT_DIVISOR` of the time limit for opening a connection. So the watch can connect even
-/// if its caller makes only short calls with long pauses.
+/// While a watch is not connected, each pause between two calls of [`WatchStream::next_within`]
+/// counts as at most 1 / `PAUSE_LIMIT_DIVISOR` of the time limit for opening a connection. So the
+/// watch can connect even if its caller makes only short calls with long pauses.
 const PAUSE_LIMIT_DIVISOR: u64 = 5;
 
 /// If no message has arrived for this time, the watch may be outdated. Nodes send a heartbeat every
@@ -109,8 +109,8 @@ impl WatchStream {
         Self::start_with(options, watch, Some(position), &MemberCache::new())
     }
 
-    /// Like [`WatchStream::resume`], but shares what it learns about the ensemble with other clients.
-    /// Without a position, the watch starts at the current revision.
+    /// Like [`WatchStream::resume`], but shares what it learns about the ensemble with other
+    /// clients. Without a position, the watch starts at the current revision.
     pub fn start_with(
         options: ClientOptions,
         mut watch: Watch,
@@ -193,7 +193,8 @@ impl WatchStream {
         self.is_request_answered && self.sockets.is_open()
     }
 
-    /// True if the watch is live, and its last message certainly arrived less than [`MAX_MESSAGE_AGE`] ago.
+    /// True if the watch is live, and its last message certainly arrived less than
+    /// [`MAX_MESSAGE_AGE`] ago.
     pub(super) fn is_up_to_date(&self) -> bool {
         self.is_live() && self.clock.monotonic().since(self.last_message_at) < MAX_MESSAGE_AGE
     }
@@ -239,8 +240,8 @@ impl WatchStream {
             let timer = Duration::from_micros(timer.get());
             let socket_events =
                 self.sockets.wait(Some(remaining.map_or(timer, |remaining| remaining.min(timer))));
-            // The messages in `socket_events` arrived at an unknown time after the end of the previous
-            // wait.
+            // The messages in `socket_events` arrived at an unknown time after the end of the
+            // previous wait.
             let previous_poll_at =
                 std::mem::replace(&mut self.last_poll_at, self.clock.monotonic());
             let mut mixed_ensembles = None;

@@ -21,8 +21,8 @@
 //!
 //! # Where to begin
 //!
-//! A runtime drives a [`Replica`], and an application implements [`Application`]. [`store::Store`] is the
-//! application that Zabkeeper replicates.
+//! A runtime drives a [`Replica`], and an application implements [`Application`]. [`store::Store`]
+//! is the application that Zabkeeper replicates.
 //!
 //! The crate consists of layers. Each depends only on those above it in this table:
 //!

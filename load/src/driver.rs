@@ -62,8 +62,8 @@ pub trait Driver: Clone {
     /// from 0, and no two unanswered requests have the same slot.
     fn encode_request(&mut self, slot: u32, op: Op, key: u32, out: &mut Vec<u8>);
 
-    /// Processes the complete messages at the start of `input`. Reports their meaning to `on_message`, and
-    /// returns their total size in bytes.
+    /// Processes the complete messages at the start of `input`. Reports their meaning to
+    /// `on_message`, and returns their total size in bytes.
     fn receive(
         &mut self,
         input: &[u8],

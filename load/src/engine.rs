@@ -209,8 +209,9 @@ impl<D: Driver> Engine<D> {
         Ok(self.recovered_at.map(|recovered_at| Duration::from_micros(recovered_at - failure_at)))
     }
 
-    /// Sends and receives until the given time. Returns earlier if `create_keys` has written all keys, if
-    /// the acknowledgement that `measure_write_outage` waits for arrives, or if a stop is requested.
+    /// Sends and receives until the given time. Returns earlier if `create_keys` has written all
+    /// keys, if the acknowledgement that `measure_write_outage` waits for arrives, or if a stop is
+    /// requested.
     pub(crate) fn run_until(&mut self, deadline: u64) -> Result<(), Error> {
         let mut next_check_at = 0;
         loop {

@@ -4,9 +4,10 @@
 //! An [`Engine`] runs on one thread, which polls all connections. It works with any system: for
 //! each connection, a [`Driver`] encodes the requests and decodes the answers.
 //!
-//! [`Engine::create_keys`] writes the keys. [`Engine::measure`] runs a load on these keys and returns an
-//! [`Measurement`]. [`Engine::measure_write_outage`] measures how long a failure interrupts writes. `zabkeeper bench`
-//! uses this crate for Zabkeeper, and `peers/` uses it for the other systems.
+//! [`Engine::create_keys`] writes the keys. [`Engine::measure`] runs a load on these keys and
+//! returns an [`Measurement`]. [`Engine::measure_write_outage`] measures how long a failure
+//! interrupts writes. `zabkeeper bench` uses this crate for Zabkeeper, and `peers/` uses it for the
+//! other systems.
 
 mod conn;
 mod driver;

@@ -125,8 +125,8 @@ impl<D: Driver> Engine<D> {
     }
 }
 
-/// Reports the results of the last `interval_micros` microseconds in one line. `elapsed_micros` is the time since the
-/// start of the measurement, in microseconds.
+/// Reports the results of the last `interval_micros` microseconds in one line. `elapsed_micros` is
+/// the time since the start of the measurement, in microseconds.
 #[allow(clippy::cast_precision_loss, reason = "for people")]
 fn report_progress(
     stats: &RequestStats,
@@ -150,8 +150,8 @@ fn cpu_times(nodes: &[NodeProcess]) -> Vec<Option<Duration>> {
     nodes.iter().map(|node| usage::process_cpu_time(node.pid)).collect()
 }
 
-/// Resources that each node used. `cpu_before` contains the CPU times at the start of the measurement.
-/// Nodes whose processes cannot be inspected are omitted.
+/// Resources that each node used. `cpu_before` contains the CPU times at the start of the
+/// measurement. Nodes whose processes cannot be inspected are omitted.
 fn usage_since(nodes: &[NodeProcess], cpu_before: &[Option<Duration>]) -> Vec<NodeUsage> {
     let node_usage = |(node, cpu_before): (&NodeProcess, &Option<Duration>)| {
         let cpu = usage::process_cpu_time(node.pid)?.saturating_sub((*cpu_before)?);

@@ -216,8 +216,8 @@ fn put_frame(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, body: &[u8]) {
     out.extend_from_slice(body);
 }
 
-/// Headers of a request (RFC 7541). The `is_first` request of a connection adds the constant headers
-/// to the header table. Later requests refer to them by index.
+/// Headers of a request (RFC 7541). The `is_first` request of a connection adds the constant
+/// headers to the header table. Later requests refer to them by index.
 fn encode_headers(path: &[u8], is_first: bool) -> Vec<u8> {
     let mut block = vec![0x83, 0x86, 0x04, path.len() as u8]; // POST, http, and this path
     block.extend_from_slice(path);

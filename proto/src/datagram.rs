@@ -63,10 +63,10 @@ impl Datagram {
     }
 }
 
-/// Encodes a datagram in at most [`MAX_DATAGRAM_BYTES`] bytes. If a list of members is too long, this
-/// function first omits the details that are not needed to find the members. If that is not enough,
-/// it omits learners, and then the oldest voters, which the receiver probably knows. The datagram
-/// contains the number of omitted members.
+/// Encodes a datagram in at most [`MAX_DATAGRAM_BYTES`] bytes. If a list of members is too long,
+/// this function first omits the details that are not needed to find the members. If that is not
+/// enough, it omits learners, and then the oldest voters, which the receiver probably knows. The
+/// datagram contains the number of omitted members.
 pub fn encode_datagram(datagram: &Datagram) -> Vec<u8> {
     encode(datagram, None)
 }

@@ -37,8 +37,8 @@ pub fn first_frame_len(frames: &[u8]) -> usize {
     HEADER_BYTES.saturating_add(length).min(frames.len())
 }
 
-/// True if the frame header at the start of `bytes` has the kind `Fragment`. Does not check the rest
-/// of the frame.
+/// True if the frame header at the start of `bytes` has the kind `Fragment`. Does not check the
+/// rest of the frame.
 pub fn is_fragment(bytes: &[u8]) -> bool {
     bytes.get(HEADER_BYTES - 1) == Some(&(Kind::Fragment as u8))
 }

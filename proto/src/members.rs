@@ -196,8 +196,8 @@ impl TryFrom<wire::ChangeStatus> for ChangeStatus {
     }
 }
 
-/// Converts the field `activated_version_to_wire` of `Message::Pong` to its protobuf form. Returns `None` if
-/// `version` is zero.
+/// Converts the field `activated_version_to_wire` of `Message::Pong` to its protobuf form. Returns
+/// `None` if `version` is zero.
 pub(crate) fn activated_version_to_wire(version: Txid) -> Option<wire::Txid> {
     (!version.is_zero()).then(|| version.into())
 }

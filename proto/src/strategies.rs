@@ -35,8 +35,8 @@ use zabkeeper_core::zab::{
     TargetRole, Vote,
 };
 
-/// Simulates damage during transmission: overwrites the bytes with `replacement`, starting at position
-/// `at`.
+/// Simulates damage during transmission: overwrites the bytes with `replacement`, starting at
+/// position `at`.
 pub fn corrupt_bytes(mut bytes: Vec<u8>, at: prop::sample::Index, replacement: Vec<u8>) -> Vec<u8> {
     let at = at.index(bytes.len() + 1);
     let end = (at + replacement.len()).min(bytes.len());
@@ -336,7 +336,8 @@ fn micros() -> impl Strategy<Value = Micros> + Clone {
     any_u64().prop_map(Micros::new)
 }
 
-/// A datagram to encode. `omitted_members` is 0, because only the encoder omits members from a list.
+/// A datagram to encode. `omitted_members` is 0, because only the encoder omits members from a
+/// list.
 pub fn datagram() -> BoxedStrategy<Datagram> {
     let rejected = (node(), rejection());
     prop_oneof![

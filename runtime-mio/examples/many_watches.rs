@@ -148,8 +148,8 @@ impl Drop for WatchConnections {
     }
 }
 
-/// Reads the replies to watches. Sends a message through the channel `notifier` when a watch is set or
-/// reports a change.
+/// Reads the replies to watches. Sends a message through the channel `notifier` when a watch is set
+/// or reports a change.
 fn read_watch_replies(mut input: impl Read, notifier: &Sender<()>) -> Result<(), BoxError> {
     let (mut bytes, mut registered) = (Vec::new(), std::collections::BTreeSet::new());
     let mut chunk = [0; 1 << 16];

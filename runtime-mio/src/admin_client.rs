@@ -41,8 +41,8 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 /// Sends operators' requests to the leader of an ensemble.
 #[derive(Clone, Debug)]
 pub struct AdminClient {
-    /// The addresses at which nodes serve clients. [`Self::learn_endpoints`] adds the addresses of the leader
-    /// and of all members.
+    /// The addresses at which nodes serve clients. [`Self::learn_endpoints`] adds the addresses of
+    /// the leader and of all members.
     endpoints: Vec<Endpoint>,
     timeout: Duration,
     /// The ensemble to which requests are sent, if known.
@@ -212,8 +212,8 @@ impl AdminClient {
         })
     }
 
-    /// Calls `action` with the address and the status of the leader. Retries until `action` returns a
-    /// result, or until the timeout.
+    /// Calls `action` with the address and the status of the leader. Retries until `action` returns
+    /// a result, or until the timeout.
     fn with_leader<T>(
         &mut self,
         action: impl Fn(&str, Status) -> Result<Option<T>, AdminError>,

@@ -11,8 +11,8 @@
 //! `Peer` lists the other nodes, and may also include this one. These fields are optional, and
 //! unknown to gometa:
 //!
-//! - `Id` in `NodeEntry` and in every `Peer`. Without ids, the nodes are numbered from 1, in the order
-//!   of their election addresses.
+//! - `Id` in `NodeEntry` and in every `Peer`. Without ids, the nodes are numbered from 1, in the
+//!   order of their election addresses.
 //! - `Host.ListenIp`: the IP address to listen on. By default, the node listens on the addresses in
 //!   `NodeEntry`.
 //! - `DataDir`: by default `zabkeeper-data/<id>`. A relative path is resolved from the directory

@@ -146,8 +146,8 @@ impl<R: Read> Utf8Reader<R> {
         Ok(found.map_or(Encoding::Utf8, |(_, encoding)| encoding))
     }
 
-    /// Converts the next part of the text and stores it in `decoded`. Leaves `decoded` empty at the end
-    /// of the text.
+    /// Converts the next part of the text and stores it in `decoded`. Leaves `decoded` empty at the
+    /// end of the text.
     fn convert_utf16_chunk(&mut self, to_code_unit: fn([u8; 2]) -> u16) -> io::Result<()> {
         let mut text = String::new();
         while text.is_empty() {

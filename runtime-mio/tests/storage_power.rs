@@ -27,7 +27,8 @@ const POWER_CUT_COUNT: u64 = 45;
 const CUTS_BEFORE_LARGE_CHECKPOINTS: u64 = 41;
 /// The number of different keys. Successive entries write to these keys in turn.
 const KEY_COUNT: u64 = 300;
-/// Every `LARGE_CHECKPOINT_PERIOD`-th checkpoint is large: it also changes many large values, the ballast elements.
+/// Every `LARGE_CHECKPOINT_PERIOD`-th checkpoint is large: it also changes many large values, the
+/// ballast elements.
 const LARGE_CHECKPOINT_PERIOD: u64 = 4;
 /// The number of ballast elements. They make a checkpoint so large that a power cut can interrupt
 /// it. Even then, a restart must find either all or none of its changes.

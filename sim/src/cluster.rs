@@ -423,7 +423,8 @@ impl Cluster {
         }
     }
 
-    /// Pauses a node's process for `duration`. Its timers and messages are delayed until it resumes.
+    /// Pauses a node's process for `duration`. Its timers and messages are delayed until it
+    /// resumes.
     pub fn pause(&mut self, node: u32, duration: Duration) {
         self.world.pause_process(NodeId::new(node), to_micros(duration));
     }

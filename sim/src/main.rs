@@ -335,8 +335,8 @@ fn repro_args_for(seed: u64, mutant: Option<&str>) -> String {
     format!("run --seed {seed}{mutant}")
 }
 
-/// Runs a plan and prints the result. `repro_args` contains the command-line arguments that reproduce
-/// the run.
+/// Runs a plan and prints the result. `repro_args` contains the command-line arguments that
+/// reproduce the run.
 fn run_plan(plan: &Plan, output: &OutputOptions, repro_args: &str) -> bool {
     let report = run(plan, true);
     if output.timeline {
@@ -404,7 +404,8 @@ fn run_shrink(
     true
 }
 
-/// Prints the result of a run. `repro_args` contains the command-line arguments that reproduce the run.
+/// Prints the result of a run. `repro_args` contains the command-line arguments that reproduce the
+/// run.
 fn print_report(report: &RunReport, repro_args: &str) {
     println!(
         "seed {}: {} steps, {:.1} simulated seconds, {} leaders, {} entries committed, trace {:016x}",

@@ -28,7 +28,8 @@ pub(super) fn render_svg(load: &LoadArgs, outcomes: &[Measurement]) -> String {
 struct Scale {
     /// The right end of the x axis, in requests per second.
     max_rate: f64,
-    /// The y axis begins at `10^min_exponent` microseconds, and ends at `10^max_exponent` microseconds.
+    /// The y axis begins at `10^min_exponent` microseconds, and ends at `10^max_exponent`
+    /// microseconds.
     min_exponent: i32,
     max_exponent: i32,
 }

@@ -19,7 +19,8 @@ pub(super) struct CachingEncoder {
     encoder: RequestEncoder,
 }
 
-/// Consecutive encoded requests. `end_offsets[i]` is the offset at which the request for key `i` ends.
+/// Consecutive encoded requests. `end_offsets[i]` is the offset at which the request for key `i`
+/// ends.
 #[derive(Debug)]
 struct FrameCache {
     bytes: Vec<u8>,

@@ -11,8 +11,8 @@ use tempfile::TempDir;
 use zabkeeper_runtime_mio::config::ServerConfig;
 use zabkeeper_runtime_mio::text;
 
-/// Number of ports that are reserved for an ensemble, including unused ones. The first one, `base_port`,
-/// serves as a lock. Node i uses the four ports that follow base + 10 (i - 1).
+/// Number of ports that are reserved for an ensemble, including unused ones. The first one,
+/// `base_port`, serves as a lock. Node i uses the four ports that follow base + 10 (i - 1).
 const PORTS_PER_ENSEMBLE: u16 = 100;
 /// Upper limit of the search for free ports. It is below the ports that the system assigns
 /// automatically.

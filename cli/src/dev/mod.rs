@@ -233,8 +233,8 @@ fn is_node_running(node: &NodeProcess) -> bool {
     node.is_running() || lock_holder_pid(&node.spec.data_dir).is_some()
 }
 
-/// Stops a node that the user has restarted by hand. [`DevOutput::report_exited`] prints the command for such a
-/// restart.
+/// Stops a node that the user has restarted by hand. [`DevOutput::report_exited`] prints the
+/// command for such a restart.
 fn stop_restarted_node(spec: &NodeSpec, output: &DevOutput) {
     let find_pid =
         || lock_holder_pid(&spec.data_dir).and_then(|pid| Pid::from_raw(pid.try_into().ok()?));

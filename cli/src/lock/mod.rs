@@ -230,8 +230,9 @@ impl KeyOwner {
     }
 
     /// Like [`Lock::acquire_while`], but first waits until the ensemble answers a read. Each read
-    /// has the short time limit `probe_timeout`, so that `keep_waiting` is called often while the ensemble cannot
-    /// be reached. Creating the key has the full time limit, because disks may be slow.
+    /// has the short time limit `probe_timeout`, so that `keep_waiting` is called often while the
+    /// ensemble cannot be reached. Creating the key has the full time limit, because disks may be
+    /// slow.
     fn acquire_while(
         &self,
         mut keep_waiting: impl FnMut(&BlockReason) -> bool,
@@ -440,8 +441,8 @@ impl BlockedNotice {
         self.report_at.is_none()
     }
 
-    /// Like `maybe_report`, but reports at once. Used if the command has already ended, because this is the
-    /// last opportunity to report the reason.
+    /// Like `maybe_report`, but reports at once. Used if the command has already ended, because
+    /// this is the last opportunity to report the reason.
     fn report_now(&mut self, blocked: &BlockReason) {
         self.report_at = self.report_at.map(|_| Instant::now());
         self.maybe_report(blocked);

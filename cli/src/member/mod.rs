@@ -347,9 +347,9 @@ fn print_change_state(
     Ok(())
 }
 
-/// Treats the error `already_done` as success, because it means that the goal is already reached. This
-/// happens if somebody else has sent the same request, or if the request is repeated because its
-/// first answer was lost.
+/// Treats the error `already_done` as success, because it means that the goal is already reached.
+/// This happens if somebody else has sent the same request, or if the request is repeated because
+/// its first answer was lost.
 fn allow_already_done(
     result: Result<(), AdminError>,
     already_done: &ChangeError,

@@ -295,8 +295,8 @@ fn local_write_failure_is_not_reported_as_a_node_error() {
     }
 }
 
-/// Starts a backup to `file` from a simulated admin port. Returns the process, whose lines are those
-/// of stderr, and the connection after the request.
+/// Starts a backup to `file` from a simulated admin port. Returns the process, whose lines are
+/// those of stderr, and the connection after the request.
 fn backup_from_mock(file: &Path, options: &[&str]) -> (TestProcess, TcpStream) {
     let node = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = node.local_addr().unwrap().to_string();

@@ -49,7 +49,8 @@ impl MockNode {
         Self::start(on_request, |request| reply(request, RequestResult::Unknown))
     }
 
-    /// Starts a node that replies with `on_handshake` to the status request at the start of a connection.
+    /// Starts a node that replies with `on_handshake` to the status request at the start of a
+    /// connection.
     fn on_handshake(on_handshake: RequestHandler) -> Self {
         Self::start(reply_ok, on_handshake)
     }

@@ -17,8 +17,8 @@ use std::thread;
 /// saves time, because a test mostly waits for the disk.
 const PARALLEL_CASES: usize = 4;
 
-/// The data directories of nodes that were stopped one after another. `last_keys[i]` is the number of
-/// the last key that node `i` has stored.
+/// The data directories of nodes that were stopped one after another. `last_keys[i]` is the number
+/// of the last key that node `i` has stored.
 struct StoppedNodes {
     dirs: Vec<PathBuf>,
     last_keys: Vec<usize>,

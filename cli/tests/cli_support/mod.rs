@@ -128,8 +128,8 @@ impl TestProcess {
         send_signal(self.child.id(), name);
     }
 
-    /// Waits for the end of the process, and returns its exit code. If signal N has ended it, returns
-    /// 128 + N, like a shell.
+    /// Waits for the end of the process, and returns its exit code. If signal N has ended it,
+    /// returns 128 + N, like a shell.
     pub(crate) fn wait_for_exit(&mut self) -> Option<i32> {
         let mut status = None;
         wait_until("the process ends", || {

@@ -1,4 +1,5 @@
-//! Support for tests of membership changes: nodes that join, operator commands, and a writing client.
+//! Support for tests of membership changes: nodes that join, operator commands, and a writing
+//! client.
 
 use crate::cli_support::{RunOutput, TestProcess, run, zabkeeper_command};
 use crate::ensemble_support::key;

@@ -23,14 +23,16 @@ pub(crate) struct Ensemble {
 }
 
 impl Ensemble {
-    /// Starts three nodes. `extra_config` is added to each configuration, for example `"Limits": {...}`.
+    /// Starts three nodes. `extra_config` is added to each configuration, for example `"Limits":
+    /// {...}`.
     pub(crate) fn start(extra_config: &str) -> Self {
         let mut ensemble = Self::prepare(extra_config);
         ensemble.start_all();
         ensemble
     }
 
-    /// Like [`Ensemble::start`], but every node runs under `uses_strace`: see [`Ensemble::trace_path`].
+    /// Like [`Ensemble::start`], but every node runs under `uses_strace`: see
+    /// [`Ensemble::trace_path`].
     pub(crate) fn start_traced() -> Self {
         let mut ensemble = Self::prepare("");
         ensemble.uses_strace = true;

@@ -73,9 +73,9 @@ impl HeldKey {
                     match client.create_with_mode(path, value.clone(), CreateMode::Ephemeral) {
                         Ok(written) => {
                             let (path, token) = (path.clone(), written.revision);
-                            // The watch begins just before the creation of the key. So it reports the
-                            // creation and all later changes, but not the deletion of the previous
-                            // holder's key.
+                            // The watch begins just before the creation of the key. So it reports
+                            // the creation and all later changes, but not the deletion of the
+                            // previous holder's key.
                             let start_position =
                                 Position::new(Revision::new(token.get() - 1), None);
                             let watch_stream = WatchStream::start_with(
@@ -322,8 +322,8 @@ mod tests {
     use zabkeeper_core::types::{SessionId, WallTime};
 
     /// Starts a simulated node, and returns options for its clients. The node opens sessions, and
-    /// answers reads of a key with `key_value`, but never answers a watch. If `refusal` is given, the
-    /// node refuses all writes for this reason.
+    /// answers reads of a key with `key_value`, but never answers a watch. If `refusal` is given,
+    /// the node refuses all writes for this reason.
     fn start_fake_node(key_value: Option<KeyValue>, refusal: Option<Refusal>) -> ClientOptions {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let options = ClientOptions::new(vec![listener.local_addr().unwrap().to_string()]);

@@ -65,8 +65,8 @@ impl Lock {
         Self::acquire_while(options, path, value, keep_waiting)
     }
 
-    /// Like [`Lock::acquire`], but waits as long as `keep_waiting` returns true. `keep_waiting` is called about
-    /// ten times per second, beginning after the first attempt.
+    /// Like [`Lock::acquire`], but waits as long as `keep_waiting` returns true. `keep_waiting` is
+    /// called about ten times per second, beginning after the first attempt.
     pub fn acquire_while(
         options: ClientOptions,
         path: &Path,

@@ -70,7 +70,8 @@ impl ServiceInstance {
 }
 
 impl Registration {
-    /// Creates the key, and starts the thread. Waits for the key as long as `keep_waiting` returns true.
+    /// Creates the key, and starts the thread. Waits for the key as long as `keep_waiting` returns
+    /// true.
     pub(super) fn start(
         mut instance: ServiceInstance,
         keep_waiting: impl FnMut(&BlockReason) -> bool,

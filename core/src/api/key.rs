@@ -169,7 +169,7 @@ mod tests {
     proptest! {
         #[test]
         fn key_from_path_replaces_slashes_with_nul(text in "(a|bb|cccccccc){1,3}(/(a|bb|ccccc)){0,6}") {
-            let path = crate::store::Path::parse(&text).unwrap();
+            let path = crate::api::Path::parse(&text).unwrap();
             prop_assert_eq!(Key::from_path(&text), Key::from(&*path.as_str().replace('/', "\0")));
         }
 

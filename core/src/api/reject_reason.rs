@@ -5,8 +5,8 @@ use core::fmt;
 
 /// A [`CommandError`], as the error types of the client library and of the simulator contain it.
 ///
-/// Programs may match this type exhaustively, so it cannot grow. Command errors that it lacks become
-/// [`RejectReason::Other`].
+/// Programs may match this type exhaustively, so it cannot grow. Command errors that it lacks
+/// become [`RejectReason::Other`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
 pub enum RejectReason {
@@ -25,7 +25,8 @@ pub enum RejectReason {
     /// Only a part of the subtree was deleted. The client must repeat the command.
     Unfinished = 7,
     /// A [`Step::Check`](super::Step::Check) failed because its condition does not hold, or a
-    /// [`DeleteExpired`](super::Command::DeleteExpired) failed because the key has not expired or was created again.
+    /// [`DeleteExpired`](super::Command::DeleteExpired) failed because the key has not expired or
+    /// was created again.
     Unmet = 8,
     /// The parent of a new key does not exist, and was not created. Either the transaction requires
     /// an existing parent, or too many parents are missing.

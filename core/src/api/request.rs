@@ -27,8 +27,8 @@ pub enum Command {
         recursive: bool,
     },
     /// Deletes a large subtree in parts. Each command deletes the last
-    /// [`MAX_KEYS_PER_CLEAR`](crate::store::MAX_KEYS_PER_CLEAR) keys of the subtree. Children sort after their parent,
-    /// so no remaining key loses its parent.
+    /// [`MAX_KEYS_PER_CLEAR`](crate::store::MAX_KEYS_PER_CLEAR) keys of the subtree. Children sort
+    /// after their parent, so no remaining key loses its parent.
     ///
     /// The client must repeat the command as long as its result is
     /// [`CommandError::PartiallyDeleted`](crate::store::CommandError::PartiallyDeleted).

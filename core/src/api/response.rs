@@ -25,8 +25,8 @@ pub enum Response {
     List(Option<Page>),
     /// Status of the replica that received the request.
     Status(Box<Status>),
-    /// Response to a command or query about a session: the state of the session. If the command ended
-    /// the session, this is the session's last state.
+    /// Response to a command or query about a session: the state of the session. If the command
+    /// ended the session, this is the session's last state.
     ///
     /// Also the answer to a numbered command that the session refused.
     Session(Result<SessionInfo, SessionError>),

@@ -30,7 +30,8 @@ pub struct Check {
     pub expected: ExpectedState,
 }
 
-/// Expected state of a key. All variants except [`ExpectedState::Absent`] require that the key exists.
+/// Expected state of a key. All variants except [`ExpectedState::Absent`] require that the key
+/// exists.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum ExpectedState {
     /// The key does not exist.
@@ -185,8 +186,8 @@ impl Check {
 }
 
 impl Step {
-    /// Path of the key that the step checks, reads or changes. For [`Step::AddSequential`], the path of the
-    /// parent.
+    /// Path of the key that the step checks, reads or changes. For [`Step::AddSequential`], the
+    /// path of the parent.
     pub const fn path(&self) -> &Path {
         match self {
             Self::Check(check) => &check.path,

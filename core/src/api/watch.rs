@@ -40,7 +40,8 @@ pub struct RevisionChanges {
     pub effects: Arc<[Effect]>,
 }
 
-/// A report of a watch. The reports skip no change, unless `status` is [`WatchStatus::ChangesLost`].
+/// A report of a watch. The reports skip no change, unless `status` is
+/// [`WatchStatus::ChangesLost`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WatchReport {
     /// Changes since the last report, oldest first. The list is empty if the report is a heartbeat,

@@ -8,7 +8,8 @@ use crate::types::{ClusterId, ConnId, Instant, Operation, Revision};
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
-/// The text of [`RequestResult::Invalid`] for a request that contains a revision of an earlier ensemble.
+/// The text of [`RequestResult::Invalid`] for a request that contains a revision of an earlier
+/// ensemble.
 pub const ENSEMBLE_REPLACED: &str = "the request refers to an ensemble that was set up again";
 
 impl<O: Operation> Client<O> {

@@ -2,8 +2,8 @@
 //!
 //! - On one connection, requests are sent in the order of their submission, and answered in the
 //!   same order. There is no guarantee about the order of requests on different connections.
-//! - A write that was sent and not answered ends as [`RequestResult::Unknown`]. The client does not send it
-//!   again, because it could then take effect twice.
+//! - A write that was sent and not answered ends as [`RequestResult::Unknown`]. The client does not
+//!   send it again, because it could then take effect twice.
 //! - Commands that can safely be repeated, such as the end of a session, are retried at other
 //!   endpoints until their deadline. The same applies to reads, unsent writes and refused requests.
 //! - After a refusal, the client opens a new connection even if it has a single endpoint, because
@@ -713,8 +713,8 @@ impl<O: Operation> Client<O> {
 }
 
 impl Config {
-    /// Returns the timeout to send to a node for a request. `remaining` is the time until the caller's
-    /// deadline.
+    /// Returns the timeout to send to a node for a request. `remaining` is the time until the
+    /// caller's deadline.
     ///
     /// A node without a leader holds the request until this timeout. With `may_switch`, the timeout
     /// is usually half of the remaining time, so that the client can then try another node.

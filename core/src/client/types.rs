@@ -48,8 +48,8 @@ impl Config {
         }
     }
 
-    /// Time limit for opening a connection. `connect_timeouts` is the number of attempts that have timed out
-    /// since the last successful one.
+    /// Time limit for opening a connection. `connect_timeouts` is the number of attempts that have
+    /// timed out since the last successful one.
     pub(super) fn scaled_connect_timeout(&self, connect_timeouts: usize) -> Micros {
         let doublings = (connect_timeouts / self.endpoints).min(MAX_CONNECT_TIMEOUT_DOUBLINGS);
         Micros::new(self.connect_timeout.get() << doublings)

@@ -216,7 +216,8 @@ impl Watcher {
         }
     }
 
-    /// Records the progress of a transfer. See [`Client::on_transfer_progress`](super::Client::on_transfer_progress).
+    /// Records the progress of a transfer. See
+    /// [`Client::on_transfer_progress`](super::Client::on_transfer_progress).
     pub fn on_transfer_progress(&mut self, now: Instant, conn: ConnId) {
         self.now = self.now.max(now);
         if self.conn == WatchConn::Open(conn) {
@@ -225,8 +226,8 @@ impl Watcher {
     }
 
     /// Handles [`Event::Connected`]. `ensemble` is the result of
-    /// [`ClientConnection::ensemble`](super::ClientConnection::ensemble). If the node does not belong to an ensemble yet,
-    /// the watch disconnects, since such a node cannot report changes.
+    /// [`ClientConnection::ensemble`](super::ClientConnection::ensemble). If the node does not
+    /// belong to an ensemble yet, the watch disconnects, since such a node cannot report changes.
     pub fn on_connected(
         &mut self,
         now: Instant,

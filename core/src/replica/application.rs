@@ -52,8 +52,9 @@ pub trait Application: Clone + fmt::Debug {
     /// empty each time the node becomes the leader.
     type LeaderState: Clone + fmt::Debug + Default;
 
-    /// The keepalives that this node has received from its clients. Unlike [`Application::LeaderState`], they are
-    /// kept when the node becomes the leader or stops leading.
+    /// The keepalives that this node has received from its clients. Unlike
+    /// [`Application::LeaderState`], they are kept when the node becomes the leader or stops
+    /// leading.
     type Keepalives: Clone + fmt::Debug + Default;
 
     /// Identifies a command of which a client may send several copies. Only the first copy that is
@@ -79,8 +80,9 @@ pub trait Application: Clone + fmt::Debug {
     /// load their data into the processor's cache together.
     fn prefetch<'a>(&self, _commands: impl Iterator<Item = &'a Payload>) {}
 
-    /// Applies a committed command that [`Application::supports`] accepts. `meta` is the revision and time of
-    /// its entry. Must never panic, and must have the same effect and answer on every replica.
+    /// Applies a committed command that [`Application::supports`] accepts. `meta` is the revision
+    /// and time of its entry. Must never panic, and must have the same effect and answer on every
+    /// replica.
     fn apply(&mut self, meta: EntryMeta, command: &Payload) -> Self::Response;
 
     /// Removes and returns the changes that the last command made, in an order in which a client
@@ -119,7 +121,8 @@ pub trait Application: Clone + fmt::Debug {
     }
 
     /// True if the effect of this command is useless unless its client gets the answer. If the
-    /// client stops waiting, the replica passes the answer to [`Application::undo_command`] instead.
+    /// client stops waiting, the replica passes the answer to [`Application::undo_command`]
+    /// instead.
     fn needs_undo_if_unanswered(_command: &[u8]) -> bool {
         false
     }
@@ -236,8 +239,9 @@ pub trait Application: Clone + fmt::Debug {
     /// The digest of the current state. Equal states have equal digests.
     fn digest(&self) -> Digest;
 
-    /// Freezes the elements that have changed since the last call, for [`Application::read_checkpoint`].
-    /// Commands continue to be applied, but do not affect the frozen elements.
+    /// Freezes the elements that have changed since the last call, for
+    /// [`Application::read_checkpoint`]. Commands continue to be applied, but do not affect the
+    /// frozen elements.
     ///
     /// The caller must read all frozen elements before it calls this method again.
     fn begin_checkpoint(&mut self);
@@ -246,8 +250,8 @@ pub trait Application: Clone + fmt::Debug {
     /// are the last elements.
     fn read_checkpoint(&mut self, max: usize) -> (Vec<ItemChange>, bool);
 
-    /// Freezes the current state for [`Application::read_snapshot`]. Commands continue to be applied, but
-    /// do not affect the frozen state.
+    /// Freezes the current state for [`Application::read_snapshot`]. Commands continue to be
+    /// applied, but do not affect the frozen state.
     fn open_snapshot(&mut self, id: ConnId);
 
     /// Reads the next elements of a frozen state: about `max_bytes` in total. Returns true if these
@@ -257,8 +261,8 @@ pub trait Application: Clone + fmt::Debug {
     /// Releases the frozen state with this id. Does nothing if there is none.
     fn close_snapshot(&mut self, id: ConnId);
 
-    /// Adds an element of a snapshot or checkpoint to a state that began as [`Application::empty`]. The
-    /// elements can come in any order.
+    /// Adds an element of a snapshot or checkpoint to a state that began as [`Application::empty`].
+    /// The elements can come in any order.
     fn load(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError>;
 
     /// True if this element of a checkpoint concerns only the node that wrote it. Snapshots do not
@@ -267,7 +271,7 @@ pub trait Application: Clone + fmt::Debug {
         false
     }
 
-    /// Completes the loading of a state at revision `revision`. Checks that the elements are consistent,
-    /// and that none is newer than `revision`.
+    /// Completes the loading of a state at revision `revision`. Checks that the elements are
+    /// consistent, and that none is newer than `revision`.
     fn finish_load(&mut self, revision: Revision) -> Result<(), LoadError>;
 }

@@ -71,8 +71,8 @@ pub struct Replica<A: Application> {
     shares_step_limits: bool,
     /// The application state that is being built from an arriving snapshot.
     incoming_snapshot: Option<IncomingSnapshot<A>>,
-    /// Data that the application keeps while this node leads, and the time by which [`Application::on_leader_step`]
-    /// must be called again.
+    /// Data that the application keeps while this node leads, and the time by which
+    /// [`Application::on_leader_step`] must be called again.
     leader_state: Option<(A::LeaderState, Option<Instant>)>,
     /// True once this node serves clients, and the application has applied the backlog of committed
     /// entries. Until then, the application proposes nothing and starts no timers, because its
@@ -83,7 +83,8 @@ pub struct Replica<A: Application> {
     keepalives: (A::Keepalives, Option<ConnId>),
     /// Commands in progress that clients may send more than once.
     in_flight: InFlightCommands<A::CommandId>,
-    /// Cancelled writes that must be undone once they are applied. See [`Application::needs_undo_if_unanswered`].
+    /// Cancelled writes that must be undone once they are applied. See
+    /// [`Application::needs_undo_if_unanswered`].
     orphaned_writes: BTreeSet<RequestId>,
     /// Writes that need not be logged because their answers are already known, together with these
     /// answers.
@@ -95,8 +96,8 @@ pub struct Replica<A: Application> {
 }
 
 impl<A: Application> Replica<A> {
-    /// Starts a replica from its disk. `app` is the application's state at `recovered.applied`. `seed`
-    /// must differ at each start.
+    /// Starts a replica from its disk. `app` is the application's state at `recovered.applied`.
+    /// `seed` must differ at each start.
     pub fn restore(
         config: Config,
         recovered: RecoveredState,
@@ -429,8 +430,9 @@ impl<A: Application> Replica<A> {
     }
 }
 
-/// True if both clocks show that at most `max_age` has passed since `since`. One clock is not enough:
-/// the monotonic clock stops while a virtual machine is paused, and the wall clock may be set back.
+/// True if both clocks show that at most `max_age` has passed since `since`. One clock is not
+/// enough: the monotonic clock stops while a virtual machine is paused, and the wall clock may be
+/// set back.
 fn is_age_within(since: Now, now: Now, max_age: Micros) -> bool {
     let wall = now.wall.as_millis().checked_sub(since.wall.as_millis());
     let by_wall = wall.is_some_and(|millis| Micros::millis(millis) <= max_age);

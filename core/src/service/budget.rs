@@ -20,8 +20,8 @@ const OVERTAKING_DIVISOR: usize = 8;
 pub(super) struct ResourceCharge {
     /// Total memory that is used or reserved. Does not include replies that are not encoded yet.
     pub(super) used_bytes: usize,
-    /// Part of `used_bytes` that is reserved without overtaking, or occupied by requests that wait for
-    /// other writes.
+    /// Part of `used_bytes` that is reserved without overtaking, or occupied by requests that wait
+    /// for other writes.
     pub(super) reserved_bytes: usize,
     /// Part of `used_bytes` that encoded replies occupy until the clients have read them.
     pub(super) unsent_bytes: usize,
@@ -69,8 +69,8 @@ impl MemoryBudget {
         (self.limit_bytes - self.limit_bytes / 4).saturating_sub(self.used_bytes())
     }
 
-    /// Size in bytes of the largest reservation that may overtake others. An eighth of the budget is
-    /// kept for requests that need no reservation.
+    /// Size in bytes of the largest reservation that may overtake others. An eighth of the budget
+    /// is kept for requests that need no reservation.
     pub(super) const fn max_overtaking_bytes(&self) -> usize {
         (self.limit_bytes - self.limit_bytes / 8).saturating_sub(self.used_bytes())
             / OVERTAKING_DIVISOR
@@ -104,8 +104,8 @@ impl MemoryBudget {
         self.used_bytes() > self.limit_bytes / 2
     }
 
-    /// Size at which a connection's buffer counts as full, in bytes: `max_bytes`, or only [`MAX_UNRESERVED_BYTES`]
-    /// while memory is short.
+    /// Size at which a connection's buffer counts as full, in bytes: `max_bytes`, or only
+    /// [`MAX_UNRESERVED_BYTES`] while memory is short.
     pub(super) const fn buffer_limit(&self, max_bytes: usize) -> usize {
         if self.is_under_pressure() { MAX_UNRESERVED_BYTES } else { max_bytes }
     }

@@ -20,9 +20,9 @@ const MAX_REQUESTS_BEFORE_CLOSE: usize = 8;
 
 impl Service {
     /// Time at which [`Service::sweep`] must be called next, or `None` if there are no connections.
-    /// Returns `earliest` if deadlines of requests or replies must still be checked, or if a connection
-    /// waits for its turn to be read, for other writes, or for memory. Otherwise, returns the time
-    /// of the next heartbeat or search for idle connections.
+    /// Returns `earliest` if deadlines of requests or replies must still be checked, or if a
+    /// connection waits for its turn to be read, for other writes, or for memory. Otherwise,
+    /// returns the time of the next heartbeat or search for idle connections.
     pub fn next_sweep_at(&self, earliest: Instant) -> Option<Instant> {
         // All deadlines of requests and replies pass within `limits.request` plus `limits.stall`
         // after the last read or write. After that, only idle timeouts are left to check.
@@ -113,8 +113,8 @@ impl Service {
 
     /// Returns the connections to close because memory is short: the largest ones that have made no
     /// progress for some time because they wait for their clients. If no waiting connection gets
-    /// its turn for too long, returns only the largest connection that waits for its client, even if it has just made
-    /// progress.
+    /// its turn for too long, returns only the largest connection that waits for its client, even
+    /// if it has just made progress.
     fn eviction_candidates(&mut self, transport: &mut impl Transport) -> Vec<ConnId> {
         if !self.needs_memory() {
             self.memory_pressure_since = None;
@@ -138,8 +138,9 @@ impl Service {
         candidates.into_iter().take(count).map(|(_, conn_id)| conn_id).collect()
     }
 
-    /// Finds out whether the clients that use much memory still read their replies. A socket reports
-    /// free space only when much of its buffer is free, which can take a steady reader seconds.
+    /// Finds out whether the clients that use much memory still read their replies. A socket
+    /// reports free space only when much of its buffer is free, which can take a steady reader
+    /// seconds.
     fn retry_stalled_writes(&mut self, transport: &mut impl Transport) {
         let (now, large_bytes) = (self.now, self.limits.large_request_bytes());
         let is_stalled = |conn: &Conn| {

@@ -373,8 +373,8 @@ impl Conn {
             && self.last_progress_at <= since
     }
 
-    /// True if the connection uses more than `large_bytes` bytes, and has made no progress for `min_stall`
-    /// because it waits for its client.
+    /// True if the connection uses more than `large_bytes` bytes, and has made no progress for
+    /// `min_stall` because it waits for its client.
     pub(super) fn is_stalled_with_memory(
         &self,
         now: Instant,

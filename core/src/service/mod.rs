@@ -20,8 +20,8 @@
 //! The [`Service`] makes the decisions, and a [`Transport`] moves the bytes. In each turn of its
 //! event loop, the runtime must do the following:
 //!
-//! 1. Call [`Service::on_readable`], [`Service::on_read_closed`] and [`Service::on_writable`] for the events of
-//!    the sockets.
+//! 1. Call [`Service::on_readable`], [`Service::on_read_closed`] and [`Service::on_writable`] for
+//!    the events of the sockets.
 //! 2. Call [`Service::read_requests`].
 //! 3. Pass the results of [`Service::take_keepalives`], [`Service::take_cancelled`] and
 //!    [`Service::take_requests`] to the replica. Pass the replica's results to
@@ -108,7 +108,8 @@ pub struct Service {
     /// out whether deadlines of requests or replies must still be checked.
     last_io_at: Instant,
     /// Time at which the current shortage of memory began. Reset when the first connection in
-    /// `memory_waiters` gets its memory, or when one is closed because the shortage has lasted too long.
+    /// `memory_waiters` gets its memory, or when one is closed because the shortage has lasted too
+    /// long.
     memory_pressure_since: Option<Instant>,
     /// Highest revision seen in replies and changes. The node's state has at least this revision.
     applied_revision: Revision,
@@ -124,7 +125,8 @@ pub struct Service {
     /// Unanswered requests from this process itself, by ticket, with the ids that the caller gave
     /// them.
     local_requests: BTreeMap<RequestId, u64>,
-    /// Replies to requests from this process itself, until [`Service::next_local_reply`] returns them.
+    /// Replies to requests from this process itself, until [`Service::next_local_reply`] returns
+    /// them.
     local_replies: VecDeque<(u64, RequestResult<Response>)>,
     /// Encoding buffer, reused to save allocations.
     scratch: Vec<u8>,
@@ -132,8 +134,8 @@ pub struct Service {
 }
 
 impl Service {
-    /// Creates a service without connections. `last_request_id` is the last ticket that an earlier service
-    /// used: all new tickets are greater.
+    /// Creates a service without connections. `last_request_id` is the last ticket that an earlier
+    /// service used: all new tickets are greater.
     pub fn new(limits: Limits, last_request_id: RequestId) -> Self {
         let slots = ClientSlots::new(limits.clients, limits.clients_of_one);
         Self {
@@ -215,8 +217,8 @@ impl Service {
         self.conns.is_empty()
     }
 
-    /// True if the next turn of the event loop has work to do even without a new event. `backlog` is
-    /// the current backlog.
+    /// True if the next turn of the event loop has work to do even without a new event. `backlog`
+    /// is the current backlog.
     pub fn has_work(&self, backlog: NodeBacklog) -> bool {
         let can_resume = !self.disk_waiters.is_empty() && self.admits_all_writes(backlog)
             || !self.throttle.waiters.is_empty() && self.admits_costly_writes();
@@ -320,8 +322,8 @@ impl Service {
         self.update_charge(conn_id, None);
     }
 
-    /// Updates the amount of memory that counts as used by a connection. `buffer_bytes` is the new size
-    /// of its buffers in bytes, or `None` if their size has not changed.
+    /// Updates the amount of memory that counts as used by a connection. `buffer_bytes` is the new
+    /// size of its buffers in bytes, or `None` if their size has not changed.
     pub(super) fn update_charge(&mut self, conn_id: ConnId, buffer_bytes: Option<usize>) {
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
         conn.buffer_bytes = buffer_bytes.unwrap_or(conn.buffer_bytes);

@@ -15,7 +15,8 @@ use crate::zab::Status;
 use alloc::boxed::Box;
 use core::mem;
 
-/// A request counts as one unit of work, plus one unit for each full `BYTES_PER_WORK_UNIT` bytes of its size.
+/// A request counts as one unit of work, plus one unit for each full `BYTES_PER_WORK_UNIT` bytes of
+/// its size.
 const BYTES_PER_WORK_UNIT: usize = 512;
 /// Maximum number of bytes read from a connection in one turn of the event loop.
 const MAX_READ_BYTES: usize = 256 << 10;
@@ -271,9 +272,9 @@ impl Service {
         true
     }
 
-    /// Replaces a request with its refusal, if there is a reason to refuse it. `status_only` is true on
-    /// a status-only connection. `leaderless` is true if an earlier listing on the connection has
-    /// timed out, and there is still no leader.
+    /// Replaces a request with its refusal, if there is a reason to refuse it. `status_only` is
+    /// true on a status-only connection. `leaderless` is true if an earlier listing on the
+    /// connection has timed out, and there is still no leader.
     fn maybe_refuse(
         &self,
         op: &mut Result<Op, Box<RequestResult<Response>>>,
@@ -299,8 +300,8 @@ impl Service {
         *op = Err(Box::new(RequestResult::Refused(reason)));
     }
 
-    /// Stops reading a connection until `blocked_on` is over. `next` is the request that must wait, if
-    /// it has arrived completely.
+    /// Stops reading a connection until `blocked_on` is over. `next` is the request that must wait,
+    /// if it has arrived completely.
     fn block_conn(&mut self, conn_id: ConnId, blocked_on: BlockedOn, next: Option<InboundRequest>) {
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
         (conn.next_request, conn.blocked_on) = (next, blocked_on);

@@ -17,8 +17,8 @@ pub(super) struct ClientSlots {
 }
 
 impl ClientSlots {
-    /// Creates `capacity` slots. A single IP address can hold up to `max_per_addr` of them. If `max_per_addr` is
-    /// `None`, an address can hold all but `1 / SHARE` of the slots.
+    /// Creates `capacity` slots. A single IP address can hold up to `max_per_addr` of them. If
+    /// `max_per_addr` is `None`, an address can hold all but `1 / SHARE` of the slots.
     pub(super) fn new(capacity: usize, max_per_addr: Option<usize>) -> Self {
         let capacity = capacity.max(1);
         let max_per_addr =

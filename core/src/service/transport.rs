@@ -9,8 +9,9 @@ use alloc::boxed::Box;
 /// Reads and writes the client connections of a node. The [`Service`](super::Service) makes all
 /// decisions.
 pub trait Transport {
-    /// Reads up to about `max_bytes` bytes. `expected_bytes` is the size of the next request in bytes if it is
-    /// known to be large, and 0 otherwise. Returns `None` if the connection is broken.
+    /// Reads up to about `max_bytes` bytes. `expected_bytes` is the size of the next request in
+    /// bytes if it is known to be large, and 0 otherwise. Returns `None` if the connection is
+    /// broken.
     fn read(
         &mut self,
         conn: ConnId,

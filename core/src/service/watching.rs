@@ -143,8 +143,8 @@ impl Service {
                 match self.fanout.take_changes(topic_id, watcher, free_bytes) {
                     Some((_, changes)) if changes.is_empty() => break,
                     Some((revision, changes)) => (revision, changes, WatchStatus::Live),
-                    // A change was dropped, or there is no memory to report it. So the watch ends, and
-                    // the client must set it again to get the missed changes.
+                    // A change was dropped, or there is no memory to report it. So the watch ends,
+                    // and the client must set it again to get the missed changes.
                     None => (self.applied_revision, Vec::new(), WatchStatus::MustResume),
                 };
             let bytes: usize = changes.iter().map(|entry| total_effect_bytes(&entry.effects)).sum();

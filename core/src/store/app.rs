@@ -105,8 +105,9 @@ impl Application for Store {
             Response::Sessions { sessions, .. } => 1 + sessions.len(),
             Response::Txn(result) => 1 + result.steps.as_ref().map_or(0, Vec::len),
             Response::List(Some(page)) => 1 + page.nodes.len(),
-            // The unit of cost is one reported change. The replica also examines up to `MAX_SCANNED_PER_ANSWER`
-            // changes, and examining 64 changes costs about as much as reporting one.
+            // The unit of cost is one reported change. The replica also examines up to
+            // `MAX_SCANNED_PER_ANSWER` changes, and examining 64 changes costs about as much as
+            // reporting one.
             Response::Changes(report) => MAX_SCANNED_PER_ANSWER / 64 + report.changes.len(),
         }
     }

@@ -1,7 +1,8 @@
 //! The metadata tree: the application that Zabkeeper replicates.
 //!
-//! [`Store`] is an ordered map from keys to nodes. A key is a [`Path`](crate::api::Path) in which NUL replaces `/`.
-//! NUL sorts before all other characters, so each subtree is a contiguous range of the map.
+//! [`Store`] is an ordered map from keys to nodes. A key is a [`Path`](crate::api::Path) in which
+//! NUL replaces `/`. NUL sorts before all other characters, so each subtree is a contiguous range
+//! of the map.
 //!
 //! In this module, "node" means a node of the tree, and "replica" means a member of the ensemble.
 //!

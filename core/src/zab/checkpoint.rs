@@ -67,8 +67,8 @@ impl Checkpointer {
         self.entries_since_checkpoint += 1;
     }
 
-    /// True if the next checkpoint should begin. If `is_disk_low` is true, the disk has too little free
-    /// space. In that case, the checkpoint begins at once, because only a checkpoint frees the
+    /// True if the next checkpoint should begin. If `is_disk_low` is true, the disk has too little
+    /// free space. In that case, the checkpoint begins at once, because only a checkpoint frees the
     /// space of deleted data.
     pub(crate) fn is_due(&self, limits: &Limits, is_disk_low: bool) -> bool {
         let with_jitter = |limit: usize| limit - limit / 256 * self.jitter;

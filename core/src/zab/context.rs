@@ -69,9 +69,9 @@ impl Context<'_> {
         self.state.cfg.client_addr.clone()
     }
 
-    /// Returns false if the disk of `node` is an old copy. `boot_tokens` are the start ids on that disk
-    /// (see [`Lives`]). An old copy lacks the latest start id that this node's log contains for
-    /// `node`.
+    /// Returns false if the disk of `node` is an old copy. `boot_tokens` are the start ids on that
+    /// disk (see [`Lives`]). An old copy lacks the latest start id that this node's log contains
+    /// for `node`.
     pub(crate) fn verify_boot_tokens(&mut self, node: NodeId, boot_tokens: &BootTokens) -> bool {
         let recorded = self.state.ensemble.boot_token_of(node);
         let is_current = recorded.is_none_or(|recorded| boot_tokens.is_consistent_with(recorded));
@@ -237,8 +237,9 @@ impl Context<'_> {
         self.apply_committed();
     }
 
-    /// Commits the pending membership if another node already knows that it is committed. `committed_version`
-    /// is the version of the newest committed membership that the other node knows.
+    /// Commits the pending membership if another node already knows that it is committed.
+    /// `committed_version` is the version of the newest committed membership that the other node
+    /// knows.
     pub(crate) fn commit_membership_if_known(&mut self, committed_version: Txid) {
         let pending = self.state.ensemble.pending().map(|membership| membership.version());
         if pending == Some(committed_version) {
@@ -378,8 +379,8 @@ impl Context<'_> {
     }
 }
 
-/// Splits entries into groups of about `max_bytes` bytes, each for one disk record. Smaller records let
-/// a slow disk report progress more often.
+/// Splits entries into groups of about `max_bytes` bytes, each for one disk record. Smaller records
+/// let a slow disk report progress more often.
 fn split_into_records(entries: Vec<Entry>, max_bytes: usize) -> Vec<Vec<Entry>> {
     if entries.iter().map(Entry::size).sum::<usize>() <= max_bytes {
         return alloc::vec![entries];

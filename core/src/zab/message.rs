@@ -92,8 +92,8 @@ pub struct Vote {
     pub hears: bool,
     /// The version of the newest membership that the sender knows to be committed.
     pub membership: Txid,
-    /// The lives of the sender's disk (see [`BootTokens`]), which show whether the disk is an old copy.
-    /// [`BootTokens::drawn`] is empty if the list would not fit in the datagram.
+    /// The lives of the sender's disk (see [`BootTokens`]), which show whether the disk is an old
+    /// copy. [`BootTokens::drawn`] is empty if the list would not fit in the datagram.
     pub lives: BootTokens,
     /// Replay protection: distinguishes a current vote from an old or forged one.
     pub stamp: ReplayStamp,

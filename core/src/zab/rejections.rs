@@ -58,8 +58,8 @@ impl Rejections {
     }
 
     /// True if the ensemble no longer needs this node: a majority of the voters of a membership
-    /// that removes it has recorded that membership, or a later one, as committed. `last_included` is
-    /// the version of the newest membership that is known to contain this node.
+    /// that removes it has recorded that membership, or a later one, as committed. `last_included`
+    /// is the version of the newest membership that is known to contain this node.
     ///
     /// The voters of an older membership prove nothing, because they may be a minority of the
     /// present voters.

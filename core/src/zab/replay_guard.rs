@@ -1,8 +1,8 @@
 //! Replay protection for votes.
 //!
 //! Votes are sent as datagrams, which may be late, duplicated or forged. So each datagram carries a
-//! [`ReplayStamp`]. It contains a random number that identifies the sender's process, a sequence number,
-//! a challenge for the receiver, and the response to the receiver's challenge.
+//! [`ReplayStamp`]. It contains a random number that identifies the sender's process, a sequence
+//! number, a challenge for the receiver, and the response to the receiver's challenge.
 //!
 //! A receiver sends its challenges only to the addresses of members, and trusts a process that has
 //! answered its challenge. From then on, each datagram from this process must have a higher
@@ -14,8 +14,9 @@ use crate::zab::config::Config;
 use crate::zab::message::ReplayStamp;
 use alloc::collections::BTreeMap;
 
-/// The maximum number of replies to one member within the time `span` (see [`ReplayGuard::try_acquire_reply`]).
-/// This limit prevents forged datagrams from causing a flood of replies.
+/// The maximum number of replies to one member within the time `span` (see
+/// [`ReplayGuard::try_acquire_reply`]). This limit prevents forged datagrams from causing a flood
+/// of replies.
 const MAX_REPLIES_PER_WINDOW: u32 = 32;
 
 /// The state of replay protection for this process's own datagrams, and for those of the other
@@ -97,8 +98,8 @@ impl ReplayGuard {
         })
     }
 
-    /// Creates the stamp of the next datagram to a member. The stamp answers the challenge `challenge`
-    /// or, if this is `None`, the latest challenge from the member's trusted process.
+    /// Creates the stamp of the next datagram to a member. The stamp answers the challenge
+    /// `challenge` or, if this is `None`, the latest challenge from the member's trusted process.
     pub(crate) fn next_stamp(&mut self, to: NodeId, challenge: Option<u64>) -> ReplayStamp {
         #[cfg(feature = "explore")]
         if self.disabled {
@@ -242,8 +243,8 @@ mod tests {
         let forged = ReplayStamp { seq: u64::MAX, ..b.next_stamp(A, None) };
         assert_eq!(a.check_stamp(B, forged, at(10), RESET_AFTER), Freshness::Fresh);
         // The forged datagram has the highest possible sequence number, so A ignores the honest
-        // datagrams of B. But each datagram from A contains a challenge. Once `RESET_AFTER` has passed, A
-        // accepts a datagram from B that answers the challenge.
+        // datagrams of B. But each datagram from A contains a challenge. Once `RESET_AFTER` has
+        // passed, A accepts a datagram from B that answers the challenge.
         let stamp_from_a = a.next_stamp(B, None);
         b.check_stamp(A, stamp_from_a, at(11), RESET_AFTER);
         let honest = b.next_stamp(A, None);

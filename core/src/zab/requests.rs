@@ -25,12 +25,13 @@ struct PendingWrite {
     body: Payload,
     /// The time at which the client stops waiting.
     deadline: Instant,
-    /// The time at which [`PendingRequests::expire`] next checks the write. This is the deadline, or an
-    /// earlier time at which the write is refused if there is no leader.
+    /// The time at which [`PendingRequests::expire`] next checks the write. This is the deadline,
+    /// or an earlier time at which the write is refused if there is no leader.
     next_check_at: Instant,
     is_sent: bool,
     grows_state: bool,
-    /// True if the write was sent, and its client's deadline has passed. See [`PendingRequests::expire`].
+    /// True if the write was sent, and its client's deadline has passed. See
+    /// [`PendingRequests::expire`].
     is_overdue: bool,
 }
 
@@ -61,13 +62,15 @@ pub(crate) struct PendingRequests {
     first_unsent_seq: u64,
     writes: QueueMap<u64, PendingWrite>,
     reads: QueueMap<RequestId, (ReadState, ReadDeadlines)>,
-    /// The reads in the state [`Read::Queued`], so that [`PendingRequests::start_read_index`] need not search all reads.
+    /// The reads in the state [`Read::Queued`], so that [`PendingRequests::start_read_index`] need
+    /// not search all reads.
     queued_reads: BTreeSet<RequestId>,
     /// The unanswered read-index requests, with the reads that wait for each.
     read_index_batches: BTreeMap<u64, Vec<RequestId>>,
     /// The reads in the state [`Read::AwaitingApply`], in the order in which they can be answered.
     reads_by_index: BTreeSet<(Txid, RequestId)>,
-    /// The reads in the state [`Read::AwaitingRevision`], in the order in which they can be answered.
+    /// The reads in the state [`Read::AwaitingRevision`], in the order in which they can be
+    /// answered.
     reads_by_revision: BTreeSet<(Revision, RequestId)>,
     deadlines: QueueMap<(Instant, RequestKey), ()>,
 }
@@ -139,8 +142,8 @@ impl PendingRequests {
         self.deadlines.first_key().map(|(at, _)| at)
     }
 
-    /// Adds a write, which waits for a leader until the time `leader_deadline` or until its own deadline,
-    /// whichever is earlier.
+    /// Adds a write, which waits for a leader until the time `leader_deadline` or until its own
+    /// deadline, whichever is earlier.
     pub(crate) fn queue_write(&mut self, submission: Submission, leader_deadline: Instant) {
         let Submission { ticket: request_id, body, deadline, grows: grows_state } = submission;
         let seq = self.next_seq;
@@ -219,9 +222,9 @@ impl PendingRequests {
             .filter(|(seq, write)| write.is_sent && !logged.contains(seq))
             .map(|(seq, _)| *seq)
             .collect();
-        // Writes are sent in the order of their numbers, and all writes below `first_unsent_seq` count as
-        // sent. So the lost writes get new numbers. The writes that were never sent get new numbers
-        // after them, so that no write overtakes an earlier one of the same client.
+        // Writes are sent in the order of their numbers, and all writes below `first_unsent_seq`
+        // count as sent. So the lost writes get new numbers. The writes that were never sent get
+        // new numbers after them, so that no write overtakes an earlier one of the same client.
         let unsent: Vec<u64> =
             self.writes.iter().filter(|(_, w)| !w.is_sent).map(|(seq, _)| *seq).collect();
         self.first_unsent_seq = self.next_seq;
@@ -283,8 +286,8 @@ impl PendingRequests {
         }
     }
 
-    /// Adds a linearizable read. Without a leader, the read waits at most until `leader_deadline`. With a
-    /// leader, it can wait until the client's `deadline`.
+    /// Adds a linearizable read. Without a leader, the read waits at most until `leader_deadline`.
+    /// With a leader, it can wait until the client's `deadline`.
     pub(crate) fn queue_read(
         &mut self,
         request_id: RequestId,

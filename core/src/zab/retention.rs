@@ -117,8 +117,8 @@ impl Context<'_> {
     }
 
     /// Allows the disk to delete the log entries up to the start of the log in memory, or up to the
-    /// last checkpoint if that is older. `checkpoint_base` is the position of the checkpoint that has just
-    /// finished. The disk still keeps the entries that a follower needs (`hold`).
+    /// last checkpoint if that is older. `checkpoint_base` is the position of the checkpoint that
+    /// has just finished. The disk still keeps the entries that a follower needs (`hold`).
     pub(crate) fn prune_journal(
         &mut self,
         checkpoint_base: Option<LogBase>,

@@ -28,8 +28,8 @@ use alloc::vec::Vec;
 pub(crate) struct NodeState {
     pub(crate) cfg: Config,
     pub(crate) identity: Identity,
-    /// Random numbers, one for each start of this node (see [`BootTokens`]). They prove to other nodes
-    /// that its disk is not an old copy.
+    /// Random numbers, one for each start of this node (see [`BootTokens`]). They prove to other
+    /// nodes that its disk is not an old copy.
     pub(crate) boot_tokens: BootTokens,
     /// The last epoch promise that was sent to the disk. It may not be durable yet.
     pub(crate) promise: Option<EpochPromise>,
@@ -93,8 +93,8 @@ pub(crate) struct NodeState {
     pub(crate) last_stage_id: u64,
     pub(crate) checkpointer: Checkpointer,
     pub(crate) is_disk_low: bool,
-    /// The last [`Retention`] that was sent to the disk. It specifies which old log entries the disk
-    /// keeps for followers.
+    /// The last [`Retention`] that was sent to the disk. It specifies which old log entries the
+    /// disk keeps for followers.
     pub(crate) last_retention: Option<Retention>,
     /// True while the application's state has reached its size limit.
     pub(crate) is_state_full: bool,

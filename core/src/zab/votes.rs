@@ -15,8 +15,8 @@ use alloc::vec::Vec;
 
 impl Context<'_> {
     /// Creates the vote that this node sends to `to`. The vote answers the replay-protection
-    /// challenge `challenge`. If `challenge` is `None`, it answers the challenge in the last accepted vote
-    /// from `to`.
+    /// challenge `challenge`. If `challenge` is `None`, it answers the challenge in the last
+    /// accepted vote from `to`.
     pub(crate) fn build_vote(
         &mut self,
         to: NodeId,
@@ -161,6 +161,6 @@ pub(crate) fn own_candidate(state: &NodeState) -> Candidate {
     Candidate { epoch, txid, node: state.node() }
 }
 
-/// The maximum number of lives (see [`BootTokens`]) in a vote, so that the vote fits in one datagram. A
-/// longer list is omitted completely.
+/// The maximum number of lives (see [`BootTokens`]) in a vote, so that the vote fits in one
+/// datagram. A longer list is omitted completely.
 const MAX_BOOT_TOKENS_PER_VOTE: usize = 16;

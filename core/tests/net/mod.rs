@@ -101,8 +101,8 @@ impl TestNetwork {
         Self::with_faults(entries, &[], &[])
     }
 
-    /// Like [`TestNetwork::new`], but with faults in both directions. The pairs in `blocked_tcp` cannot connect,
-    /// and the pairs in `partitions` can exchange neither messages nor datagrams.
+    /// Like [`TestNetwork::new`], but with faults in both directions. The pairs in `blocked_tcp`
+    /// cannot connect, and the pairs in `partitions` can exchange neither messages nor datagrams.
     pub(crate) fn with_faults(
         entries: &[u64],
         blocked_tcp: &[(u32, u32, ConnectFault)],
@@ -206,8 +206,8 @@ impl TestNetwork {
         }
     }
 
-    /// Like [`TestNetwork::crash`], but also drops the events that the process was still waiting for, so
-    /// that the node can restart at once.
+    /// Like [`TestNetwork::crash`], but also drops the events that the process was still waiting
+    /// for, so that the node can restart at once.
     pub(crate) fn kill(&mut self, id: u32) {
         self.crash(id);
         self.packets.retain(|_, packet| match packet {

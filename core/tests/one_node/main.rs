@@ -59,13 +59,14 @@ struct NodeHarness {
 }
 
 impl NodeHarness {
-    /// Creates a node whose log has the membership entry 1.1 and `extra_entries` more entries of epoch 1.
+    /// Creates a node whose log has the membership entry 1.1 and `extra_entries` more entries of
+    /// epoch 1.
     fn new(id: u32, extra_entries: u64) -> Self {
         Self::with_committed(Config::new(n(id)), extra_entries, t(1, 1))
     }
 
-    /// Like [`NodeHarness::new`], but with the given configuration, and with `committed` as the commit
-    /// index on disk.
+    /// Like [`NodeHarness::new`], but with the given configuration, and with `committed` as the
+    /// commit index on disk.
     fn with_committed(config: Config, extra_entries: u64, committed: Txid) -> Self {
         let (membership, entries) = initial_history(extra_entries);
         let identity = identity(config.node.get());
@@ -105,8 +106,8 @@ impl NodeHarness {
         self.record_actions(out);
     }
 
-    /// Collects the node's actions, and completes the requested disk writes unless `defer_writes` is
-    /// true.
+    /// Collects the node's actions, and completes the requested disk writes unless `defer_writes`
+    /// is true.
     fn record_actions(&mut self, out: Actions) {
         let written = out.actions.iter().filter_map(|action| match action {
             Action::Persist { id, .. } => Some(*id),

@@ -3,8 +3,8 @@
 
 use super::*;
 
-/// Lets node 2 reconnect and report `boot_tokens`, the random numbers that identify its starts. Returns
-/// the leader's reply.
+/// Lets node 2 reconnect and report `boot_tokens`, the random numbers that identify its starts.
+/// Returns the leader's reply.
 fn reconnect_with(harness: &mut NodeHarness, boot_tokens: BootTokens) -> Option<Message> {
     harness.take_actions();
     harness.handle_event(Event::Accepted(CONN2));

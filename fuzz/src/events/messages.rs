@@ -119,8 +119,8 @@ impl MessageGenerator {
         }
     }
 
-    /// Creates the message that the protocol expects after `prior_count` earlier messages on a connection.
-    /// In one of ten cases, creates an arbitrary message instead.
+    /// Creates the message that the protocol expects after `prior_count` earlier messages on a
+    /// connection. In one of ten cases, creates an arbitrary message instead.
     pub(super) fn likely_message(
         &mut self,
         input: &mut FuzzInput<'_>,

@@ -77,7 +77,8 @@ struct SingleFileFs {
     bytes: Vec<u8>,
 }
 
-/// The file type of [`SingleFileFs`]. It is never used, because the target opens no file for writing.
+/// The file type of [`SingleFileFs`]. It is never used, because the target opens no file for
+/// writing.
 struct UnusedFile;
 
 impl JournalFs for SingleFileFs {

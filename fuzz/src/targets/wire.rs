@@ -80,9 +80,9 @@ pub fn client_frames(input: &[u8]) {
     }
 }
 
-/// Calls `on_frame` for each frame. `on_frame` returns the size of the frame, or `None` to stop. If the first
-/// byte of the input is even, complete frames follow. If it is odd, the body of a single frame
-/// follows, and this function adds a correct header.
+/// Calls `on_frame` for each frame. `on_frame` returns the size of the frame, or `None` to stop. If
+/// the first byte of the input is even, complete frames follow. If it is odd, the body of a single
+/// frame follows, and this function adds a correct header.
 fn for_each_frame(input: &[u8], kind: Kind, mut on_frame: impl FnMut(&[u8]) -> Option<usize>) {
     let Some((mode, rest)) = input.split_first() else { return };
     let mut bytes = Vec::new();

@@ -8,8 +8,8 @@ use zabkeeper_core::types::Txid;
 
 const MAX_VARINT_BYTES: usize = 10;
 
-/// Size of the buffer in bytes: 128 for the content, and [`MAX_VARINT_BYTES`] more, because `put_varint` always
-/// copies that many bytes, even for a small number.
+/// Size of the buffer in bytes: 128 for the content, and [`MAX_VARINT_BYTES`] more, because
+/// `put_varint` always copies that many bytes, even for a small number.
 const CAPACITY_BYTES: usize = 128 + MAX_VARINT_BYTES;
 
 /// A buffer for a part of a message.

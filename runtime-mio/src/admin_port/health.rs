@@ -29,7 +29,8 @@ impl HealthCheck {
     }
 }
 
-/// The liveness check. It fails if the node has stopped, or has not answered for [`LIVENESS_TIMEOUT`].
+/// The liveness check. It fails if the node has stopped, or has not answered for
+/// [`LIVENESS_TIMEOUT`].
 pub(super) fn check_liveness(node_state: &NodeState) -> HealthCheck {
     match node_state {
         NodeState::Starting => HealthCheck::new(true, vec![STARTING_MESSAGE.to_owned()]),

@@ -62,7 +62,8 @@ mod tests {
     use zabkeeper_core::types::{ClusterId, Epoch, Incarnation, Txid};
     use zabkeeper_core::zab::{Member, Membership};
 
-    /// The status of a node without a leader. `has_data` is true if the node has the ensemble's data.
+    /// The status of a node without a leader. `has_data` is true if the node has the ensemble's
+    /// data.
     fn status(node: u32, has_data: bool) -> Status {
         let member = |node| (NodeId::new(node), Member::initial(format!("h{node}:1"), "h:2"));
         let members = (1..=3).map(member).collect();

@@ -293,8 +293,8 @@ fn newest_status(reports: &[NodeReport]) -> Option<&Status> {
 }
 
 /// Returns the members that have not replied, with their addresses in the newest membership. Omits
-/// a member if the query of its address has failed, because `reports` already contains this failure.
-/// `reports` may contain another form of the address, see [`may_be_same_node`].
+/// a member if the query of its address has failed, because `reports` already contains this
+/// failure. `reports` may contain another form of the address, see [`may_be_same_node`].
 fn absent_members(reports: &[NodeReport]) -> Vec<(NodeId, &str)> {
     let statuses = reports.iter().filter_map(|report| report.said.as_ref().ok());
     let reached: BTreeSet<NodeId> = statuses.map(|status| status.node).collect();
@@ -388,8 +388,8 @@ mod tests {
     use zabkeeper_core::types::Incarnation;
     use zabkeeper_core::zab::{Addresses, Member, Membership};
 
-    /// The members that [`absent_members`] returns if n1 has replied, and the query of the address `failed`
-    /// has failed. `addresses` are the addresses of n1, n2 and n3.
+    /// The members that [`absent_members`] returns if n1 has replied, and the query of the address
+    /// `failed` has failed. `addresses` are the addresses of n1, n2 and n3.
     fn absent_after(failed: &str, addresses: [&str; 3]) -> Vec<u32> {
         let members = (1..).zip(addresses).map(|(id, address)| {
             let mut member = Member::initial(format!("e{id}"), format!("m{id}"));

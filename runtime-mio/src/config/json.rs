@@ -84,8 +84,8 @@ pub(super) struct ObjectFields<'a> {
 }
 
 impl<'a> ObjectFields<'a> {
-    /// Takes the fields of the object `json`. `json_path` names the object in error messages, such as
-    /// `Peer[1]`. Fails if a field is repeated or not in `known_names`.
+    /// Takes the fields of the object `json`. `json_path` names the object in error messages, such
+    /// as `Peer[1]`. Fails if a field is repeated or not in `known_names`.
     pub(super) fn new(
         file: &'a str,
         json_path: &str,

@@ -1,9 +1,9 @@
 //! Resolves names to addresses. The system's resolver blocks, sometimes for many seconds. So each
 //! look-up has its own thread, and delays neither the event loop nor other look-ups.
 //!
-//! If the last answer for a name is older than [`CACHE_TTL`], the next use of the name starts another
-//! look-up. Nodes need addresses only for elections and new connections, so a stable ensemble
-//! causes no look-ups.
+//! If the last answer for a name is older than [`CACHE_TTL`], the next use of the name starts
+//! another look-up. Nodes need addresses only for elections and new connections, so a stable
+//! ensemble causes no look-ups.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -49,10 +49,10 @@ struct CacheEntry {
 }
 
 impl NameCache {
-    /// Creates the resolver of a node that listens at `listen_addr`, and whose configured address is
-    /// `name`. Calls `notify` after each answer, on the thread of the look-up. If a name has
-    /// several addresses, prefers one with the IP version of `listen_addr`, because a socket cannot send to
-    /// addresses of the other version.
+    /// Creates the resolver of a node that listens at `listen_addr`, and whose configured address
+    /// is `name`. Calls `notify` after each answer, on the thread of the look-up. If a name has
+    /// several addresses, prefers one with the IP version of `listen_addr`, because a socket cannot
+    /// send to addresses of the other version.
     pub(crate) fn new(
         listen_addr: SocketAddr,
         name: &str,

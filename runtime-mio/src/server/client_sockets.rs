@@ -55,8 +55,8 @@ struct ClientSocket {
 pub(super) struct ClientTransport<'a> {
     pub(super) clients: &'a mut ClientSockets,
     pub(super) cx: &'a mut Context,
-    /// The time from which the limit [`CLIENT_IO_TIME_BUDGET`] is measured, from [`Clock::coarse_now`]. `is_out_of_time` sets it,
-    /// and clears it when the limit is reached.
+    /// The time from which the limit [`CLIENT_IO_TIME_BUDGET`] is measured, from
+    /// [`Clock::coarse_now`]. `is_out_of_time` sets it, and clears it when the limit is reached.
     budget_started_at: Option<Duration>,
 }
 

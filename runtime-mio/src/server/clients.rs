@@ -103,8 +103,8 @@ impl ClientHandler {
         }
     }
 
-    /// True if more than [`LARGE_READ_BACKLOG_CLIENTS`] clients have unread requests. The messages to peers should then
-    /// be sent before these requests are read.
+    /// True if more than [`LARGE_READ_BACKLOG_CLIENTS`] clients have unread requests. The messages
+    /// to peers should then be sent before these requests are read.
     pub(super) fn has_large_read_backlog(&self) -> bool {
         self.service.read_queue_status().0 > LARGE_READ_BACKLOG_CLIENTS
     }

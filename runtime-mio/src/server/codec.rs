@@ -80,8 +80,8 @@ pub(super) struct DecodedRequest {
     pub(super) bytes_to_skip: usize,
 }
 
-/// The first client request in `bytes`. `None` if it is incomplete. `max_command_bytes` is the maximum
-/// size of a command.
+/// The first client request in `bytes`. `None` if it is incomplete. `max_command_bytes` is the
+/// maximum size of a command.
 pub(super) fn decode_request(
     bytes: &[u8],
     max_command_bytes: usize,

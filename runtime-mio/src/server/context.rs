@@ -14,7 +14,8 @@ use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{NodeId, Now};
 use zabkeeper_core::zab::{Event, Member, Membership, Note, Status};
 
-/// The data that every [`PortHandler`](super::ports::PortHandler) can use besides its own connections.
+/// The data that every [`PortHandler`](super::ports::PortHandler) can use besides its own
+/// connections.
 pub(super) struct Context {
     /// The time at the start of the current phase of the event loop's turn.
     pub(super) now: Now,

@@ -16,7 +16,8 @@
 //! Reading and writing are limited, and the core's actions only fill buffers and queues. So each
 //! turn is short, regardless of how much clients send.
 //!
-//! Each port has a handler in the table [`PORT_SPECS`]. The handlers and the disk share a [`Context`].
+//! Each port has a handler in the table [`PORT_SPECS`]. The handlers and the disk share a
+//! [`Context`].
 
 use super::backup::BackupTracker;
 use super::context::Context;

@@ -24,8 +24,8 @@ use zabkeeper_proto::probe;
 /// If there are more, the address with the most strangers loses its oldest connection.
 const MAX_UNIDENTIFIED_PEERS: usize = 64;
 /// Maximum size in bytes of FOLLOWER-INFO, the first message from a connecting node. It contains
-/// the node's client address, and up to [`BootTokens::MAX_RECENT`] random numbers, one for each recent start
-/// of the node.
+/// the node's client address, and up to [`BootTokens::MAX_RECENT`] random numbers, one for each
+/// recent start of the node.
 const MAX_HANDSHAKE_BYTES: usize = BootTokens::MAX_RECENT * size_of::<BootToken>() + (4 << 10);
 /// Maximum bytes read from one connection per turn.
 const READ_BUDGET_BYTES: usize = 256 << 10;
@@ -37,7 +37,8 @@ pub(super) struct PeerHandler {
     max_backlog_bytes: usize,
     /// Time limit for connecting, and for the first message on an accepted connection.
     handshake_timeout: Micros,
-    /// Connections that may have unread data. In this turn, only the first `reads_remaining` of them are read.
+    /// Connections that may have unread data. In this turn, only the first `reads_remaining` of
+    /// them are read.
     readable: VecDeque<ConnId>,
     reads_remaining: usize,
     current_read: Option<ReadProgress>,

@@ -88,7 +88,8 @@ pub(super) struct PortHandlers {
 }
 
 /// The handler of a port, which owns the port's connections and their buffers. It adds events for
-/// the node to [`Context::pending_events`], and the event loop passes them to the node after each call.
+/// the node to [`Context::pending_events`], and the event loop passes them to the node after each
+/// call.
 pub(super) trait PortHandler {
     /// Takes over a new connection.
     fn accept(&mut self, cx: &mut Context, stream: TcpStream, from: SocketAddr);
@@ -111,9 +112,9 @@ pub(super) trait PortHandler {
     /// Closes connections that are idle or too slow.
     fn sweep_timeouts(&mut self, cx: &mut Context);
 
-    /// The time at which [`Self::sweep_timeouts`] must be called next, or `None` if there is nothing to
-    /// check. `next_regular` is the time of the next regular check. If no check is needed by then, a later
-    /// time may be returned.
+    /// The time at which [`Self::sweep_timeouts`] must be called next, or `None` if there is
+    /// nothing to check. `next_regular` is the time of the next regular check. If no check is
+    /// needed by then, a later time may be returned.
     fn next_sweep_at(&self, next_regular: Instant) -> Option<Instant>;
 }
 

@@ -59,8 +59,8 @@ fn cgroup_memory_limit(text: &str, read: impl Fn(&Path) -> Option<String>) -> Op
             _ => return None,
         };
         let own_group = Path::new(path.trim_start_matches('/'));
-        // In a container, `own_group` may be a path on the host. The limits of the container's group are
-        // then in the directory `root` itself.
+        // In a container, `own_group` may be a path on the host. The limits of the container's
+        // group are then in the directory `root` itself.
         let groups = own_group.ancestors().map(|group| Path::new(root).join(group));
         let limits = groups.flat_map(|group| files.iter().map(move |file| group.join(file)));
         limits.filter_map(|path| read(&path)?.trim().parse::<u64>().ok()).min()

@@ -306,16 +306,16 @@ pub(super) fn prepare(
     Ok(PreparedServer { event_loop, waker, shared, address_change, prober })
 }
 
-/// Limits the tree to 1/`TREE_MEMORY_DIVISOR` of the memory, unless the configuration sets a limit. The
-/// fraction is small because a follower briefly holds two trees when it installs a snapshot.
+/// Limits the tree to 1/`TREE_MEMORY_DIVISOR` of the memory, unless the configuration sets a limit.
+/// The fraction is small because a follower briefly holds two trees when it installs a snapshot.
 const TREE_MEMORY_DIVISOR: u64 = 3;
 /// Limits all client connections together to 1/`CLIENT_MEMORY_DIVISOR` of the memory.
 const CLIENT_MEMORY_DIVISOR: u64 = 8;
 /// On a small file system, limits each journal segment, and the log between two checkpoints, to
 /// 1/`DISK_SIZE_DIVISOR` of the file system's size.
 const DISK_SIZE_DIVISOR: u64 = 64;
-/// `DISK_SIZE_DIVISOR` never reduces the limit for the log between two checkpoints below this number of
-/// bytes.
+/// `DISK_SIZE_DIVISOR` never reduces the limit for the log between two checkpoints below this
+/// number of bytes.
 const MIN_CHECKPOINT_BYTES: usize = 2 << 20;
 
 /// Adapts the configuration to the descriptors, memory and disk space available to this process.

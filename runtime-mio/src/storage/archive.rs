@@ -20,8 +20,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use zabkeeper_core::types::Txid;
 use zabkeeper_core::zab::{Entry, LogBase, Position, Record, Retention};
 
-/// Maximum number of truncations in [`Truncations`]. One more truncation clears the list, and entries
-/// written before that truncation can no longer be read.
+/// Maximum number of truncations in [`Truncations`]. One more truncation clears the list, and
+/// entries written before that truncation can no longer be read.
 const MAX_TRUNCATIONS: usize = 32;
 const MAX_CACHED_SEGMENTS: usize = 2;
 /// Maximum number of followers for which a reader remembers where to resume.
@@ -32,8 +32,8 @@ const MAX_CURSORS: usize = 16;
 pub(crate) struct Truncations {
     /// The LSN at which the readable part of the journal begins.
     pub start_lsn: u64,
-    /// The end of the log at `start_lsn`. If the record at `start_lsn` is a truncation or installs a
-    /// snapshot, this is the end of the log after that record.
+    /// The end of the log at `start_lsn`. If the record at `start_lsn` is a truncation or installs
+    /// a snapshot, this is the end of the log after that record.
     pub log_end: Position,
     /// The LSN of each truncation after `start_lsn`, with the last entry that the truncation kept.
     pub points: Vec<(u64, Txid)>,
@@ -53,8 +53,8 @@ impl Truncations {
         }
     }
 
-    /// Forgets truncations before the LSN `start_lsn`, because the older segments no longer exist. `log_end`
-    /// is the end of the log at that LSN.
+    /// Forgets truncations before the LSN `start_lsn`, because the older segments no longer exist.
+    /// `log_end` is the end of the log at that LSN.
     pub(crate) fn forget_before(&mut self, start_lsn: u64, log_end: Position) {
         if self.points.iter().any(|(lsn, _)| *lsn < start_lsn) {
             self.points.retain(|(lsn, _)| *lsn >= start_lsn);
@@ -206,9 +206,9 @@ pub(crate) struct LogReadRequest {
     pub max_bytes: usize,
 }
 
-/// The answer to a [`LogReadRequest`] request: the last position of the log at or before `after`, and the
-/// entries that follow it. If the entries cannot be read, the position is `None` and the list is
-/// empty.
+/// The answer to a [`LogReadRequest`] request: the last position of the log at or before `after`,
+/// and the entries that follow it. If the entries cannot be read, the position is `None` and the
+/// list is empty.
 pub(crate) type LogReadResult = (Option<Position>, Vec<Entry>);
 
 /// Reads entries from the segment files.

@@ -19,16 +19,16 @@ use std::{fs, io};
 /// Maximum number of tables that are newer than the base. If there are more, some of them are
 /// merged.
 const MAX_NEWER_TABLES: usize = 8;
-/// All tables are merged if the tables newer than the base are together more than `FULL_COMPACTION_SLACK_BYTES` bytes
-/// larger than the base.
+/// All tables are merged if the tables newer than the base are together more than
+/// `FULL_COMPACTION_SLACK_BYTES` bytes larger than the base.
 const FULL_COMPACTION_SLACK_BYTES: u64 = 32 << 20;
 /// Approximate number of parts in a base.
 const TARGET_BASE_PARTS: u64 = 32;
 /// Minimum size in bytes of a part of the base.
 const MIN_PART_BYTES: u64 = 4 << 20;
 /// While a snapshot is received, the total size of the new base is unknown, so its parts grow: each
-/// part has at most 1/`PART_GROWTH_DIVISOR` of the total size of the parts before it, or [`MIN_PART_BYTES`] if that is
-/// more.
+/// part has at most 1/`PART_GROWTH_DIVISOR` of the total size of the parts before it, or
+/// [`MIN_PART_BYTES`] if that is more.
 const PART_GROWTH_DIVISOR: u64 = 16;
 /// Approximate number of steps in a merge. With more steps, a merge would take longer, and
 /// checkpoints could add more tables in the meantime.
@@ -38,12 +38,13 @@ const MIN_STEP_BYTES: u64 = 1 << 20;
 /// Usual maximum of bytes merged in one step, so that a checkpoint need not wait long. The limit is
 /// higher if the last checkpoint was large, or if there are many tables.
 const MAX_STEP_BYTES: u64 = 32 << 20;
-/// The size of a step doubles for every `TABLES_PER_STEP_DOUBLING` tables in the state. Otherwise, checkpoints could
-/// add tables faster than the merge removes them.
+/// The size of a step doubles for every `TABLES_PER_STEP_DOUBLING` tables in the state. Otherwise,
+/// checkpoints could add tables faster than the merge removes them.
 const TABLES_PER_STEP_DOUBLING: usize = 100;
 
 /// Selects the tables to merge next. `None` if no merge is due. `tables` are sorted from old to
-/// new, and the first `base_len` tables form the base. `free_bytes` is the free disk space in bytes.
+/// new, and the first `base_len` tables form the base. `free_bytes` is the free disk space in
+/// bytes.
 ///
 /// Selects all tables if the tables newer than the base have become too large, compared with the
 /// base or with the free space. Otherwise, if there are too many tables, selects only the newest
@@ -101,8 +102,8 @@ pub(crate) fn count_base_tables(dir: &Path, tables: &[TableMeta]) -> Result<usiz
     Ok(tables.len())
 }
 
-/// Maximum size in bytes of the next part of a base whose total size is unknown. `preceding_bytes` is the
-/// total size of the parts before it.
+/// Maximum size in bytes of the next part of a base whose total size is unknown. `preceding_bytes`
+/// is the total size of the parts before it.
 pub(crate) fn next_part_bytes(preceding_bytes: u64) -> u64 {
     (preceding_bytes / PART_GROWTH_DIVISOR).max(MIN_PART_BYTES)
 }
@@ -112,8 +113,9 @@ pub(crate) fn target_part_bytes(bytes: u64) -> u64 {
     (bytes / TARGET_BASE_PARTS).max(MIN_PART_BYTES)
 }
 
-/// Number of bytes to merge in one step. `bytes` is the total size of the tables to merge, `table_count`
-/// is the number of tables in the state, and `checkpoint_bytes` is the size of the last checkpoint in bytes.
+/// Number of bytes to merge in one step. `bytes` is the total size of the tables to merge,
+/// `table_count` is the number of tables in the state, and `checkpoint_bytes` is the size of the
+/// last checkpoint in bytes.
 fn step_bytes(bytes: u64, table_count: usize, checkpoint_bytes: u64) -> u64 {
     let doublings = (table_count / TABLES_PER_STEP_DOUBLING).min(32);
     (bytes / TARGET_STEP_COUNT).clamp(MIN_STEP_BYTES, MAX_STEP_BYTES).max(checkpoint_bytes * 4)
@@ -164,8 +166,8 @@ pub(crate) struct Compaction {
     dir: PathBuf,
     pacer: FlushPacer,
     merge_iter: MergeIter,
-    /// The tables to merge, each at the same index as its reader in `merge_iter`. `None` stands for a
-    /// table that was already removed from the state.
+    /// The tables to merge, each at the same index as its reader in `merge_iter`. `None` stands for
+    /// a table that was already removed from the state.
     inputs: Vec<Option<TableMeta>>,
     /// The number of the table after which the next new tables are inserted into the list. At
     /// first, this is the newest table to merge. Later, it is the last new part that was added to
@@ -184,8 +186,8 @@ pub(crate) struct Compaction {
 }
 
 impl Compaction {
-    /// Begins to merge the tables `inputs`, which are sorted from old to new. `is_full` is true if the
-    /// state has no older tables.
+    /// Begins to merge the tables `inputs`, which are sorted from old to new. `is_full` is true if
+    /// the state has no older tables.
     pub(crate) fn begin(
         dir: &Path,
         inputs: &[TableMeta],
@@ -213,14 +215,14 @@ impl Compaction {
         self.is_full
     }
 
-    /// Begins the next step. `table_count` is the number of tables in the state, and `checkpoint_bytes` is the size
-    /// of the last checkpoint in bytes.
+    /// Begins the next step. `table_count` is the number of tables in the state, and
+    /// `checkpoint_bytes` is the size of the last checkpoint in bytes.
     pub(crate) fn begin_step(&mut self, table_count: usize, checkpoint_bytes: u64) {
         self.step_budget_bytes = step_bytes(self.input_bytes, table_count, checkpoint_bytes);
     }
 
-    /// Merges until the step ends or the list of tables must change. `next_table_number` is the next free
-    /// table number.
+    /// Merges until the step ends or the list of tables must change. `next_table_number` is the
+    /// next free table number.
     pub(crate) fn advance(
         &mut self,
         next_table_number: &mut u64,

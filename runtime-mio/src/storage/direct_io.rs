@@ -14,7 +14,8 @@ pub(crate) const BLOCK_BYTES: usize = 4 << 10;
 /// Maximum bytes in one write.
 const MAX_WRITE_BYTES: usize = 256 << 10;
 
-/// A file that is read and written in whole blocks, using buffers that are aligned to [`BLOCK_BYTES`].
+/// A file that is read and written in whole blocks, using buffers that are aligned to
+/// [`BLOCK_BYTES`].
 pub(crate) trait BlockFile {
     /// Reads one block.
     fn read(&mut self, block: &mut [u8], offset: u64) -> io::Result<()>;

@@ -127,7 +127,8 @@ impl FlushSizeTuner {
         } else if self.flushes_until_probe > 0 {
             self.flushes_until_probe -= 1;
         } else if throughput > self.previous_throughput * 1.3 {
-            // At the maximum size, wait for `SLOW_FLUSHES_PER_PROBE` slow flushes before half that size is tried.
+            // At the maximum size, wait for `SLOW_FLUSHES_PER_PROBE` slow flushes before half that
+            // size is tried.
             let flushes_until_probe =
                 if self.flush_bytes == MAX_FLUSH_BYTES { SLOW_FLUSHES_PER_PROBE } else { 0 };
             self.resize(self.flush_bytes * 2, throughput, flushes_until_probe);

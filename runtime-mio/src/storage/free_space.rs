@@ -33,8 +33,8 @@ pub(crate) struct FreeSpace {
 }
 
 impl FreeSpace {
-    /// Number of bytes that should be free: the configured number `min_free_bytes`, or less on a small file
-    /// system.
+    /// Number of bytes that should be free: the configured number `min_free_bytes`, or less on a
+    /// small file system.
     fn required_bytes(self, min_free_bytes: u64) -> u64 {
         min_free_bytes.min(self.total_bytes / FREE_SPACE_DIVISOR)
     }
@@ -95,9 +95,9 @@ impl SpaceMonitor {
         &self.dir
     }
 
-    /// Checks the space regularly until `stop` is closed. Calls `report_shortage` when a shortage of space
-    /// begins or ends, and `purge_archive` during a shortage. Fails if `is_dir_lost` returns true twice in a
-    /// row.
+    /// Checks the space regularly until `stop` is closed. Calls `report_shortage` when a shortage
+    /// of space begins or ends, and `purge_archive` during a shortage. Fails if `is_dir_lost`
+    /// returns true twice in a row.
     pub(super) fn run(
         mut self,
         stop: &Receiver<()>,

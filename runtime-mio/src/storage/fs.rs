@@ -272,8 +272,8 @@ impl BlockFile for File {
 /// If a write of an earlier process failed, the page cache may contain data that never reached the
 /// disk. Linux marks such pages as clean, so a later flush ignores them and succeeds.
 ///
-/// Skips files in `dir` whose names do not satisfy `is_node_file`, because this process may lack the
-/// permission to read them. In subdirectories, includes all files.
+/// Skips files in `dir` whose names do not satisfy `is_node_file`, because this process may lack
+/// the permission to read them. In subdirectories, includes all files.
 pub(crate) fn drop_page_cache(dir: &Path, is_node_file: fn(&str) -> bool) -> io::Result<()> {
     for entry in retry_on_fd_limit(|| std::fs::read_dir(dir))? {
         let entry = entry?;

@@ -130,7 +130,8 @@ impl Generations {
     ///
     /// # Errors
     /// Returns an error if the snapshot was never begun, if the data on disk differs from the
-    /// received data, or if the disk failed. After an error, do not use this `Generations` any more.
+    /// received data, or if the disk failed. After an error, do not use this `Generations` any
+    /// more.
     pub fn seal_snapshot(
         &mut self,
         snapshot_id: u64,
@@ -140,8 +141,8 @@ impl Generations {
         self.seal_with_progress(snapshot_id, at, digest, &mut |_| true).map(|_| ())
     }
 
-    /// Like [`Self::seal`], but calls `should_continue` regularly with the number of stored parts. If
-    /// `should_continue` returns false, discards the snapshot and returns false.
+    /// Like [`Self::seal`], but calls `should_continue` regularly with the number of stored parts.
+    /// If `should_continue` returns false, discards the snapshot and returns false.
     pub(crate) fn seal_with_progress(
         &mut self,
         snapshot_id: u64,
@@ -264,8 +265,8 @@ impl IncomingSnapshot {
         if self.buffered_bytes < SORT_BUFFER_BYTES { Ok(()) } else { self.write_buffered() }
     }
 
-    /// Makes the snapshot durable, and reads it back to verify it. Returns false if `should_continue`
-    /// returned false.
+    /// Makes the snapshot durable, and reads it back to verify it. Returns false if
+    /// `should_continue` returned false.
     fn seal(
         &mut self,
         dir: &Path,

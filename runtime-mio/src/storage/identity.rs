@@ -132,7 +132,8 @@ mod tests {
 
     /// Checks whether `node` may start with a data directory that belongs to node 2. The directory
     /// was created for an ensemble with the hosts a, b and c. `configured` lists the hosts in the
-    /// configuration of `node`. `logged_hosts` lists the hosts in the log, if the ensemble has formed.
+    /// configuration of `node`. `logged_hosts` lists the hosts in the log, if the ensemble has
+    /// formed.
     fn check_start(node: u32, configured: &[&str], logged_hosts: Option<&[&str]>) -> &'static str {
         check_start_with_head(members(&["a", "b", "c"]), node, configured, logged_hosts)
     }

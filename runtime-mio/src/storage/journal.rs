@@ -10,8 +10,8 @@
 //! record confirms the flushes before it. Without this confirmation, recovery would mistake damage
 //! to flushed records for an interrupted write.
 //!
-//! Segments that neither the log nor a follower needs are recycled. [`SegmentInfo::can_start_recovery`] explains
-//! with which segments recovery can begin.
+//! Segments that neither the log nor a follower needs are recycled.
+//! [`SegmentInfo::can_start_recovery`] explains with which segments recovery can begin.
 
 use super::archive::{self, ArchivePurge, SegmentMap, SharedSegmentMap, archive_name};
 use super::codec;
@@ -169,9 +169,9 @@ impl<F: JournalFs> Journal<F> {
         Ok(())
     }
 
-    /// Closes the journal. A final `FlushMark` record confirms that all earlier records were flushed. If
-    /// these records are damaged later, recovery cannot mistake the damage for an interrupted
-    /// write.
+    /// Closes the journal. A final `FlushMark` record confirms that all earlier records were
+    /// flushed. If these records are damaged later, recovery cannot mistake the damage for an
+    /// interrupted write.
     pub fn close(mut self) -> io::Result<()> {
         self.confirm_flush()
     }
@@ -246,9 +246,9 @@ impl<F: JournalFs> Journal<F> {
         Ok(())
     }
 
-    /// Turns a segment into a spare file, or removes it. `is_archived` is true if the segment was kept
-    /// only for followers. Recovery ignores such segments, so renaming or removing them need not be
-    /// durable.
+    /// Turns a segment into a spare file, or removes it. `is_archived` is true if the segment was
+    /// kept only for followers. Recovery ignores such segments, so renaming or removing them need
+    /// not be durable.
     fn recycle_segment(&mut self, segment: &SegmentInfo, is_archived: bool) -> io::Result<()> {
         let name = if is_archived { archive_name } else { segment_name }(segment.number);
         if self.spare_files.len() < MAX_SPARE_FILES && segment.size == self.options.segment_bytes {
@@ -293,8 +293,8 @@ impl<F: JournalFs> Journal<F> {
         self.has_unconfirmed_flush
     }
 
-    /// Flushes the journal. Then writes a `FlushMark` record that confirms the flush, if the segment has
-    /// room for one.
+    /// Flushes the journal. Then writes a `FlushMark` record that confirms the flush, if the
+    /// segment has room for one.
     pub(crate) fn confirm_flush(&mut self) -> io::Result<()> {
         self.flush()?;
         self.has_unconfirmed_flush = false;
@@ -412,8 +412,8 @@ struct NewSegment<T> {
     end_lsn: u64,
 }
 
-/// Creates segment `number`, which begins at the LSN `start_lsn` and has room for a record of `record_bytes`
-/// bytes. The file is complete and durable before it gets its final name.
+/// Creates segment `number`, which begins at the LSN `start_lsn` and has room for a record of
+/// `record_bytes` bytes. The file is complete and durable before it gets its final name.
 fn create_segment<F: JournalFs>(
     fs: &F,
     options: JournalOptions,

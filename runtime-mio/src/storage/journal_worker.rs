@@ -17,8 +17,8 @@ use zabkeeper_core::zab::{Record, Retention};
 /// Approximate limit for the bytes of records in one flush.
 const MAX_BATCH_BYTES: usize = 4 << 20;
 
-/// Like [`MAX_BATCH_BYTES`], but applies after a flush that took longer than [`SLOW_FLUSH_THRESHOLD`]. If flushes take
-/// long, fewer and larger ones increase the throughput.
+/// Like [`MAX_BATCH_BYTES`], but applies after a flush that took longer than
+/// [`SLOW_FLUSH_THRESHOLD`]. If flushes take long, fewer and larger ones increase the throughput.
 const MAX_SLOW_BATCH_BYTES: usize = 16 << 20;
 const SLOW_FLUSH_THRESHOLD: Duration = Duration::from_millis(50);
 
@@ -61,8 +61,8 @@ impl<F: JournalFs> JournalWorker<F> {
         self.journal.close().map_err(|error| error.to_string())
     }
 
-    /// Waits for the next job. If none arrives within [`FLUSH_CONFIRM_DELAY`], writes a `Mark` record that
-    /// confirms the last flush.
+    /// Waits for the next job. If none arrives within [`FLUSH_CONFIRM_DELAY`], writes a `Mark`
+    /// record that confirms the last flush.
     fn next_job(&mut self, jobs: &Receiver<JournalJob>) -> Result<Option<JournalJob>, String> {
         if self.journal.has_unconfirmed_flush() {
             match jobs.recv_timeout(FLUSH_CONFIRM_DELAY) {

@@ -296,8 +296,8 @@ pub(crate) fn open_for_restore(
     open_locked(fs, dir, options, bootstrap, lock).map(|(store, _)| store)
 }
 
-/// Allows a node to start in a directory that [`open_for_restore`] has initialised. All data must be
-/// durable.
+/// Allows a node to start in a directory that [`open_for_restore`] has initialised. All data must
+/// be durable.
 pub(crate) fn finish_restore(dir: &Path) -> Result<(), OpenError> {
     remove_marker(dir, RESTORING_MARKER)?;
     sync_dir(dir).map_err(OpenError::io("flush", dir))

@@ -9,8 +9,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 /// Name and size of a file to create.
 type PreallocRequest = (String, u64);
 
-/// The journal thread's handle to a [`PreallocWorker`]. Requests one file at a time, and receives the file's
-/// name once the file is complete and flushed.
+/// The journal thread's handle to a [`PreallocWorker`]. Requests one file at a time, and receives
+/// the file's name once the file is complete and flushed.
 pub(super) struct Preallocator {
     requests: Sender<PreallocRequest>,
     results: Receiver<io::Result<String>>,

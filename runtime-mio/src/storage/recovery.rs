@@ -129,9 +129,9 @@ impl JournalScan {
         self.head_tracker.head()
     }
 
-    /// Opens the journal for appending, and records that the node has started. `boot_token` identifies
-    /// this start. First flushes all records that were read, because an earlier process may have
-    /// written them without a flush.
+    /// Opens the journal for appending, and records that the node has started. `boot_token`
+    /// identifies this start. First flushes all records that were read, because an earlier process
+    /// may have written them without a flush.
     pub(crate) fn open_for_append<F: JournalFs>(
         self,
         fs: F,
@@ -413,7 +413,8 @@ fn apply_record(
     }
 }
 
-/// True if a record after the offset `bad_offset` confirms that the journal was flushed beyond `bad_offset`.
+/// True if a record after the offset `bad_offset` confirms that the journal was flushed beyond
+/// `bad_offset`.
 fn is_flush_confirmed(bytes: &[u8], bad_offset: usize, header: &SegmentHeader) -> bool {
     let lsn = header.start_lsn + bad_offset as u64;
     (bad_offset + RECORD_ALIGN_BYTES..bytes.len())

@@ -63,15 +63,15 @@ fn target_size(file_system_bytes: u64) -> u64 {
 }
 
 /// True if the data directory `dir` has a reserve file that is smaller than it should be. If a disk
-/// quota applies, this can be the only sign that space is short. `file_system_bytes` is the size of the file
-/// system.
+/// quota applies, this can be the only sign that space is short. `file_system_bytes` is the size of
+/// the file system.
 pub(crate) fn is_incomplete(dir: &Path, file_system_bytes: u64) -> bool {
     fs::metadata(dir.join(RESERVE_FILE_NAME))
         .is_ok_and(|file| file.len() < target_size(file_system_bytes))
 }
 
-/// Frees a part of the reserve for the purpose `reserve_use`. Returns false if nothing was freed, for
-/// example because the rest is kept for other uses.
+/// Frees a part of the reserve for the purpose `reserve_use`. Returns false if nothing was freed,
+/// for example because the rest is kept for other uses.
 pub(crate) fn release_step(dir: &Path, reserve_use: ReserveUse) -> bool {
     let mut last_used_at = LAST_USED_AT.lock().unwrap_or_else(PoisonError::into_inner);
     let min_size = query_free_space(dir)
@@ -157,8 +157,8 @@ fn enlarge(dir: &Path, space: FreeSpace) -> bool {
     result.is_ok() && size + added_bytes >= target
 }
 
-/// Frees space for the start of the node if the disk is full. First calls `remove_dispensable`, which removes
-/// dispensable data. If that is not enough, frees one part of the reserve.
+/// Frees space for the start of the node if the disk is full. First calls `remove_dispensable`,
+/// which removes dispensable data. If that is not enough, frees one part of the reserve.
 pub(crate) fn free_space_for_startup(dir: &Path, remove_dispensable: impl FnOnce()) {
     let is_disk_full = || {
         query_free_space(dir)
@@ -213,8 +213,8 @@ mod tests {
     const AMPLE_SPACE: FreeSpace =
         FreeSpace { free_bytes: 1 << 30, total_bytes: 160 << 20, free_inodes: 1 << 20 };
 
-    /// Number of bytes that the reserve occupies on disk, rounded down to a multiple of [`RELEASE_STEP_BYTES`],
-    /// because the file system may use an additional block for metadata.
+    /// Number of bytes that the reserve occupies on disk, rounded down to a multiple of
+    /// [`RELEASE_STEP_BYTES`], because the file system may use an additional block for metadata.
     fn allocated_bytes(dir: &Path) -> u64 {
         fs::metadata(dir.join(RESERVE_FILE_NAME))
             .map_or(0, |file| file.blocks() * 512 / RELEASE_STEP_BYTES * RELEASE_STEP_BYTES)

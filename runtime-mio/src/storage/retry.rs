@@ -72,8 +72,8 @@ pub(crate) fn retry_on_fd_limit<T>(open: impl FnMut() -> io::Result<T>) -> io::R
 }
 
 /// Runs `write`. If the disk is full, first frees space from the directory's reserve file, and then
-/// waits for space. A thread without a [`RetryScope`] fails instead. The caller must ensure that `write`
-/// can be repeated after a partial write.
+/// waits for space. A thread without a [`RetryScope`] fails instead. The caller must ensure that
+/// `write` can be repeated after a partial write.
 pub(crate) fn retry_on_disk_full<T>(mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let in_scope = CURRENT_SCOPE.with_borrow(Option::is_some);
     retry_while(|error| in_scope && is_disk_full(error), || retry_with_reserve(&mut write))

@@ -218,8 +218,8 @@ fn checksum(seed: u32, record: &[u8]) -> u32 {
     crc32c::crc32c_append(prefix_crc, &record[FRAME_HEADER_BYTES..])
 }
 
-/// Reads the number at offset `offset`. Returns 0 if `bytes` is too short, so callers must check the
-/// length.
+/// Reads the number at offset `offset`. Returns 0 if `bytes` is too short, so callers must check
+/// the length.
 fn u32_at(bytes: &[u8], offset: usize) -> u32 {
     u32::from_le_bytes(array_at(bytes, offset))
 }

@@ -59,8 +59,9 @@ impl HeadTracker {
         &self.head
     }
 
-    /// Forgets the truncations before the LSN `start_lsn`. `log_end` is the end of the log at that LSN. Call
-    /// this only at the start of a new segment, because that is where recovery repeats the call.
+    /// Forgets the truncations before the LSN `start_lsn`. `log_end` is the end of the log at that
+    /// LSN. Call this only at the start of a new segment, because that is where recovery repeats
+    /// the call.
     pub(crate) fn forget_truncations(&mut self, start_lsn: u64, log_end: Position) {
         self.head.truncations.forget_before(start_lsn, log_end);
     }

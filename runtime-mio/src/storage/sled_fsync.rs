@@ -6,8 +6,8 @@
 //!
 //! This module defines the C symbol that sled calls, so the linker binds sled's call to it. The
 //! replacement calls `fdatasync`. Whenever a store is opened, a test flush must increase the count
-//! that [`flush_count`] returns. Otherwise, sled does not call the replacement, and opening the store
-//! fails.
+//! that [`flush_count`] returns. Otherwise, sled does not call the replacement, and opening the
+//! store fails.
 //!
 //! The symbol also replaces the function for all other code in the process. Such calls are passed
 //! on to the C library.
@@ -50,8 +50,9 @@ pub(crate) fn failed_flush_count() -> u64 {
     FAILED_FLUSH_COUNT.load(Ordering::SeqCst)
 }
 
-/// Replaces the system's `sync_file_range` in the whole program. For sled, returns 0 once everything
-/// written to `fd` is on stable storage. On failure, returns -1 and sets `errno` like the original.
+/// Replaces the system's `sync_file_range` in the whole program. For sled, returns 0 once
+/// everything written to `fd` is on stable storage. On failure, returns -1 and sets `errno` like
+/// the original.
 // SAFETY: name and signature match the replaced C function, and a full flush guarantees at least as
 // much as the original. No other crate defines this symbol. The C library defines it in a shared
 // object, over which the program's own definition takes precedence.

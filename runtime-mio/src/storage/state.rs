@@ -57,8 +57,8 @@ pub(crate) struct StateStore {
     /// are not logged.
     is_compaction_failing: bool,
     /// True from a failed merge until further elements are removed or a merge of all tables
-    /// succeeds. While `is_compaction_stuck` is true, an incomplete file of reserved disk space is no reason to
-    /// begin another merge, because that merge would probably fail, too.
+    /// succeeds. While `is_compaction_stuck` is true, an incomplete file of reserved disk space is
+    /// no reason to begin another merge, because that merge would probably fail, too.
     is_compaction_stuck: bool,
     /// The configured number of bytes that should be free on the file system.
     min_free_bytes: u64,
@@ -190,8 +190,8 @@ impl StateStore {
         Ok(StateIter::new(MergeIter::open(&self.dir, &self.manifest.tables)?))
     }
 
-    /// Writes elements to the tables in `series`. The keys must be in strictly ascending order. Begins
-    /// a new table if the first key does not follow the last key of the current table.
+    /// Writes elements to the tables in `series`. The keys must be in strictly ascending order.
+    /// Begins a new table if the first key does not follow the last key of the current table.
     pub(crate) fn write_elements<'a>(
         &mut self,
         series: &mut TableSeries,
@@ -273,8 +273,8 @@ impl StateStore {
         Ok(series.finished)
     }
 
-    /// Completes a new generation from the tables in `series`, and makes it durable. `meta` contains
-    /// its position and digest.
+    /// Completes a new generation from the tables in `series`, and makes it durable. `meta`
+    /// contains its position and digest.
     pub(crate) fn seal(
         &mut self,
         parent: &Path,
@@ -470,8 +470,9 @@ impl StateStore {
         }
     }
 
-    /// Frees space by merging tables immediately: first the tables that [`Self::pick_small_newer_tables`]
-    /// selects, then all tables. If a system call fails, further merges are postponed.
+    /// Frees space by merging tables immediately: first the tables that
+    /// [`Self::pick_small_newer_tables`] selects, then all tables. If a system call fails, further
+    /// merges are postponed.
     fn compact_all(&mut self) -> Result<(), String> {
         if let Some(newer) = self.pick_small_newer_tables() {
             self.compact_range(newer)?;
@@ -551,8 +552,8 @@ impl StateStore {
         }
     }
 
-    /// Reads all elements. Returns their number and the sum of their digests. Calls `should_continue`
-    /// regularly, and returns `None` as soon as `should_continue` returns false.
+    /// Reads all elements. Returns their number and the sum of their digests. Calls
+    /// `should_continue` regularly, and returns `None` as soon as `should_continue` returns false.
     pub(crate) fn count_and_digest(
         &self,
         should_continue: &mut dyn FnMut() -> bool,

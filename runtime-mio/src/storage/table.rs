@@ -7,8 +7,8 @@
 //! ```
 //! All numbers are little-endian. The checksum of a chunk covers the header and all records up to
 //! the end of the chunk, so missing, duplicated and foreign chunks are detected. The last checksum
-//! identifies the whole table. If a [`TableReader`] reaches the end without an error, it has returned
-//! exactly the original content.
+//! identifies the whole table. If a [`TableReader`] reaches the end without an error, it has
+//! returned exactly the original content.
 
 use super::error::{Corruption, OpenError};
 use super::files::{private_open_options, with_path};
@@ -114,8 +114,8 @@ impl TableWriter {
         self.chunk.len() >= CHUNK_BYTES
     }
 
-    /// Writes the current chunk. Flushes the file if it has at least [`FlushPacer::flush_bytes`] unflushed
-    /// bytes.
+    /// Writes the current chunk. Flushes the file if it has at least [`FlushPacer::flush_bytes`]
+    /// unflushed bytes.
     pub(crate) fn write(&mut self) -> io::Result<()> {
         self.write_chunk().map_err(with_path(&self.path))?;
         let unflushed = self.table.file_bytes - self.flushed_bytes;

@@ -125,7 +125,8 @@ pub enum StorageCompletion {
     Failed(StorageFailure),
 }
 
-/// Stands for "no snapshot" in `StorageShared::wanted_snapshot` and `StorageShared::writing_snapshot`.
+/// Stands for "no snapshot" in `StorageShared::wanted_snapshot` and
+/// `StorageShared::writing_snapshot`.
 const NO_SNAPSHOT: u64 = u64::MAX;
 
 /// Number of waiting bytes of a checkpoint that keep the state thread busy.
@@ -165,8 +166,8 @@ pub(super) struct StorageShared {
     queued_bytes: AtomicUsize,
     /// The share of `queued_bytes` that belongs to parts of a checkpoint.
     checkpoint_part_bytes: AtomicUsize,
-    /// The id of the snapshot that the core is receiving, or [`NO_SNAPSHOT`]. Parts of other snapshots
-    /// need not be written.
+    /// The id of the snapshot that the core is receiving, or [`NO_SNAPSHOT`]. Parts of other
+    /// snapshots need not be written.
     wanted_snapshot: AtomicU64,
     /// The id of the snapshot that the state thread is writing, or [`NO_SNAPSHOT`].
     writing_snapshot: AtomicU64,
@@ -398,8 +399,8 @@ impl StorageShared {
         self.wanted_snapshot.load(Ordering::Relaxed) == snapshot_id
     }
 
-    /// Runs `work`, which writes a part of snapshot `snapshot_id`. If the snapshot is discarded while
-    /// `work` runs, `work` fails instead of waiting for disk space, and this function returns
+    /// Runs `work`, which writes a part of snapshot `snapshot_id`. If the snapshot is discarded
+    /// while `work` runs, `work` fails instead of waiting for disk space, and this function returns
     /// `None`.
     pub(super) fn write_snapshot<T>(
         &self,

@@ -9,9 +9,9 @@ pub(crate) fn volatility_reason(dir: &Path) -> Option<&'static str> {
     volatility_from_mounts(&mounts, &fs::canonicalize(dir).ok()?)
 }
 
-/// Like [`volatility_reason`], but takes the text of `/proc/self/mountinfo`. Of the mount points that
-/// contain `dir`, the deepest one counts. If several file systems are mounted there, the last one
-/// hides the others.
+/// Like [`volatility_reason`], but takes the text of `/proc/self/mountinfo`. Of the mount points
+/// that contain `dir`, the deepest one counts. If several file systems are mounted there, the last
+/// one hides the others.
 fn volatility_from_mounts(mounts: &str, dir: &Path) -> Option<&'static str> {
     let mounts = mounts.lines().filter_map(|line| {
         let (mount, file_system) = line.split_once(" - ")?;

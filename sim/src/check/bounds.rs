@@ -169,7 +169,8 @@ pub fn max_per_second(action: RateLimitedAction, options: &SimOptions, has_forge
         RateLimitedAction::Datagram if !has_forgeries => {
             peers * (3 * per_second(timeouts.resend_min) + extra)
         }
-        // Forged or repeated datagrams cause up to `MAX_ANSWERS_PER_RESEND` more answers in each resend interval.
+        // Forged or repeated datagrams cause up to `MAX_ANSWERS_PER_RESEND` more answers in each
+        // resend interval.
         RateLimitedAction::Datagram => {
             peers * ((3 + MAX_ANSWERS_PER_RESEND) * per_second(timeouts.resend_min) + extra)
         }

@@ -1,5 +1,5 @@
-//! Small work never waits behind large work: a node keeps memory for small requests, and starts only
-//! a few large deletions at a time.
+//! Small work never waits behind large work: a node keeps memory for small requests, and starts
+//! only a few large deletions at a time.
 
 use super::{CheckResult, ensure};
 use std::collections::BTreeMap;

@@ -18,8 +18,8 @@ impl World {
     ///   only if all nodes take part.
     /// - A process has yet to handle a requested membership change, which may need any node.
     ///
-    /// If `committed_only` is true, the nodes need only be a quorum of the committed membership. Most voters
-    /// of an uncommitted or planned membership may then be lost.
+    /// If `committed_only` is true, the nodes need only be a quorum of the committed membership.
+    /// Most voters of an uncommitted or planned membership may then be lost.
     pub(super) fn choose_healthy_nodes(
         &self,
         rng: &mut Rng,

@@ -136,8 +136,8 @@ impl World {
         Ok(())
     }
 
-    /// Removes former members from `QuietPeriod::healthy`, the set of nodes that must recover. Returns true
-    /// if the membership has changed since the last complete recovery.
+    /// Removes former members from `QuietPeriod::healthy`, the set of nodes that must recover.
+    /// Returns true if the membership has changed since the last complete recovery.
     fn drop_removed_members(&mut self) -> bool {
         let (committed, all) = (self.checks.log.membership(), self.checks.log.memberships());
         let Some(quiet) = &mut self.quiet_period else { return false };
@@ -293,9 +293,10 @@ impl World {
             + op_count / limits.counter_max.max(1) * election
     }
 
-    /// True if a running node outside `QuietPeriod::healthy` has promised an epoch later than `epoch`, so
-    /// that another election is needed. This excuse is accepted only while `QuietPeriod::deadline_resets` is
-    /// below the number of nodes in the core. After that, endless elections count as a violation.
+    /// True if a running node outside `QuietPeriod::healthy` has promised an epoch later than
+    /// `epoch`, so that another election is needed. This excuse is accepted only while
+    /// `QuietPeriod::deadline_resets` is below the number of nodes in the core. After that, endless
+    /// elections count as a violation.
     fn has_locked_out_node(&self, epoch: Epoch) -> bool {
         let resets_remain = |quiet: &&QuietPeriod| quiet.deadline_resets < quiet.healthy.len();
         let Some(quiet) = self.quiet_period.as_ref().filter(resets_remain) else { return false };

@@ -63,9 +63,9 @@ impl ReadRoundChecker {
         (Some(epoch) == led_epoch).then_some(at)
     }
 
-    /// Checks that a leader may answer a read that it accepted at `accepted_at`. In at least one of the
-    /// `latest` memberships, a quorum must have answered a heartbeat round that began at or after
-    /// `accepted_at`. The leader counts towards this quorum.
+    /// Checks that a leader may answer a read that it accepted at `accepted_at`. In at least one of
+    /// the `latest` memberships, a quorum must have answered a heartbeat round that began at or
+    /// after `accepted_at`. The leader counts towards this quorum.
     pub fn check_read_confirmed(
         &self,
         leader: NodeId,

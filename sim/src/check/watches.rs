@@ -18,8 +18,8 @@ pub struct WatchChecker {
     /// Revision up to which the watch has reported all changes; `None` before the watch was first
     /// set.
     reported_upto: Option<Revision>,
-    /// True from [`WatchEvent::Lost`] to [`WatchEvent::Whole`]: the watch has missed changes, and therefore
-    /// reports the whole current state in several parts.
+    /// True from [`WatchEvent::Lost`] to [`WatchEvent::Whole`]: the watch has missed changes, and
+    /// therefore reports the whole current state in several parts.
     is_resyncing: bool,
     /// True if the complete state follows from the reported events. False if they only describe the
     /// changes since the watch was set.
@@ -122,8 +122,8 @@ impl WatchChecker {
         unreported.next().map(|(revision, _)| *revision)
     }
 
-    /// Checks an answer on a connection. `is_set` is true while the watch is set on this connection.
-    /// During that time, the watch must have reported all changes that an answer shows.
+    /// Checks an answer on a connection. `is_set` is true while the watch is set on this
+    /// connection. During that time, the watch must have reported all changes that an answer shows.
     pub fn check_watch_order(
         &self,
         is_set: &mut bool,

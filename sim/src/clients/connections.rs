@@ -110,8 +110,8 @@ impl ClientConnections {
         (!hostile && id < INTERNAL_ID_OFFSET).then_some(id as usize)
     }
 
-    /// Unanswered calls that were made without a client connection: those in `pending_requests`, which the
-    /// replica has received, and those that wait for the next turn.
+    /// Unanswered calls that were made without a client connection: those in `pending_requests`,
+    /// which the replica has received, and those that wait for the next turn.
     pub fn pending_local_calls<'a>(
         &'a self,
         pending_requests: &'a BTreeMap<RequestId, Option<usize>>,

@@ -192,8 +192,8 @@ pub(crate) fn max_value_bytes(plan: &Plan) -> u64 {
 }
 
 impl World {
-    /// Connects `count` misbehaving clients to a node, each from its own address if `distinct_addresses` is
-    /// true.
+    /// Connects `count` misbehaving clients to a node, each from its own address if
+    /// `distinct_addresses` is true.
     pub(crate) fn connect_hostile_clients(
         &mut self,
         node: NodeId,

@@ -37,8 +37,8 @@ const EVENT_LIMIT_SLACK: usize = 64;
 pub(super) struct SimTransport<'a> {
     connections: &'a mut BTreeMap<ConnId, ClientConnection>,
     replica: &'a Replica<Store>,
-    /// If set, some randomly chosen calls of `is_out_of_time` return true, as if the time of the turn had
-    /// run out.
+    /// If set, some randomly chosen calls of `is_out_of_time` return true, as if the time of the
+    /// turn had run out.
     rng: Option<&'a mut Rng>,
     changes: Vec<ConnChange>,
     /// Total work of the requests that the service has taken, and work of the largest one, in
@@ -204,8 +204,8 @@ impl Transport for SimTransport<'_> {
 }
 
 impl World {
-    /// Calls `action` with the service of a process and its connections, then carries out and checks
-    /// the effects.
+    /// Calls `action` with the service of a process and its connections, then carries out and
+    /// checks the effects.
     pub(super) fn with_service<T>(
         &mut self,
         node: NodeId,
@@ -474,8 +474,8 @@ fn read_requests(
     Ok(())
 }
 
-/// Number of bytes that a client reads next from an answer with `remaining` bytes remaining. The client
-/// reads a large answer in pieces, as from a socket.
+/// Number of bytes that a client reads next from an answer with `remaining` bytes remaining. The
+/// client reads a large answer in pieces, as from a socket.
 fn next_chunk_bytes(remaining: usize, rate: u64) -> usize {
     const MIN_CHUNK_BYTES: u64 = 1 << 10;
     remaining.min((rate / 50).max(MIN_CHUNK_BYTES) as usize)

@@ -146,8 +146,8 @@ impl World {
         Ok(())
     }
 
-    /// Checks that no other node leads the same epoch as the node `id`. `led_epoch` is the epoch that
-    /// this node leads, if any.
+    /// Checks that no other node leads the same epoch as the node `id`. `led_epoch` is the epoch
+    /// that this node leads, if any.
     pub(super) fn check_unique_leader(&self, id: NodeId, led_epoch: Option<Epoch>) -> CheckResult {
         let others = self.machines.iter().filter(|other| other.id != id && led_epoch.is_some());
         for other in others {

@@ -42,8 +42,8 @@ impl<T: Hash> Fingerprinted<T> {
 }
 
 impl<T: Clone> Fingerprinted<T> {
-    /// Returns a mutable reference to the value. The caller must call [`Fingerprinted::refresh_fingerprint`] before the
-    /// value is compared.
+    /// Returns a mutable reference to the value. The caller must call
+    /// [`Fingerprinted::refresh_fingerprint`] before the value is compared.
     pub(super) fn make_mut(&mut self) -> &mut T {
         self.fingerprint = STALE_FINGERPRINT;
         Arc::make_mut(&mut self.value)

@@ -72,8 +72,8 @@ pub struct SearchResult {
     pub trace: Vec<String>,
 }
 
-/// Searches all states. Calls `on_progress` with the progress from time to time. Returns an error if the
-/// initial state cannot be reached.
+/// Searches all states. Calls `on_progress` with the progress from time to time. Returns an error
+/// if the initial state cannot be reached.
 pub fn explore(
     scenario: &Scenario,
     limits: SearchLimits,
@@ -120,10 +120,10 @@ fn build_root(scenario: &Scenario) -> Result<World, Violation> {
     Ok(world)
 }
 
-/// Brings the nodes into the initial state of the search. For [`InitialState::Boot`], only starts the
-/// nodes. For [`InitialState::Established`], takes steps until none is possible. Rotates through the
-/// possible steps, because two nodes could otherwise answer each other's votes endlessly while no
-/// other node runs.
+/// Brings the nodes into the initial state of the search. For [`InitialState::Boot`], only starts
+/// the nodes. For [`InitialState::Established`], takes steps until none is possible. Rotates
+/// through the possible steps, because two nodes could otherwise answer each other's votes
+/// endlessly while no other node runs.
 fn run_to_initial_state(
     mut world: World,
     initial_state: InitialState,

@@ -119,8 +119,8 @@ impl<'a, S: SearchState> Search<'a, S> {
         Self { cx, limits, visited, parents, stats, pools }
     }
 
-    /// Visits every state that can be reached from `root`. Calls `on_progress` with the progress from time
-    /// to time. If there is a violation, returns the steps that lead to it.
+    /// Visits every state that can be reached from `root`. Calls `on_progress` with the progress
+    /// from time to time. If there is a violation, returns the steps that lead to it.
     pub(super) fn run(
         &mut self,
         root: &S,

@@ -63,8 +63,8 @@ pub(super) struct World {
     pub(super) history: Fingerprinted<History>,
 }
 
-/// Pools of values that several states share. Machines need no pool, because the cache in `transition.rs`
-/// already shares them.
+/// Pools of values that several states share. Machines need no pool, because the cache in
+/// `transition.rs` already shares them.
 #[derive(Debug, Default)]
 pub(super) struct WorldPools {
     pub(super) links: InternPool<Link>,
@@ -182,8 +182,8 @@ impl World {
     }
 }
 
-/// The hash omits `issued_journal` and `joined`, because other fields determine them: `issued_journal` follows from
-/// the disk and the pending records, and `joined` from the id.
+/// The hash omits `issued_journal` and `joined`, because other fields determine them:
+/// `issued_journal` follows from the disk and the pending records, and `joined` from the id.
 impl Hash for Machine {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (self.id, &self.node, &self.disk, &self.pending_writes, self.boot_count, self.last_acked)
@@ -214,8 +214,8 @@ impl Machine {
         }
     }
 
-    /// Returns the identity of the machine's disk. `list_digest` is the digest of the node's list of
-    /// members.
+    /// Returns the identity of the machine's disk. `list_digest` is the digest of the node's list
+    /// of members.
     pub(super) fn identity(&self, list_digest: MemberListDigest) -> Identity {
         let incarnation = Incarnation::new(self.id.get().into());
         Identity { list: list_digest, node: self.id, incarnation }

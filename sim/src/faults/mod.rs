@@ -204,8 +204,8 @@ impl World {
     }
 
     /// Replays old votes to a node repeatedly, until the time `until`. Before the quiet period,
-    /// replays the votes of the epoch that `epochs_back` selects. In the quiet period, replays only votes
-    /// that must have no effect.
+    /// replays the votes of the epoch that `epochs_back` selects. In the quiet period, replays only
+    /// votes that must have no effect.
     pub(crate) fn replay_votes(&mut self, to: NodeId, epochs_back: u32, until: u64) -> CheckResult {
         let round = self.host(to).round();
         let votes = match &self.quiet_period {

@@ -71,8 +71,8 @@ impl RecordedTraffic {
         self.follower_infos.get(&node)
     }
 
-    /// Returns the votes of an epoch with an established leader. `epochs_back` is 0 for the newest such
-    /// epoch, 1 for the one before, and so on.
+    /// Returns the votes of an epoch with an established leader. `epochs_back` is 0 for the newest
+    /// such epoch, 1 for the one before, and so on.
     pub fn votes_of_epoch(&self, epochs_back: u32) -> Vec<Arc<Vote>> {
         let epoch_votes = self.votes_by_epoch.values().rev().nth(epochs_back as usize);
         epoch_votes.map(|votes| votes.values().cloned().collect()).unwrap_or_default()

@@ -9,8 +9,8 @@ use crate::world::{World, WorldEvent, host_index};
 use zabkeeper_core::types::NodeId;
 
 impl World {
-    /// Stops all machines and gives them empty disks. Each machine restarts after at most `downtime`
-    /// microseconds.
+    /// Stops all machines and gives them empty disks. Each machine restarts after at most
+    /// `downtime` microseconds.
     pub(crate) fn recreate_ensemble(&mut self, downtime: u64) -> CheckResult {
         self.check_history()?;
         let nodes: Vec<NodeId> = self.hosts.iter().map(|host| host.id).collect();

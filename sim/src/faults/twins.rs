@@ -19,8 +19,8 @@ pub(crate) const TWIN_STREAM: u64 = 130;
 const PROBE_LATENCY_MICROS: u64 = 2_000;
 
 /// For half of the seeds with one node, grows the ensemble. Then the first node loses its disk, or
-/// gets back a copy from before the growth. Of the `other_faults` faults, only those after the growth are
-/// kept, because they would often prevent it.
+/// gets back a copy from before the growth. Of the `other_faults` faults, only those after the
+/// growth are kept, because they would often prevent it.
 pub(crate) fn generate_twin_faults(
     rng: &mut Rng,
     swarm: &SwarmConfig,

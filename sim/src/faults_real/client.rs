@@ -90,7 +90,8 @@ impl<'a> WorkloadClient<'a> {
         }
     }
 
-    /// Sends random requests until `should_stop` returns true, then waits until all requests have ended.
+    /// Sends random requests until `should_stop` returns true, then waits until all requests have
+    /// ended.
     pub(super) fn run(&mut self, should_stop: impl Fn() -> bool) {
         let mut next_request_at = 0;
         loop {

@@ -289,8 +289,8 @@ impl Ensemble {
         Ok(())
     }
 
-    /// Directory that contains the data directory of a node. For the node [`SMALL_DISK_NODE`], it is the
-    /// mount point of the small disk.
+    /// Directory that contains the data directory of a node. For the node [`SMALL_DISK_NODE`], it
+    /// is the mount point of the small disk.
     fn disk_dir(&self, node: usize) -> PathBuf {
         self.dir.join(format!("n{}", node + 1))
     }

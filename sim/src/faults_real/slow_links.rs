@@ -59,8 +59,8 @@ impl SlowLinkEnsemble {
         Ok(cluster)
     }
 
-    /// Limits connections between nodes to `rate` bytes per second if `selects` returns true for the
-    /// two nodes.
+    /// Limits connections between nodes to `rate` bytes per second if `selects` returns true for
+    /// the two nodes.
     fn limit_bandwidth(&self, selects: impl Fn(usize, usize) -> bool, rate: u64) {
         let is_peer_link = |from, to| from != CLIENTS_INDEX && to != CLIENTS_INDEX;
         let selects = |from, to| is_peer_link(from, to) && selects(from, to);

@@ -51,8 +51,8 @@ impl TcpProxy {
             };
             count += 1;
             let (network, rng) = (Arc::clone(network), rng.split(count));
-            // If `proxy_connection` fails, it drops both connections, so that the caller and the node notice
-            // the failure.
+            // If `proxy_connection` fails, it drops both connections, so that the caller and the
+            // node notice the failure.
             thread::spawn(move || {
                 _ = proxy_connection(stream, to, node_addr, is_peer_port, &network, &rng)
             });
@@ -135,8 +135,8 @@ impl StreamDirection {
             || self.network.link(self.from, self.to).cut_count != self.cuts_at_open
     }
 
-    /// Waits for `delay_micros` microseconds, and then until the network path is open. Returns false if
-    /// the connection ends first.
+    /// Waits for `delay_micros` microseconds, and then until the network path is open. Returns
+    /// false if the connection ends first.
     fn wait_for_link(&self, delay_micros: u64) -> bool {
         let deliver_at = Instant::now() + Duration::from_micros(delay_micros);
         loop {

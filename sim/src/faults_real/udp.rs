@@ -22,8 +22,8 @@ struct DelayedDatagram {
     bytes: Vec<u8>,
 }
 
-/// Starts the threads of the proxy. `public_sockets[n]` is bound to the public address of node `n`, and
-/// `private_addrs[n]` is the address at which the node itself listens.
+/// Starts the threads of the proxy. `public_sockets[n]` is bound to the public address of node `n`,
+/// and `private_addrs[n]` is the address at which the node itself listens.
 pub(super) fn start_proxy(
     public_sockets: [UdpSocket; NODE_COUNT],
     private_addrs: [SocketAddr; NODE_COUNT],

@@ -92,8 +92,8 @@ pub(crate) fn catch_as_violation<T>(
     })
 }
 
-/// Runs a plan. If `record_trace` is set, the report includes the text of the trace and the data for the
-/// diagram.
+/// Runs a plan. If `record_trace` is set, the report includes the text of the trace and the data
+/// for the diagram.
 pub fn run(plan: &Plan, record_trace: bool) -> RunReport {
     let mutant = plan.mutant.as_deref().and_then(mutants::by_name);
     zabkeeper_core::mutants::with(mutant, || simulate(plan, record_trace))

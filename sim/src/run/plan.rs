@@ -25,9 +25,9 @@ pub struct Plan {
 pub struct PlannedFault {
     /// Time of the fault in microseconds. If `trigger` is set, the earliest time of the fault.
     pub at: u64,
-    /// Event that triggers the fault: the name of a [`Note`], or [`REMOVED_TRIGGER`]. The fault strikes
-    /// when the event occurs at any node after the time `at`. Each occurrence triggers only one
-    /// fault.
+    /// Event that triggers the fault: the name of a [`Note`], or [`REMOVED_TRIGGER`]. The fault
+    /// strikes when the event occurs at any node after the time `at`. Each occurrence triggers only
+    /// one fault.
     ///
     /// [`Note`]: zabkeeper_core::zab::Note
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -154,7 +154,8 @@ pub enum Fault {
         timeout: u64,
     },
     /// `count` misbehaving clients connect to a node, and each sends `requests` requests. If
-    /// `distinct_addresses` is true, each client has its own address. Otherwise, they share one address.
+    /// `distinct_addresses` is true, each client has its own address. Otherwise, they share one
+    /// address.
     #[serde(rename = "Guests")]
     HostileClients {
         node: u32,
@@ -213,8 +214,8 @@ pub enum Fault {
         #[serde(rename = "down")]
         downtime: u64,
     },
-    /// Old votes are replayed to the node repeatedly. `epochs_back` selects their epoch: 0 is the newest
-    /// epoch with an established leader, 1 the one before it, and so on.
+    /// Old votes are replayed to the node repeatedly. `epochs_back` selects their epoch: 0 is the
+    /// newest epoch with an established leader, 1 the one before it, and so on.
     #[serde(rename = "Echo")]
     ReplayVotes {
         node: u32,
@@ -394,7 +395,8 @@ pub enum HostileKind {
     Deleting,
 }
 
-/// Value of [`PlannedFault::trigger`] for faults that strike when a node learns that it was removed.
+/// Value of [`PlannedFault::trigger`] for faults that strike when a node learns that it was
+/// removed.
 pub const REMOVED_TRIGGER: &str = "Dismissed";
 
 /// Number of spare machines in a run that changes the members.

@@ -45,8 +45,8 @@ struct Shrinker {
     best: ShrinkResult,
     invariant: &'static str,
     max_tries: usize,
-    /// Number of seeds tried for each smaller plan: first 1, then `SEEDS_PER_RETRY` if the plan is still too
-    /// long.
+    /// Number of seeds tried for each smaller plan: first 1, then `SEEDS_PER_RETRY` if the plan is
+    /// still too long.
     seeds_per_plan: u64,
 }
 

@@ -208,7 +208,8 @@ pub struct SweepOptions {
     pub max_failures: u64,
 }
 
-/// Runs the seeds. `run_seed` runs a single seed, and `progress` receives the summary after each run.
+/// Runs the seeds. `run_seed` runs a single seed, and `progress` receives the summary after each
+/// run.
 pub fn sweep(
     options: &SweepOptions,
     run_seed: impl Fn(u64) -> RunReport + Sync,

@@ -73,8 +73,8 @@ impl DiskQueue {
         self.bytes
     }
 
-    /// Begins a flush of at most `max_ops` operations and `max_bytes` bytes. An operation of more than
-    /// `max_bytes` bytes takes several flushes.
+    /// Begins a flush of at most `max_ops` operations and `max_bytes` bytes. An operation of more
+    /// than `max_bytes` bytes takes several flushes.
     ///
     /// Returns the number of bytes that the flush writes, and the number of operations that it
     /// completes. Returns `None` if another flush is in progress or no operation waits.
@@ -123,8 +123,8 @@ impl DiskQueue {
         done
     }
 
-    /// Simulates a power loss. Returns the first `surviving_ops` operations, which survive, and drops the
-    /// rest.
+    /// Simulates a power loss. Returns the first `surviving_ops` operations, which survive, and
+    /// drops the rest.
     pub fn crash(&mut self, surviving_ops: usize) -> VecDeque<QueuedOp> {
         let mut survivors = std::mem::take(&mut self.ops);
         survivors.truncate(surviving_ops);

@@ -92,8 +92,8 @@ pub struct Process {
     pub busy_until: u64,
     /// Inputs that arrived while the process was busy.
     pub queued_inputs: VecDeque<Input<Query>>,
-    /// True if `next_queued_input` has already moved the timer event to the end of `queued_inputs`. It moves the
-    /// event only once, so that later inputs cannot delay it again.
+    /// True if `next_queued_input` has already moved the timer event to the end of `queued_inputs`.
+    /// It moves the event only once, so that later inputs cannot delay it again.
     pub tick_requeued: bool,
     /// True once the process has reported that the first membership is committed.
     pub saw_membership: bool,

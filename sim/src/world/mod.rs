@@ -172,8 +172,8 @@ const HUNG_DISK_SLACK_MICROS: u64 = 100_000;
 const MAX_SEARCH_STATES_PER_KEY: usize = 20_000;
 
 impl World {
-    /// Creates the initial state of a plan's simulation. If `record_trace` is set, the trace also records a
-    /// description of each event.
+    /// Creates the initial state of a plan's simulation. If `record_trace` is set, the trace also
+    /// records a description of each event.
     pub fn new(plan: Plan, record_trace: bool) -> Self {
         let (seed, nodes) = (plan.seed, plan.options.nodes);
         let members = (1..=nodes).map(|id| {

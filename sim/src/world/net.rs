@@ -102,8 +102,8 @@ impl Network {
         }
     }
 
-    /// Ends all random faults; ordinary delays remain. If `stays_lossy`, datagrams can still be lost,
-    /// because the protocol must cope with ordinary packet loss.
+    /// Ends all random faults; ordinary delays remain. If `stays_lossy`, datagrams can still be
+    /// lost, because the protocol must cope with ordinary packet loss.
     pub fn end_faults(&mut self, stays_lossy: bool) {
         self.faults_ended = true;
         self.stays_lossy = stays_lossy;

@@ -57,8 +57,8 @@ impl<T> EventQueue<T> {
         self.heap.peek().map(|Reverse(scheduled)| scheduled.at)
     }
 
-    /// Takes the `n`-th event for which `is_eligible` holds, counted from 0 in chronological order. If
-    /// there are fewer such events, takes the last of them.
+    /// Takes the `n`-th event for which `is_eligible` holds, counted from 0 in chronological order.
+    /// If there are fewer such events, takes the last of them.
     pub fn take_nth(&mut self, n: usize, is_eligible: impl Fn(&T) -> bool) -> Option<(u64, T)> {
         let all = std::mem::take(&mut self.heap).into_vec();
         let (mut eligible, rest): (Vec<_>, Vec<_>) =

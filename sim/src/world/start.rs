@@ -27,7 +27,8 @@ impl World {
         let formed = self.hosts.iter().any(|host| host.formation_is_durable);
         let release_boot = if formed { boot + 1 } else { 1 };
         let release = self.plan.options.codec.then(|| match formed && self.has_spares() {
-            // The members can change only if all nodes support the feature level `MIN_RECONFIG_LEVEL`.
+            // The members can change only if all nodes support the feature level
+            // `MIN_RECONFIG_LEVEL`.
             true => VersionRange::upto(MIN_RECONFIG_LEVEL),
             false => codec::random_versions(self.plan.seed, node, release_boot),
         });

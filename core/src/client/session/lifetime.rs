@@ -150,8 +150,8 @@ impl Session {
     }
 
     /// Handles [`Event::Connected`](crate::client::Event::Connected). `ensemble` is the result of
-    /// [`ClientConnection::ensemble`](crate::client::ClientConnection::ensemble). If another ensemble has replaced the
-    /// earlier one, the session is lost.
+    /// [`ClientConnection::ensemble`](crate::client::ClientConnection::ensemble). If another
+    /// ensemble has replaced the earlier one, the session is lost.
     pub fn on_connected(
         &mut self,
         now: Instant,

@@ -140,7 +140,8 @@ fn an_unanswered_copy_makes_a_write_unknown() {
     assert_eq!(harness.refuse_until_done(), (5_000, RequestResult::Unknown));
 }
 
-/// Sends a request to end a session, answers it with `make_result`, and returns the session's new state.
+/// Sends a request to end a session, answers it with `make_result`, and returns the session's new
+/// state.
 fn state_after_end_request(
     make_result: impl FnOnce(SessionInfo) -> RequestResult<Response>,
 ) -> SessionState {

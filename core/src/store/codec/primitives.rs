@@ -55,7 +55,8 @@ impl fmt::Display for DecodeError {
 impl core::error::Error for DecodeError {}
 
 impl DecodeError {
-    /// Converts the error to a [`LoadError`]. `description` describes the element that was being loaded.
+    /// Converts the error to a [`LoadError`]. `description` describes the element that was being
+    /// loaded.
     pub(crate) const fn to_load_error(self, description: &'static str) -> LoadError {
         match self {
             Self::Format(_) | Self::Kind(_) => LoadError::Unsupported(description),

@@ -53,13 +53,14 @@ const MAX_EXPIRED_KEYS: usize = 15_000;
 const MAX_EXPIRED_KEY_BYTES: usize = 2 << 20;
 
 /// Maximum number of expired keys that the leader deletes in one transaction. Also the maximum
-/// number of keys that get a transaction of their own in one check, see [`SWEEPS_BEFORE_SINGLE_DELETE`].
+/// number of keys that get a transaction of their own in one check, see
+/// [`SWEEPS_BEFORE_SINGLE_DELETE`].
 const MAX_KEYS_PER_BATCH: usize = 250;
 /// Maximum total length of the keys in one transaction, in bytes.
 const MAX_BATCH_KEY_BYTES: usize = 64 << 10;
 
-/// For each key that has made a transaction fail, the leader divides [`MAX_EXPIRED_KEYS`] keys into this
-/// many transactions. If keys continue to change at the same rate, most of these succeed.
+/// For each key that has made a transaction fail, the leader divides [`MAX_EXPIRED_KEYS`] keys into
+/// this many transactions. If keys continue to change at the same rate, most of these succeed.
 const BATCHES_PER_CONFLICT: usize = 8;
 
 /// If an expired key still exists this many checks after the leader proposed its deletion, the
@@ -121,9 +122,9 @@ impl Store {
         self.get_session(*cursor).is_none().then_some(*cursor)
     }
 
-    /// Returns keepalives that this replica has not reported to the leader. If `include_all` is true, the
-    /// leader is new, and needs the last keepalive of every session. This call then returns the
-    /// first part of them, and the following calls return the rest.
+    /// Returns keepalives that this replica has not reported to the leader. If `include_all` is
+    /// true, the leader is new, and needs the last keepalive of every session. This call then
+    /// returns the first part of them, and the following calls return the rest.
     pub(crate) fn build_keepalive_report(
         &self,
         keepalives: &mut Keepalives,
@@ -417,8 +418,8 @@ impl FailedBatches {
     }
 }
 
-/// Number of keys at the front of `keys` that fit into a transaction of at most `max_keys` keys. The
-/// first key always fits.
+/// Number of keys at the front of `keys` that fit into a transaction of at most `max_keys` keys.
+/// The first key always fits.
 fn batch_len(keys: &[&ExpiredKey], max_keys: usize) -> usize {
     let mut bytes = 0;
     let fits = |expired: &&&ExpiredKey| {

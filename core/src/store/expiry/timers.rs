@@ -186,9 +186,9 @@ impl ExpiryTimers {
         self.by_key.len()
     }
 
-    /// Expired keys and their stats, earliest expiry first: at most `max_keys` keys, with a total length
-    /// of at most `max_bytes`. Removes the outdated timers that it examines, so that the next call can
-    /// examine further timers.
+    /// Expired keys and their stats, earliest expiry first: at most `max_keys` keys, with a total
+    /// length of at most `max_bytes`. Removes the outdated timers that it examines, so that the
+    /// next call can examine further timers.
     pub(crate) fn expired_keys(
         &mut self,
         nodes: &NodeMap,
@@ -198,7 +198,8 @@ impl ExpiryTimers {
     ) -> Vec<(Key, Stat)> {
         mutant!(ExpireEarly: now = Instant::from_micros(u64::MAX));
         mutant!(FillBatchEarly: now = self.end_of_early_batch(now));
-        // Up to `max_keys` timers belong to keys that the last call returned, and that are deleted now.
+        // Up to `max_keys` timers belong to keys that the last call returned, and that are deleted
+        // now.
         let expired = self
             .by_deadline
             .iter()

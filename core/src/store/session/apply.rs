@@ -49,8 +49,8 @@ impl Store {
                 match self.get_session(id) {
                     None => Err(SessionError::Gone),
                     Some(session) if session.secret != secret => Err(SessionError::Denied),
-                    // Another client has attached the session. A delayed copy of this command must not
-                    // take the session away from that client.
+                    // Another client has attached the session. A delayed copy of this command must
+                    // not take the session away from that client.
                     Some(session) if session.attached_at > max_attached_at => {
                         Err(SessionError::Moved)
                     }
@@ -152,8 +152,8 @@ impl Store {
     /// such cases: the command was applied before, or it must fail because the previous command is
     /// missing.
     ///
-    /// The previous command is not missing if its number is below `first_unacked`: the client has already
-    /// received the result of that command, and this replica is only lagging behind.
+    /// The previous command is not missing if its number is below `first_unacked`: the client has
+    /// already received the result of that command, and this replica is only lagging behind.
     pub(crate) fn known_result(
         &self,
         SessionSeq { attachment, sequence, first_unacked }: SessionSeq,
@@ -189,8 +189,8 @@ impl Store {
         session.first_unacked = session.first_unacked.max(first_unacked);
     }
 
-    /// True if the session's stored results use more than half of [`MAX_STORED_RESULT_BYTES`], and the command
-    /// does not confirm any of them.
+    /// True if the session's stored results use more than half of [`MAX_STORED_RESULT_BYTES`], and
+    /// the command does not confirm any of them.
     pub(crate) fn has_result_backlog(
         &self,
         SessionSeq { attachment, first_unacked, .. }: SessionSeq,

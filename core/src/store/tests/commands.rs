@@ -173,9 +173,9 @@ proptest! {
     #[test]
     fn tree_supports_exactly_the_decodable_commands(command in arb_command(), bytes: Vec<u8>) {
         prop_assert!(Store::supports(&command.encode()));
-        // An encoded deletion of a subtree contains the maximum number of keys to delete. `supports`
-        // also accepts the maximum of another release, but `decode` does not. So the test ignores
-        // such deletions.
+        // An encoded deletion of a subtree contains the maximum number of keys to delete.
+        // `supports` also accepts the maximum of another release, but `decode` does not. So the
+        // test ignores such deletions.
         let is_subtree_delete = matches!(bytes[..], [1, 4 | 5, ..]);
         prop_assert!(is_subtree_delete || Store::supports(&bytes) == Command::decode(&bytes).is_ok());
     }

@@ -139,8 +139,8 @@ fn encode_golden(commands: &[Command]) -> String {
         text += &format!("command {}\n", to_hex(&encoded));
         let time = WallTime::from_millis(1_800_000_000_000 + 10 * revision);
         tree.apply(EntryMeta { revision: Revision::new(revision), time }, &encoded);
-        // Calling `drain_effects` also adds the changes to the history. The checkpoint contains this
-        // history.
+        // Calling `drain_effects` also adds the changes to the history. The checkpoint contains
+        // this history.
         tree.drain_effects().for_each(drop);
     }
     tree.begin_checkpoint();

@@ -41,11 +41,12 @@ pub const MAX_STORED_RESULT_BYTES: u64 = 64 << 10;
 /// every command while it has less space than this for stored results.
 pub(crate) const MAX_SINGLE_RESULT_BYTES: u64 = 160;
 
-/// Fixed overhead of a stored result, in bytes. Counts towards [`MAX_STORED_RESULT_BYTES`], like the result
-/// itself.
+/// Fixed overhead of a stored result, in bytes. Counts towards [`MAX_STORED_RESULT_BYTES`], like
+/// the result itself.
 pub(crate) const RESULT_OVERHEAD_BYTES: u64 = 128;
 
-/// Size of a stored result in bytes, including its overhead, as counted towards [`MAX_STORED_RESULT_BYTES`].
+/// Size of a stored result in bytes, including its overhead, as counted towards
+/// [`MAX_STORED_RESULT_BYTES`].
 ///
 /// This size decides which commands a session refuses. So it must be the same in all releases, even
 /// if the encoding of results changes.

@@ -23,8 +23,8 @@ fn can_expire(stat: &Stat) -> bool {
     matches!(stat.owner, Owner::Container { .. } | Owner::TimeToLive(_))
 }
 
-/// Wall-clock time at which a key expires. Only the command [`Reap`](crate::api::DeleteExpired) uses
-/// this time, and only old logs contain this command. Leaders measure lifetimes with monotonic
+/// Wall-clock time at which a key expires. Only the command [`Reap`](crate::api::DeleteExpired)
+/// uses this time, and only old logs contain this command. Leaders measure lifetimes with monotonic
 /// clocks.
 pub(crate) fn wall_clock_expiry(stat: &Stat) -> Option<WallTime> {
     let add_millis = |time: WallTime, millis| time.as_millis().saturating_add(millis);
@@ -64,8 +64,8 @@ impl DerivedIndexes {
         }
     }
 
-    /// Records that a session was attached at the revision `attached_at`. `previous` is the revision of its
-    /// previous attachment.
+    /// Records that a session was attached at the revision `attached_at`. `previous` is the
+    /// revision of its previous attachment.
     pub(crate) fn attach_session(
         &mut self,
         session: SessionId,

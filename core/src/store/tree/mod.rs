@@ -52,8 +52,8 @@ pub struct Store {
     pub(super) skipped_names: usize,
     /// The command that is being applied.
     pub(super) current_command: Option<Payload>,
-    /// Changes made by the last command. If there are more than [`MAX_EVENTS_PER_ENTRY`] changes, the last element
-    /// stands for all further changes.
+    /// Changes made by the last command. If there are more than [`MAX_EVENTS_PER_ENTRY`] changes,
+    /// the last element stands for all further changes.
     pub(super) effects: Vec<Effect>,
     /// Recent changes, from which interrupted watches can resume.
     pub(super) history: History,
@@ -241,8 +241,8 @@ impl Store {
         self.delete_node(meta, key, None)
     }
 
-    /// Deletes a node and all nodes below it. Fails if there are more than `max_keys` nodes below it.
-    /// With `None`, the node must have no children.
+    /// Deletes a node and all nodes below it. Fails if there are more than `max_keys` nodes below
+    /// it. With `None`, the node must have no children.
     pub(super) fn delete_node(
         &mut self,
         meta: EntryMeta,
@@ -275,8 +275,8 @@ impl Store {
         Ok(stat)
     }
 
-    /// Deletes the last nodes of a subtree: at most `max_keys`, but at least one. Children sort after
-    /// their parent, so no remaining node loses its parent.
+    /// Deletes the last nodes of a subtree: at most `max_keys`, but at least one. Children sort
+    /// after their parent, so no remaining node loses its parent.
     fn clear_subtree(&mut self, meta: EntryMeta, key: &Key, max_keys: usize) -> WriteResult {
         let Some(stat) = self.nodes.get(key).map(Node::stat) else {
             return Err(CommandError::NotFound);

@@ -43,8 +43,8 @@ const MAX_INLINE_VALUE_BYTES: usize = 1 << 10;
 /// value share one allocation.
 #[derive(Clone, Debug)]
 pub(crate) enum Node {
-    /// The encoded [`CompactHeader`], followed by the value. The buffer is never shared, so updates can
-    /// overwrite it in place.
+    /// The encoded [`CompactHeader`], followed by the value. The buffer is never shared, so updates
+    /// can overwrite it in place.
     Compact(Box<[u8]>),
     Full(Box<FullNode>),
 }
@@ -104,11 +104,11 @@ fn split_compact(bytes: &[u8]) -> (CompactHeader, &[u8]) {
 struct PackedStat {
     created: u64,
     modified: u64,
-    /// Time of creation in the high bits. The lowest [`VERSION_HALF_BITS`] bits contain the low half of the
-    /// version.
+    /// Time of creation in the high bits. The lowest [`VERSION_HALF_BITS`] bits contain the low
+    /// half of the version.
     created_at: u64,
-    /// Time of the last change in the high bits. The lowest [`VERSION_HALF_BITS`] bits contain the high half of
-    /// the version.
+    /// Time of the last change in the high bits. The lowest [`VERSION_HALF_BITS`] bits contain the
+    /// high half of the version.
     modified_at: u64,
 }
 

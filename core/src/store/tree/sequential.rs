@@ -51,9 +51,9 @@ impl Store {
         if let Some(highest) = highest
             && highest >= number
         {
-            // Changes the parent's stat as if `skipped_numbers` more children had been added and deleted.
-            // So the numbers up to `highest` are never generated, even after the children with
-            // these numbers are deleted.
+            // Changes the parent's stat as if `skipped_numbers` more children had been added and
+            // deleted. So the numbers up to `highest` are never generated, even after the children
+            // with these numbers are deleted.
             let skipped_numbers = highest + 1 - number;
             number += skipped_numbers;
             let children_version = stat.children_version.saturating_add(2 * skipped_numbers);

@@ -143,7 +143,8 @@ fn retention_deadline(time: WallTime) -> WallTime {
     WallTime::from_millis(time.as_millis().saturating_add(RETENTION_MILLIS))
 }
 
-/// Copies the changes that belong to no busy subtree, and records in `hot_subtrees` what was dropped.
+/// Copies the changes that belong to no busy subtree, and records in `hot_subtrees` what was
+/// dropped.
 fn without_hot_changes(
     block: &HistoryBlock,
     hot_subtrees: &mut [HotSubtree],

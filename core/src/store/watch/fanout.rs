@@ -218,8 +218,8 @@ impl<T: Copy + Ord> WatchFanout<T> {
         }
     }
 
-    /// If the unreported changes exceed `max_bytes` bytes, ends the watches that have the most of them.
-    /// Frees a quarter more than necessary, so that this happens rarely.
+    /// If the unreported changes exceed `max_bytes` bytes, ends the watches that have the most of
+    /// them. Frees a quarter more than necessary, so that this happens rarely.
     pub fn shrink_to(&mut self, max_bytes: usize, revision: Revision) {
         if self.bytes <= max_bytes {
             return;
@@ -245,8 +245,8 @@ impl<T: Copy + Ord> WatchFanout<T> {
         }
     }
 
-    /// Ends all watches for which `is_affected` returns true. Called when the replica cannot report the
-    /// individual changes up to `revision`.
+    /// Ends all watches for which `is_affected` returns true. Called when the replica cannot report
+    /// the individual changes up to `revision`.
     pub fn end_watches(&mut self, revision: Revision, is_affected: impl Fn(&Watch) -> bool) {
         for (id, topic) in &mut self.topics {
             if is_affected(&topic.watch) {
@@ -325,8 +325,9 @@ impl<T: Copy + Ord> Topic<T> {
         self.first_sequence + self.changes.len() as u64
     }
 
-    /// Drops all changes, and returns their size in bytes. Moves `first_sequence` past the positions of all
-    /// watches, so that [`WatchFanout::take_changes`] recognizes that they have missed changes.
+    /// Drops all changes, and returns their size in bytes. Moves `first_sequence` past the
+    /// positions of all watches, so that [`WatchFanout::take_changes`] recognizes that they have
+    /// missed changes.
     fn clear(&mut self) -> usize {
         self.first_sequence = self.next_sequence() + 1;
         self.changes.clear();
@@ -347,8 +348,8 @@ impl<T: Copy + Ord> Topic<T> {
     }
 
     /// Begins a round of visits to all watches of the topic. Returns the revision under which the
-    /// caller must add the topic to `WatchFanout::pending`. If a round is still in progress, schedules
-    /// another round after it, and returns `None`.
+    /// caller must add the topic to `WatchFanout::pending`. If a round is still in progress,
+    /// schedules another round after it, and returns `None`.
     fn begin_round(&mut self, revision: Revision) -> Option<Revision> {
         if !self.unvisited.is_empty() {
             self.next_round_revision.get_or_insert(revision);
@@ -365,8 +366,8 @@ impl<T: Copy + Ord> Topic<T> {
     }
 
     /// Returns the changes from the sequence number `next` on, up to `target_bytes` bytes in total.
-    /// Includes the first change even if it is larger than `target_bytes`. If it is larger than `max_bytes`,
-    /// returns `None`.
+    /// Includes the first change even if it is larger than `target_bytes`. If it is larger than
+    /// `max_bytes`, returns `None`.
     fn changes_from(
         &self,
         next: u64,

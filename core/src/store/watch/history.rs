@@ -3,7 +3,8 @@
 //! Each replica keeps its own history, which is not part of the replicated state. Installing a
 //! snapshot clears the history. Checkpoints contain its end, so that it survives a restart.
 //!
-//! The history has all of the latest changes. [`ColdHistory`] keeps older changes of quiet subtrees.
+//! The history has all of the latest changes. [`ColdHistory`] keeps older changes of quiet
+//! subtrees.
 
 use super::cold_history::ColdHistory;
 use super::history_block::HistoryBlock;
@@ -88,9 +89,9 @@ impl History {
         self.cold.start_revision()
     }
 
-    /// Begins to save the newest parts of the history in a checkpoint, up to about [`CHECKPOINT_HISTORY_BYTES`].
-    /// Leaves out everything before the last gap. A gap is a log entry whose changes were too large
-    /// to keep.
+    /// Begins to save the newest parts of the history in a checkpoint, up to about
+    /// [`CHECKPOINT_HISTORY_BYTES`]. Leaves out everything before the last gap. A gap is a log
+    /// entry whose changes were too large to keep.
     pub(crate) fn begin_checkpoint(&mut self) {
         let open_block = (!self.open_block.is_empty()).then(|| Arc::new(self.open_block.clone()));
         let last_gap = self.gaps.last().map_or(Revision::ZERO, |(revision, _)| *revision);

@@ -20,8 +20,8 @@ const CHANGE_OVERHEAD_BYTES: usize = 8;
 /// decodes at most about this many bytes before it finds its entry.
 const SEEK_INTERVAL_BYTES: usize = 1 << 10;
 
-/// A part of the history: the changes of consecutive log entries after the revision `base_revision`, up to
-/// `last_revision`.
+/// A part of the history: the changes of consecutive log entries after the revision
+/// `base_revision`, up to `last_revision`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct HistoryBlock {
     pub(crate) base_revision: Revision,
@@ -70,8 +70,8 @@ impl HistoryBlock {
 
     /// Creates the part that follows this one, and releases this part's unused memory.
     ///
-    /// Reuses the buffers of the discarded part `recycled` if possible, since allocating large buffers
-    /// is expensive.
+    /// Reuses the buffers of the discarded part `recycled` if possible, since allocating large
+    /// buffers is expensive.
     pub(crate) fn start_next(&mut self, recycled: Option<Self>) -> Self {
         if self.bytes.capacity() - self.bytes.len() > MAX_BLOCK_BYTES / 8 {
             self.bytes.shrink_to_fit();
@@ -155,8 +155,8 @@ impl HistoryBlock {
         (self.base_revision, self.last_revision) = (revision, revision);
     }
 
-    /// Adds the revision and offset of an entry to `seek_points`, if the last element of `seek_points` is at
-    /// least [`SEEK_INTERVAL_BYTES`] bytes away.
+    /// Adds the revision and offset of an entry to `seek_points`, if the last element of
+    /// `seek_points` is at least [`SEEK_INTERVAL_BYTES`] bytes away.
     fn maybe_add_seek_point(&mut self, revision: Revision, offset: usize) {
         if self
             .seek_points

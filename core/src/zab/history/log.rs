@@ -98,8 +98,8 @@ impl Log {
         self.count_upto(upto).saturating_sub(self.count_upto(from)) as u64
     }
 
-    /// The last membership at or before `txid`, with each member's [`BootToken`] updated from the log
-    /// entries up to `txid`.
+    /// The last membership at or before `txid`, with each member's [`BootToken`] updated from the
+    /// log entries up to `txid`.
     pub fn membership_at(&self, txid: Txid) -> Arc<Membership> {
         let count = self.count_upto(txid);
         let last = self.entries.range(..count).rposition(|entry| entry_membership(entry).is_some());
@@ -193,8 +193,8 @@ pub(crate) fn entry_membership(entry: &Entry) -> Option<&Arc<Membership>> {
     }
 }
 
-/// The content of an entry that records the current [`BootToken`] of one or more nodes; `None` for any
-/// other entry.
+/// The content of an entry that records the current [`BootToken`] of one or more nodes; `None` for
+/// any other entry.
 pub(crate) fn entry_boot_tokens(entry: &Entry) -> Option<&[(NodeId, BootToken)]> {
     match &entry.body {
         EntryBody::Lives(boot_tokens) => Some(boot_tokens),

@@ -51,11 +51,12 @@ pub struct LogBase {
 /// 4. A failed write or flush is final: the runtime reports `Event::StorageFailed`, retries
 ///    nothing, and the process ends. The kernel may have dropped the unwritten pages, and a second
 ///    flush would report them as safe.
-/// 5. Each start of the node begins a new [`BootToken`]. Before the node sends anything, the runtime
-///    writes the record that [`JournalState::boot_record`](super::replay::JournalState::boot_record) creates from a random
+/// 5. Each start of the node begins a new [`BootToken`]. Before the node sends anything, the
+///    runtime writes the record that
+///    [`JournalState::boot_record`](super::replay::JournalState::boot_record) creates from a random
 ///    number, and flushes it.
-/// 6. Pruned entries can still be read as far back as [`Retention`] says. Truncated entries can never be
-///    read again.
+/// 6. Pruned entries can still be read as far back as [`Retention`] says. Truncated entries can
+///    never be read again.
 ///
 /// Checkpoints save the application's state in a second store. A checkpoint writes the state and
 /// its position atomically. An entry must be durable in the journal before a checkpoint can contain
@@ -95,8 +96,9 @@ pub enum Record {
     /// if no entries follow. Without it, a restarted node would not know that the newest membership
     /// is committed, and could wait for members that were removed.
     Commit(Txid),
-    /// Records a start of the node as a new [`BootToken`]. [`JournalState::boot_record`](super::replay::JournalState::boot_record)
-    /// creates the record, which must be durable before the node sends anything.
+    /// Records a start of the node as a new [`BootToken`].
+    /// [`JournalState::boot_record`](super::replay::JournalState::boot_record) creates the record,
+    /// which must be durable before the node sends anything.
     Begin(BootTokens),
 }
 

@@ -148,8 +148,8 @@ impl JournalState {
         Ok(())
     }
 
-    /// Creates the record that begins the node's next life. `boot_token` must be a new random number. The
-    /// record must be durable before the node sends anything.
+    /// Creates the record that begins the node's next life. `boot_token` must be a new random
+    /// number. The record must be durable before the node sends anything.
     pub fn boot_record(&self, node: NodeId, boot_token: BootToken) -> Record {
         let membership = self.log.membership_at(self.committed);
         let recorded = membership.members().get(&node).and_then(|member| member.life);

@@ -32,8 +32,8 @@ pub struct BootTokens {
 }
 
 impl BootTokens {
-    /// The maximum length of [`BootTokens::drawn`]. If there are more lives, the oldest are dropped. A
-    /// valid disk may then be rejected, but an old copy is never accepted.
+    /// The maximum length of [`BootTokens::drawn`]. If there are more lives, the oldest are
+    /// dropped. A valid disk may then be rejected, but an old copy is never accepted.
     pub const MAX_RECENT: usize = 1024;
 
     /// The lives of a disk that was just initialised.
@@ -50,8 +50,8 @@ impl BootTokens {
     /// Returns the lives of this disk after the node has started again and begun the new life
     /// `token`. `recorded` is the last life of this disk that is known to be in the log.
     ///
-    /// `has_entered_epoch` is false if the node entered no epoch in its previous life. In that case no leader
-    /// has recorded the previous life, so it is dropped.
+    /// `has_entered_epoch` is false if the node entered no epoch in its previous life. In that case
+    /// no leader has recorded the previous life, so it is dropped.
     #[must_use]
     pub fn after_boot(
         &self,

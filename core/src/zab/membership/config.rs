@@ -152,8 +152,8 @@ impl Membership {
         self
     }
 
-    /// This membership without the [`BootToken`] of each member. Nodes outside the ensemble must not
-    /// learn these numbers.
+    /// This membership without the [`BootToken`] of each member. Nodes outside the ensemble must
+    /// not learn these numbers.
     #[must_use]
     pub fn without_boot_tokens(mut self: Arc<Self>) -> Arc<Self> {
         if self.members.values().any(|member| member.life.is_some()) {
@@ -187,13 +187,14 @@ impl Membership {
         self.voters().filter(|id| includes(*id)).count() > self.voters().count() / 2
     }
 
-    /// The last entry that a quorum has on disk. `durable_txid_of` returns the last entry on a voter's disk.
+    /// The last entry that a quorum has on disk. `durable_txid_of` returns the last entry on a
+    /// voter's disk.
     pub fn quorum_txid(&self, durable_txid_of: impl Fn(NodeId) -> Txid) -> Txid {
         self.quorum_value(durable_txid_of)
     }
 
-    /// The greatest value that all voters of some quorum have reached. `value_of` returns the value that
-    /// a voter has reached.
+    /// The greatest value that all voters of some quorum have reached. `value_of` returns the value
+    /// that a voter has reached.
     pub(super) fn quorum_value<T: Ord + Copy + Default>(
         &self,
         value_of: impl Fn(NodeId) -> T,

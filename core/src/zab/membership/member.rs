@@ -15,7 +15,8 @@ pub struct Member {
     /// The id of the disk that the ensemble has recorded for the member; `None` until the ensemble
     /// has formed.
     pub incarnation: Option<Incarnation>,
-    /// The last recorded start of the member (see [`RecordedToken`]); `None` until the log records one.
+    /// The last recorded start of the member (see [`RecordedToken`]); `None` until the log records
+    /// one.
     pub life: Option<RecordedToken>,
 }
 

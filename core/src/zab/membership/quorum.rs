@@ -119,14 +119,16 @@ impl Ensemble {
         }
     }
 
-    /// Updates the last recorded lives when the entry `at`, which contains `boot_tokens`, is logged.
+    /// Updates the last recorded lives when the entry `at`, which contains `boot_tokens`, is
+    /// logged.
     pub fn record_boot_tokens(&mut self, at: Txid, boot_tokens: &[(NodeId, BootToken)]) {
         self.boot_tokens.extend(
             boot_tokens.iter().map(|(node, token)| (*node, RecordedToken { at, life: *token })),
         );
     }
 
-    /// Records that the log was truncated to `last`; `membership` is the membership at that position.
+    /// Records that the log was truncated to `last`; `membership` is the membership at that
+    /// position.
     pub fn truncate(&mut self, last: Txid, membership: &Membership) {
         mutant!(TruncationKeepsMembership => return);
         self.pending.take_if(|pending| pending.membership.version() > last);
@@ -152,14 +154,15 @@ impl Ensemble {
         next.with_last_boot_tokens(&self.boot_tokens)
     }
 
-    /// True if the nodes for which `includes` returns true form a quorum of each membership in force.
+    /// True if the nodes for which `includes` returns true form a quorum of each membership in
+    /// force.
     pub fn is_quorum(&self, includes: impl Fn(NodeId) -> bool) -> bool {
         self.committed.is_quorum(&includes) && self.pending().is_none_or(|m| m.is_quorum(&includes))
     }
 
-    /// True if the nodes for which `includes` returns true form a majority of each membership in force.
-    /// A majority differs from a quorum only while the ensemble is forming, when a quorum needs all
-    /// voters.
+    /// True if the nodes for which `includes` returns true form a majority of each membership in
+    /// force. A majority differs from a quorum only while the ensemble is forming, when a quorum
+    /// needs all voters.
     ///
     /// Claiming an epoch and committing entries always require [`Ensemble::is_quorum`].
     pub fn is_majority(&self, includes: impl Fn(NodeId) -> bool) -> bool {
@@ -172,7 +175,8 @@ impl Ensemble {
         self.voters().all(includes)
     }
 
-    /// The last entry that a quorum has on disk. `durable_txid_of` returns the last entry on a voter's disk.
+    /// The last entry that a quorum has on disk. `durable_txid_of` returns the last entry on a
+    /// voter's disk.
     ///
     /// Entries before a pending membership need only a quorum of the old membership. The entry that
     /// introduces the pending membership, and all later entries, need a quorum of each membership.
@@ -188,8 +192,8 @@ impl Ensemble {
         old.min(new).max(pending.prev_txid)
     }
 
-    /// The greatest number that a quorum of each membership in force has reached. `value_of` returns the
-    /// number that a voter has reached.
+    /// The greatest number that a quorum of each membership in force has reached. `value_of`
+    /// returns the number that a voter has reached.
     pub fn quorum_value(&self, value_of: impl Fn(NodeId) -> u64) -> u64 {
         let memberships = core::iter::once(&self.committed).chain(self.pending());
         memberships.map(|membership| membership.quorum_value(&value_of)).min().unwrap_or(0)
@@ -243,9 +247,9 @@ impl Ensemble {
         memberships.into_iter().find(|m| m.members().contains_key(&node)).map(|m| m.version())
     }
 
-    /// True if the nodes for which `includes` returns true form a majority of at least one membership
-    /// that is in force or was reported. If such a majority follows a leader, this node can try to
-    /// join that leader. Later phases of the protocol verify that the leader is valid.
+    /// True if the nodes for which `includes` returns true form a majority of at least one
+    /// membership that is in force or was reported. If such a majority follows a leader, this node
+    /// can try to join that leader. Later phases of the protocol verify that the leader is valid.
     pub fn is_majority_of_any(&self, includes: impl Fn(NodeId) -> bool) -> bool {
         self.known_memberships().any(|membership| membership.is_majority(&includes))
     }

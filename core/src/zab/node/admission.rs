@@ -6,8 +6,8 @@ use crate::zab::context::Context;
 use crate::zab::event::{Actions, Event, Submission, Upcall};
 use alloc::vec::Vec;
 
-/// Queues client writes, but refuses those that exceed a limit. `is_unavailable` is true if the node has no
-/// leader and its disk hangs. In that case, all writes are refused.
+/// Queues client writes, but refuses those that exceed a limit. `is_unavailable` is true if the
+/// node has no leader and its disk hangs. In that case, all writes are refused.
 pub(super) fn admit_writes(
     cx: &mut Context<'_>,
     submissions: Vec<Submission>,
@@ -34,8 +34,8 @@ pub(super) fn admit_writes(
     }
 }
 
-/// Queues linearizable reads, or refuses them if too many requests wait. `is_unavailable` is true if the node
-/// has no leader and its disk hangs. In that case, all reads are refused.
+/// Queues linearizable reads, or refuses them if too many requests wait. `is_unavailable` is true
+/// if the node has no leader and its disk hangs. In that case, all reads are refused.
 pub(super) fn admit_reads(
     cx: &mut Context<'_>,
     reads: Vec<(RequestId, Instant)>,

@@ -114,7 +114,8 @@ impl SnapshotReceiver {
         self.stage_id == stage_id
     }
 
-    /// Returns true if a progress report is due. If so, the next one is due after [`PROGRESS_REPORT_INTERVAL`].
+    /// Returns true if a progress report is due. If so, the next one is due after
+    /// [`PROGRESS_REPORT_INTERVAL`].
     pub(crate) fn take_report_due(&mut self, now: Instant) -> bool {
         let due = now >= self.last_report_at.after(PROGRESS_REPORT_INTERVAL);
         if due {
@@ -142,7 +143,8 @@ impl SnapshotReceiver {
         (self.stage_id, self.phase) == (stage_id, phase)
     }
 
-    /// True if this snapshot has the id `stage_id`, and the application can still reject the snapshot.
+    /// True if this snapshot has the id `stage_id`, and the application can still reject the
+    /// snapshot.
     pub(crate) fn is_rejectable(&self, stage_id: u64) -> bool {
         self.is_in_phase(stage_id, ReceivePhase::Receiving)
             || self.is_in_phase(stage_id, ReceivePhase::Verifying)

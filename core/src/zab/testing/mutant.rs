@@ -100,8 +100,8 @@ impl Context<'_> {
 }
 
 impl Ensemble {
-    /// Planted bug: accepts half of the voters as a quorum. True if `includes` returns true for at least
-    /// half of them.
+    /// Planted bug: accepts half of the voters as a quorum. True if `includes` returns true for at
+    /// least half of them.
     pub(crate) fn is_half_of_voters(&self, includes: impl Fn(NodeId) -> bool) -> bool {
         if self.is_forming() {
             return self.is_quorum(includes);

@@ -17,8 +17,8 @@ pub(crate) struct Rebase {
 }
 
 impl Rebase {
-    /// Creates a shift that moves instants back by `offset`. `new_now` is the current time after the shift,
-    /// and `last_durable_write` is the id of the last durable write.
+    /// Creates a shift that moves instants back by `offset`. `new_now` is the current time after
+    /// the shift, and `last_durable_write` is the id of the last durable write.
     pub(crate) fn new(offset: Micros, new_now: Instant, last_durable_write: u64) -> Self {
         Self { offset, new_now, last_durable_write }
     }

@@ -22,8 +22,8 @@ const IDLE_PAUSE: Duration = Duration::from_millis(20);
 /// The pause after a round that has left connections in the listener's queue.
 const BUSY_PAUSE: Duration = Duration::from_millis(2);
 
-/// Answers requests for the node's identity with `status`, and refuses all others, until `is_done` is
-/// true. `listener` must not block.
+/// Answers requests for the node's identity with `status`, and refuses all others, until `is_done`
+/// is true. `listener` must not block.
 pub(super) fn serve(listener: &TcpListener, status: &Status, is_done: &AtomicBool) {
     let mut connections: VecDeque<Connection> = VecDeque::new();
     while !is_done.load(Ordering::Relaxed) {

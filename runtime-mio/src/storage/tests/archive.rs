@@ -362,8 +362,8 @@ fn one_position_per_follower_is_remembered() {
     assert!(before <= 2 && fixture.reader.cursors.len() == before, "{before}");
 }
 
-/// Creates a journal like that of [`long_journal`], but with other random entries. `secret` determines the
-/// initial value of its checksums.
+/// Creates a journal like that of [`long_journal`], but with other random entries. `secret`
+/// determines the initial value of its checksums.
 fn foreign_journal(secret: u64, seed: u64) -> ArchiveFixture {
     let fs = CrashFs::default();
     Journal::initialise(&fs, Path::new("d"), JOURNAL_OPTIONS, &random::initial_head(), secret)

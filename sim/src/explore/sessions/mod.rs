@@ -49,8 +49,8 @@ pub struct Scenario {
     pub mutant: Option<Mutant>,
 }
 
-/// Searches all states. Calls `on_progress` with the progress from time to time. Returns an error if the
-/// initial state cannot be reached.
+/// Searches all states. Calls `on_progress` with the progress from time to time. Returns an error
+/// if the initial state cannot be reached.
 pub fn explore(
     scenario: &Scenario,
     limits: SearchLimits,

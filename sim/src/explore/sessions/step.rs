@@ -19,9 +19,9 @@ pub(super) enum Step {
     Commit,
     /// A replica applies the next committed entry.
     Apply(u8),
-    /// A copy of a command reaches the leader. `attachment` is the attachment of the client that sent
-    /// the copy. `first_unacked` is the first command whose answer this client had not received when it
-    /// sent the copy.
+    /// A copy of a command reaches the leader. `attachment` is the attachment of the client that
+    /// sent the copy. `first_unacked` is the first command whose answer this client had not
+    /// received when it sent the copy.
     Request { attachment: u8, sequence: u8, first_unacked: u8 },
     /// A client attaches the session again. The field is the latest attachment that the client has
     /// seen.

@@ -60,8 +60,8 @@ impl<'a> Canvas<'a> {
         Self { recording, window, nodes, height, svg: String::new() }
     }
 
-    /// Draws the diagram. `violation` contains the time, node and text of the violation, which is marked
-    /// with a ring.
+    /// Draws the diagram. `violation` contains the time, node and text of the violation, which is
+    /// marked with a ring.
     pub(super) fn draw(
         mut self,
         fault_labels: &[(u64, u32, String)],

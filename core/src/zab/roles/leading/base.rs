@@ -229,8 +229,8 @@ pub(super) fn reject_until_readmission(cx: &mut Context<'_>, conn: ConnId, epoch
     cx.send(conn, Message::Rejected(Rejection::NotBefore { epoch, wait }));
 }
 
-/// Steps down, because a node that has promised the epoch `higher_epoch` cannot follow this leader. If
-/// this node is elected again, it claims an epoch above `higher_epoch`.
+/// Steps down, because a node that has promised the epoch `higher_epoch` cannot follow this leader.
+/// If this node is elected again, it claims an epoch above `higher_epoch`.
 ///
 /// An established leader limits how often it steps down for this reason, because each change of
 /// leader interrupts the clients.

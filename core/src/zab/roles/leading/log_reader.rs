@@ -45,8 +45,8 @@ impl LogReader {
         self.pending_after.is_some()
     }
 
-    /// Returns the next entries to send, after `last_sent` and up to `upto`. The result is empty while
-    /// the entries are being read from disk.
+    /// Returns the next entries to send, after `last_sent` and up to `upto`. The result is empty
+    /// while the entries are being read from disk.
     ///
     /// The total size is at most `max_bytes`, unless the first entry alone is larger.
     pub(crate) fn next_batch(

@@ -43,7 +43,8 @@ pub(crate) struct Progress {
     in_flight: VecDeque<(Txid, usize)>,
     in_flight_bytes: usize,
     /// The number of bytes that the follower has acknowledged since it was last up to date. It
-    /// determines how much of the log is kept for the follower (see [`RetentionHold::credit_bytes`]).
+    /// determines how much of the log is kept for the follower (see
+    /// [`RetentionHold::credit_bytes`]).
     catch_up_bytes: u64,
     /// The last entry of this epoch on the follower's disk: Raft's match index.
     pub(crate) matched: Txid,
@@ -58,8 +59,8 @@ enum ReplicationPhase {
     Snapshot(alloc::boxed::Box<SnapshotSender>),
     /// The leader sends the history up to the attach point.
     History,
-    /// The leader has sent NEW-LEADER, and sends proposals. `has_acked_new_leader` is true once the follower has
-    /// answered with NEW-LEADER-ACK.
+    /// The leader has sent NEW-LEADER, and sends proposals. `has_acked_new_leader` is true once the
+    /// follower has answered with NEW-LEADER-ACK.
     Broadcast { has_acked_new_leader: bool },
 }
 
@@ -67,8 +68,8 @@ impl Progress {
     /// Begins to synchronise a follower whose log `ack` describes. Returns the plan, unless it
     /// depends on a disk read.
     ///
-    /// `suspended` is an interrupted snapshot transfer to this follower. If `unreadable_after` contains a txid, the
-    /// log entries after that txid cannot be read from disk.
+    /// `suspended` is an interrupted snapshot transfer to this follower. If `unreadable_after`
+    /// contains a txid, the log entries after that txid cannot be read from disk.
     pub(crate) fn start(
         cx: &mut Context<'_>,
         conn: ConnId,

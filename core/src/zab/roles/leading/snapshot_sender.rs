@@ -244,15 +244,15 @@ impl SnapshotSender {
         self.chunk_bytes = self.chunk_bytes.clamp(MIN_CHUNK_BYTES.min(max_bytes), max_bytes);
     }
 
-    /// True if the transfer can resume for a follower that already has the first `bytes_received` bytes
-    /// of the snapshot at position `at`.
+    /// True if the transfer can resume for a follower that already has the first `bytes_received`
+    /// bytes of the snapshot at position `at`.
     pub(crate) fn can_resume(&self, at: Position, bytes_received: u64) -> bool {
         let is_in_range = self.bytes_acked <= bytes_received && bytes_received <= self.bytes_sent;
         self.is_open && self.at == at && is_in_range
     }
 
-    /// Resumes the transfer on another connection. Skips the first `bytes_received` bytes, which the
-    /// follower already has. Reduces the part size if the last connection delivered only a few
+    /// Resumes the transfer on another connection. Skips the first `bytes_received` bytes, which
+    /// the follower already has. Reduces the part size if the last connection delivered only a few
     /// parts.
     pub(crate) fn resume(&mut self, cx: &mut Context<'_>, conn: ConnId, bytes_received: u64) {
         let mut unacked = Vec::new();

@@ -32,8 +32,8 @@ impl Looking {
         self.early_peers.insert(conn, (peer, cx.now.at));
     }
 
-    /// Connects to the member `member`, to ask whether this node still belongs to the ensemble, and to
-    /// learn the newest membership. Datagrams can also contain this information, but they can be
+    /// Connects to the member `member`, to ask whether this node still belongs to the ensemble, and
+    /// to learn the newest membership. Datagrams can also contain this information, but they can be
     /// forged.
     pub(crate) fn query_membership(&mut self, cx: &mut Context<'_>, member: NodeId) {
         let is_member = cx.state.ensemble.member(member).is_some();
@@ -99,8 +99,8 @@ impl Looking {
 
     pub(crate) fn on_closed(&mut self, conn: ConnId) {
         self.early_peers.remove(&conn);
-        // Keep the member in `expired_queries` until the timeout, so that this node does not ask it again
-        // too soon.
+        // Keep the member in `expired_queries` until the timeout, so that this node does not ask it
+        // again too soon.
         if let Some((query_conn, _)) =
             self.membership_queries.values_mut().find(|(query_conn, _)| *query_conn == Some(conn))
         {

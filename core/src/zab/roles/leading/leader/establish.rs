@@ -71,8 +71,9 @@ impl Leading {
         followers.filter(|(_, follower)| follower.is_ready())
     }
 
-    /// Proposes a log entry with the current [`BootToken`] of each member that has entered this epoch.
-    /// Once a node has this entry, it rejects a member that runs on an older copy of its disk.
+    /// Proposes a log entry with the current [`BootToken`] of each member that has entered this
+    /// epoch. Once a node has this entry, it rejects a member that runs on an older copy of its
+    /// disk.
     ///
     /// Skips members that have not entered this epoch yet. If a node enters no epoch during a life,
     /// it deletes that life from its disk at the next start. If the log contained the deleted life,

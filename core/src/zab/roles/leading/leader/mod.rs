@@ -150,8 +150,8 @@ impl Leading {
         }
         self.forward_queue.rebase(rebase);
         self.transfer.iter_mut().for_each(|transfer| transfer.rebase(rebase));
-        // Only the application uses `no_expiry_before`, to expire sessions. For the protocol, states that
-        // differ only in `no_expiry_before` are equivalent.
+        // Only the application uses `no_expiry_before`, to expire sessions. For the protocol,
+        // states that differ only in `no_expiry_before` are equivalent.
         self.no_expiry_before = Instant::default();
     }
 

@@ -204,8 +204,8 @@ impl Leading {
     }
 
     /// Handles ALIVE, which a follower sends if it has answered no heartbeat for a while. If the
-    /// counter `progress_count` has changed, the follower's connection or disk has made progress, so the
-    /// timeouts restart.
+    /// counter `progress_count` has changed, the follower's connection or disk has made progress,
+    /// so the timeouts restart.
     pub(super) fn on_alive(
         &mut self,
         cx: &mut Context<'_>,

@@ -21,7 +21,8 @@ const WAIT_FOR_ALL_DIVISOR: u64 = 8;
 
 impl Leading {
     /// Transfers the leadership because an operator or a runtime has requested it. Proposes the
-    /// collected writes first, because otherwise their clients would have to wait for the successor.
+    /// collected writes first, because otherwise their clients would have to wait for the
+    /// successor.
     pub(crate) fn transfer_leadership(
         &mut self,
         cx: &mut Context<'_>,
@@ -139,9 +140,9 @@ impl Leading {
         }
     }
 
-    /// Handles the closed connection `closed_conn`. The chosen successor closes its connection when it
-    /// begins to take over. If `closed_conn` is that connection, this node tells the other followers to
-    /// join the successor, and gives up its leadership.
+    /// Handles the closed connection `closed_conn`. The chosen successor closes its connection when
+    /// it begins to take over. If `closed_conn` is that connection, this node tells the other
+    /// followers to join the successor, and gives up its leadership.
     pub(super) fn maybe_complete_transfer(
         &mut self,
         cx: &mut Context<'_>,

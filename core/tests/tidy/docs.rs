@@ -1,17 +1,10 @@
 //! Checks that the functions, tests and files that the documents mention exist.
 
-use std::path::{Path, PathBuf};
-
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
-}
-
-fn read(path: &Path) -> String {
-    std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
-}
+use crate::sources::{read, root};
+use std::path::PathBuf;
 
 /// Returns the words of `text` that are in single backquotes.
-fn quoted(text: &str) -> Vec<&str> {
+fn code_spans(text: &str) -> Vec<&str> {
     text.lines().flat_map(|line| line.split('`').skip(1).step_by(2)).collect()
 }
 
@@ -27,10 +20,10 @@ fn defines(text: &str, name: &str) -> bool {
 
 /// Checks all references of the forms `file: name` and `script.txt` in `document`, and returns
 /// their number. File names are relative to one of `folders`.
-fn check(document: &str, folders: &[&str]) -> usize {
-    let text = read(&root().join(document));
+fn check_references(document: &str, folders: &[&str]) -> usize {
+    let text = read(document);
     let mut checked = 0;
-    for word in quoted(&text) {
+    for word in code_spans(&text) {
         let (file, name) = word.split_once(": ").unwrap_or((word, ""));
         let is_file = [".rs", ".txt", ".json"]
             .iter()
@@ -50,20 +43,20 @@ fn check(document: &str, folders: &[&str]) -> usize {
 }
 
 #[test]
-fn the_protocol_document_names_what_exists() {
+fn references_in_protocol_document_exist() {
     let folders =
         ["core/src", "core/tests", "core/tests/testdata", "client/src", "runtime-mio/src"];
-    let checked = check("docs/internals/protocol.md", &folders);
+    let checked = check_references("docs/internals/protocol.md", &folders);
     assert!(checked > 80, "only {checked} references were found");
 }
 
 #[test]
-fn every_pitfall_is_watched_by_something_that_exists() {
-    let checked = check("docs/internals/pitfalls.md", &[".", "core/tests/testdata"]);
+fn every_pitfall_names_an_existing_test() {
+    let checked = check_references("docs/internals/pitfalls.md", &[".", "core/tests/testdata"]);
     assert!(checked > 50, "only {checked} references were found");
-    let text = read(&root().join("docs/internals/pitfalls.md"));
-    let mutants = read(&root().join("core/src/mutants.rs"));
-    for name in quoted(&text).into_iter().filter_map(|word| word.strip_prefix("mutant ")) {
+    let text = read("docs/internals/pitfalls.md");
+    let mutants = read("core/src/mutants.rs");
+    for name in code_spans(&text).into_iter().filter_map(|word| word.strip_prefix("mutant ")) {
         // The document also contains `mutant Name`, a placeholder that explains the format.
         let exists = mutants.contains(&format!("    {name},\n"));
         assert!(exists || name == "Name", "there is no planted bug {name}");
@@ -77,7 +70,7 @@ fn every_pitfall_is_watched_by_something_that_exists() {
 
 #[test]
 fn every_script_is_named_by_the_protocol_document() {
-    let text = read(&root().join("docs/internals/protocol.md"));
+    let text = read("docs/internals/protocol.md");
     for entry in std::fs::read_dir(root().join("core/tests/testdata")).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
         assert!(text.contains(&name), "docs/internals/protocol.md says nothing of {name}");
@@ -85,14 +78,14 @@ fn every_script_is_named_by_the_protocol_document() {
 }
 
 #[test]
-fn the_architecture_document_names_what_exists() {
-    let checked = check("docs/internals/architecture.md", &["."]);
+fn references_in_architecture_document_exist() {
+    let checked = check_references("docs/internals/architecture.md", &["."]);
     assert!(checked > 20, "only {checked} references were found");
 }
 
 #[test]
-fn the_first_hour_names_what_exists() {
-    let checked = check("CONTRIBUTING.md", &["."]);
+fn references_in_contributing_guide_exist() {
+    let checked = check_references("CONTRIBUTING.md", &["."]);
     assert!(checked > 5, "only {checked} references were found");
 }
 
@@ -107,7 +100,7 @@ fn anchors(text: &str) -> impl Iterator<Item = String> + '_ {
 }
 
 #[test]
-fn links_between_documents_lead_somewhere() {
+fn links_between_documents_are_valid() {
     let top = ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "SECURITY.md"];
     let mut documents: Vec<PathBuf> = top.iter().map(|name| root().join(name)).collect();
     for dir in ["docs", "docs/internals", "docs/internals/decisions"] {

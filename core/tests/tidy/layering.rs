@@ -1,0 +1,78 @@
+//! Checks the structure of the code: the layers of the core, import cycles, and folder sizes.
+
+use crate::imports::{import_graph, shortest_cycle};
+use crate::sources::rust_files;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The layers of the core, and the other layers that each may use.
+const LAYERS: &[(&str, &[&str])] = &[
+    ("types", &[]),
+    ("zab", &["types"]),
+    ("replica", &["types", "zab"]),
+    ("api", &["types", "zab"]),
+    ("store", &["types", "zab", "replica", "api"]),
+    ("service", &["types", "zab", "replica", "api", "store"]),
+    ("client", &["types", "api", "store"]),
+];
+/// The root, the planted bugs and the compatibility layer, which may use every layer.
+const OUTSIDE_LAYERS: &[&str] = &["", "mutant", "mutants", "v0_1"];
+/// The only module inside a layer that other layers may name.
+const PUBLIC_SUBMODULE: &str = "replica::application";
+const MAX_FILES_PER_FOLDER: usize = 20;
+
+fn layer(module: &str) -> &str {
+    module.split("::").next().unwrap()
+}
+
+#[test]
+fn each_layer_of_the_core_uses_only_lower_layers() {
+    let mut checked = 0;
+    for (from, targets) in import_graph("core/src") {
+        if OUTSIDE_LAYERS.contains(&layer(&from)) {
+            continue;
+        }
+        let Some((_, allowed)) = LAYERS.iter().find(|(name, _)| *name == layer(&from)) else {
+            panic!("{from} is in no layer");
+        };
+        for to in targets.iter().filter(|to| layer(to) != layer(&from) && layer(to) != "mutants") {
+            assert!(allowed.contains(&layer(to)), "{from} uses {to}");
+            let is_public = to == layer(to) || to == PUBLIC_SUBMODULE;
+            assert!(is_public, "{from} uses a module inside another layer: {to}");
+            checked += 1;
+        }
+    }
+    assert!(checked > 60, "only {checked} dependencies between layers were found");
+}
+
+#[test]
+fn no_crate_has_an_import_cycle() {
+    let files = rust_files();
+    let roots =
+        files.iter().filter(|path| path.ends_with("src/lib.rs") || path.ends_with("src/main.rs"));
+    let source_folders: BTreeSet<&str> =
+        roots.map(|path| path.rsplit_once('/').unwrap().0).collect();
+    let mut cycles = Vec::new();
+    for src in source_folders {
+        let graph = import_graph(src);
+        assert!(graph.values().any(|targets| !targets.is_empty()), "no imports found in {src}");
+        for module in graph.keys() {
+            if let Some(cycle) = shortest_cycle(&graph, module) {
+                cycles.push(format!("{src}: crate::{}", cycle.join(" -> crate::")));
+            }
+        }
+    }
+    let advice =
+        "import from the file that defines a name, and move what two files share to a third";
+    assert!(cycles.is_empty(), "{advice}:\n{}", cycles.join("\n"));
+}
+
+#[test]
+fn no_folder_has_too_many_files() {
+    let files = rust_files();
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for file in &files {
+        *counts.entry(file.rsplit_once('/').unwrap().0).or_default() += 1;
+    }
+    counts.retain(|_, count| *count > MAX_FILES_PER_FOLDER);
+    assert!(counts.is_empty(), "these folders need subfolders: {counts:?}");
+}

@@ -1,0 +1,8 @@
+//! Checks of the repository itself: its structure, its names and its documents.
+
+mod docs;
+mod imports;
+mod layering;
+mod names;
+mod sources;
+mod wording;

@@ -1,0 +1,58 @@
+//! Keeps the comments and documents readable: finds unclear phrases and long lines.
+
+use crate::sources::{find_files, read, rust_files};
+
+/// Phrases that are unclear to readers who do not know the code. Name the thing, the quantity or
+/// the reason instead.
+const UNCLEAR_PHRASES: &[&str] = &[
+    "so many ",
+    "of late ",
+    "gets on ",
+    "nobody has to go",
+    "who is ",
+    "the own ",
+    " anew",
+    "for all it knows",
+    "it was told",
+    "whoever ",
+];
+
+const MAX_LINE_CHARS: usize = 120;
+
+fn product_files() -> Vec<String> {
+    rust_files().into_iter().filter(|path| path.contains("/src/")).collect()
+}
+
+#[test]
+fn code_has_no_unclear_phrases() {
+    let mut found = Vec::new();
+    for file in product_files() {
+        for (number, line) in (1..).zip(read(&file).to_lowercase().lines()) {
+            let phrases = UNCLEAR_PHRASES.iter().filter(|phrase| line.contains(*phrase));
+            found.extend(phrases.map(|phrase| format!("{file}:{number}: {phrase}")));
+        }
+    }
+    assert!(found.is_empty(), "rewrite these sentences:\n{}", found.join("\n"));
+}
+
+#[test]
+fn comments_and_prose_are_wrapped() {
+    let mut files = product_files();
+    files.extend(find_files("docs", "md"));
+    files.extend(["README.md", "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md"].map(String::from));
+    let mut long_lines = Vec::new();
+    for file in files {
+        for (number, line) in (1..).zip(read(&file).lines()) {
+            let is_prose = if file.ends_with(".rs") {
+                line.trim_start().starts_with("//")
+            } else {
+                !line.starts_with(['|', '$'])
+            };
+            if is_prose && line.chars().count() > MAX_LINE_CHARS {
+                long_lines.push(format!("{file}:{number}"));
+            }
+        }
+    }
+    let list = long_lines.join("\n");
+    assert!(long_lines.is_empty(), "wrap these lines at {MAX_LINE_CHARS} characters:\n{list}");
+}
