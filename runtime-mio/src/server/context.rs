@@ -2,7 +2,7 @@
 
 use super::ServerShared;
 use super::diagnostics::Diagnostics;
-use super::telemetry::Telemetry;
+use super::monitoring::telemetry::Telemetry;
 use crate::net::NameCache;
 use mio::{Poll, Registry};
 use std::collections::VecDeque;

@@ -22,7 +22,7 @@
 use super::backup::BackupTracker;
 use super::context::Context;
 use super::disk::DiskQueue;
-use super::loop_timing::LoopPhase;
+use super::monitoring::loop_timing::LoopPhase;
 use super::ports::{self, PORT_SPECS, PortClass, PortHandler, PortHandlers, PortSpec};
 use super::sockets::{AcceptResult, Listeners};
 use super::{ExitReason, LoopRequest};

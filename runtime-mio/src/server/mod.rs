@@ -14,33 +14,25 @@
 
 mod address_change;
 mod backup;
-mod client_sockets;
-mod clients;
+mod client;
 mod codec;
 mod context;
 mod diagnostics;
 mod disk;
+mod election;
 mod event_loop;
 mod join;
-mod latency;
-mod local_requests;
-mod loop_timing;
-mod observation;
+mod monitoring;
 mod peer;
-mod peers;
 mod ports;
-mod prober;
 mod resources;
-mod send_queue;
 mod sockets;
 mod start;
-mod telemetry;
-mod votes;
 
 pub use backup::{CopyError, StateCopy};
 pub use join::JoiningNode;
-pub use observation::{DiskSpace, LogLine, Observation};
-use observation::{DiskSpaceProbe, disk_space};
+pub use monitoring::observation::{DiskSpace, LogLine, Observation};
+use monitoring::observation::{DiskSpaceProbe, disk_space};
 pub use sockets::Sockets;
 pub use start::StartError;
 pub(crate) use start::load_state;

@@ -1,10 +1,10 @@
 //! The ports on which a node listens. A new port needs a row in [`PORT_SPECS`], an address in the
 //! configuration, and a handler.
 
-use super::clients::ClientHandler;
+use super::client::handler::ClientHandler;
 use super::context::Context;
-use super::peers::PeerHandler;
-use super::votes::ElectionHandler;
+use super::election::handler::ElectionHandler;
+use super::peer::handler::PeerHandler;
 use crate::config::ServerConfig;
 use mio::Token;
 use mio::event::Event;

@@ -1,16 +1,16 @@
 //! Builds an event loop from a configuration: sockets, disk, state and node, in this order.
 
 use super::address_change::AddressChange;
-use super::clients::ClientHandler;
+use super::client::handler::ClientHandler;
 use super::context::Context;
 use super::diagnostics::Diagnostics;
 use super::disk::DiskQueue;
+use super::election::handler::ElectionHandler;
+use super::election::prober::ClusterProber;
 use super::event_loop::EventLoop;
-use super::peers::PeerHandler;
+use super::monitoring::telemetry::Telemetry;
+use super::peer::handler::PeerHandler;
 use super::ports::{PortHandlers, WAKER_TOKEN};
-use super::prober::ClusterProber;
-use super::telemetry::Telemetry;
-use super::votes::ElectionHandler;
 use super::{LoopRequest, ServerShared, Sockets, join, resources};
 use crate::config::{JoinConfig, MIN_CLIENT_MEMORY_BYTES, NetLimits, ServerConfig};
 use crate::event_log::format_members;

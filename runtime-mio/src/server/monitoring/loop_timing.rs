@@ -12,7 +12,7 @@ const LONGEST_ITERATION_WINDOW: Micros = Micros::millis(10_000);
 
 /// The phases of a turn, in order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum LoopPhase {
+pub(crate) enum LoopPhase {
     /// Processing messages and votes from other nodes, and calls from other threads of this
     /// process.
     Peers,
@@ -34,7 +34,7 @@ const PHASE_NAMES: [(LoopPhase, &str); 4] = [
 
 /// Measures the turns of the event loop.
 #[derive(Debug, Default)]
-pub(super) struct LoopTimer {
+pub(crate) struct LoopTimer {
     started_at: Instant,
     last_phase_ended_at: Instant,
     phase_ends: [Instant; PHASE_NAMES.len()],
@@ -47,20 +47,20 @@ pub(super) struct LoopTimer {
 
 /// A turn that took too long.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct SlowIteration {
+pub(crate) struct SlowIteration {
     started_at: Instant,
     phase_ends: [Instant; PHASE_NAMES.len()],
 }
 
 impl LoopTimer {
     /// Begins a turn of the event loop. Call this after the wait for events.
-    pub(super) fn begin_iteration(&mut self, now: Instant) {
+    pub(crate) fn begin_iteration(&mut self, now: Instant) {
         (self.started_at, self.last_phase_ended_at) = (now, now);
         self.phase_ends = [now; PHASE_NAMES.len()];
     }
 
     /// Ends a phase of the turn.
-    pub(super) fn end_phase(&mut self, phase: LoopPhase, now: Instant) {
+    pub(crate) fn end_phase(&mut self, phase: LoopPhase, now: Instant) {
         for end in self.phase_ends.iter_mut().skip(phase as usize) {
             *end = now;
         }
@@ -68,13 +68,13 @@ impl LoopTimer {
     }
 
     /// Duration of the turn up to the end of its last finished phase.
-    pub(super) fn elapsed(&self) -> Micros {
+    pub(crate) fn elapsed(&self) -> Micros {
         self.last_phase_ended_at.since(self.started_at)
     }
 
     /// Ends the turn. The caller must have ended the last phase. Returns the turn if it took too
     /// long.
-    pub(super) fn end_iteration(&mut self) -> Option<SlowIteration> {
+    pub(crate) fn end_iteration(&mut self) -> Option<SlowIteration> {
         let elapsed = self.elapsed();
         if self.last_phase_ended_at.since(self.window_started_at) > LONGEST_ITERATION_WINDOW {
             self.longest_in_previous_window = self.longest_in_window;
@@ -87,7 +87,7 @@ impl LoopTimer {
     }
 
     /// Duration of the longest recent turn. All turns of the last ten seconds count as recent.
-    pub(super) fn longest_iteration(&self) -> Micros {
+    pub(crate) fn longest_iteration(&self) -> Micros {
         self.longest_in_window.max(self.longest_in_previous_window)
     }
 }

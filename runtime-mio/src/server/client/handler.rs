@@ -1,11 +1,11 @@
 //! The request port, to which clients connect. The service in the core decides which clients are
 //! served and when, see [`zabkeeper_core::service`]. The sockets are in [`ClientSockets`].
 
-use super::client_sockets::ClientSockets;
-use super::context::Context;
 use super::local_requests::LocalRequests;
-use super::ports::PortHandler;
+use super::sockets::ClientSockets;
 use crate::metrics::Counter;
+use crate::server::context::Context;
+use crate::server::ports::PortHandler;
 use log::Level;
 use mio::event::Event as PollEvent;
 use mio::net::TcpStream;
@@ -22,7 +22,7 @@ const OVERLOAD_WARNING_DELAY: Micros = Micros::millis(1_000);
 /// peers first, because reading the requests may take long.
 const LARGE_READ_BACKLOG_CLIENTS: usize = 32;
 
-pub(super) struct ClientHandler {
+pub(crate) struct ClientHandler {
     service: Service,
     sockets: ClientSockets,
     local_requests: LocalRequests,
@@ -95,7 +95,7 @@ impl PortHandler for ClientHandler {
 }
 
 impl ClientHandler {
-    pub(super) fn new(service: Service) -> Self {
+    pub(crate) fn new(service: Service) -> Self {
         Self {
             service,
             sockets: ClientSockets::default(),
@@ -105,22 +105,22 @@ impl ClientHandler {
 
     /// True if more than [`LARGE_READ_BACKLOG_CLIENTS`] clients have unread requests. The messages
     /// to peers should then be sent before these requests are read.
-    pub(super) fn has_large_read_backlog(&self) -> bool {
+    pub(crate) fn has_large_read_backlog(&self) -> bool {
         self.service.read_queue_status().0 > LARGE_READ_BACKLOG_CLIENTS
     }
 
     /// The numbers of connections and of watches, and the memory of all connections in bytes.
-    pub(super) fn resource_usage(&self) -> ((usize, usize), usize) {
+    pub(crate) fn resource_usage(&self) -> ((usize, usize), usize) {
         (self.service.conn_and_watch_counts(), self.service.used_bytes())
     }
 
     /// The number of connections with unread requests.
-    pub(super) fn unread_connections(&self) -> usize {
+    pub(crate) fn unread_connections(&self) -> usize {
         self.service.read_queue_status().0
     }
 
     /// Accepts a request from a caller in this process.
-    pub(super) fn submit_local(
+    pub(crate) fn submit_local(
         &mut self,
         cx: &Context,
         op: Op,
@@ -137,61 +137,61 @@ impl ClientHandler {
     }
 
     /// Passes results to callers in this process.
-    pub(super) fn complete_local_requests(&mut self) {
+    pub(crate) fn complete_local_requests(&mut self) {
         while let Some((id, result)) = self.service.next_local_reply() {
             self.local_requests.complete(id, result);
         }
     }
 
     /// Takes the requests that clients have sent to the node in this turn of the event loop.
-    pub(super) fn take_requests(&mut self) -> Vec<ClientRequest<Query>> {
+    pub(crate) fn take_requests(&mut self) -> Vec<ClientRequest<Query>> {
         self.service.take_requests()
     }
 
     /// Takes the requests that the node should forget, because their clients no longer wait.
-    pub(super) fn take_cancelled(&mut self) -> Vec<RequestId> {
+    pub(crate) fn take_cancelled(&mut self) -> Vec<RequestId> {
         self.service.take_cancelled()
     }
 
     /// Takes the sessions that the node should keep alive, because their clients have sent
     /// something.
-    pub(super) fn take_keepalives(&mut self) -> Vec<SessionId> {
+    pub(crate) fn take_keepalives(&mut self) -> Vec<SessionId> {
         self.service.take_keepalives()
     }
 
     /// Passes the result of a request to the client service.
-    pub(super) fn on_result(&mut self, request_id: RequestId, result: RequestResult<Response>) {
+    pub(crate) fn on_result(&mut self, request_id: RequestId, result: RequestResult<Response>) {
         self.service.on_result(request_id, result);
     }
 
     /// Informs the client service of an applied command and its effects.
-    pub(super) fn on_applied(&mut self, revision: Revision, effects: &[Effect]) {
+    pub(crate) fn on_applied(&mut self, revision: Revision, effects: &[Effect]) {
         self.service.on_applied(revision, effects);
     }
 
     /// Tells the client service that a snapshot has replaced the state.
-    pub(super) fn on_snapshot_installed(&mut self, revision: Revision) {
+    pub(crate) fn on_snapshot_installed(&mut self, revision: Revision) {
         self.service.on_snapshot_installed(revision);
     }
 
     /// Tells the client service that the node is stopping.
-    pub(super) fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         self.service.begin_shutdown();
     }
 
     /// True if no client is connected.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.service.is_empty()
     }
 
     /// True if every request is answered, and every answer is completely sent.
-    pub(super) fn is_drained(&self) -> bool {
+    pub(crate) fn is_drained(&self) -> bool {
         self.service.is_drained()
     }
 
     /// Frees a file descriptor by disconnecting the client that has made no progress for the
     /// longest time. Returns false if there is no client to disconnect.
-    pub(super) fn evict_one(&mut self, cx: &mut Context) -> bool {
+    pub(crate) fn evict_one(&mut self, cx: &mut Context) -> bool {
         let has_closed = self.service.close_stalest(&mut self.sockets.transport(cx));
         if has_closed {
             let text = "disconnected a client: there are no file descriptors left";

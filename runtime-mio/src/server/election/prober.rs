@@ -1,9 +1,9 @@
 //! Sends the probes with which a node detects that it belongs to the wrong ensemble. The core
 //! judges the replies.
 
-use super::{Handle, LoopRequest};
 use crate::config::ServerConfig;
 use crate::net::{exchange, resolve_with_timeout};
+use crate::server::{Handle, LoopRequest};
 use crate::storage;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -32,14 +32,14 @@ const JOIN_FILE: &str = "join-addresses";
 
 /// A node to probe. An address is empty if it is unknown.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct ProbeTarget {
+pub(crate) struct ProbeTarget {
     origin: ProbeOrigin,
     message_addr: String,
     client_addr: String,
 }
 
 impl ProbeTarget {
-    pub(super) fn new(origin: ProbeOrigin, member: &Member) -> Self {
+    pub(crate) fn new(origin: ProbeOrigin, member: &Member) -> Self {
         Self {
             origin,
             message_addr: member.message_addr().into(),
@@ -95,7 +95,7 @@ impl ProbeTarget {
 }
 
 /// Decides which nodes to probe, and when.
-pub(super) struct ClusterProber {
+pub(crate) struct ClusterProber {
     /// The other nodes in `Peer` or `Join`.
     configured_targets: Vec<ProbeTarget>,
     /// The addresses in `Join`, in the format of [`JOIN_FILE`].
@@ -109,7 +109,7 @@ pub(super) struct ClusterProber {
 
 impl ClusterProber {
     /// Also returns the sender for the members of invitations. The prober ends when it is dropped.
-    pub(super) fn new(
+    pub(crate) fn new(
         config: &ServerConfig,
         join_endpoints: &[String],
     ) -> (Self, SyncSender<Vec<ProbeTarget>>) {
@@ -134,7 +134,7 @@ impl ClusterProber {
     }
 
     /// A sole voter needs nobody's consent to serve, so its first round must end before it does.
-    pub(super) fn probe_before_start(&mut self, status: &Status) -> Vec<ProbeResult> {
+    pub(crate) fn probe_before_start(&mut self, status: &Status) -> Vec<ProbeResult> {
         if !is_sole_voter(status) {
             return Vec::new();
         }
@@ -142,7 +142,7 @@ impl ClusterProber {
         self.run_round(status, conflicting)
     }
 
-    pub(super) fn spawn(self, handle: Handle) -> io::Result<()> {
+    pub(crate) fn spawn(self, handle: Handle) -> io::Result<()> {
         let name = "prober".to_owned();
         thread::Builder::new().name(name).spawn(move || self.run(&handle)).map(drop)
     }

@@ -8,22 +8,22 @@ use zabkeeper_proto::fragments::Reassembler;
 
 /// A connection to another node. A node that has connected, but has not identified itself yet, is
 /// called a stranger.
-pub(super) struct PeerConn {
-    pub(super) conn: Conn,
+pub(crate) struct PeerConn {
+    pub(crate) conn: Conn,
     send_queue: SendQueue,
     /// The pieces of a long message that have arrived so far.
-    pub(super) reassembler: Reassembler,
+    pub(crate) reassembler: Reassembler,
     /// The protocol version for messages to the node at the other end of the connection.
-    pub(super) version: Version,
-    pub(super) stage: PeerStage,
+    pub(crate) version: Version,
+    pub(crate) stage: PeerStage,
     /// True if the connection is in the list of connections with data to write.
-    pub(super) is_dirty: bool,
+    pub(crate) is_dirty: bool,
     opened_at: Instant,
 }
 
 /// The progress in setting up a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum PeerStage {
+pub(crate) enum PeerStage {
     /// This node is trying to connect.
     Connecting(NodeId),
     /// The other side has connected, but has not sent a message yet.
@@ -32,35 +32,35 @@ pub(super) enum PeerStage {
 }
 
 impl PeerConn {
-    pub(super) fn new(conn: Conn, stage: PeerStage, opened_at: Instant) -> Self {
+    pub(crate) fn new(conn: Conn, stage: PeerStage, opened_at: Instant) -> Self {
         let (send_queue, reassembler) = (SendQueue::default(), Reassembler::default());
         let version = Version::FIRST;
         Self { conn, send_queue, reassembler, version, stage, is_dirty: false, opened_at }
     }
 
     /// Sets the options that only a connected socket accepts.
-    pub(super) fn set_socket_options(&self) -> io::Result<()> {
+    pub(crate) fn set_socket_options(&self) -> io::Result<()> {
         self.conn.set_socket_options()?;
         self.conn.limit_kernel_backlog(MAX_SOCKET_BACKLOG_BYTES)
     }
 
     /// Number of bytes that wait to be written to the socket.
-    pub(super) fn backlog(&self) -> usize {
+    pub(crate) fn backlog(&self) -> usize {
         self.conn.unsent_len() + self.send_queue.len()
     }
 
     /// Queues a frame, ahead of others if `is_urgent` is true.
-    pub(super) fn enqueue(&mut self, frame: &[u8], is_urgent: bool) {
+    pub(crate) fn enqueue(&mut self, frame: &[u8], is_urgent: bool) {
         self.send_queue.push(&mut self.conn, frame, is_urgent);
     }
 
     /// Writes as much as the socket accepts.
-    pub(super) fn write(&mut self) -> io::Result<()> {
+    pub(crate) fn write(&mut self) -> io::Result<()> {
         self.send_queue.write(&mut self.conn)
     }
 
     /// True if the connection has not reached [`PeerStage::Open`] within `timeout`.
-    pub(super) fn is_overdue(&self, now: Instant, timeout: Micros) -> bool {
+    pub(crate) fn is_overdue(&self, now: Instant, timeout: Micros) -> bool {
         self.stage != PeerStage::Open && now.since(self.opened_at) > timeout
     }
 }

@@ -1,7 +1,7 @@
 //! The state of a node at one moment, for monitoring.
 
-use super::event_loop::EventLoop;
 use crate::metrics::Gauge;
+use crate::server::event_loop::EventLoop;
 use crate::storage::query_free_space;
 use log::Level;
 use std::path::Path;
@@ -39,14 +39,14 @@ pub struct DiskSpace {
     pub size: u64,
 }
 
-pub(super) fn disk_space(dir: &Path) -> Option<DiskSpace> {
+pub(crate) fn disk_space(dir: &Path) -> Option<DiskSpace> {
     let space = query_free_space(dir).ok().flatten()?;
     Some(DiskSpace { free: space.free_bytes, size: space.total_bytes })
 }
 
 /// Queries the disk space in separate threads, because a file system may hang.
 #[derive(Debug, Default)]
-pub(super) struct DiskSpaceProbe {
+pub(crate) struct DiskSpaceProbe {
     state: Mutex<DiskQueryState>,
     query_done: Condvar,
 }
@@ -63,7 +63,7 @@ struct DiskQueryState {
 impl DiskSpaceProbe {
     /// Calls `query`, unless an earlier query still runs. Returns the result, or the previous one
     /// if the file system does not answer in time.
-    pub(super) fn query_space(
+    pub(crate) fn query_space(
         self: &Arc<Self>,
         query: impl FnOnce() -> Option<DiskSpace> + Send + 'static,
     ) -> Option<DiskSpace> {
@@ -98,7 +98,7 @@ pub struct LogLine {
 }
 
 impl EventLoop {
-    pub(super) fn observe(&self) -> Observation {
+    pub(crate) fn observe(&self) -> Observation {
         let status = self.cx.status();
         let ((connections, watches), memory) = self.handlers.clients.resource_usage();
         let tree = self.cx.replica.app();

@@ -1,10 +1,10 @@
 //! Keeps the operator informed: writes log lines at a limited rate, updates the metrics, and adds
 //! data to the node's status.
 
-use super::LogLine;
 use super::loop_timing::{LoopPhase, LoopTimer};
 use crate::event_log::{self, LogRateLimiter};
 use crate::metrics::{Counter, Metrics, Timer};
+use crate::server::LogLine;
 use log::Level;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use zabkeeper_core::zab::{Membership, MisaddressedVotes, Note, Status};
 const REPEAT_BACKOFF_RANGE: (Micros, Micros) = (Micros::millis(10_000), Micros::millis(600_000));
 
 /// The log lines and metrics of the event loop.
-pub(super) struct Telemetry {
+pub(crate) struct Telemetry {
     node: NodeId,
     metrics: Arc<Metrics>,
     rate_limiter: LogRateLimiter,
@@ -43,7 +43,7 @@ struct MisaddressedRecord {
 }
 
 impl Telemetry {
-    pub(super) fn new(node: NodeId, metrics: Arc<Metrics>) -> Self {
+    pub(crate) fn new(node: NodeId, metrics: Arc<Metrics>) -> Self {
         Self {
             node,
             metrics,
@@ -56,19 +56,19 @@ impl Telemetry {
     }
 
     /// The metrics, which only the event loop updates.
-    pub(super) fn metrics(&self) -> &Metrics {
+    pub(crate) fn metrics(&self) -> &Metrics {
         &self.metrics
     }
 
     /// Counts and logs a problem. Limits the number of log lines, because clients or other machines
     /// may cause the problem often.
-    pub(super) fn log_and_count(&mut self, counter: Counter, level: Level, now: Now, text: &str) {
+    pub(crate) fn log_and_count(&mut self, counter: Counter, level: Level, now: Now, text: &str) {
         self.metrics.increment(counter);
         self.log_rate_limited(counter, level, now, text);
     }
 
     /// Logs a warning like [`Self::log_and_count`], but does not increment `counter`.
-    pub(super) fn log_warning(&mut self, counter: Counter, now: Now, text: &str) {
+    pub(crate) fn log_warning(&mut self, counter: Counter, now: Now, text: &str) {
         self.log_rate_limited(counter, Level::Warn, now, text);
     }
 
@@ -87,13 +87,13 @@ impl Telemetry {
     }
 
     /// The latest log lines, oldest first.
-    pub(super) fn recent_lines(&self) -> Vec<LogLine> {
+    pub(crate) fn recent_lines(&self) -> Vec<LogLine> {
         self.recent_lines.iter().cloned().collect()
     }
 
     /// Returns false if there were too many events of this kind recently. Otherwise, counts the
     /// event and returns true.
-    pub(super) fn try_acquire(&mut self, counter: Counter, now: Now) -> bool {
+    pub(crate) fn try_acquire(&mut self, counter: Counter, now: Now) -> bool {
         let allowed = self.rate_limiter.try_acquire(counter, now.at).is_some();
         if allowed {
             self.metrics.increment(counter);
@@ -103,7 +103,7 @@ impl Telemetry {
 
     /// Counts and logs a transition or a problem of the node. Limits how often warnings and
     /// repeated lines are logged.
-    pub(super) fn log_note(&mut self, now: Now, note: &Note, members: &Membership) {
+    pub(crate) fn log_note(&mut self, now: Now, note: &Note, members: &Membership) {
         let (counter, level, text) = event_log::describe_note(note, members);
         if let Some(loss_counter) = event_log::leader_loss_counter(note) {
             self.metrics.increment(loss_counter);
@@ -131,7 +131,7 @@ impl Telemetry {
 
     /// Records a vote that names `node` as its sender, but came from the unexpected address `from`.
     /// According to the membership, the node's address is `name`, which resolves to `addr`.
-    pub(super) fn on_misaddressed_vote(
+    pub(crate) fn on_misaddressed_vote(
         &mut self,
         now: Now,
         node: NodeId,
@@ -154,24 +154,24 @@ impl Telemetry {
 
     /// Forgets the unexpected votes of `node` if the last of them came from `addr`, because `addr`
     /// has become the node's expected address.
-    pub(super) fn on_expected_source(&mut self, node: NodeId, addr: SocketAddr) {
+    pub(crate) fn on_expected_source(&mut self, node: NodeId, addr: SocketAddr) {
         if self.misaddressed.get(&node).is_some_and(|record| record.last_source == addr) {
             self.misaddressed.remove(&node);
         }
     }
 
     /// Begins a turn of the event loop. Call this after the wait for events.
-    pub(super) fn begin_iteration(&mut self, now: Now) {
+    pub(crate) fn begin_iteration(&mut self, now: Now) {
         self.loop_timer.begin_iteration(now.at);
     }
 
     /// Ends a phase of the turn.
-    pub(super) fn end_phase(&mut self, phase: LoopPhase, now: Now) {
+    pub(crate) fn end_phase(&mut self, phase: LoopPhase, now: Now) {
         self.loop_timer.end_phase(phase, now.at);
     }
 
     /// Ends the turn. The caller must have ended the last phase.
-    pub(super) fn end_iteration(&mut self, now: Now) {
+    pub(crate) fn end_iteration(&mut self, now: Now) {
         self.metrics.record_duration(Timer::Turn, self.loop_timer.elapsed());
         if let Some(slow) = self.loop_timer.end_iteration() {
             let text = format!("{}: {slow}", self.node);
@@ -180,14 +180,14 @@ impl Telemetry {
     }
 
     /// Duration of the longest recent turn.
-    pub(super) fn longest_iteration(&self) -> Micros {
+    pub(crate) fn longest_iteration(&self) -> Micros {
         self.loop_timer.longest_iteration()
     }
 
     /// Adds the event loop's data to the status, and removes the random number that identifies the
     /// latest start of each member. These numbers are secret, because a member uses them to prove
     /// that its disk is not an old copy.
-    pub(super) fn complete_status(&self, now: Now, status: Status) -> Status {
+    pub(crate) fn complete_status(&self, now: Now, status: Status) -> Status {
         let membership = status.membership.without_boot_tokens();
         let mut misaddressed = self.misaddressed_votes(now);
         // Omit votes whose source address has since become the sender's address in the membership.

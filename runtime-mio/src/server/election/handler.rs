@@ -1,13 +1,13 @@
 //! The election port, which sends and receives votes as datagrams. Errors never stop it from
 //! receiving.
 
-use super::codec;
-use super::context::Context;
-use super::ports::PortHandler;
 use super::prober::ProbeTarget;
 use crate::event_log;
 use crate::metrics::Counter;
 use crate::net::canonical_addr;
+use crate::server::codec;
+use crate::server::context::Context;
+use crate::server::ports::PortHandler;
 use log::Level;
 use mio::event::Event as PollEvent;
 use mio::net::{TcpStream, UdpSocket};
@@ -26,7 +26,7 @@ const RECEIVE_BUFFER_BYTES: usize = 64 << 10;
 const MAX_DATAGRAMS_PER_ITERATION: usize = 64;
 
 /// The handler of the election port.
-pub(super) struct ElectionHandler {
+pub(crate) struct ElectionHandler {
     socket: UdpSocket,
     buffer: Box<[u8]>,
     /// True if there may be datagrams to receive.
@@ -103,7 +103,7 @@ impl PortHandler for ElectionHandler {
 }
 
 impl ElectionHandler {
-    pub(super) fn new(socket: UdpSocket, prober_sender: SyncSender<Vec<ProbeTarget>>) -> Self {
+    pub(crate) fn new(socket: UdpSocket, prober_sender: SyncSender<Vec<ProbeTarget>>) -> Self {
         let buffer = vec![0; RECEIVE_BUFFER_BYTES].into_boxed_slice();
         Self {
             socket,
@@ -125,7 +125,7 @@ impl ElectionHandler {
         }
     }
 
-    pub(super) fn send_vote(&self, cx: &mut Context, to: NodeId, vote: Vote) {
+    pub(crate) fn send_vote(&self, cx: &mut Context, to: NodeId, vote: Vote) {
         let bytes = encode_datagram(&Datagram::Vote(vote));
         for addr in cx.resolve_election_addrs(to) {
             // If sending fails, only count the error, because votes are sent repeatedly anyway.
@@ -147,7 +147,7 @@ impl ElectionHandler {
     }
 
     /// Tells the sender of the current vote why this node rejects the vote.
-    pub(super) fn send_rejection(&self, cx: &mut Context, to: NodeId, why: &Rejection) {
+    pub(crate) fn send_rejection(&self, cx: &mut Context, to: NodeId, why: &Rejection) {
         if matches!(why, Rejection::Redirect { .. }) {
             return self.send_redirect(cx, to, why);
         }

@@ -8,25 +8,25 @@ use zabkeeper_proto::fragments;
 
 /// Approximate maximum number of unsent bytes in the socket's buffer. No message can overtake these
 /// bytes.
-pub(super) const MAX_SOCKET_BACKLOG_BYTES: usize = 64 << 10;
+pub(crate) const MAX_SOCKET_BACKLOG_BYTES: usize = 64 << 10;
 /// Capacity in bytes above which an empty buffer is freed.
 const MAX_IDLE_CAPACITY_BYTES: usize = 1 << 20;
 
 /// Complete frames that wait to be sent.
 #[derive(Debug, Default)]
-pub(super) struct SendQueue {
+pub(crate) struct SendQueue {
     frames: Vec<u8>,
     sent_offset: usize,
 }
 
 impl SendQueue {
     /// Number of bytes that wait to be sent.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.frames.len() - self.sent_offset
     }
 
     /// Queues a frame.
-    pub(super) fn push(&mut self, conn: &mut Conn, frame: &[u8], is_urgent: bool) {
+    pub(crate) fn push(&mut self, conn: &mut Conn, frame: &[u8], is_urgent: bool) {
         let can_bypass_queue = self.len() == 0
             && conn.unsent_len() < MAX_SOCKET_BACKLOG_BYTES
             && frame.len() <= fragments::MAX_UNFRAGMENTED_BYTES;
@@ -38,7 +38,7 @@ impl SendQueue {
     }
 
     /// Writes as much as the socket accepts.
-    pub(super) fn write(&mut self, conn: &mut Conn) -> io::Result<()> {
+    pub(crate) fn write(&mut self, conn: &mut Conn) -> io::Result<()> {
         loop {
             while conn.unsent_len() < MAX_SOCKET_BACKLOG_BYTES && self.len() > 0 {
                 let unsent = self.frames.get(self.sent_offset..).unwrap_or_default();
@@ -71,8 +71,8 @@ impl SendQueue {
 
 #[cfg(test)]
 mod tests {
-    use super::super::codec;
     use super::*;
+    use crate::server::codec;
     use mio::net::TcpStream;
     use mio::{Poll, Token};
     use std::io::Read;

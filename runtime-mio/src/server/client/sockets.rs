@@ -1,12 +1,12 @@
 //! The sockets of all clients.
 
-use super::codec;
-use super::context::Context;
 use super::latency::{self, LatencyTracker};
-use super::ports::Port;
 use crate::event_log;
 use crate::metrics::{Counter, Timer};
 use crate::net::{Conn, ReadStatus};
+use crate::server::codec;
+use crate::server::context::Context;
+use crate::server::ports::Port;
 use log::Level;
 use mio::event::Event as PollEvent;
 use mio::net::TcpStream;
@@ -32,7 +32,7 @@ const CLIENT_IO_TIME_BUDGET: Duration = Duration::from_millis(5);
 const SMALL_REPLY_BYTES: usize = 4 << 10;
 
 #[derive(Default)]
-pub(super) struct ClientSockets {
+pub(crate) struct ClientSockets {
     /// The socket of each client, at the index that [`slot_index`] returns for its connection.
     sockets: Vec<Option<ClientSocket>>,
     reply_encoder: ReplyEncoder,
@@ -52,9 +52,9 @@ struct ClientSocket {
 }
 
 /// Access to the sockets during one phase of the event loop's turn, for a limited time.
-pub(super) struct ClientTransport<'a> {
-    pub(super) clients: &'a mut ClientSockets,
-    pub(super) cx: &'a mut Context,
+pub(crate) struct ClientTransport<'a> {
+    pub(crate) clients: &'a mut ClientSockets,
+    pub(crate) cx: &'a mut Context,
     /// The time from which the limit [`CLIENT_IO_TIME_BUDGET`] is measured, from
     /// [`Clock::coarse_now`]. `is_out_of_time` sets it, and clears it when the limit is reached.
     budget_started_at: Option<Duration>,
@@ -62,7 +62,7 @@ pub(super) struct ClientTransport<'a> {
 
 impl ClientSockets {
     /// Adds the socket of a new client.
-    pub(super) fn open(
+    pub(crate) fn open(
         &mut self,
         cx: &Context,
         id: ConnId,
@@ -88,18 +88,18 @@ impl ClientSockets {
     }
 
     /// Passes an event to the socket of connection `id`. Returns false if that socket is closed.
-    pub(super) fn on_ready(&mut self, id: ConnId, event: &PollEvent) -> bool {
+    pub(crate) fn on_ready(&mut self, id: ConnId, event: &PollEvent) -> bool {
         self.socket(id).map(|socket| socket.conn.on_event(event)).is_some()
     }
 
     /// Begins a phase of the turn.
-    pub(super) fn transport<'a>(&'a mut self, cx: &'a mut Context) -> ClientTransport<'a> {
+    pub(crate) fn transport<'a>(&'a mut self, cx: &'a mut Context) -> ClientTransport<'a> {
         ClientTransport { clients: self, cx, budget_started_at: None }
     }
 
     /// Sends the node's status to all subscribers if the membership has changed. All nodes that a
     /// client knows may be removed before it would ask for the members again.
-    pub(super) fn announce_members(&mut self, cx: &Context) {
+    pub(crate) fn announce_members(&mut self, cx: &Context) {
         let version = cx.replica.node().ensemble().committed().version();
         if mem::replace(&mut self.members_version, version) == version {
             return;

@@ -1,13 +1,13 @@
 //! The message port: connections between nodes, in both directions. Connection ids are never
 //! reused, so that data of a closed connection cannot be attributed to a new one.
 
-use super::codec;
-use super::context::Context;
-use super::peer::{PeerConn, PeerStage};
-use super::ports::{Port, PortHandler};
+use super::conn::{PeerConn, PeerStage};
 use crate::event_log;
 use crate::metrics::Counter;
 use crate::net::{Conn, ReadStatus};
+use crate::server::codec;
+use crate::server::context::Context;
+use crate::server::ports::{Port, PortHandler};
 use log::Level;
 use mio::event::Event as PollEvent;
 use mio::net::TcpStream;
@@ -30,7 +30,7 @@ const MAX_HANDSHAKE_BYTES: usize = BootTokens::MAX_RECENT * size_of::<BootToken>
 /// Maximum bytes read from one connection per turn.
 const READ_BUDGET_BYTES: usize = 256 << 10;
 
-pub(super) struct PeerHandler {
+pub(crate) struct PeerHandler {
     conns: BTreeMap<ConnId, PeerConn>,
     last_id: u64,
     /// Maximum size, in bytes, of the messages that wait to be sent to one peer.
@@ -171,7 +171,7 @@ impl PortHandler for PeerHandler {
 }
 
 impl PeerHandler {
-    pub(super) fn new(max_backlog_bytes: usize, handshake_timeout: Micros) -> Self {
+    pub(crate) fn new(max_backlog_bytes: usize, handshake_timeout: Micros) -> Self {
         Self {
             conns: BTreeMap::new(),
             last_id: 0,
@@ -186,12 +186,12 @@ impl PeerHandler {
     }
 
     /// True if there is data to write to any connection.
-    pub(super) fn has_pending_writes(&self) -> bool {
+    pub(crate) fn has_pending_writes(&self) -> bool {
         !self.dirty_conns.is_empty()
     }
 
     /// Starts to connect to a member. The node receives the result as an event.
-    pub(super) fn connect(&mut self, cx: &mut Context, to: NodeId) {
+    pub(crate) fn connect(&mut self, cx: &mut Context, to: NodeId) {
         let Some(addr) = cx.resolve_member(to, Member::message_addr) else {
             return cx.pending_events.push_back(Event::ConnectFailed(to));
         };
@@ -212,7 +212,7 @@ impl PeerHandler {
 
     /// Queues a message for several connections. Closes connections whose backlog would become too
     /// large.
-    pub(super) fn send(&mut self, cx: &mut Context, to: &[ConnId], msg: &Message) {
+    pub(crate) fn send(&mut self, cx: &mut Context, to: &[ConnId], msg: &Message) {
         let mut bytes = mem::take(&mut self.encode_buffer);
         let is_urgent = msg.is_urgent();
         let mut encoded_version = None;
@@ -243,14 +243,14 @@ impl PeerHandler {
     }
 
     /// Sets the protocol version for messages to this peer.
-    pub(super) fn set_version(&mut self, id: ConnId, version: Version) {
+    pub(crate) fn set_version(&mut self, id: ConnId, version: Version) {
         if let Some(peer) = self.conns.get_mut(&id) {
             peer.version = version;
         }
     }
 
     /// Closes a connection at the request of the node.
-    pub(super) fn close(&mut self, cx: &Context, id: ConnId, why: &CloseReason) {
+    pub(crate) fn close(&mut self, cx: &Context, id: ConnId, why: &CloseReason) {
         let Some(mut peer) = self.remove(cx, id) else { return };
         log::debug!("{}: closing {id}: {}", cx.shared.node, event_log::describe_close_reason(why));
         // Try to send the final message, which may say why the connection is closed. The message is
