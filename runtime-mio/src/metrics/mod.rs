@@ -13,7 +13,7 @@
 
 mod table;
 
-pub use table::{Counter, Gauge, Timer};
+pub use table::{Counter, Gauge, MetricInfo, Timer, Unit};
 
 use histogram::{AtomicHistogram, Config, Histogram};
 use std::array;
@@ -31,27 +31,6 @@ const HISTOGRAM_CONFIG: Config = match Config::new(3, 32) {
 };
 /// Maximum duration in microseconds. Longer durations are recorded as this maximum.
 const MAX_RECORDED_MICROS: u64 = u32::MAX as u64;
-
-/// The description of a counter or measured duration.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct MetricInfo {
-    /// The metric's name, in the form `area.thing`.
-    pub name: &'static str,
-    /// The metric's unit.
-    pub unit: Unit,
-    /// A sentence that explains the metric.
-    pub help: &'static str,
-}
-
-/// The unit of a metric.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[allow(missing_docs, reason = "the names are the units")]
-pub enum Unit {
-    /// Number of occurrences.
-    Times,
-    Bytes,
-    Seconds,
-}
 
 /// All counters and measured durations of a node since its start.
 #[derive(Debug)]

@@ -1,6 +1,25 @@
 //! The table of all counters, measured durations and gauges. To add one, add a row.
 
-use super::{MetricInfo, Unit};
+/// The description of a counter or measured duration.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct MetricInfo {
+    /// The metric's name, in the form `area.thing`.
+    pub name: &'static str,
+    /// The metric's unit.
+    pub unit: Unit,
+    /// A sentence that explains the metric.
+    pub help: &'static str,
+}
+
+/// The unit of a metric.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[allow(missing_docs, reason = "the names are the units")]
+pub enum Unit {
+    /// Number of occurrences.
+    Times,
+    Bytes,
+    Seconds,
+}
 
 macro_rules! table {
     ($(#[$about:meta])* $table:ident { $($row:ident $name:literal $unit:ident $help:literal)* }) => {
@@ -150,7 +169,7 @@ table! {
 
 table! {
     /// An operation whose duration a node measures.
-    /// [`Metrics::spans`](crate::metrics::Metrics::spans) returns the distribution of the
+    /// [`Metrics::histogram`](crate::metrics::Metrics::histogram) returns the distribution of the
     /// durations.
     Timer {
         Turn "turn.length" Seconds "Duration of event loop turns, without idle time."

@@ -7,7 +7,7 @@
 //! the data directory contains the addresses that were configured at the previous start. Only
 //! configured addresses that differ from those in the file replace the ones in the log.
 
-use super::Handle;
+use super::handle::Handle;
 use crate::admin_client::{AdminClient, AdminError};
 use crate::config::ServerConfig;
 use crate::storage;

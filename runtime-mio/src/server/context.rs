@@ -1,8 +1,8 @@
 //! The context that all parts of the event loop share.
 
-use super::ServerShared;
 use super::diagnostics::Diagnostics;
 use super::monitoring::telemetry::Telemetry;
+use super::shared::ServerShared;
 use crate::net::NameCache;
 use mio::{Poll, Registry};
 use std::collections::VecDeque;
@@ -14,7 +14,7 @@ use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{NodeId, Now};
 use zabkeeper_core::zab::{Event, Member, Membership, Note, Status};
 
-/// The data that every [`PortHandler`](super::ports::PortHandler) can use besides its own
+/// The data that every [`PortHandler`](super::port_handler::PortHandler) can use besides its own
 /// connections.
 pub(super) struct Context {
     /// The time at the start of the current phase of the event loop's turn.

@@ -16,17 +16,23 @@
 //! Reading and writing are limited, and the core's actions only fill buffers and queues. So each
 //! turn is short, regardless of how much clients send.
 //!
-//! Each port has a handler in the table [`PORT_SPECS`]. The handlers and the disk share a
+//! Each port in the table [`PORT_SPECS`] has a handler. The handlers and the disk share a
 //! [`Context`].
 
 use super::backup::BackupTracker;
+use super::client::handler::ClientHandler;
 use super::context::Context;
 use super::disk::DiskQueue;
+use super::election::handler::ElectionHandler;
+use super::exit_reason::ExitReason;
+use super::handle::LoopRequest;
+use super::listeners::{AcceptResult, Listeners};
 use super::monitoring::loop_timing::LoopPhase;
-use super::ports::{self, PORT_SPECS, PortClass, PortHandler, PortHandlers, PortSpec};
-use super::sockets::{AcceptResult, Listeners};
-use super::{ExitReason, LoopRequest};
-use crate::metrics::Counter;
+use super::monitoring::observation::Observation;
+use super::peer::handler::PeerHandler;
+use super::port_handler::PortHandler;
+use super::ports::{self, PORT_SPECS, Port, PortClass, PortSpec};
+use crate::metrics::{Counter, Gauge};
 use crate::storage::StorageCommand;
 use mio::Events;
 use std::io::{self, ErrorKind};
@@ -35,6 +41,7 @@ use std::sync::mpsc::Receiver;
 use std::time::Duration;
 use zabkeeper_client::parts::Clock;
 use zabkeeper_core::api::{Refusal, RequestResult};
+use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{ClientOutput, Input, Outputs};
 use zabkeeper_core::service::NodeBacklog;
 use zabkeeper_core::store::Store;
@@ -53,12 +60,28 @@ const SHUTDOWN_LINGER: Micros = Micros::millis(50);
 /// milliseconds at most.
 const MAX_FINAL_WRITE_ATTEMPTS: usize = 200;
 
+pub(super) struct PortHandlers {
+    pub(super) election: ElectionHandler,
+    pub(super) peers: PeerHandler,
+    pub(super) clients: ClientHandler,
+}
+
+impl PortHandlers {
+    fn for_port(&mut self, port: Port) -> &mut dyn PortHandler {
+        match port {
+            Port::Election => &mut self.election,
+            Port::Messages => &mut self.peers,
+            Port::Requests => &mut self.clients,
+        }
+    }
+}
+
 /// The event loop, with all data that its thread owns.
 pub(super) struct EventLoop {
     clock: Clock,
-    pub(super) cx: Context,
+    cx: Context,
     listeners: Listeners,
-    pub(super) handlers: PortHandlers,
+    handlers: PortHandlers,
     disk: DiskQueue,
     outputs: Outputs<Store>,
     inbox: Receiver<LoopRequest>,
@@ -201,7 +224,8 @@ impl EventLoop {
     fn wait_for_events(&mut self, events: &mut Events) -> io::Result<()> {
         let Self { cx, handlers, .. } = self;
         cx.replica.pause_checkpoints(self.disk.has_checkpoint_backlog());
-        let is_busy = PORT_SPECS.iter().any(|spec| (spec.handler)(handlers).has_pending_work(cx));
+        let is_busy =
+            PORT_SPECS.iter().any(|spec| handlers.for_port(spec.port).has_pending_work(cx));
         let timeout = if is_busy
             || self.listeners.has_pending_accepts()
             || self.disk.has_pending_commands()
@@ -234,7 +258,7 @@ impl EventLoop {
                     self.listeners.mark_ready(spec.port)
                 }
                 Some((spec, conn)) => {
-                    (spec.handler)(&mut self.handlers).on_ready(&mut self.cx, conn, event);
+                    self.handlers.for_port(spec.port).on_ready(&mut self.cx, conn, event);
                 }
             }
         }
@@ -248,8 +272,8 @@ impl EventLoop {
             if self.listeners.has_pending_accepts() {
                 self.accept_connections(spec);
             }
-            (spec.handler)(&mut self.handlers).begin_iteration(&mut self.cx);
-            while (spec.handler)(&mut self.handlers).read(&mut self.cx) {
+            self.handlers.for_port(spec.port).begin_iteration(&mut self.cx);
+            while self.handlers.for_port(spec.port).read(&mut self.cx) {
                 self.drain_events();
             }
         }
@@ -260,7 +284,7 @@ impl EventLoop {
         for _ in 0..spec.max_accepts {
             match self.listeners.accept(&mut self.cx, spec.port) {
                 AcceptResult::Connection(stream, from) => {
-                    (spec.handler)(&mut self.handlers).accept(&mut self.cx, stream, from);
+                    self.handlers.for_port(spec.port).accept(&mut self.cx, stream, from);
                     self.drain_events();
                 }
                 AcceptResult::Nothing => return,
@@ -278,7 +302,7 @@ impl EventLoop {
 
     fn write_ports(&mut self, class: PortClass) {
         for spec in PORT_SPECS.iter().filter(|spec| spec.class == class) {
-            (spec.handler)(&mut self.handlers).write(&mut self.cx);
+            self.handlers.for_port(spec.port).write(&mut self.cx);
             self.drain_events();
         }
     }
@@ -290,7 +314,7 @@ impl EventLoop {
             self.next_sweep_at = None;
             self.listeners.resume();
             for spec in &PORT_SPECS {
-                (spec.handler)(&mut self.handlers).sweep_timeouts(&mut self.cx);
+                self.handlers.for_port(spec.port).sweep_timeouts(&mut self.cx);
                 self.drain_events();
             }
         }
@@ -301,7 +325,7 @@ impl EventLoop {
         let resume_at = self.listeners.is_paused().then_some(next_regular);
         let next = PORT_SPECS
             .iter()
-            .map(|spec| (spec.handler)(&mut self.handlers).next_sweep_at(next_regular));
+            .map(|spec| self.handlers.for_port(spec.port).next_sweep_at(next_regular));
         self.next_sweep_at = next.chain([resume_at, self.next_sweep_at]).flatten().min();
     }
 
@@ -456,13 +480,35 @@ impl EventLoop {
                     self.is_stopping = true;
                     self.handle_event(Event::TransferLeadership(None));
                 }
-                LoopRequest::Request { op, timeout, reply_sender } => {
+                LoopRequest::Execute { op, timeout, reply_sender } => {
                     if let Some(reply_sender) = reply_sender.into_sender() {
                         self.handlers.clients.submit_local(&self.cx, op, timeout, reply_sender);
                     }
                 }
             }
         }
+    }
+
+    fn observe(&self) -> Observation {
+        let status = self.cx.status();
+        let ((connections, watches), memory) = self.handlers.clients.resource_usage();
+        let tree = self.cx.replica.app();
+        let gauge_value = |gauge| match gauge {
+            Gauge::ClientConnections => connections,
+            Gauge::ClientWatches => watches,
+            Gauge::ClientMemory => memory,
+            Gauge::ClientUnread => self.handlers.clients.unread_connections(),
+            Gauge::RequestWaiting => status.waiting,
+            Gauge::RequestMemory => self.cx.load.pending_write_bytes,
+            Gauge::DiskQueue => self.cx.load.disk_bytes,
+            Gauge::LogMemory => status.log_bytes,
+            Gauge::StateKeys => tree.len(),
+            Gauge::StateSessions => tree.session_count(),
+            Gauge::StateMemory => tree.memory_bytes(),
+            Gauge::StateMemoryLimit => self.cx.shared.max_state_bytes,
+        };
+        let gauges = Gauge::ALL.iter().map(|gauge| (*gauge, gauge_value(*gauge) as u64)).collect();
+        Observation { gauges, log: self.cx.telemetry.recent_lines(), disk: None, status }
     }
 
     /// Sends the answers that are left when the loop ends, as far as the sockets accept them.

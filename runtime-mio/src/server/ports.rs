@@ -1,16 +1,9 @@
 //! The ports on which a node listens. A new port needs a row in [`PORT_SPECS`], an address in the
-//! configuration, and a handler.
+//! configuration, and a handler in the event loop's `PortHandlers`.
 
-use super::client::handler::ClientHandler;
-use super::context::Context;
-use super::election::handler::ElectionHandler;
-use super::peer::handler::PeerHandler;
 use crate::config::ServerConfig;
 use mio::Token;
-use mio::event::Event;
-use mio::net::TcpStream;
-use std::net::SocketAddr;
-use zabkeeper_core::types::{ConnId, Instant};
+use zabkeeper_core::types::ConnId;
 use zabkeeper_core::zab::Member;
 
 /// All ports, in the order in which each turn serves them.
@@ -22,7 +15,6 @@ pub(super) static PORT_SPECS: [PortSpec; 3] = [
         configured_addr: |_, own| own.election_addr(),
         class: PortClass::Nodes,
         max_accepts: 0,
-        handler: |handlers| &mut handlers.election,
     },
     PortSpec {
         port: Port::Messages,
@@ -34,7 +26,6 @@ pub(super) static PORT_SPECS: [PortSpec; 3] = [
         // displaces an older one. Accept only a quarter of the limit per turn, so that a new peer
         // has several turns to identify itself.
         max_accepts: 16,
-        handler: |handlers| &mut handlers.peers,
     },
     PortSpec {
         port: Port::Requests,
@@ -43,7 +34,6 @@ pub(super) static PORT_SPECS: [PortSpec; 3] = [
         configured_addr: |config, _| &config.request_addr,
         class: PortClass::Clients,
         max_accepts: 64,
-        handler: |handlers| &mut handlers.clients,
     },
 ];
 
@@ -78,44 +68,6 @@ pub(super) struct PortSpec {
     pub(super) class: PortClass,
     /// Maximum number of connections accepted per turn. 0 for UDP, which has no connections.
     pub(super) max_accepts: usize,
-    pub(super) handler: fn(&mut PortHandlers) -> &mut dyn PortHandler,
-}
-
-pub(super) struct PortHandlers {
-    pub(super) election: ElectionHandler,
-    pub(super) peers: PeerHandler,
-    pub(super) clients: ClientHandler,
-}
-
-/// The handler of a port, which owns the port's connections and their buffers. It adds events for
-/// the node to [`Context::pending_events`], and the event loop passes them to the node after each
-/// call.
-pub(super) trait PortHandler {
-    /// Takes over a new connection.
-    fn accept(&mut self, cx: &mut Context, stream: TcpStream, from: SocketAddr);
-
-    /// Handles an event of a connection or, for UDP, of the port itself.
-    fn on_ready(&mut self, cx: &mut Context, conn: ConnId, event: &Event);
-
-    /// Prepares to read input in a new turn of the event loop.
-    fn begin_iteration(&mut self, cx: &mut Context);
-
-    /// Processes a small part of the input. Returns false if nothing is left for this turn.
-    fn read(&mut self, cx: &mut Context) -> bool;
-
-    /// Writes queued data, as far as the sockets and the time limit of the turn allow.
-    fn write(&mut self, cx: &mut Context);
-
-    /// True if the next turn has work to do even if no event arrives.
-    fn has_pending_work(&self, cx: &Context) -> bool;
-
-    /// Closes connections that are idle or too slow.
-    fn sweep_timeouts(&mut self, cx: &mut Context);
-
-    /// The time at which [`Self::sweep_timeouts`] must be called next, or `None` if there is
-    /// nothing to check. `next_regular` is the time of the next regular check. If no check is
-    /// needed by then, a later time may be returned.
-    fn next_sweep_at(&self, next_regular: Instant) -> Option<Instant>;
 }
 
 /// The connection id that stands for the port itself.

@@ -1,16 +1,13 @@
 //! The sockets on which a node listens. They are bound before the node starts.
 
-use super::StartError;
-use super::context::Context;
+use super::listeners::Listeners;
 use super::ports::{LISTENER_CONN_ID, PORT_SPECS, Port, PortSpec};
+use super::start_error::StartError;
 use crate::config::ServerConfig;
-use crate::metrics::Counter;
 use crate::net::{canonical_addr, resolve_blocking};
-use log::Level;
-use mio::net::{TcpListener as Listener, TcpStream};
 use mio::{Interest, Registry};
 use socket2::SockRef;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::Member;
@@ -145,14 +142,7 @@ impl Sockets {
             Port::Election.token(LISTENER_CONN_ID),
             Interest::READABLE,
         )?;
-        let mut listeners = Vec::new();
-        for (port, listener) in self.listeners {
-            listener.set_nonblocking(true)?;
-            let mut socket = Listener::from_std(listener);
-            registry.register(&mut socket, port.token(LISTENER_CONN_ID), Interest::READABLE)?;
-            listeners.push(PortListener { port, socket, state: AcceptState::Idle });
-        }
-        Ok((election, Listeners { listeners }))
+        Ok((election, Listeners::register(self.listeners, registry)?))
     }
 }
 
@@ -162,92 +152,6 @@ fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
     let listener = TcpListener::bind(addr)?;
     SockRef::from(&listener).listen(ACCEPT_BACKLOG)?;
     Ok(listener)
-}
-
-pub(super) struct Listeners {
-    listeners: Vec<PortListener>,
-}
-
-struct PortListener {
-    port: Port,
-    socket: Listener,
-    state: AcceptState,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum AcceptState {
-    /// No connection waits to be accepted. An event will report the next one.
-    Idle,
-    /// Connections may be waiting.
-    Ready,
-    /// A connection could not be accepted. The node tries again at the next regular check of the
-    /// connections.
-    Paused,
-}
-
-pub(super) enum AcceptResult {
-    Connection(TcpStream, SocketAddr),
-    /// No connection was accepted, because none is waiting or an error occurred.
-    Nothing,
-    /// A connection waits, but there is no free descriptor for it.
-    NoDescriptor,
-}
-
-impl Listeners {
-    /// Records that connections may be waiting at a port.
-    pub(super) fn mark_ready(&mut self, port: Port) {
-        for listener in self.listeners.iter_mut().filter(|listener| listener.port == port) {
-            listener.state = AcceptState::Ready;
-        }
-    }
-
-    /// Accepts the next connection of a port.
-    pub(super) fn accept(&mut self, cx: &mut Context, port: Port) -> AcceptResult {
-        let is_ready = |listener: &&mut PortListener| {
-            listener.port == port && listener.state == AcceptState::Ready
-        };
-        let Some(listener) = self.listeners.iter_mut().find(is_ready) else {
-            return AcceptResult::Nothing;
-        };
-        let error = match listener.socket.accept() {
-            Ok((stream, from)) => return AcceptResult::Connection(stream, canonical_addr(from)),
-            Err(error) => error,
-        };
-        match error.kind() {
-            ErrorKind::WouldBlock => listener.state = AcceptState::Idle,
-            // Keep the state `Ready`, because other connections may be waiting.
-            ErrorKind::Interrupted | ErrorKind::ConnectionAborted => {}
-            _ => {
-                listener.state = AcceptState::Paused;
-                let text = format!("cannot accept connections: {error}");
-                cx.telemetry.log_and_count(Counter::AcceptFailed, Level::Error, cx.now, &text);
-                let code = error.raw_os_error();
-                if [libc::EMFILE, libc::ENFILE].map(Some).contains(&code) {
-                    return AcceptResult::NoDescriptor;
-                }
-            }
-        }
-        AcceptResult::Nothing
-    }
-
-    /// True if connections may be waiting.
-    pub(super) fn has_pending_accepts(&self) -> bool {
-        self.listeners.iter().any(|it| it.state == AcceptState::Ready)
-    }
-
-    /// True if a port could not accept a connection, and must try again later.
-    pub(super) fn is_paused(&self) -> bool {
-        self.listeners.iter().any(|it| it.state == AcceptState::Paused)
-    }
-
-    /// Lets ports that could not accept a connection try again.
-    pub(super) fn resume(&mut self) {
-        for listener in
-            self.listeners.iter_mut().filter(|listener| listener.state == AcceptState::Paused)
-        {
-            listener.state = AcceptState::Ready;
-        }
-    }
 }
 
 #[cfg(test)]

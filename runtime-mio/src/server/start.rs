@@ -7,192 +7,31 @@ use super::diagnostics::Diagnostics;
 use super::disk::DiskQueue;
 use super::election::handler::ElectionHandler;
 use super::election::prober::ClusterProber;
-use super::event_loop::EventLoop;
+use super::event_loop::{EventLoop, PortHandlers};
+use super::handle::LoopRequest;
 use super::monitoring::telemetry::Telemetry;
 use super::peer::handler::PeerHandler;
-use super::ports::{PortHandlers, WAKER_TOKEN};
-use super::{LoopRequest, ServerShared, Sockets, join, resources};
+use super::ports::WAKER_TOKEN;
+use super::shared::ServerShared;
+use super::sockets::Sockets;
+use super::start_error::StartError;
+use super::{join, resources};
 use crate::config::{JoinConfig, MIN_CLIENT_MEMORY_BYTES, NetLimits, ServerConfig};
 use crate::event_log::format_members;
-use crate::exit_code;
 use crate::metrics::Metrics;
 use crate::net::NameCache;
-use crate::storage::{self, BootstrapConfig, OpenError, OpenedStorage, StorageThread};
+use crate::storage::{self, BootstrapConfig, OpenedStorage, StorageThread};
 use mio::{Poll, Waker};
 use std::collections::VecDeque;
-use std::path::PathBuf;
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex};
-use std::{fmt, io};
 use zabkeeper_client::parts::Clock;
+use zabkeeper_core::replica::Replica;
 use zabkeeper_core::replica::application::Application;
-use zabkeeper_core::replica::{LoadError, Replica};
 use zabkeeper_core::service::{Limits, NodeBacklog, Service};
 use zabkeeper_core::store::Store;
-use zabkeeper_core::types::{BootToken, Digest, Incarnation, NodeId, RequestId, Txid};
-use zabkeeper_core::zab::{JoinInfo, Member, Membership, Position, RestoreError};
-
-/// The reason why a node cannot start.
-#[derive(Debug)]
-#[non_exhaustive]
-#[allow(missing_docs, reason = "the names describe the fields")]
-pub enum StartError {
-    /// The configured node is not in the configured membership.
-    NotMember(NodeId),
-    /// The node cannot listen on an address.
-    Bind {
-        /// The key of the address in the configuration.
-        field: &'static str,
-        addr: String,
-        error: io::Error,
-    },
-    /// The name in one of the node's own addresses cannot be resolved.
-    Resolve {
-        /// The key of the address in the configuration.
-        field: &'static str,
-        addr: String,
-        error: io::Error,
-    },
-    /// The data directory cannot be opened.
-    Storage(OpenError),
-    /// The stored state of the application cannot be loaded.
-    State {
-        /// The last entry that the stored state contains.
-        at: Txid,
-        /// The reason why the state cannot be loaded.
-        error: LoadError,
-    },
-    /// The application's state differs from the one that was stored.
-    StateDigest {
-        /// The last entry that the stored state contains.
-        at: Txid,
-        /// The digest that was stored with the state.
-        stored: Digest,
-        /// The digest of the loaded state.
-        found: Digest,
-    },
-    /// The node in this data directory is waiting to be added to an ensemble, but the configuration
-    /// does not say which one.
-    Joining(PathBuf),
-    /// The node waits to be added, and these two addresses in `Join` belong to different ensembles.
-    AmbiguousJoin([String; 2]),
-    /// The stored data is not a valid state of a node, or needs a newer release.
-    Restore(RestoreError),
-    /// A system call that no other variant describes has failed.
-    System {
-        /// The operation that failed, as a verb with its object.
-        what: &'static str,
-        error: io::Error,
-    },
-}
-
-impl StartError {
-    pub(super) fn spawn_failed(error: io::Error) -> Self {
-        let operation = "start a thread";
-        Self::System { what: operation, error }
-    }
-
-    fn poll_failed(error: io::Error) -> Self {
-        let operation = "watch the sockets";
-        Self::System { what: operation, error }
-    }
-
-    /// True if a later attempt may succeed with the same configuration. After a boot, addresses and
-    /// names may not be available immediately.
-    pub fn is_transient(&self) -> bool {
-        match self {
-            Self::Bind { error, .. } => error.kind() == io::ErrorKind::AddrNotAvailable,
-            Self::Resolve { .. } => true,
-            _ => false,
-        }
-    }
-
-    /// The exit code for a process whose node cannot start. See [`exit_code`].
-    pub fn exit_code(&self) -> u8 {
-        match self {
-            Self::NotMember(_) | Self::Joining(_) | Self::AmbiguousJoin(_) => 2,
-            // A later attempt may succeed, because addresses and names may not be available right
-            // after a boot.
-            Self::Bind { .. } | Self::Resolve { .. } => 1,
-            Self::Storage(OpenError::Io { .. } | OpenError::InUse { .. } | OpenError::NoFlush) => 1,
-            Self::Storage(OpenError::Version { found, supported, .. }) if found > supported => {
-                exit_code::NEWER_DATA
-            }
-            Self::Storage(OpenError::Unsupported { .. })
-            | Self::State { error: LoadError::Unsupported(_), .. }
-            | Self::Restore(RestoreError::Unsupported(_)) => exit_code::NEWER_DATA,
-            Self::Storage(_) => 3,
-            Self::State { .. } | Self::StateDigest { .. } | Self::Restore(_) => 3,
-            Self::System { .. } => 1,
-        }
-    }
-}
-
-impl fmt::Display for StartError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let damaged_hint = "the data directory is damaged; keep it, and do not start this node with it \
-                       again";
-        let newer_hint = "the data directory is that of a newer release: start that one";
-        match self {
-            Self::NotMember(node) => write!(f, "{node} is not among the configured members"),
-            Self::Joining(dir) => write!(
-                f,
-                "{} belongs to a node that waits to be added to an ensemble: start it with Join in \
-                 its configuration, or remove the directory",
-                dir.display()
-            ),
-            Self::AmbiguousJoin([first, second]) => write!(
-                f,
-                "{first} and {second} belong to different ensembles: list only the nodes of one \
-                 ensemble in Join or --join. `zabkeeper member list --endpoints ADDRESS` shows the \
-                 members of each"
-            ),
-            Self::Bind { field, addr, error } => {
-                write!(f, "cannot listen on {addr} ({field}): {error}")?;
-                match error.kind() {
-                    io::ErrorKind::AddrInUse => {
-                        write!(f, "; another process uses the port, perhaps this node already runs")
-                    }
-                    io::ErrorKind::AddrNotAvailable => {
-                        write!(
-                            f,
-                            "; this machine does not have that address now: check that Host \
-                             describes this machine, or set Host.ListenIp behind address \
-                             translation"
-                        )
-                    }
-                    _ => Ok(()),
-                }
-            }
-            Self::Resolve { field, addr, error } => write!(
-                f,
-                "cannot listen on {addr} ({field}): the name cannot be resolved now: {error}"
-            ),
-            Self::Storage(error) => write!(f, "{error}"),
-            Self::State { error: error @ LoadError::Unsupported(_), .. } => {
-                write!(f, "{error}; {newer_hint}")
-            }
-            Self::Restore(error @ RestoreError::Unsupported(_)) => {
-                write!(f, "{error}; {newer_hint}")
-            }
-            Self::State { at, error } => write!(f, "{damaged_hint}: the state at {at}: {error}"),
-            Self::StateDigest { at, stored, found } => write!(
-                f,
-                "{damaged_hint}: the state at {at} was stored with the digest {stored} and has {found}"
-            ),
-            Self::Restore(error) => write!(f, "{damaged_hint}: {error}"),
-            Self::System { what: operation, error } => write!(f, "cannot {operation}: {error}"),
-        }
-    }
-}
-
-impl std::error::Error for StartError {}
-
-impl From<OpenError> for StartError {
-    fn from(error: OpenError) -> Self {
-        Self::Storage(error)
-    }
-}
+use zabkeeper_core::types::{BootToken, Digest, Incarnation, NodeId, RequestId};
+use zabkeeper_core::zab::{JoinInfo, Member, Membership, Position};
 
 /// A node that is ready to run.
 pub(super) struct PreparedServer {
@@ -239,7 +78,8 @@ pub(super) fn prepare(
     // the configured id.
     config.node = recovered.identity.node;
     config.core.node = config.node;
-    let election_addr = sockets.log_addresses(config.node).map_err(StartError::poll_failed)?;
+    let election_addr =
+        sockets.log_addresses(config.node).map_err(StartError::socket_setup_failed)?;
     log_data_dir(&config, &recovered, created && joined.is_none());
     let app = load_state(items, digest, recovered.applied)?;
     let (mut replica, mut outputs) =
@@ -256,13 +96,15 @@ pub(super) fn prepare(
     let configured = configured.filter(|_| address_change.is_none());
     log_ensemble((config.node, joined), configured.as_ref(), members);
 
-    let poll = Poll::new().map_err(StartError::poll_failed)?;
-    let waker =
-        Arc::new(Waker::new(poll.registry(), WAKER_TOKEN).map_err(StartError::poll_failed)?);
-    let local_request_addr = sockets.local_request_addr().map_err(StartError::poll_failed)?;
-    let election = sockets.clone_election().map_err(StartError::poll_failed)?;
+    let poll = Poll::new().map_err(StartError::socket_setup_failed)?;
+    let waker = Arc::new(
+        Waker::new(poll.registry(), WAKER_TOKEN).map_err(StartError::socket_setup_failed)?,
+    );
+    let local_request_addr =
+        sockets.local_request_addr().map_err(StartError::socket_setup_failed)?;
+    let election = sockets.clone_election().map_err(StartError::socket_setup_failed)?;
     let (election_socket, listeners) =
-        sockets.register(poll.registry()).map_err(StartError::poll_failed)?;
+        sockets.register(poll.registry()).map_err(StartError::socket_setup_failed)?;
     let notify = {
         let waker = Arc::clone(&waker);
         // Ignore errors. Waking the event loop only fails if the system lacks resources, and a
@@ -278,7 +120,7 @@ pub(super) fn prepare(
         max_state_bytes: config.core.limits.state_bytes,
         metrics: Arc::clone(&metrics),
         data_dir: config.data_dir.clone(),
-        disk_probe: Arc::default(),
+        disk_space: Arc::default(),
         local_request_addr,
         exit_reason: Mutex::new(None),
     });

@@ -5,7 +5,7 @@ use super::local_requests::LocalRequests;
 use super::sockets::ClientSockets;
 use crate::metrics::Counter;
 use crate::server::context::Context;
-use crate::server::ports::PortHandler;
+use crate::server::port_handler::PortHandler;
 use log::Level;
 use mio::event::Event as PollEvent;
 use mio::net::TcpStream;

@@ -6,7 +6,7 @@
 mod gate;
 mod ports;
 
-use super::ServerShared;
+use super::shared::ServerShared;
 use crate::net::ResolveFn;
 use gate::ChangeGate;
 use ports::{ElectionPort, PortProbe, ProbeFailure};

@@ -7,7 +7,7 @@ use crate::metrics::Counter;
 use crate::net::canonical_addr;
 use crate::server::codec;
 use crate::server::context::Context;
-use crate::server::ports::PortHandler;
+use crate::server::port_handler::PortHandler;
 use log::Level;
 use mio::event::Event as PollEvent;
 use mio::net::{TcpStream, UdpSocket};

@@ -3,7 +3,7 @@
 
 use crate::config::ServerConfig;
 use crate::net::{exchange, resolve_with_timeout};
-use crate::server::{Handle, LoopRequest};
+use crate::server::handle::{Handle, LoopRequest};
 use crate::storage;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};

@@ -8,7 +8,8 @@ mod polling;
 
 pub(super) use identity::{read_pending_id, remove_id_files};
 
-use super::{Sockets, StartError};
+use super::sockets::Sockets;
+use super::start_error::StartError;
 use crate::admin_client::{AdminClient, AdminError, explain_refusal};
 use crate::config::ServerConfig;
 use crate::{net, storage};

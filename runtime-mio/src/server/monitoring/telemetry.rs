@@ -2,9 +2,9 @@
 //! data to the node's status.
 
 use super::loop_timing::{LoopPhase, LoopTimer};
+use super::observation::LogLine;
 use crate::event_log::{self, LogRateLimiter};
 use crate::metrics::{Counter, Metrics, Timer};
-use crate::server::LogLine;
 use log::Level;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;

@@ -1,0 +1,179 @@
+//! Lets other threads send requests to the event loop.
+
+use super::backup::CopyRequest;
+use super::exit_reason::ExitReason;
+use super::monitoring::disk_space::disk_space;
+use super::monitoring::observation::Observation;
+use super::shared::ServerShared;
+use crate::metrics::Metrics;
+use mio::Waker;
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant};
+use zabkeeper_core::api::{Op, Refusal, RequestResult, Response};
+use zabkeeper_core::types::{Micros, NodeId};
+use zabkeeper_core::zab::{ProbeResult, Status};
+
+/// Pause before retrying a request that was refused because there was no leader.
+const NO_LEADER_RETRY_DELAY: Duration = Duration::from_millis(20);
+
+/// A handle to a running node, for any thread.
+#[derive(Clone, Debug)]
+pub struct Handle {
+    inbox_sender: SyncSender<LoopRequest>,
+    waker: Arc<Waker>,
+    shared: Arc<ServerShared>,
+}
+
+/// The error returned by calls to a node that no longer runs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct NotRunningError;
+
+/// A request from another thread of this process to the event loop.
+#[derive(Debug)]
+pub(super) enum LoopRequest {
+    Execute { op: Op, timeout: Micros, reply_sender: ReplyGuard },
+    Status(SyncSender<Status>),
+    Observe(SyncSender<Observation>),
+    Copy(CopyRequest),
+    ProbeResults(Vec<ProbeResult>),
+    Stop,
+}
+
+/// A caller that waits for the result of a request. If the event loop ends before it takes the
+/// request, the caller receives a refusal, because the request was certainly not executed.
+#[derive(Debug)]
+pub(super) struct ReplyGuard(Option<SyncSender<RequestResult<Response>>>);
+
+impl ReplyGuard {
+    /// Records that the event loop has taken the request. Returns the channel for the result.
+    pub(super) fn into_sender(mut self) -> Option<SyncSender<RequestResult<Response>>> {
+        self.0.take()
+    }
+}
+
+impl Drop for ReplyGuard {
+    fn drop(&mut self) {
+        if let Some(reply_sender) = &self.0 {
+            let _ = reply_sender.try_send(RequestResult::Refused(Refusal::Stopping));
+        }
+    }
+}
+
+impl Handle {
+    pub(super) fn new(
+        inbox_sender: SyncSender<LoopRequest>,
+        waker: Arc<Waker>,
+        shared: Arc<ServerShared>,
+    ) -> Self {
+        Self { inbox_sender, waker, shared }
+    }
+
+    /// The node's id.
+    pub fn node(&self) -> NodeId {
+        self.shared.node
+    }
+
+    /// The address at which this process can always reach the node's client port.
+    pub(crate) fn local_request_addr(&self) -> SocketAddr {
+        self.shared.local_request_addr
+    }
+
+    /// Executes `op` on the node. If there is no leader, waits for one. Returns after about
+    /// `timeout` at the latest. The result of a write is `Unknown` if it is uncertain whether the
+    /// write was executed, for example because the leader did not answer in time.
+    pub fn execute(&self, op: Op, timeout: Duration) -> RequestResult<Response> {
+        let started_at = Instant::now();
+        loop {
+            // The node waits for a leader only briefly, and then refuses the request. A refused
+            // request was not executed, so it is safe to repeat it.
+            let result =
+                self.request_once(op.clone(), timeout.saturating_sub(started_at.elapsed()));
+            let has_no_leader = matches!(result, RequestResult::Refused(Refusal::NoLeader));
+            if !has_no_leader || started_at.elapsed() + NO_LEADER_RETRY_DELAY >= timeout {
+                return result;
+            }
+            std::thread::sleep(NO_LEADER_RETRY_DELAY);
+        }
+    }
+
+    fn request_once(&self, op: Op, timeout: Duration) -> RequestResult<Response> {
+        let is_write = matches!(op, Op::Write(_));
+        let (reply_sender, reply_receiver) = sync_channel(1);
+        let timeout_micros = Micros::new(u64::try_from(timeout.as_micros()).unwrap_or(u64::MAX));
+        let reply_sender = ReplyGuard(Some(reply_sender));
+        let request = LoopRequest::Execute { op, timeout: timeout_micros, reply_sender };
+        if self.send_request(request).is_err() {
+            return RequestResult::Refused(Refusal::Stopping);
+        }
+        reply_receiver.recv().unwrap_or(if is_write {
+            RequestResult::Unknown
+        } else {
+            RequestResult::Refused(Refusal::Stopping)
+        })
+    }
+
+    /// The current status of the node.
+    pub fn status(&self) -> Result<Status, NotRunningError> {
+        let (reply_sender, status) = sync_channel(1);
+        self.send_request(LoopRequest::Status(reply_sender))?;
+        status.recv().map_err(|_| NotRunningError)
+    }
+
+    /// The current state of the node, in more detail than [`Self::status`]. `None` if the node does
+    /// not answer within `timeout`, or no longer runs: see [`Handle::exit_reason`].
+    pub fn observe(&self, timeout: Duration) -> Option<Observation> {
+        let (reply_sender, observation) = sync_channel(1);
+        // If the queue is full, do not wait, but treat the node as not answering.
+        self.inbox_sender.try_send(LoopRequest::Observe(reply_sender)).ok()?;
+        let _ = self.waker.wake();
+        let mut observation = observation.recv_timeout(timeout).ok()?;
+        let dir = self.shared.data_dir.clone();
+        observation.disk = self.shared.disk_space.query(move || disk_space(&dir));
+        Some(observation)
+    }
+
+    /// True if the event loop has ended. The storage threads may still write to the disk.
+    pub(crate) fn has_loop_ended(&self) -> bool {
+        let request = LoopRequest::Observe(sync_channel(1).0);
+        let sent = self.inbox_sender.try_send(request);
+        // The event loop takes requests only when it is woken, so the queue would otherwise fill
+        // up.
+        let _ = self.waker.wake();
+        matches!(sent, Err(TrySendError::Disconnected(_)))
+    }
+
+    /// Asks the node to stop; see [`Server::stop`](super::Server::stop).
+    pub fn stop(&self) {
+        // Ignore errors: they mean that the node has already stopped.
+        let _ = self.send_request(LoopRequest::Stop);
+    }
+
+    /// The reason why the node no longer runs. `None` while it runs.
+    pub fn exit_reason(&self) -> Option<ExitReason> {
+        self.shared.exit_reason.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The node's counters and measurements since its start. They are updated while the node runs.
+    pub fn metrics(&self) -> Arc<Metrics> {
+        Arc::clone(&self.shared.metrics)
+    }
+
+    pub(super) fn send_request(&self, request: LoopRequest) -> Result<(), NotRunningError> {
+        self.inbox_sender.send(request).map_err(|_| NotRunningError)?;
+        // Ignore a failed wake-up: the request is already in the queue, and the event loop takes it
+        // after the next wake-up.
+        let _ = self.waker.wake();
+        Ok(())
+    }
+}
+
+impl fmt::Display for NotRunningError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the node does not run any more")
+    }
+}
+
+impl std::error::Error for NotRunningError {}

@@ -1,0 +1,22 @@
+//! The data that the event loop shares with other threads.
+
+use super::exit_reason::ExitReason;
+use super::monitoring::disk_space::DiskSpaceMonitor;
+use crate::metrics::Metrics;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use zabkeeper_core::types::NodeId;
+
+#[derive(Debug)]
+pub(super) struct ServerShared {
+    pub(super) node: NodeId,
+    pub(super) max_command_bytes: usize,
+    pub(super) max_state_bytes: usize,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) data_dir: PathBuf,
+    pub(super) disk_space: Arc<DiskSpaceMonitor>,
+    /// The address at which this process can always reach the node's client port.
+    pub(super) local_request_addr: SocketAddr,
+    pub(super) exit_reason: Mutex<Option<ExitReason>>,
+}
