@@ -112,16 +112,16 @@ impl Default for NetLimits {
     fn default() -> Self {
         let service_limits = zabkeeper_core::service::Limits::default();
         Self {
-            value_bytes: service_limits.value,
-            clients: service_limits.clients,
-            clients_of_one: service_limits.clients_of_one,
-            clients_memory: service_limits.memory,
-            client_requests: service_limits.requests,
-            client_buffer: service_limits.buffer,
-            client_stall: service_limits.stall,
-            client_rate: service_limits.rate,
-            client_request: service_limits.request,
-            client_idle: service_limits.idle,
+            value_bytes: service_limits.max_value_bytes,
+            clients: service_limits.max_clients,
+            clients_of_one: service_limits.max_clients_per_addr,
+            clients_memory: service_limits.memory_bytes,
+            client_requests: service_limits.max_pending_requests,
+            client_buffer: service_limits.max_unsent_bytes,
+            client_stall: service_limits.stall_timeout,
+            client_rate: service_limits.min_read_bytes_per_second,
+            client_request: service_limits.receive_timeout,
+            client_idle: service_limits.idle_timeout,
             peer_buffer: 128 << 20,
         }
     }

@@ -24,10 +24,11 @@ impl Service {
     /// connection waits for its turn to be read, for other writes, or for memory. Otherwise,
     /// returns the time of the next heartbeat or search for idle connections.
     pub fn next_sweep_at(&self, earliest: Instant) -> Option<Instant> {
-        // All deadlines of requests and replies pass within `limits.request` plus `limits.stall`
-        // after the last read or write. After that, only idle timeouts are left to check.
-        let has_deadlines =
-            earliest <= self.last_io_at.after(self.limits.request).after(self.limits.stall);
+        // All deadlines of requests and replies pass within `limits.receive_timeout` plus
+        // `limits.stall_timeout` after the last read or write. After that, only idle timeouts are
+        // left to check.
+        let has_deadlines = earliest
+            <= self.last_io_at.after(self.limits.receive_timeout).after(self.limits.stall_timeout);
         let has_waiters = !self.read_queue.is_empty()
             || !self.disk_waiters.is_empty()
             || !self.throttle.waiters.is_empty()
@@ -48,7 +49,8 @@ impl Service {
         self.now = now;
         let last_sweep = mem::replace(&mut self.last_sweep_at, now);
         if self.next_idle_check_at <= now {
-            self.next_idle_check_at = now.after(Micros::new(self.limits.idle.get() / 8 + 1));
+            self.next_idle_check_at =
+                now.after(Micros::new(self.limits.idle_timeout.get() / 8 + 1));
         }
         let (mut faults, mut timed_out, mut to_probe) = (Vec::new(), Vec::new(), Vec::new());
         let mut closed_count = 0;
@@ -123,9 +125,9 @@ impl Service {
         self.retry_stalled_writes(transport);
         let (now, limits) = (self.now, &self.limits);
         let pressure_duration = now.since(*self.memory_pressure_since.get_or_insert(now));
-        let (min_stall, count) = match pressure_duration > limits.request {
+        let (min_stall, count) = match pressure_duration > limits.receive_timeout {
             true => (Micros::new(0), 1),
-            false => (Micros::new(limits.stall.get() / 10), MAX_EVICTIONS_PER_SWEEP),
+            false => (Micros::new(limits.stall_timeout.get() / 10), MAX_EVICTIONS_PER_SWEEP),
         };
         let candidates = self.conns.iter().filter(|(_, conn)| {
             conn.is_stalled_with_memory(now, min_stall, limits.large_request_bytes())
@@ -154,7 +156,7 @@ impl Service {
 
     /// Closes the oldest status-only connections if there are too many.
     pub(super) fn close_surplus_status_only(&mut self, transport: &mut impl Transport) {
-        while self.status_only.len() > self.limits.controls
+        while self.status_only.len() > self.limits.status_only
             && let Some(oldest) = self.status_only.front().copied()
         {
             self.close_with_fault(oldest, ClientFault::TooManyStatusOnly, transport);

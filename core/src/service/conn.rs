@@ -222,9 +222,9 @@ impl Conn {
         let expected_unsent =
             self.unsent_bytes + self.unencoded_reply_bytes + pending_count * self.avg_reply_bytes;
         let uses_too_much = under_pressure && self.memory_bytes() > MAX_UNRESERVED_BYTES;
-        let is_within_limits = pending_count < limits.requests
+        let is_within_limits = pending_count < limits.max_pending_requests
             && !uses_too_much
-            && (expected_unsent < limits.buffer || pending_count < MIN_PIPELINE_DEPTH);
+            && (expected_unsent < limits.max_unsent_bytes || pending_count < MIN_PIPELINE_DEPTH);
         is_within_limits || pending_count == 0 && self.unsent_bytes == 0
     }
 
@@ -331,7 +331,8 @@ impl Conn {
     /// buffer is free.
     pub(super) fn needs_write_probe(&mut self, now: Instant, limits: &Limits) -> bool {
         let send_window = self.send_window.filter(|_| !self.is_write_queued);
-        let is_overdue = send_window.is_some_and(|(since, ..)| now.since(since) > limits.stall);
+        let is_overdue =
+            send_window.is_some_and(|(since, ..)| now.since(since) > limits.stall_timeout);
         is_overdue && !mem::replace(&mut self.has_probed_write, true)
     }
 
@@ -340,8 +341,9 @@ impl Conn {
     pub(super) fn detect_fault(&mut self, now: Instant, limits: &Limits) -> Option<ClientFault> {
         let idle_for = now.since(self.last_progress_at);
         let is_idle = self.is_idle() && self.watches.is_empty() && !self.is_read_queued;
-        let status_only_expired = self.status_only && idle_for.get() > limits.stall.get() / 2;
-        if status_only_expired || is_idle && idle_for > limits.idle {
+        let status_only_expired =
+            self.status_only && idle_for.get() > limits.stall_timeout.get() / 2;
+        if status_only_expired || is_idle && idle_for > limits.idle_timeout {
             return Some(ClientFault::Idle);
         }
         // The deadline for an incomplete request is suspended while the node does not read from the
@@ -349,18 +351,20 @@ impl Conn {
         if self.blocked_on != BlockedOn::Nothing || self.is_read_queued {
             self.partial_request_since = self.partial_request_since.map(|_| now);
         }
-        if self.partial_request_since.is_some_and(|since| now.since(since) > limits.request) {
+        if self.partial_request_since.is_some_and(|since| now.since(since) > limits.receive_timeout)
+        {
             return Some(ClientFault::IncompleteRequest);
         }
         // While the connection is queued for writing, the delay is caused by the node, not by the
         // client.
         let (since, sent, unsent) = self.send_window.filter(|_| !self.is_write_queued)?;
         let elapsed = now.since(since);
-        if elapsed <= limits.stall {
+        if elapsed <= limits.stall_timeout {
             return None;
         }
         (self.send_window, self.has_probed_write) = (Some((now, 0, unsent)), false);
-        let min_bytes = limits.rate as u128 * u128::from(elapsed.get()) / 1_000_000;
+        let min_bytes =
+            limits.min_read_bytes_per_second as u128 * u128::from(elapsed.get()) / 1_000_000;
         ((sent as u128) < min_bytes).then_some(ClientFault::SlowReader)
     }
 

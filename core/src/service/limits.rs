@@ -7,40 +7,42 @@ use crate::types::Micros;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Limits {
     /// Maximum size of a value in bytes.
-    pub value: usize,
+    pub max_value_bytes: usize,
     /// Maximum number of clients served at the same time.
-    pub clients: usize,
-    /// Maximum number of status-only connections: connections beyond `clients`, on which clients
-    /// can only ask for the node's status.
-    pub controls: usize,
-    /// Maximum number of clients with the same IP address. `None` stands for 15/16 of `clients`.
-    pub clients_of_one: Option<usize>,
+    pub max_clients: usize,
+    /// Maximum number of status-only connections: connections beyond `max_clients`, on which
+    /// clients can only ask for the node's status.
+    pub status_only: usize,
+    /// Maximum number of clients with the same IP address. `None` stands for 15/16 of
+    /// `max_clients`.
+    pub max_clients_per_addr: Option<usize>,
     /// Memory budget of all connections together, in bytes.
-    pub memory: usize,
+    pub memory_bytes: usize,
     /// Maximum number of unanswered requests on one connection.
-    pub requests: usize,
+    pub max_pending_requests: usize,
     /// Size of the unsent replies, in bytes, above which the node neither reads from a connection
     /// nor encodes more replies for it.
-    pub buffer: usize,
+    pub max_unsent_bytes: usize,
     /// Interval over which the node measures how fast a client reads its replies, to compare it
-    /// with `rate`. A status-only connection may be idle for half of this time. While memory is
-    /// short, a connection that uses much of it may stall for a tenth of this time.
-    pub stall: Micros,
+    /// with `min_read_bytes_per_second`. A status-only connection may be idle for half of this
+    /// time. While memory is short, a connection that uses much of it may stall for a tenth of this
+    /// time.
+    pub stall_timeout: Micros,
     /// Lowest rate, in bytes per second, at which a client must read its replies.
-    pub rate: usize,
+    pub min_read_bytes_per_second: usize,
     /// Maximum time for a request to arrive completely, after its first bytes were read. Also the
     /// time for which large requests wait for memory before the node closes a slow connection.
-    pub request: Micros,
+    pub receive_timeout: Micros,
     /// Idle timeout of a connection.
-    pub idle: Micros,
+    pub idle_timeout: Micros,
     /// Approximate amount of work for clients in one turn of the event loop, measured in small
     /// requests. A lower value reduces the latency of other work, such as replication. Large
     /// transactions wait while more than twice this number of checks and steps are in progress. The
     /// same applies to the keys that recursive deletes touch.
-    pub batch: usize,
+    pub work_per_iteration: usize,
     /// Backlog of the disk, in bytes, above which new writes must wait. They must also wait while
     /// the pending writes of clients exceed half of this size.
-    pub disk: usize,
+    pub max_disk_backlog_bytes: usize,
 }
 
 /// Backlog of the disk and of the replica.
@@ -59,47 +61,48 @@ pub struct NodeBacklog {
 impl Limits {
     /// True if the backlog is so large that new writes must wait.
     pub(super) const fn is_backlog_too_large(&self, backlog: NodeBacklog) -> bool {
-        backlog.disk_bytes > self.disk || backlog.pending_write_bytes > self.disk / 2
+        backlog.disk_bytes > self.max_disk_backlog_bytes
+            || backlog.pending_write_bytes > self.max_disk_backlog_bytes / 2
     }
 
     /// Size of the largest request, in bytes, that needs no memory reservation.
     pub const fn large_request_bytes(&self) -> usize {
-        self.buffer / 16
+        self.max_unsent_bytes / 16
     }
 
     /// Number of keys that costly writes in progress may touch before further ones must wait.
     pub(super) const fn max_costly_keys(&self) -> usize {
-        2 * self.batch
+        2 * self.work_per_iteration
     }
 
     /// Number of keys that the unanswered writes of one connection may touch without counting as
     /// costly.
     pub(super) const fn max_exempt_keys(&self) -> usize {
-        self.batch / 2
+        self.work_per_iteration / 2
     }
 
     /// Memory reserved for a full page of a listing, in bytes.
     pub(super) fn page_reservation_bytes(&self) -> usize {
-        MAX_PAGE_BYTES.min(self.memory / 6)
+        MAX_PAGE_BYTES.min(self.memory_bytes / 6)
     }
 }
 
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            value: MAX_VALUE_BYTES,
-            clients: 4096,
-            controls: 16,
-            clients_of_one: None,
-            memory: 64 << 20,
-            requests: 1024,
-            buffer: 1 << 20,
-            stall: Micros::millis(10_000),
-            rate: 1 << 10,
-            request: Micros::millis(30_000),
-            idle: Micros::millis(3_600_000),
-            batch: 2 << 10,
-            disk: 64 << 20,
+            max_value_bytes: MAX_VALUE_BYTES,
+            max_clients: 4096,
+            status_only: 16,
+            max_clients_per_addr: None,
+            memory_bytes: 64 << 20,
+            max_pending_requests: 1024,
+            max_unsent_bytes: 1 << 20,
+            stall_timeout: Micros::millis(10_000),
+            min_read_bytes_per_second: 1 << 10,
+            receive_timeout: Micros::millis(30_000),
+            idle_timeout: Micros::millis(3_600_000),
+            work_per_iteration: 2 << 10,
+            max_disk_backlog_bytes: 64 << 20,
         }
     }
 }

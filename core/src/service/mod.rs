@@ -3,7 +3,7 @@
 //!
 //! The policy:
 //!
-//! 1. A node serves up to [`Limits::clients`] connections, and a limited number for each IP
+//! 1. A node serves up to [`Limits::max_clients`] connections, and a limited number for each IP
 //!    address. It also accepts a few status-only connections, on which clients can only ask for the
 //!    node's status.
 //! 2. In each turn of the event loop, every connection gets a limited share of the work. Watches
@@ -137,10 +137,10 @@ impl Service {
     /// Creates a service without connections. `last_request_id` is the last ticket that an earlier
     /// service used: all new tickets are greater.
     pub fn new(limits: Limits, last_request_id: RequestId) -> Self {
-        let slots = ClientSlots::new(limits.clients, limits.clients_of_one);
+        let slots = ClientSlots::new(limits.max_clients, limits.max_clients_per_addr);
         Self {
             slots,
-            budget: MemoryBudget::new(limits.memory),
+            budget: MemoryBudget::new(limits.memory_bytes),
             last_request_id,
             limits,
             ..Self::default()
@@ -152,7 +152,7 @@ impl Service {
     pub fn on_opened(&mut self, now: Instant, addr: IpAddr) -> (ConnId, bool) {
         let has_slot = mutant!(ServeWithoutPlace, self.slots.try_acquire(addr) => true);
         if self.conns.is_empty() {
-            self.next_idle_check_at = now.after(self.limits.idle);
+            self.next_idle_check_at = now.after(self.limits.idle_timeout);
         }
         let conn_id = self.conns.insert(Conn::new(addr, !has_slot, now));
         self.status_only.extend((!has_slot).then_some(conn_id));
@@ -231,7 +231,7 @@ impl Service {
             || has_requests
             || has_queued_conns
             || has_changes
-            || self.status_only.len() > self.limits.controls
+            || self.status_only.len() > self.limits.status_only
     }
 
     /// Takes the requests for the replica, in order.

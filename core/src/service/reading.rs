@@ -67,7 +67,7 @@ impl Service {
         self.close_surplus_status_only(transport);
         let queued = self.read_queue.len();
         for index in 0..queued {
-            let is_full = self.work_done + backlog.deferred_reads >= self.limits.batch;
+            let is_full = self.work_done + backlog.deferred_reads >= self.limits.work_per_iteration;
             if is_full || index > 0 && transport.is_out_of_time() {
                 break;
             }
@@ -84,7 +84,7 @@ impl Service {
     /// While memory is short, transactions do not wait for each other: a waiting transaction is
     /// decoded, and needs many times the memory of one that has started.
     pub(super) const fn admits_all_writes(&self, backlog: NodeBacklog) -> bool {
-        let has_capacity = self.budget.total.txn_steps <= 2 * self.limits.batch;
+        let has_capacity = self.budget.total.txn_steps <= 2 * self.limits.work_per_iteration;
         !self.limits.is_backlog_too_large(backlog)
             && (has_capacity || self.budget.is_under_pressure())
     }
@@ -92,7 +92,8 @@ impl Service {
     /// Maximum number of requests or replies that the node processes for one connection in a turn
     /// of the event loop, if `queued` connections are queued.
     pub(super) fn fair_share(&self, queued: usize) -> usize {
-        (self.limits.batch / queued.max(1)).max(self.limits.batch / 256 + 1)
+        (self.limits.work_per_iteration / queued.max(1))
+            .max(self.limits.work_per_iteration / 256 + 1)
     }
 
     /// Starts up to `share` requests of one connection. Reads from its socket at most once.
@@ -151,7 +152,7 @@ impl Service {
                     }
                     has_read = true;
                     let chunk_bytes =
-                        MAX_READ_BYTES.min(self.limits.memory / 16).max(MAX_UNRESERVED_BYTES);
+                        MAX_READ_BYTES.min(self.limits.memory_bytes / 16).max(MAX_UNRESERVED_BYTES);
                     let max_bytes = if conn.request_reservation == 0 {
                         self.budget.buffer_limit(chunk_bytes)
                     } else {
@@ -292,7 +293,7 @@ impl Service {
                 Refusal::NoLeader
             }
             Ok(_) if self.is_stopping => Refusal::Stopping,
-            Ok(Op::Write(write)) if write.max_value_bytes() > self.limits.value => {
+            Ok(Op::Write(write)) if write.max_value_bytes() > self.limits.max_value_bytes => {
                 Refusal::TooLarge
             }
             Ok(_) => return,

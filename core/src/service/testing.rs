@@ -84,7 +84,7 @@ impl Service {
         for (conn_id, conn) in self.conns.iter() {
             let pending_count = conn.requests.len();
             assert!(
-                pending_count <= self.limits.requests,
+                pending_count <= self.limits.max_pending_requests,
                 "{pending_count} requests on a connection"
             );
             let will_resume = match conn.blocked_on {

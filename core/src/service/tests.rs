@@ -348,7 +348,7 @@ fn requests_of_a_closed_connection_are_cancelled() {
 
 #[test]
 fn each_client_gets_a_share_of_a_loop_iteration() {
-    let mut harness = ServiceHarness::new(|limits| limits.batch = 6);
+    let mut harness = ServiceHarness::new(|limits| limits.work_per_iteration = 6);
     let conns = [harness.connect(), harness.connect()];
     for conn in conns {
         (0..9).for_each(|id| harness.send(conn, id, get()));
@@ -363,7 +363,7 @@ fn each_client_gets_a_share_of_a_loop_iteration() {
 
 #[test]
 fn each_client_gets_a_share_of_the_replies() {
-    let mut harness = ServiceHarness::new(|limits| limits.batch = 6);
+    let mut harness = ServiceHarness::new(|limits| limits.work_per_iteration = 6);
     let conns = [harness.connect(), harness.connect()];
     (0..9).for_each(|id| harness.send(conns[0], id, get()));
     harness.send(conns[1], 9, get());
@@ -378,7 +378,7 @@ fn each_client_gets_a_share_of_the_replies() {
 
 #[test]
 fn large_request_uses_more_of_the_work_budget() {
-    let mut harness = ServiceHarness::new(|limits| limits.batch = 100);
+    let mut harness = ServiceHarness::new(|limits| limits.work_per_iteration = 100);
     let conns: Vec<ConnId> = (0..4).map(|_| harness.connect()).collect();
     for conn in &conns {
         for id in 0..2 {
@@ -394,7 +394,7 @@ fn large_request_uses_more_of_the_work_budget() {
 
 #[test]
 fn a_client_with_too_many_requests_is_read_again_after_replies() {
-    let mut harness = ServiceHarness::new(|limits| limits.requests = 2);
+    let mut harness = ServiceHarness::new(|limits| limits.max_pending_requests = 2);
     let conn = harness.connect();
     (1..5).for_each(|id| harness.send(conn, id, get()));
     let requests = harness.read_all();
@@ -460,7 +460,8 @@ fn listing_waits_until_the_state_is_fresh() {
 
 #[test]
 fn clients_without_a_slot_only_get_the_status() {
-    let mut harness = ServiceHarness::new(|limits| (limits.clients, limits.controls) = (1, 1));
+    let mut harness =
+        ServiceHarness::new(|limits| (limits.max_clients, limits.status_only) = (1, 1));
     harness.connect();
     let late = harness.connect();
     harness.send(late, 1, get());
@@ -475,7 +476,7 @@ fn clients_without_a_slot_only_get_the_status() {
 
 #[test]
 fn a_client_without_a_slot_gets_the_next_free_one() {
-    let mut harness = ServiceHarness::new(|limits| limits.clients = 1);
+    let mut harness = ServiceHarness::new(|limits| limits.max_clients = 1);
     let first = harness.connect();
     let late = harness.connect();
     harness.service.on_closed(first);
@@ -508,7 +509,7 @@ fn requests_of_this_process_are_answered_separately() {
 
 #[test]
 fn refusals_are_sent_in_order_too() {
-    let mut harness = ServiceHarness::new(|limits| limits.value = 3);
+    let mut harness = ServiceHarness::new(|limits| limits.max_value_bytes = 3);
     let conn = harness.connect();
     harness.send(conn, 1, get());
     let large = Command::Set { path: path("a"), value: b"four".as_slice().into() };

@@ -26,7 +26,7 @@ impl Service {
     pub fn on_applied(&mut self, revision: Revision, effects: &[Effect]) {
         self.applied_revision = self.applied_revision.max(revision);
         self.fanout.on_applied(revision, effects);
-        self.fanout.shrink_to(self.limits.memory / 4, revision);
+        self.fanout.shrink_to(self.limits.memory_bytes / 4, revision);
     }
 
     /// Ends all watches after a snapshot was installed, because this node cannot tell which changes
@@ -106,7 +106,7 @@ impl Service {
             self.next_heartbeat_at = self.now.after(HEARTBEAT_INTERVAL);
             self.fanout.queue_heartbeat(self.applied_revision);
         }
-        let mut work_left = mutant!(ReportAllAtOnce, self.limits.batch => usize::MAX);
+        let mut work_left = mutant!(ReportAllAtOnce, self.limits.work_per_iteration => usize::MAX);
         while work_left > 0
             && let Some(watcher) = self.fanout.next_watcher()
         {
@@ -126,7 +126,7 @@ impl Service {
             && let Some(active) = conn.watches.get(&id).filter(|active| active.is_started)
             && let Some(topic_id) = active.topic_id
         {
-            if conn.unsent_bytes >= self.budget.buffer_limit(self.limits.buffer) {
+            if conn.unsent_bytes >= self.budget.buffer_limit(self.limits.max_unsent_bytes) {
                 conn.has_watch_backlog = mutant!(SkipSlowWatcher, true => {
                     self.fanout.take_changes(topic_id, watcher, usize::MAX);
                     false

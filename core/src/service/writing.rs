@@ -194,7 +194,7 @@ impl Service {
     /// True if the next reply of a connection is ready and may be sent now. If there is no memory
     /// for the reply, the connection starts to wait for memory.
     fn may_reply(&mut self, conn_id: ConnId) -> bool {
-        let buffer_limit = self.budget.buffer_limit(self.limits.buffer);
+        let buffer_limit = self.budget.buffer_limit(self.limits.max_unsent_bytes);
         let can_send = |conn: &&mut Conn| {
             conn.unsent_bytes < buffer_limit && !conn.reply_awaits_memory && !conn.has_watch_backlog
         };

@@ -205,16 +205,16 @@ fn fit_to_resources(mut config: ServerConfig) -> ServerConfig {
 /// The limits for clients, from the configuration.
 fn service_limits(net: &NetLimits) -> Limits {
     Limits {
-        value: net.value_bytes,
-        clients: net.clients,
-        clients_of_one: net.clients_of_one,
-        memory: net.clients_memory,
-        requests: net.client_requests,
-        buffer: net.client_buffer,
-        stall: net.client_stall,
-        rate: net.client_rate,
-        request: net.client_request,
-        idle: net.client_idle,
+        max_value_bytes: net.value_bytes,
+        max_clients: net.clients,
+        max_clients_per_addr: net.clients_of_one,
+        memory_bytes: net.clients_memory,
+        max_pending_requests: net.client_requests,
+        max_unsent_bytes: net.client_buffer,
+        stall_timeout: net.client_stall,
+        min_read_bytes_per_second: net.client_rate,
+        receive_timeout: net.client_request,
+        idle_timeout: net.client_idle,
         ..Limits::default()
     }
 }

@@ -13,7 +13,7 @@ use zabkeeper_core::types::RequestId;
 /// Checks that no connection waits for a small part of the memory that is still free.
 pub fn check_small_requests_get_memory(service: &Service) -> CheckResult {
     let Some(bytes) = service.smallest_memory_wait() else { return Ok(()) };
-    let memory = service.limits().memory;
+    let memory = service.limits().memory_bytes;
     let free = (memory - memory / 8).saturating_sub(service.used_bytes());
     ensure!(
         bytes > free / 10,
@@ -38,7 +38,7 @@ impl LargeDeletions {
         tree: &Store,
         requests: &[ClientRequest<Query>],
     ) -> CheckResult {
-        let batch = service.limits().batch;
+        let batch = service.limits().work_per_iteration;
         // Calls of the process itself have no connection, and are not limited.
         let is_open = |request_id: RequestId| {
             matches!(service.request_origin(request_id), Some((Some(_), _)))

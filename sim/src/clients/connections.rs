@@ -397,7 +397,7 @@ impl World {
         // Small requests and replies need no reservation, so each connection may use some memory
         // beyond the budget.
         let per_client = 5 * UNRESERVED_BYTES + 2 * max_value;
-        let limit = limits.memory + (limits.clients + limits.controls) * per_client;
+        let limit = limits.memory_bytes + (limits.max_clients + limits.status_only) * per_client;
         ensure!(
             used <= limit,
             "bounded queues (L6)",

@@ -219,7 +219,7 @@ impl World {
         let Some(Process { connections, replica, .. }) = &mut host.process else { return Ok(None) };
         let ClientConnections { service, by_id: connections, deepest_watch, .. } = connections;
         let (changes, violation) = (Vec::new(), None);
-        let (work_taken, memory_budget) = ((0, 0), service.limits().memory);
+        let (work_taken, memory_budget) = ((0, 0), service.limits().memory_bytes);
         let mut transport = SimTransport {
             connections,
             replica,
@@ -243,7 +243,7 @@ impl World {
         }
         // A turn may exceed its limits, because it always completes the request or the watches that
         // it has begun to handle.
-        let ((work_taken, largest), batch) = (work_taken, service.limits().batch);
+        let ((work_taken, largest), batch) = (work_taken, service.limits().work_per_iteration);
         let is_evicted = |change: &&ConnChange| matches!(change, ConnChange::Closed(_, Some(_)));
         let requests = 2 + 2 * changes.iter().filter(is_evicted).count();
         let (work, limit) = (
@@ -464,7 +464,7 @@ fn read_requests(
     let has_closed =
         transport.changes.iter().any(|change| matches!(change, ConnChange::Closed(..)));
     ensure!(
-        before <= 2 * service.limits().batch
+        before <= 2 * service.limits().work_per_iteration
             || after <= before
             || transport.memory_was_short
             || has_closed,

@@ -52,17 +52,17 @@ impl ServiceOptions {
     /// Converts the options to the limits of the core's service.
     pub fn limits(&self) -> Limits {
         Limits {
-            clients: self.clients,
-            controls: self.controls,
-            memory: self.memory,
-            requests: self.requests,
-            buffer: self.buffer,
-            stall: Micros::new(self.stall),
-            rate: self.rate,
-            request: Micros::new(self.request),
-            idle: Micros::new(self.idle),
-            batch: self.batch,
-            disk: self.disk,
+            max_clients: self.clients,
+            status_only: self.controls,
+            memory_bytes: self.memory,
+            max_pending_requests: self.requests,
+            max_unsent_bytes: self.buffer,
+            stall_timeout: Micros::new(self.stall),
+            min_read_bytes_per_second: self.rate,
+            receive_timeout: Micros::new(self.request),
+            idle_timeout: Micros::new(self.idle),
+            work_per_iteration: self.batch,
+            max_disk_backlog_bytes: self.disk,
             ..Limits::default()
         }
     }

@@ -78,7 +78,7 @@ fn the_reservation_of_a_small_page_does_not_cover_a_large_reply() {
 
 #[test]
 fn steady_readers_are_kept_while_others_wait_for_memory() {
-    let mut harness = ServiceHarness::new(|limits| limits.memory = 8 << 20);
+    let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 8 << 20);
     let readers: Vec<ConnId> = (0..12).map(|_| harness.connect()).collect();
     for conn in &readers {
         harness.client(*conn).bytes_per_write = Some(5 << 10);
@@ -96,7 +96,7 @@ fn steady_readers_are_kept_while_others_wait_for_memory() {
 
 #[test]
 fn a_trickling_reader_is_closed_if_nobody_gets_memory_for_long() {
-    let mut harness = ServiceHarness::new(|limits| limits.memory = 8 << 20);
+    let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 8 << 20);
     for _ in 0..12 {
         let conn = harness.connect();
         harness.client(conn).bytes_per_write = Some(200);

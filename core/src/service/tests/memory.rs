@@ -4,8 +4,9 @@ use super::*;
 
 #[test]
 fn large_requests_reserve_their_memory_in_order() {
-    let mut harness =
-        ServiceHarness::new(|limits| (limits.memory, limits.buffer) = (100_000, 1_600));
+    let mut harness = ServiceHarness::new(|limits| {
+        (limits.memory_bytes, limits.max_unsent_bytes) = (100_000, 1_600)
+    });
     let conns: Vec<ConnId> = (0..5).map(|_| harness.connect()).collect();
     for (conn, bytes) in conns.iter().zip([20_000, 20_000, 20_000, 40_000, 10_000]) {
         harness.begin_upload(*conn, bytes);
@@ -65,7 +66,7 @@ fn one_large_request_continues_although_memory_is_used_up() {
 
 #[test]
 fn a_waiting_listing_does_not_stop_large_requests() {
-    let mut harness = ServiceHarness::new(|limits| limits.memory = 8 << 20);
+    let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 8 << 20);
     let conns: Vec<ConnId> = (0..600).map(|_| harness.connect()).collect();
     conns.iter().for_each(|conn| harness.begin_upload(*conn, 1 << 20));
     harness.read_all();
@@ -101,8 +102,9 @@ fn a_waiting_listing_does_not_stop_large_requests() {
 /// the connections and the unanswered reads.
 fn clients_with_read_and_partial_write() -> (ServiceHarness, [ConnId; 2], Vec<ClientRequest<Query>>)
 {
-    let mut harness =
-        ServiceHarness::new(|limits| (limits.memory, limits.buffer) = (100_000, 1_600));
+    let mut harness = ServiceHarness::new(|limits| {
+        (limits.memory_bytes, limits.max_unsent_bytes) = (100_000, 1_600)
+    });
     let conns = [harness.connect(), harness.connect()];
     for conn in conns {
         harness.send(conn, 1, get());
@@ -137,7 +139,7 @@ fn a_write_that_waited_for_the_disk_does_not_wait_for_replies_that_need_memory()
 
 #[test]
 fn large_replies_are_encoded_only_while_there_is_memory() {
-    let mut harness = ServiceHarness::new(|limits| limits.memory = 8 << 20);
+    let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 8 << 20);
     let conns: Vec<ConnId> = (0..100).map(|_| harness.connect()).collect();
     for conn in &conns {
         harness.client(*conn).bytes_per_write = Some(200 << 10);
@@ -159,7 +161,7 @@ fn large_replies_are_encoded_only_while_there_is_memory() {
 
 #[test]
 fn a_client_gets_one_page_at_a_time_with_reserved_memory() {
-    let mut harness = ServiceHarness::new(|limits| limits.memory = 8 << 20);
+    let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 8 << 20);
     let conns: Vec<ConnId> = (0..20).map(|_| harness.connect()).collect();
     for conn in &conns {
         (0..3).for_each(|id| harness.send(*conn, id, list()));
@@ -178,7 +180,7 @@ fn a_client_gets_one_page_at_a_time_with_reserved_memory() {
 
 #[test]
 fn a_reply_that_exceeds_the_budget_does_not_stop_listings() {
-    let mut harness = ServiceHarness::new(|limits| limits.memory = 3 << 20);
+    let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 3 << 20);
     let conns: Vec<ConnId> = (0..20).map(|_| harness.connect()).collect();
     let [large, listing @ ..] = conns.as_slice() else { unreachable!() };
     harness.send(*large, 1, get());
@@ -199,7 +201,7 @@ fn a_reply_that_exceeds_the_budget_does_not_stop_listings() {
 
 #[test]
 fn a_refused_listing_returns_the_memory_of_its_page() {
-    let mut harness = ServiceHarness::new(|limits| limits.memory = 8 << 20);
+    let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 8 << 20);
     let conns: Vec<ConnId> = (0..20).map(|_| harness.connect()).collect();
     conns.iter().for_each(|conn| harness.send(*conn, 1, list()));
     let requests = harness.read_all();
@@ -216,7 +218,7 @@ fn a_refused_listing_returns_the_memory_of_its_page() {
 
 #[test]
 fn a_listing_that_times_out_returns_its_memory_before_older_requests_are_answered() {
-    let mut harness = ServiceHarness::new(|limits| limits.memory = 8 << 20);
+    let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 8 << 20);
     let others: Vec<ConnId> = (0..5).map(|_| harness.connect()).collect();
     others.iter().for_each(|conn| harness.send(*conn, 1, list()));
     let pages = harness.read_all();
@@ -236,7 +238,7 @@ fn a_listing_that_times_out_returns_its_memory_before_older_requests_are_answere
 
 #[test]
 fn stalled_clients_are_disconnected_when_others_need_memory() {
-    let mut harness = ServiceHarness::new(|limits| limits.memory = 8 << 20);
+    let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 8 << 20);
     let stalled: Vec<ConnId> = (0..12).map(|_| harness.connect()).collect();
     for conn in &stalled {
         harness.client(*conn).bytes_per_write = Some(0);
@@ -255,8 +257,9 @@ fn stalled_clients_are_disconnected_when_others_need_memory() {
 
 #[test]
 fn waiting_for_memory_does_not_count_as_stalling() {
-    let mut harness =
-        ServiceHarness::new(|limits| (limits.memory, limits.buffer) = (100_000, 1_600));
+    let mut harness = ServiceHarness::new(|limits| {
+        (limits.memory_bytes, limits.max_unsent_bytes) = (100_000, 1_600)
+    });
     let conns: Vec<ConnId> = (0..5).map(|_| harness.connect()).collect();
     for conn in &conns {
         harness.begin_upload(*conn, 30_000);
@@ -272,7 +275,7 @@ fn waiting_for_memory_does_not_count_as_stalling() {
 
 #[test]
 fn a_reply_that_waits_for_memory_is_sent_although_a_later_request_times_out() {
-    let mut harness = ServiceHarness::new(|limits| limits.memory = 8 << 20);
+    let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 8 << 20);
     let conns: Vec<ConnId> = (0..12).map(|_| harness.connect()).collect();
     // Uses up the memory with a large request that never arrives completely, and with clients that
     // do not read their replies.

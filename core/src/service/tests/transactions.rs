@@ -76,7 +76,7 @@ fn many_small_transactions_do_not_block_a_large_one() {
 
 #[test]
 fn waiting_transactions_use_only_half_of_the_memory() {
-    let mut harness = ServiceHarness::new(|limits| limits.memory = 8 << 20);
+    let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 8 << 20);
     for _ in 0..20 {
         let conn = harness.connect();
         send_txn(&mut harness, conn, 16_000);

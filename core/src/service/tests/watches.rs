@@ -61,7 +61,7 @@ fn a_change_precedes_every_reply_that_can_show_it() {
 
 #[test]
 fn many_watches_of_a_key_report_it_in_parts() {
-    let mut harness = ServiceHarness::new(|limits| limits.batch = 200);
+    let mut harness = ServiceHarness::new(|limits| limits.work_per_iteration = 200);
     let conns: Vec<ConnId> = (0..10).map(|_| connect_watcher(&mut harness, "a", 100)).collect();
     let other = harness.connect();
     for revision in 1..=50 {
@@ -99,7 +99,7 @@ fn many_watches_of_a_key_report_it_in_parts() {
 
 #[test]
 fn a_key_with_many_watches_does_not_delay_other_keys() {
-    let mut harness = ServiceHarness::new(|limits| limits.batch = 200);
+    let mut harness = ServiceHarness::new(|limits| limits.work_per_iteration = 200);
     (0..10).for_each(|_| _ = connect_watcher(&mut harness, "a", 100));
     let other = connect_watcher(&mut harness, "b", 1);
     harness.service.on_applied(Revision::new(1), &change("a", 10));
@@ -114,7 +114,7 @@ fn a_key_with_many_watches_does_not_delay_other_keys() {
 
 #[test]
 fn replies_do_not_wait_behind_watches_with_a_backlog() {
-    let mut harness = ServiceHarness::new(|limits| limits.buffer = 100_000);
+    let mut harness = ServiceHarness::new(|limits| limits.max_unsent_bytes = 100_000);
     let lagging: Vec<ConnId> = (0..10).map(|_| connect_watcher(&mut harness, "a", 20)).collect();
     let other = harness.connect();
     harness.service.on_applied(Revision::new(1), &change("a", 60_000));
@@ -136,7 +136,7 @@ fn replies_do_not_wait_behind_watches_with_a_backlog() {
 
 #[test]
 fn slow_watch_ends_and_must_be_resumed() {
-    let mut harness = ServiceHarness::new(|limits| limits.buffer = 100_000);
+    let mut harness = ServiceHarness::new(|limits| limits.max_unsent_bytes = 100_000);
     let conn = connect_watcher(&mut harness, "a", 1);
     harness.client(conn).bytes_per_write = Some(0);
     for revision in 1..=30 {
@@ -164,7 +164,7 @@ fn slow_watch_ends_and_must_be_resumed() {
 
 #[test]
 fn watches_of_large_values_stay_within_the_budget() {
-    let mut harness = ServiceHarness::new(|limits| limits.memory = 8 << 20);
+    let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 8 << 20);
     let conns: Vec<ConnId> = (0..100).map(|_| connect_watcher(&mut harness, "a", 1)).collect();
     for conn in &conns {
         harness.client(*conn).bytes_per_write = Some(0);
@@ -177,7 +177,7 @@ fn watches_of_large_values_stay_within_the_budget() {
 
 #[test]
 fn stalled_watches_of_many_keys_stay_within_the_budget() {
-    let mut harness = ServiceHarness::new(|limits| limits.memory = 8 << 20);
+    let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 8 << 20);
     let small = connect_watcher(&mut harness, "small", 1);
     let keys: Vec<_> = (0..100).map(|key| alloc::format!("large/{key}")).collect();
     keys.iter().for_each(|key| _ = connect_watcher(&mut harness, key, 1));
@@ -195,7 +195,7 @@ fn stalled_watches_of_many_keys_stay_within_the_budget() {
 
 #[test]
 fn nested_watches_of_a_deep_key_cost_limited_work() {
-    let mut harness = ServiceHarness::new(|limits| limits.memory = 1 << 30);
+    let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 1 << 30);
     let key = |levels| vec!["a"; levels].join("/");
     let nested: Vec<_> =
         (1..=200).map(|levels| connect_watcher(&mut harness, &key(levels), 1)).collect();
@@ -238,7 +238,7 @@ fn a_change_too_large_to_report_ends_only_its_watches() {
 
 #[test]
 fn the_number_and_the_memory_of_watches_are_limited() {
-    let mut harness = ServiceHarness::new(|limits| limits.memory = 100_000);
+    let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 100_000);
     let conn = harness.connect();
     (0..200).for_each(|id| harness.send(conn, id, watch_at("a", WatchScope::Node)));
     let accepted = harness.read_all().len();
