@@ -1,7 +1,7 @@
 //! A client for async programs. It works with any async runtime.
 
+use super::operations::typed_op::TypedOp;
 use super::sockets::check_not_forked;
-use super::typed_op::TypedOp;
 use super::{
     Canceller, CasResult, ClientError, ClientOptions, Completion, Listing, PendingReply, Read,
     SharedClient, WatchEvent, WatchStream, Written,

@@ -25,17 +25,14 @@
 #![cfg_attr(not(doctest), doc = "\n", doc = include_str!("../README.md"))]
 //!
 
+mod endpoint_list;
+mod net;
 #[macro_use]
 mod v0_1;
 
 mod async_client;
-mod clock;
-mod conn;
-mod endpoint;
-mod endpoints;
 mod error;
 pub mod kv;
-mod list_iter;
 mod lock;
 mod member_cache;
 mod operations;
@@ -43,21 +40,17 @@ mod options;
 mod prefix;
 mod random;
 mod reply_slot;
-mod resolver;
 mod shared_client;
-mod socket;
 mod sockets;
 mod trace;
-mod ttl;
-mod typed_op;
 mod watch_stream;
 
 pub use async_client::{AsyncClient, AsyncWatchStream, Reply};
-pub use endpoint::endpoint_list;
+pub use endpoint_list::endpoint_list;
 pub use error::{ClientError, FailedEndpoints};
-pub use list_iter::ListIter;
 pub use lock::{BlockReason, Lock};
 pub use member_cache::MemberCache;
+pub use operations::page_cursor::ListIter;
 pub use operations::{CasResult, Deleted, Listing, Operations, Read, Written};
 pub use options::{ClientOptions, SessionOptions, SlowCallNotice};
 pub use reply_slot::PendingReply;
@@ -70,7 +63,7 @@ pub use zabkeeper_core::zab::{
 };
 pub use zabkeeper_core::{api, store, types};
 
-use clock::Clock;
+use net::clock::Clock;
 use options::{state_machine_config, to_micros};
 use prefix::Prefix;
 use rand::RngExt;
@@ -92,8 +85,12 @@ pub use crate::v0_1::aliases::root::*;
 /// Modules that the nodes also use. They are not part of the stable API.
 #[doc(hidden)]
 pub mod parts {
-    pub use crate::clock::Clock;
-    pub use crate::conn::{Conn, ReadStatus};
+    pub use crate::net::blocking::{BlockingConn, DialFn};
+    pub use crate::net::client_port::{request_once, request_release};
+    pub use crate::net::clock::Clock;
+    pub use crate::net::conn::{Conn, ReadStatus};
+    pub use crate::net::lookup::{canonical_addr, resolve_blocking, resolve_with_timeout};
+    pub use crate::net::name_cache::{NameCache, ResolveFn};
 }
 
 /// Maximum time to wait for events while a timer is running. While the machine is suspended, the

@@ -18,14 +18,14 @@
 //!
 //! [`AsyncClient`](super::AsyncClient) is the same client for async programs.
 
-use super::endpoints::OtherMembers;
 use super::reply_slot::{PendingReply, ReplySender};
+use super::sockets::endpoints::OtherMembers;
 use super::sockets::{WakeGuard, check_not_forked};
 use super::{
     Client, ClientError, ClientOptions, CompletedRequest, Completion, Counters, MemberCache,
     Operations,
 };
-use crate::clock::Clock;
+use crate::net::clock::Clock;
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -4,7 +4,7 @@ use super::options::state_machine_config;
 use super::prefix::Prefix;
 use super::sockets::{SocketEvent, SocketSet};
 use super::{ClientError, ClientOptions, Counters, MemberCache, random};
-use crate::clock::Clock;
+use crate::net::clock::Clock;
 use mio::Waker;
 use rand::RngExt;
 use std::collections::VecDeque;

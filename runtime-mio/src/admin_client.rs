@@ -12,7 +12,7 @@
 
 pub(crate) mod connectivity;
 mod intent;
-mod transport;
+pub(crate) mod transport;
 
 pub use intent::{ChangeIntent, check_retry, explain_refusal, plan_change};
 pub(crate) use transport::{describe_cause, query_status};
@@ -23,18 +23,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fmt, io, thread};
-use transport::send_operator_request;
+use transport::{NODE_TIMEOUT, RETRY_PAUSE, UNKNOWN_REQUEST_ERROR, send_operator_request};
 use zabkeeper_core::api::{DiagnosticTarget, OperatorRequest, Refusal, RequestResult, Response};
 use zabkeeper_core::types::{ClusterId, NodeId};
 use zabkeeper_core::zab::{Addresses, AdminRequest, Membership, RoleStatus, Status};
 
 #[doc(hidden)]
 pub use crate::v0_1::aliases::admin_client::*;
-
-/// The pause between two attempts to send a request.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// The maximum time to wait for an answer from one node.
-const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -94,11 +89,6 @@ impl fmt::Display for AdminError {
 }
 
 impl std::error::Error for AdminError {}
-
-/// The error with which release 0.1.0 answers a request that it does not know.
-const UNKNOWN_REQUEST_ERROR: &str = "request.op is missing";
-/// The error with which release 0.2.0 answers an operator's request that it does not know.
-const UNKNOWN_ADMIN_REQUEST_ERROR: &str = "request.admin has a value that it cannot have";
 
 impl AdminClient {
     /// Prepares requests to the ensemble that serves clients at `endpoints`. Each request fails if

@@ -1,7 +1,7 @@
 //! Iterates over listed entries.
 
 use super::{Entry, Error};
-use crate::list_iter::PageCursor;
+use crate::operations::page_cursor::PageCursor;
 use crate::{Listing, SharedClient};
 use zabkeeper_core::types::ReadLevel;
 

@@ -29,7 +29,7 @@ pub use options::Options;
 pub use transaction::Transaction;
 pub use watch::{Event, Watch};
 
-use crate::typed_op::TypedOp;
+use crate::operations::typed_op::TypedOp;
 use crate::{
     BlockReason, CasResult, ClientError, ClientOptions, Listing, Lock, MemberCache, Operations,
     Read, SharedClient,

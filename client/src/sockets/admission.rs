@@ -8,11 +8,11 @@
 //! An old copy of a node has the id of its ensemble, but an older membership. So the client never
 //! uses a node whose membership is older than one that it has seen.
 
+use super::endpoints::Endpoints;
 use super::probe::{ProbeTargets, StatusProbe};
 use crate::FailedEndpoints;
-use crate::endpoints::Endpoints;
 use crate::member_cache::{MemberCache, NodeReport};
-use crate::resolver::Resolver;
+use crate::net::resolver::Resolver;
 use std::net::SocketAddr;
 use std::time::Duration;
 

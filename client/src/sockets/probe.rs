@@ -2,18 +2,14 @@
 //! that a slow name or node delays no other.
 
 use crate::member_cache::NodeReport;
-use crate::resolver::LookupFn;
+use crate::net::client_port::request_status;
+use crate::net::resolver::LookupFn;
 use mio::Waker;
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_core::api::{Op, RequestResult, Response};
-use zabkeeper_core::zab::Status;
-use zabkeeper_proto::client::{ClientRequest, decode_reply, encode_request};
-use zabkeeper_proto::frame::{self, Kind};
 
 /// Limits the number of threads if a name has very many addresses.
 const MAX_ADDRESSES_PER_NAME: usize = 32;
@@ -114,32 +110,11 @@ impl ProbeWorker {
     }
 
     fn probe_and_report(&self, label: String, addr: SocketAddr) {
-        if let Some(status) = self.request_status(addr)
+        if let Some(status) = request_status(addr, self.deadline)
             && let Some(report) = NodeReport::new(label, &status)
         {
             // The client may have stopped waiting.
             let _ = self.sender.send(report);
-        }
-    }
-
-    fn request_status(&self, addr: SocketAddr) -> Option<Box<Status>> {
-        let remaining_time = || self.deadline.checked_duration_since(Instant::now());
-        let mut stream = TcpStream::connect_timeout(&addr, remaining_time()?).ok()?;
-        let timeout_ms = u32::try_from(remaining_time()?.as_millis()).ok()?;
-        let mut request = Vec::new();
-        encode_request(&ClientRequest { id: 1, timeout_ms, op: Op::Status }, &mut request);
-        stream.write_all(&request).ok()?;
-        let (mut received, mut chunk) = (Vec::new(), [0; 4096]);
-        loop {
-            if let Some(frame) = frame::parse(&received, Kind::Reply, frame::MAX_REPLY_BODY).ok()? {
-                return match decode_reply(&frame).ok()?.result {
-                    RequestResult::Done { response: Response::Status(status), .. } => Some(status),
-                    _ => None,
-                };
-            }
-            stream.set_read_timeout(Some(remaining_time()?)).ok()?;
-            let count = stream.read(&mut chunk).ok().filter(|count| *count > 0)?;
-            received.extend_from_slice(chunk.get(..count)?);
         }
     }
 }

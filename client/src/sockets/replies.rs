@@ -2,12 +2,12 @@
 //! has been accepted.
 
 use super::admission::{AdmissionVerdict, CandidateNode};
+use super::endpoints::EndpointFailure;
+use super::node_socket::{HANDSHAKE_ID, MEMBERS_NOTIFICATION_ID};
 use super::probe::node_label;
 use super::{Event, SocketEvent, SocketSet};
-use crate::endpoints::EndpointFailure;
 use crate::error::describe_refusal;
 use crate::member_cache::NodeReport;
-use crate::socket::{HANDSHAKE_ID, MEMBERS_NOTIFICATION_ID};
 use crate::trace::TraceEvent;
 use std::iter;
 use zabkeeper_core::api::{RequestResult, Response};

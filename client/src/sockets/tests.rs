@@ -1,8 +1,8 @@
 //! Tests of a client's connections with small servers on loopback addresses.
 
+use super::node_socket::HANDSHAKE_ID;
 use super::*;
-use crate::resolver::LookupResult;
-use crate::socket::HANDSHAKE_ID;
+use crate::net::resolver::LookupResult;
 use crate::{Client, Operations};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};

@@ -1,7 +1,7 @@
 //! The former names of public methods.
 
 use super::results::{Asked, Completed, Done};
-use crate::typed_op::{self, TypedOp};
+use crate::operations::typed_op::{self, TypedOp};
 use crate::{AsyncClient, Client, ClientError, Lock, Reply, SharedClient, WatchStream, Written};
 use std::time::Instant;
 use zabkeeper_core::api::{self, Path};

@@ -3,8 +3,10 @@
 //! Followers connect to their leader, so an ensemble works although nobody can reach the followers.
 //! Their ports are first needed in the next election.
 
-use super::transport::{self, send_operator_request};
-use super::{NODE_TIMEOUT, RETRY_PAUSE, UNKNOWN_ADMIN_REQUEST_ERROR, UNKNOWN_REQUEST_ERROR};
+use super::transport::{
+    self, NODE_TIMEOUT, RETRY_PAUSE, UNKNOWN_ADMIN_REQUEST_ERROR, UNKNOWN_REQUEST_ERROR,
+    send_operator_request,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};

@@ -1,13 +1,22 @@
 //! Single requests to one node, each on a connection of its own.
 
 use crate::client::{Client, ClientError, ClientOptions, Operations};
-use crate::net::exchange;
+use crate::net::request_once;
 use std::io;
 use std::time::Duration;
 use zabkeeper_core::api::{Op, OperatorRequest, RequestResult, Response};
 use zabkeeper_core::zab::Status;
-use zabkeeper_proto::client::{self, ClientRequest};
-use zabkeeper_proto::frame::{Frame, Kind};
+
+/// The error with which release 0.1.0 answers a request that it does not know.
+pub(crate) const UNKNOWN_REQUEST_ERROR: &str = "request.op is missing";
+/// The error with which release 0.2.0 answers an operator's request that it does not know.
+pub(super) const UNKNOWN_ADMIN_REQUEST_ERROR: &str =
+    "request.admin has a value that it cannot have";
+
+/// The pause between two attempts to send a request.
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// The maximum time to wait for an answer from one node.
+pub(super) const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Queries the status of the node at `endpoint`. The error does not name the endpoint.
 pub(crate) fn query_status(endpoint: &str, timeout: Duration) -> Result<Status, String> {
@@ -28,14 +37,11 @@ pub(crate) fn describe_cause(error: &ClientError) -> String {
     }
 }
 
-pub(super) fn send_operator_request(
+/// Never repeats the request: after an error, it may have been executed.
+pub(crate) fn send_operator_request(
     address: &str,
     request: OperatorRequest,
     timeout: Duration,
 ) -> io::Result<RequestResult<Response>> {
-    let mut bytes = Vec::new();
-    let op = Op::Operator(Box::new(request));
-    client::encode_request(&ClientRequest { id: 1, timeout_ms: 0, op }, &mut bytes);
-    let decode = |frame: &Frame<'_>| client::decode_reply(frame).ok().map(|reply| reply.result);
-    exchange(address, &bytes, Kind::Reply, timeout, decode)
+    request_once(address, Op::Operator(Box::new(request)), timeout)
 }

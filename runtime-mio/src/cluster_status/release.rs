@@ -1,21 +1,17 @@
 //! Finds out which release each node runs.
 
 use super::{ClusterStatus, NodeReport};
-use crate::net::exchange;
+use crate::admin_client::transport::{UNKNOWN_REQUEST_ERROR, send_operator_request};
+use crate::net::request_release;
 use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
-use zabkeeper_core::api::{Op, OperatorRequest, RequestResult};
+use zabkeeper_core::api::{OperatorRequest, RequestResult};
 use zabkeeper_core::types::{Incarnation, Version};
 use zabkeeper_core::zab::Status;
-use zabkeeper_proto::client::{self, ClientRequest};
-use zabkeeper_proto::decode_release;
-use zabkeeper_proto::frame::Kind;
 
 const FIRST_RELEASE: &str = "0.1.0";
 const SECOND_RELEASE: &str = "0.2.0";
-/// The error with which the first release answers operators' requests.
-const UNKNOWN_REQUEST_ERROR: &str = "request.op is missing";
 
 impl ClusterStatus {
     /// The release that a node runs, such as `0.3.0`. `None` if the node did not say.
@@ -50,21 +46,13 @@ pub(super) fn query_releases(
 }
 
 fn query_release(address: &str, timeout: Duration) -> Option<(Incarnation, String)> {
-    let mut request = Vec::new();
-    client::encode_request(&ClientRequest { id: 1, timeout_ms: 0, op: Op::Status }, &mut request);
-    let (incarnation, release) =
-        exchange(address, &request, Kind::Reply, timeout, decode_release).ok()?;
+    let (incarnation, release) = request_release(address, timeout).ok()?;
     if !release.is_empty() {
         return Some((incarnation, release));
     }
     // The first two releases do not name themselves, but only the second knows operators' requests.
-    request.clear();
-    let op = Op::Operator(Box::new(OperatorRequest::Identify));
-    client::encode_request(&ClientRequest { id: 1, timeout_ms: 0, op }, &mut request);
-    let reply =
-        exchange(address, &request, Kind::Reply, timeout, |it| client::decode_reply(it).ok());
-    let release = match reply.ok()?.result {
-        RequestResult::Invalid(why) if why == UNKNOWN_REQUEST_ERROR => FIRST_RELEASE,
+    let release = match send_operator_request(address, OperatorRequest::Identify, timeout).ok()? {
+        RequestResult::Invalid(reason) if reason == UNKNOWN_REQUEST_ERROR => FIRST_RELEASE,
         _ => SECOND_RELEASE,
     };
     Some((incarnation, release.to_owned()))

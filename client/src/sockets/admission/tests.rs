@@ -1,6 +1,6 @@
 //! Tests of clients whose endpoints lead to simulated nodes of several ensembles.
 
-use crate::resolver::Resolver;
+use crate::net::resolver::Resolver;
 use crate::sockets::tests::serve_with;
 use crate::{
     Client, ClientError, ClientOptions, Lock, MemberCache, Operations, SessionOptions,

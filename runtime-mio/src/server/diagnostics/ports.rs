@@ -1,7 +1,7 @@
 //! Tests the election port and the message port of a member. The tests use messages that every
 //! release answers, and that change nothing at their receiver.
 
-use crate::net::{ResolveFn, exchange};
+use crate::net::{ResolveFn, exchange_with_peer};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, UdpSocket};
@@ -15,7 +15,7 @@ use zabkeeper_core::zab::{
     Addresses, BootTokens, Candidate, FollowerInfo, Membership, Message, PeerState, Rejection,
     ReplayStamp, SUPPORTED_VERSIONS, Vote,
 };
-use zabkeeper_proto::frame::{Frame, Kind};
+use zabkeeper_proto::frame::Frame;
 use zabkeeper_proto::{Datagram, encode_datagram, peer};
 
 /// Time limit for the answer of a port.
@@ -191,7 +191,7 @@ impl PortProbe {
         let mut handshake = Vec::new();
         peer::encode(&self.probe_handshake()?, Version::FIRST, &mut handshake);
         let decode = |frame: &Frame<'_>| Some(peer::decode(frame, SUPPORTED_VERSIONS));
-        match exchange(&to.to_string(), &handshake, Kind::Peer, PORT_TIMEOUT, decode)? {
+        match exchange_with_peer(&to.to_string(), &handshake, PORT_TIMEOUT, decode)? {
             Ok(Message::Rejected(Rejection::Version { .. })) => Ok(()),
             Ok(_) | Err(_) => Err(io::Error::other("not a message port of this ensemble")),
         }

@@ -2,7 +2,7 @@
 //! judges the replies.
 
 use crate::config::ServerConfig;
-use crate::net::{exchange, resolve_with_timeout};
+use crate::net::{exchange_with_peer, request_once, resolve_with_timeout};
 use crate::server::handle::{Handle, LoopRequest};
 use crate::storage;
 use std::path::PathBuf;
@@ -14,8 +14,7 @@ use zabkeeper_core::zab::{
     MAX_VOTERS, Member, Probe, ProbeOrigin, ProbeReply, ProbeResult, RoleStatus, SenderRecord,
     Status,
 };
-use zabkeeper_proto::client::{self, ClientRequest};
-use zabkeeper_proto::{frame, probe};
+use zabkeeper_proto::probe;
 
 /// The interval between two rounds of probes, unless an invitation arrives.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
@@ -72,25 +71,17 @@ impl ProbeTarget {
             return None;
         }
         // An ordinary client would refuse an address that leads to several ensembles.
-        let mut request = Vec::new();
-        client::encode_request(
-            &ClientRequest { id: 1, timeout_ms: 0, op: Op::Status },
-            &mut request,
-        );
-        let decode = |frame: &frame::Frame<'_>| match client::decode_reply(frame).ok()?.result {
-            RequestResult::Done { response: Response::Status(status), .. } => Some(status),
-            _ => None,
+        let result = request_once(&self.client_addr, Op::Status, PROBE_TIMEOUT).ok()?;
+        let RequestResult::Done { response: Response::Status(status), .. } = result else {
+            return None;
         };
-        let kind = frame::Kind::Reply;
-        let status = exchange(&self.client_addr, &request, kind, PROBE_TIMEOUT, decode).ok()?;
         (status.incarnation != probe.incarnation).then(|| probe.reply(&status))
     }
 
     fn query_message_port(&self, probe: &Probe) -> Option<ProbeReply> {
         let mut request = Vec::new();
         probe::encode(probe, &mut request);
-        let kind = frame::Kind::Peer;
-        exchange(&self.message_addr, &request, kind, PROBE_TIMEOUT, probe::decode_reply).ok()
+        exchange_with_peer(&self.message_addr, &request, PROBE_TIMEOUT, probe::decode_reply).ok()
     }
 }
 

@@ -171,7 +171,7 @@ impl JoiningNode {
     fn may_continue_as(&self, member: &Member) -> bool {
         member.message_addr() == self.own_addresses().get(Addresses::MESSAGE)
             || member.kind == MemberKind::Learner
-                && net::connect(member.message_addr(), FORMER_ADDRESS_TIMEOUT).is_err()
+                && net::connect_to_peer(member.message_addr(), FORMER_ADDRESS_TIMEOUT).is_err()
     }
 
     /// Asks the leader to add this node as a learner.

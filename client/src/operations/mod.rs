@@ -1,8 +1,12 @@
 //! The operations that all blocking clients offer.
 
-use super::typed_op::TypedOp;
-use super::{ClientError, Completion, ListIter, ttl};
+pub(crate) mod page_cursor;
+pub(crate) mod ttl;
+pub(crate) mod typed_op;
+
+use super::{ClientError, Completion, ListIter};
 use std::time::Duration;
+use typed_op::TypedOp;
 use zabkeeper_core::api::{
     Command, CreateMode, ExpectedState, KeyValue, Op, Page, ParentPolicy, Path, RejectReason,
     SessionInfo, Stat, Step, StepResult, Txn, TxnResult,

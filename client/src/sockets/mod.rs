@@ -2,22 +2,24 @@
 //! only during [`SocketSet::wait`].
 
 mod admission;
+pub(crate) mod endpoints;
+pub(crate) mod node_socket;
 mod probe;
 mod replies;
 
 pub(super) use probe::WakeGuard;
 
-use super::endpoint::parse_endpoint;
-use super::endpoints::{EndpointFailure, Endpoints};
+use super::endpoint_list::parse_endpoint;
 use super::member_cache::MemberCache;
+use super::net::resolver::Resolver;
 use super::options::state_machine_config;
-use super::resolver::Resolver;
-use super::socket::NodeSocket;
 use super::trace::{TraceEvent, Tracer};
 use super::{ClientError, ClientOptions, FailedEndpoints, random};
-use crate::conn::Conn;
+use crate::net::client_port;
 use admission::{CandidateNode, NodeAdmission};
+use endpoints::{EndpointFailure, Endpoints};
 use mio::{Events, Poll, Token, Waker};
+use node_socket::NodeSocket;
 use rand::seq::SliceRandom;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind};
@@ -166,7 +168,7 @@ impl SocketSet {
         mut error: Option<io::Error>,
     ) {
         while let Some(addr) = untried_addrs.pop_front() {
-            match Conn::dial(addr, conn_token(conn), self.poll.registry()) {
+            match client_port::dial(addr, conn_token(conn), self.poll.registry()) {
                 Ok(attempt) => {
                     let socket =
                         NodeSocket::new(endpoint, attempt, untried_addrs, self.connect_timeout);
@@ -303,7 +305,7 @@ impl SocketSet {
         for (conn, socket) in &mut self.conns {
             let addr = socket.take_due_address();
             let dialled =
-                addr.map(|addr| Conn::dial(addr, conn_token(*conn), self.poll.registry()));
+                addr.map(|addr| client_port::dial(addr, conn_token(*conn), self.poll.registry()));
             // Ignore errors: an address to which no attempt can start is treated like one that does
             // not answer.
             if let Some(Ok(attempt)) = dialled {

@@ -144,7 +144,7 @@ impl Conn {
 
     /// Does nothing, because `socket2` cannot limit the unsent data on this system.
     #[cfg(not(any(target_os = "linux", target_os = "android")))]
-    pub fn hold_back(&self, _bytes: usize) -> io::Result<()> {
+    pub fn limit_kernel_backlog(&self, _bytes: usize) -> io::Result<()> {
         Ok(())
     }
 

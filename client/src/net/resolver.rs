@@ -1,41 +1,57 @@
-//! Resolves names without blocking the client. The system's resolver blocks, sometimes for many
-//! seconds. So each lookup runs on its own thread. For each endpoint, there is at most one lookup
-//! of the same name at a time.
+//! Resolves the endpoints of a client without blocking it. For each endpoint, there is at most one
+//! lookup of the same name at a time.
 
+use super::lookup::spawn_lookup;
 use mio::Waker;
 use std::collections::{BTreeMap, VecDeque};
+use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
-use std::{io, thread};
 use zabkeeper_core::types::ConnId;
 
 /// The addresses of a name, or the error.
-pub(super) type LookupResult = io::Result<VecDeque<SocketAddr>>;
+pub(crate) type LookupResult = io::Result<VecDeque<SocketAddr>>;
 
 /// Looks up a name, and blocks until the result is known.
-pub(super) type LookupFn = fn(&str) -> LookupResult;
+pub(crate) type LookupFn = fn(&str) -> LookupResult;
 
 /// Time for which a result is kept if no connection waits for it.
 const RESULT_TTL: Duration = Duration::from_secs(10);
 /// Time for which a connection waits for a lookup if earlier addresses of the name are known.
 const LOOKUP_FALLBACK_DELAY: Duration = Duration::from_millis(250);
 
-/// The index of an endpoint, and the name to look up: the endpoint's own name, or the name of
-/// another member that the client tries in place of the endpoint.
-type LookupKey = (usize, String);
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct LookupKey {
+    endpoint: usize,
+    /// The endpoint's own name, or that of another member that the client tries in its place.
+    name: String,
+}
+
+#[derive(Debug)]
+struct CompletedLookup {
+    key: LookupKey,
+    result: LookupResult,
+    resolved_at: Instant,
+}
+
+/// A connection that waits for a lookup.
+#[derive(Clone, Copy, Debug)]
+struct Waiter {
+    conn: ConnId,
+    since: Instant,
+}
 
 /// The lookups in progress and their results.
 #[derive(Debug)]
-pub(super) struct Resolver {
+pub(crate) struct Resolver {
     waker: Arc<Waker>,
     lookup_fn: LookupFn,
-    result_sender: Sender<(LookupKey, LookupResult, Instant)>,
-    result_receiver: Receiver<(LookupKey, LookupResult, Instant)>,
-    /// Lookups in progress, each with the connection that waits for it, and the time since which it
-    /// waits. `None` if the connection was closed, or continues with earlier addresses.
-    pending_lookups: BTreeMap<LookupKey, Option<(ConnId, Instant)>>,
+    result_sender: Sender<CompletedLookup>,
+    result_receiver: Receiver<CompletedLookup>,
+    /// The waiter is `None` if its connection was closed, or continues with earlier addresses.
+    pending_lookups: BTreeMap<LookupKey, Option<Waiter>>,
     /// Results for later attempts to connect: the results of lookups for which no connection waited
     /// any more, and addresses that an earlier attempt did not try. Each result expires after the
     /// time [`RESULT_TTL`].
@@ -47,41 +63,39 @@ pub(super) struct Resolver {
 
 impl Resolver {
     /// Creates a resolver that wakes the client through `waker` after each lookup.
-    pub(super) fn new(waker: Arc<Waker>) -> Self {
+    pub(crate) fn new(waker: Arc<Waker>) -> Self {
         Self::with_lookup_fn(waker, |name| name.to_socket_addrs().map(Iterator::collect))
     }
 
-    pub(super) fn with_lookup_fn(waker: Arc<Waker>, lookup_fn: LookupFn) -> Self {
+    pub(crate) fn with_lookup_fn(waker: Arc<Waker>, lookup_fn: LookupFn) -> Self {
         let (result_sender, result_receiver) = channel();
-        let (pending_lookups, unclaimed_results, last_good_addrs) =
-            (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         Self {
             waker,
             lookup_fn,
             result_sender,
             result_receiver,
-            pending_lookups,
-            unclaimed_results,
-            last_good_addrs,
+            pending_lookups: BTreeMap::new(),
+            unclaimed_results: BTreeMap::new(),
+            last_good_addrs: BTreeMap::new(),
         }
     }
 
-    pub(super) fn lookup_fn(&self) -> LookupFn {
+    pub(crate) fn lookup_fn(&self) -> LookupFn {
         self.lookup_fn
     }
 
-    pub(super) fn waker(&self) -> Arc<Waker> {
+    pub(crate) fn waker(&self) -> Arc<Waker> {
         Arc::clone(&self.waker)
     }
 
     /// The result of the last successful lookup of a name.
-    pub(super) fn cached_addresses(&self, name: &str) -> Vec<SocketAddr> {
+    pub(crate) fn cached_addresses(&self, name: &str) -> Vec<SocketAddr> {
         self.last_good_addrs.get(name).into_iter().flatten().copied().collect()
     }
 
     /// Returns the addresses of an endpoint (`host:port`) if they are known. Otherwise, starts a
     /// lookup. [`Resolver::take_results`] later returns its result, together with `conn`.
-    pub(super) fn resolve(
+    pub(crate) fn resolve(
         &mut self,
         name: &str,
         conn: ConnId,
@@ -90,13 +104,13 @@ impl Resolver {
         if let Ok(addr) = name.parse::<SocketAddr>() {
             return Some(Ok(VecDeque::from([addr])));
         }
-        let key = (endpoint, name.to_owned());
+        let key = LookupKey { endpoint, name: name.to_owned() };
         if let Some((result, resolved_at)) = self.unclaimed_results.remove(&key)
             && resolved_at.elapsed() < RESULT_TTL
         {
             return Some(result);
         }
-        let waiter = Some((conn, Instant::now()));
+        let waiter = Some(Waiter { conn, since: Instant::now() });
         if let Some(existing) = self.pending_lookups.get_mut(&key) {
             // An earlier attempt has already waited for this lookup. Its result is used later.
             if let Some(addrs) = self.last_good_addrs.get(name) {
@@ -105,51 +119,52 @@ impl Resolver {
             *existing = waiter;
             return None;
         }
-        self.pending_lookups.insert(key.clone(), waiter);
-        let (lookup_key, result_sender, waker) =
-            (key.clone(), self.result_sender.clone(), Arc::clone(&self.waker));
-        let lookup_fn = self.lookup_fn;
-        let run_lookup = move || {
-            let result = lookup_fn(&lookup_key.1);
-            // The client may have ended, so ignore errors.
-            let _ = result_sender.send((lookup_key, result, Instant::now()));
-            let _ = waker.wake();
-        };
-        match thread::Builder::new().name("name".to_owned()).spawn(run_lookup) {
-            Ok(_) => None,
-            Err(error) => {
-                self.pending_lookups.remove(&key);
-                Some(Err(error))
-            }
+        if let Err(error) = self.start_lookup(key.clone()) {
+            return Some(Err(error));
         }
+        self.pending_lookups.insert(key, waiter);
+        None
+    }
+
+    fn start_lookup(&self, key: LookupKey) -> io::Result<()> {
+        let lookup_fn = self.lookup_fn;
+        let lookup = move || {
+            let result = lookup_fn(&key.name);
+            CompletedLookup { key, result, resolved_at: Instant::now() }
+        };
+        let waker = self.waker();
+        // The client may have ended, so ignore errors.
+        spawn_lookup(lookup, self.result_sender.clone(), move || drop(waker.wake()))
     }
 
     /// Returns the results of completed lookups for which a connection is still waiting. If a
     /// lookup takes longer than [`LOOKUP_FALLBACK_DELAY`], returns the earlier addresses of the
     /// name, if there are any.
-    pub(super) fn take_results(&mut self) -> Vec<(ConnId, usize, LookupResult)> {
+    pub(crate) fn take_results(&mut self) -> Vec<(ConnId, usize, LookupResult)> {
         let mut results = Vec::new();
-        while let Ok((key, result, resolved_at)) = self.result_receiver.try_recv() {
+        while let Ok(CompletedLookup { key, result, resolved_at }) = self.result_receiver.try_recv()
+        {
             let result = match result {
                 Ok(addrs) => {
-                    self.last_good_addrs.insert(key.1.clone(), addrs.clone());
+                    self.last_good_addrs.insert(key.name.clone(), addrs.clone());
                     Ok(addrs)
                 }
-                Err(error) => self.last_good_addrs.get(&key.1).cloned().ok_or(error),
+                Err(error) => self.last_good_addrs.get(&key.name).cloned().ok_or(error),
             };
             match self.pending_lookups.remove(&key).flatten() {
-                Some((conn, _)) => results.push((conn, key.0, result)),
+                Some(waiter) => results.push((waiter.conn, key.endpoint, result)),
                 None => {
                     self.unclaimed_results.insert(key, (result, resolved_at));
                 }
             }
         }
-        for ((endpoint, name), waiter) in &mut self.pending_lookups {
-            if let Some(addrs) = self.last_good_addrs.get(name)
-                && let Some((conn, _)) = waiter
-                    .take_if(|(_, waiting_since)| waiting_since.elapsed() >= LOOKUP_FALLBACK_DELAY)
+        for (key, waiter) in &mut self.pending_lookups {
+            if let Some(addrs) = self.last_good_addrs.get(&key.name)
+                && let Some(Waiter { conn, since }) = *waiter
+                && since.elapsed() >= LOOKUP_FALLBACK_DELAY
             {
-                results.push((conn, *endpoint, Ok(addrs.clone())));
+                *waiter = None;
+                results.push((conn, key.endpoint, Ok(addrs.clone())));
             }
         }
         results
@@ -157,20 +172,19 @@ impl Resolver {
 
     /// Time until [`Resolver::take_results`] returns earlier addresses for a lookup in progress.
     /// `None` if no connection waits for a name with earlier addresses.
-    pub(super) fn time_until_fallback(&self) -> Option<Duration> {
+    pub(crate) fn time_until_fallback(&self) -> Option<Duration> {
         let with_fallback = self
             .pending_lookups
             .iter()
-            .filter(|((_, name), _)| self.last_good_addrs.contains_key(name));
-        let waiting_since = with_fallback
-            .filter_map(|(_, waiter)| waiter.map(|(_, waiting_since)| waiting_since))
-            .min()?;
+            .filter(|(key, _)| self.last_good_addrs.contains_key(&key.name));
+        let waiting_since =
+            with_fallback.filter_map(|(_, waiter)| waiter.map(|it| it.since)).min()?;
         Some(LOOKUP_FALLBACK_DELAY.saturating_sub(waiting_since.elapsed()))
     }
 
     /// Stores the untried addresses of a name after an attempt to connect has ended. The next
     /// attempt begins with them.
-    pub(super) fn save_untried_addrs(
+    pub(crate) fn save_untried_addrs(
         &mut self,
         endpoint: usize,
         name: &str,
@@ -178,19 +192,21 @@ impl Resolver {
     ) {
         if !untried.is_empty() {
             // If a lookup has ended since the attempt began, its result is newer than `untried`.
-            let key = (endpoint, name.to_owned());
+            let key = LookupKey { endpoint, name: name.to_owned() };
             self.unclaimed_results.entry(key).or_insert_with(|| (Ok(untried), Instant::now()));
         }
     }
 
     /// Removes a connection that is closed during its lookup. Returns its endpoint, or `None` if
     /// the connection was not waiting for a lookup.
-    pub(super) fn cancel_wait(&mut self, conn: ConnId) -> Option<usize> {
-        let mut pending_lookups = self.pending_lookups.iter_mut();
-        let is_waiter = |waiter: &Option<(ConnId, _)>| waiter.is_some_and(|(it, _)| it == conn);
-        let ((endpoint, _), waiter) = pending_lookups.find(|(_, waiter)| is_waiter(waiter))?;
-        *waiter = None;
-        Some(*endpoint)
+    pub(crate) fn cancel_wait(&mut self, conn: ConnId) -> Option<usize> {
+        for (key, waiter) in &mut self.pending_lookups {
+            if waiter.is_some_and(|it| it.conn == conn) {
+                *waiter = None;
+                return Some(key.endpoint);
+            }
+        }
+        None
     }
 }
 
@@ -199,6 +215,7 @@ mod tests {
     use super::*;
     use mio::{Events, Poll, Token};
     use std::sync::Mutex;
+    use std::thread;
 
     const POLL_TIMEOUT: Duration = Duration::from_secs(60);
 

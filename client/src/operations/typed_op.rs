@@ -1,7 +1,7 @@
 //! Operations that convert their answers to specific result types. The blocking and the async
 //! clients share them.
 
-use super::{CasResult, ClientError, Completion, Listing, Read, Written};
+use crate::{CasResult, ClientError, Completion, Listing, Read, Written};
 use zabkeeper_core::api::{
     Command, CreateMode, ExpectedState, KeyValue, Op, Page, ParentPolicy, Path, Query, Response,
     SessionInfo, Step, StepResult, Txn, TxnResult,
@@ -10,13 +10,13 @@ use zabkeeper_core::types::{Payload, ReadLevel, Revision, SessionId};
 use zabkeeper_core::zab::Status;
 
 /// An operation whose result has the type `T`.
-pub(super) struct TypedOp<T> {
-    pub(super) op: Op,
-    pub(super) decode: fn(Completion) -> Result<T, ClientError>,
+pub(crate) struct TypedOp<T> {
+    pub(crate) op: Op,
+    pub(crate) decode: fn(Completion) -> Result<T, ClientError>,
 }
 
 impl TypedOp<Read<KeyValue>> {
-    pub(super) fn get(path: &Path, level: ReadLevel) -> Self {
+    pub(crate) fn get(path: &Path, level: ReadLevel) -> Self {
         let query = Query::Get { path: path.clone() };
         let decode = |response| match response {
             Completion { revision, response: Response::KeyValue(answer) } => {
@@ -29,7 +29,7 @@ impl TypedOp<Read<KeyValue>> {
 }
 
 impl TypedOp<Read<Page>> {
-    pub(super) fn list(listing: &Listing, level: ReadLevel) -> Self {
+    pub(crate) fn list(listing: &Listing, level: ReadLevel) -> Self {
         let Listing { path, recursive, after, limit, values } = listing.clone();
         let query = Query::List { path, recursive, after, limit, with_values: values };
         let decode = |response| match response {
@@ -43,7 +43,7 @@ impl TypedOp<Read<Page>> {
 }
 
 impl TypedOp<Status> {
-    pub(super) fn status() -> Self {
+    pub(crate) fn status() -> Self {
         let decode = |response: Completion| match response.response {
             Response::Status(status) => Ok(*status),
             _ => Err(wrong_answer_type_error()),
@@ -53,7 +53,7 @@ impl TypedOp<Status> {
 }
 
 impl TypedOp<(Vec<SessionInfo>, bool)> {
-    pub(super) fn sessions(after: Option<SessionId>) -> Self {
+    pub(crate) fn sessions(after: Option<SessionId>) -> Self {
         let query = Query::Sessions { after, limit: u32::MAX };
         let decode = |response: Completion| match response.response {
             Response::Sessions { sessions, has_more: more } => Ok((sessions, more)),
@@ -64,7 +64,7 @@ impl TypedOp<(Vec<SessionInfo>, bool)> {
 }
 
 impl TypedOp<Written> {
-    pub(super) fn write(command: Command) -> Self {
+    pub(crate) fn write(command: Command) -> Self {
         let decode = |response| match response {
             Completion { revision, response: Response::Written(outcome) } => match outcome {
                 Ok(stat) => Ok(Written { revision, stat }),
@@ -79,7 +79,7 @@ impl TypedOp<Written> {
         Self { op: Op::Write(command), decode }
     }
 
-    pub(super) fn create(path: &Path, value: Payload, mode: CreateMode) -> Self {
+    pub(crate) fn create(path: &Path, value: Payload, mode: CreateMode) -> Self {
         let (path, parents) = (path.clone(), ParentPolicy::Make);
         let decode = |response| match decode_last_step(response)? {
             (revision, StepResult::Written(stat)) => Ok(Written { revision, stat }),
@@ -90,7 +90,7 @@ impl TypedOp<Written> {
 }
 
 impl TypedOp<(Path, Written)> {
-    pub(super) fn create_sequential(
+    pub(crate) fn create_sequential(
         parent: &Path,
         prefix: &str,
         value: Payload,
@@ -111,7 +111,7 @@ impl TypedOp<(Path, Written)> {
 }
 
 impl TypedOp<CasResult> {
-    pub(super) fn compare_and_swap(path: Path, expected: ExpectedState, change: Step) -> Self {
+    pub(crate) fn compare_and_swap(path: Path, expected: ExpectedState, change: Step) -> Self {
         let decode = |response| match decode_last_step(response)? {
             (revision, StepResult::Written(stat)) => {
                 Ok(CasResult::Done(Written { revision, stat }))
@@ -129,13 +129,13 @@ impl TypedOp<CasResult> {
 }
 
 impl TypedOp<(Revision, TxnResult)> {
-    pub(super) fn transact(txn: Txn) -> Self {
+    pub(crate) fn transact(txn: Txn) -> Self {
         Self { op: Op::Write(Command::Txn(txn)), decode: complete_txn_result }
     }
 }
 
 /// The result of a transaction, with the values of all keys that it has read.
-pub(super) fn complete_txn_result(
+pub(crate) fn complete_txn_result(
     completion: Completion,
 ) -> Result<(Revision, TxnResult), ClientError> {
     let (revision, txn_result) = decode_txn_result(completion)?;
@@ -153,7 +153,7 @@ fn single_step_txn(step: Step) -> Op {
     Op::Write(Command::Txn(Txn { then: vec![step], ..Txn::default() }))
 }
 
-pub(super) fn decode_txn_result(
+pub(crate) fn decode_txn_result(
     response: Completion,
 ) -> Result<(Revision, TxnResult), ClientError> {
     match response {

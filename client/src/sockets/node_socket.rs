@@ -1,6 +1,6 @@
 //! One connection to a node, and the attempts to open it.
 
-use crate::conn::{Conn, ReadStatus};
+use crate::net::conn::{Conn, ReadStatus};
 use mio::event::Event;
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
@@ -13,10 +13,10 @@ use zabkeeper_proto::client::{ClientRequest, encode_subscription};
 
 /// The request id of the greeting: a status request, which the client sends first on each
 /// connection, and repeats regularly. No other request has this id.
-pub(super) const HANDSHAKE_ID: u64 = 0;
+pub(crate) const HANDSHAKE_ID: u64 = 0;
 
 /// The id of the status that a node sends whenever the membership changes.
-pub(super) const MEMBERS_NOTIFICATION_ID: u64 = u64::MAX;
+pub(crate) const MEMBERS_NOTIFICATION_ID: u64 = u64::MAX;
 
 /// Maximum pause before the client tries the next address of a name. If there are many addresses,
 /// the pause is shorter, so that the client tries all of them within the time limit.
@@ -36,17 +36,17 @@ const MAX_KERNEL_DRAIN_TIME: Duration = Duration::from_secs(4);
 /// each with another address of the same name. The first attempt that gets an answer becomes the
 /// connection.
 #[derive(Debug)]
-pub(super) struct NodeSocket {
-    pub(super) endpoint: usize,
-    pub(super) conn: Conn,
+pub(crate) struct NodeSocket {
+    pub(crate) endpoint: usize,
+    pub(crate) conn: Conn,
     /// The state of the protocol with the node. `None` until TCP is connected.
-    pub(super) protocol: Option<ClientConnection>,
+    pub(crate) protocol: Option<ClientConnection>,
     /// False if the node has last reported that it does not serve clients.
-    pub(super) is_serving: bool,
+    pub(crate) is_serving: bool,
     /// The time at which the last greeting was sent.
-    pub(super) last_status_request_at: Instant,
+    pub(crate) last_status_request_at: Instant,
     /// True if a part of an answer was received, or a part of the queued requests was sent, and
-    /// [`Sockets`](super::sockets::Sockets) has not reported this progress yet.
+    /// [`Sockets`](super::Sockets) has not reported this progress yet.
     has_unreported_progress: bool,
     /// The time until which the kernel may still be sending the last bytes of a large request.
     kernel_sending_until: Option<Instant>,
@@ -54,7 +54,7 @@ pub(super) struct NodeSocket {
     /// buffer. `None` if the kernel has accepted all requests.
     blocked_since: Option<Instant>,
     /// Addresses of the name that were not tried yet.
-    pub(super) untried_addrs: VecDeque<SocketAddr>,
+    pub(crate) untried_addrs: VecDeque<SocketAddr>,
     /// The other attempts in progress, besides `conn`.
     other_attempts: VecDeque<(Conn, Option<ClientConnection>)>,
     attempt_delay: Duration,
@@ -66,7 +66,7 @@ impl NodeSocket {
     /// answers, the client also tries the addresses in `untried_addrs`, one after another. The
     /// pauses between these attempts are so short that all attempts begin within the time
     /// `connect_timeout`.
-    pub(super) fn new(
+    pub(crate) fn new(
         endpoint: usize,
         conn: Conn,
         untried_addrs: VecDeque<SocketAddr>,
@@ -94,7 +94,7 @@ impl NodeSocket {
     }
 
     /// Sets the options that only a connected socket accepts.
-    pub(super) fn set_socket_options(&self) {
+    pub(crate) fn set_socket_options(&self) {
         // Ignore errors, because the connection works without these options. They only reduce
         // latency, and help to detect dead peers and stalled requests.
         let _ = self.conn.set_socket_options();
@@ -102,7 +102,7 @@ impl NodeSocket {
     }
 
     /// Asks the node for its status, which identifies the ensemble and its members.
-    pub(super) fn send_status_request(&mut self) {
+    pub(crate) fn send_status_request(&mut self) {
         match &mut self.protocol {
             Some(protocol) => protocol.register_request(HANDSHAKE_ID, &Op::Status),
             none => *none = Some(ClientConnection::start_handshake(HANDSHAKE_ID).0),
@@ -115,36 +115,36 @@ impl NodeSocket {
 
     /// Time until the next address must be tried. `None` if the connection is open, or if there are
     /// no more addresses.
-    pub(super) fn time_until_next_attempt(&self) -> Option<Duration> {
+    pub(crate) fn time_until_next_attempt(&self) -> Option<Duration> {
         let is_needed = !self.is_open() && !self.untried_addrs.is_empty();
         is_needed.then(|| self.next_attempt_at.saturating_duration_since(Instant::now()))
     }
 
     /// Removes and returns the next address if it must be tried now.
-    pub(super) fn take_due_address(&mut self) -> Option<SocketAddr> {
+    pub(crate) fn take_due_address(&mut self) -> Option<SocketAddr> {
         self.time_until_next_attempt().filter(Duration::is_zero)?;
         self.next_attempt_at = Instant::now() + self.attempt_delay;
         self.untried_addrs.pop_front()
     }
 
     /// Adds an attempt at another address.
-    pub(super) fn add_attempt(&mut self, conn: Conn) {
+    pub(crate) fn add_attempt(&mut self, conn: Conn) {
         self.other_attempts.push_back((conn, None));
     }
 
     /// Number of attempts in progress.
-    pub(super) fn attempt_count(&self) -> usize {
+    pub(crate) fn attempt_count(&self) -> usize {
         1 + self.other_attempts.len()
     }
 
     /// The addresses of the other attempts in progress.
-    pub(super) fn other_attempt_addrs(&self) -> impl Iterator<Item = SocketAddr> {
+    pub(crate) fn other_attempt_addrs(&self) -> impl Iterator<Item = SocketAddr> {
         self.other_attempts.iter().map(|(conn, _)| conn.peer())
     }
 
     /// If a node has answered, ends all other attempts. Otherwise, makes the next attempt the
     /// current one, so that repeated calls reach all attempts in turn.
-    pub(super) fn rotate_attempts(&mut self) {
+    pub(crate) fn rotate_attempts(&mut self) {
         if self.is_open() {
             self.other_attempts.clear();
         } else if let Some((conn, protocol)) = self.other_attempts.pop_front() {
@@ -156,25 +156,25 @@ impl NodeSocket {
 
     /// Replaces the failed attempt with another one that is in progress, and lets the client try
     /// the next address immediately. Returns false if no other attempt is in progress.
-    pub(super) fn replace_failed_attempt(&mut self) -> bool {
+    pub(crate) fn replace_failed_attempt(&mut self) -> bool {
         self.next_attempt_at = Instant::now();
         let next = self.other_attempts.pop_front();
         next.map(|(conn, protocol)| (self.conn, self.protocol) = (conn, protocol)).is_some()
     }
 
     /// Passes an event to all attempts, because all of them share one token.
-    pub(super) fn on_event(&mut self, event: &Event) {
+    pub(crate) fn on_event(&mut self, event: &Event) {
         let other_attempts = self.other_attempts.iter_mut().map(|(conn, _)| conn);
         other_attempts.chain([&mut self.conn]).for_each(|conn| conn.on_event(event));
     }
 
     /// True once the node has answered. Requests can then be sent.
-    pub(super) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.protocol.as_ref().is_some_and(ClientConnection::is_open)
     }
 
     /// Writes queued requests, as far as the kernel accepts them.
-    pub(super) fn write(&mut self) -> io::Result<()> {
+    pub(crate) fn write(&mut self) -> io::Result<()> {
         let (blocked_since, written_before) = (self.blocked_since, self.conn.total_written());
         self.conn.write()?;
         let is_blocked = self.conn.unsent_len() > 0;
@@ -195,13 +195,13 @@ impl NodeSocket {
 
     /// Clears the recorded progress after a complete reply, because the reply itself shows that the
     /// node works.
-    pub(super) fn clear_progress(&mut self) {
+    pub(crate) fn clear_progress(&mut self) {
         (self.has_unreported_progress, self.kernel_sending_until) = (false, None);
     }
 
     /// True if a transfer has made progress since the last call, or if the kernel may still be
     /// sending the last bytes of a large request.
-    pub(super) fn take_progress(&mut self) -> bool {
+    pub(crate) fn take_progress(&mut self) -> bool {
         let is_kernel_sending =
             self.kernel_sending_until.is_some_and(|until| Instant::now() < until);
         mem::take(&mut self.has_unreported_progress) || is_kernel_sending
@@ -209,7 +209,7 @@ impl NodeSocket {
 
     /// Reads all available data. Its size needs no limit, because the client has requested all of
     /// it.
-    pub(super) fn read(&mut self) -> io::Result<()> {
+    pub(crate) fn read(&mut self) -> io::Result<()> {
         let unread_before = self.conn.unread().len();
         let status = self.conn.read(usize::MAX)?;
         self.has_unreported_progress |= self.conn.unread().len() > unread_before;

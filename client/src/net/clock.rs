@@ -8,12 +8,12 @@ use zabkeeper_core::types::{Instant, Now, WallTime};
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const ELAPSED_CLOCK: ClockId = ClockId::Boottime;
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
-const ELAPSED: ClockId = ClockId::Monotonic;
+const ELAPSED_CLOCK: ClockId = ClockId::Monotonic;
 
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const COARSE_CLOCK: ClockId = ClockId::MonotonicCoarse;
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
-const COARSE: ClockId = ClockId::Monotonic;
+const COARSE_CLOCK: ClockId = ClockId::Monotonic;
 
 /// The clocks of one node or client.
 #[derive(Clone, Copy, Debug)]
@@ -55,6 +55,7 @@ fn read_elapsed_clock() -> Duration {
 
 fn read_clock(clock: ClockId) -> Duration {
     let time = clock_gettime(clock);
-    let (seconds, nanos) = (u64::try_from(time.tv_sec), u32::try_from(time.tv_nsec));
-    Duration::new(seconds.unwrap_or_default(), nanos.unwrap_or_default())
+    let seconds = u64::try_from(time.tv_sec).unwrap_or_default();
+    let nanos = u32::try_from(time.tv_nsec).unwrap_or_default();
+    Duration::new(seconds, nanos)
 }

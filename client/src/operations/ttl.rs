@@ -7,7 +7,7 @@
 //! has changed, the transaction returns the current state of the key for the next attempt.
 
 use super::typed_op::decode_txn_result;
-use super::{CasResult, ClientError, Operations, Read, Written};
+use crate::{CasResult, ClientError, Operations, Read, Written};
 use std::time::Duration;
 use zabkeeper_core::api::{
     Check, Command, CreateMode, ExpectedState, KeyValue, Op, Owner, ParentPolicy, Path, Step,
@@ -16,7 +16,7 @@ use zabkeeper_core::api::{
 use zabkeeper_core::types::{Payload, ReadLevel, Revision};
 
 /// Sets a key with this time to live, if the key meets the condition `expected`.
-pub(super) fn set_with_ttl<C: Operations + ?Sized>(
+pub(crate) fn set_with_ttl<C: Operations + ?Sized>(
     client: &mut C,
     path: &Path,
     expected: Option<ExpectedState>,
@@ -88,8 +88,8 @@ fn write_steps(
 
 #[cfg(test)]
 mod tests {
-    use super::super::Completion;
     use super::*;
+    use crate::Completion;
     use std::mem;
     use zabkeeper_core::api::{Command, Op, RejectReason};
     use zabkeeper_core::replica::application::Application;

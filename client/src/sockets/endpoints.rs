@@ -1,7 +1,7 @@
 //! The endpoints of a client with their recent failures, and the current members of the ensemble.
 
-use super::member_cache::MemberCache;
-use super::{ClientError, FailedEndpoints, random};
+use crate::member_cache::MemberCache;
+use crate::{ClientError, FailedEndpoints, random};
 use rand::RngExt;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ const MAX_TRIED_ADDRESSES: usize = 64;
 /// newest members that a node has reported. If an endpoint fails, and members seem to have
 /// been replaced, the client also tries the addresses of the current members.
 #[derive(Debug)]
-pub(super) struct Endpoints {
+pub(crate) struct Endpoints {
     list: Vec<Endpoint>,
     other_members: OtherMembers,
     /// A random index of the first other member to try, so that successive clients do not all begin
@@ -28,7 +28,7 @@ pub(super) struct Endpoints {
 /// The current members that are not among the endpoints of a client. All threads of the program can
 /// read them.
 #[derive(Clone, Debug)]
-pub(super) struct OtherMembers {
+pub(crate) struct OtherMembers {
     cache: MemberCache,
     endpoints: Arc<[String]>,
     /// True if the client may also connect to members that are not among its endpoints.
@@ -36,12 +36,12 @@ pub(super) struct OtherMembers {
 }
 
 impl OtherMembers {
-    pub(super) fn replacements(&self) -> Vec<String> {
+    pub(crate) fn replacements(&self) -> Vec<String> {
         if self.follows_members { self.cache.new_members(&self.endpoints) } else { Vec::new() }
     }
 
     /// Like [`OtherMembers::replacements`], but even if no member has been replaced.
-    pub(super) fn all_unlisted(&self) -> Vec<String> {
+    pub(crate) fn all_unlisted(&self) -> Vec<String> {
         if self.follows_members { self.cache.unlisted_members(&self.endpoints) } else { Vec::new() }
     }
 }
@@ -60,7 +60,7 @@ struct Endpoint {
 
 /// The reason why an endpoint failed recently.
 #[derive(Debug)]
-pub(super) enum EndpointFailure {
+pub(crate) enum EndpointFailure {
     /// The endpoint could not be reached.
     Connect(String),
     /// The node closed or rejected the connection.
@@ -70,7 +70,7 @@ pub(super) enum EndpointFailure {
 }
 
 impl EndpointFailure {
-    pub(super) fn reason(&self) -> &str {
+    pub(crate) fn reason(&self) -> &str {
         let (Self::Connect(reason) | Self::Lost(reason) | Self::Invalid(reason)) = self;
         reason
     }
@@ -79,7 +79,7 @@ impl EndpointFailure {
 impl Endpoints {
     /// Creates the list of endpoints. If `follows_members` is true, the client may also connect to
     /// other members of the ensemble.
-    pub(super) fn new(names: Vec<String>, follows_members: bool, cache: MemberCache) -> Self {
+    pub(crate) fn new(names: Vec<String>, follows_members: bool, cache: MemberCache) -> Self {
         let endpoint = |name: &String| {
             // An endpoint whose node is known to be removed counts as having failed once.
             let failure_count = usize::from(cache.is_removed(name));
@@ -101,18 +101,18 @@ impl Endpoints {
         }
     }
 
-    pub(super) fn names(&self) -> &[String] {
+    pub(crate) fn names(&self) -> &[String] {
         &self.other_members.endpoints
     }
 
-    pub(super) const fn other_members(&self) -> &OtherMembers {
+    pub(crate) const fn other_members(&self) -> &OtherMembers {
         &self.other_members
     }
 
     /// The address to try next for an endpoint. If the members have changed, the node at the
     /// endpoint may have been removed. So after a failure, the attempts alternate between another
     /// member and the endpoint.
-    pub(super) fn next_target(&mut self, index: usize) -> Option<String> {
+    pub(crate) fn next_target(&mut self, index: usize) -> Option<String> {
         let other_members = self.other_members.replacements();
         let endpoint = self.list.get_mut(index)?;
         let other = match endpoint.failure_count % 2 {
@@ -129,7 +129,7 @@ impl Endpoints {
     /// Sorts the addresses of an endpoint's name: untried addresses come first, and the most
     /// recently tried one comes last. So if the name resolves to several nodes, the client does not
     /// immediately return to a node that has no leader.
-    pub(super) fn sort_by_least_recently_tried(
+    pub(crate) fn sort_by_least_recently_tried(
         &mut self,
         index: usize,
         addrs: &mut VecDeque<SocketAddr>,
@@ -144,7 +144,7 @@ impl Endpoints {
     }
 
     /// Records that the client has tried an address of an endpoint's name.
-    pub(super) fn record_attempt(&mut self, index: usize, addr: SocketAddr) {
+    pub(crate) fn record_attempt(&mut self, index: usize, addr: SocketAddr) {
         let Some(Endpoint { tried_addrs, .. }) = self.list.get_mut(index) else { return };
         tried_addrs.retain(|it| *it != addr);
         tried_addrs.push(addr);
@@ -152,28 +152,28 @@ impl Endpoints {
     }
 
     /// The address of the last attempt.
-    pub(super) fn last_target(&self, index: usize) -> &str {
+    pub(crate) fn last_target(&self, index: usize) -> &str {
         self.list.get(index).map_or("", |endpoint| &endpoint.last_target)
     }
 
-    pub(super) fn clear_failures(&mut self) {
+    pub(crate) fn clear_failures(&mut self) {
         self.list.iter_mut().for_each(|endpoint| endpoint.last_failure = None);
     }
 
-    pub(super) fn record_success(&mut self, index: usize) {
+    pub(crate) fn record_success(&mut self, index: usize) {
         if let Some(endpoint) = self.list.get_mut(index) {
             endpoint.last_failure = None;
         }
     }
 
     /// Makes the next attempt use another address, because the node answers but cannot serve.
-    pub(super) fn rotate_target(&mut self, index: usize) {
+    pub(crate) fn rotate_target(&mut self, index: usize) {
         if let Some(endpoint) = self.list.get_mut(index) {
             endpoint.failure_count += 1;
         }
     }
 
-    pub(super) fn record_failure(&mut self, index: usize, failure: EndpointFailure) {
+    pub(crate) fn record_failure(&mut self, index: usize, failure: EndpointFailure) {
         if let Some(endpoint) = self.list.get_mut(index) {
             endpoint.failure_count += 1;
             // Keep the endpoint's own error rather than the error of another member, because the
@@ -186,7 +186,7 @@ impl Endpoints {
 
     /// If the last attempt at every endpoint has failed, returns the error to report without
     /// waiting for the time limit. Otherwise, returns `None`.
-    pub(super) fn fail_fast_error(&self) -> Option<ClientError> {
+    pub(crate) fn fail_fast_error(&self) -> Option<ClientError> {
         let all_failed = self.list.iter().all(|endpoint| endpoint.last_failure.is_some());
         all_failed.then(|| match self.timeout_error(Duration::ZERO) {
             ClientError::Timeout(_, failed) => ClientError::Unreachable(failed),
@@ -195,7 +195,7 @@ impl Endpoints {
     }
 
     /// Describes what a request is waiting for. `timeout` is its time limit.
-    pub(super) fn describe_wait(&self, timeout: Duration) -> String {
+    pub(crate) fn describe_wait(&self, timeout: Duration) -> String {
         let failures = self.list.iter().filter_map(|Endpoint { name, last_failure, .. }| {
             Some((name.clone(), last_failure.as_ref()?.reason().to_owned()))
         });
@@ -207,7 +207,7 @@ impl Endpoints {
     }
 
     /// The error of a request that was not answered in time.
-    pub(super) fn timeout_error(&self, timeout: Duration) -> ClientError {
+    pub(crate) fn timeout_error(&self, timeout: Duration) -> ClientError {
         let mut failed = Vec::new();
         let mut any_reached = false;
         let mut invalid = None;

@@ -1,6 +1,6 @@
 //! Iterates over a listing of any length.
 
-use super::{ClientError, Listing, Operations};
+use crate::{ClientError, Listing, Operations};
 use std::vec;
 use zabkeeper_core::api::KeyValue;
 use zabkeeper_core::types::{ReadLevel, Revision};
@@ -16,7 +16,7 @@ pub struct ListIter<'a, C> {
 
 /// The state of an iteration over a listing.
 #[derive(Debug)]
-pub(super) struct PageCursor {
+pub(crate) struct PageCursor {
     level: ReadLevel,
     /// The part of the listing that was not requested yet.
     remaining_listing: Option<Listing>,
@@ -26,7 +26,7 @@ pub(super) struct PageCursor {
 }
 
 impl<'a, C: Operations> ListIter<'a, C> {
-    pub(super) fn new(client: &'a mut C, listing: Listing, level: ReadLevel) -> Self {
+    pub(crate) fn new(client: &'a mut C, listing: Listing, level: ReadLevel) -> Self {
         Self { client, pages: PageCursor::new(listing, level) }
     }
 
@@ -43,13 +43,13 @@ impl<'a, C: Operations> ListIter<'a, C> {
 }
 
 impl PageCursor {
-    pub(super) fn new(listing: Listing, level: ReadLevel) -> Self {
+    pub(crate) fn new(listing: Listing, level: ReadLevel) -> Self {
         let page = Vec::new().into_iter();
         Self { level, remaining_listing: Some(listing), page, revisions: None, is_missing: false }
     }
 
     /// The next key. Requests the next page if needed.
-    pub(super) fn next(
+    pub(crate) fn next(
         &mut self,
         client: &mut impl Operations,
     ) -> Option<Result<KeyValue, ClientError>> {

@@ -1,0 +1,9 @@
+//! Connections, name resolution and clocks. Nodes use this module, too.
+
+pub(crate) mod blocking;
+pub(crate) mod client_port;
+pub(crate) mod clock;
+pub(crate) mod conn;
+pub(crate) mod lookup;
+pub(crate) mod name_cache;
+pub(crate) mod resolver;
