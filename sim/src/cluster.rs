@@ -1,11 +1,15 @@
 //! An ensemble for unit tests, in virtual time.
 
-use crate::run::options::SimOptions;
-use crate::run::plan::{OpKind, Plan, PlannedOp};
+use crate::model::event::WorldEvent;
+use crate::plan::Plan;
+use crate::plan::op::{OpKind, PlannedOp};
+use crate::plan::options::SimOptions;
 use crate::variants::unknown_variant;
-use crate::world::{World, WorldEvent};
+use crate::violation::CheckResult;
+use crate::world::World;
 use std::collections::BTreeSet;
-use std::fmt;
+use std::fmt::{self, Debug};
+use std::panic;
 use std::time::Duration;
 use zabkeeper_core::api::{
     Command, KeyValue, Path, Query, RejectReason, RequestResult, Response, SessionError, Stat, Txn,
@@ -516,7 +520,7 @@ impl Cluster {
         }
     }
 
-    fn run_checked(&mut self, action: impl FnOnce(&mut World) -> crate::check::CheckResult) {
+    fn run_checked(&mut self, action: impl FnOnce(&mut World) -> CheckResult) {
         if let Err(violation) = action(&mut self.world) {
             panic!("an invariant is broken at {:?}: {violation}", self.now());
         }

@@ -1,6 +1,6 @@
 //! Simulation of Zabkeeper: the production core under injected faults, in virtual time.
 //!
-//! A run depends only on its [`run::plan::Plan`], and a plan only on its seed. The simulation uses
+//! A run depends only on its [`plan::Plan`], and a plan only on its seed. The simulation uses
 //! one thread, one event queue, no real clock and no unordered map. The same seed therefore gives
 //! the same run, down to the hash of its trace.
 //!
@@ -29,12 +29,17 @@ pub mod check;
 pub mod clients;
 pub mod cluster;
 pub mod explore;
-pub mod faults;
-pub mod faults_real;
+pub mod generate;
+pub mod model;
+pub mod mutants;
+pub mod panics;
+pub mod plan;
 pub mod report;
+mod rng;
 pub mod run;
 mod v0_1;
 mod variants;
+pub mod violation;
 pub mod world;
 
 pub use cluster::{CallId, Cluster, Failure, Via};

@@ -2,10 +2,13 @@
 //! past. Some planted bugs show that the simulator can find bugs.
 
 use std::path::Path;
-use zabkeeper_sim::run::plan::Plan;
+use zabkeeper_sim::mutants;
+use zabkeeper_sim::panics::catch_panics;
+use zabkeeper_sim::plan::Plan;
+use zabkeeper_sim::run::mutant_search::find_killing_seed;
 use zabkeeper_sim::run::shrink::shrink;
 use zabkeeper_sim::run::sweep::{SweepOptions, sweep};
-use zabkeeper_sim::run::{catch_panics, hashes, mutants, run};
+use zabkeeper_sim::run::{hashes, run};
 
 const JOBS: usize = 2;
 
@@ -80,7 +83,7 @@ fn regression_plans_pass() {
 #[test]
 fn canary_mutant_is_detected() {
     catch_panics();
-    assert!(mutants::find_killing_seed(mutants::CANARY_MUTANT, 1, 20, JOBS).detection.is_some());
+    assert!(find_killing_seed(mutants::CANARY_MUTANT, 1, 20, JOBS).detection.is_some());
 }
 
 #[test]
@@ -96,7 +99,7 @@ fn mutants_are_detected_within_a_few_seeds() {
         "ForgetExpired",
         "CallSentTimedOut",
     ] {
-        let result = mutants::find_killing_seed(name, 1, 200, JOBS);
+        let result = find_killing_seed(name, 1, 200, JOBS);
         assert!(result.detection.is_some(), "{name} survives {} seeds", result.seeds_tried);
     }
 }
@@ -115,7 +118,7 @@ fn assert_shrinks_to_short_plan(name: &str) {
     let mut from = 1;
     for _ in 0..5 {
         // With a single thread, the first seed that reveals the bug is the same on every machine.
-        let result = mutants::find_killing_seed(name, from, 200, 1);
+        let result = find_killing_seed(name, from, 200, 1);
         let Some((seed, violation)) = result.detection else {
             panic!("{name} survives {} seeds from {from}", result.seeds_tried)
         };

@@ -8,6 +8,8 @@ mod payload;
 mod queue_map;
 mod request;
 mod rng;
+#[cfg(feature = "rng-ext")]
+mod rng_ext;
 mod time;
 mod version;
 
@@ -21,6 +23,8 @@ pub use payload::Payload;
 pub(crate) use queue_map::QueueMap;
 pub use request::{Operation, ReadLevel, RefuseReason, ReplicaResult};
 pub use rng::Rng;
+#[cfg(feature = "rng-ext")]
+pub use rng_ext::RngExt;
 pub use time::{EntryMeta, Instant, Micros, Now, WallTime};
 pub use version::{Version, VersionRange};
 

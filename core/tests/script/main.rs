@@ -4,7 +4,7 @@
 //! commit them.
 
 mod app;
-#[path = "../../../sim/src/world/archive.rs"]
+#[path = "../../../sim/src/model/disk/archive.rs"]
 #[allow(dead_code, unreachable_pub, reason = "it is the model of the simulator")]
 mod archive;
 mod format;

@@ -1,11 +1,13 @@
 //! Bounded growth (L6): limits on the sizes of queues, and on the rate of some actions.
 
-use super::{CheckResult, ensure};
-use crate::run::options::SimOptions;
-use crate::run::plan::{Fault, Plan, PlannedFault};
-use crate::world::disk_queue::DiskFile;
-use crate::world::host::Host;
+use crate::model::disk::queue::DiskFile;
+use crate::model::host::Host;
+use crate::plan::Plan;
+use crate::plan::fault::{Fault, PlannedFault};
+use crate::plan::options::SimOptions;
+use crate::violation::{CheckResult, ensure};
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::Status;
 

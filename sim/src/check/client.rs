@@ -9,9 +9,9 @@
 
 use super::global_log::{GlobalLog, without_session_seq};
 use super::sessions::is_same_answer;
-use super::{CheckResult, ensure};
 use crate::clients::history::{CallHistory, ClientCall};
-use crate::run::plan::OpKind;
+use crate::plan::op::OpKind;
+use crate::violation::{CheckResult, ensure};
 use zabkeeper_core::api::{Command, RequestResult, Response};
 use zabkeeper_core::types::Revision;
 use zabkeeper_core::zab::EntryBody;

@@ -4,9 +4,10 @@
 
 use super::global_log::GlobalLog;
 use super::quorum::has_history;
-use super::{CheckResult, ensure};
-use crate::world::host::Host;
+use crate::model::host::Host;
+use crate::violation::{CheckResult, ensure};
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use zabkeeper_core::types::{Epoch, NodeId, Txid};
 use zabkeeper_core::zab::{EpochAck, Message, PeerState, Position, Vote};
 

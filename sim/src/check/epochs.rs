@@ -3,10 +3,10 @@
 
 use super::global_log::GlobalLog;
 use super::quorum::{active_memberships, has_history, is_quorum};
-use super::{CheckResult, ensure};
-use crate::world::host::Host;
-use crate::world::host_index;
+use crate::model::host::{Host, host_index};
+use crate::violation::{CheckResult, ensure};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 use std::sync::Arc;
 use zabkeeper_core::types::{Epoch, NodeId, Round, Txid};
 use zabkeeper_core::zab::{

@@ -1,8 +1,9 @@
 //! Small work never waits behind large work: a node keeps memory for small requests, and starts
 //! only a few large deletions at a time.
 
-use super::{CheckResult, ensure};
+use crate::violation::{CheckResult, ensure};
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use zabkeeper_core::api::{Command, Query, Response, Step};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{ClientRequest, Request};

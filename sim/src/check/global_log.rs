@@ -5,10 +5,13 @@
 //! therefore have the same history.
 
 use super::lifetimes::TtlChecker;
+use super::members;
 use super::sessions::{AppliedEntry, SessionChecker};
-use super::{CheckResult, ensure, members};
-use crate::world::host::Host;
+use crate::model::host::Host;
+use crate::model::size;
+use crate::violation::{CheckResult, ensure};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 use std::sync::Arc;
 use zabkeeper_core::api::{Command, Effect, KeyValue, Path, Query, Response};
 use zabkeeper_core::replica::application::Application;
@@ -131,9 +134,7 @@ impl GlobalLog {
     /// Total size in bytes of the committed entries after `after` and up to `upto`.
     pub fn bytes_between(&self, after: Txid, upto: Txid) -> u64 {
         let index_after = |txid: Txid| self.committed.partition_point(|entry| entry.txid <= txid);
-        self.committed
-            .get(index_after(after)..index_after(upto))
-            .map_or(0, crate::world::size::entries_bytes)
+        self.committed.get(index_after(after)..index_after(upto)).map_or(0, size::entries_bytes)
     }
 
     /// Txid of the committed entry whose command has these bytes. Only meaningful for commands that

@@ -1,8 +1,9 @@
 //! A follower reports the keepalive of a session before it passes on a request of this session.
 //! Otherwise, the leader could confirm a session just before it ends the session.
 
-use super::{CheckResult, ensure};
+use crate::violation::{CheckResult, ensure};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 use zabkeeper_core::api::Command;
 use zabkeeper_core::types::{NodeId, SessionId};
 use zabkeeper_core::zab::Message;

@@ -1,14 +1,15 @@
 //! Lifetimes of keys: a key with a time to live exists for at least that time after its value was
 //! set, whatever the wall clocks show.
 
-use super::ensure;
+use crate::violation::{CheckResult, ensure};
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use zabkeeper_core::api::{Command, KeyValue, Owner, Path, Step};
 use zabkeeper_core::types::{NodeId, Revision, Txid};
 use zabkeeper_core::zab::Entry;
 
 /// A clock may run fast by up to 1/`DRIFT_DIVISOR` of the elapsed time, see
-/// [`Options::drift_ppm`](crate::run::options::Options).
+/// [`SimOptions::drift_ppm`](crate::plan::options::SimOptions).
 const DRIFT_DIVISOR: u64 = 20;
 
 /// Records when each entry was proposed, and since when each process can measure the ages of keys.
@@ -66,7 +67,7 @@ impl TtlChecker {
     }
 
     /// Checks that a key had expired when a leader deleted it.
-    pub fn check_expired(&self, entry: &Entry, key: &KeyValue) -> super::CheckResult {
+    pub fn check_expired(&self, entry: &Entry, key: &KeyValue) -> CheckResult {
         let millis = match key.stat.owner {
             Owner::TimeToLive(millis) => millis,
             Owner::Container { used: true } => 0,

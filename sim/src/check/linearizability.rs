@@ -6,8 +6,9 @@
 
 use crate::clients::commands;
 use crate::clients::history::CallHistory;
-use crate::run::plan::{FIRST_TXN_KEY, OpKind};
+use crate::plan::op::{FIRST_TXN_KEY, OpKind};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 use zabkeeper_core::api::{CommandError, RequestResult, Response};
 
 /// Call on one key, with the times and the result that its client observed.
@@ -267,7 +268,8 @@ impl<'a> OrderSearch<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::world::rng::{RngExt, RngStream, stream_rng};
+    use crate::rng::{RngStream, stream_rng};
+    use zabkeeper_core::types::RngExt;
 
     fn key_op(started_at: u64, ended_at: u64, kind: KeyOpKind) -> KeyOp {
         KeyOp { started_at, ended_at: (ended_at > 0).then_some(ended_at), kind }

@@ -3,9 +3,8 @@
 //! (42), NewVotersHaveLog (43).
 
 use super::quorum::{is_quorum, known_committed};
-use super::{CheckResult, ensure};
-use crate::world::host::Host;
-use crate::world::host_index;
+use crate::model::host::{Host, host_index};
+use crate::violation::{CheckResult, ensure};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use zabkeeper_core::types::{NodeId, Txid};

@@ -3,65 +3,29 @@
 
 pub mod bounds;
 pub mod client;
+pub mod commit_quorum;
 pub mod durability;
 pub mod epochs;
-mod expiry;
 pub mod fairness;
 pub mod global_log;
-mod healing;
 pub mod keepalives;
 pub mod lifetimes;
 pub mod linearizability;
-pub mod liveness;
 pub(crate) mod members;
 pub mod progress;
 pub mod quorum;
 pub mod read_rounds;
+pub mod real_history;
 pub mod sessions;
 pub mod transfers;
 pub mod watches;
 
-use crate::world::host::Host;
-use crate::world::host_index;
-use std::fmt;
+use crate::model::host::{Host, host_index};
+use crate::violation::{CheckResult, ensure};
+use std::fmt::Debug;
 use std::sync::Arc;
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::{Membership, Message, Note, Record, RoleStatus, Status, Vote};
-
-/// Violation of an invariant.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Violation {
-    /// Name and number of the invariant.
-    pub invariant: &'static str,
-    /// Description of the violation.
-    pub detail: String,
-}
-
-impl Violation {
-    /// Creates a violation of `invariant`.
-    pub fn new(invariant: &'static str, detail: impl Into<String>) -> Self {
-        Self { invariant, detail: detail.into() }
-    }
-}
-
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.invariant, self.detail)
-    }
-}
-
-/// Result of a check: `Err` if an invariant is violated.
-pub type CheckResult = Result<(), Violation>;
-
-/// Fails with a [`Violation`] unless the condition holds.
-macro_rules! ensure {
-    ($condition:expr, $invariant:expr, $($words:tt)*) => {
-        if !$condition {
-            return Err($crate::check::Violation::new($invariant, format!($($words)*)));
-        }
-    };
-}
-pub(crate) use ensure;
 
 /// True if a node with this status answers clients.
 pub fn is_serving(status: &Status) -> bool {
@@ -189,8 +153,8 @@ impl InvariantChecker {
         let before = self.log.last_committed().txid;
         self.log.check_and_extend(host, status)?;
         if self.log.last_committed().txid > before {
-            quorum::check_commit_has_quorum(hosts, &self.log, before)?;
-            quorum::check_committed_never_lost(hosts, &self.log)?;
+            commit_quorum::check_commit_has_quorum(hosts, &self.log, before)?;
+            commit_quorum::check_committed_never_lost(hosts, &self.log)?;
         }
         members::check_level_committed(host)?;
         members::check_done_is_durable(hosts, status)?;
@@ -207,7 +171,7 @@ impl InvariantChecker {
         }
         self.epochs.on_disk_changed(host)?;
         self.durability.check_acks_still_durable(host, &self.log)?;
-        quorum::check_committed_never_lost(hosts, &self.log)
+        commit_quorum::check_committed_never_lost(hosts, &self.log)
     }
 
     /// Forgets the promises and acknowledgements of a machine whose disk was wiped.

@@ -1,9 +1,10 @@
 //! Monotone progress: CommitMonotone and AppliedMonotone (18), TruncSafe (19).
 
 use super::global_log::GlobalLog;
-use super::{CheckResult, ensure};
-use crate::world::host::Host;
+use crate::model::host::Host;
+use crate::violation::{CheckResult, ensure};
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use zabkeeper_core::types::{Epoch, NodeId, Txid};
 use zabkeeper_core::zab::{Record, Status};
 

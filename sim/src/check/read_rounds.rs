@@ -5,8 +5,9 @@
 //! answer based on an older round is wrong only if another leader has been elected.
 
 use super::quorum::is_quorum;
-use super::{CheckResult, ensure};
+use crate::violation::{CheckResult, ensure};
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::sync::Arc;
 use zabkeeper_core::types::{ConnId, Epoch, NodeId, RequestId};
 use zabkeeper_core::zab::Membership;

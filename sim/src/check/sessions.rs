@@ -2,9 +2,11 @@
 //! in order. In addition, a session must not end too early, and the entry that ends a session must
 //! delete its keys. The checks do not use the session code of the store.
 
-use super::{CheckResult, ensure};
 use crate::variants::unknown_variant;
+use crate::violation::{CheckResult, ensure};
+use fmt::Debug;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use zabkeeper_core::api::{
     Command, Effect, KeyValue, Owner, Path, Query, Response, Secret, SessionCommand, SessionError,
     SessionSeq, Stat, StepResult, TxnResult,
@@ -15,7 +17,7 @@ use zabkeeper_core::types::{Revision, SessionId, Txid};
 use zabkeeper_core::zab::Entry;
 
 /// A clock may run fast by up to 1/`DRIFT_DIVISOR` of the elapsed time, see
-/// [`Options::drift_ppm`](crate::run::options::Options).
+/// [`SimOptions::drift_ppm`](crate::plan::options::SimOptions).
 const DRIFT_DIVISOR: u64 = 20;
 
 /// Recorded state of all sessions.
@@ -319,7 +321,7 @@ fn violation(rule: &'static str, applied: &AppliedEntry<'_>) -> CheckResult {
     Ok(())
 }
 
-fn expect_answer<T: PartialEq + std::fmt::Debug>(
+fn expect_answer<T: PartialEq + Debug>(
     actual: Result<T, SessionError>,
     expected: Result<T, SessionError>,
     applied: &AppliedEntry<'_>,

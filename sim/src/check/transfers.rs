@@ -1,10 +1,10 @@
 //! Checks leadership transfers: the successor must have all entries of the epoch that the transfer
 //! ends, and a transfer must not delay writes for long: TransferEndsInTime (70).
 
-use super::{CheckResult, ensure};
-use crate::world::host::Host;
-use crate::world::host_index;
+use crate::model::host::{Host, host_index};
+use crate::violation::{CheckResult, ensure};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 use zabkeeper_core::api::Query;
 use zabkeeper_core::replica::Input;
 use zabkeeper_core::types::{Epoch, Instant, NodeId, Txid};

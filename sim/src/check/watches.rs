@@ -3,8 +3,9 @@
 //! change.
 
 use super::global_log::GlobalLog;
-use super::{CheckResult, ensure};
+use crate::violation::{CheckResult, Violation, ensure};
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use zabkeeper_core::api::{
     Path, RequestResult, Response, RevisionChanges, Watch, WatchScope, WatchStatus,
 };
@@ -107,7 +108,7 @@ impl WatchChecker {
     fn advance_to(&mut self, revision: Revision, log: &GlobalLog) -> CheckResult {
         if let Some(missed) = self.first_missed(revision, log) {
             let detail = format!("a watch {:?} was never told of {missed}", self.watch);
-            return Err(super::Violation::new("WatchComplete (35)", detail));
+            return Err(Violation::new("WatchComplete (35)", detail));
         }
         self.reported_upto = self.reported_upto.max(Some(revision));
         Ok(())

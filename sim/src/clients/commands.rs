@@ -1,7 +1,7 @@
 //! Commands and queries of simulated clients. Each value contains the id of the request that wrote
 //! it, so all written values differ.
 
-use crate::run::plan::{EXPIRING_KEY, FIRST_TXN_KEY, OpKind, PlannedOp};
+use crate::plan::op::{EXPIRING_KEY, FIRST_TXN_KEY, OpKind, PlannedOp};
 use crate::variants::unknown_variant;
 use zabkeeper_core::api::{
     Check, Command, CreateMode, ExpectedState, ParentPolicy, Path, Query, Response, Step, Txn,

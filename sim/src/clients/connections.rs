@@ -3,29 +3,14 @@
 //!
 //! A *turn* corresponds to one iteration of the production event loop.
 
-use crate::check::fairness::{self, LargeDeletions};
-use crate::check::{CheckResult, ensure};
-use crate::clients::hostile::HostileClient;
-use crate::clients::processes::INTERNAL_ID_OFFSET;
-use crate::world::disk_queue::DiskFile;
-use crate::world::net::{Packet, PipeEnd};
-use crate::world::rng::RngExt;
-use crate::world::{World, WorldEvent, host_index, size};
+use super::hostile::HostileClient;
+use crate::check::fairness::LargeDeletions;
+use crate::model::size;
 use std::collections::{BTreeMap, VecDeque};
-use std::net::{IpAddr, Ipv4Addr};
-use zabkeeper_core::service::{ClientFault, Limits, NodeBacklog, Service};
-use zabkeeper_core::types::{ConnId, Instant, Micros, NodeId, RequestId, Revision};
+use std::fmt::Debug;
+use zabkeeper_core::service::{Limits, Service};
+use zabkeeper_core::types::{ConnId, NodeId, RequestId, Revision};
 use zabkeeper_proto::client::{ClientReply, ClientRequest};
-
-/// Assumed maximum size in bytes of an answer without its values. To allow for the values, the
-/// simulation adds four times the size of the largest value.
-const MAX_ANSWER_BYTES: usize = 48 << 10;
-
-/// Size in bytes up to which a request or reply needs no reservation in the memory budget.
-const UNRESERVED_BYTES: usize = 4 << 10;
-
-/// Microseconds between two searches for clients that are too slow.
-const SWEEP_INTERVAL_MICROS: u64 = 20_000;
 
 /// Client connections of a process.
 #[derive(Debug)]
@@ -33,51 +18,51 @@ pub struct ClientConnections {
     /// Production service, which admits, serves and drops clients.
     pub service: Service,
     /// All connections, by the id that the service uses for them.
-    pub(super) by_id: BTreeMap<ConnId, ClientConnection>,
+    pub(crate) by_id: BTreeMap<ConnId, ClientConnection>,
     /// Maps the id of each connection in the simulated network to the id that the service uses.
-    by_net_conn: BTreeMap<ConnId, ConnId>,
+    pub(crate) by_net_conn: BTreeMap<ConnId, ConnId>,
     /// Calls that were made without a client connection, and wait for the next turn.
-    pub(super) local_calls: Vec<usize>,
+    pub(crate) local_calls: Vec<usize>,
     /// Number of path segments of the deepest watch that a client has requested from this process.
-    pub(super) deepest_watch: usize,
-    pub(super) large_deletions: LargeDeletions,
+    pub(crate) deepest_watch: usize,
+    pub(crate) large_deletions: LargeDeletions,
     /// True while a turn is scheduled.
-    pub(super) iteration_scheduled: bool,
+    pub(crate) iteration_scheduled: bool,
     /// Earliest time of the next turn: one microsecond after the last turn.
-    pub(super) next_iteration_at: u64,
+    pub(crate) next_iteration_at: u64,
     /// True if the next turn searches for clients that are too slow.
-    sweep_due: bool,
+    pub(crate) sweep_due: bool,
     /// Time at which the next search for slow clients is scheduled.
-    sweep_at: Option<u64>,
+    pub(crate) sweep_at: Option<u64>,
 }
 
 /// Client connection, with the data that a kernel would buffer.
 #[derive(Debug)]
-pub(super) struct ClientConnection {
-    pub(super) client: ClientKind,
+pub(crate) struct ClientConnection {
+    pub(crate) client: ClientKind,
     /// Requests that the process has not read, oldest first.
-    pub(super) inbox: VecDeque<ClientRequest>,
+    pub(crate) inbox: VecDeque<ClientRequest>,
     /// Number of bytes of the first request in `inbox` that the process has read.
-    pub(super) partial_bytes: usize,
+    pub(crate) partial_bytes: usize,
     /// Complete requests that the process has read, but that the service has not taken yet.
-    pub(super) decoded: VecDeque<ClientRequest>,
+    pub(crate) decoded: VecDeque<ClientRequest>,
     /// True once the client has closed its sending side.
-    pub(super) input_closed: bool,
+    pub(crate) input_closed: bool,
     /// Newest revision that a reply has shown to the client.
-    pub(super) shown_revision: Revision,
+    pub(crate) shown_revision: Revision,
     /// Answers that the client has not read, oldest first, with their sizes in bytes.
-    pub(super) outbox: VecDeque<(ClientReply, usize)>,
+    pub(crate) outbox: VecDeque<(ClientReply, usize)>,
     /// Read rate of the client in bytes per second. `None` means that the client reads everything
     /// immediately, and 0 that it reads nothing.
-    pub(super) read_rate: Option<u64>,
-    pub(super) outbox_bytes: usize,
+    pub(crate) read_rate: Option<u64>,
+    pub(crate) outbox_bytes: usize,
     /// Number of bytes that the client has read since the service last wrote to the connection.
-    pub(super) drained_bytes: usize,
+    pub(crate) drained_bytes: usize,
 }
 
 /// Client at the other end of a connection.
 #[derive(Clone, Debug)]
-pub(super) enum ClientKind {
+pub(crate) enum ClientKind {
     /// Regular client, with the id of its connection in the simulated network.
     Regular(ConnId),
     /// Misbehaving client.
@@ -104,7 +89,7 @@ impl ClientConnections {
     }
 
     /// Id of the simulated call to which a request belongs, or `None` if it belongs to none.
-    pub(super) fn call_of(&self, conn: Option<ConnId>, id: u64) -> Option<usize> {
+    pub(crate) fn call_of(&self, conn: Option<ConnId>, id: u64) -> Option<usize> {
         let hostile =
             conn.and_then(|conn| self.by_id.get(&conn)).is_some_and(ClientConnection::is_hostile);
         (!hostile && id < INTERNAL_ID_OFFSET).then_some(id as usize)
@@ -127,324 +112,22 @@ impl ClientConnections {
 
 impl ClientConnection {
     /// True if the client never completes its request.
-    pub(super) fn never_finishes_request(&self) -> bool {
+    pub(crate) fn never_finishes_request(&self) -> bool {
         matches!(&self.client, ClientKind::Hostile(hostile) if hostile.never_finishes_request())
     }
 
     /// Number of bytes that the process buffers for this connection.
-    pub(super) fn buffered_bytes(&self) -> usize {
+    pub(crate) fn buffered_bytes(&self) -> usize {
         self.partial_bytes
             + self.decoded.iter().map(|request| size::client_op_bytes(&request.op)).sum::<usize>()
             + self.outbox_bytes
     }
 
-    const fn is_hostile(&self) -> bool {
+    pub(crate) const fn is_hostile(&self) -> bool {
         matches!(self.client, ClientKind::Hostile(_))
     }
 }
 
-impl World {
-    /// Opens a client's connection to a node.
-    pub(crate) fn accept_client(&mut self, node: NodeId, net_conn: ConnId, client: u32) {
-        let [_, _, c, d] = client.to_be_bytes();
-        let addr = IpAddr::V4(Ipv4Addr::new(10, 1, c, d));
-        let _ = self.admit_connection(node, ClientKind::Regular(net_conn), addr);
-    }
-
-    /// Opens the connection of a misbehaving client from this address.
-    pub(crate) fn accept_hostile_client(
-        &mut self,
-        node: NodeId,
-        hostile: HostileClient,
-        addr: IpAddr,
-    ) {
-        let requests = hostile.initial_requests();
-        let Some(conn) = self.admit_connection(node, ClientKind::Hostile(hostile), addr) else {
-            return;
-        };
-        let now = self.now;
-        let host = self.host_mut(node);
-        let clock = host.clock(now).at;
-        let Some(process) = &mut host.process else { return };
-        if let Some(connection) = process.connections.by_id.get_mut(&conn) {
-            connection.inbox.extend(requests);
-        }
-        process.connections.service.on_readable(clock, conn);
-        self.schedule_iteration(node);
-    }
-
-    fn admit_connection(
-        &mut self,
-        node: NodeId,
-        client: ClientKind,
-        addr: IpAddr,
-    ) -> Option<ConnId> {
-        let (now, stall_timeout) =
-            (self.now, self.plan.options.service.as_ref().map(|it| it.stall));
-        let max_answer = MAX_ANSWER_BYTES as u64 + 4 * self.max_value_bytes;
-        let host = self.host_mut(node);
-        let clock = host.clock(now).at;
-        let read_rate = match &client {
-            ClientKind::Hostile(hostile) => hostile.read_rate(),
-            // Some clients are slow, but read every answer quickly enough that the service does not
-            // drop them.
-            ClientKind::Regular(_) => stall_timeout
-                .filter(|_| host.rng.chance(300_000))
-                .map(|stall| host.rng.log_uniform(1, 50) * max_answer * 2_000_000 / stall),
-        };
-        let connections = &mut host.process.as_mut()?.connections;
-        let (conn, has_slot) = connections.service.on_opened(clock, addr);
-        if let ClientKind::Regular(net_conn) = client {
-            connections.by_net_conn.insert(net_conn, conn);
-        }
-        let connection = ClientConnection {
-            client,
-            inbox: VecDeque::new(),
-            partial_bytes: 0,
-            decoded: VecDeque::new(),
-            input_closed: false,
-            shown_revision: Revision::ZERO,
-            outbox: VecDeque::new(),
-            read_rate,
-            outbox_bytes: 0,
-            drained_bytes: 0,
-        };
-        connections.by_id.insert(conn, connection);
-        self.count_event(if has_slot {
-            "client: has a place"
-        } else {
-            "client: all places are taken"
-        });
-        Some(conn)
-    }
-
-    /// Handles a packet that reaches a node on a client's connection.
-    pub(crate) fn on_client_packet(&mut self, end: &PipeEnd, packet: Packet) -> CheckResult {
-        let now = self.now;
-        let host = self.host_mut(end.node);
-        let (clock, broken) = (host.clock(now).at, host.rng.chance(500_000));
-        let Some(process) = &mut host.process else { return Ok(()) };
-        let Some(conn) = process.connections.by_net_conn.get(&end.conn).copied() else {
-            return Ok(());
-        };
-        let Some(connection) = process.connections.by_id.get_mut(&conn) else { return Ok(()) };
-        match packet {
-            Packet::Request(request) => {
-                let call = request.id as usize;
-                connection.inbox.push_back(*request);
-                self.trace.record_diagram(|view| view.on_request_arrived(now, call));
-            }
-            // At random, the process learns immediately that the connection is broken, or sees only
-            // that the client has stopped sending.
-            Packet::Fin if broken => {
-                self.close_client(end.node, conn);
-                self.schedule_iteration(end.node);
-                return Ok(());
-            }
-            Packet::Fin => connection.input_closed = true,
-            Packet::Open | Packet::Message(..) | Packet::Reply(_) => return Ok(()),
-        }
-        if let Some(process) = &mut self.host_mut(end.node).process {
-            process.connections.service.on_readable(clock, conn);
-        }
-        self.schedule_iteration(end.node);
-        Ok(())
-    }
-
-    /// Adds calls that go directly to a process, without a client connection.
-    pub(crate) fn queue_local_calls(&mut self, node: NodeId, calls: Vec<usize>) {
-        if let Some(process) = &mut self.host_mut(node).process {
-            process.connections.local_calls.extend(calls);
-        }
-        self.schedule_iteration(node);
-    }
-
-    /// Abandons a call that was made without a client connection, because its caller no longer
-    /// waits for the result.
-    pub(crate) fn abandon_local_call(&mut self, node: NodeId, call: usize) {
-        let Some(process) = &mut self.host_mut(node).process else { return };
-        process.connections.local_calls.retain(|other| *other != call);
-        let request_id = process
-            .pending_requests
-            .iter()
-            .find(|(_, pending)| **pending == Some(call))
-            .map(|(id, _)| *id);
-        if let Some(request_id) = request_id {
-            process.connections.service.cancel_local(request_id);
-        }
-        self.schedule_iteration(node);
-    }
-
-    /// Schedules a turn of a process, if its service has work to do.
-    pub(crate) fn schedule_iteration(&mut self, node: NodeId) {
-        let (now, load) = (self.now, self.service_load(node));
-        let host = &mut self.hosts[host_index(node)];
-        let boot = host.boot_count;
-        let Some(process) = &mut host.process else { return };
-        let connections = &mut process.connections;
-        let busy = connections.service.has_work(load)
-            || !connections.local_calls.is_empty()
-            || connections.sweep_due;
-        if busy
-            && process.paused_inputs.is_none()
-            && !std::mem::replace(&mut connections.iteration_scheduled, true)
-        {
-            let at = process.busy_until.max(now).max(connections.next_iteration_at);
-            self.queue.push(at, WorldEvent::LoopIteration { node, boot });
-        }
-        self.schedule_sweep(node);
-    }
-
-    /// Schedules a turn in which the process searches for clients that are too slow.
-    pub(crate) fn on_sweep_timer(&mut self, node: NodeId, boot: u64) -> CheckResult {
-        if self.is_running(node, boot)
-            && let Some(connections) = self.connections_mut(node)
-        {
-            connections.sweep_at = None;
-            connections.sweep_due = true;
-            self.schedule_iteration(node);
-        }
-        Ok(())
-    }
-
-    /// Closes the connections of clients that are too slow, if a search is due. The caller must
-    /// first write all pending answers, as the production event loop does.
-    pub(super) fn maybe_sweep(&mut self, node: NodeId) -> CheckResult {
-        let sweep_due = self
-            .connections_mut(node)
-            .is_some_and(|connections| std::mem::take(&mut connections.sweep_due));
-        if sweep_due {
-            self.with_service(node, |service, now, transport| service.sweep(now, transport))?;
-        }
-        Ok(())
-    }
-
-    /// Checks that the service had a reason to close a connection, and closes it in the network.
-    pub(super) fn on_client_closed(
-        &mut self,
-        node: NodeId,
-        connection: &ClientConnection,
-        why: Option<ClientFault>,
-    ) -> CheckResult {
-        if let Some(fault) = why {
-            self.count_event(&format!("client: dropped, {fault:?}"));
-        }
-        let ClientKind::Regular(net_conn) = connection.client else { return Ok(()) };
-        if let Some(fault) = why {
-            let unread_sizes: Vec<usize> =
-                connection.outbox.iter().map(|(_, bytes)| *bytes).collect();
-            ensure!(
-                matches!(
-                    fault,
-                    ClientFault::Idle
-                        | ClientFault::MemoryPressure
-                        | ClientFault::TooManyStatusOnly
-                ),
-                "no client is dropped without cause",
-                "{node} drops a client as {fault:?}, which does all it should: it takes {:?} bytes a second, and \
-                 answers of {unread_sizes:?} bytes wait",
-                connection.read_rate
-            );
-        }
-        if let Some(connections) = self.connections_mut(node) {
-            connections.by_net_conn.remove(&net_conn);
-        }
-        self.net.close(net_conn, self.now, &mut self.queue);
-        Ok(())
-    }
-
-    /// Closes the connections of all misbehaving clients.
-    pub(crate) fn close_hostile_clients(&mut self, node: NodeId) {
-        let Some(connections) = self.connections_mut(node) else { return };
-        let hostile = connections.by_id.iter().filter(|(_, connection)| connection.is_hostile());
-        let hostile: Vec<ConnId> = hostile.map(|(conn, _)| *conn).collect();
-        for conn in hostile {
-            self.close_client(node, conn);
-        }
-        self.schedule_iteration(node);
-    }
-
-    /// Removes a client's connection from the process, and closes it in the network.
-    pub(super) fn close_client(&mut self, node: NodeId, conn: ConnId) {
-        let Some(connections) = self.connections_mut(node) else { return };
-        connections.service.on_closed(conn);
-        if let Some(ClientConnection { client: ClientKind::Regular(net_conn), .. }) =
-            connections.by_id.remove(&conn)
-        {
-            connections.by_net_conn.remove(&net_conn);
-            self.net.close(net_conn, self.now, &mut self.queue);
-        }
-    }
-
-    /// Checks the invariants of the service between two turns.
-    pub(super) fn check_service(&mut self, node: NodeId) -> CheckResult {
-        let max_value = self.max_value_bytes as usize;
-        let Some(connections) = self.connections_mut(node) else { return Ok(()) };
-        connections.service.check_invariants();
-        fairness::check_small_requests_get_memory(&connections.service)?;
-        for (conn, connection) in &connections.by_id {
-            let is_read = connection.inbox.is_empty() && connection.decoded.is_empty();
-            ensure!(
-                is_read
-                    || connection.never_finishes_request()
-                    || connections.service.is_waiting(*conn),
-                "nobody is forgotten",
-                "{node} has not read all of {conn}, and will not"
-            );
-        }
-        let (used, limits) =
-            (connections.service.used_bytes(), connections.service.limits().clone());
-        // Small requests and replies need no reservation, so each connection may use some memory
-        // beyond the budget.
-        let per_client = 5 * UNRESERVED_BYTES + 2 * max_value;
-        let limit = limits.memory_bytes + (limits.max_clients + limits.status_only) * per_client;
-        ensure!(
-            used <= limit,
-            "bounded queues (L6)",
-            "clients of {node} use {used} bytes, not {limit}: {}",
-            connections.service.describe_memory()
-        );
-        if connections.service.waits_for_disk() {
-            self.count_event("client: waits for the disk");
-        }
-        Ok(())
-    }
-
-    fn schedule_sweep(&mut self, node: NodeId) {
-        let now = self.now;
-        let host = &mut self.hosts[host_index(node)];
-        let (clock, boot) = (host.clock(now).at, host.boot_count);
-        let soon = clock.after(Micros::new(SWEEP_INTERVAL_MICROS));
-        let next_sweep =
-            host.process.as_ref().and_then(|it| it.connections.service.next_sweep_at(soon));
-        let Some(at) = next_sweep.map(|at: Instant| host.to_sim_time(at).max(now + 1)) else {
-            return;
-        };
-        let Some(process) = &mut host.process else { return };
-        let scheduled_at = process.connections.sweep_at;
-        // Schedule no event if the next turn searches for slow clients anyway.
-        let idle = process.paused_inputs.is_none() && !process.connections.sweep_due;
-        if idle && scheduled_at.is_none_or(|scheduled_at| at < scheduled_at) {
-            process.connections.sweep_at = Some(at);
-            self.queue.push(at, WorldEvent::SweepClients { node, boot });
-        }
-    }
-
-    /// Current load of a process. If the load is too high, the service accepts no more client
-    /// requests.
-    pub(super) fn service_load(&self, node: NodeId) -> NodeBacklog {
-        let host = self.host(node);
-        let Some(process) = &host.process else { return NodeBacklog::default() };
-        NodeBacklog {
-            disk_bytes: usize::try_from(host.disk.queue(DiskFile::Journal).bytes())
-                .unwrap_or(usize::MAX),
-            pending_write_bytes: process.replica.node().pending_write_bytes(),
-            deferred_reads: process.replica.deferred_reads(),
-            is_leaderless: !process.replica.node().is_serving(),
-        }
-    }
-
-    pub(crate) fn connections_mut(&mut self, node: NodeId) -> Option<&mut ClientConnections> {
-        self.hosts[host_index(node)].process.as_mut().map(|process| &mut process.connections)
-    }
-}
+/// Offset that is added to the request ids of watching clients and of clients with a session. These
+/// ids therefore differ from the numbers of planned calls, which other clients use as request ids.
+pub(crate) const INTERNAL_ID_OFFSET: u64 = 1 << 40;

@@ -1,8 +1,10 @@
 //! Calls of clients, with their times and results.
 
-use crate::clients::commands;
-use crate::run::plan::{self, OpKind};
+use super::commands;
+use crate::plan::op::{OpKind, PlannedOp};
 use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::panic;
 use zabkeeper_core::api::{Command, Op, Query, RequestResult, Response};
 use zabkeeper_core::types::{Micros, Operation, Payload, ReadLevel, Revision};
 
@@ -10,7 +12,7 @@ use zabkeeper_core::types::{Micros, Operation, Payload, ReadLevel, Revision};
 #[derive(Clone, Debug)]
 pub struct ClientCall {
     /// Operation of the client, as described in the plan of the run.
-    pub op: plan::PlannedOp,
+    pub op: PlannedOp,
     /// Query of a read. For a write, a query for the written key.
     pub query: Query,
     /// Required freshness of the answer to a read.
@@ -48,7 +50,7 @@ pub struct CallHistory {
 const MAX_STALENESS_MICROS: [u64; 2] = [10_000, 200_000];
 
 /// Required freshness of the answer to an operation.
-const fn read_level(op: &plan::PlannedOp) -> ReadLevel {
+const fn read_level(op: &PlannedOp) -> ReadLevel {
     match op.kind {
         OpKind::LocalGet if op.client % 2 == 1 => {
             let within = Micros::new(MAX_STALENESS_MICROS[op.client as usize / 2 % 2]);
@@ -61,7 +63,7 @@ const fn read_level(op: &plan::PlannedOp) -> ReadLevel {
 
 impl CallHistory {
     /// Creates the calls for these operations.
-    pub fn new(ops: &[plan::PlannedOp]) -> Self {
+    pub fn new(ops: &[PlannedOp]) -> Self {
         let mut history = Self::default();
         for op in ops {
             history.add(op.clone());
@@ -70,7 +72,7 @@ impl CallHistory {
     }
 
     /// Adds a call. Returns its number.
-    pub fn add(&mut self, op: plan::PlannedOp) -> usize {
+    pub fn add(&mut self, op: PlannedOp) -> usize {
         let command = commands::to_command(self.calls.len(), &op);
         let query = commands::to_query(&op);
         self.add_custom(op, query, command)
@@ -78,12 +80,7 @@ impl CallHistory {
 
     /// Adds a call with this query and command, instead of those that `op` describes. Returns the
     /// number of the call.
-    pub fn add_custom(
-        &mut self,
-        op: plan::PlannedOp,
-        query: Query,
-        command: Option<Command>,
-    ) -> usize {
+    pub fn add_custom(&mut self, op: PlannedOp, query: Query, command: Option<Command>) -> usize {
         let id = self.calls.len();
         self.calls.push(ClientCall {
             command: command.map(|command| command.encode()),

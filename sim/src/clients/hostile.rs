@@ -1,17 +1,15 @@
 //! Misbehaving clients. They send nothing, leave requests unfinished, do not read their answers,
 //! arrive in large numbers, or send requests that are small but costly.
 
-use crate::check::CheckResult;
-use crate::clients::commands;
-use crate::run::plan::{Fault, HostileKind, Plan, PlannedFault};
-use crate::world::World;
+use super::commands;
+use crate::plan::Plan;
+use crate::plan::fault::{Fault, HostileKind, PlannedFault};
+use std::fmt::Debug;
 use std::iter;
-use std::net::{IpAddr, Ipv4Addr};
-use zabkeeper_core::api;
 use zabkeeper_core::api::{
-    Command, ExpectedState, Op, ParentPolicy, Path, Query, Step, Txn, Watch, WatchScope,
+    self, Command, ExpectedState, Op, ParentPolicy, Path, Query, Step, Txn, Watch, WatchScope,
 };
-use zabkeeper_core::types::{NodeId, ReadLevel, Revision};
+use zabkeeper_core::types::{ReadLevel, Revision};
 use zabkeeper_proto::client::ClientRequest;
 
 /// Size in bytes of a value that many clients watch. It fits into the quarter of most budgets that
@@ -39,8 +37,8 @@ const DEEP_KEY_WATCHES: [(&str, WatchScope); 5] = [
 /// Misbehaving client.
 #[derive(Clone, Debug)]
 pub struct HostileClient {
-    kind: HostileKind,
-    request_count: u32,
+    pub(crate) kind: HostileKind,
+    pub(crate) request_count: u32,
 }
 
 impl HostileClient {
@@ -189,30 +187,4 @@ pub(crate) fn max_value_bytes(plan: &Plan) -> u64 {
         )
     };
     if plan.faults.iter().any(writes_big) { LARGE_VALUE_BYTES as u64 } else { 0 }
-}
-
-impl World {
-    /// Connects `count` misbehaving clients to a node, each from its own address if
-    /// `distinct_addresses` is true.
-    pub(crate) fn connect_hostile_clients(
-        &mut self,
-        node: NodeId,
-        kind: HostileKind,
-        (count, requests): (u32, u32),
-        distinct_addresses: bool,
-    ) -> CheckResult {
-        if self.quiet_period.is_some()
-            || self.host(node).process.is_none()
-            || self.host(node).is_twin
-        {
-            return Ok(());
-        }
-        self.count_event(&format!("guests: {kind:?}"));
-        for n in 0..count {
-            let [_, _, c, d] = if distinct_addresses { n.to_be_bytes() } else { [0; 4] };
-            let addr = IpAddr::V4(Ipv4Addr::new(10, 9, c, d));
-            self.accept_hostile_client(node, HostileClient { kind, request_count: requests }, addr);
-        }
-        Ok(())
-    }
 }

@@ -1,10 +1,8 @@
 //! Simulated clients: their operations, calls and connections.
 
-pub(crate) mod calls;
 pub mod commands;
 pub mod connections;
 pub mod history;
 pub mod hostile;
 pub mod processes;
-mod serving;
-pub(crate) mod watchers;
+pub(crate) mod transport;

@@ -4,7 +4,7 @@
 
 use super::world::{CommittedEntry, History, Machine, World, WriteOutcome};
 use crate::check::quorum::{has_history, is_quorum, required_memberships};
-use crate::check::{CheckResult, Violation, ensure};
+use crate::violation::{CheckResult, Violation, ensure};
 use zabkeeper_core::types::{Epoch, NodeId, RequestId, Txid};
 use zabkeeper_core::zab::{
     Entry, EntryBody, EpochAck, JournalState, Message, Node, Note, Position, Record, RoleStatus,

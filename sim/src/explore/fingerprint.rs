@@ -5,6 +5,7 @@
 
 use siphasher::sip128::{Hasher128, SipHasher13};
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
 use std::ops::Deref;
 use std::sync::Arc;

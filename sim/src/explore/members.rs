@@ -1,20 +1,20 @@
 //! Searches during which the members of the ensemble change.
 
 use super::fingerprint::Fingerprinted;
-use super::step::machine_index;
+use super::scenario::InitialState;
+use super::step::run_to_initial_state;
 use super::transition::TransitionCache;
-use super::world::{Budget, Machine, World, make_member};
-use super::{InitialState, run_to_initial_state};
+use super::world::{Budget, Machine, World, machine_index, make_member};
 use crate::check::quorum::{has_history, is_quorum};
-use crate::check::{CheckResult, Violation, ensure};
+use crate::violation::{CheckResult, Violation, ensure};
 use std::collections::BTreeSet;
-use std::fmt;
+use std::fmt::{self, Debug};
 use std::str::FromStr;
 use std::sync::Arc;
 use zabkeeper_core::types::{ChangeId, Incarnation, NodeId};
 use zabkeeper_core::zab::{
-    AdminRequest, ChangeRequest, ChangeStep, Event, JoinInfo, MemberKind, Membership, Node,
-    Rejection, TargetRole,
+    AdminRequest, ChangeRequest, ChangeStep, Event, JoinInfo, MemberKind, Membership, Rejection,
+    TargetRole,
 };
 
 /// Maximum number of machines in a search.
@@ -115,13 +115,6 @@ impl VoterChange {
             (budget, self.leader_ticks, self.extra_requests);
         Ok(world)
     }
-}
-
-/// True if this leader must proceed with a membership change, or is no longer a voter and must step
-/// down.
-pub(super) fn has_pending_change(leader: &Node) -> bool {
-    let ensemble = leader.ensemble();
-    ensemble.latest().changes().running().is_some() || !ensemble.is_voter(leader.id())
 }
 
 impl World {

@@ -15,9 +15,9 @@
 //! bugs this can hide.
 
 mod check;
-pub mod command;
 mod fingerprint;
 mod members;
+mod scenario;
 mod search;
 pub mod sessions;
 mod step;
@@ -26,51 +26,15 @@ mod transition;
 mod world;
 
 pub use members::VoterChange;
-pub use search::{EndReason, SearchLimits, SearchStats};
+pub use scenario::{InitialState, Scenario};
+pub use search::{EndReason, SearchLimits, SearchResult, SearchStats};
 pub use world::{Budget, ExtraOrderings};
 
-use crate::check::Violation;
-use crate::run::catch_as_violation;
-use search::{Search, SearchState};
-use step::Step;
+use crate::violation::Violation;
+use search::Search;
+use step::run_to_initial_state;
 use transition::TransitionCache;
 use world::World;
-use zabkeeper_core::mutants::Mutant;
-
-/// Initial state of a search.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
-pub enum InitialState {
-    /// Nodes that have just started with empty disks.
-    Boot,
-    /// An established leader that all other nodes follow.
-    Established,
-}
-
-/// Configuration of a search.
-#[derive(Clone, Copy, Debug)]
-pub struct Scenario {
-    /// Number of nodes.
-    pub nodes: u8,
-    /// Initial state.
-    pub initial_state: InitialState,
-    /// Number of times that each kind of event may happen.
-    pub budget: Budget,
-    /// Additional orders of events that the search tries.
-    pub orderings: ExtraOrderings,
-    /// Bug to inject into the core, if any.
-    pub mutant: Option<Mutant>,
-}
-
-/// Result of a search.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct SearchResult {
-    /// Reason why the search ended.
-    pub end_reason: EndReason,
-    /// Statistics of the search, such as the number of states.
-    pub stats: SearchStats,
-    /// Steps that lead to the violation, one line of text each. Empty if there is no violation.
-    pub trace: Vec<String>,
-}
 
 /// Searches all states. Calls `on_progress` with the progress from time to time. Returns an error
 /// if the initial state cannot be reached.
@@ -117,26 +81,5 @@ fn build_root(scenario: &Scenario) -> Result<World, Violation> {
     let mut world =
         run_to_initial_state(World::empty(scenario.nodes), scenario.initial_state, &cache)?;
     world.budget = scenario.budget;
-    Ok(world)
-}
-
-/// Brings the nodes into the initial state of the search. For [`InitialState::Boot`], only starts
-/// the nodes. For [`InitialState::Established`], takes steps until none is possible. Rotates
-/// through the possible steps, because two nodes could otherwise answer each other's votes
-/// endlessly while no other node runs.
-fn run_to_initial_state(
-    mut world: World,
-    initial_state: InitialState,
-    cache: &TransitionCache,
-) -> Result<World, Violation> {
-    for iteration in 0.. {
-        let steps = world.enabled_steps();
-        let step = match initial_state {
-            InitialState::Boot => steps.iter().find(|step| matches!(step, Step::Start(_))),
-            InitialState::Established => steps.get(iteration % steps.len().max(1)),
-        };
-        let Some(step) = step.copied() else { break };
-        world = catch_as_violation(|| world.successor(step, cache))?;
-    }
     Ok(world)
 }

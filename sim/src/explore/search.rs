@@ -6,8 +6,9 @@
 //! with any number of threads.
 
 use super::fingerprint::fingerprint;
-use crate::check::{CheckResult, Violation};
-use crate::run::catch_as_violation;
+use crate::panics::catch_as_violation;
+use crate::violation::{CheckResult, Violation};
+use std::fmt::{self, Debug};
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 use std::thread;
 
@@ -153,7 +154,7 @@ impl<'a, S: SearchState> Search<'a, S> {
         (EndReason::Exhausted, self.stats(0), Vec::new())
     }
 
-    fn stats(&self, frontier: usize) -> SearchStats {
+    pub(super) fn stats(&self, frontier: usize) -> SearchStats {
         SearchStats { states: self.visited.len(), frontier, ..self.stats }
     }
 
@@ -257,5 +258,51 @@ impl Hasher for IdentityHasher {
 
     fn write_u128(&mut self, fingerprint: u128) {
         self.0 = fingerprint as u64;
+    }
+}
+
+/// Result of a search.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SearchResult {
+    /// Reason why the search ended.
+    pub end_reason: EndReason,
+    /// Statistics of the search, such as the number of states.
+    pub stats: SearchStats,
+    /// Steps that lead to the violation, one line of text each. Empty if there is no violation.
+    pub trace: Vec<String>,
+}
+
+impl fmt::Display for SearchResult {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let remaining = self.stats.frontier;
+        match &self.end_reason {
+            EndReason::Exhausted => {
+                write!(f, "exhausted: no other state can be reached; no violation")
+            }
+            EndReason::StateLimitReached => write!(
+                f,
+                "not exhausted: {remaining} states wait to be expanded (--max-states); no violation so far"
+            ),
+            EndReason::Violated(violation) => {
+                writeln!(f, "VIOLATION of {violation}")?;
+                write!(f, "a shortest way there, {} steps:", self.trace.len())?;
+                let mut lines = (1..).zip(&self.trace);
+                lines.try_for_each(|(number, line)| write!(f, "\n{number:>4} {line}"))
+            }
+        }
+    }
+}
+
+impl fmt::Display for SearchStats {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { states, transitions, dead_ends, stuck_states: stuck, depth, .. } = self;
+        write!(
+            f,
+            "{states} states, {transitions} transitions, depth {depth}, {dead_ends} dead ends"
+        )?;
+        match stuck {
+            0 => Ok(()),
+            stuck => write!(f, " ({stuck} without a leader until time passes)"),
+        }
     }
 }

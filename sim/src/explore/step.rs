@@ -1,14 +1,16 @@
 //! Possible steps of a state, and their effects.
 
 use super::fingerprint::Fingerprinted;
-use super::members::has_pending_change;
+use super::scenario::InitialState;
 use super::search::SearchState;
 use super::transition::{MachineInput, TransitionCache};
 use super::world::{
-    Budget, ChannelState, FROZEN_NOW, Link, Machine, World, WorldPools, WriteOutcome,
+    Budget, ChannelState, FROZEN_NOW, Link, Machine, World, WorldPools, WriteOutcome, machine_index,
 };
-use crate::check::{CheckResult, Violation};
+use crate::panics::catch_as_violation;
+use crate::violation::{CheckResult, Violation};
 use std::collections::VecDeque;
+use std::fmt::Debug;
 use std::sync::Arc;
 use zabkeeper_core::types::{ConnId, Instant, NodeId, RequestId, Txid};
 use zabkeeper_core::zab::{
@@ -464,6 +466,30 @@ impl World {
     }
 }
 
-pub(super) fn machine_index(id: NodeId) -> usize {
-    id.get() as usize - 1
+/// Brings the nodes into the initial state of the search. For [`InitialState::Boot`], only starts
+/// the nodes. For [`InitialState::Established`], takes steps until none is possible. Rotates
+/// through the possible steps, because two nodes could otherwise answer each other's votes
+/// endlessly while no other node runs.
+pub(super) fn run_to_initial_state(
+    mut world: World,
+    initial_state: InitialState,
+    cache: &TransitionCache,
+) -> Result<World, Violation> {
+    for iteration in 0.. {
+        let steps = world.enabled_steps();
+        let step = match initial_state {
+            InitialState::Boot => steps.iter().find(|step| matches!(step, Step::Start(_))),
+            InitialState::Established => steps.get(iteration % steps.len().max(1)),
+        };
+        let Some(step) = step.copied() else { break };
+        world = catch_as_violation(|| world.successor(step, cache))?;
+    }
+    Ok(world)
+}
+
+/// True if this leader must proceed with a membership change, or is no longer a voter and must step
+/// down.
+fn has_pending_change(leader: &Node) -> bool {
+    let ensemble = leader.ensemble();
+    ensemble.latest().changes().running().is_some() || !ensemble.is_voter(leader.id())
 }

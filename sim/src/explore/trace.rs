@@ -3,8 +3,8 @@
 use super::step::Step;
 use super::transition::TransitionCache;
 use super::world::World;
+use crate::panics::catch_as_violation;
 use crate::report::describe;
-use crate::run::catch_as_violation;
 use zabkeeper_core::types::ConnId;
 
 /// Describes each step in one line of text. `world` is the state before the first step. The last

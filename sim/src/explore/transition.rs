@@ -5,8 +5,10 @@
 use super::fingerprint::{Fingerprinted, fingerprint};
 use super::world::{BEYOND_ALL_TIMEOUTS, ExtraOrderings, FROZEN_NOW, Machine, node_config};
 use crate::check::quorum::has_history;
-use crate::check::{CheckResult, Violation, ensure};
+use crate::violation::{CheckResult, Violation, ensure};
 use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::hash::Hash;
 use std::sync::{Arc, Mutex};
 use zabkeeper_core::mutants::{self, Mutant};
 use zabkeeper_core::types::{Epoch, Instant, Now, Txid, WallTime, WriteId};

@@ -2,6 +2,7 @@
 
 use super::fingerprint::{Fingerprinted, InternPool};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use zabkeeper_core::types::{
@@ -287,4 +288,8 @@ pub(super) fn node_config(node: NodeId, joined: Option<JoinInfo>) -> Config {
     // progress at the same time.
     config.limits.batch_bytes = 0;
     config
+}
+
+pub(super) fn machine_index(id: NodeId) -> usize {
+    id.get() as usize - 1
 }

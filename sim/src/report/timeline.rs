@@ -21,7 +21,7 @@
 //!
 //! Injected faults have their own lines, which begin with `==`.
 
-use crate::report::trace::{TraceEvent, TraceEventKind};
+use super::trace::{TraceEvent, TraceEventKind};
 use std::fmt::Write;
 
 const COLUMN_WIDTH: usize = 22;
@@ -119,7 +119,7 @@ fn note_label(note: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::plan::Plan;
+    use crate::plan::Plan;
     use crate::run::run;
 
     #[test]

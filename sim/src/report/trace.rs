@@ -1,6 +1,7 @@
 //! Trace of a run: a hash to compare runs and, on request, text to read.
 
-use crate::report::view::record::Recording;
+use super::view::record::Recording;
+use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
 
 /// Hasher with a fixed algorithm, so that hashes can be stored and compared later.

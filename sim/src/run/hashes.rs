@@ -1,9 +1,9 @@
 //! Recorded trace hashes of some seeds. The same seed must give the same run on every machine, in
 //! debug and release builds. After a change that affects runs, the hashes must be recorded again.
 
-use crate::run::plan::Plan;
-use crate::run::run;
-use crate::run::sweep::{SweepOptions, sweep};
+use super::run;
+use super::sweep::{SweepOptions, sweep};
+use crate::plan::Plan;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Mutex;

@@ -4,8 +4,10 @@
 //! smaller pieces, and shortens the run. If the plan is still long, the search repeats these steps
 //! and tries each smaller plan with several seeds.
 
-use crate::run::plan::Plan;
-use crate::run::{RunReport, run};
+use super::run;
+use crate::plan::Plan;
+use crate::report::RunReport;
+use std::fmt::Debug;
 
 /// The result of shrinking.
 #[derive(Clone, Debug)]

@@ -1,8 +1,9 @@
 //! Sweeps: runs of many seeds on several threads. The runs are independent of each other. Threads
 //! share only the seed counter and the summary.
 
-use crate::run::RunReport;
+use crate::report::RunReport;
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

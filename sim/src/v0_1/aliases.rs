@@ -1,13 +1,23 @@
-//! The former names of public items. Each module here is re-exported, hidden, by its namesake.
+//! The former paths of public items. Each module here is re-exported, hidden, by its namesake.
 
-pub(crate) mod run_options {
-    pub use crate::run::options::SimOptions as Options;
+pub(crate) mod run {
+    #[doc(hidden)]
+    pub mod options {
+        pub use crate::plan::options::SimOptions as Options;
+        pub use crate::plan::options::{
+            ClientOptions, DiskOptions, LimitOptions, NetOptions, TimeoutOptions,
+        };
+    }
+
+    #[doc(hidden)]
+    pub mod service {
+        pub use crate::plan::service::ServiceOptions;
+    }
 }
 
 pub(crate) mod world {
-    pub use crate::world::bandwidth as wide;
-}
-
-pub(crate) mod world_bandwidth {
-    pub use crate::world::bandwidth::Bandwidth as Wide;
+    #[doc(hidden)]
+    pub mod wide {
+        pub use crate::plan::bandwidth::Bandwidth as Wide;
+    }
 }

@@ -1,8 +1,8 @@
 //! The former names of public methods.
 
 use crate::cluster::{Cluster, Failure, Via};
-use crate::run::options::SimOptions;
-use crate::run::service::ServiceOptions;
+use crate::plan::options::SimOptions;
+use crate::plan::service::ServiceOptions;
 use std::time::Duration;
 use zabkeeper_core::service;
 use zabkeeper_core::store::{Answer, Query, Transacted, Txn};

@@ -2,115 +2,17 @@
 //! command has one answer, and keys exist as long as their session. In addition, the search uses
 //! the checks of [`crate::check::sessions`].
 
-use super::world::{Proposal, Replica, World};
-use crate::check::sessions::{AppliedEntry, SessionChecker};
-use crate::check::{CheckResult, ensure};
+use super::history::{ApplyOutcome, Proposal};
+use super::world::{Replica, World};
+use crate::check::sessions::AppliedEntry;
+use crate::violation::{CheckResult, ensure};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use zabkeeper_core::api::{
-    Attachment, Command, Effect, Owner, Path, Query, Response, SessionCommand, SessionError,
-    SessionSeq,
-};
+use zabkeeper_core::api::{Command, Effect, Owner, Path, Query, Response, SessionError};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::Store;
-use zabkeeper_core::types::{Digest, Epoch, Revision, SessionId, Txid, WallTime};
+use zabkeeper_core::types::{Epoch, Revision, SessionId, Txid, WallTime};
 use zabkeeper_core::zab::{Entry, EntryBody, Position};
-
-/// Results of committed entries, recorded when the first replica applies them.
-#[derive(Clone, Debug, Default)]
-pub(super) struct History {
-    outcomes: Vec<ApplyOutcome>,
-    /// Attachments of the session in order, each with the number of commands that were executed
-    /// before it. A client gets a new attachment each time it attaches the session.
-    attachments: Vec<(Attachment, u64)>,
-    /// Answer to each command of the session, and the revision of the entry that executed the
-    /// command.
-    first_results: BTreeMap<(SessionId, u64), (Revision, Response)>,
-    session_checker: SessionChecker,
-}
-
-/// Result of an entry.
-#[derive(Clone, PartialEq, Debug)]
-struct ApplyOutcome {
-    answer: Response,
-    /// Revision of the entry that executed the command. This is an earlier entry if the command had
-    /// already been executed.
-    executed_at: Revision,
-    /// Digest of the state after the entry.
-    digest: Digest,
-}
-
-impl History {
-    /// Attachments of the session in order, each with the number of commands that were executed
-    /// before the client attached the session.
-    pub(super) fn attachments(&self) -> &[(Attachment, u64)] {
-        &self.attachments
-    }
-
-    /// Number of the session's commands whose answers a client may have received.
-    pub(super) fn answered_count(&self) -> u64 {
-        self.first_results.len() as u64
-    }
-
-    /// Records the result of an entry. Call this only when the first replica applies the entry.
-    fn record(
-        &mut self,
-        proposal: &Proposal,
-        applied: &AppliedEntry<'_>,
-        outcome: ApplyOutcome,
-    ) -> CheckResult {
-        match (&proposal.command, applied.answer) {
-            (Command::Session(SessionCommand::End(attachment)), Response::Session(Ok(_))) => {
-                self.check_session_end(*attachment, applied.entry.revision)?;
-            }
-            (_, Response::Session(Ok(info))) => self.attachments.push((info.attachment, info.last)),
-            (_, Response::Session(Err(_))) => {}
-            (Command::Sequenced(seq, _), _) => self.check_exactly_once(seq, &outcome)?,
-            _ => {}
-        }
-        self.session_checker.on_proposed(applied.entry.txid, proposal.proposed_at);
-        self.session_checker.apply(&proposal.command, applied)?;
-        self.outcomes.push(outcome);
-        Ok(())
-    }
-
-    /// Checks that a successful request to end a session names the session's latest attachment.
-    fn check_session_end(&self, attachment: Attachment, at: Revision) -> CheckResult {
-        let last = self.attachments.last().map_or(attachment, |(last, _)| *last);
-        ensure!(
-            last == attachment,
-            "a session that was attached lives on",
-            "entry {at} ends {} as attached by entry {}, but entry {} has attached it since",
-            attachment.session,
-            attachment.since,
-            last.since
-        );
-        Ok(())
-    }
-
-    /// Checks that only one entry executes a command, and that repetitions of the command get the
-    /// same answer.
-    fn check_exactly_once(&mut self, seq: &SessionSeq, outcome: &ApplyOutcome) -> CheckResult {
-        let key = (seq.attachment.session, seq.sequence);
-        let result = (outcome.executed_at, outcome.answer.clone());
-        let first = self.first_results.entry(key).or_insert_with(|| result.clone());
-        ensure!(
-            first.0 == result.0,
-            "SessionExactlyOnce (24)",
-            "command {} was done by entry {}, and again by entry {}",
-            seq.sequence,
-            first.0,
-            result.0
-        );
-        ensure!(
-            *first == result,
-            "SessionExactlyOnce (24)",
-            "command {} was answered {first:?}, and now {result:?}",
-            seq.sequence
-        );
-        Ok(())
-    }
-}
 
 impl World {
     /// Applies the next entry to a replica. The result must be the same as on all other replicas.

@@ -9,45 +9,18 @@
 //! commands are executed, remembered or refused, and when a leader proposes to end a session.
 
 mod check;
-pub mod command;
+mod history;
+mod scenario;
 mod step;
 mod trace;
 mod world;
 
-use super::{Search, SearchLimits, SearchResult, SearchStats};
-use crate::check::Violation;
-use crate::run::catch_as_violation;
+pub use scenario::{Budget, Scenario};
+
+use super::search::{Search, SearchLimits, SearchResult, SearchStats};
+use crate::panics::catch_as_violation;
+use crate::violation::Violation;
 use world::World;
-use zabkeeper_core::mutants::Mutant;
-
-/// Number of times that each kind of event may happen. The number of steps that commit or apply
-/// entries is not limited.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Budget {
-    /// Number of copies of the session's commands that reach a leader.
-    pub command_copies: u8,
-    /// Number of times that a client takes over the session.
-    pub attaches: u8,
-    /// Number of times that the session times out because the leader hears nothing from the client.
-    pub session_timeouts: u8,
-    /// Number of leader changes.
-    pub leader_changes: u8,
-    /// Number of times that a replica loads a snapshot, or restarts from its state store.
-    pub snapshot_loads: u8,
-}
-
-/// Configuration of a search of sessions.
-#[derive(Clone, Copy, Debug)]
-pub struct Scenario {
-    /// Number of replicas.
-    pub nodes: u8,
-    /// Number of different commands of the session.
-    pub commands: u8,
-    /// Number of times that each kind of event may happen.
-    pub budget: Budget,
-    /// Bug to inject into the core, if any.
-    pub mutant: Option<Mutant>,
-}
 
 /// Searches all states. Calls `on_progress` with the progress from time to time. Returns an error
 /// if the initial state cannot be reached.

@@ -1,9 +1,11 @@
 //! The possible steps of the search, and their effects.
 
-use super::super::search::SearchState;
 use super::check::last_revision;
-use super::world::{Proposal, Replica, World, attach_command, sequenced_command};
-use crate::check::{CheckResult, Violation, ensure};
+use super::history::Proposal;
+use super::world::{Replica, World, attach_command, sequenced_command};
+use crate::explore::search::SearchState;
+use crate::violation::{CheckResult, Violation, ensure};
+use std::fmt::Debug;
 use std::sync::Arc;
 use zabkeeper_core::api::{Command, Query, Response};
 use zabkeeper_core::mutants::{self, Mutant};

@@ -1,9 +1,9 @@
 //! Describes the steps of a trace.
 
-use super::super::search::SearchState;
 use super::step::Step;
 use super::world::World;
-use crate::run::catch_as_violation;
+use crate::explore::search::SearchState;
+use crate::panics::catch_as_violation;
 use zabkeeper_core::mutants::Mutant;
 
 /// Describes each step in one line of text. `world` is the state before the first step. The last

@@ -1,17 +1,18 @@
 //! State of the search: a log, the replicas that apply the log, and what the clients may know.
 
-use super::check::History;
-use super::{Budget, Scenario};
-use crate::check::Violation;
+use super::history::{History, Proposal};
+use super::scenario::{Budget, Scenario};
+use crate::violation::Violation;
+use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use zabkeeper_core::api::{
     Attachment, Command, CreateMode, MIN_SESSION_MILLIS, ParentPolicy, Path, Secret,
-    SessionCommand, SessionSeq, Step as Change, Txn,
+    SessionCommand, SessionSeq, Step, Txn,
 };
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::Store;
-use zabkeeper_core::types::{Payload, SessionId};
+use zabkeeper_core::types::SessionId;
 
 /// Secret with which clients attach to the session.
 const SESSION_SECRET: Secret = Secret::new([7; Secret::BYTES]);
@@ -32,20 +33,6 @@ pub(super) struct World {
     /// Results of committed entries. They are determined by the log and the progress of the
     /// replicas, so states are compared without them.
     pub(super) history: Arc<History>,
-}
-
-#[derive(PartialEq, Eq, Hash, Debug)]
-pub(super) struct Proposal {
-    pub(super) command: Command,
-    pub(super) bytes: Payload,
-    /// Time at which the command was proposed, in microseconds since the session was opened.
-    pub(super) proposed_at: u64,
-}
-
-impl Proposal {
-    pub(super) fn new(command: Command, proposed_at: u64) -> Arc<Self> {
-        Arc::new(Self { bytes: command.encode(), command, proposed_at })
-    }
 }
 
 #[derive(Clone, Debug)]
@@ -107,7 +94,7 @@ pub(super) fn sequenced_command(
     sequence: u64,
     first_unacked: u64,
 ) -> Command {
-    let add = Change::AddSequential {
+    let add = Step::AddSequential {
         parent: Path::parse("jobs").expect("it is a path"),
         prefix: String::new(),
         // The value depends on the attachment, because different clients write different values.

@@ -3,8 +3,10 @@
 pub mod page;
 pub mod record;
 mod shapes;
+mod window;
 
-pub use page::{TimeWindow, render_page};
+pub use page::render_page;
+pub use window::TimeWindow;
 
 #[cfg(test)]
 mod tests;

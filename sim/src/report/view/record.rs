@@ -2,8 +2,9 @@
 
 #![allow(missing_docs, reason = "the names describe the fields")]
 
-use crate::run::plan::PlannedOp;
+use crate::plan::op::PlannedOp;
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use zabkeeper_core::types::{NodeId, Txid, WriteId};
 use zabkeeper_core::zab::{RoleStatus, Status};
 

@@ -1,7 +1,7 @@
 //! SVG shapes of a space-time diagram.
 
-use super::page::TimeWindow;
 use super::record::{MessageRecord, Recording, RequestRecord};
+use super::window::TimeWindow;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use zabkeeper_core::zab::RoleStatus;

@@ -1,8 +1,10 @@
 //! Tests that pages are well-formed, show all recorded data, and run in a browser without errors.
 
-use super::page::{TimeWindow, render_page};
-use crate::run::plan::Plan;
-use crate::run::{RunReport, run};
+use super::page::render_page;
+use super::window::TimeWindow;
+use crate::plan::Plan;
+use crate::report::RunReport;
+use crate::run::run;
 use std::path::PathBuf;
 use std::process::Command;
 

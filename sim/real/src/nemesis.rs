@@ -1,0 +1,548 @@
+//! Storms: periods with many faults. The seed determines which faults are injected, and in which
+//! order. Their effects depend on the machine.
+
+use crate::ensemble::{Ensemble, SMALL_DISK_NODE};
+use crate::flood::{self, Flood};
+use crate::history::History;
+use crate::link_conditions::{CLIENTS_INDEX, LinkConditions, NODE_COUNT};
+use crate::resource_usage::ResourceUsage;
+use std::collections::BTreeMap;
+use std::thread;
+use std::time::{Duration, Instant};
+use zabkeeper_core::types::{Rng, RngExt};
+use zabkeeper_core::zab::{RoleStatus, Status};
+
+/// Maximum time from the end of all faults until clients are served and all nodes agree.
+pub(crate) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(25);
+/// Pause between two checks of the nodes.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Maximum time that the nodes may take to close their client connections after the last request.
+const CONN_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Exit codes of a node whose disk is full: the first if it fails during its start, and the second
+/// if it fails later.
+const DISK_FULL_EXIT_CODES: [i32; 2] = [1, 4];
+
+/// Fault that can be injected into an ensemble.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Fault {
+    Kill,
+    KillLeader,
+    KillAll,
+    Pause,
+    PauseLeader,
+    Partition,
+    CutOffClients,
+    CutConnections,
+    LossyLinks,
+    SlowLinks,
+    SlowDisk,
+    Flood,
+    FullDisk,
+}
+
+const ALL_FAULTS: [Fault; 13] = [
+    Fault::Kill,
+    Fault::KillLeader,
+    Fault::KillAll,
+    Fault::Pause,
+    Fault::PauseLeader,
+    Fault::Partition,
+    Fault::CutOffClients,
+    Fault::CutConnections,
+    Fault::LossyLinks,
+    Fault::SlowLinks,
+    Fault::SlowDisk,
+    Fault::Flood,
+    Fault::FullDisk,
+];
+
+/// Action that ends a fault, or some of its effects.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum HealAction {
+    Start(usize),
+    Resume(usize),
+    OpenLinks,
+    RestoreLinks,
+    ClearFlushDelays,
+    EndFlood,
+    FreeDisk,
+}
+
+/// Injects faults into an ensemble.
+pub(crate) struct Nemesis<'a> {
+    pub(crate) ensemble: &'a mut Ensemble,
+    /// Number of faults of each kind.
+    pub(crate) fault_counts: BTreeMap<String, u64>,
+    /// Log of all faults, with their times.
+    pub(crate) fault_log: Vec<String>,
+    /// Longest time from the end of a storm until clients were served again.
+    pub(crate) max_recovery_time: Duration,
+    /// Resources that the daemons used, and periods in which no client was served.
+    pub(crate) resource_usage: ResourceUsage,
+    floods: Vec<Flood>,
+    history: &'a History,
+    rng: Rng,
+    weights: Vec<u32>,
+    scheduled_heals: BTreeMap<(Instant, u64), HealAction>,
+    baseline_link: LinkConditions,
+    prints_faults: bool,
+    disk_was_full: bool,
+}
+
+impl<'a> Nemesis<'a> {
+    /// Chooses random weights for the kinds of faults. Some kinds get the weight 0 and do not occur
+    /// in the run.
+    pub(crate) fn new(
+        ensemble: &'a mut Ensemble,
+        history: &'a History,
+        rng: &Rng,
+        prints_faults: bool,
+    ) -> Self {
+        let mut rng = rng.split(1000);
+        let mut weights: Vec<u32> = ALL_FAULTS
+            .iter()
+            .map(|_| if rng.chance(750_000) { rng.between(1, 8) as u32 } else { 0 })
+            .collect();
+        weights[0] += 1;
+        let baseline_link = LinkConditions {
+            is_open: true,
+            loss_ppm: 0,
+            duplicate_ppm: 0,
+            max_delay_micros: 0,
+            bytes_per_second: 0,
+            cut_count: 0,
+        };
+        Self {
+            ensemble,
+            fault_counts: BTreeMap::new(),
+            fault_log: Vec::new(),
+            max_recovery_time: Duration::ZERO,
+            resource_usage: ResourceUsage::default(),
+            floods: Vec::new(),
+            history,
+            rng,
+            weights,
+            scheduled_heals: BTreeMap::new(),
+            baseline_link,
+            prints_faults,
+            disk_was_full: false,
+        }
+    }
+
+    /// Starts all nodes, and waits until they serve clients. Injects no faults, because a new
+    /// ensemble forms only while all its nodes are running.
+    pub(crate) fn form_ensemble(&mut self) -> Result<(), String> {
+        for node in 0..NODE_COUNT {
+            self.start(node)?;
+        }
+        self.wait_until("all nodes serve after their first start", Self::are_all_serving)
+    }
+
+    /// Injects faults for the duration `duration`, then ends them all and waits until clients are
+    /// served again.
+    pub(crate) fn run_fault_phase(&mut self, duration: Duration) -> Result<(), String> {
+        self.baseline_link.loss_ppm = self.rng.between(0, 300_000) as u32;
+        self.baseline_link.duplicate_ppm = self.rng.between(0, 200_000) as u32;
+        self.baseline_link.max_delay_micros = self.rng.log_uniform(1, 20_000);
+        self.log_event(&format!(
+            "storm: {} % of datagrams lost, {} % doubled, delays of up to {} ms",
+            self.baseline_link.loss_ppm / 10_000,
+            self.baseline_link.duplicate_ppm / 10_000,
+            self.baseline_link.max_delay_micros / 1000
+        ));
+        self.heal(HealAction::RestoreLinks)?;
+        let deadline = Instant::now() + duration;
+        let mut next_fault_at = Instant::now();
+        while Instant::now() < deadline {
+            self.heal_due_and_check()?;
+            if next_fault_at <= Instant::now() {
+                let fault = ALL_FAULTS[self.rng.weighted_index(&self.weights)];
+                self.inject(fault)?;
+                next_fault_at = Instant::now() + self.random_millis(50, 2000);
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+        self.heal_all()
+    }
+
+    /// Ends all faults, and waits until all nodes serve and clients get replies.
+    fn heal_all(&mut self) -> Result<(), String> {
+        self.log_event("clear");
+        self.scheduled_heals.clear();
+        self.ensemble.network.heal_all();
+        self.ensemble.free_disk();
+        self.ensemble.clear_flush_delays();
+        self.floods.clear();
+        for node in 0..NODE_COUNT {
+            self.heal(HealAction::Resume(node))?;
+            self.heal(HealAction::Start(node))?;
+        }
+        let (start, answered_before) = (Instant::now(), self.history.counts().answered);
+        self.wait_until("every node serves, and clients are served, after a storm", |nemesis| {
+            nemesis.are_all_serving() && nemesis.history.counts().answered >= answered_before + 20
+        })?;
+        self.max_recovery_time = self.max_recovery_time.max(start.elapsed());
+        self.sample_usage(false);
+        self.disk_was_full = false;
+        Ok(())
+    }
+
+    /// Waits until all nodes serve and have the same state.
+    pub(crate) fn wait_for_agreement(&mut self) -> Result<(), String> {
+        self.wait_until("all nodes serve and have the same state", |nemesis| {
+            let statuses: Vec<_> =
+                (0..NODE_COUNT).filter_map(|n| nemesis.ensemble.status(n)).collect();
+            let is_same_state = |pair: &[Status]| {
+                (pair[0].applied, pair[0].digest) == (pair[1].applied, pair[1].digest)
+            };
+            nemesis.are_all_serving()
+                && statuses.len() == NODE_COUNT
+                && statuses.windows(2).all(is_same_state)
+        })
+    }
+
+    /// Kills all nodes. Then copies their disks, or restores the copies if `restore` is true.
+    /// Restoring loses acknowledged writes, so the checks must then fail.
+    pub(crate) fn save_or_restore_disks(&mut self, restore: bool) -> Result<(), String> {
+        (0..NODE_COUNT).for_each(|node| self.ensemble.kill(node));
+        let copied = match restore {
+            false => self.ensemble.save_disks(),
+            true => self.ensemble.restore_disks(),
+        };
+        copied.map_err(|error| format!("the disks cannot be copied: {error}"))?;
+        self.log_event(if restore { "all disks put back" } else { "all disks copied" });
+        (0..NODE_COUNT).try_for_each(|node| self.start(node))
+    }
+
+    /// True if one node leads and all others follow it. Compares epochs, because a node that has
+    /// just been resumed may report an outdated role.
+    fn are_all_serving(&self) -> bool {
+        let statuses: Vec<_> =
+            (0..NODE_COUNT).filter_map(|node| self.ensemble.status(node)).collect();
+        let is_leading =
+            |status: &&Status| status.role == RoleStatus::Leading { established: true };
+        let Some(leader) = statuses.iter().find(is_leading) else { return false };
+        statuses.len() == NODE_COUNT
+            && statuses.iter().all(|status| {
+                let follower_role = RoleStatus::Following { leader: leader.node, serving: true };
+                status.current == leader.current
+                    && (status.node == leader.node || status.role == follower_role)
+            })
+    }
+
+    fn wait_until(
+        &mut self,
+        description: &str,
+        is_done: impl Fn(&Self) -> bool,
+    ) -> Result<(), String> {
+        let start = Instant::now();
+        while !is_done(self) {
+            self.heal_due_and_check()?;
+            if start.elapsed() > RECOVERY_TIMEOUT {
+                let mut text =
+                    format!("in vain waited for {RECOVERY_TIMEOUT:?} until {description}");
+                for node in 0..NODE_COUNT {
+                    let status = self.ensemble.status(node);
+                    let status = status.map(|s| (s.role, s.current, s.last, s.applied, s.digest));
+                    text.push_str(&format!("; n{}: {status:?}", node + 1));
+                }
+                return Err(text);
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+        Ok(())
+    }
+
+    /// Ends the faults whose time is over, and checks whether a daemon has exited by itself.
+    fn heal_due_and_check(&mut self) -> Result<(), String> {
+        while let Some(entry) = self.scheduled_heals.first_entry()
+            && entry.key().0 <= Instant::now()
+        {
+            let action = entry.remove();
+            self.heal(action)?;
+        }
+        while let Some((node, status)) = self.ensemble.take_exited_node() {
+            let code = status.code().unwrap_or(-1);
+            if !(node == SMALL_DISK_NODE
+                && self.disk_was_full
+                && DISK_FULL_EXIT_CODES.contains(&code))
+            {
+                let log = std::fs::read_to_string(self.ensemble.log_path(node)).unwrap_or_default();
+                let last_lines: Vec<&str> = log.lines().rev().take(8).collect();
+                let last_lines: String =
+                    last_lines.into_iter().rev().map(|line| format!("\n    {line}")).collect();
+                return Err(format!("n{} ended by itself, with {status}:{last_lines}", node + 1));
+            }
+            self.count_fault(&format!("ended with {code} by a full disk"));
+            self.log_event(&format!("n{} ended with {code}: its disk is full", node + 1));
+            let delay = self.random_millis(50, 1000);
+            self.schedule_heal(delay, HealAction::Start(node));
+        }
+        let quorum = self
+            .ensemble
+            .quorum_fingerprint()
+            .map(|state| (state, self.ensemble.max_flush_delay()));
+        self.resource_usage.track_outage(quorum, self.history.counts().answered, &self.fault_log);
+        match self.history.first_violation() {
+            Some(violation) => Err(violation),
+            None => Ok(()),
+        }
+    }
+
+    fn inject(&mut self, fault: Fault) -> Result<(), String> {
+        match fault {
+            Fault::Kill => {
+                let node = self.rng.below(NODE_COUNT as u64) as usize;
+                self.kill(node, 3000);
+            }
+            Fault::KillLeader => {
+                if let Some(node) = self.leader() {
+                    self.kill(node, 3000);
+                }
+            }
+            Fault::KillAll => {
+                (0..NODE_COUNT).for_each(|node| self.kill(node, 1500));
+                self.count_fault("kill all");
+            }
+            Fault::Pause => {
+                let node = self.rng.below(NODE_COUNT as u64) as usize;
+                self.pause(node);
+            }
+            Fault::PauseLeader => {
+                if let Some(node) = self.leader() {
+                    self.pause(node);
+                }
+            }
+            Fault::Partition => self.partition(),
+            Fault::CutOffClients => {
+                let node = self.rng.below(NODE_COUNT as u64) as usize;
+                let both_directions = self.rng.chance(500_000);
+                self.block_links("clients from", node, |from, to| {
+                    (from == node && to == CLIENTS_INDEX)
+                        || (both_directions && from == CLIENTS_INDEX && to == node)
+                });
+            }
+            Fault::CutConnections => {
+                let node = self.rng.below(NODE_COUNT as u64 + 1) as usize;
+                let affects_all = self.rng.chance(300_000);
+                self.count_fault("cut connections");
+                self.log_event(&format!(
+                    "cut connections of n{}{}",
+                    node + 1,
+                    if affects_all { ", and all others" } else { "" }
+                ));
+                let selects = |from, to| affects_all || from == node || to == node;
+                self.ensemble.network.update_links(selects, |link| link.cut_count += 1);
+            }
+            Fault::LossyLinks => {
+                let lossy = LinkConditions {
+                    loss_ppm: self.rng.between(200_000, 900_000) as u32,
+                    duplicate_ppm: self.rng.between(0, 500_000) as u32,
+                    max_delay_micros: self.rng.log_uniform(10_000, 600_000),
+                    ..self.baseline_link
+                };
+                self.count_fault("squall");
+                self.log_event(&format!("squall: {lossy:?}"));
+                self.set_peer_links(lossy);
+                let duration = self.random_millis(200, 3000);
+                self.schedule_heal(duration, HealAction::RestoreLinks);
+            }
+            Fault::SlowLinks => {
+                let rate = self.rng.log_uniform(30_000, 10_000_000);
+                self.count_fault("slow links");
+                self.log_event(&format!("slow links: {rate} bytes a second"));
+                self.set_peer_links(LinkConditions {
+                    bytes_per_second: rate,
+                    ..self.baseline_link
+                });
+                let duration = self.random_millis(500, 5000);
+                self.schedule_heal(duration, HealAction::RestoreLinks);
+            }
+            Fault::SlowDisk => {
+                if self.ensemble.has_slow_disks() {
+                    let delay = self.random_millis(5, 1000);
+                    let affects_all = self.rng.chance(300_000);
+                    let chosen = self.rng.below(NODE_COUNT as u64) as usize;
+                    self.count_fault("slow disk");
+                    self.log_event(&format!(
+                        "slow disk: {delay:?} a flush, n{}, all: {affects_all}",
+                        chosen + 1
+                    ));
+                    for node in (0..NODE_COUNT).filter(|node| affects_all || *node == chosen) {
+                        let result = self.ensemble.set_flush_delay(node, delay);
+                        result.map_err(|error| format!("slowing a disk: {error}"))?;
+                    }
+                    let duration = self.random_millis(500, 5000);
+                    self.schedule_heal(duration, HealAction::ClearFlushDelays);
+                }
+            }
+            Fault::Flood => {
+                let node = self.rng.below(NODE_COUNT as u64) as usize;
+                let kind = flood::FloodKind::random(&mut self.rng);
+                let clients = self.rng.log_uniform(20, 400) as usize;
+                self.count_fault("flood");
+                self.log_event(&format!("flood: {clients} {kind:?} at n{}", node + 1));
+                self.floods.push(self.ensemble.start_flood(node, kind, clients));
+                let duration = self.random_millis(500, 5000);
+                self.schedule_heal(duration, HealAction::EndFlood);
+            }
+            Fault::FullDisk => {
+                if self.ensemble.has_small_disk() && !self.ensemble.is_disk_full() {
+                    self.disk_was_full = true;
+                    self.count_fault("full disk");
+                    self.log_event(&format!("n{}: disk full", SMALL_DISK_NODE + 1));
+                    self.ensemble.fill_disk().map_err(|e| format!("filling a disk: {e}"))?;
+                    let duration = self.random_millis(500, 8000);
+                    self.schedule_heal(duration, HealAction::FreeDisk);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Records the memory usage of the nodes. Also records their other resources about once a
+    /// minute, and whenever `force` is true. Call this while all nodes serve clients.
+    pub(crate) fn sample_usage(&mut self, force: bool) {
+        let at = Duration::from_micros(self.history.now_micros());
+        self.resource_usage.sample(self.ensemble.sample_usage(at), force);
+    }
+
+    /// Records the resources at the end of the run. Waits briefly until the nodes have closed their
+    /// client connections, because nodes may notice late that the clients are gone.
+    pub(crate) fn sample_final_usage(&mut self) {
+        let deadline = Instant::now() + CONN_CLOSE_TIMEOUT;
+        while Instant::now() < deadline {
+            let at = Duration::from_micros(self.history.now_micros());
+            if self.resource_usage.are_descriptors_closed(&self.ensemble.sample_usage(at)) {
+                break;
+            }
+            thread::sleep(Duration::from_millis(20));
+        }
+        self.sample_usage(true);
+    }
+
+    fn kill(&mut self, node: usize, max_downtime_ms: u64) {
+        if self.ensemble.is_running(node) {
+            self.count_fault("kill -9");
+            self.log_event(&format!("kill n{}", node + 1));
+            self.ensemble.kill(node);
+            let delay = self.random_millis(10, max_downtime_ms);
+            self.schedule_heal(delay, HealAction::Start(node));
+        }
+    }
+
+    fn pause(&mut self, node: usize) {
+        if self.ensemble.is_running(node) {
+            self.count_fault("stop and continue");
+            self.log_event(&format!("stop n{}", node + 1));
+            self.ensemble.pause(node);
+            let delay = self.random_millis(50, 4000);
+            self.schedule_heal(delay, HealAction::Resume(node));
+        }
+    }
+
+    fn partition(&mut self) {
+        let node = self.rng.below(NODE_COUNT as u64) as usize;
+        let other = (node + 1 + self.rng.below(NODE_COUNT as u64 - 1) as usize) % NODE_COUNT;
+        let is_peer_link = |from, to| from != CLIENTS_INDEX && to != CLIENTS_INDEX;
+        match self.rng.below(6) {
+            0 => self.block_links("all paths to and from", node, |from, to| {
+                is_peer_link(from, to) && (from == node || to == node)
+            }),
+            1 => self.block_links("all paths from", node, |from, to| {
+                is_peer_link(from, to) && from == node
+            }),
+            2 => self
+                .block_links("all paths to", node, |from, to| is_peer_link(from, to) && to == node),
+            3 => self.block_links("one path from", node, |from, to| from == node && to == other),
+            4 => self.block_links("both paths to another from", node, |from, to| {
+                (from == node && to == other) || (from == other && to == node)
+            }),
+            _ => self.block_links("everything, also", node, |from, to| from != to),
+        }
+    }
+
+    fn block_links(
+        &mut self,
+        description: &str,
+        node: usize,
+        selects: impl Fn(usize, usize) -> bool,
+    ) {
+        self.count_fault("partition");
+        self.log_event(&format!("closed: {description} n{}", node + 1));
+        self.ensemble.network.update_links(selects, |link| link.is_open = false);
+        let duration = self.random_millis(100, 4000);
+        self.schedule_heal(duration, HealAction::OpenLinks);
+    }
+
+    fn heal(&mut self, action: HealAction) -> Result<(), String> {
+        match action {
+            HealAction::Start(node) if !self.ensemble.is_running(node) => {
+                self.log_event(&format!("start n{}", node + 1));
+                self.start(node)?;
+            }
+            HealAction::Start(_) => {}
+            HealAction::Resume(node) => self.ensemble.resume(node),
+            HealAction::OpenLinks => {
+                self.ensemble.network.update_links(|_, _| true, |link| link.is_open = true)
+            }
+            HealAction::RestoreLinks => self.set_peer_links(self.baseline_link),
+            HealAction::ClearFlushDelays => self.ensemble.clear_flush_delays(),
+            HealAction::EndFlood => drop(self.floods.pop()),
+            HealAction::FreeDisk => self.ensemble.free_disk(),
+        }
+        Ok(())
+    }
+
+    /// Sets the conditions on all network paths between nodes. The paths to clients do not change.
+    fn set_peer_links(&self, conditions: LinkConditions) {
+        self.ensemble.network.update_links(
+            |from, to| from != CLIENTS_INDEX && to != CLIENTS_INDEX,
+            |link| {
+                *link = LinkConditions {
+                    is_open: link.is_open,
+                    cut_count: link.cut_count,
+                    ..conditions
+                }
+            },
+        );
+    }
+
+    fn start(&mut self, node: usize) -> Result<(), String> {
+        self.ensemble
+            .start(node)
+            .map_err(|error| format!("n{} cannot be started: {error}", node + 1))
+    }
+
+    fn leader(&self) -> Option<usize> {
+        (0..NODE_COUNT).find(|node| {
+            let role = self.ensemble.status(*node).map(|status| status.role);
+            matches!(role, Some(RoleStatus::Leading { .. }))
+        })
+    }
+
+    fn random_millis(&mut self, low: u64, high: u64) -> Duration {
+        let millis = match self.rng.chance(500_000) {
+            true => self.rng.between(low, high),
+            false => self.rng.log_uniform(low, high),
+        };
+        Duration::from_millis(millis)
+    }
+
+    fn schedule_heal(&mut self, delay: Duration, action: HealAction) {
+        let tie_breaker = self.rng.next_u64();
+        self.scheduled_heals.insert((Instant::now() + delay, tie_breaker), action);
+    }
+
+    fn count_fault(&mut self, description: &str) {
+        *self.fault_counts.entry(description.to_string()).or_default() += 1;
+    }
+
+    fn log_event(&mut self, description: &str) {
+        let line = format!("{:>9.3} {description}", self.history.now_micros() as f64 / 1e6);
+        if self.prints_faults {
+            println!("{line}");
+        }
+        self.fault_log.push(line);
+    }
+}

@@ -1,0 +1,192 @@
+//! The transport that the production service uses in place of sockets.
+
+use super::connections::{ClientConnection, ClientKind};
+use crate::model::size;
+use std::collections::BTreeMap;
+use zabkeeper_core::api::{Command, Op, Query, RequestResult, Response};
+use zabkeeper_core::replica::Replica;
+use zabkeeper_core::service::{
+    ClientFault, InboundRequest, NextRequest, Reply, SocketReadResult, SocketWriteResult, Transport,
+};
+use zabkeeper_core::store::{Store, request_cost};
+use zabkeeper_core::types::{ConnId, Micros, Rng, RngExt};
+use zabkeeper_core::zab::Status;
+use zabkeeper_proto::client::ClientReply;
+
+/// Work that each check and step of a transaction causes, expressed as a number of bytes. The check
+/// of a turn's work does not use [`request_cost`], because it must notice mistakes there.
+const TXN_ELEMENT_COST_BYTES: usize = 64;
+
+/// Maximum size in bytes of a watch event that may be sent without reserving memory for it.
+const UNRESERVED_EVENT_BYTES: usize = 8 << 10;
+
+/// Simulated transport through which the service of a process reads, writes and closes client
+/// connections.
+pub(crate) struct SimTransport<'a> {
+    pub(crate) connections: &'a mut BTreeMap<ConnId, ClientConnection>,
+    pub(crate) replica: &'a Replica<Store>,
+    /// If set, some randomly chosen calls of `is_out_of_time` return true, as if the time of the
+    /// turn had run out.
+    pub(crate) rng: Option<&'a mut Rng>,
+    pub(crate) changes: Vec<ConnChange>,
+    /// Total work of the requests that the service has taken, and work of the largest one, in
+    /// bytes.
+    pub(crate) work_taken: (usize, usize),
+    /// See [`ClientConnections::deepest_watch`].
+    pub(crate) deepest_watch: &'a mut usize,
+    /// Memory budget of all connections, in bytes.
+    pub(crate) memory_budget: usize,
+    /// True once the service has asked to free unused buffers, as it does while memory is short.
+    pub(crate) memory_was_short: bool,
+    /// Number of watch events sent since the service last checked the time, and the highest value
+    /// that this number has reached.
+    pub(crate) event_counts: (usize, usize),
+    /// Description of the first violation, if any.
+    pub(crate) violation: Option<String>,
+}
+
+/// Change to a client connection that the simulation must handle after the service has run.
+pub(crate) enum ConnChange {
+    /// A reply was sent on a connection of the simulated network.
+    Reply(ConnId, ClientReply),
+    /// A reply waits for a slow client. The simulation must schedule the client's next read.
+    SlowReader(ConnId),
+    /// The service has closed a connection.
+    Closed(ClientConnection, Option<ClientFault>),
+}
+
+impl Transport for SimTransport<'_> {
+    fn read(&mut self, conn: ConnId, max: usize, expected: usize) -> Option<SocketReadResult> {
+        let connection = self.connections.get_mut(&conn)?;
+        let max = if expected > 0 {
+            expected.saturating_sub(connection.partial_bytes).max(1)
+        } else {
+            max
+        };
+        let mut bytes = 0;
+        while bytes < max
+            && let Some(next) = connection.inbox.front()
+        {
+            let total = size::client_op_bytes(&next.op);
+            // The last byte of some requests never arrives.
+            let arrived = total - usize::from(connection.never_finishes_request());
+            let part = (arrived - connection.partial_bytes).min(max - bytes);
+            connection.partial_bytes += part;
+            bytes += part;
+            if connection.partial_bytes < total {
+                break;
+            }
+            connection.partial_bytes = 0;
+            connection.decoded.extend(connection.inbox.pop_front());
+        }
+        Some(SocketReadResult { bytes, has_more: bytes >= max, is_eof: connection.input_closed })
+    }
+
+    fn next_request(&mut self, conn: ConnId) -> NextRequest {
+        let Some(connection) = self.connections.get_mut(&conn) else { return NextRequest::Invalid };
+        let Some(next) = connection.decoded.pop_front() else {
+            let partial = connection.inbox.front().filter(|_| connection.partial_bytes > 0);
+            return NextRequest::Partial(partial.map_or(0, |next| size::client_op_bytes(&next.op)));
+        };
+        let (length, elements) = (size::client_op_bytes(&next.op), size::txn_elements(&next.op));
+        let work = length.max(TXN_ELEMENT_COST_BYTES * elements);
+        self.work_taken = (self.work_taken.0 + work, self.work_taken.1.max(work));
+        if let Op::Read { query: Query::Watch { watch, .. }, .. } = &next.op {
+            *self.deepest_watch = watch.path.segments().count().max(*self.deepest_watch);
+        }
+        let timeout = Micros::millis(u64::from(next.timeout_ms));
+        let bytes = request_cost(length, elements);
+        let op = match &connection.client {
+            ClientKind::Hostile(hostile) if hostile.sends_invalid_requests() => {
+                Err(Box::new(RequestResult::Invalid("no".to_string())))
+            }
+            _ => Ok(next.op),
+        };
+        NextRequest::Request(InboundRequest { id: next.id, timeout, bytes, op })
+    }
+
+    fn reply(&mut self, conn: ConnId, reply: Reply<'_>) -> usize {
+        let bytes = size::result_bytes(reply.result);
+        if reply.is_event && bytes > UNRESERVED_EVENT_BYTES {
+            let used = bytes
+                + self.connections.values().map(ClientConnection::buffered_bytes).sum::<usize>();
+            if used > self.memory_budget {
+                let detail = format!("a change of {bytes} bytes is reported, which makes {used}");
+                self.violation.get_or_insert(detail);
+            }
+        }
+        let Some(connection) = self.connections.get_mut(&conn) else { return 0 };
+        let (Reply { id, result, is_event }, idle) = (reply, connection.outbox.is_empty());
+        self.event_counts.0 += usize::from(is_event);
+        self.event_counts.1 = self.event_counts.1.max(self.event_counts.0);
+        match result {
+            RequestResult::Done { response: Response::Changes(changes), .. } if is_event => {
+                let late_change = changes
+                    .changes
+                    .iter()
+                    .find(|changed| changed.revision <= connection.shown_revision);
+                if let Some(changed) = late_change {
+                    let (change, shown) = (changed.revision, connection.shown_revision);
+                    let detail =
+                        format!("{conn} gets the change {change} after a reply at {shown}");
+                    self.violation.get_or_insert(detail);
+                }
+            }
+            RequestResult::Done { revision, .. } => {
+                connection.shown_revision = connection.shown_revision.max(*revision)
+            }
+            _ => {}
+        }
+        connection.outbox.push_back((ClientReply { id, result: result.clone() }, bytes));
+        connection.outbox_bytes += bytes;
+        if idle && connection.read_rate.is_some() {
+            self.changes.push(ConnChange::SlowReader(conn));
+        }
+        connection.outbox_bytes
+    }
+
+    fn write(&mut self, conn: ConnId) -> Option<SocketWriteResult> {
+        let connection = self.connections.get_mut(&conn)?;
+        if connection.read_rate.is_none() {
+            while let Some((reply, bytes)) = connection.outbox.pop_front() {
+                (connection.drained_bytes, connection.outbox_bytes) =
+                    (connection.drained_bytes + bytes, connection.outbox_bytes - bytes);
+                if let ClientKind::Regular(net_conn) = connection.client {
+                    self.changes.push(ConnChange::Reply(net_conn, reply));
+                }
+            }
+        }
+        Some(SocketWriteResult {
+            bytes: std::mem::take(&mut connection.drained_bytes),
+            unsent: connection.outbox_bytes,
+        })
+    }
+
+    fn buffer_bytes(&mut self, conn: ConnId, trim: bool) -> usize {
+        self.memory_was_short |= trim;
+        self.connections.get(&conn).map_or(0, ClientConnection::buffered_bytes)
+    }
+
+    fn close(&mut self, conn: ConnId, why: Option<ClientFault>) {
+        self.changes.extend(
+            self.connections.remove(&conn).map(|connection| ConnChange::Closed(connection, why)),
+        );
+    }
+
+    fn status(&mut self) -> Status {
+        self.replica.status()
+    }
+
+    fn page_bytes(&mut self, query: &Query) -> usize {
+        self.replica.app().page_bytes(query)
+    }
+
+    fn implicit_key_count(&mut self, command: &Command, enough: usize) -> usize {
+        self.replica.app().implicit_key_count(command, enough)
+    }
+
+    fn is_out_of_time(&mut self) -> bool {
+        self.event_counts.0 = 0;
+        self.rng.as_mut().is_some_and(|rng| rng.chance(100_000))
+    }
+}

@@ -1,0 +1,149 @@
+//! Model of limited bandwidth and large states. Links and disks transfer a limited number of bytes
+//! per second, and processes need time to handle their inputs.
+//!
+//! A state of 100 MB is modelled at a reduced scale. Each simulated byte represents many real
+//! bytes, and the core's limits are divided by the same factor. The core therefore behaves as with
+//! the real sizes.
+
+use super::disk::queue::DiskFile;
+use super::size;
+use crate::plan::bandwidth::transfer_micros;
+use crate::plan::options::SimOptions;
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use zabkeeper_core::types::NodeId;
+
+/// Temporary slowdown of a disk or a link.
+#[derive(Clone, Copy, Debug)]
+struct Slowdown {
+    until: u64,
+    latency: u64,
+    rate: u64,
+}
+
+/// Speed of a disk.
+#[derive(Clone, Debug, Default)]
+pub struct DiskSpeed {
+    limited_from: u64,
+    journal_rate: u64,
+    store_rate: u64,
+    slowdown: Option<Slowdown>,
+}
+
+impl DiskSpeed {
+    /// Returns the disk speed that the options specify.
+    pub fn new(options: &SimOptions) -> Self {
+        let Some(bandwidth) = &options.wide else { return Self::default() };
+        let (journal_rate, store_rate) = (bandwidth.journal_rate, bandwidth.store_rate);
+        Self { limited_from: bandwidth.from, journal_rate, store_rate, slowdown: None }
+    }
+
+    /// Slows down the disk until a given time: each flush takes `latency` microseconds longer, and
+    /// writes at most `rate` bytes per second.
+    pub fn slow_down(&mut self, until: u64, latency: u64, rate: u64) {
+        self.slowdown = Some(Slowdown { until, latency, rate });
+    }
+
+    /// Ends the slowdown of the disk.
+    pub fn end_slowdown(&mut self) {
+        self.slowdown = None;
+    }
+
+    /// Duration of a read of the journal in microseconds. Recent entries are mostly in memory, so a
+    /// slowdown of the disk has no effect.
+    pub fn read_micros(&self, bytes: u64, now: u64) -> u64 {
+        if now < self.limited_from { 0 } else { transfer_micros(bytes, self.journal_rate) }
+    }
+
+    /// Time in microseconds that limited bandwidth and slowdowns add to a flush.
+    pub fn flush_micros(&self, file: DiskFile, bytes: u64, now: u64) -> u64 {
+        let rate = match file {
+            DiskFile::Journal => self.journal_rate,
+            DiskFile::Store => self.store_rate,
+        };
+        let normal = if now < self.limited_from { 0 } else { transfer_micros(bytes, rate) };
+        match self.slowdown.filter(|slow| now < slow.until) {
+            Some(slow) => slow.latency + normal.max(transfer_micros(bytes, slow.rate)),
+            None => normal,
+        }
+    }
+}
+
+/// Bandwidth of the links.
+#[derive(Debug)]
+pub struct LinkSpeeds {
+    scale: u64,
+    limited_from: u64,
+    rate: u64,
+    slowdowns: BTreeMap<(NodeId, NodeId), Slowdown>,
+}
+
+impl LinkSpeeds {
+    /// Returns the link bandwidths that the options specify.
+    pub fn new(options: &SimOptions) -> Self {
+        let bandwidth = options.wide.as_ref();
+        Self {
+            scale: options.scale(),
+            limited_from: bandwidth.map_or(0, |bandwidth| bandwidth.from),
+            rate: bandwidth.map_or(0, |bandwidth| bandwidth.link_rate),
+            slowdowns: BTreeMap::new(),
+        }
+    }
+
+    /// Limits the bandwidth from one node to another to `rate` bytes per second until a given time.
+    pub fn slow_down(&mut self, from: NodeId, to: NodeId, until: u64, rate: u64) {
+        self.slowdowns.insert((from, to), Slowdown { until, latency: 0, rate });
+    }
+
+    /// Ends all slowdowns. Messages already in transit keep their arrival times.
+    pub fn end_slowdown(&mut self) {
+        self.slowdowns.clear();
+    }
+
+    /// Number of real bytes that a simulated byte represents.
+    pub fn scale(&self) -> u64 {
+        self.scale
+    }
+
+    /// True if the bandwidth from one node to another is limited at the time `now`.
+    pub fn is_slow(&self, from: NodeId, to: NodeId, now: u64) -> bool {
+        let slow = self.slowdowns.get(&(from, to)).is_some_and(|slow| now < slow.until);
+        slow || self.rate > 0 && now >= self.limited_from
+    }
+
+    /// Duration of a message's transfer in microseconds, if it starts at the time `now`.
+    pub fn send_micros(&self, from: NodeId, to: NodeId, bytes: u64, now: u64) -> u64 {
+        let normal_rate = if now < self.limited_from { 0 } else { self.rate };
+        let slow = self.slowdowns.get(&(from, to)).filter(|slow| now < slow.until);
+        let rate = match (normal_rate, slow.map_or(0, |slow| slow.rate)) {
+            (0, rate) | (rate, 0) => rate,
+            (normal_rate, slow) => normal_rate.min(slow),
+        };
+        transfer_micros(size::unscaled(bytes, 1, self.scale), rate)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_link_delays_messages_by_their_size() {
+        let mut links = LinkSpeeds::new(&SimOptions::fault_free(2));
+        let (a, b) = (NodeId::new(1), NodeId::new(2));
+        assert_eq!(links.send_micros(a, b, 1_000, 5), 0, "no limit");
+        links.slow_down(a, b, 1_000_000, 1_000);
+        assert_eq!(links.send_micros(a, b, 500, 10), 500_000);
+        assert_eq!(links.send_micros(b, a, 500, 20), 0, "the other direction is free");
+        assert_eq!(links.send_micros(a, b, 500, 1_000_000), 0, "it was for a while");
+    }
+
+    #[test]
+    fn a_slow_disk_delays_writes_by_their_size() {
+        let mut speed = DiskSpeed::new(&SimOptions::fault_free(1));
+        assert_eq!(speed.flush_micros(DiskFile::Store, 1_000_000, 0), 0);
+        speed.slow_down(10, 5_000, 1_000_000);
+        assert_eq!(speed.flush_micros(DiskFile::Store, 1_000, 0), 6_000);
+        assert_eq!(speed.flush_micros(DiskFile::Store, 1_000, 10), 0);
+    }
+}

@@ -1,0 +1,11 @@
+//! State of the simulated machines, disks and network, and the events that change it.
+
+pub mod bandwidth;
+pub mod codec;
+pub mod disk;
+pub mod event;
+pub mod host;
+pub mod net;
+pub mod queue;
+pub mod quiet_period;
+pub mod size;

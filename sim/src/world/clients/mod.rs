@@ -1,0 +1,7 @@
+//! Runs the clients, and the service with which each node answers them.
+
+mod calls;
+mod connections;
+mod driver;
+mod serving;
+mod watchers;

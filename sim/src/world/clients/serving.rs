@@ -1,0 +1,330 @@
+//! Client I/O of a simulated process. A *turn* corresponds to one iteration of the production event
+//! loop: it reads requests, passes them to the replica and writes replies.
+
+use crate::clients::connections::{ClientConnections, ClientKind};
+use crate::clients::transport::{ConnChange, SimTransport};
+use crate::model::codec;
+use crate::model::event::WorldEvent;
+use crate::model::host::{Process, host_index};
+use crate::model::net::pipe::Packet;
+use crate::plan::bandwidth::transfer_micros;
+use crate::violation::{CheckResult, Violation, ensure};
+use crate::world::World;
+use zabkeeper_core::api::{Command, Effect, Query, Response, Txn, TxnResult};
+use zabkeeper_core::mutants::{self, Mutant};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::replica::{ClientRequest, Input, Request};
+use zabkeeper_core::service::{InboundRequest, NodeBacklog, Service};
+use zabkeeper_core::store::Store;
+use zabkeeper_core::types::{ConnId, EntryMeta, Instant, Micros, NodeId, Revision};
+use zabkeeper_core::zab::Event;
+use zabkeeper_proto::client::ClientReply;
+
+/// Number of request bytes that count as one unit of work. The work of a turn is limited.
+const BYTES_PER_WORK_UNIT: usize = 512;
+/// Number of watch events by which a turn may exceed its limit, because it does not check the limit
+/// after every event.
+const EVENT_LIMIT_SLACK: usize = 64;
+
+impl World {
+    /// Calls `action` with the service of a process and its connections, then carries out and
+    /// checks the effects.
+    pub(crate) fn with_service<T>(
+        &mut self,
+        node: NodeId,
+        action: impl FnOnce(&mut Service, Instant, &mut SimTransport<'_>) -> T,
+    ) -> Result<Option<T>, Violation> {
+        let has_small_limits = self.plan.options.service.is_some();
+        let now = self.now;
+        let host = &mut self.hosts[host_index(node)];
+        let clock = host.clock(now).at;
+        let rng = has_small_limits.then_some(&mut host.rng);
+        let Some(Process { connections, replica, .. }) = &mut host.process else { return Ok(None) };
+        let ClientConnections { service, by_id: connections, deepest_watch, .. } = connections;
+        let (changes, violation) = (Vec::new(), None);
+        let (work_taken, memory_budget) = ((0, 0), service.limits().memory_bytes);
+        let mut transport = SimTransport {
+            connections,
+            replica,
+            rng,
+            changes,
+            work_taken,
+            deepest_watch,
+            memory_budget,
+            memory_was_short: false,
+            event_counts: (0, 0),
+            violation,
+        };
+        let result = action(service, clock, &mut transport);
+        let SimTransport { changes, work_taken, event_counts: (_, max_events), violation, .. } =
+            transport;
+        if let Some(detail) = violation {
+            return Err(Violation::new(
+                "changes are reported in time and within the budget",
+                detail,
+            ));
+        }
+        // A turn may exceed its limits, because it always completes the request or the watches that
+        // it has begun to handle.
+        let ((work_taken, largest), batch) = (work_taken, service.limits().work_per_iteration);
+        let is_evicted = |change: &&ConnChange| matches!(change, ConnChange::Closed(_, Some(_)));
+        let requests = 2 + 2 * changes.iter().filter(is_evicted).count();
+        let (work, limit) = (
+            work_taken / BYTES_PER_WORK_UNIT,
+            2 * batch + requests * (2 + largest / BYTES_PER_WORK_UNIT),
+        );
+        ensure!(work <= limit, "the work of a turn is limited", "{node} took {work}, not {limit}");
+        let limit = batch + EVENT_LIMIT_SLACK;
+        ensure!(
+            max_events <= limit,
+            "the work of a turn is limited",
+            "{node} sent {max_events} events at once"
+        );
+        for changes in changes {
+            match changes {
+                ConnChange::Reply(net_conn, reply) => self.send_reply(net_conn, reply),
+                ConnChange::SlowReader(conn) => self.schedule_slow_read(node, conn),
+                ConnChange::Closed(connection, why) => {
+                    self.on_client_closed(node, &connection, why)?
+                }
+            }
+        }
+        Ok(Some(result))
+    }
+
+    /// Passes the changes of an applied command to the watches of a process. Checks that the work
+    /// to find the watches depends on the depth of the watches, not on the depth of the changed
+    /// keys.
+    pub(crate) fn notify_watches(
+        &mut self,
+        node: NodeId,
+        at: Revision,
+        effects: &[Effect],
+    ) -> CheckResult {
+        let Some(connections) = self.connections_mut(node) else { return Ok(()) };
+        let searches =
+            mutants::count_watch_searches(|| connections.service.on_applied(at, effects));
+        // Each change needs at most one search for its key, one for each level down to the deepest
+        // watch, and one for the root.
+        let (changes, levels) = (effects.len(), connections.deepest_watch);
+        ensure!(
+            searches <= changes * (levels + 2),
+            "the work of a turn is limited",
+            "{node} searched its watches {searches} times for {changes} changes, although no watch \
+             is more than {levels} levels deep"
+        );
+        if searches > 0 && effects.last().is_some_and(|it| it.path().segments().count() > 100) {
+            self.count_event("watch: a deep key has changed");
+        }
+        Ok(())
+    }
+
+    fn send_reply(&mut self, net_conn: ConnId, reply: ClientReply) {
+        let reply = if self.plan.options.codec { codec::round_trip_reply(reply) } else { reply };
+        self.net.send_packet(net_conn, Packet::Reply(Box::new(reply)), self.now, &mut self.queue);
+    }
+
+    /// Runs a turn of a node's client service: reads requests, passes them to the replica and
+    /// writes replies.
+    pub(crate) fn serve_clients(&mut self, node: NodeId) -> CheckResult {
+        let (now, load, boot) = (self.now, self.service_load(node), self.host(node).boot_count);
+        let host = &mut self.hosts[host_index(node)];
+        let clock = host.clock(now).at;
+        let Some(process) = &mut host.process else { return Ok(()) };
+        if !std::mem::take(&mut process.connections.iteration_scheduled) {
+            return Ok(());
+        }
+        process.connections.next_iteration_at = now + 1;
+        for call in std::mem::take(&mut process.connections.local_calls) {
+            let op = &self.history.calls[call].op;
+            let timeout = Micros::new(op.timeout);
+            let request = InboundRequest {
+                id: call as u64,
+                timeout,
+                bytes: 0,
+                op: Ok(self.history.op_with_revision(call)),
+            };
+            self.trace.record_diagram(|view| view.on_request_arrived(now, call));
+            let Process { connections, replica, .. } = process;
+            connections.service.submit_local(clock, request, || replica.status());
+        }
+        self.with_service(node, |service, now, transport| {
+            read_requests(service, now, load, transport)
+        })?
+        .transpose()?;
+        self.submit_requests(node)?;
+        if self.is_running(node, boot) {
+            self.with_service(node, |service, now, transport| {
+                service.write_replies(now, transport)
+            })?;
+            self.answer_local_calls(node);
+            self.maybe_sweep(node)?;
+            self.check_service(node)?;
+            self.schedule_iteration(node);
+        }
+        Ok(())
+    }
+
+    /// Passes requests from the service to the replica.
+    fn submit_requests(&mut self, node: NodeId) -> CheckResult {
+        let now = self.now;
+        let host = self.host_mut(node);
+        let (boot, clock) = (host.boot_count, host.clock(now));
+        let Some(process) = &mut host.process else { return Ok(()) };
+        process.replica.keep_alive(clock, process.connections.service.take_keepalives());
+        let cancelled = process.connections.service.take_cancelled();
+        let mut requests = process.connections.service.take_requests();
+        let ClientConnections { service, large_deletions: deletions, .. } =
+            &mut process.connections;
+        deletions.on_requests_started(service, process.replica.app(), &requests)?;
+        if mutants::is_enabled(Mutant::JudgeAtArrival) {
+            let next = process.replica.status().revision.next();
+            evaluate_checks_early(process.replica.app(), next, &mut requests);
+        }
+        for request in &requests {
+            let origin = process.connections.service.request_origin(request.ticket);
+            // Before the service lists keys, it may have to wait until the replica's state is fresh
+            // enough. For this purpose, it sends the replica a query that returns nothing. Such a
+            // query belongs to no simulated call.
+            let is_barrier = |request: &Request<Query>| {
+                matches!(request, Request::Read { query: Query::Sessions { limit: 0, .. }, .. })
+            };
+            let origin = origin.filter(|_| !is_barrier(&request.request));
+            let call = origin.and_then(|(conn, id)| process.connections.call_of(conn, id));
+            process.pending_requests.insert(request.ticket, call);
+        }
+        for request_id in &cancelled {
+            process.pending_requests.remove(request_id);
+            process.cancelled_requests.insert(*request_id);
+        }
+        if !cancelled.is_empty() {
+            self.step(node, Input::Event(Event::Forget(cancelled)))?;
+        }
+        if self.is_running(node, boot) && !requests.is_empty() {
+            self.record_requests_to_refuse(node, &requests);
+            self.step(node, Input::Requests(requests))?;
+        }
+        Ok(())
+    }
+
+    /// Passes results to callers that use the process directly, without a client connection.
+    fn answer_local_calls(&mut self, node: NodeId) {
+        while let Some((call, result)) =
+            self.connections_mut(node).and_then(|conns| conns.service.next_local_reply())
+        {
+            let call = call as usize;
+            let client = self.history.calls[call].op.client;
+            if let Some(delay) = self.net.client_delay(client, node, false) {
+                let result = Box::new(result);
+                self.queue.push(self.now + delay, WorldEvent::CallResult { call, result });
+            }
+        }
+    }
+
+    /// Schedules the end of a slow client's next read.
+    fn schedule_slow_read(&mut self, node: NodeId, conn: ConnId) {
+        let (now, boot) = (self.now, self.host(node).boot_count);
+        let Some(connection) =
+            self.connections_mut(node).and_then(|connections| connections.by_id.get(&conn))
+        else {
+            return;
+        };
+        let rate = connection.read_rate.filter(|rate| *rate > 0);
+        if let Some(((_, bytes), rate)) = connection.outbox.front().zip(rate) {
+            let at = now + transfer_micros(next_chunk_bytes(*bytes, rate) as u64, rate);
+            self.queue.push(at, WorldEvent::SlowClientRead { node, boot, conn });
+        }
+    }
+
+    /// Handles a slow client that has read an answer or a piece of one.
+    pub(crate) fn on_slow_client_read(
+        &mut self,
+        node: NodeId,
+        boot: u64,
+        conn: ConnId,
+    ) -> CheckResult {
+        if !self.is_running(node, boot) {
+            return Ok(());
+        }
+        let Some(connections) = self.connections_mut(node) else { return Ok(()) };
+        let Some(connection) = connections.by_id.get_mut(&conn) else { return Ok(()) };
+        let Some(((_, remaining), rate)) = connection.outbox.front_mut().zip(connection.read_rate)
+        else {
+            return Ok(());
+        };
+        let chunk = next_chunk_bytes(*remaining, rate);
+        *remaining -= chunk;
+        let is_complete = *remaining == 0;
+        (connection.drained_bytes, connection.outbox_bytes) =
+            (connection.drained_bytes + chunk, connection.outbox_bytes - chunk);
+        if is_complete
+            && let Some((reply, _)) = connection.outbox.pop_front()
+            && let ClientKind::Regular(net_conn) = connection.client
+        {
+            self.send_reply(net_conn, reply);
+        }
+        if let Some(connections) = self.connections_mut(node) {
+            connections.service.on_writable(conn);
+        }
+        self.schedule_slow_read(node, conn);
+        self.schedule_iteration(node);
+        Ok(())
+    }
+}
+
+/// Lets a service read requests. Checks that it starts no large transaction while many steps are in
+/// progress, unless memory is short.
+fn read_requests(
+    service: &mut Service,
+    now: Instant,
+    load: NodeBacklog,
+    transport: &mut SimTransport<'_>,
+) -> CheckResult {
+    let before = service.txn_steps_in_flight();
+    service.read_requests(now, load, transport);
+    let after = service.txn_steps_in_flight();
+    // A closed connection makes room for others.
+    let has_closed =
+        transport.changes.iter().any(|change| matches!(change, ConnChange::Closed(..)));
+    ensure!(
+        before <= 2 * service.limits().work_per_iteration
+            || after <= before
+            || transport.memory_was_short
+            || has_closed,
+        "the transactions in progress are limited",
+        "{before} steps were in progress, and now {after} are"
+    );
+    Ok(())
+}
+
+/// Number of bytes that a client reads next from an answer with `remaining` bytes remaining. The
+/// client reads a large answer in pieces, as from a socket.
+fn next_chunk_bytes(remaining: usize, rate: u64) -> usize {
+    const MIN_CHUNK_BYTES: u64 = 1 << 10;
+    remaining.min((rate / 50).max(MIN_CHUNK_BYTES) as usize)
+}
+
+/// Planted bug: evaluates the conditions of transactions when they arrive, instead of when they are
+/// applied.
+fn evaluate_checks_early(tree: &Store, revision: Revision, requests: &mut [ClientRequest<Query>]) {
+    let resolve = |txn: Txn| {
+        let checks = Txn { checks: txn.checks, ..Txn::default() };
+        let meta = EntryMeta { revision, ..EntryMeta::default() };
+        let answer = tree.clone().apply(meta, &Command::Txn(checks).encode());
+        let checks_passed = matches!(answer, Response::Txn(TxnResult { checks_passed: true, .. }));
+        let then = if checks_passed { txn.then } else { txn.otherwise };
+        Command::Txn(Txn { then, ..Txn::default() })
+    };
+    for request in requests {
+        let Request::Write(body) = &mut request.request else { continue };
+        match Command::decode(body) {
+            Ok(Command::Txn(txn)) => *body = resolve(txn).encode(),
+            Ok(Command::Sequenced(seq, command)) => {
+                if let Command::Txn(txn) = *command {
+                    *body = Command::Sequenced(seq, Box::new(resolve(txn))).encode();
+                }
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Start of a process, which recovers the data on its disk and restores its replica.
+
+use crate::clients::connections::ClientConnections;
+use crate::model::codec;
+use crate::model::host::{Process, host_index};
+use crate::rng::{RngStream, stream_rng};
+use crate::violation::{CheckResult, Violation};
+use crate::world::World;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use zabkeeper_core::replica::Replica;
+use zabkeeper_core::types::{BootToken, NodeId, Version, VersionRange};
+use zabkeeper_core::zab::{HaltReason, MIN_RECONFIG_LEVEL};
+
+impl World {
+    /// Starts the process of a node. Does nothing if the machine has been started since this start
+    /// was scheduled, if the node halted after its disk was lost or replaced, or if it is not a
+    /// member.
+    pub(crate) fn start_process(&mut self, node: NodeId, boot: u64) -> CheckResult {
+        let now = self.now;
+        let seed = stream_rng(self.plan.seed, RngStream::Boot)
+            .split(u64::from(node.get()))
+            .split(boot)
+            .next_u64();
+        let limits = self.plan.options.service_limits();
+        // Until the ensemble has formed, a node restarts with the same software release. The first
+        // log entry records a feature level that all nodes support. A node that restarted with an
+        // older release might never be able to accept that entry.
+        let formed = self.hosts.iter().any(|host| host.formation_is_durable);
+        let release_boot = if formed { boot + 1 } else { 1 };
+        let release = self.plan.options.codec.then(|| match formed && self.has_spares() {
+            // The members can change only if all nodes support the feature level
+            // `MIN_RECONFIG_LEVEL`.
+            true => VersionRange::upto(MIN_RECONFIG_LEVEL),
+            false => codec::random_versions(self.plan.seed, node, release_boot),
+        });
+        // A node cannot take part if its release does not support the highest proposed feature
+        // level. In that case, the process starts with a release that supports it.
+        let levels = self.hosts.iter().map(|host| {
+            let log = &host.issued_journal.log;
+            log.membership_at(log.last().txid).level()
+        });
+        let level = levels.max().unwrap_or(Version::FIRST);
+        let host = self.host_mut(node);
+        let is_outside = host.is_spare || host.halt_reason == Some(HaltReason::NotMember);
+        if host.process.is_some()
+            || host.boot_count != boot
+            || host.disk_replaced && host.halt_reason.is_some()
+            || is_outside
+        {
+            return Ok(());
+        }
+        host.boot_count += 1;
+        host.free_space.forget_requests();
+        host.config.versions = match release {
+            Some(release) if release.contains(level) => release,
+            Some(_) => VersionRange::upto(level),
+            None => host.config.versions,
+        };
+        host.resume(now);
+        host.halt_reason = None;
+        host.planned_crash = None;
+        let boot_token = BootToken::new(seed);
+        let begin = host.disk.journal_state.boot_record(node, boot_token);
+        host.disk.journal_state.apply(&begin).map_err(|detail| {
+            Violation::new("storage rules", format!("{node} cannot begin a life: {detail}"))
+        })?;
+        host.issued_journal = host.disk.journal_state.clone();
+        let (recovered, tree) =
+            host.disk.recover().map_err(|detail| Violation::new("state store", detail))?;
+        let clock = host.clock(now);
+        let restored = Replica::restore(host.config.clone(), recovered, tree, seed, clock);
+        let (mut replica, out) = restored
+            .map_err(|error| Violation::new("recovery", format!("{node} cannot start: {error}")))?;
+        replica.share_step_limits();
+        let status = replica.status();
+        host.process = Some(Process {
+            replica,
+            status: status.clone(),
+            paused_inputs: None,
+            tick_at: None,
+            busy_until: 0,
+            queued_inputs: VecDeque::new(),
+            tick_requeued: false,
+            saw_membership: false,
+            last_checkpoint: None,
+            checkpoint_parts: Vec::new(),
+            pending_log_reads: BTreeMap::new(),
+            unpromised_followers: BTreeMap::new(),
+            pending_requests: BTreeMap::new(),
+            cancelled_requests: BTreeSet::new(),
+            connections: ClientConnections::new(limits, node, boot),
+        });
+        self.checks.on_start(&self.hosts[host_index(node)], &status)?;
+        self.trace_event(node.get(), || "starts".to_string());
+        self.after_step(node, out)
+    }
+}

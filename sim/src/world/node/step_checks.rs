@@ -1,0 +1,191 @@
+//! Passes the inputs and outputs of each step to the invariant checks.
+
+use crate::check::bounds::{self, RateLimitedAction};
+use crate::check::epochs::EpochChecker;
+use crate::model::host::{Process, host_index};
+use crate::plan::bandwidth::transfer_micros;
+use crate::report::describe;
+use crate::report::trace::TraceEventKind;
+use crate::violation::{CheckResult, Violation};
+use crate::world::World;
+use zabkeeper_core::api::Query;
+use zabkeeper_core::replica::{ClientRequest, Input, Outputs, Request};
+use zabkeeper_core::store::Store;
+use zabkeeper_core::types::{NodeId, ReadLevel};
+use zabkeeper_core::zab::{Action, Event, Message, Note};
+
+impl World {
+    /// Records which linearizable reads a leader accepts, and which heartbeats its followers
+    /// answer. A later check uses these records to verify that a quorum confirmed each read.
+    pub(super) fn record_read_rounds(&mut self, node: NodeId, input: &Input<Query>) {
+        match input {
+            Input::Event(Event::Received { conn, msg: Message::Pong { epoch, nonce, .. } }) => {
+                self.checks.read_rounds.on_pong(node, *conn, (*epoch, *nonce));
+            }
+            Input::Event(_) => {}
+            Input::Requests(requests) => {
+                let process = self.host(node).process.as_ref();
+                let led_epoch = process.and_then(|process| process.replica.node().leader_epoch());
+                let Some(epoch) = led_epoch else { return };
+                let is_linearizable = |request: &&ClientRequest<Query>| {
+                    let level = ReadLevel::Linearizable;
+                    matches!(&request.request, Request::Read { level: read_level, .. } if *read_level == level)
+                };
+                for request in requests.iter().filter(is_linearizable) {
+                    self.checks.read_rounds.on_read_accepted(request.ticket, self.now, epoch);
+                }
+            }
+        }
+    }
+
+    pub(super) fn check_step(&mut self, node: NodeId, out: &Outputs<Store>) -> CheckResult {
+        let votes = out.actions.iter().filter_map(|action| match action {
+            Action::Notify { vote, .. } => Some(vote),
+            _ => None,
+        });
+        if let Some(vote) = votes.clone().next()
+            && let Some(process) = &self.host(node).process
+        {
+            // Check only votes to all peers, because a reply to a single peer may name an older
+            // candidate. With two members, broadcasts and replies look the same, so nothing is
+            // checked.
+            let members = process.replica.node().ensemble().members().len();
+            if members > 2 && votes.count() + 1 >= members {
+                EpochChecker::check_vote_not_behind(vote, self.checks.log.memberships())?;
+            }
+        }
+        let mut halted = false;
+        for action in &out.actions {
+            if halted && !matches!(action, Action::Note(_)) {
+                let detail = format!("{node} does {action:?} after it halted");
+                return Err(Violation::new("HaltIsFinal (33)", detail));
+            }
+            self.trace.add_to_hash(action);
+            match action {
+                Action::Note(note) => {
+                    match note {
+                        Note::PeerFault { conn, .. } if self.net.is_fake_peer(*conn) => {
+                            self.count_event("a stranger is found out");
+                        }
+                        _ => self.checks.on_note(&self.hosts, node, note)?,
+                    }
+                    self.check_election_needed(node, note)?;
+                    if matches!(note, Note::Looking { .. }) {
+                        self.count_action(node, RateLimitedAction::Election)?;
+                    }
+                    let name = describe::coverage_label(note);
+                    if let (Note::MembershipCommitted(_), Some(process)) =
+                        (note, &mut self.hosts[host_index(node)].process)
+                    {
+                        process.saw_membership = true;
+                    }
+                    self.trigger_armed_fault(node, &name);
+                    self.count_event(&name);
+                    self.trace.record_event(self.now, node.get(), || {
+                        TraceEventKind::Note(describe::note(note))
+                    });
+                }
+                Action::Persist { record, .. } => {
+                    self.checks.on_record_issued(
+                        &self.hosts[host_index(node)],
+                        record,
+                        self.now,
+                    )?;
+                    let applied = self.host_mut(node).issued_journal.apply(record);
+                    applied.map_err(|error| {
+                        let detail = format!("{node} issues {record:?}: {error}");
+                        Violation::new("storage rules", detail)
+                    })?;
+                }
+                Action::Halt(_) => halted = true,
+                _ => {}
+            }
+        }
+        let host = &mut self.hosts[host_index(node)];
+        let Some(process) = &mut host.process else { return Ok(()) };
+        process.replica.check_invariants();
+        let status = process.replica.status();
+        process.status = status;
+        if process.replica.deferred_reads() > 0 {
+            self.count_event("reads put off");
+        }
+        let host = &self.hosts[host_index(node)];
+        let Some(Process { status, .. }) = &host.process else { return Ok(()) };
+        self.trace.add_to_hash(&(status.committed, status.applied, status.digest));
+        let now = self.now;
+        self.trace.record_diagram(|view| view.on_status(now, node, status));
+        self.checks.on_step(&self.hosts, host, status, self.now)?;
+        self.start_new_members();
+        let host = &self.hosts[host_index(node)];
+        let Some(Process { status, .. }) = &host.process else { return Ok(()) };
+        let queues = bounds::queue_sizes(host, status, &self.queue_limits);
+        self.check_queue_sizes(node, queues)
+    }
+
+    /// Checks the sizes of a machine's queues, and the number of bytes in transit to its peers.
+    fn check_queue_sizes(
+        &mut self,
+        node: NodeId,
+        queues: [(&'static str, u64, u64); 3],
+    ) -> CheckResult {
+        let peer = (
+            "bytes for a peer",
+            std::mem::take(&mut self.net.peak_bytes_in_flight),
+            self.queue_limits.peer_bytes,
+        );
+        for (name, bytes, limit) in queues.into_iter().chain([peer]) {
+            self.record_peak(name, bytes * 100 / limit);
+            bounds::check_queue_size(node, name, bytes, limit)?;
+        }
+        Ok(())
+    }
+
+    /// Counts an action whose rate is limited, and checks that the rate is within its limit.
+    pub(crate) fn count_action(&mut self, node: NodeId, action: RateLimitedAction) -> CheckResult {
+        let hostile = self.action_rates.has_forgeries;
+        let mut limit = bounds::max_per_second(action, &self.options_with_spares, hostile);
+        if matches!(action, RateLimitedAction::Dial | RateLimitedAction::Election) {
+            // Each broken connection may cause another election and another connection attempt.
+            limit += self.net.breaks_at(self.now);
+        }
+        let count = self.action_rates.record(node, action, self.now);
+        let name = match action {
+            RateLimitedAction::Datagram if hostile => "datagrams a second among false ones",
+            RateLimitedAction::Datagram => "datagrams a second",
+            RateLimitedAction::Dial => "dials a second",
+            RateLimitedAction::Election => "elections a second",
+            RateLimitedAction::Halt => "halts a second",
+        };
+        self.record_peak(name, count * 100 / limit);
+        bounds::check_rate(node, action, count, limit)
+    }
+
+    /// Checks that no election takes place while slowness is the only fault.
+    fn check_election_needed(&mut self, node: NodeId, note: &Note) -> CheckResult {
+        let bandwidth = self.plan.options.wide.clone();
+        let only_slow =
+            bandwidth.as_ref().is_some_and(|bandwidth| bandwidth.fair && self.now > bandwidth.from)
+                && self.checks.epochs.newest_leader().is_some();
+        let changes_leader = matches!(
+            note,
+            Note::Established { .. } | Note::SteppedDown { .. } | Note::LeftLeader { .. }
+        );
+        if only_slow && changes_leader && self.quiet_period.is_none() {
+            self.count_event("needless election");
+            // If the transfer of a full flow-control window takes longer than the nodes' timeout,
+            // heartbeats behind it may arrive too late. An election is then allowed.
+            let (rate, window) = bandwidth.map_or((0, 0), |bandwidth| {
+                (
+                    bandwidth.link_rate,
+                    self.plan.options.limits.window_bytes as u64 * bandwidth.scale,
+                )
+            });
+            if transfer_micros(window, rate) > self.plan.options.timeouts.sync {
+                return Ok(());
+            }
+            let detail = format!("nothing is worse than slow, but {node}: {note:?}");
+            return Err(Violation::new("no needless election", detail));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,103 @@
+//! Timers of a process, and the end of its pauses.
+
+use crate::check::is_serving;
+use crate::model::disk::queue::DiskFile;
+use crate::model::event::WorldEvent;
+use crate::model::host::host_index;
+use crate::violation::{CheckResult, Violation};
+use crate::world::World;
+use zabkeeper_core::replica::Input;
+use zabkeeper_core::types::{NodeId, RngExt};
+use zabkeeper_core::zab::Event;
+
+/// Additional time in microseconds that a node may need to notice a hung disk.
+const HUNG_DISK_SLACK_MICROS: u64 = 100_000;
+
+impl World {
+    pub(crate) fn on_timer(&mut self, node: NodeId, boot: u64, at: u64) -> CheckResult {
+        if !self.is_running(node, boot) {
+            return Ok(());
+        }
+        let process = self.host_mut(node).process.as_mut();
+        let process = process.expect("a life has a process");
+        if process.tick_at != Some(at) {
+            return Ok(());
+        }
+        process.tick_at = None;
+        self.deliver(node, Event::Tick)?;
+        self.check_hung_journal(node)
+    }
+
+    /// Checks that a node stops serving if its journal hangs. The check allows some delay, because
+    /// the node notices the hang only when its timer fires.
+    fn check_hung_journal(&self, node: NodeId) -> CheckResult {
+        let host = self.host(node);
+        let timeout = self.plan.options.timeouts.disk / 10 * 11 + self.plan.options.tick_late;
+        let Some(process) = &host.process else { return Ok(()) };
+        let idle = process.paused_inputs.is_none() && process.queued_inputs.is_empty();
+        if is_serving(&process.status)
+            && idle
+            && host.is_journal_hung(self.now, timeout + HUNG_DISK_SLACK_MICROS)
+        {
+            let stalled_micros = host.stalled_for(DiskFile::Journal, self.now);
+            let detail = format!("{node} serves, though its disk has hung for {stalled_micros} us");
+            return Err(Violation::new("nobody serves with a hung disk", detail));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn on_resume(&mut self, node: NodeId, boot: u64) -> CheckResult {
+        if !self.is_running(node, boot) {
+            return Ok(());
+        }
+        let now = self.now;
+        let host = self.host_mut(node);
+        host.resume(now);
+        let tick_first = host.rng.chance(500_000);
+        let process = host.process.as_mut().expect("a life has a process");
+        let Some(backlog) = process.paused_inputs.take() else { return Ok(()) };
+        self.trace_event(node.get(), || "goes on".to_string());
+        let tick = Input::Event(Event::Tick);
+        let inputs = match tick_first {
+            true => [vec![tick], backlog].concat(),
+            false => [backlog, vec![tick]].concat(),
+        };
+        self.queue.push(now, WorldEvent::LoopIteration { node, boot });
+        for input in inputs {
+            if self.is_running(node, boot) {
+                self.deliver_input(node, input)?;
+            }
+        }
+        self.schedule_iteration(node);
+        Ok(())
+    }
+}
+
+impl World {
+    pub(super) fn set_timer(&mut self, node: NodeId) {
+        let (now, max_lateness) = (self.now, self.plan.options.tick_late);
+        let host = &mut self.hosts[host_index(node)];
+        let Some(process) = &host.process else { return };
+        let deadline = process.replica.deadline().map(|at| host.to_sim_time(at).max(now + 1));
+        let Some(process) = &mut host.process else { return };
+        // The timer is rescheduled only if it must fire earlier. A timer that fires too early is
+        // harmless, and rescheduling at each step would cost more than the rest of the simulation.
+        let must_reschedule = match (deadline, process.tick_at) {
+            (Some(at), Some(scheduled_at)) => at < scheduled_at,
+            (Some(_), None) => true,
+            (None, _) => false,
+        };
+        if let (true, Some(at)) = (must_reschedule, deadline) {
+            // Timers for work that is due immediately have no random delay.
+            let at = at
+                + if max_lateness > 0 && at > now + 1 {
+                    host.rng.between(0, max_lateness)
+                } else {
+                    0
+                };
+            process.tick_at = Some(at);
+            let boot = host.boot_count;
+            self.queue.push(at, WorldEvent::Timer { node, boot, at });
+        }
+    }
+}

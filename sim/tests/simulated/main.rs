@@ -1,0 +1,6 @@
+//! Tests of the simulated cluster, of arbitrary schedules and of the exhaustive searches.
+
+mod cluster;
+mod explore;
+mod explore_sessions;
+mod schedules;
