@@ -1,10 +1,10 @@
 //! The thread that writes the journal. It writes all waiting records together and flushes them
 //! once.
 
-use super::archive::ArchivePurge;
-use super::fs::JournalFs;
-use super::journal::Journal;
-use super::prealloc::Preallocator;
+use super::journal::archive::ArchivePurge;
+use super::journal::fs::JournalFs;
+use super::journal::prealloc::Preallocator;
+use super::journal::writer::Journal;
 use super::state_worker::StateJob;
 use super::thread::{StorageCompletion, StorageShared};
 use std::sync::Arc;

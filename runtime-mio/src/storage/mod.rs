@@ -20,61 +20,37 @@
 //! writes without blocking the caller. docs/operations.md says how much disk space a directory
 //! needs.
 
-mod archive;
-mod codec;
-mod compaction;
-mod direct_io;
+mod dir;
 mod error;
-mod files;
-mod flush_size;
-mod free_space;
-pub mod fs;
-mod generations;
-mod identity;
-mod items;
 mod journal;
 mod journal_worker;
-mod lock;
-mod manifest;
-mod merge_iter;
-mod offline;
-mod open;
-mod prealloc;
-mod recovery;
-mod reserve;
-mod retry;
-pub mod segment;
-mod segment_head;
-mod sled_fsync;
-mod sled_manifest;
 mod state;
 mod state_worker;
-mod table;
 mod thread;
-mod volatile;
 
-pub use error::{Corruption, OpenError, StorageFailure};
-pub(crate) use files::{absolute_path, create_private_dir, replace_file};
-pub(crate) use free_space::{file_system_bytes, query_free_space};
-pub use generations::Generations;
-pub use items::{Element, StateIter};
-pub use journal::{Journal, JournalOptions};
-pub(crate) use lock::DirLock;
-pub use lock::lock_holder_pid;
-pub(crate) use offline::OfflineDir;
-pub use open::{
+pub(crate) use dir::files::{absolute_path, create_private_dir, replace_file};
+pub(crate) use dir::free_space::{file_system_bytes, query_free_space};
+pub(crate) use dir::lock::DirLock;
+pub use dir::lock::lock_holder_pid;
+pub(crate) use dir::offline::OfflineDir;
+pub use dir::open::{
     BootstrapConfig, DiskStorage, OpenedStorage, Options, StorageContents, open, open_with_fs,
 };
-pub(crate) use open::{
+pub(crate) use dir::open::{
     clear_unless_used, finish_restore, has_node_data, has_unfinished_restore, open_for_restore,
 };
-pub use recovery::inspect_journal;
+pub use error::{Corruption, OpenError, StorageFailure};
+pub use journal::recovery::inspect_journal;
+pub use journal::writer::{Journal, JournalOptions};
+pub use journal::{fs, segment};
+pub use state::generations::Generations;
+pub use state::items::{Element, StateIter};
 pub use thread::{StorageCommand, StorageCompletion, StorageHandle, StorageThread};
 
 #[doc(hidden)]
 pub use crate::v0_1::aliases::storage::*;
 
-pub(crate) use volatile::volatility_reason;
+pub(crate) use dir::volatile::volatility_reason;
 
 #[cfg(test)]
 mod tests;

@@ -2,7 +2,7 @@
 //! not delay the journal.
 
 use super::error::StorageFailure;
-use super::generations::Generations;
+use super::state::generations::Generations;
 use super::thread::{StorageCompletion, StorageShared};
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};

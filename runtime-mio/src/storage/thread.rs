@@ -8,17 +8,17 @@
 //! A third thread creates journal files ahead of time, a fourth reads old log entries for
 //! followers, and a fifth watches the free space and the data directory.
 
-use super::archive::{LogReadRequest, LogReader};
+use super::dir::lock::DirLock;
+use super::dir::open::DiskStorage;
+use super::dir::reserve::{self, ReserveUse};
+use super::dir::retry::{self, RetryScope};
 use super::error::StorageFailure;
-use super::fs::JournalFs;
-use super::generations::NOT_SEALED_ERROR;
+use super::journal::archive::{LogReadRequest, LogReader};
+use super::journal::fs::JournalFs;
+use super::journal::prealloc::preallocator_pair;
 use super::journal_worker::{JournalJob, JournalWorker};
-use super::lock::DirLock;
-use super::open::DiskStorage;
-use super::prealloc::preallocator_pair;
-use super::reserve::{self, ReserveUse};
-use super::retry::{self, RetryScope};
-use super::sled_fsync;
+use super::state::generations::NOT_SEALED_ERROR;
+use super::state::sled_fsync;
 use super::state_worker::{StateJob, run_state_worker};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;

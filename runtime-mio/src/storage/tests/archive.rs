@@ -3,9 +3,11 @@
 
 use super::crash_fs::CrashFs;
 use super::random;
-use crate::storage::archive::{self, ArchivePurge, LogReadRequest, LogReader, archive_name};
-use crate::storage::journal::{Journal, JournalOptions, segment_name};
-use crate::storage::recovery;
+use crate::storage::journal::archive::{
+    self, ArchivePurge, LogReadRequest, LogReader, archive_name,
+};
+use crate::storage::journal::recovery;
+use crate::storage::journal::writer::{Journal, JournalOptions, segment_name};
 use std::path::Path;
 use zabkeeper_core::types::{BootToken, Rng, Txid};
 use zabkeeper_core::zab::{Entry, JournalState, Position, Record, Retention};

@@ -4,11 +4,11 @@ use super::state::{
     ModelChanges, StateModel, assert_state_after_kill, key, new_generations, position, table_names,
     value, write_checkpoint,
 };
-use crate::storage::flush_size::FlushPacer;
-use crate::storage::generations::Generations;
-use crate::storage::manifest::StateMeta;
-use crate::storage::state::{StateStore, TableSeries, generation_name};
-use crate::storage::table::table_name;
+use crate::storage::state::flush_size::FlushPacer;
+use crate::storage::state::generations::Generations;
+use crate::storage::state::manifest::StateMeta;
+use crate::storage::state::store::{StateStore, TableSeries, generation_name};
+use crate::storage::state::table::table_name;
 use std::fs;
 use std::ops::RangeInclusive;
 use std::os::unix::fs::symlink;

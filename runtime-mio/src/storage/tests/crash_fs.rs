@@ -2,8 +2,8 @@
 //! its last flushed version or any later one. Of the unflushed changes to file names, any number of
 //! the latest ones may be lost.
 
-use crate::storage::direct_io::{AlignedWriter, BLOCK_BYTES, BlockFile};
-use crate::storage::fs::{JournalFile, JournalFs};
+use crate::storage::journal::direct_io::{AlignedWriter, BLOCK_BYTES, BlockFile};
+use crate::storage::journal::fs::{JournalFile, JournalFs};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex};

@@ -3,13 +3,13 @@
 
 use super::crash_fs::{CrashFs, DiskImage};
 use super::random;
-use crate::storage::codec;
+use crate::storage::dir::reserve::{self, ReserveUse};
+use crate::storage::dir::retry::RetryScope;
 use crate::storage::error::OpenError;
-use crate::storage::journal::{Journal, JournalOptions, is_spare_name, segment_name};
-use crate::storage::recovery;
-use crate::storage::reserve::{self, ReserveUse};
-use crate::storage::retry::RetryScope;
-use crate::storage::segment::{self, HEADER_BYTES, RecordKind, SegmentHeader};
+use crate::storage::journal::codec;
+use crate::storage::journal::recovery;
+use crate::storage::journal::segment::{self, HEADER_BYTES, RecordKind, SegmentHeader};
+use crate::storage::journal::writer::{Journal, JournalOptions, is_spare_name, segment_name};
 use std::path::Path;
 use std::sync::Arc;
 use zabkeeper_core::types::{BootToken, Epoch, Rng};

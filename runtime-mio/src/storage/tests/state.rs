@@ -3,12 +3,12 @@
 
 use crate::storage::StateIter;
 use crate::storage::error::OpenError;
-use crate::storage::flush_size::FlushPacer;
-use crate::storage::generations::Generations;
-use crate::storage::manifest::StateMeta;
-use crate::storage::merge_iter::MergeIter;
-use crate::storage::state::{StateStore, TableSeries, generation_name};
-use crate::storage::table::{TableMeta, TableWriter, table_name};
+use crate::storage::state::flush_size::FlushPacer;
+use crate::storage::state::generations::Generations;
+use crate::storage::state::manifest::StateMeta;
+use crate::storage::state::merge_iter::MergeIter;
+use crate::storage::state::store::{StateStore, TableSeries, generation_name};
+use crate::storage::state::table::{TableMeta, TableWriter, table_name};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,8 +1,8 @@
 //! Locks a data directory, so that only one process uses it.
 
-use super::error::OpenError;
 use super::files::{is_disk_full, private_open_options};
 use super::retry::retry_on_fd_limit;
+use crate::storage::error::OpenError;
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read};
@@ -57,7 +57,7 @@ impl DirLock {
 
     /// True if `dir` no longer contains this lock file, because the directory was deleted, moved or
     /// replaced. False if the check itself fails, for example with an I/O error.
-    pub(super) fn is_gone_or_replaced(&self, dir: &Path) -> bool {
+    pub(crate) fn is_gone_or_replaced(&self, dir: &Path) -> bool {
         match (fs::metadata(dir.join(LOCK_FILE_NAME)), self.file.metadata()) {
             (Ok(on_disk), Ok(locked)) => file_id(&on_disk) != file_id(&locked),
             (Err(error), _) => error.kind() == io::ErrorKind::NotFound,

@@ -6,12 +6,12 @@
 //! contain all elements of that table. So the merge needs free space only for about one part, and
 //! for the growth of the state.
 
-use super::error::{Corruption, OpenError};
 use super::flush_size::FlushPacer;
-use super::fs::sync_dir;
 use super::merge_iter::MergeIter;
-use super::retry::retry_with_reserve;
 use super::table::{TableMeta, TableReader, TableWriter, table_name};
+use crate::storage::dir::retry::retry_with_reserve;
+use crate::storage::error::{Corruption, OpenError};
+use crate::storage::journal::fs::sync_dir;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::{fs, io};

@@ -1,21 +1,22 @@
 //! Opens a node's data directory, checks it, and initialises it if it is new.
 
-use super::archive::{self, Truncations, parse_archive_name};
-use super::error::{Corruption, OpenError};
 use super::files::{create_private_dir, private_open_options};
-use super::flush_size::FlushPacer;
 use super::free_space::SpaceMonitor;
-use super::fs::{DirFs, JournalFs, drop_page_cache, sync_dir};
-use super::generations::Generations;
-use super::items::StateIter;
-use super::journal::{Journal, JournalOptions, is_spare_name, parse_segment_name};
 use super::lock::DirLock;
-use super::manifest::StateMeta;
 use super::reserve::ReserveUse;
 use super::retry::{RetryScope, retry_on_fd_limit};
-use super::segment_head::HeadRecord;
-use super::state::{StateStore, TableSeries, generation_name};
-use super::{identity, recovery, reserve};
+use super::{identity, reserve};
+use crate::storage::error::{Corruption, OpenError};
+use crate::storage::journal::archive::{self, Truncations, parse_archive_name};
+use crate::storage::journal::fs::{DirFs, JournalFs, drop_page_cache, sync_dir};
+use crate::storage::journal::recovery;
+use crate::storage::journal::segment_head::HeadRecord;
+use crate::storage::journal::writer::{Journal, JournalOptions, is_spare_name, parse_segment_name};
+use crate::storage::state::flush_size::FlushPacer;
+use crate::storage::state::generations::Generations;
+use crate::storage::state::items::StateIter;
+use crate::storage::state::manifest::StateMeta;
+use crate::storage::state::store::{StateStore, TableSeries, generation_name};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
@@ -32,7 +33,7 @@ pub struct Options {
     pub journal: JournalOptions,
     /// Number of bytes that should be free on the file system. On a small file system, an eighth of
     /// its size is enough. If less is free,
-    /// [`Completion::SpaceShort`](super::Completion::SpaceShort) is reported.
+    /// [`Completion::SpaceShort`](crate::storage::Completion::SpaceShort) is reported.
     pub free_bytes: u64,
 }
 
@@ -77,12 +78,12 @@ pub struct OpenedStorage {
     pub joined: Option<JoinInfo>,
 }
 
-/// A data directory open for writing. Its operations block. [`StorageThread`](super::StorageThread)
+/// A data directory open for writing. Its operations block. [`StorageThread`](crate::storage::StorageThread)
 /// runs them in the background.
 pub struct DiskStorage<F: JournalFs = DirFs> {
     pub(crate) journal: Journal<F>,
     pub(crate) generations: Generations,
-    pub(super) space_monitor: SpaceMonitor,
+    pub(crate) space_monitor: SpaceMonitor,
     pub(crate) lock: DirLock,
 }
 

@@ -1,8 +1,8 @@
 //! The catalogue of a stored state: its position, its digest and its list of tables.
 
-use super::codec::{position_from_numbers, position_to_numbers};
-use super::error::{Corruption, OpenError};
 use super::table::TableMeta;
+use crate::storage::error::{Corruption, OpenError};
+use crate::storage::journal::codec::{position_from_numbers, position_to_numbers};
 use std::path::Path;
 use zabkeeper_core::types::Digest;
 use zabkeeper_core::zab::Position;

@@ -1,11 +1,11 @@
 //! Manages the generations of the application's state. A generation is a complete state on disk:
 //! either the current state, or a snapshot that is being received.
 
-use super::error::StorageFailure;
 use super::flush_size::FlushPacer;
 use super::items;
 use super::manifest::StateMeta;
-use super::state::{StateStore, TableSeries};
+use super::store::{StateStore, TableSeries};
+use crate::storage::error::StorageFailure;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zabkeeper_core::types::{Digest, Txid};

@@ -2,8 +2,8 @@
 //! directory in memory that simulates power cuts.
 
 use super::direct_io::{AlignedWriter, BLOCK_BYTES, BlockFile};
-use super::files::{private_open_options, with_path};
-use super::retry::{retry_on_disk_full, retry_on_fd_limit};
+use crate::storage::dir::files::{private_open_options, with_path};
+use crate::storage::dir::retry::{retry_on_disk_full, retry_on_fd_limit};
 use rustix::fs::{Advice, OFlags, fadvise, fcntl_getfl, fcntl_setfl};
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};

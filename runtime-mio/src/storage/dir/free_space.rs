@@ -3,8 +3,8 @@
 //!
 //! Also notices if the data directory is deleted or replaced.
 
-use super::archive::ArchivePurge;
 use super::reserve;
+use crate::storage::journal::archive::ArchivePurge;
 use rustix::fs::statvfs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -79,7 +79,7 @@ pub(crate) fn file_system_bytes(dir: &Path) -> Option<u64> {
 }
 
 /// Decides whether space is short.
-pub(super) struct SpaceMonitor {
+pub(crate) struct SpaceMonitor {
     dir: PathBuf,
     /// The configured number of bytes that should be free.
     min_free_bytes: u64,
@@ -87,18 +87,18 @@ pub(super) struct SpaceMonitor {
 }
 
 impl SpaceMonitor {
-    pub(super) fn new(dir: &Path, min_free_bytes: u64) -> Self {
+    pub(crate) fn new(dir: &Path, min_free_bytes: u64) -> Self {
         Self { dir: dir.to_path_buf(), min_free_bytes, is_short: false }
     }
 
-    pub(super) fn dir(&self) -> &Path {
+    pub(crate) fn dir(&self) -> &Path {
         &self.dir
     }
 
     /// Checks the space regularly until `stop` is closed. Calls `report_shortage` when a shortage
     /// of space begins or ends, and `purge_archive` during a shortage. Fails if `is_dir_lost`
     /// returns true twice in a row.
-    pub(super) fn run(
+    pub(crate) fn run(
         mut self,
         stop: &Receiver<()>,
         is_dir_lost: impl Fn() -> bool,

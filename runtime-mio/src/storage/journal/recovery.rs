@@ -12,17 +12,17 @@
 
 use super::archive::{self, SharedSegmentMap};
 use super::codec;
-use super::error::{Corruption, OpenError};
 use super::fs::{JournalFile, JournalFs};
-use super::journal::{
-    Journal, JournalOptions, SegmentInfo, is_spare_name, mark_truncated_segments,
-    parse_segment_name, segment_name,
-};
-use super::retry::retry_on_disk_full;
 use super::segment::{
     self, HEADER_BYTES, HeaderError, RECORD_ALIGN_BYTES, RecordKind, SegmentHeader,
 };
 use super::segment_head::{HeadRecord, HeadTracker};
+use super::writer::{
+    Journal, JournalOptions, SegmentInfo, is_spare_name, mark_truncated_segments,
+    parse_segment_name, segment_name,
+};
+use crate::storage::dir::retry::retry_on_disk_full;
+use crate::storage::error::{Corruption, OpenError};
 use std::io;
 use std::path::Path;
 use zabkeeper_core::types::{BootToken, Txid};
@@ -48,7 +48,7 @@ pub(crate) struct JournalScan {
 /// Reads the journal in a directory, as recovery would, without changing anything.
 ///
 /// # Errors
-/// Returns the same errors as [`open`](super::open) if the journal cannot be read. `dir` is only
+/// Returns the same errors as [`open`](crate::storage::dir::open) if the journal cannot be read. `dir` is only
 /// used in error messages.
 pub fn inspect_journal<F: JournalFs>(fs: &F, dir: &Path) -> Result<JournalState, OpenError> {
     Ok(scan_journal(fs, dir)?.state)

@@ -13,8 +13,8 @@
 
 use super::codec;
 use super::fs::JournalFs;
-use super::journal::{SegmentInfo, segment_name};
 use super::segment::{self, HEADER_BYTES, JournalId, RecordKind, SegmentHeader};
+use super::writer::{SegmentInfo, segment_name};
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use zabkeeper_core::types::Txid;

@@ -1,7 +1,7 @@
 //! Iterates over the elements of a stored application state: keys with their values.
 
-use super::error::{Corruption, OpenError};
 use super::merge_iter::MergeIter;
+use crate::storage::error::{Corruption, OpenError};
 use zabkeeper_core::types::{Digest, Digester};
 
 /// The digest of one element. If two sets of elements have equal sums of digests, the sets are

@@ -1,15 +1,15 @@
 //! Reads the data directory of a stopped node without changing it.
 
-use super::error::{Corruption, OpenError};
-use super::flush_size::FlushPacer;
-use super::fs::DirFs;
-use super::items::StateIter;
 use super::lock::DirLock;
-use super::manifest::StateMeta;
 use super::open::has_unfinished_restore;
-use super::recovery;
-use super::state::{StateStore, generation_name};
-use super::table::parse_table_name;
+use crate::storage::error::{Corruption, OpenError};
+use crate::storage::journal::fs::DirFs;
+use crate::storage::journal::recovery;
+use crate::storage::state::flush_size::FlushPacer;
+use crate::storage::state::items::StateIter;
+use crate::storage::state::manifest::StateMeta;
+use crate::storage::state::store::{StateStore, generation_name};
+use crate::storage::state::table::parse_table_name;
 use std::fs;
 use std::io;
 use std::os::unix::fs::symlink;

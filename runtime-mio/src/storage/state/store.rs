@@ -13,18 +13,18 @@
 //! atomic write of the catalogue. Tables that are not in the catalogue can be deleted.
 
 use super::compaction::{self, Compaction, CompactionError};
-use super::error::{Corruption, OpenError, StorageFailure};
-use super::files::{create_private_dir, is_disk_full, with_path};
 use super::flush_size::FlushPacer;
-use super::free_space::{FreeSpace, query_free_space};
-use super::fs::sync_dir;
 use super::items::{self, StateIter};
 use super::manifest::{Manifest, StateMeta};
 use super::merge_iter::MergeIter;
-use super::reserve;
-use super::retry::{refill_reserve, retry_on_disk_full, retry_on_fd_limit};
 use super::sled_manifest::SledManifest;
 use super::table::{TableMeta, TableWriter, parse_table_name, table_name};
+use crate::storage::dir::files::{create_private_dir, is_disk_full, with_path};
+use crate::storage::dir::free_space::{FreeSpace, query_free_space};
+use crate::storage::dir::reserve;
+use crate::storage::dir::retry::{refill_reserve, retry_on_disk_full, retry_on_fd_limit};
+use crate::storage::error::{Corruption, OpenError, StorageFailure};
+use crate::storage::journal::fs::sync_dir;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};

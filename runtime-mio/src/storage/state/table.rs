@@ -10,10 +10,10 @@
 //! identifies the whole table. If a [`TableReader`] reaches the end without an error, it has
 //! returned exactly the original content.
 
-use super::error::{Corruption, OpenError};
-use super::files::{private_open_options, with_path};
 use super::flush_size::FlushPacer;
-use super::retry::retry_on_fd_limit;
+use crate::storage::dir::files::{private_open_options, with_path};
+use crate::storage::dir::retry::retry_on_fd_limit;
+use crate::storage::error::{Corruption, OpenError};
 use std::fs::File;
 use std::io::{self, Read};
 use std::ops::Range;
@@ -347,7 +347,7 @@ fn parse_record(chunk: &[u8], offset: usize) -> Option<(Range<usize>, Option<Ran
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::compaction::CompactionError;
+    use crate::storage::state::compaction::CompactionError;
 
     #[test]
     fn read_error_is_a_fatal_compaction_error() {

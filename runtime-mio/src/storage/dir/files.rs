@@ -1,7 +1,7 @@
 //! Creates private files, and adds details to file errors.
 
-use super::fs::sync_dir;
 use super::retry::retry_on_disk_full;
+use crate::storage::journal::fs::sync_dir;
 use rustix::fs::statvfs;
 use std::fmt;
 use std::fs::{DirBuilder, OpenOptions};

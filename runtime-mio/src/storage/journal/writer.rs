@@ -15,12 +15,12 @@
 
 use super::archive::{self, ArchivePurge, SegmentMap, SharedSegmentMap, archive_name};
 use super::codec;
-use super::error::OpenError;
-use super::files::is_disk_full;
 use super::fs::{JournalFile, JournalFs};
-use super::retry::retry_on_disk_full;
 use super::segment::{self, HEADER_BYTES, RecordKind, SegmentHeader};
 use super::segment_head::{HeadRecord, HeadTracker};
+use crate::storage::dir::files::is_disk_full;
+use crate::storage::dir::retry::retry_on_disk_full;
+use crate::storage::error::OpenError;
 use std::path::Path;
 use std::{io, mem};
 use zabkeeper_core::types::Txid;

@@ -11,7 +11,7 @@ type PreallocRequest = (String, u64);
 
 /// The journal thread's handle to a [`PreallocWorker`]. Requests one file at a time, and receives
 /// the file's name once the file is complete and flushed.
-pub(super) struct Preallocator {
+pub(crate) struct Preallocator {
     requests: Sender<PreallocRequest>,
     results: Receiver<io::Result<String>>,
     /// The name of the last file that was requested.
@@ -21,14 +21,14 @@ pub(super) struct Preallocator {
 }
 
 /// Creates, in a separate thread, the files that a [`Preallocator`] requests.
-pub(super) struct PreallocWorker<F> {
+pub(crate) struct PreallocWorker<F> {
     fs: F,
     requests: Receiver<PreallocRequest>,
     results: Sender<io::Result<String>>,
 }
 
 /// Creates a [`Preallocator`] and a [`PreallocWorker`] that are connected by channels.
-pub(super) fn preallocator_pair<F: JournalFs>(fs: F) -> (Preallocator, PreallocWorker<F>) {
+pub(crate) fn preallocator_pair<F: JournalFs>(fs: F) -> (Preallocator, PreallocWorker<F>) {
     let (requests, request_receiver) = channel();
     let (result_sender, results) = channel();
     let preallocator =
@@ -40,7 +40,7 @@ impl Preallocator {
     /// Requests a file. Does nothing while another file is being created, or if the last request
     /// had the same name. Errors do no harm: without a spare file, the journal creates the next
     /// segment itself.
-    pub(super) fn request(&mut self, name: String, size: u64) {
+    pub(crate) fn request(&mut self, name: String, size: u64) {
         if !self.is_pending && self.last_name != name {
             self.last_name.clone_from(&name);
             self.is_pending = self.requests.send((name, size)).is_ok();
@@ -49,7 +49,7 @@ impl Preallocator {
 
     /// The result of the last request. `None` if the file is not complete yet, or if the result was
     /// already returned.
-    pub(super) fn try_take_result(&mut self) -> Option<io::Result<String>> {
+    pub(crate) fn try_take_result(&mut self) -> Option<io::Result<String>> {
         let result = self.results.try_recv().ok()?;
         self.is_pending = false;
         Some(result)
@@ -58,7 +58,7 @@ impl Preallocator {
 
 impl<F: JournalFs> PreallocWorker<F> {
     /// Creates the files that the [`Preallocator`] requests, until the `Preallocator` is dropped.
-    pub(super) fn run(self) {
+    pub(crate) fn run(self) {
         while let Ok((name, size)) = self.requests.recv() {
             let result = self.create_file(&name, size).map(|()| name);
             if self.results.send(result).is_err() {
@@ -81,7 +81,7 @@ impl<F: JournalFs> PreallocWorker<F> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::fs::DirFs;
+    use crate::storage::journal::fs::DirFs;
     use std::fs;
     use std::os::unix::fs::symlink;
 

@@ -12,9 +12,9 @@
 //! As long as the log contains no change, a peer with only one known address counts as a typing
 //! error.
 
-use super::error::{MemberList, OpenError};
 use super::open::BootstrapConfig;
-use super::segment_head::HeadRecord;
+use crate::storage::error::{MemberList, OpenError};
+use crate::storage::journal::segment_head::HeadRecord;
 use std::collections::BTreeSet;
 use std::path::Path;
 use zabkeeper_core::types::NodeId;
@@ -22,7 +22,7 @@ use zabkeeper_core::zab::{Member, Membership};
 
 /// Checks that the directory belongs to the configured node. `members` is the latest membership in
 /// its log.
-pub(super) fn check_identity(
+pub(crate) fn check_identity(
     dir: &Path,
     bootstrap: &BootstrapConfig,
     head: &HeadRecord,

@@ -1,8 +1,8 @@
 //! Reads several tables as one. If several tables contain a key, the newest one overrides the
 //! others.
 
-use super::error::{Corruption, OpenError};
 use super::table::{TableMeta, TableReader, TableRecord};
+use crate::storage::error::{Corruption, OpenError};
 use std::cmp::Ordering;
 use std::path::Path;
 
