@@ -1,14 +1,18 @@
 //! Checks that clients cannot exhaust the resources that a node needs.
+//!
+//! These tests are a program of their own, because their load would disturb the timing of others.
 
-mod server_support;
+#[path = "server/support.rs"]
+mod support;
 
-use server_support::{
-    RawClient, TestEnsemble, encode_request, eventually, local_get_op, set_op, value_of,
-};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
+use support::{
+    RawClient, TestEnsemble, encode_request, eventually, local_get_op, rerun_alone, resident_bytes,
+    set_op, value_of,
+};
 use zabkeeper_core::api::{
     Command, Op, ParentPolicy, Path, Query, Refusal, RejectReason, RequestResult, Response, Step,
     Txn,
@@ -70,7 +74,7 @@ fn idle_clients_over_limit_are_disconnected() {
         RequestResult::Done { response: Response::Status(_), .. }
     ));
     for stream in &mut idle {
-        stream.set_read_timeout(Some(server_support::STEP_TIMEOUT)).unwrap();
+        stream.set_read_timeout(Some(support::STEP_TIMEOUT)).unwrap();
         assert_eq!(stream.read(&mut [0; 1]).unwrap_or(0), 0, "it is closed");
     }
     assert!(matches!(
@@ -131,6 +135,9 @@ fn incomplete_request_times_out() {
 
 #[test]
 fn incomplete_requests_stay_within_the_memory_limit() {
+    if rerun_alone() {
+        return;
+    }
     let ensemble = TestEnsemble::start(1, |config| config.net.clients_memory = 8 << 20);
     let addr = ensemble.addrs[0].request;
     ensemble.set(0, "warm", b"up");
@@ -230,6 +237,9 @@ fn large_recursive_deletes_start_one_after_another() {
 
 #[test]
 fn unread_listings_stay_within_the_memory_limit() {
+    if rerun_alone() {
+        return;
+    }
     let ensemble = TestEnsemble::start(1, |config| {
         config.net.clients_memory = 8 << 20;
         config.net.client_stall = Micros::millis(20_000);
@@ -312,7 +322,7 @@ fn too_large_requests_are_refused_without_disconnecting() {
 fn full_tree_refuses_growth_but_accepts_deletes() {
     let ensemble = TestEnsemble::start(3, |config| config.core.limits.state_bytes = 100 << 10);
     let handle = ensemble.servers[1].handle();
-    let send = |op| handle.execute(op, server_support::STEP_TIMEOUT);
+    let send = |op| handle.execute(op, support::STEP_TIMEOUT);
     let mut stored = 0;
     let result = loop {
         match send(set_op(&format!("dir/{stored}"), &[1; 1 << 10])) {
@@ -343,7 +353,7 @@ fn full_tree_refuses_growth_but_accepts_deletes() {
 fn tree_at_key_limit_accepts_deletes_and_overwrites() {
     let ensemble = TestEnsemble::start(3, |config| config.core.limits.state_elements = 1_000);
     let handle = ensemble.servers[1].handle();
-    let send = |op| handle.execute(op, server_support::STEP_TIMEOUT);
+    let send = |op| handle.execute(op, support::STEP_TIMEOUT);
     let is_done =
         |result| matches!(result, RequestResult::Done { response: Response::Written(Ok(_)), .. });
     let stored =
@@ -453,11 +463,4 @@ fn flood(addr: std::net::SocketAddr, clients: u64, op: &Op, stop: &AtomicBool) {
             }
         }
     }
-}
-
-/// The memory usage of this process, which also runs the nodes.
-fn resident_bytes() -> u64 {
-    let statm = std::fs::read_to_string("/proc/self/statm").unwrap();
-    let pages: u64 = statm.split(' ').nth(1).unwrap().parse().unwrap();
-    pages * 4096
 }

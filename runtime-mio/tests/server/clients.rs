@@ -1,10 +1,8 @@
 //! Checks that no client can disturb other clients.
 
-mod server_support;
-
-use server_support::{
+use crate::support::{
     RawClient, STEP_TIMEOUT, TestEnsemble, addrs_of, encode_request, eventually, local_get_op,
-    membership_of, node_config, set_op, value_of,
+    membership_of, node_config, rerun_alone, resident_bytes, set_op, value_of,
 };
 use socket2::SockRef;
 use std::io::{Read, Write};
@@ -188,6 +186,9 @@ fn answers_larger_than_the_buffer_arrive_completely() {
 
 #[test]
 fn list_pages_are_built_only_as_clients_read_replies() {
+    if rerun_alone() {
+        return;
+    }
     let ensemble = TestEnsemble::start(1, |_| {});
     let mut conn = RawClient::connect(ensemble.addrs[0].request);
     let set_request = |id: u64| encode_request(id, set_op(&format!("dir/{id:04}"), &[7; 1000]));
@@ -241,13 +242,6 @@ fn list_pages_are_built_only_as_clients_read_replies() {
     assert!(growth < 400 << 20, "{growth} bytes for pages that nobody reads");
     drop(non_readers);
     ensemble.stop();
-}
-
-/// The memory usage of this process, which also runs the nodes.
-fn resident_bytes() -> u64 {
-    let statm = std::fs::read_to_string("/proc/self/statm").unwrap();
-    let pages: u64 = statm.split(' ').nth(1).unwrap().parse().unwrap();
-    pages * 4096
 }
 
 #[test]

@@ -1,5 +1,4 @@
 //! Helpers for the storage tests.
-#![allow(dead_code, reason = "no test file uses all of it")]
 
 use std::collections::BTreeMap;
 use std::fs;

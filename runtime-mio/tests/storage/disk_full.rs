@@ -1,14 +1,12 @@
 //! Tests that storage waits for free space, without an error, if other programs fill the disk. The
 //! tests mount small file systems, so they must run as root.
 
-mod storage_common;
-
+use crate::support::*;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
-use storage_common::*;
 use zabkeeper_core::types::{Digest, Txid, WriteId};
 use zabkeeper_core::zab::{Entry, Position, Record};
 use zabkeeper_runtime_mio::storage::{

@@ -5,15 +5,13 @@
 //! The copy contains all flushed data, and any other data that the kernel had already written. The
 //! test needs root and loop devices.
 
-mod storage_common;
-
+use crate::support::*;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 use std::{fs, thread};
-use storage_common::*;
 use zabkeeper_core::types::{Digest, Epoch, Txid, WallTime, WriteId};
 use zabkeeper_core::zab::{
     Checkpoint, Entry, EntryBody, ItemChange, LogBase, Position, Record, Retention,

@@ -1,9 +1,7 @@
 //! Tests of three nodes with real sockets and disks: the nodes form an ensemble, serve clients,
 //! restart, and reject nodes from outside the ensemble.
 
-mod server_support;
-
-use server_support::{
+use crate::support::{
     RawClient, STEP_TIMEOUT, TestEnsemble, addrs_of, counter_value, encode_request, eventually,
     get_op, is_serving, local_get_op, membership_of, node_config, set_op, value_of,
 };

@@ -1,7 +1,7 @@
 //! Runs the example for embedding a node.
 
 #[allow(dead_code, reason = "the test calls what main calls")]
-#[path = "../examples/embedded.rs"]
+#[path = "../../examples/embedded.rs"]
 mod embedded;
 
 #[test]

@@ -1,10 +1,8 @@
 //! Tests that the storage threads wake the event loop when they need more of a checkpoint.
 
-mod storage_common;
-
+use crate::support::*;
 use std::sync::Mutex;
 use std::sync::mpsc::{channel, sync_channel};
-use storage_common::*;
 use zabkeeper_core::types::{Epoch, Txid};
 use zabkeeper_core::zab::Position;
 use zabkeeper_runtime_mio::storage::{StorageCommand, StorageThread};

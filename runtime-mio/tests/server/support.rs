@@ -1,7 +1,7 @@
 //! Helpers for the server tests: ensembles that run inside the test process, and a client that can
 //! send arbitrary bytes.
 
-#![allow(dead_code, reason = "each test file uses its share")]
+#![allow(dead_code, reason = "each of the two test programs uses a part")]
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
@@ -130,7 +130,7 @@ pub(crate) fn is_serving(server: &Server) -> bool {
 pub(crate) fn eventually(description: &str, mut condition: impl FnMut() -> bool) {
     let started_at = Instant::now();
     while !condition() {
-        assert!(started_at.elapsed() < STEP_TIMEOUT, "in vain waited until {description}");
+        assert!(started_at.elapsed() < STEP_TIMEOUT, "timed out waiting until {description}");
         std::thread::sleep(Duration::from_millis(10));
     }
 }
@@ -223,4 +223,27 @@ pub(crate) fn send_until_closed(to: SocketAddr, bytes: &[u8]) -> Vec<u8> {
         assert_eq!(error.kind(), ErrorKind::ConnectionReset);
     }
     rest
+}
+
+/// The memory usage of this process, which also runs the nodes. See [`rerun_alone`].
+pub(crate) fn resident_bytes() -> u64 {
+    let statm = std::fs::read_to_string("/proc/self/statm").unwrap();
+    let pages: u64 = statm.split(' ').nth(1).unwrap().parse().unwrap();
+    pages * 4096
+}
+
+/// Runs the current test again in a process of its own, so that other tests do not count towards its
+/// memory. Returns true once it has passed there. In that process, returns false.
+pub(crate) fn rerun_alone() -> bool {
+    const IS_ALONE: &str = "ZABKEEPER_TEST_ALONE";
+    if std::env::var_os(IS_ALONE).is_some() {
+        return false;
+    }
+    let thread = std::thread::current();
+    let test_name = thread.name().unwrap();
+    let mut command = std::process::Command::new(std::env::current_exe().unwrap());
+    let output = command.args(["--exact", test_name]).env(IS_ALONE, "1").output().unwrap();
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && report.contains(" 1 passed"), "{report}");
+    true
 }

@@ -2,9 +2,7 @@
 //! unsupported versions. The node must close the connection, or ignore the datagram, and count the
 //! error. Stored data and other connections must not be affected.
 
-mod server_support;
-
-use server_support::{
+use crate::support::{
     RawClient, TestEnsemble, encode_request, eventually, get_op, send_until_closed, set_op,
     value_of,
 };

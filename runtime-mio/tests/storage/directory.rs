@@ -1,15 +1,13 @@
 //! Tests of the public interface of a data directory: stored data survives a restart, and damage is
 //! reported.
 
-mod storage_common;
-
+use crate::support::*;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::mpsc::channel;
 use std::thread;
 use std::time::{Duration, Instant};
-use storage_common::*;
 use zabkeeper_core::types::{ConnId, Digest, Epoch, NodeId, Revision, Txid, WriteId};
 use zabkeeper_core::zab::{EpochPromise, LogBase, Position, Record};
 use zabkeeper_runtime_mio::server::ExitReason;
