@@ -1,13 +1,14 @@
 //! Read-only requests of the admin port's HTTP API.
 
-use super::PortState;
+use super::health::{self, require_status};
+use super::leader;
 use super::node::NodeState;
 use super::response::HttpError;
-use super::routes::{QueryParams, require_status};
-use super::{health, leader};
+use super::state::PortState;
 use crate::cluster_status::{self, ClusterStatus};
 use hyper::StatusCode;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,8 +22,13 @@ const MAX_LONG_POLL_SECS: u64 = 30;
 /// Interval at which a waiting request checks for a change.
 const LONG_POLL_INTERVAL: Duration = Duration::from_millis(250);
 const LOCAL_STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of changes and backups that wait for other nodes at the same time.
+pub(super) const MAX_WAITING_REQUESTS: usize = 8;
 /// Maximum time for which a request waits for its turn in [`run_blocking`].
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The query parameters in the URL of a request.
+pub(super) type QueryParams = BTreeMap<String, String>;
 
 /// The status of all nodes, in the format of `zabkeeper status --output json`.
 pub(super) async fn get_status(state: &Arc<PortState>) -> Result<Value, HttpError> {
@@ -51,7 +57,7 @@ pub(super) async fn query_cluster_status(
 pub(super) async fn run_blocking<T: Send + 'static>(
     task: impl FnOnce() -> Result<T, HttpError> + Send + 'static,
 ) -> Result<T, HttpError> {
-    static BLOCKING_PERMITS: Semaphore = Semaphore::const_new(super::MAX_WAITING_REQUESTS);
+    static BLOCKING_PERMITS: Semaphore = Semaphore::const_new(MAX_WAITING_REQUESTS);
     let internal_error = |error| HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, error);
     // Acquiring cannot fail, because the semaphore is never closed.
     let permit = timeout(QUEUE_TIMEOUT, BLOCKING_PERMITS.acquire()).await.map_err(|_| {

@@ -1,9 +1,8 @@
 //! Requests of the admin port's HTTP API that change the members of the ensemble.
 
-use super::PortState;
-use super::api::{long_poll, parse_node_id, run_blocking};
+use super::api::{QueryParams, long_poll, parse_node_id, run_blocking};
 use super::response::HttpError;
-use super::routes::QueryParams;
+use super::state::PortState;
 use crate::admin_client::{AdminClient, AdminError, ChangeIntent, check_retry, plan_change};
 use crate::cluster_status;
 use hyper::StatusCode;

@@ -1,8 +1,9 @@
 //! Serves one HTTP connection, and limits its duration.
 
 use super::response::HttpResponse;
+use super::routes;
 use super::socket::HttpSocket;
-use super::{PortState, routes};
+use super::state::PortState;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;

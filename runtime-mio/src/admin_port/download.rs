@@ -1,9 +1,8 @@
 //! Sends a backup to an HTTP client.
 
-use super::PortState;
-use super::health::check_readiness;
+use super::health::{check_readiness, require_status};
 use super::response::{self, HttpError, HttpResponse};
-use super::routes::require_status;
+use super::state::PortState;
 use crate::backup::{BackupHeader, BackupWriter};
 use crate::server::{CopyError, StateCopy};
 use http_body_util::channel::{Channel, Sender};

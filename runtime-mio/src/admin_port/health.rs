@@ -1,7 +1,9 @@
 //! Health checks: whether a node is alive, and whether it serves clients.
 
 use super::node::NodeState;
+use super::response::HttpError;
 use crate::cluster_status::describe_issue;
+use hyper::StatusCode;
 use std::time::Duration;
 
 /// If a node does not answer for this duration, the liveness check fails, because a restart may
@@ -65,6 +67,19 @@ pub(super) fn check_readiness(node_state: &NodeState) -> HealthCheck {
 }
 
 const STARTING_MESSAGE: &str = "the node is starting, or waits to be added to the ensemble";
+
+/// The status of the node, or the reason why it does not answer.
+pub(super) fn require_status(
+    node_state: &NodeState,
+) -> Result<&zabkeeper_core::zab::Status, HttpError> {
+    match node_state {
+        NodeState::Running(observation) => Ok(&observation.status),
+        _ => {
+            let text = check_readiness(node_state).reasons.join("; ");
+            Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, text))
+        }
+    }
+}
 
 #[cfg(test)]
 mod tests {

@@ -1,10 +1,10 @@
 //! The rates and latencies of requests in the last ten minutes, for the status page.
 
-use super::PortState;
+use super::node::NodeMonitor;
 use crate::metrics::{DurationHistogram, Metrics, Timer};
 use serde_json::{Value, json};
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -50,29 +50,6 @@ impl RateHistory {
     }
 }
 
-/// Regularly samples the rates and latencies of requests, until the port is closed.
-pub(super) async fn run_sampler(state: Arc<PortState>) {
-    let mut ticks = interval(SAMPLE_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut previous: Option<[DurationHistogram; 2]> = None;
-    loop {
-        ticks.tick().await;
-        let Some(running) = state.node.attached_node() else { continue };
-        let current = latency_histograms(&running.handle.metrics());
-        if let Some(previous) = previous.replace(current.clone()) {
-            let [reads, writes] =
-                [0, 1].map(|index| rate_between(&previous[index], &current[index]));
-            let at_ms =
-                SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-            state.history.add(RateSample { at_ms, reads, writes });
-        }
-    }
-}
-
-fn latency_histograms(metrics: &Metrics) -> [DurationHistogram; 2] {
-    [Timer::ClientRead, Timer::ClientWrite].map(|span| metrics.histogram(span))
-}
-
 /// The rate and latency of the requests between two samples.
 fn rate_between(previous: &DurationHistogram, current: &DurationHistogram) -> RequestRate {
     let buckets = current.buckets().zip(previous.buckets());
@@ -92,6 +69,40 @@ fn rate_between(previous: &DurationHistogram, current: &DurationHistogram) -> Re
     RequestRate { per_second: count as f64 / SAMPLE_INTERVAL.as_secs_f64(), p99_ms }
 }
 
+/// Regularly samples the rates and latencies of requests, until the port is closed.
+pub(super) async fn run_sampler(node: &NodeMonitor, history: &RateHistory) {
+    let mut ticks = interval(SAMPLE_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut previous: Option<Latencies> = None;
+    loop {
+        ticks.tick().await;
+        let Some(running) = node.attached_node() else { continue };
+        let current = Latencies::from_metrics(&running.handle.metrics());
+        if let Some(previous) = &previous {
+            history.add(RateSample {
+                at_ms: SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis(),
+                reads: rate_between(&previous.reads, &current.reads),
+                writes: rate_between(&previous.writes, &current.writes),
+            });
+        }
+        previous = Some(current);
+    }
+}
+
+struct Latencies {
+    reads: DurationHistogram,
+    writes: DurationHistogram,
+}
+
+impl Latencies {
+    fn from_metrics(metrics: &Metrics) -> Self {
+        Self {
+            reads: metrics.histogram(Timer::ClientRead),
+            writes: metrics.histogram(Timer::ClientWrite),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -105,7 +116,7 @@ mod tests {
                 .for_each(|_| metrics.record_duration(Timer::ClientRead, Micros::millis(millis)));
         };
         record(1_000, 100);
-        let [previous, _] = latency_histograms(&metrics);
+        let previous = Latencies::from_metrics(&metrics).reads;
         assert_eq!(
             rate_between(&previous, &previous),
             RequestRate { per_second: 0.0, p99_ms: None }
@@ -113,7 +124,7 @@ mod tests {
         record(2, 99);
         record(500, 1);
         let RequestRate { per_second, p99_ms } =
-            rate_between(&previous, &latency_histograms(&metrics)[0]);
+            rate_between(&previous, &Latencies::from_metrics(&metrics).reads);
         assert_eq!(per_second, 20.0);
         assert!(p99_ms.is_some_and(|millis| (2.0..2.3).contains(&millis)), "{p99_ms:?}");
     }

@@ -1,8 +1,8 @@
 //! Asks the leader for the members, on behalf of requests that only read.
 
-use super::PortState;
 use super::node::{AttachedNode, NodeState};
 use super::response::HttpError;
+use super::state::PortState;
 use crate::admin_client::AdminClient;
 use hyper::StatusCode;
 use std::pin::pin;

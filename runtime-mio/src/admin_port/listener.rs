@@ -3,8 +3,8 @@
 //! The port never stops accepting. At the limit, a new connection replaces an old one, so that a
 //! health check gets its answer whatever the other connections do.
 
-use super::PortState;
 use super::connection::{self, EvictionProtection};
+use super::state::PortState;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -31,28 +31,27 @@ mod response;
 mod routes;
 mod safe_to_stop;
 mod socket;
+mod state;
 
-use crate::cluster_status::ClusterStatus;
 use crate::config::AdminConfig;
 use crate::server::Handle;
 use access::AccessControl;
+use api::MAX_WAITING_REQUESTS;
 use history::RateHistory;
 use lookup::SharedLookup;
 use node::NodeMonitor;
 use socket2::SockRef;
+use state::PortState;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use tokio::runtime;
 use tokio::sync::oneshot;
-use zabkeeper_core::zab::Membership;
 
 /// If the backlog is full, a health check loses seconds until its machine tries to connect again.
 /// The port accepts this number of connections in less than two seconds.
 const ACCEPT_BACKLOG: i32 = 1024;
-/// Maximum number of changes and backups that wait for other nodes at the same time.
-const MAX_WAITING_REQUESTS: usize = 8;
 /// Health checks must never wait for a thread. So there is one for each waiting request, for a
 /// backup on each connection, for the observation of the node, and for each [`SharedLookup`].
 /// Threads are started only when they are needed.
@@ -65,16 +64,6 @@ pub struct AdminPort {
     state: Arc<PortState>,
     stop_sender: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
-}
-
-/// The data that all requests share.
-#[derive(Debug)]
-struct PortState {
-    node: NodeMonitor,
-    history: RateHistory,
-    access: AccessControl,
-    cluster_status: SharedLookup<ClusterStatus>,
-    leader_members: SharedLookup<Arc<Membership>>,
 }
 
 impl AdminPort {
@@ -104,7 +93,9 @@ impl AdminPort {
         let (stop_sender, stopped) = oneshot::channel();
         let thread_state = Arc::clone(&state);
         let thread = thread::Builder::new().name("admin port".to_owned()).spawn(move || {
-            runtime.spawn(history::run_sampler(Arc::clone(&thread_state)));
+            let sampled = Arc::clone(&thread_state);
+            runtime
+                .spawn(async move { history::run_sampler(&sampled.node, &sampled.history).await });
             runtime.spawn(listener::serve(listener, thread_state));
             // Wait until the `AdminPort` is dropped. That drops the channel's sender, so `stopped`
             // returns an error.

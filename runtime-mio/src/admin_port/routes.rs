@@ -1,12 +1,12 @@
 //! The paths of the admin port.
 
-use super::node::NodeState;
+use super::api::{self, QueryParams};
 use super::response::{self, HttpError, HttpResponse};
-use super::{PortState, api, changes, download, health, prometheus, safe_to_stop};
+use super::state::PortState;
+use super::{changes, download, health, prometheus, safe_to_stop};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::{Body, Incoming};
 use hyper::{Method, Request, StatusCode};
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,9 +21,6 @@ pub(super) const PROBE_PATHS: [&str; 4] = ["/livez", "/readyz", "/metrics", "/v1
 /// All paths. The error message for an unknown path lists them.
 const KNOWN_PATHS: &str = "/, /metrics, /livez, /readyz, /v1/openapi.json, /v1/status, /v1/health, \
                      /v1/history, /v1/topology, /v1/tasks, /v1/changes, /v1/safe-to-stop, /v1/backup";
-
-/// The query parameters in the URL of a request.
-pub(super) type QueryParams = BTreeMap<String, String>;
 
 pub(super) async fn route_request(
     state: &Arc<PortState>,
@@ -94,19 +91,6 @@ pub(super) async fn route_request(
 fn health_response(health: &health::HealthCheck) -> HttpResponse {
     let status = if health.passed { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     response::plain_text(status, health.to_text())
-}
-
-/// The status of the node, or the reason why it does not answer.
-pub(super) fn require_status(
-    node_state: &NodeState,
-) -> Result<&zabkeeper_core::zab::Status, HttpError> {
-    match node_state {
-        NodeState::Running(observation) => Ok(&observation.status),
-        _ => {
-            let text = health::check_readiness(node_state).reasons.join("; ");
-            Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, text))
-        }
-    }
 }
 
 async fn read_body(body: Incoming) -> Result<Vec<u8>, HttpError> {

@@ -1,10 +1,9 @@
 //! `/v1/safe-to-stop`: whether the other nodes could elect a leader and accept writes if some nodes
 //! stopped.
 
-use super::PortState;
-use super::api::{parse_node_id, query_cluster_status, run_blocking};
+use super::api::{QueryParams, parse_node_id, query_cluster_status, run_blocking};
 use super::response::HttpError;
-use super::routes::QueryParams;
+use super::state::PortState;
 use crate::admin_client::connectivity::{ClusterView, for_each_node, probe};
 use hyper::StatusCode;
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! Creates the data directory for a new ensemble with a given state.
 
-use super::RestoreFailure;
+use super::error::RestoreFailure;
 use crate::config::ServerConfig;
 use crate::storage::{self, BootstrapConfig, OpenError};
 use std::collections::BTreeMap;
@@ -121,4 +121,16 @@ pub(super) fn create_data_dir(
     store.close().map_err(|error| write_error(error.to_string()))?;
     storage::finish_restore(&config.data_dir).map_err(RestoreFailure::Open)?;
     Ok((cluster, at.revision))
+}
+
+/// The ensemble that was created from a backup or from stopped nodes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct RestoredEnsemble {
+    /// The new id of the ensemble, chosen at random.
+    pub cluster: ClusterId,
+    /// Number of keys, including the root.
+    pub keys: usize,
+    /// The revision at which the new ensemble begins.
+    pub revision: Revision,
 }

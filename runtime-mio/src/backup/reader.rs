@@ -1,7 +1,8 @@
 //! Reads and checks backups.
 
-use super::writer::block_checksum;
-use super::{BackupError, BackupHeader, BackupTrailer, FILE_MAGIC, MAX_BLOCK_BYTES};
+use super::error::BackupError;
+use super::format::{BackupTrailer, FILE_MAGIC, MAX_BLOCK_BYTES, block_checksum};
+use super::header::BackupHeader;
 use std::io::{ErrorKind, Read};
 use zabkeeper_core::types::Payload;
 use zabkeeper_core::zab::SnapshotItem;

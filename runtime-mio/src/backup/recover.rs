@@ -1,7 +1,8 @@
 //! Creates a new ensemble from the nodes that remain after a majority was lost for good.
 
-use super::create::{InitialState, check_dir_unused, create_data_dir};
-use super::{RestoreFailure, RestoredEnsemble, StoppedNode, StoppedNodeError};
+use super::create::{InitialState, RestoredEnsemble, check_dir_unused, create_data_dir};
+use super::error::RestoreFailure;
+use super::stopped_node::{StoppedNode, StoppedNodeError};
 use crate::config::ServerConfig;
 use std::collections::BTreeMap;
 use std::fmt;

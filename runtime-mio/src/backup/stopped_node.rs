@@ -1,6 +1,6 @@
 //! The data directory of a stopped node, read without changing it.
 
-use super::restore::list_all_keys;
+use super::keys::list_all_keys;
 use crate::server::{StartError, load_state};
 use crate::storage::{OfflineDir, OpenError, has_node_data};
 use std::fmt;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use zabkeeper_core::api::{Command, Path};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::Store;
-use zabkeeper_core::types::{ConnId, EntryMeta, Revision, WallTime};
-use zabkeeper_core::zab::Member;
+use zabkeeper_core::types::{ConnId, EntryMeta, NodeId, Revision, WallTime};
+use zabkeeper_core::zab::{Member, Membership};
 
 /// A backup of a state with one key.
 fn backup_with_value(value: &str) -> Vec<u8> {

@@ -1,6 +1,7 @@
 //! Writes backups.
 
-use super::{BackupHeader, BackupTrailer, FILE_MAGIC};
+use super::format::{BackupTrailer, FILE_MAGIC, block_checksum};
+use super::header::BackupHeader;
 use zabkeeper_core::zab::SnapshotItem;
 
 /// Encodes a backup, block by block.
@@ -54,13 +55,6 @@ impl BackupWriter {
         out.extend_from_slice(content);
         self.offset += 9 + content.len() as u64;
     }
-}
-
-/// The checksum of a block. It covers the block's offset in the file, so that missing and repeated
-/// blocks are detected.
-pub(super) fn block_checksum(kind: u8, length: [u8; 4], offset: u64, content: &[u8]) -> u32 {
-    let prefix = [&[kind][..], &length, &offset.to_le_bytes()].concat();
-    crc32c::crc32c_append(crc32c::crc32c(&prefix), content)
 }
 
 fn to_json(value: &impl serde::Serialize) -> Vec<u8> {

@@ -1,16 +1,14 @@
 //! Addresses in configuration files.
 
+use super::error::{ConfigError, ConfigErrorKind};
+use super::fields::HOST_FIELDS;
 use super::json::{JsonValue, ObjectFields};
-use super::{ConfigError, ConfigErrorKind, HOST_FIELDS, ServerConfig};
 use std::net::IpAddr;
 
-impl ServerConfig {
-    /// Checks an address `host:port` of a node, and returns it in the normalised form in which
-    /// addresses are compared. The error says what is wrong.
-    pub fn normalize_node_address(text: &str) -> Result<String, &'static str> {
-        let (host, port) = split_host_port(text.trim())?;
-        Ok(format!("{}:{port}", host.to_ascii_lowercase()))
-    }
+/// Checks an address `host:port`, and returns it in the form in which addresses are compared.
+pub(super) fn normalize_address(text: &str) -> Result<String, &'static str> {
+    let (host, port) = split_host_port(text.trim())?;
+    Ok(format!("{}:{port}", host.to_ascii_lowercase()))
 }
 
 /// Reads the address field `name`, if it is present. Returns `host:port` in the normalised form in
@@ -22,7 +20,7 @@ pub(super) fn take_address(
     let Some(text) = fields.take_string(name)? else {
         return Ok(None);
     };
-    match ServerConfig::normalize_node_address(&text) {
+    match normalize_address(&text) {
         Ok(address) => Ok(Some(address)),
         Err(why) => Err(fields.error(name, ConfigErrorKind::Address { text, why })),
     }
@@ -95,6 +93,6 @@ pub(super) fn parse_join_endpoint(
         let problem = ConfigErrorKind::Type { wanted: "a string", got: json.type_name() };
         return Err(ConfigError::new(file, &json_path, problem));
     };
-    ServerConfig::normalize_node_address(&text)
+    normalize_address(&text)
         .map_err(|why| ConfigError::new(file, &json_path, ConfigErrorKind::Address { text, why }))
 }

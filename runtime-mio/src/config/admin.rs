@@ -1,8 +1,9 @@
 //! The fields `AdminAddr` and `AdminTokenFile` of a server's configuration file.
 
+use super::error::{ConfigError, ConfigErrorKind};
+use super::fields::ROOT_FIELDS;
 use super::file::{parse_json, read_config, resolve_relative_to};
 use super::json::{JsonValue, ObjectFields};
-use super::{ConfigError, ConfigErrorKind, ROOT_FIELDS};
 use crate::text;
 use std::fs::File;
 use std::io::{self, Read};

@@ -1,7 +1,8 @@
 //! Reads configuration files, and resolves the paths in them.
 
+use super::error::{ConfigError, ConfigErrorKind};
 use super::json::JsonValue;
-use super::{ConfigError, ConfigErrorKind, syntax};
+use super::syntax;
 use crate::text;
 use std::collections::BTreeMap;
 use std::fs::File;

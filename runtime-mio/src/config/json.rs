@@ -1,7 +1,7 @@
 //! Parses JSON objects like Go's `encoding/json`, but more strictly. Field names are not
 //! case-sensitive. An unknown or repeated field causes an error that names the field.
 
-use super::{ConfigError, ConfigErrorKind};
+use super::error::{ConfigError, ConfigErrorKind};
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use std::fmt;
 

@@ -1,7 +1,7 @@
 //! The fields `Timeouts` and `Limits` of a server's configuration file.
 
+use super::error::{ConfigError, ConfigErrorKind};
 use super::json::{JsonValue, ObjectFields};
-use super::{ConfigError, ConfigErrorKind, MIN_CLIENT_MEMORY_BYTES, NetLimits};
 use crate::storage;
 use zabkeeper_core::types::Micros;
 use zabkeeper_core::zab::{Limits, Timeouts};
@@ -17,6 +17,63 @@ const MAX_CONFIGURABLE_VALUE_BYTES: u64 = zabkeeper_core::store::MAX_VALUE_BYTES
 /// Longest recommended interval between a leader's heartbeats. With a longer interval, followers
 /// may leave a leader that has nothing else to send.
 const MAX_PING_INTERVAL: Micros = Micros::millis(30_000);
+
+pub(crate) const MIN_CLIENT_MEMORY_BYTES: usize = 4 << 20;
+
+/// Limits for connections, their memory and their requests.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct NetLimits {
+    /// Maximum size of a value in bytes.
+    pub value_bytes: usize,
+    /// Maximum number of client connections. The real limit may be lower, because the process needs
+    /// a file descriptor for each connection.
+    pub clients: usize,
+    /// Maximum number of client connections from one address. `None` means 15/16 of the maximum
+    /// number of all client connections.
+    pub clients_of_one: Option<usize>,
+    /// Maximum memory of all client connections together, in bytes. It includes buffers, unanswered
+    /// requests and watches. The real limit is at most an eighth of the memory available to the
+    /// process.
+    pub clients_memory: usize,
+    /// Maximum number of unanswered requests on one client connection. At this number, the node
+    /// stops reading from the connection.
+    pub client_requests: usize,
+    /// Limit for the unsent answers to a client, in bytes. Above this limit, the node encodes no
+    /// more answers for the client, and reads at most a few more requests.
+    pub client_buffer: usize,
+    /// Interval over which the node measures how fast a client reads its answers.
+    pub client_stall: Micros,
+    /// Minimum rate at which a client must read its answers, in bytes per second.
+    pub client_rate: usize,
+    /// Maximum time for a request to arrive completely, after its first bytes were read.
+    pub client_request: Micros,
+    /// Idle timeout of a client connection. It does not apply while the connection has watches or
+    /// unanswered requests.
+    pub client_idle: Micros,
+    /// Maximum total size, in bytes, of the messages that wait to be sent to one peer. If they
+    /// exceed this size, the node closes the connection. The peer is synchronised when it
+    /// reconnects.
+    pub peer_buffer: usize,
+}
+
+impl Default for NetLimits {
+    fn default() -> Self {
+        let service_limits = zabkeeper_core::service::Limits::default();
+        Self {
+            value_bytes: service_limits.max_value_bytes,
+            clients: service_limits.max_clients,
+            clients_of_one: service_limits.max_clients_per_addr,
+            clients_memory: service_limits.memory_bytes,
+            client_requests: service_limits.max_pending_requests,
+            client_buffer: service_limits.max_unsent_bytes,
+            client_stall: service_limits.stall_timeout,
+            client_rate: service_limits.min_read_bytes_per_second,
+            client_request: service_limits.receive_timeout,
+            client_idle: service_limits.idle_timeout,
+            peer_buffer: 128 << 20,
+        }
+    }
+}
 
 pub(super) fn parse_timeouts(file: &str, json: Option<JsonValue>) -> Result<Timeouts, ConfigError> {
     let mut timeouts = Timeouts::default();

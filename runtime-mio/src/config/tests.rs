@@ -1,4 +1,7 @@
 use super::*;
+use std::path::{Path, PathBuf};
+use zabkeeper_core::types::{Micros, NodeId};
+use zabkeeper_core::zab::MAX_MEMBERS;
 use zabkeeper_core::zab::{Limits, MemberKind};
 
 const HOST_JSON: &str =

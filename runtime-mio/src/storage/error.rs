@@ -1,6 +1,6 @@
 //! Errors of the storage. Their texts say what is wrong, where, and what to do about it.
 
-use super::dir::files::file_system_hint;
+use super::dir::io_error::file_system_hint;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, io};

@@ -1,12 +1,13 @@
 //! The thread that writes the journal. It writes all waiting records together and flushes them
 //! once.
 
+use super::command::StorageCompletion;
 use super::journal::archive::ArchivePurge;
 use super::journal::fs::JournalFs;
 use super::journal::prealloc::Preallocator;
 use super::journal::writer::Journal;
+use super::shared::StorageShared;
 use super::state_worker::StateJob;
-use super::thread::{StorageCompletion, StorageShared};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};

@@ -6,51 +6,54 @@
 //! | name | content |
 //! | --- | --- |
 //! | `journal-<number>.zkj` | the journal's segments, numbered consecutively; see [`segment`] |
-//! | `past-<number>.zkj` | older segments, kept for followers that lag behind |
+//! | `past-<number>.zkj` | archived segments, kept for followers that lag behind |
 //! | `spare-<number>.zkj` | preallocated files for future segments |
-//! | `state-<generation>/` | the application's state: tables, and their list in a sled database |
+//! | `state-<generation>/` | the application's state: tables, and their manifest in a sled database |
 //! | `reserve` | space that the node frees when another program has filled the disk |
 //! | `LOCK` | locked by the process that uses the directory |
 //! | `pending-join` | the id of the directory, while the node waits to be added to an ensemble |
 //! | `pending-join-ids` | the ids that the waiting node has had, one for each of its addresses |
 //! | `initialising` | exists only while the directory is being initialised |
-//! | `restoring` | exists until `restore` or `recovery` has written all data |
+//! | `restoring` | exists until `restore` or `recover` has written all data |
+//!
+//! The code has three parts: `journal`, `state`, and `dir` for the directory as a whole.
 //!
 //! [`open`] checks the directory and returns the stored state. [`StorageThread`] then accepts
 //! writes without blocking the caller. docs/operations.md says how much disk space a directory
 //! needs.
 
+mod command;
 mod dir;
 mod error;
 mod journal;
 mod journal_worker;
+mod shared;
 mod state;
 mod state_worker;
 mod thread;
 
+pub use command::{StorageCommand, StorageCompletion};
+pub use dir::disk_storage::DiskStorage;
 pub(crate) use dir::files::{absolute_path, create_private_dir, replace_file};
 pub(crate) use dir::free_space::{file_system_bytes, query_free_space};
+pub use dir::identity::BootstrapConfig;
 pub(crate) use dir::lock::DirLock;
 pub use dir::lock::lock_holder_pid;
+pub(crate) use dir::markers::has_unfinished_restore;
 pub(crate) use dir::offline::OfflineDir;
-pub use dir::open::{
-    BootstrapConfig, DiskStorage, OpenedStorage, Options, StorageContents, open, open_with_fs,
-};
-pub(crate) use dir::open::{
-    clear_unless_used, finish_restore, has_node_data, has_unfinished_restore, open_for_restore,
-};
+pub use dir::open::{OpenedStorage, Options, StorageContents, open, open_with_fs};
+pub(crate) use dir::open::{clear_unless_used, finish_restore, has_node_data, open_for_restore};
+pub(crate) use dir::volatile::volatility_reason;
 pub use error::{Corruption, OpenError, StorageFailure};
 pub use journal::recovery::inspect_journal;
 pub use journal::writer::{Journal, JournalOptions};
 pub use journal::{fs, segment};
 pub use state::generations::Generations;
 pub use state::items::{Element, StateIter};
-pub use thread::{StorageCommand, StorageCompletion, StorageHandle, StorageThread};
+pub use thread::{StorageHandle, StorageThread};
 
 #[doc(hidden)]
 pub use crate::v0_1::aliases::storage::*;
-
-pub(crate) use dir::volatile::volatility_reason;
 
 #[cfg(test)]
 mod tests;

@@ -1,9 +1,10 @@
 //! The thread that writes the application's state, so that checkpoints and incoming snapshots do
 //! not delay the journal.
 
+use super::command::StorageCompletion;
 use super::error::StorageFailure;
+use super::shared::StorageShared;
 use super::state::generations::Generations;
-use super::thread::{StorageCompletion, StorageShared};
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
@@ -128,7 +129,7 @@ fn seal_snapshot(
         && shared.write_snapshot(snapshot_id, &mut seal)? == Some(true)
         && let Some(generation) = generations.sealed_generation(snapshot_id)
     {
-        *shared.lock_sealed_snapshot() = Some((snapshot_id, generation));
+        shared.on_sealed(snapshot_id, generation);
         shared.push_completion(StorageCompletion::Sealed(snapshot_id));
     }
     Ok(())

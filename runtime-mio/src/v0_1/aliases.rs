@@ -56,11 +56,11 @@ pub(crate) mod storage {
 }
 
 pub(crate) mod storage_fs {
-    pub use crate::storage::journal::fs::JournalFs as Fs;
+    pub use crate::storage::fs::JournalFs as Fs;
 }
 
 pub(crate) mod storage_segment {
-    pub use crate::storage::journal::segment::{
+    pub use crate::storage::segment::{
         FORMAT_VERSION as VERSION, FRAME_HEADER_BYTES as FRAME, HEADER_BYTES as HEADER,
         RECORD_ALIGN_BYTES as ALIGN,
     };

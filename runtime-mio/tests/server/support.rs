@@ -232,8 +232,8 @@ pub(crate) fn resident_bytes() -> u64 {
     pages * 4096
 }
 
-/// Runs the current test again in a process of its own, so that other tests do not count towards its
-/// memory. Returns true once it has passed there. In that process, returns false.
+/// Runs the current test again in a process of its own, so that other tests do not count towards
+/// its memory. Returns true once it has passed there. In that process, returns false.
 pub(crate) fn rerun_alone() -> bool {
     const IS_ALONE: &str = "ZABKEEPER_TEST_ALONE";
     if std::env::var_os(IS_ALONE).is_some() {

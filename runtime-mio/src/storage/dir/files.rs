@@ -1,27 +1,19 @@
-//! Creates private files, and adds details to file errors.
+//! Creates files and directories durably.
 
-use super::retry::retry_on_disk_full;
-use crate::storage::journal::fs::sync_dir;
-use rustix::fs::statvfs;
-use std::fmt;
-use std::fs::{DirBuilder, OpenOptions};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use super::io_error::{is_unsupported, with_path};
+use super::permissions::{private_dir_builder, private_open_options};
+use super::retry::{retry_on_disk_full, retry_on_fd_limit};
+use rustix::fs::{Advice, fadvise};
+use std::fs::File;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-
-/// Options for opening files. New files are accessible only to this process's user.
-pub(crate) fn private_open_options() -> OpenOptions {
-    let mut options = OpenOptions::new();
-    options.mode(0o600);
-    options
-}
 
 /// Creates a directory and its missing parents, accessible only to this process's user. The new
 /// directories survive a power cut. Leaves an existing directory unchanged.
 pub(crate) fn create_private_dir(dir: &Path) -> io::Result<()> {
     let missing: Vec<&Path> =
         dir.ancestors().take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists()).collect();
-    retry_on_disk_full(|| DirBuilder::new().recursive(true).mode(0o700).create(dir))?;
+    retry_on_disk_full(|| private_dir_builder().create(dir))?;
     for created in missing {
         let parent = created.parent().filter(|parent| !parent.as_os_str().is_empty());
         sync_dir(parent.unwrap_or(Path::new(".")))?;
@@ -47,72 +39,51 @@ pub(crate) fn replace_file(dir: &Path, name: &str, text: &str) -> io::Result<()>
     sync_dir(dir)
 }
 
-/// A system error, with the path of the file and an explanation.
-#[derive(Debug)]
-struct PathError {
-    path: PathBuf,
-    message: String,
-    hint: String,
-}
-
-impl fmt::Display for PathError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}{}", self.path.display(), self.message, self.hint)
-    }
-}
-
-impl std::error::Error for PathError {}
-
-/// Adds the file name to an error, unless the error already contains one. Keeps the error's kind.
-pub(crate) fn with_path(path: impl AsRef<Path>) -> impl FnOnce(io::Error) -> io::Error {
-    let path = path.as_ref().to_path_buf();
-    move |error| {
-        if error.get_ref().is_some_and(|inner| inner.is::<PathError>()) {
-            return error;
+/// Drops the cached pages of all files in `dir`, so that later reads come from the disk.
+///
+/// If a write of an earlier process failed, the page cache may contain data that never reached the
+/// disk. Linux marks such pages as clean, so a later flush ignores them and succeeds.
+///
+/// Skips files in `dir` whose names do not satisfy `is_node_file`, because this process may lack
+/// the permission to read them. In subdirectories, includes all files.
+pub(crate) fn drop_page_cache(dir: &Path, is_node_file: fn(&str) -> bool) -> io::Result<()> {
+    for entry in retry_on_fd_limit(|| std::fs::read_dir(dir))? {
+        let entry = entry?;
+        let kind = entry.file_type()?;
+        if !entry.file_name().to_str().is_some_and(is_node_file) {
+            continue;
         }
-        let hint = file_system_hint(&path, &error);
-        io::Error::new(error.kind(), PathError { path, message: error.to_string(), hint })
-    }
-}
-
-/// If the state of `path`'s file system explains the error, returns text to append to the error
-/// message, beginning with a semicolon. Otherwise, returns an empty string.
-pub(crate) fn file_system_hint(path: &Path, error: &io::Error) -> String {
-    match error.kind() {
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => free_space_hint(path),
-        ErrorKind::ReadOnlyFilesystem => "; the file system is read-only: it was mounted so, or \
-                                          the system made it so after an error, which its log tells"
-            .to_owned(),
-        _ => String::new(),
-    }
-}
-
-/// Describes the free space on the file system of `path`. The file `path` itself need not exist.
-fn free_space_hint(path: &Path) -> String {
-    let existing_dir = path.ancestors().find(|dir| dir.exists()).unwrap_or(Path::new("."));
-    match statvfs(existing_dir) {
-        Err(_) => String::new(),
-        Ok(stats) => {
-            let to_mib = |blocks: u64| blocks.saturating_mul(stats.f_frsize) >> 20;
-            let (free, total) = (to_mib(stats.f_bavail), to_mib(stats.f_blocks));
-            match stats.f_files > 0 && stats.f_favail == 0 {
-                true => format!(
-                    "; the file system has no inodes left, all {} are used, though {free} of {total} \
-                     MiB are free: remove files there",
-                    stats.f_files
-                ),
-                false => format!(
-                    "; {free} of {total} MiB and {} of {} inodes are free on the file system",
-                    stats.f_favail, stats.f_files
-                ),
-            }
+        if kind.is_dir() {
+            drop_page_cache(&entry.path(), |_| true)?;
+        } else if kind.is_file() {
+            let file = retry_on_fd_limit(|| File::open(entry.path()))?;
+            // Dirty pages cannot be dropped, so write them to the disk first.
+            file.sync_data()?;
+            fadvise(file, 0, None, Advice::DontNeed)?;
         }
     }
+    Ok(())
 }
 
-/// True if the error means that the disk is full or the disk quota is used up.
-pub(crate) fn is_disk_full(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+/// Makes all earlier creations, renames and removals of files in a directory durable. If the file
+/// system cannot do that, only logs a warning. This concerns some network and FUSE file systems,
+/// which docs/operations.md lists as not supported.
+pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
+    let sync = || match retry_on_fd_limit(|| File::open(dir))?.sync_all() {
+        Err(error) if is_unsupported(&error) => {
+            static WARN_ONCE: std::sync::Once = std::sync::Once::new();
+            WARN_ONCE.call_once(|| {
+                log::warn!(
+                    "{}: this file system cannot flush directories, so that a power cut may lose \
+                     whole files. Put the data on a local disk with ext4 or xfs",
+                    dir.display()
+                );
+            });
+            Ok(())
+        }
+        result => result,
+    };
+    sync().map_err(with_path(dir))
 }
 
 #[cfg(test)]
@@ -140,15 +111,41 @@ mod tests {
         assert_eq!([mode("a"), mode("a/b"), mode("a/b/c")], [0o700, 0o700, 0o600]);
     }
 
+    /// Number of bytes that this thread has read from disks, if the kernel counts them.
+    fn bytes_from_disk() -> Option<u64> {
+        let counters = fs::read_to_string("/proc/thread-self/io").ok()?;
+        counters.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok())
+    }
+
+    /// True if the first page of a file is in memory.
+    fn is_in_page_cache(path: &Path) -> bool {
+        use rustix::io::{ReadWriteFlags, preadv2};
+        let mut byte = [0];
+        let mut parts = [io::IoSliceMut::new(&mut byte)];
+        let file = File::open(path).unwrap();
+        // The call makes the kernel read a missing page, and succeeds if the disk answers at once.
+        let before = bytes_from_disk();
+        preadv2(&file, &mut parts, 0, ReadWriteFlags::NOWAIT).is_ok() && bytes_from_disk() == before
+    }
+
     #[test]
-    fn an_error_names_its_file_once_and_keeps_its_kind() {
-        let full = || io::Error::from(ErrorKind::StorageFull);
-        let error = with_path("/var/tmp/zk/no/such/file")(full());
-        let error = with_path("/elsewhere")(error);
-        assert_eq!(error.kind(), ErrorKind::StorageFull);
-        let text = error.to_string();
-        assert!(text.starts_with("/var/tmp/zk/no/such/file: "), "{text}");
-        assert!(text.contains("MiB") && text.contains("inodes"), "{text}");
-        assert!(!text.contains("/elsewhere"), "{text}");
+    fn unflushed_data_of_a_failed_process_does_not_count_as_durable() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("sub").join("table");
+        fs::create_dir(path.parent().unwrap()).unwrap();
+        fs::write(&path, vec![7; 64 << 10]).unwrap();
+        // After a failed write to the disk, Linux marks the cached pages as clean. Simulate this
+        // with a successful flush, which also marks the pages as clean.
+        File::open(&path).unwrap().sync_all().unwrap();
+        // The first calls may load the code of the test from the disk.
+        assert!((0..100).any(|_| is_in_page_cache(&path)));
+        // If the kernel does not count reads, a fast disk can hide that the page was missing.
+        let is_evicted = (0..100).any(|_| {
+            drop_page_cache(dir.path(), |_| true).unwrap();
+            !is_in_page_cache(&path)
+        });
+        let is_tmpfs = rustix::fs::statfs(dir.path()).unwrap().f_type == 0x0102_1994;
+        assert!(is_tmpfs || is_evicted, "the next reader must ask the disk");
+        assert_eq!(fs::read(&path).unwrap(), vec![7; 64 << 10]);
     }
 }

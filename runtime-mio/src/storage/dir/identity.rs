@@ -12,13 +12,31 @@
 //! As long as the log contains no change, a peer with only one known address counts as a typing
 //! error.
 
-use super::open::BootstrapConfig;
 use crate::storage::error::{MemberList, OpenError};
 use crate::storage::journal::segment_head::HeadRecord;
 use std::collections::BTreeSet;
 use std::path::Path;
-use zabkeeper_core::types::NodeId;
+use std::sync::Arc;
+use zabkeeper_core::types::{BootToken, Incarnation, NodeId};
 use zabkeeper_core::zab::{Member, Membership};
+
+/// The configuration with which an empty directory is initialised. If the directory has data,
+/// the data must belong to the configured node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BootstrapConfig {
+    /// The id of this node.
+    pub node: NodeId,
+    /// For a new ensemble, its initial members, with version 0. For a node that joins an existing
+    /// ensemble, the current members of that ensemble and the node itself.
+    pub membership: Arc<Membership>,
+    /// A random number that identifies a new directory. Ignored if the directory has data.
+    pub incarnation: Incarnation,
+    /// A random initial value for the checksums of the records in a new journal. The caller must
+    /// keep it secret. Ignored if the directory has data.
+    pub secret: u64,
+    /// A random number that identifies this start of the node.
+    pub life: BootToken,
+}
 
 /// Checks that the directory belongs to the configured node. `members` is the latest membership in
 /// its log.
@@ -120,8 +138,7 @@ fn peer_addresses(members: &Membership, own_id: NodeId) -> BTreeSet<(&str, &str)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::Arc;
-    use zabkeeper_core::types::{BootToken, ClusterId, Epoch, Incarnation, MemberListDigest, Txid};
+    use zabkeeper_core::types::{ClusterId, Epoch, MemberListDigest, Txid};
     use zabkeeper_core::zab::{BootTokens, Identity, LogBase, MemberChanges, Position};
 
     /// Members with these hosts. Their ids start at 1.

@@ -1,6 +1,7 @@
 //! Locks a data directory, so that only one process uses it.
 
-use super::files::{is_disk_full, private_open_options};
+use super::io_error::is_disk_full;
+use super::permissions::private_open_options;
 use super::retry::retry_on_fd_limit;
 use crate::storage::error::OpenError;
 use rustix::fs::{FlockOperation, flock};

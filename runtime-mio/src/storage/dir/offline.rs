@@ -1,7 +1,7 @@
 //! Reads the data directory of a stopped node without changing it.
 
 use super::lock::DirLock;
-use super::open::has_unfinished_restore;
+use super::markers::has_unfinished_restore;
 use crate::storage::error::{Corruption, OpenError};
 use crate::storage::journal::fs::DirFs;
 use crate::storage::journal::recovery;
@@ -10,10 +10,9 @@ use crate::storage::state::items::StateIter;
 use crate::storage::state::manifest::StateMeta;
 use crate::storage::state::store::{StateStore, generation_name};
 use crate::storage::state::table::parse_table_name;
-use std::fs;
-use std::io;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 use zabkeeper_core::zab::{Identity, JournalState};
 
 /// The data directory of a stopped node. The node cannot start while this value exists.

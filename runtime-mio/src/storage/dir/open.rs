@@ -1,17 +1,22 @@
 //! Opens a node's data directory, checks it, and initialises it if it is new.
 
-use super::files::{create_private_dir, private_open_options};
-use super::free_space::SpaceMonitor;
+use super::disk_storage::DiskStorage;
+use super::files::{create_private_dir, drop_page_cache, sync_dir};
+use super::identity::{self, BootstrapConfig};
 use super::lock::DirLock;
-use super::reserve::ReserveUse;
+use super::markers::{
+    INITIALISING_MARKER, RESTORING_MARKER, create_marker, has_unfinished_restore, remove_marker,
+};
+use super::reserve::{self, ReserveUse};
 use super::retry::{RetryScope, retry_on_fd_limit};
-use super::{identity, reserve};
+use super::space_monitor::SpaceMonitor;
 use crate::storage::error::{Corruption, OpenError};
-use crate::storage::journal::archive::{self, Truncations, parse_archive_name};
-use crate::storage::journal::fs::{DirFs, JournalFs, drop_page_cache, sync_dir};
-use crate::storage::journal::recovery;
+use crate::storage::journal::file_names::is_journal_file;
+use crate::storage::journal::fs::{DirFs, JournalFs};
 use crate::storage::journal::segment_head::HeadRecord;
-use crate::storage::journal::writer::{Journal, JournalOptions, is_spare_name, parse_segment_name};
+use crate::storage::journal::truncations::Truncations;
+use crate::storage::journal::writer::{Journal, JournalOptions};
+use crate::storage::journal::{archive, recovery};
 use crate::storage::state::flush_size::FlushPacer;
 use crate::storage::state::generations::Generations;
 use crate::storage::state::items::StateIter;
@@ -20,11 +25,8 @@ use crate::storage::state::store::{StateStore, TableSeries, generation_name};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
-use zabkeeper_core::types::{BootToken, Digest, Epoch, Incarnation, NodeId, Txid};
-use zabkeeper_core::zab::{
-    BootTokens, Checkpoint, Identity, JoinInfo, LogBase, Membership, Position, Record,
-    RecoveredState,
-};
+use zabkeeper_core::types::{Digest, Epoch, Txid};
+use zabkeeper_core::zab::{BootTokens, Identity, JoinInfo, LogBase, Position, RecoveredState};
 
 /// Options for a data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,24 +45,6 @@ impl Default for Options {
     }
 }
 
-/// The configuration with which an empty directory is initialised. If the directory has data,
-/// `identity.rs` checks that the data belongs to the configured node.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct BootstrapConfig {
-    /// The id of this node.
-    pub node: NodeId,
-    /// For a new ensemble, its initial members, with version 0. For a node that joins an existing
-    /// ensemble, the current members of that ensemble and the node itself.
-    pub membership: Arc<Membership>,
-    /// A random number that identifies a new directory. Ignored if the directory has data.
-    pub incarnation: Incarnation,
-    /// A random initial value for the checksums of the records in a new journal. The caller must
-    /// keep it secret. Ignored if the directory has data.
-    pub secret: u64,
-    /// A random number that identifies this start of the node.
-    pub life: BootToken,
-}
-
 /// An open data directory.
 pub struct OpenedStorage {
     /// The directory, open for writing.
@@ -77,22 +61,6 @@ pub struct OpenedStorage {
     /// not necessarily contain the ensemble's members yet.
     pub joined: Option<JoinInfo>,
 }
-
-/// A data directory open for writing. Its operations block. [`StorageThread`](crate::storage::StorageThread)
-/// runs them in the background.
-pub struct DiskStorage<F: JournalFs = DirFs> {
-    pub(crate) journal: Journal<F>,
-    pub(crate) generations: Generations,
-    pub(crate) space_monitor: SpaceMonitor,
-    pub(crate) lock: DirLock,
-}
-
-/// Name of a file that marks an unfinished initialisation. If the directory has this file but no
-/// journal, the next start initialises the directory again.
-const INITIALISING_MARKER: &str = "initialising";
-/// Name of a file that exists until `restore` or `recover` has written all data. Until then, no
-/// node may start in the directory.
-const RESTORING_MARKER: &str = "restoring";
 
 /// Opens the data directory `dir`, and initialises it if it does not exist or is empty.
 ///
@@ -222,58 +190,6 @@ fn open_locked<F: JournalFs>(
     Ok((store, contents))
 }
 
-impl<F: JournalFs> DiskStorage<F> {
-    /// Buffers a record for the next [`Self::flush`]. An `Install` record is flushed immediately.
-    /// It must name a snapshot that [`Generations::seal_snapshot`] has made durable.
-    ///
-    /// # Errors
-    /// After an error, the caller must not write anything more.
-    pub fn append(&mut self, record: &Record) -> Result<(), String> {
-        let to_message = |error: io::Error| error.to_string();
-        let Record::Install { base, stage, digest } = record else {
-            return self.journal.append(record).map_err(to_message);
-        };
-        let generation = self.generations.adopt_snapshot(*stage)?;
-        let record = Record::Install { base: base.clone(), stage: generation, digest: *digest };
-        self.journal.append(&record).map_err(to_message)?;
-        self.flush()?;
-        self.generations.remove_older_than(generation);
-        Ok(())
-    }
-
-    /// Makes all appended records durable.
-    ///
-    /// # Errors
-    /// After an error, the caller must not write anything more.
-    pub fn flush(&mut self) -> Result<(), String> {
-        let result = self.journal.flush().and_then(|()| self.journal.archive_old_segments());
-        result.map_err(|error| error.to_string())
-    }
-
-    /// The stored states of the application: the current state, and received snapshots.
-    pub fn generations(&mut self) -> &mut Generations {
-        &mut self.generations
-    }
-
-    /// Writes a durable checkpoint, then merges tables until no merge is due.
-    ///
-    /// # Errors
-    /// After an error, the caller must not write anything more.
-    pub fn checkpoint(&mut self, checkpoint: &Checkpoint) -> Result<(), String> {
-        self.generations.checkpoint(checkpoint)?;
-        while self.generations.compact_step().map_err(|failure| failure.to_string())? {}
-        Ok(())
-    }
-
-    /// Flushes the journal and closes the directory.
-    ///
-    /// # Errors
-    /// Returns an error if the last records cannot be flushed.
-    pub fn close(self) -> io::Result<()> {
-        self.journal.close()
-    }
-}
-
 /// Initialises a directory into which a state will be restored. No node can start there until
 /// [`finish_restore`] is called. Replaces the remains of an interrupted attempt.
 pub(crate) fn open_for_restore(
@@ -302,11 +218,6 @@ pub(crate) fn open_for_restore(
 pub(crate) fn finish_restore(dir: &Path) -> Result<(), OpenError> {
     remove_marker(dir, RESTORING_MARKER)?;
     sync_dir(dir).map_err(OpenError::io("flush", dir))
-}
-
-/// True if `restore` or `recover` was interrupted in this directory, or is still running.
-pub(crate) fn has_unfinished_restore(dir: &Path) -> bool {
-    dir.join(RESTORING_MARKER).exists()
 }
 
 /// If the directory's node never took part in an ensemble, removes the node's journal, so that the
@@ -342,26 +253,6 @@ pub(crate) fn has_node_data(dir: &Path) -> bool {
     }
 }
 
-/// Creates an empty file that marks an unfinished initialisation or restore.
-fn create_marker(dir: &Path, name: &str) -> Result<(), OpenError> {
-    let marker = dir.join(name);
-    let create = || -> io::Result<()> {
-        private_open_options().write(true).create(true).truncate(true).open(&marker)?.sync_all()?;
-        sync_dir(dir)
-    };
-    create().map_err(OpenError::io("write", &marker))
-}
-
-fn remove_marker(dir: &Path, name: &str) -> Result<(), OpenError> {
-    let marker = dir.join(name);
-    match fs::remove_file(&marker) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(OpenError::io("remove", &marker)(error))
-        }
-        _ => Ok(()),
-    }
-}
-
 /// Removes the journal's files from a directory that is to be initialised again.
 fn remove_journal_files<F: JournalFs>(
     fs: &F,
@@ -378,10 +269,6 @@ fn remove_journal_files<F: JournalFs>(
 
 fn is_node_file(name: &str) -> bool {
     is_journal_file(name) || parse_generation(name).is_some()
-}
-
-fn is_journal_file(name: &str) -> bool {
-    parse_segment_name(name).is_some() || parse_archive_name(name).is_some() || is_spare_name(name)
 }
 
 /// Fails if a directory without a journal contains other data of a node.
@@ -470,8 +357,8 @@ fn list_dir(dir: &Path) -> io::Result<Vec<String>> {
 mod tests {
     use super::*;
     use std::collections::BTreeMap;
-    use zabkeeper_core::types::ClusterId;
-    use zabkeeper_core::zab::Member;
+    use zabkeeper_core::types::{BootToken, ClusterId, Incarnation, NodeId};
+    use zabkeeper_core::zab::{Member, Membership};
 
     #[test]
     fn a_wrong_configuration_does_not_erase_a_node_that_was_just_added() {

@@ -2,8 +2,8 @@
 //! node needs the space to start, to write deletions to the journal, and to merge tables, which
 //! removes deleted values.
 
-use super::files::private_open_options;
 use super::free_space::{FreeSpace, query_free_space};
+use super::permissions::private_open_options;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Waits for disk space and file descriptors if none are left. Other programs may release some at
 //! any time, so the node retries instead of failing. All other errors are returned immediately.
 
-use super::files::is_disk_full;
+use super::io_error::is_disk_full;
 use super::reserve::{self, ReserveUse};
 use rustix::io::Errno;
 use std::cell::{Cell, RefCell};

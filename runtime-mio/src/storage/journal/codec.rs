@@ -1,7 +1,7 @@
 //! Encodes and decodes the payloads of journal records.
 
-use super::archive::Truncations;
 use super::segment_head::HeadRecord;
+use super::truncations::Truncations;
 use zabkeeper_core::types::{Digest, Epoch, Revision, Txid, WallTime};
 use zabkeeper_core::zab::{Position, Record};
 use zabkeeper_proto::DecodeError;

@@ -2,9 +2,11 @@
 //! directory in memory that simulates power cuts.
 
 use super::direct_io::{AlignedWriter, BLOCK_BYTES, BlockFile};
-use crate::storage::dir::files::{private_open_options, with_path};
+use crate::storage::dir::files::sync_dir;
+use crate::storage::dir::io_error::{is_unsupported, with_path};
+use crate::storage::dir::permissions::private_open_options;
 use crate::storage::dir::retry::{retry_on_disk_full, retry_on_fd_limit};
-use rustix::fs::{Advice, OFlags, fadvise, fcntl_getfl, fcntl_setfl};
+use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::fd::AsRawFd;
@@ -189,12 +191,6 @@ impl DirFile {
     }
 }
 
-/// True if an error means that the file system does not support the operation, such as an
-/// `O_DIRECT` write of blocks that are too small.
-fn is_unsupported(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported)
-}
-
 /// Sets `O_DIRECT` if `enabled` is true, so that writes bypass the page cache. Otherwise, clears
 /// `O_DIRECT`.
 fn set_direct_io(file: &File, enabled: bool) -> io::Result<()> {
@@ -267,53 +263,6 @@ impl BlockFile for File {
     }
 }
 
-/// Drops the cached pages of all files in `dir`, so that later reads come from the disk.
-///
-/// If a write of an earlier process failed, the page cache may contain data that never reached the
-/// disk. Linux marks such pages as clean, so a later flush ignores them and succeeds.
-///
-/// Skips files in `dir` whose names do not satisfy `is_node_file`, because this process may lack
-/// the permission to read them. In subdirectories, includes all files.
-pub(crate) fn drop_page_cache(dir: &Path, is_node_file: fn(&str) -> bool) -> io::Result<()> {
-    for entry in retry_on_fd_limit(|| std::fs::read_dir(dir))? {
-        let entry = entry?;
-        let kind = entry.file_type()?;
-        if !entry.file_name().to_str().is_some_and(is_node_file) {
-            continue;
-        }
-        if kind.is_dir() {
-            drop_page_cache(&entry.path(), |_| true)?;
-        } else if kind.is_file() {
-            let file = retry_on_fd_limit(|| File::open(entry.path()))?;
-            // Dirty pages cannot be dropped, so write them to the disk first.
-            file.sync_data()?;
-            fadvise(file, 0, None, Advice::DontNeed)?;
-        }
-    }
-    Ok(())
-}
-
-/// Makes all earlier creations, renames and removals of files in a directory durable. If the file
-/// system cannot do that, only logs a warning. This concerns some network and FUSE file systems,
-/// which docs/operations.md lists as not supported.
-pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
-    let sync = || match retry_on_fd_limit(|| File::open(dir))?.sync_all() {
-        Err(error) if is_unsupported(&error) => {
-            static WARN_ONCE: std::sync::Once = std::sync::Once::new();
-            WARN_ONCE.call_once(|| {
-                log::warn!(
-                    "{}: this file system cannot flush directories, so that a power cut may lose \
-                     whole files. Put the data on a local disk with ext4 or xfs",
-                    dir.display()
-                );
-            });
-            Ok(())
-        }
-        result => result,
-    };
-    sync().map_err(with_path(dir))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -371,44 +320,6 @@ mod tests {
         };
         assert!(!write(Errno::INVAL).unwrap() && !write(Errno::OPNOTSUPP).unwrap());
         assert!(write(Errno::IO).is_err() && write(Errno::NOSPC).is_err());
-    }
-
-    /// Number of bytes that this thread has read from disks, if the kernel counts them.
-    fn bytes_from_disk() -> Option<u64> {
-        let counters = std::fs::read_to_string("/proc/thread-self/io").ok()?;
-        counters.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok())
-    }
-
-    /// True if the first page of a file is in memory.
-    fn is_in_page_cache(path: &Path) -> bool {
-        use rustix::io::{ReadWriteFlags, preadv2};
-        let mut byte = [0];
-        let mut parts = [io::IoSliceMut::new(&mut byte)];
-        let file = File::open(path).unwrap();
-        // The call makes the kernel read a missing page, and succeeds if the disk answers at once.
-        let before = bytes_from_disk();
-        preadv2(&file, &mut parts, 0, ReadWriteFlags::NOWAIT).is_ok() && bytes_from_disk() == before
-    }
-
-    #[test]
-    fn unflushed_data_of_a_failed_process_does_not_count_as_durable() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("sub").join("table");
-        std::fs::create_dir(path.parent().unwrap()).unwrap();
-        std::fs::write(&path, vec![7; 64 << 10]).unwrap();
-        // After a failed write to the disk, Linux marks the cached pages as clean. Simulate this
-        // with a successful flush, which also marks the pages as clean.
-        File::open(&path).unwrap().sync_all().unwrap();
-        // The first calls may load the code of the test from the disk.
-        assert!((0..100).any(|_| is_in_page_cache(&path)));
-        // If the kernel does not count reads, a fast disk can hide that the page was missing.
-        let is_evicted = (0..100).any(|_| {
-            drop_page_cache(dir.path(), |_| true).unwrap();
-            !is_in_page_cache(&path)
-        });
-        let is_tmpfs = rustix::fs::statfs(dir.path()).unwrap().f_type == 0x0102_1994;
-        assert!(is_tmpfs || is_evicted, "the next reader must ask the disk");
-        assert_eq!(std::fs::read(&path).unwrap(), vec![7; 64 << 10]);
     }
 
     #[test]

@@ -3,9 +3,13 @@
 pub(crate) mod archive;
 pub(crate) mod codec;
 pub(crate) mod direct_io;
+pub(crate) mod file_names;
 pub mod fs;
+pub(crate) mod log_reader;
 pub(crate) mod prealloc;
 pub(crate) mod recovery;
 pub mod segment;
 pub(crate) mod segment_head;
+pub(crate) mod segment_map;
+pub(crate) mod truncations;
 pub(crate) mod writer;

@@ -10,17 +10,15 @@
 //! confirms a flush beyond this point, or a further segment. If there is a witness, the data is
 //! damaged, and the node refuses to start. Only the last flush before a crash has no witness.
 
-use super::archive::{self, SharedSegmentMap};
-use super::codec;
+use super::file_names::{is_spare_name, parse_segment_name, segment_name};
 use super::fs::{JournalFile, JournalFs};
 use super::segment::{
     self, HEADER_BYTES, HeaderError, RECORD_ALIGN_BYTES, RecordKind, SegmentHeader,
 };
 use super::segment_head::{HeadRecord, HeadTracker};
-use super::writer::{
-    Journal, JournalOptions, SegmentInfo, is_spare_name, mark_truncated_segments,
-    parse_segment_name, segment_name,
-};
+use super::segment_map::{SegmentInfo, SharedSegmentMap, mark_truncated_segments};
+use super::writer::{Journal, JournalOptions};
+use super::{archive, codec};
 use crate::storage::dir::retry::retry_on_disk_full;
 use crate::storage::error::{Corruption, OpenError};
 use std::io;
@@ -48,8 +46,8 @@ pub(crate) struct JournalScan {
 /// Reads the journal in a directory, as recovery would, without changing anything.
 ///
 /// # Errors
-/// Returns the same errors as [`open`](crate::storage::dir::open) if the journal cannot be read. `dir` is only
-/// used in error messages.
+/// Returns the same errors as [`open`](crate::storage::dir::open) if the journal cannot be read.
+/// `dir` is only used in error messages.
 pub fn inspect_journal<F: JournalFs>(fs: &F, dir: &Path) -> Result<JournalState, OpenError> {
     Ok(scan_journal(fs, dir)?.state)
 }

@@ -1,6 +1,6 @@
 //! Summarises all earlier segments in the head of a new segment.
 
-use super::archive::Truncations;
+use super::truncations::Truncations;
 use std::sync::Arc;
 use zabkeeper_core::types::{Epoch, Txid};
 use zabkeeper_core::zab::{

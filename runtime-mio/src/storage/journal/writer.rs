@@ -13,18 +13,20 @@
 //! Segments that neither the log nor a follower needs are recycled.
 //! [`SegmentInfo::can_start_recovery`] explains with which segments recovery can begin.
 
-use super::archive::{self, ArchivePurge, SegmentMap, SharedSegmentMap, archive_name};
+use super::archive::{self, ArchivePurge};
 use super::codec;
+use super::file_names::{archive_name, preallocated_name, segment_name, spare_name};
 use super::fs::{JournalFile, JournalFs};
 use super::segment::{self, HEADER_BYTES, RecordKind, SegmentHeader};
 use super::segment_head::{HeadRecord, HeadTracker};
-use crate::storage::dir::files::is_disk_full;
+use super::segment_map::{SegmentInfo, SegmentMap, SharedSegmentMap, mark_truncated_segments};
+use crate::storage::dir::io_error::is_disk_full;
 use crate::storage::dir::retry::retry_on_disk_full;
 use crate::storage::error::OpenError;
 use std::path::Path;
 use std::{io, mem};
 use zabkeeper_core::types::Txid;
-use zabkeeper_core::zab::{Position, Record, Retention};
+use zabkeeper_core::zab::{Record, Retention};
 
 /// Maximum number of recycled segments kept for reuse. With default options, the log between two
 /// checkpoints usually occupies at most three segments, so a checkpoint rarely frees more than
@@ -53,21 +55,6 @@ impl Default for JournalOptions {
     fn default() -> Self {
         Self { segment_bytes: 8 << 20 }
     }
-}
-
-/// A segment that exists on disk.
-#[derive(Clone, Debug)]
-pub(crate) struct SegmentInfo {
-    pub number: u64,
-    pub size: u64,
-    /// The position at which the log ended when the segment was started.
-    pub log_start: Position,
-    /// The LSN of the segment's first byte.
-    pub start_lsn: u64,
-    /// True if recovery can begin with this segment once the log is pruned up to `start`. False
-    /// after a truncation to a position before `start`, because recovery then needs entries from
-    /// earlier segments.
-    pub can_start_recovery: bool,
 }
 
 /// A journal open for writing. It must not be used after an error.
@@ -395,15 +382,6 @@ impl<F: JournalFs> Journal<F> {
     }
 }
 
-/// Marks the segments with which recovery cannot begin after a truncation. See
-/// [`SegmentInfo::can_start_recovery`].
-pub(crate) fn mark_truncated_segments(segments: &mut [SegmentInfo], record: &Record) {
-    if let Record::Truncate(to) = record {
-        let truncated = segments.iter_mut().filter(|s| s.log_start.txid > to.txid);
-        truncated.for_each(|segment| segment.can_start_recovery = false);
-    }
-}
-
 /// A new segment, open for writing.
 struct NewSegment<T> {
     file: T,
@@ -466,29 +444,3 @@ fn create_segment<F: JournalFs>(
 
 /// Capacity in bytes to which a buffer shrinks after a large batch.
 const RETAINED_BUFFER_BYTES: usize = 256 << 10;
-
-pub(crate) fn segment_name(number: u64) -> String {
-    format!("journal-{number:010}.zkj")
-}
-
-/// Parses the name of a segment file. `None` for other files.
-pub(crate) fn parse_segment_name(name: &str) -> Option<u64> {
-    let digits = name.strip_prefix("journal-")?.strip_suffix(".zkj")?;
-    let number = digits.parse().ok()?;
-    (segment_name(number) == name).then_some(number)
-}
-
-/// The name of a recycled segment, or the temporary name of a new one.
-fn spare_name(number: u64) -> String {
-    format!("spare-{number:010}.zkj")
-}
-
-/// The name of a spare file that another thread creates in advance.
-fn preallocated_name(number: u64) -> String {
-    format!("spare-ahead-{number:010}.zkj")
-}
-
-/// True if this is the name of a spare file. Spare files contain no data that is needed.
-pub(crate) fn is_spare_name(name: &str) -> bool {
-    name.starts_with("spare-") && name.ends_with(".zkj")
-}

@@ -9,9 +9,9 @@
 use super::flush_size::FlushPacer;
 use super::merge_iter::MergeIter;
 use super::table::{TableMeta, TableReader, TableWriter, table_name};
+use crate::storage::dir::files::sync_dir;
 use crate::storage::dir::retry::retry_with_reserve;
 use crate::storage::error::{Corruption, OpenError};
-use crate::storage::journal::fs::sync_dir;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::{fs, io};

@@ -9,9 +9,9 @@
 //! - Panics of sled on damaged data are caught.
 
 use super::sled_fsync;
+use crate::storage::dir::files::sync_dir;
 use crate::storage::dir::retry::{retry_on_disk_full, retry_on_fd_limit};
 use crate::storage::error::{Corruption, OpenError};
-use crate::storage::journal::fs::sync_dir;
 use std::fs::{self, File};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -11,7 +11,8 @@
 //! returned exactly the original content.
 
 use super::flush_size::FlushPacer;
-use crate::storage::dir::files::{private_open_options, with_path};
+use crate::storage::dir::io_error::with_path;
+use crate::storage::dir::permissions::private_open_options;
 use crate::storage::dir::retry::retry_on_fd_limit;
 use crate::storage::error::{Corruption, OpenError};
 use std::fs::File;

@@ -3,11 +3,11 @@
 
 use super::crash_fs::CrashFs;
 use super::random;
-use crate::storage::journal::archive::{
-    self, ArchivePurge, LogReadRequest, LogReader, archive_name,
-};
+use crate::storage::journal::archive::{self, ArchivePurge};
+use crate::storage::journal::file_names::{archive_name, segment_name};
+use crate::storage::journal::log_reader::{LogReadRequest, LogReader};
 use crate::storage::journal::recovery;
-use crate::storage::journal::writer::{Journal, JournalOptions, segment_name};
+use crate::storage::journal::writer::{Journal, JournalOptions};
 use std::path::Path;
 use zabkeeper_core::types::{BootToken, Rng, Txid};
 use zabkeeper_core::zab::{Entry, JournalState, Position, Record, Retention};

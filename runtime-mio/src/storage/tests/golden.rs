@@ -6,10 +6,10 @@
 //! format of records is tested in `proto`, and that of table contents in `core`.
 
 use super::random::initial_head;
-use crate::storage::journal::archive::Truncations;
 use crate::storage::journal::codec::{decode_head, encode_head, position_from_numbers};
 use crate::storage::journal::segment::{RecordKind, SegmentHeader, record_at, write_frame};
 use crate::storage::journal::segment_head::HeadRecord;
+use crate::storage::journal::truncations::Truncations;
 use crate::storage::state::flush_size::FlushPacer;
 use crate::storage::state::manifest::{Manifest, StateMeta};
 use crate::storage::state::table::{TableMeta, TableReader, TableRecord, TableWriter, table_name};

@@ -1,7 +1,7 @@
 //! Random journals that a node could have written.
 
-use crate::storage::journal::archive::Truncations;
 use crate::storage::journal::segment_head::HeadRecord;
+use crate::storage::journal::truncations::Truncations;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use zabkeeper_core::types::{

@@ -1,0 +1,19 @@
+//! The state of the admin port.
+
+use super::access::AccessControl;
+use super::history::RateHistory;
+use super::lookup::SharedLookup;
+use super::node::NodeMonitor;
+use crate::cluster_status::ClusterStatus;
+use std::sync::Arc;
+use zabkeeper_core::zab::Membership;
+
+/// The data that all requests share.
+#[derive(Debug)]
+pub(super) struct PortState {
+    pub node: NodeMonitor,
+    pub history: RateHistory,
+    pub access: AccessControl,
+    pub cluster_status: SharedLookup<ClusterStatus>,
+    pub leader_members: SharedLookup<Arc<Membership>>,
+}

@@ -1,0 +1,23 @@
+//! The blocks of a backup file. The documentation of the parent module describes the format.
+
+use serde::{Deserialize, Serialize};
+
+/// The first bytes of a backup file.
+pub const FILE_MAGIC: &[u8; 19] = b"zabkeeper backup 1\n";
+
+/// Maximum size of a block's content in bytes.
+pub(super) const MAX_BLOCK_BYTES: usize = 64 << 20;
+
+/// The last block of a backup.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct BackupTrailer {
+    #[serde(rename = "elements")]
+    pub element_count: u64,
+}
+
+/// The checksum of a block. It covers the block's offset in the file, so that missing and repeated
+/// blocks are detected.
+pub(super) fn block_checksum(kind: u8, length: [u8; 4], offset: u64, content: &[u8]) -> u32 {
+    let prefix = [&[kind][..], &length, &offset.to_le_bytes()].concat();
+    crc32c::crc32c_append(crc32c::crc32c(&prefix), content)
+}

@@ -1,0 +1,65 @@
+//! The header of a backup.
+
+use super::stopped_node::StoppedNode;
+use crate::server::StateCopy;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use zabkeeper_core::types::{Digest, NodeId, Version};
+use zabkeeper_core::zab::{Membership, Position};
+
+/// The first block of a backup, which describes the saved state.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "the names describe the fields")]
+pub struct BackupHeader {
+    pub revision: u64,
+    /// The epoch and counter of the last entry that the state contains.
+    pub last: (u64, u64),
+    /// The wall-clock time of the last entry in milliseconds.
+    pub time_ms: u64,
+    pub digest: u64,
+    pub feature_level: u32,
+    /// The id of the ensemble. `None` if it has not formed yet.
+    pub cluster: Option<String>,
+    /// The node that wrote the backup.
+    pub node: String,
+    /// The addresses of each member, by purpose. Empty in backups of older releases.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub members: BTreeMap<String, BTreeMap<String, String>>,
+}
+
+impl BackupHeader {
+    /// Creates the head for a backup of a running node.
+    pub fn for_running_node(copy: &StateCopy, status: &zabkeeper_core::zab::Status) -> Self {
+        Self::new(status.node, copy.position(), copy.digest(), &status.membership)
+    }
+
+    /// Creates the head for a backup of a stopped node.
+    pub fn for_stopped_node(node: &StoppedNode, digest: Digest) -> Self {
+        Self::new(node.node(), node.last_position(), digest, &node.membership())
+    }
+
+    fn new(node: NodeId, at: Position, digest: Digest, membership: &Membership) -> Self {
+        let to_owned_pair =
+            |(purpose, address): (&str, &str)| (purpose.to_owned(), address.to_owned());
+        let members = membership.members().iter();
+        Self {
+            revision: at.revision.get(),
+            last: (at.txid.epoch().get(), at.txid.counter()),
+            time_ms: at.time.as_millis(),
+            digest: digest.get(),
+            feature_level: membership.level().get().into(),
+            cluster: membership.cluster().map(|cluster| cluster.to_string()),
+            node: node.to_string(),
+            members: members
+                .map(|(node, member)| {
+                    (node.to_string(), member.addresses.iter().map(to_owned_pair).collect())
+                })
+                .collect(),
+        }
+    }
+
+    pub(super) fn feature_level(&self) -> Option<Version> {
+        self.feature_level.try_into().ok().map(Version::new)
+    }
+}

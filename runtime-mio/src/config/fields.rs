@@ -1,0 +1,9 @@
+//! The names of the fields of a configuration file.
+
+pub(super) const ROOT_FIELDS: [&str; 8] =
+    ["Host", "Peer", "Join", "DataDir", "AdminAddr", "AdminTokenFile", "Timeouts", "Limits"];
+
+pub(super) const HOST_FIELDS: [&str; 5] =
+    ["Id", "ElectionAddr", "MessageAddr", "RequestAddr", "ListenIp"];
+
+pub(super) const PEER_FIELDS: [&str; 4] = ["Id", "ElectionAddr", "MessageAddr", "RequestAddr"];

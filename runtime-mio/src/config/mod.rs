@@ -1,0 +1,50 @@
+//! Reads configuration files, in the JSON format of [gometa](https://github.com/couchbase/gometa):
+//!
+//! ```json
+//! {
+//!     "Host": {"ElectionAddr": "a:5001", "MessageAddr": "a:5002", "RequestAddr": "a:5003"},
+//!     "Peer": [{"ElectionAddr": "b:5001", "MessageAddr": "b:5002"},
+//!              {"ElectionAddr": "c:5001", "MessageAddr": "c:5002"}]
+//! }
+//! ```
+//!
+//! `Peer` lists the other nodes, and may also include this one. These fields are optional, and
+//! unknown to gometa:
+//!
+//! - `Id` in `Host` and in every `Peer`. Without ids, the nodes are numbered from 1, in the
+//!   order of their election addresses.
+//! - `Host.ListenIp`: the IP address to listen on. By default, the node listens on the addresses in
+//!   `Host`.
+//! - `DataDir`: by default `zabkeeper-data/<id>`. A relative path is resolved from the directory
+//!   of the configuration file.
+//! - `AdminAddr` and `AdminTokenFile`: the [admin port](crate::admin_port).
+//! - `Timeouts` and `Limits`: see [`ServerConfig::parse`].
+//! - `Join`, in place of `Peer`: addresses at which nodes of a running ensemble serve clients. The
+//!   node waits until it is added to this ensemble. See [`JoinConfig`].
+//!
+//! A client's file is `{"Peer": [{"RequestAddr": "a:5003"}, ...]}`.
+
+mod address;
+mod admin;
+mod client;
+mod error;
+mod fields;
+mod file;
+mod json;
+mod nodes;
+mod server;
+mod settings;
+mod syntax;
+
+pub use admin::{AdminConfig, parse_listen_address};
+pub use client::ClientConfig;
+pub use error::{ConfigError, ConfigErrorKind};
+pub use server::{JoinConfig, ServerConfig};
+pub(crate) use settings::MIN_CLIENT_MEMORY_BYTES;
+pub use settings::NetLimits;
+
+#[doc(hidden)]
+pub use crate::v0_1::aliases::config::*;
+
+#[cfg(test)]
+mod tests;
