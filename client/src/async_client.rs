@@ -1,11 +1,13 @@
 //! A client for async programs. It works with any async runtime.
 
-use super::operations::typed_op::TypedOp;
-use super::sockets::check_not_forked;
-use super::{
-    Canceller, CasResult, ClientError, ClientOptions, Completion, Listing, PendingReply, Read,
-    SharedClient, WatchEvent, WatchStream, Written,
-};
+use crate::error::ClientError;
+use crate::fork::check_not_forked;
+use crate::operations::typed_op::{Listing, TypedOp};
+use crate::options::{ClientOptions, Options};
+use crate::reply_slot::PendingReply;
+use crate::results::{CasResult, Completion, Read, Written};
+use crate::shared_client::SharedClient;
+use crate::watch_stream::{Canceller, WatchStream};
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -16,11 +18,11 @@ use zabkeeper_core::api::{
     Command, CreateMode, ExpectedState, KeyValue, Page, ParentPolicy, Path, Step, Txn, TxnResult,
     Watch,
 };
-use zabkeeper_core::client::Position;
+use zabkeeper_core::client::{Position, WatchEvent};
 use zabkeeper_core::types::{Payload, ReadLevel, Revision};
 use zabkeeper_core::zab::Status;
 
-/// Maximum number of reports that a watch buffers until the program reads them.
+/// Maximum number of events that a watch buffers until the program reads them.
 const MAX_BUFFERED_EVENTS: usize = 16;
 
 /// A client for async programs. Clones share their connection and their session.
@@ -28,10 +30,10 @@ const MAX_BUFFERED_EVENTS: usize = 16;
 /// ```no_run
 /// use zabkeeper_client::api::Path;
 /// use zabkeeper_client::types::ReadLevel;
-/// use zabkeeper_client::{AsyncClient, ClientOptions};
+/// use zabkeeper_client::{AsyncClient, Options};
 ///
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// let client = AsyncClient::start(ClientOptions::new(vec!["127.0.0.1:4213".to_owned()]))?;
+/// let client = AsyncClient::open(Options::new("127.0.0.1:4213")?)?;
 /// let key = Path::parse("answer")?;
 /// client.set(&key, b"42".to_vec().into()).await?;
 /// let read = client.get(&key, ReadLevel::Linearizable).await?;
@@ -57,8 +59,8 @@ impl<T> Future for Reply<T> {
     type Output = Result<T, ClientError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let done = Future::poll(Pin::new(&mut self.pending), cx);
-        done.map(|done| done.and_then(self.decode))
+        let polled = Future::poll(Pin::new(&mut self.pending), cx);
+        polled.map(|result| result.and_then(self.decode))
     }
 }
 
@@ -70,8 +72,13 @@ impl From<SharedClient> for AsyncClient {
 
 impl AsyncClient {
     /// Starts the client's thread. The first request opens the connection.
+    pub fn open(options: Options) -> Result<Self, ClientError> {
+        SharedClient::open(options).map(Self)
+    }
+
+    /// Like [`AsyncClient::open`], with [`ClientOptions`].
     pub fn start(options: ClientOptions) -> Result<Self, ClientError> {
-        SharedClient::start(options).map(Self)
+        Self::open(options.into())
     }
 
     /// Returns the blocking form of this client, which also offers the less common operations.
@@ -170,22 +177,27 @@ pub struct AsyncWatchStream {
     owner_pid: u32,
 }
 
-/// The reports that the watch's thread has received, but the program has not read yet.
+/// The events that the watch's thread has received, but the program has not read yet.
 #[derive(Debug, Default)]
 struct EventQueue {
     state: Mutex<QueueState>,
-    /// Notified when the queue has room for another report.
+    /// Notified when the queue has space for another event.
     not_full: Condvar,
 }
 
 #[derive(Debug, Default)]
 struct QueueState {
-    /// The reports that the program has not read yet, each with the position from which another
-    /// watch can continue after that report.
-    events: VecDeque<(Result<WatchEvent, ClientError>, Option<Position>)>,
+    events: VecDeque<QueuedEvent>,
     /// True once the program has dropped the watch, or the thread has ended.
     is_closed: bool,
     waker: Option<Waker>,
+}
+
+#[derive(Debug)]
+struct QueuedEvent {
+    event: Result<WatchEvent, ClientError>,
+    /// The position from which another watch can continue after this event.
+    position: Option<Position>,
 }
 
 impl EventQueue {
@@ -193,19 +205,22 @@ impl EventQueue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a report. Blocks the thread while the queue is full. Returns false if the program has
+    /// Adds an event. Blocks the thread while the queue is full. Returns false if the program has
     /// dropped the watch.
     fn push(&self, event: Result<WatchEvent, ClientError>, position: Option<Position>) -> bool {
         let mut state = self.lock();
         while state.events.len() >= MAX_BUFFERED_EVENTS && !state.is_closed {
             state = self.not_full.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
-        state.events.push_back((event, position));
-        let (waker, is_closed) = (state.waker.take(), state.is_closed);
+        state.events.push_back(QueuedEvent { event, position });
+        let waker = state.waker.take();
+        let is_closed = state.is_closed;
         // Unlock the queue before waking the task: some executors run the task during this call,
         // and the task locks the queue.
         drop(state);
-        waker.into_iter().for_each(Waker::wake);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
         !is_closed
     }
 
@@ -214,7 +229,9 @@ impl EventQueue {
         state.is_closed = true;
         let waker = state.waker.take();
         drop(state);
-        waker.into_iter().for_each(Waker::wake);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
         self.not_full.notify_all();
     }
 }
@@ -229,19 +246,25 @@ impl Drop for CloseOnDrop {
 }
 
 impl AsyncWatchStream {
-    /// Starts a watch. Its first report is [`WatchEvent::Upto`] with a revision. The watch then
+    /// Starts a watch. Its first event is [`WatchEvent::Upto`] with a revision. The watch then
     /// reports all changes after this revision. To miss no change after an earlier read or write,
     /// call [`AsyncWatchStream::new`] with a [`WatchStream`] that begins at the revision of that
     /// read or write.
+    pub fn open(options: Options, watch: Watch) -> Result<Self, ClientError> {
+        Self::new(WatchStream::open(options, watch, None)?)
+    }
+
+    /// Like [`AsyncWatchStream::open`], with [`ClientOptions`].
     pub fn start(options: ClientOptions, watch: Watch) -> Result<Self, ClientError> {
-        Self::new(WatchStream::new(options, watch, None)?)
+        Self::open(options.into(), watch)
     }
 
     /// Moves a watch to a thread of its own.
     pub fn new(mut stream: WatchStream) -> Result<Self, ClientError> {
         stream.catch_panics();
         let queue = Arc::new(EventQueue::default());
-        let (canceller, position) = (stream.canceller(), stream.position());
+        let canceller = stream.canceller();
+        let position = stream.position();
         let queue_guard = CloseOnDrop(Arc::clone(&queue));
         let run = move || {
             while let Some(event) = stream.next() {
@@ -254,14 +277,14 @@ impl AsyncWatchStream {
         thread::Builder::new()
             .name("zabkeeper watch".to_owned())
             .spawn(run)
-            .map_err(|error| ClientError::Options(format!("cannot start a thread: {error}")))?;
+            .map_err(ClientError::from_spawn_error)?;
         Ok(Self { queue, canceller, position, owner_pid: std::process::id() })
     }
 
-    /// Waits for the next report. An error ends the watch: all later calls return `None`. If the
-    /// returned future is dropped, no report is lost.
+    /// Waits for the next event. An error ends the watch: all later calls return `None`. If the
+    /// returned future is dropped, no event is lost.
     pub async fn next(&mut self) -> Option<Result<WatchEvent, ClientError>> {
-        let (queue, owner_pid) = (&self.queue, self.owner_pid);
+        let queue = &self.queue;
         let entry = poll_fn(|cx| {
             let mut state = queue.lock();
             if let Some(entry) = state.events.pop_front() {
@@ -271,19 +294,20 @@ impl AsyncWatchStream {
             if state.is_closed {
                 return Poll::Ready(None);
             }
-            if let Err(error) = check_not_forked(owner_pid) {
+            if let Err(error) = check_not_forked(self.owner_pid) {
                 state.is_closed = true;
-                return Poll::Ready(Some((Err(ClientError::from_poll_error(error)), None)));
+                let event = Err(ClientError::from_poll_error(error));
+                return Poll::Ready(Some(QueuedEvent { event, position: None }));
             }
             state.waker = Some(cx.waker().clone());
             Poll::Pending
         });
-        let (event, position) = entry.await?;
+        let QueuedEvent { event, position } = entry.await?;
         self.position = position;
         Some(event)
     }
 
-    /// The position after the last returned report, from which another watch can continue. See
+    /// The position after the last returned event, from which another watch can continue. See
     /// [`WatchStream::position`].
     pub const fn position(&self) -> Option<Position> {
         self.position

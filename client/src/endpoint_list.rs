@@ -1,6 +1,6 @@
 //! Parses lists of endpoints.
 
-use super::ClientError;
+use crate::error::ClientError;
 use std::net::Ipv6Addr;
 
 /// Parses a list of endpoints: `host:port`, separated by commas. Spaces around endpoints and a
@@ -8,9 +8,10 @@ use std::net::Ipv6Addr;
 pub fn endpoint_list(text: &str) -> Result<Vec<String>, ClientError> {
     let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
     let list = names.map(parse_endpoint).collect::<Result<Vec<_>, _>>()?;
-    match list.is_empty() {
-        true => Err(ClientError::Options("there is no endpoint; write host:port".to_owned())),
-        false => Ok(list),
+    if list.is_empty() {
+        Err(ClientError::Options("there is no endpoint; write host:port".to_owned()))
+    } else {
+        Ok(list)
     }
 }
 

@@ -49,6 +49,10 @@ impl ClientError {
     pub(super) fn from_poll_error(error: io::Error) -> Self {
         Self::Options(format!("cannot wait for sockets: {error}"))
     }
+
+    pub(super) fn from_spawn_error(error: io::Error) -> Self {
+        Self::Options(format!("cannot start a thread: {error}"))
+    }
 }
 
 /// Endpoints that failed, each with the reason of its last failure.

@@ -1,13 +1,137 @@
 //! The options of a client, and the configuration of its state machine.
 
-use super::{ClientError, Hook, random};
+use crate::endpoint_list::endpoint_list;
+use crate::error::ClientError;
+use crate::kv::error::Error;
+use crate::random;
+use crate::trace::Hook;
 use rand::RngExt;
 use std::time::Duration;
 use zabkeeper_core::api::{MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Path, Secret};
 use zabkeeper_core::client::{Config, SessionConfig};
 use zabkeeper_core::types::{Micros, SessionId};
 
-/// The options of a client.
+/// The options of a client, a watch or a lock.
+///
+/// ```
+/// use std::time::Duration;
+/// use zabkeeper_client::{Options, SessionOptions};
+///
+/// let options = Options::new("10.0.0.1:5003,10.0.0.2:5003")?
+///     .timeout(Duration::from_secs(3))
+///     .session(SessionOptions::new(Duration::from_secs(10)));
+/// # Ok::<(), zabkeeper_client::kv::Error>(())
+/// ```
+#[derive(Clone, Debug)]
+#[must_use = "pass the options to a client's `open`"]
+pub struct Options {
+    pub(crate) endpoints: Vec<String>,
+    pub(crate) shuffle: bool,
+    pub(crate) prefix: Path,
+    pub(crate) timeout: Duration,
+    pub(crate) fail_fast: bool,
+    pub(crate) notice: Option<SlowCallNotice>,
+    pub(crate) hook: Option<Hook>,
+    pub(crate) session: Option<SessionOptions>,
+}
+
+impl Options {
+    /// Creates the default options. `nodes` contains the client addresses of one or more nodes,
+    /// such as `10.0.0.1:5003,10.0.0.2:5003`. While the client runs, it learns the addresses of new
+    /// nodes.
+    pub fn new(nodes: &str) -> Result<Self, Error> {
+        Ok(Self::from_endpoints(endpoint_list(nodes)?))
+    }
+
+    /// Like [`Options::new`], with one `host:port` in each string. They are checked when a client is
+    /// opened.
+    pub fn from_endpoints(endpoints: Vec<String>) -> Self {
+        ClientOptions::new(endpoints).into()
+    }
+
+    /// Sets the time limit for each request, including all retries. The default is ten seconds.
+    pub const fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
+        self
+    }
+
+    /// Connects to the first node of the list if possible. By default, the client chooses a random
+    /// node.
+    pub const fn in_order(mut self) -> Self {
+        self.shuffle = false;
+        self
+    }
+
+    /// Uses `key` as the root: all keys in requests and responses are relative to it. The key need
+    /// not exist. Other clients can still change the keys below it.
+    pub fn prefix(mut self, key: &str) -> Result<Self, Error> {
+        self.prefix = Path::parse(key)?;
+        Ok(self)
+    }
+
+    /// Sets a function for logs and traces. It is called for each event of the client, for example
+    /// when a request begins or ends.
+    pub fn hook(mut self, hook: Hook) -> Self {
+        self.hook = Some(hook);
+        self
+    }
+
+    /// Gives the client a session. It then repeats unanswered writes without executing them twice,
+    /// and can create keys that are deleted when the session ends. Use sessions with a client that
+    /// has a thread, such as [`SharedClient`](crate::SharedClient), which keeps them alive.
+    pub const fn session(mut self, session: SessionOptions) -> Self {
+        self.session = Some(session);
+        self
+    }
+
+    /// Makes reads and status requests of a [`Client`](crate::Client) fail as soon as every
+    /// endpoint has failed once, instead of at the time limit. Writes always continue until the
+    /// time limit. No client then connects to members that are not among its endpoints.
+    pub const fn fail_fast(mut self) -> Self {
+        self.fail_fast = true;
+        self
+    }
+
+    /// If a call of a [`Client`](crate::Client) takes longer than `delay`, calls `notify` once with
+    /// a sentence that says what the call is waiting for.
+    pub const fn on_slow_call(mut self, delay: Duration, notify: fn(&str)) -> Self {
+        self.notice = Some(SlowCallNotice { after: delay, tell: notify });
+        self
+    }
+
+    /// The configuration of the state machine. An attempt to connect to an endpoint may take only a
+    /// share of the request's time limit, so that a few unresponsive nodes cannot use up all of it.
+    pub(crate) fn state_machine_config(&self) -> Config {
+        let endpoints = self.endpoints.len();
+        let timeout_share = to_micros(self.timeout).get() / (endpoints as u64 + 1);
+        let max_timeout = Micros::millis(if endpoints == 1 { 2000 } else { 1000 });
+        let min_timeout = Micros::millis(50);
+        Config {
+            connect_timeout: Micros::new(timeout_share).clamp(min_timeout, max_timeout),
+            ..Config::new(endpoints)
+        }
+    }
+}
+
+impl From<ClientOptions> for Options {
+    fn from(options: ClientOptions) -> Self {
+        let ClientOptions { endpoints, shuffle, prefix, timeout, fail_fast, notice, hook, session } =
+            options;
+        Self { endpoints, shuffle, prefix, timeout, fail_fast, notice, hook, session }
+    }
+}
+
+/// Drops the options for which [`ClientOptions`] has no field.
+impl From<Options> for ClientOptions {
+    fn from(options: Options) -> Self {
+        let Options { endpoints, shuffle, prefix, timeout, fail_fast, notice, hook, session } =
+            options;
+        Self { endpoints, shuffle, prefix, timeout, fail_fast, notice, hook, session }
+    }
+}
+
+/// The options of a client, as public fields. This type cannot get further fields, so future
+/// options will exist only in [`Options`].
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
     /// The addresses at which nodes serve clients, as `host:port`. The client uses one endpoint
@@ -18,23 +142,23 @@ pub struct ClientOptions {
     /// True to shuffle the endpoints, so that many clients spread over the nodes. If false, the
     /// client begins with the first endpoint, so the nearest node can be listed first.
     pub shuffle: bool,
-    /// The key that this client uses as its root. All keys in its requests and answers are relative
+    /// The key that this client uses as its root. All keys in its requests and responses are relative
     /// to this key. The key does not have to exist.
     pub prefix: Path,
     /// Time limit for a request, including all retries.
     pub timeout: Duration,
     /// If true, reads and status requests fail as soon as every endpoint has failed once, instead
     /// of at the time limit. Writes always continue until the time limit, and so do all requests of
-    /// [`Shared`](super::Shared) and [`AsyncClient`](super::AsyncClient).
+    /// [`SharedClient`](super::SharedClient) and [`AsyncClient`](super::AsyncClient).
     pub fail_fast: bool,
-    /// Reports calls that take a long time. [`Shared`](super::Shared) and
+    /// Reports calls that take a long time. [`SharedClient`](super::SharedClient) and
     /// [`AsyncClient`](super::AsyncClient) ignore this option.
     pub notice: Option<SlowCallNotice>,
-    /// A function that is called for each step of the client, for logs and traces.
+    /// A function that is called for each event of the client, for logs and traces.
     pub hook: Option<Hook>,
     /// Options of the client's session. With a session, no write is executed twice, even if the
     /// client must send it again. Keys can belong to the session, and are deleted when it ends. Use
-    /// sessions with [`Shared`](super::Shared), which keeps them alive.
+    /// sessions with [`SharedClient`](super::SharedClient), which keeps them alive.
     pub session: Option<SessionOptions>,
 }
 
@@ -93,19 +217,6 @@ impl SessionOptions {
         }
         let timeout = Micros::millis(millis);
         Ok(SessionConfig { timeout, secret: self.secret, resume: self.resume })
-    }
-}
-
-/// The configuration of the state machine. An attempt to connect to an endpoint may take only a
-/// share of the request's time limit, so that a few unresponsive nodes cannot use up all of it.
-pub(super) fn state_machine_config(options: &ClientOptions) -> Config {
-    let endpoints = options.endpoints.len();
-    let timeout_share = to_micros(options.timeout).get() / (endpoints as u64 + 1);
-    let max_timeout = Micros::millis(if endpoints == 1 { 2000 } else { 1000 });
-    let min_timeout = Micros::millis(50);
-    Config {
-        connect_timeout: Micros::new(timeout_share).clamp(min_timeout, max_timeout),
-        ..Config::new(endpoints)
     }
 }
 

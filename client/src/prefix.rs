@@ -1,7 +1,7 @@
 //! Presents a part of the tree to a client as if it were the whole tree. The client's prefix is
-//! added to the keys in requests, and removed from the keys in answers.
+//! added to the keys in requests, and removed from the keys in responses.
 
-use super::ClientError;
+use crate::error::ClientError;
 use std::sync::Arc;
 use zabkeeper_core::api::{
     Command, Effect, KeyValue, Op, Path, Query, Response, RevisionChanges, Step, StepResult, Txn,
@@ -83,16 +83,12 @@ impl Prefix {
         Ok(())
     }
 
-    /// Removes the prefix from all keys of an answer.
-    pub(super) fn strip_from_answer(&self, answer: &mut Response) {
-        match answer {
+    /// Removes the prefix from all keys of a response.
+    pub(super) fn strip_from_response(&self, response: &mut Response) {
+        match response {
             _ if self.0.is_root() => {}
-            Response::KeyValue(key_value) => {
-                key_value.iter_mut().for_each(|key_value| self.strip_from_path(&mut key_value.path))
-            }
-            Response::List(page) => {
-                page.iter_mut().for_each(|page| self.strip_from_nodes(&mut page.nodes));
-            }
+            Response::KeyValue(Some(key_value)) => self.strip_from_path(&mut key_value.path),
+            Response::List(Some(page)) => self.strip_from_nodes(&mut page.nodes),
             Response::Txn(txn_result) => {
                 for step in txn_result.steps.iter_mut().flatten() {
                     match step {
@@ -107,12 +103,16 @@ impl Prefix {
                     }
                 }
             }
-            Response::Written(_)
+            Response::KeyValue(None)
+            | Response::List(None)
+            | Response::Written(_)
             | Response::Status(_)
             | Response::Session(_)
             | Response::Sessions { .. } => {}
-            Response::Changes(changes) => {
-                changes.changes.iter_mut().for_each(|changes| self.strip_from_changes(changes));
+            Response::Changes(report) => {
+                for changes in &mut report.changes {
+                    self.strip_from_changes(changes);
+                }
             }
             _ => {}
         }
@@ -143,10 +143,12 @@ impl Prefix {
     }
 
     fn strip_from_nodes(&self, nodes: &mut [KeyValue]) {
-        nodes.iter_mut().for_each(|key_value| self.strip_from_path(&mut key_value.path));
+        for key_value in nodes {
+            self.strip_from_path(&mut key_value.path);
+        }
     }
 
-    /// Removes the prefix from a key. Every key in an answer has the prefix, because the client
+    /// Removes the prefix from a key. Every key in a response has the prefix, because the client
     /// only requests such keys.
     fn strip_from_path(&self, path: &mut Path) {
         let rest = path.as_str().strip_prefix(self.0.as_str());
@@ -173,13 +175,13 @@ mod tests {
                 let mut prefixed = path(key);
                 prefix.add_to_path(&mut prefixed).unwrap();
                 assert!(prefixed.starts_with(&path(root)), "{root}, {key}: {prefixed}");
-                let mut answer = Response::KeyValue(Some(KeyValue {
+                let mut response = Response::KeyValue(Some(KeyValue {
                     path: prefixed,
                     value: None,
                     stat: Stat::default(),
                 }));
-                prefix.strip_from_answer(&mut answer);
-                let Response::KeyValue(Some(key_value)) = answer else { panic!("{answer:?}") };
+                prefix.strip_from_response(&mut response);
+                let Response::KeyValue(Some(key_value)) = response else { panic!("{response:?}") };
                 assert_eq!(key_value.path, path(key), "below {root}");
             }
         }

@@ -1,7 +1,8 @@
 //! A channel for one result, for which a thread or an async task can wait.
 
-use super::sockets::check_not_forked;
-use super::{ClientError, Completion};
+use crate::error::ClientError;
+use crate::fork::check_not_forked;
+use crate::results::Completion;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -62,7 +63,9 @@ impl Drop for ReplySender {
             state.waker.take()
         };
         self.0.changed.notify_all();
-        waker.into_iter().for_each(Waker::wake);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
     }
 }
 

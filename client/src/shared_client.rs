@@ -4,13 +4,13 @@
 //! ```no_run
 //! use std::time::Duration;
 //! use zabkeeper_client::api::{CreateMode, Path};
-//! use zabkeeper_client::{Operations, ClientOptions, SessionOptions, SharedClient};
+//! use zabkeeper_client::{Operations, Options, SessionOptions, SharedClient};
 //!
-//! let mut options = ClientOptions::new(vec!["127.0.0.1:4213".to_owned()]);
-//! options.session = Some(SessionOptions::new(Duration::from_secs(10)));
-//! let mut client = SharedClient::start(options)?;
+//! let session = SessionOptions::new(Duration::from_secs(10));
+//! let mut client = SharedClient::open(Options::new("127.0.0.1:4213")?.session(session))?;
 //! // The key is deleted ten to twenty seconds after this process has ended.
-//! client.create_with_mode(&Path::parse("workers/7")?, b"here".to_vec().into(), CreateMode::Ephemeral)?;
+//! let key = Path::parse("workers/7")?;
+//! client.create_with_mode(&key, b"here".to_vec().into(), CreateMode::Ephemeral)?;
 //! let mut other = client.clone();
 //! std::thread::spawn(move || other.set(&Path::parse("a").unwrap(), b"1".to_vec().into()));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
@@ -18,14 +18,18 @@
 //!
 //! [`AsyncClient`](super::AsyncClient) is the same client for async programs.
 
-use super::reply_slot::{PendingReply, ReplySender};
-use super::sockets::endpoints::OtherMembers;
-use super::sockets::{WakeGuard, check_not_forked};
-use super::{
-    Client, ClientError, ClientOptions, CompletedRequest, Completion, Counters, MemberCache,
-    Operations,
-};
+use crate::client::Client;
+use crate::error::ClientError;
+use crate::fork::check_not_forked;
+use crate::member_cache::MemberCache;
 use crate::net::clock::Clock;
+use crate::net::wake_guard::WakeGuard;
+use crate::operations::Operations;
+use crate::options::{ClientOptions, Options};
+use crate::reply_slot::{PendingReply, ReplySender};
+use crate::results::Completion;
+use crate::sockets::endpoints::OtherMembers;
+use crate::trace::Counters;
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -46,8 +50,12 @@ const MAX_IDLE_SLEEP: Micros = Micros::millis(10_000);
 /// timers again.
 const MAX_JOBS_PER_ITERATION: usize = 100;
 
-/// A job for the client's thread, its time limit, and the channel for its result.
-type Job = (JobKind, Duration, ReplySender);
+/// A job for the client's thread.
+struct Job {
+    kind: JobKind,
+    timeout: Duration,
+    reply_sender: ReplySender,
+}
 
 enum JobKind {
     Execute(Op),
@@ -73,42 +81,43 @@ pub struct SharedClient {
 
 impl SharedClient {
     /// Starts the client's thread. The first write opens the session.
-    pub fn start(options: ClientOptions) -> Result<Self, ClientError> {
+    pub fn open(options: Options) -> Result<Self, ClientError> {
         Self::start_with(options, &MemberCache::new())
     }
 
-    /// Like [`SharedClient::start`], but shares what it learns about the ensemble with other
+    /// Like [`SharedClient::open`], with [`ClientOptions`].
+    pub fn start(options: ClientOptions) -> Result<Self, ClientError> {
+        Self::open(options.into())
+    }
+
+    /// Like [`SharedClient::open`], but shares what it learns about the ensemble with other
     /// clients.
-    pub fn start_with(options: ClientOptions, cache: &MemberCache) -> Result<Self, ClientError> {
+    pub fn start_with(
+        options: impl Into<Options>,
+        cache: &MemberCache,
+    ) -> Result<Self, ClientError> {
+        let options = options.into();
         let timeout = options.timeout;
         let mut client = Client::connect_with(options, cache)?;
         client.sockets.catch_panics();
-        let (counters, other_members) =
-            (client.counters(), client.sockets.endpoints().other_members().clone());
-        let (waker, clock) = (client.sockets.waker(), client.clock);
-        let session = Arc::new(Mutex::new(client.session()));
         let (job_sender, job_receiver) = channel();
-        let session_state = Arc::clone(&session);
-        let (reply_senders, next_member_refresh_at) =
-            (BTreeMap::new(), client.now().after(MEMBER_REFRESH_INTERVAL));
-        let run_thread = move || {
-            ClientThread {
-                client,
-                job_receiver,
-                session_state,
-                reply_senders,
-                next_member_refresh_at,
-                was_connected: false,
-            }
-            .run()
+        let client_thread = ClientThread::new(client, job_receiver);
+        let client = &client_thread.client;
+        let shared = Self {
+            job_sender,
+            waker: Arc::new(WakeGuard(client.sockets.waker())),
+            counters: client.counters(),
+            other_members: client.sockets.endpoints().other_members().clone(),
+            timeout,
+            session: Arc::clone(&client_thread.session_state),
+            clock: client.clock,
+            owner_pid: std::process::id(),
         };
         thread::Builder::new()
             .name("zabkeeper client".to_owned())
-            .spawn(run_thread)
-            .map_err(|error| ClientError::Options(format!("cannot start a thread: {error}")))?;
-        let waker = Arc::new(WakeGuard(waker));
-        let owner_pid = std::process::id();
-        Ok(Self { job_sender, waker, counters, other_members, timeout, session, clock, owner_pid })
+            .spawn(move || client_thread.run())
+            .map_err(ClientError::from_spawn_error)?;
+        Ok(shared)
     }
 
     /// Sets the time limit for later requests of this clone of the client. Other clones are not
@@ -144,7 +153,7 @@ impl SharedClient {
         }
         // If the client's thread has ended, the job is dropped together with `reply_sender`, the
         // sender of its result. The caller then gets an error.
-        let _ = self.job_sender.send((kind, self.timeout, reply_sender));
+        let _ = self.job_sender.send(Job { kind, timeout: self.timeout, reply_sender });
         let _ = self.waker.0.wake();
         pending
     }
@@ -230,6 +239,17 @@ struct ClientThread {
 }
 
 impl ClientThread {
+    fn new(client: Client, job_receiver: Receiver<Job>) -> Self {
+        Self {
+            job_receiver,
+            session_state: Arc::new(Mutex::new(client.session())),
+            reply_senders: BTreeMap::new(),
+            next_member_refresh_at: client.now().after(MEMBER_REFRESH_INTERVAL),
+            was_connected: false,
+            client,
+        }
+    }
+
     /// Runs until all clones of the client are dropped and all requests have ended.
     fn run(mut self) {
         loop {
@@ -259,7 +279,11 @@ impl ClientThread {
             // Callers may read the session's state as soon as they have their results, so publish
             // it first.
             self.publish_session();
-            results.into_iter().for_each(|completed| self.deliver_result(completed));
+            for (request_id, result) in results {
+                if let Some(reply_sender) = self.reply_senders.remove(&request_id) {
+                    reply_sender.send(result);
+                }
+            }
         }
     }
 
@@ -269,10 +293,11 @@ impl ClientThread {
     fn maybe_refresh_members(&mut self) {
         let now = self.client.now();
         let is_connected = self.client.sockets.is_open();
-        if std::mem::replace(&mut self.was_connected, is_connected) && !is_connected {
+        if self.was_connected && !is_connected {
             self.next_member_refresh_at =
                 self.next_member_refresh_at.min(now.after(RECONNECT_DELAY));
         }
+        self.was_connected = is_connected;
         if self.next_member_refresh_at <= now {
             self.next_member_refresh_at = now.after(MEMBER_REFRESH_INTERVAL);
             self.client.refresh_members();
@@ -284,10 +309,10 @@ impl ClientThread {
     }
 
     /// Accepts new jobs, but not more than [`MAX_JOBS_PER_ITERATION`]. Otherwise, a long queue
-    /// would delay answers and keepalives.
+    /// would delay replies and keepalives.
     fn accept_jobs(&mut self) -> JobQueueStatus {
         for _ in 0..MAX_JOBS_PER_ITERATION {
-            let (kind, timeout, reply_sender) = match self.job_receiver.try_recv() {
+            let Job { kind, timeout, reply_sender } = match self.job_receiver.try_recv() {
                 Ok(job) => job,
                 Err(TryRecvError::Empty) => return JobQueueStatus::Empty,
                 Err(TryRecvError::Disconnected) => return JobQueueStatus::Closed,
@@ -303,17 +328,13 @@ impl ClientThread {
                 }
             };
             match submitted {
-                Ok(request_id) => drop(self.reply_senders.insert(request_id, reply_sender)),
+                Ok(request_id) => {
+                    self.reply_senders.insert(request_id, reply_sender);
+                }
                 Err(error) => reply_sender.send(Err(error)),
             }
         }
         JobQueueStatus::MaybeMore
-    }
-
-    fn deliver_result(&mut self, (request_id, result): CompletedRequest) {
-        if let Some(reply_sender) = self.reply_senders.remove(&request_id) {
-            reply_sender.send(result);
-        }
     }
 }
 
@@ -321,23 +342,23 @@ impl ClientThread {
 mod tests {
     use super::*;
     use crate::Hook;
-    use crate::sockets::tests::serve_answer;
+    use crate::sockets::tests::serve_response;
     use std::net::TcpListener;
     use zabkeeper_core::api::Path;
     use zabkeeper_core::types::ReadLevel;
 
-    fn options(listener: &TcpListener) -> ClientOptions {
-        ClientOptions::new(vec![listener.local_addr().unwrap().to_string()])
+    fn options(listener: &TcpListener) -> Options {
+        Options::from_endpoints(vec![listener.local_addr().unwrap().to_string()])
     }
 
     #[test]
     fn a_panic_in_the_hook_does_not_end_the_client() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let hook = Some(Hook::from_fn(|_| panic!("this hook always fails")));
-        let mut client = SharedClient::start(ClientOptions { hook, ..options(&listener) }).unwrap();
+        let hook = Hook::from_fn(|_| panic!("this hook always fails"));
+        let mut client = SharedClient::open(options(&listener).hook(hook)).unwrap();
         thread::spawn(move || {
-            let answer = Response::KeyValue(None);
-            listener.incoming().flatten().for_each(|stream| serve_answer(stream, &answer));
+            let response = Response::KeyValue(None);
+            listener.incoming().flatten().for_each(|stream| serve_response(stream, &response));
         });
         for _ in 0..2 {
             let read = client.get(&Path::root(), ReadLevel::Linearizable);
@@ -348,7 +369,7 @@ mod tests {
     #[test]
     fn a_client_that_is_used_after_a_fork_reports_an_error() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let mut client = SharedClient::start(options(&listener)).unwrap();
+        let mut client = SharedClient::open(options(&listener)).unwrap();
         // No process of a program has this id, so the client behaves as in a forked child.
         client.owner_pid = 0;
         let read = client.get(&Path::root(), ReadLevel::Linearizable);
@@ -358,19 +379,13 @@ mod tests {
     #[test]
     fn member_refresh_does_not_delay_shutdown() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let client = Client::connect(options(&listener)).unwrap();
-        let (waker, counters) = (client.sockets.waker(), client.counters());
+        let client = Client::open(options(&listener)).unwrap();
+        let waker = client.sockets.waker();
+        let counters = client.counters();
         let (job_sender, job_receiver) = channel();
-        let (session_state, reply_senders, next_member_refresh_at) =
-            (Arc::default(), BTreeMap::new(), client.now());
-        let client_thread = ClientThread {
-            client,
-            job_receiver,
-            session_state,
-            reply_senders,
-            next_member_refresh_at,
-            was_connected: false,
-        };
+        let next_member_refresh_at = client.now();
+        let client_thread =
+            ClientThread { next_member_refresh_at, ..ClientThread::new(client, job_receiver) };
         let thread = thread::spawn(move || client_thread.run());
         // The node accepts the connection, but never answers.
         let (_stream, _) = listener.accept().unwrap();
@@ -383,24 +398,14 @@ mod tests {
     #[test]
     fn long_job_queue_is_processed_in_batches() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let client = Client::connect(options(&listener)).unwrap();
+        let client = Client::open(options(&listener)).unwrap();
         let (job_sender, job_receiver) = channel();
         for _ in 0..=MAX_JOBS_PER_ITERATION {
             let (reply_sender, _) = PendingReply::new(std::process::id());
-            job_sender
-                .send((JobKind::Execute(Op::Status), Duration::from_secs(60), reply_sender))
-                .unwrap();
+            let kind = JobKind::Execute(Op::Status);
+            job_sender.send(Job { kind, timeout: Duration::from_secs(60), reply_sender }).unwrap();
         }
-        let (session_state, reply_senders, next_member_refresh_at) =
-            (Arc::default(), BTreeMap::new(), client.now());
-        let mut client_thread = ClientThread {
-            client,
-            job_receiver,
-            session_state,
-            reply_senders,
-            next_member_refresh_at,
-            was_connected: false,
-        };
+        let mut client_thread = ClientThread::new(client, job_receiver);
         assert_eq!(
             (client_thread.accept_jobs(), client_thread.reply_senders.len()),
             (JobQueueStatus::MaybeMore, MAX_JOBS_PER_ITERATION)
@@ -418,7 +423,7 @@ mod tests {
         // This listener is closed immediately, and no other test uses the IP address. So no process
         // listens on the port.
         let unreachable = options(&TcpListener::bind("127.0.0.79:0").unwrap());
-        let mut client = Client::connect(unreachable).unwrap();
+        let mut client = Client::open(unreachable).unwrap();
         let counters = client.counters();
         client.refresh_members();
         while client.sockets.endpoints().fail_fast_error().is_none() {

@@ -1,7 +1,8 @@
 //! Reports the work of a client, with counters that any thread can read, and with a hook that is
-//! called for each step.
+//! called for each event.
 
-use super::{ClientError, Completion};
+use crate::error::ClientError;
+use crate::results::Completion;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -34,18 +35,18 @@ pub struct Counters {
     pub troubles: Counter,
     /// Number of bytes in all requests.
     pub bytes_sent: Counter,
-    /// Number of bytes in all answers.
+    /// Number of bytes in all replies.
     pub bytes_received: Counter,
 }
 
-/// A step of a client's work.
+/// An event in a client's work.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 #[allow(missing_docs, reason = "the names describe the fields")]
 pub enum TraceEvent<'a> {
     /// A request has begun.
     Started {
-        /// Identifies the request in later steps.
+        /// Identifies the request in later events.
         request_id: RequestId,
         op: &'a Op,
     },
@@ -60,7 +61,7 @@ pub enum TraceEvent<'a> {
         request_id: RequestId,
         elapsed: Duration,
         /// The result. If a command was rejected, for example because its key already exists, this
-        /// is `Ok`, and the answer contains the reason.
+        /// is `Ok`, and the response contains the reason.
         result: &'a Result<Completion, ClientError>,
     },
     /// A node has answered on a new connection.
@@ -69,7 +70,7 @@ pub enum TraceEvent<'a> {
     ConnectionFailed { endpoint: &'a str, reason: &'a str },
 }
 
-/// A function that is called for each step of a client, in order. The client waits until the
+/// A function that is called for each event of a client, in order. The client waits until the
 /// function returns. So the function must neither block nor use the same client.
 ///
 /// If the client has its own thread, it ignores panics of the function.
@@ -101,7 +102,7 @@ impl fmt::Debug for Counter {
 }
 
 impl Hook {
-    /// Creates a hook that calls `callback` for each step.
+    /// Creates a hook that calls `callback` for each event.
     pub fn from_fn(callback: impl Fn(TraceEvent<'_>) + Send + Sync + 'static) -> Self {
         Self(Arc::new(callback))
     }
@@ -126,15 +127,17 @@ impl Tracer {
         self.hook = self.hook.take().map(Hook::ignoring_panics);
     }
 
-    /// Counts a step, and calls the hook.
+    /// Counts an event, and calls the hook.
     pub(super) fn emit(&self, event: TraceEvent<'_>) {
         let counters = &self.counters;
         match event {
             TraceEvent::Started { .. } => counters.begun.add(1),
             TraceEvent::Retried { .. } => counters.retries.add(1),
-            TraceEvent::Ended { result: outcome, .. } => {
+            TraceEvent::Ended { result, .. } => {
                 counters.ended.add(1);
-                counters.failed.add(outcome.is_err().into());
+                if result.is_err() {
+                    counters.failed.add(1);
+                }
             }
             TraceEvent::Connected { .. } => counters.connections.add(1),
             TraceEvent::ConnectionFailed { .. } => counters.troubles.add(1),

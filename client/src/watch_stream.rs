@@ -1,10 +1,13 @@
 //! Watches keys for changes.
 
-use super::options::state_machine_config;
-use super::prefix::Prefix;
-use super::sockets::{SocketEvent, SocketSet};
-use super::{ClientError, ClientOptions, Counters, MemberCache, random};
+use crate::error::ClientError;
+use crate::member_cache::MemberCache;
 use crate::net::clock::Clock;
+use crate::options::{ClientOptions, Options};
+use crate::prefix::Prefix;
+use crate::random;
+use crate::sockets::{SocketEvent, SocketSet};
+use crate::trace::Counters;
 use mio::Waker;
 use rand::RngExt;
 use std::collections::VecDeque;
@@ -14,7 +17,6 @@ use std::time::{Duration, Instant as StdInstant};
 use zabkeeper_core::api::{Op, RequestResult, Response, Watch};
 use zabkeeper_core::client::{Action, Event, Position, WatchEvent, Watcher};
 use zabkeeper_core::types::{ClusterId, Instant, Micros, Revision};
-use zabkeeper_proto::client::ClientRequest;
 
 /// While a watch is not connected, each pause between two calls of [`WatchStream::next_within`]
 /// counts as at most 1 / `PAUSE_LIMIT_DIVISOR` of the time limit for opening a connection. So the
@@ -32,14 +34,15 @@ const MAX_MESSAGE_AGE: Micros = Micros::millis(3_000);
 /// node.
 ///
 /// ```no_run
-/// use zabkeeper_client::api::{Path, WatchScope, Watch};
-/// use zabkeeper_client::{ClientOptions, WatchEvent, WatchStream};
+/// use zabkeeper_client::api::{Path, Watch, WatchScope};
+/// use zabkeeper_client::{Options, WatchEvent, WatchStream};
 ///
-/// let options = ClientOptions::new(vec!["127.0.0.1:4213".to_owned()]);
 /// let watch = Watch { path: Path::parse("app")?, reach: WatchScope::Subtree, values: true };
-/// for heard in WatchStream::new(options, watch, None)? {
-///     if let WatchEvent::Changes(told) = heard? {
-///         told.effects.iter().for_each(|effect| println!("{} {}", told.revision, effect.path()));
+/// for event in WatchStream::open(Options::new("127.0.0.1:4213")?, watch, None)? {
+///     if let WatchEvent::Changes(changes) = event? {
+///         for effect in changes.effects.iter() {
+///             println!("{} {}", changes.revision, effect.path());
+///         }
 ///     }
 /// }
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -85,8 +88,18 @@ impl Canceller {
 }
 
 impl WatchStream {
-    /// Starts a watch that reports all changes after this revision. With `None`, the watch starts
-    /// at the current revision, which it first reports as [`WatchEvent::Upto`].
+    /// Starts a watch that reports all changes after `position`. If the position belongs to another
+    /// ensemble, the watch first reports [`WatchEvent::Lost`] and the current state. Without a
+    /// position, it starts at the current revision, which it first reports as [`WatchEvent::Upto`].
+    pub fn open(
+        options: Options,
+        watch: Watch,
+        position: Option<Position>,
+    ) -> Result<Self, ClientError> {
+        Self::start_with(options, watch, position, &MemberCache::new())
+    }
+
+    /// Like [`WatchStream::open`], with [`ClientOptions`] and a revision.
     ///
     /// A revision does not identify its ensemble. If the ensemble may be replaced by a new one,
     /// save [`WatchStream::position`] instead, and continue with [`WatchStream::resume`].
@@ -99,8 +112,7 @@ impl WatchStream {
         Self::start_with(options, watch, position, &MemberCache::new())
     }
 
-    /// Starts a watch that reports all changes after this position. If the position belongs to
-    /// another ensemble, the watch first reports [`WatchEvent::Lost`] and the current state.
+    /// Like [`WatchStream::open`], with [`ClientOptions`].
     pub fn resume(
         options: ClientOptions,
         watch: Watch,
@@ -109,33 +121,32 @@ impl WatchStream {
         Self::start_with(options, watch, Some(position), &MemberCache::new())
     }
 
-    /// Like [`WatchStream::resume`], but shares what it learns about the ensemble with other
-    /// clients. Without a position, the watch starts at the current revision.
+    /// Like [`WatchStream::open`], but shares what it learns about the ensemble with other clients.
     pub fn start_with(
-        options: ClientOptions,
+        options: impl Into<Options>,
         mut watch: Watch,
         position: Option<Position>,
         cache: &MemberCache,
     ) -> Result<Self, ClientError> {
+        let options = options.into();
         let sockets = SocketSet::open(&options, cache)?;
-        let config = state_machine_config(&options);
+        let config = options.state_machine_config();
         let prefix = Prefix::new(options.prefix);
         prefix.add_to_path(&mut watch.path)?;
         let max_counted_pause = Micros::new(config.connect_timeout.get() / PAUSE_LIMIT_DIVISOR);
-        let (seed, now) = (random::new_rng().random(), Instant::default());
+        let seed = random::new_rng().random();
+        let now = Instant::default();
         let watcher = match position {
             Some(position) => Watcher::resume(config, watch, position, seed, now),
             None => Watcher::new(config, watch, None, seed, now),
         };
-        let (clock, pending_events, is_cancelled) =
-            (Clock::start(), VecDeque::new(), Arc::default());
         Ok(Self {
             watcher,
             sockets,
-            clock,
-            pending_events,
+            clock: Clock::start(),
+            pending_events: VecDeque::new(),
             prefix,
-            is_cancelled,
+            is_cancelled: Arc::default(),
             is_request_answered: false,
             last_call_ended_at: now,
             last_poll_at: now,
@@ -167,9 +178,9 @@ impl WatchStream {
     }
 
     /// The position from which another watch can continue: this watch has returned all changes up
-    /// to it. `None` while the watch reads the current state, or has reports that it has not
+    /// to it. `None` while the watch reads the current state, or has events that it has not
     /// returned yet. If the watch was started without a revision, also `None` before its first
-    /// report.
+    /// event.
     pub fn position(&self) -> Option<Position> {
         self.watcher.position().filter(|_| self.pending_events.is_empty())
     }
@@ -179,7 +190,7 @@ impl WatchStream {
         self.watcher.ensemble()
     }
 
-    /// Waits up to `timeout` for the next report. Returns `None` if there is none in this time.
+    /// Waits up to `timeout` for the next event. Returns `None` if there is none in this time.
     /// Fails if the endpoints belong to different ensembles.
     pub fn next_within(&mut self, timeout: Duration) -> Result<Option<WatchEvent>, ClientError> {
         self.skip_pause();
@@ -275,9 +286,10 @@ impl WatchStream {
     /// The reason why the watch cannot report anything: no endpoint can be reached, or no node
     /// accepts the watch. `None` if the watch works.
     pub fn failure(&self) -> Option<ClientError> {
-        let failure = self.sockets.endpoints().fail_fast_error();
+        if let Some(error) = self.sockets.endpoints().fail_fast_error() {
+            return Some(error);
+        }
         match self.watcher.last_refusal() {
-            _ if failure.is_some() => failure,
             None => None,
             Some(RequestResult::Refused(reason)) => Some(ClientError::Refused((*reason).into())),
             Some(RequestResult::Invalid(reason)) => Some(ClientError::Invalid(reason.clone())),
@@ -286,7 +298,9 @@ impl WatchStream {
     }
 
     fn handle(&mut self, event: Event<Op, Response>) {
-        self.is_request_answered |= matches!(event, Event::Received { .. });
+        if matches!(event, Event::Received { .. }) {
+            self.is_request_answered = true;
+        }
         self.run_watcher(|watcher, now, out, events| watcher.handle(now, event, out, events));
     }
 
@@ -294,19 +308,21 @@ impl WatchStream {
         &mut self,
         step: impl FnOnce(&mut Watcher, Instant, &mut Vec<Action<Op, Response>>, &mut Vec<WatchEvent>),
     ) {
-        let (mut actions, mut events) = (Vec::new(), Vec::new());
+        let mut actions = Vec::new();
+        let mut events = Vec::new();
         let now = self.now();
         step(&mut self.watcher, now, &mut actions, &mut events);
-        events.iter_mut().for_each(|event| self.prefix.strip_from_watch_event(event));
-        self.pending_events.extend(events);
+        for mut event in events {
+            self.prefix.strip_from_watch_event(&mut event);
+            self.pending_events.push_back(event);
+        }
         for action in actions {
             match action {
                 Action::Connect { conn, endpoint } => self.sockets.connect(conn, endpoint),
                 Action::Close(conn) => self.sockets.close(conn),
                 Action::Send { conn, id, op, timeout: node_timeout } => {
                     self.is_request_answered = false;
-                    let timeout_ms = u32::try_from(node_timeout.get() / 1000).unwrap_or(u32::MAX);
-                    self.sockets.send(conn, &ClientRequest { id: id.get(), timeout_ms, op });
+                    self.sockets.send(conn, id, op, node_timeout);
                 }
                 Action::Done { .. } => {}
             }
@@ -325,7 +341,7 @@ impl Iterator for WatchStream {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sockets::tests::serve_answer;
+    use crate::sockets::tests::serve_response;
     use std::io::ErrorKind;
     use std::net::TcpListener;
     use std::thread;
@@ -348,11 +364,11 @@ mod tests {
         options.timeout = Duration::from_millis(100);
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                let answer = Response::Changes(WatchReport {
+                let response = Response::Changes(WatchReport {
                     changes: Vec::new(),
                     status: WatchStatus::Live,
                 });
-                thread::spawn(move || serve_answer(stream, &answer));
+                thread::spawn(move || serve_response(stream, &response));
             }
         });
         let mut stream = watch_with(options);
@@ -367,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cancelled_watch_returns_its_last_report_and_ends_without_waiting() {
+    fn a_cancelled_watch_returns_its_last_event_and_ends_without_waiting() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
         let mut stream = watch_at(&listener);
@@ -375,7 +391,7 @@ mod tests {
         stream.canceller().cancel();
         assert_eq!(stream.next(), Some(Ok(WatchEvent::Whole)));
         assert_eq!(stream.next(), None);
-        // If the watch had waited for a report, it would have opened a connection.
+        // If the watch had waited for an event, it would have opened a connection.
         assert_eq!(listener.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
     }
 

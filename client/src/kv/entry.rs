@@ -56,3 +56,7 @@ impl fmt::Debug for Entry {
         write!(f, "{} = \"{}\" at {}", self.key, self.value().escape_ascii(), self.revision)
     }
 }
+
+pub(super) fn to_payload(value: impl AsRef<[u8]>) -> Payload {
+    value.as_ref().into()
+}

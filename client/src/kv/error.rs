@@ -1,6 +1,6 @@
 //! The errors of the simple interface.
 
-use crate::ClientError;
+use crate::error::ClientError;
 use std::fmt;
 use zabkeeper_core::api::{CommandError, PathError, RejectReason};
 use zabkeeper_core::types::RefuseReason;

@@ -1,8 +1,11 @@
 //! Iterates over listed entries.
 
-use super::{Entry, Error};
+use super::entry::Entry;
+use super::error::Error;
+use crate::operations::Operations;
 use crate::operations::page_cursor::PageCursor;
-use crate::{Listing, SharedClient};
+use crate::operations::typed_op::Listing;
+use crate::shared_client::SharedClient;
 use zabkeeper_core::types::ReadLevel;
 
 /// The listed entries, in the order of their keys. They are read in pages, so changes that are made
@@ -15,7 +18,7 @@ pub struct Entries {
 
 impl Entries {
     pub(super) fn new(client: SharedClient, listing: Listing) -> Self {
-        Self { client, pages: PageCursor::new(listing, ReadLevel::Linearizable) }
+        Self { client, pages: PageCursor::new(listing) }
     }
 }
 
@@ -23,7 +26,8 @@ impl Iterator for Entries {
     type Item = Result<Entry, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let key_value = self.pages.next(&mut self.client)?;
+        let key_value =
+            self.pages.next(|listing| self.client.list(listing, ReadLevel::Linearizable))?;
         Some(key_value.map(Entry::from).map_err(Error::from))
     }
 }

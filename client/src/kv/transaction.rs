@@ -1,6 +1,9 @@
 //! Changes several keys atomically.
 
-use super::{Client, Entry, Error, to_payload};
+use super::entry::{Entry, to_payload};
+use super::error::Error;
+use crate::operations::typed_op::TypedOp;
+use crate::shared_client::SharedClient;
 use zabkeeper_core::api::{
     Check, CreateMode, ExpectedState, ParentPolicy, Path, PathError, Step, Txn,
 };
@@ -22,14 +25,14 @@ use zabkeeper_core::types::Revision;
 #[derive(Debug)]
 #[must_use = "a transaction changes nothing before `commit`"]
 pub struct Transaction<'a> {
-    client: &'a Client,
+    client: &'a SharedClient,
     txn: Txn,
     /// The first invalid key. `commit` reports it.
     path_error: Option<PathError>,
 }
 
 impl<'a> Transaction<'a> {
-    pub(super) fn new(client: &'a Client) -> Self {
+    pub(super) fn new(client: &'a SharedClient) -> Self {
         Self { client, txn: Txn::default(), path_error: None }
     }
 
@@ -61,9 +64,9 @@ impl<'a> Transaction<'a> {
 
     /// Creates a key. The transaction fails with [`Error::Exists`] if the key exists.
     pub fn create(self, key: &str, value: impl AsRef<[u8]>) -> Self {
-        let (value, parents, mode) =
-            (to_payload(value), ParentPolicy::Make, CreateMode::Persistent);
-        self.add_step(key, |path| Step::Add { path, value, parents, mode })
+        let value = to_payload(value);
+        let mode = CreateMode::Persistent;
+        self.add_step(key, |path| Step::Add { path, value, parents: ParentPolicy::Make, mode })
     }
 
     /// Deletes a key. The transaction fails with [`Error::NotFound`] if the key does not exist.
@@ -79,25 +82,39 @@ impl<'a> Transaction<'a> {
 
     /// Executes the transaction. Fails with [`Error::Changed`] if a condition does not hold.
     pub fn commit(self) -> Result<Revision, Error> {
-        match self.path_error {
-            Some(error) => Err(error.into()),
-            None => self.client.transact(self.txn),
+        if let Some(error) = self.path_error {
+            return Err(error.into());
+        }
+        let TypedOp { op, decode } = TypedOp::transact(self.txn);
+        let (revision, txn_result) = self.client.send(op).wait().and_then(decode)?;
+        match txn_result.steps {
+            Ok(_) if txn_result.checks_passed => Ok(revision),
+            Ok(_) => Err(Error::Changed),
+            Err(failure) => Err(failure.error.into()),
         }
     }
 
     fn add_check(mut self, key: &str, expected: ExpectedState) -> Self {
-        let path = self.parse_key(key);
-        self.txn.checks.extend(path.map(|path| Check { path, expected }));
+        if let Some(path) = self.parse_key(key) {
+            self.txn.checks.push(Check { path, expected });
+        }
         self
     }
 
     fn add_step(mut self, key: &str, step: impl FnOnce(Path) -> Step) -> Self {
-        let path = self.parse_key(key);
-        self.txn.then.extend(path.map(step));
+        if let Some(path) = self.parse_key(key) {
+            self.txn.then.push(step(path));
+        }
         self
     }
 
     fn parse_key(&mut self, key: &str) -> Option<Path> {
-        Path::parse(key).map_err(|error| *self.path_error.get_or_insert(error)).ok()
+        match Path::parse(key) {
+            Ok(path) => Some(path),
+            Err(error) => {
+                self.path_error.get_or_insert(error);
+                None
+            }
+        }
     }
 }

@@ -1,7 +1,10 @@
 //! Reports changes of keys.
 
-use super::{Entry, Error};
-use crate::{Canceller, ClientOptions, MemberCache, WatchStream};
+use super::entry::Entry;
+use super::error::Error;
+use crate::member_cache::MemberCache;
+use crate::options::Options;
+use crate::watch_stream::{Canceller, WatchStream};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 use zabkeeper_core::api;
@@ -9,7 +12,7 @@ use zabkeeper_core::api::{Path, WatchScope};
 use zabkeeper_core::client::{Position, WatchEvent};
 use zabkeeper_core::types::{ClusterId, Revision};
 
-/// A report of a [`Watch`].
+/// An event of a [`Watch`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Event {
@@ -20,7 +23,7 @@ pub enum Event {
     /// The current values of all keys were reported. All later events are changes.
     Complete,
     /// The watch has missed changes, for example because it was not connected for a long time, or
-    /// because a very large part of the tree was deleted at once. Discard all earlier reports: the
+    /// because a very large part of the tree was deleted at once. Discard all earlier events: the
     /// current values follow, and then [`Event::Complete`].
     Restarted,
 }
@@ -57,13 +60,9 @@ pub struct Watch {
 }
 
 impl Watch {
-    pub(super) fn start(
-        options: ClientOptions,
-        path: Path,
-        cache: &MemberCache,
-    ) -> Result<Self, Error> {
+    pub(super) fn start(options: Options, path: Path, cache: &MemberCache) -> Result<Self, Error> {
         let watch = api::Watch { path, reach: WatchScope::Subtree, values: true };
-        let options = ClientOptions { session: None, ..options };
+
         // No ensemble has the id 0. So the watch treats this as a position in another ensemble, and
         // first reports the current values.
         let foreign_position = Position::new(Revision::ZERO, Some(ClusterId::new(0)));
@@ -121,10 +120,9 @@ impl Watch {
                 self.events.extend(key_values.into_iter().map(|it| Event::Set(it.into())))
             }
             WatchEvent::Whole => self.events.push_back(Event::Complete),
-            WatchEvent::Lost(_) if std::mem::replace(&mut self.has_started, true) => {
-                self.events.push_back(Event::Restarted);
-            }
-            WatchEvent::Lost(_) | WatchEvent::Upto(_) => {}
+            WatchEvent::Lost(_) if self.has_started => self.events.push_back(Event::Restarted),
+            WatchEvent::Lost(_) => self.has_started = true,
+            WatchEvent::Upto(_) => {}
         }
     }
 }

@@ -1,8 +1,11 @@
 //! Acquires a key that exists as long as a session, and watches it.
 
-use crate::{
-    ClientError, ClientOptions, MemberCache, Operations, SessionOptions, SharedClient, WatchStream,
-};
+use crate::error::ClientError;
+use crate::member_cache::MemberCache;
+use crate::operations::Operations;
+use crate::options::{Options, SessionOptions};
+use crate::shared_client::SharedClient;
+use crate::watch_stream::WatchStream;
 use std::time::{Duration, Instant};
 use zabkeeper_core::api::{CreateMode, KeyValue, Path, RejectReason, Watch, WatchScope};
 use zabkeeper_core::client::{Position, SessionState, WatchEvent};
@@ -35,7 +38,7 @@ pub(super) struct HeldKey {
     path: Path,
     fencing_token: Revision,
     is_lost: bool,
-    /// True if the key must be read, because the reports of the watch do not show whether the lock
+    /// True if the key must be read, because the events of the watch do not show whether the lock
     /// is lost.
     needs_read: bool,
     /// The time at which the last read of the key ended.
@@ -55,48 +58,18 @@ pub enum BlockReason {
 impl HeldKey {
     /// See [`Lock::acquire_while`](super::Lock::acquire_while).
     pub(super) fn acquire(
-        options: ClientOptions,
+        options: Options,
         path: &Path,
         value: Payload,
         cache: &MemberCache,
         mut keep_waiting: impl FnMut(&BlockReason) -> bool,
     ) -> Result<Option<Self>, ClientError> {
-        let watch = Watch { path: path.clone(), reach: WatchScope::Node, values: false };
-        let without_session = ClientOptions { session: None, ..options.clone() };
-        let mut watch_stream =
-            WatchStream::start_with(without_session.clone(), watch.clone(), None, cache)?;
+        let mut watch_stream = watch_key(&options, path, None, cache)?;
         let mut client = start_session_client(&options, cache)?;
         loop {
-            let blocked = match client.get(path, ReadLevel::Linearizable).map(|read| read.answer) {
-                Ok(Some(key_value)) => BlockReason::Held(key_value),
-                Ok(None) => {
-                    match client.create_with_mode(path, value.clone(), CreateMode::Ephemeral) {
-                        Ok(written) => {
-                            let (path, token) = (path.clone(), written.revision);
-                            // The watch begins just before the creation of the key. So it reports
-                            // the creation and all later changes, but not the deletion of the
-                            // previous holder's key.
-                            let start_position =
-                                Position::new(Revision::new(token.get() - 1), None);
-                            let watch_stream = WatchStream::start_with(
-                                without_session,
-                                watch,
-                                Some(start_position),
-                                cache,
-                            );
-                            let watch_stream =
-                                watch_stream.inspect_err(|_| drop(client.end_session()))?;
-                            let mut lock = Self::new(client, watch_stream, path, token);
-                            lock.wait_for_watch();
-                            return Ok(Some(lock));
-                        }
-                        // Another client has just acquired the lock. The next read returns that
-                        // client's value.
-                        Err(ClientError::Rejected(RejectReason::Exists)) => continue,
-                        Err(error) => BlockReason::Failed(error),
-                    }
-                }
-                Err(error) => BlockReason::Failed(error),
+            let blocked = match try_create(&mut client, path, &value) {
+                Ok(token) => return Self::start(client, &options, path, token, cache).map(Some),
+                Err(blocked) => blocked,
             };
             let max_wait = match &blocked {
                 BlockReason::Failed(error) if is_permanent(error) => return Err(error.clone()),
@@ -119,6 +92,30 @@ impl HeldKey {
         }
     }
 
+    /// Begins to watch a key that `client` has created at the revision `token`.
+    fn start(
+        mut client: SharedClient,
+        options: &Options,
+        path: &Path,
+        token: Revision,
+        cache: &MemberCache,
+    ) -> Result<Self, ClientError> {
+        // The watch begins just before the creation of the key. So it reports the creation and all
+        // later changes, but not the deletion of the previous holder's key.
+        let position = Position::new(Revision::new(token.get() - 1), None);
+        match watch_key(options, path, Some(position), cache) {
+            Ok(watch_stream) => {
+                let mut key = Self::new(client, watch_stream, path.clone(), token);
+                key.wait_for_watch();
+                Ok(key)
+            }
+            Err(error) => {
+                let _ = client.end_session();
+                Err(error)
+            }
+        }
+    }
+
     fn new(
         client: SharedClient,
         watch_stream: WatchStream,
@@ -137,7 +134,7 @@ impl HeldKey {
         }
     }
 
-    /// Waits for the first report of the watch, so that the watch is connected. Later calls of
+    /// Waits for the first event of the watch, so that the watch is connected. Later calls of
     /// [`HeldKey::is_held`] then need not read the key.
     fn wait_for_watch(&mut self) {
         if let Ok(Some(event)) = self.watch_stream.next_within(WATCH_CONNECT_TIMEOUT) {
@@ -194,10 +191,10 @@ impl HeldKey {
         self.lease_expiry().is_some()
     }
 
-    /// Updates `is_lost` and `needs_read` after a report of the watch.
+    /// Updates `is_lost` and `needs_read` after an event of the watch.
     fn on_watch_event(&mut self, event: &WatchEvent) {
         match event {
-            // The first report is the creation of the key.
+            // The first event is the creation of the key.
             WatchEvent::Changes(changes) if changes.revision == self.fencing_token => {}
             WatchEvent::Changes(changes) if changes.effects.iter().any(|it| it.after.is_none()) => {
                 self.is_lost = true;
@@ -205,12 +202,14 @@ impl HeldKey {
             // The change may be a transaction that deleted the key and created it again. So the key
             // must be read.
             WatchEvent::Changes(_) => self.needs_read = true,
-            // After the watch has missed changes, it reports the current state. An empty report has
+            // After the watch has missed changes, it reports the current state. An empty event has
             // two possible reasons: the key does not exist, or the watch has already reported a
             // newer change of the key. So the key must be read.
-            WatchEvent::State(key_value) if key_value.is_empty() => self.needs_read = true,
-            WatchEvent::State(key_value) => {
-                self.is_lost |= !key_value.iter().any(|key_value| self.is_own_key(key_value))
+            WatchEvent::State(keys) if keys.is_empty() => self.needs_read = true,
+            WatchEvent::State(keys) => {
+                if !keys.iter().any(|it| self.is_own_key(it)) {
+                    self.is_lost = true;
+                }
             }
             WatchEvent::Upto(_) | WatchEvent::Lost(_) | WatchEvent::Whole => {}
         }
@@ -233,7 +232,9 @@ impl HeldKey {
             lease.map_or(LEASE_CHECK_INTERVAL, |remaining| remaining.min(LEASE_CHECK_INTERVAL)),
         );
         if let Ok(read) = client.get(&self.path, ReadLevel::Linearizable) {
-            self.is_lost |= !read.answer.is_some_and(|key_value| self.is_own_key(&key_value));
+            if !read.answer.is_some_and(|it| self.is_own_key(&it)) {
+                self.is_lost = true;
+            }
             self.needs_read = false;
         }
         self.last_read_at = Some(Instant::now());
@@ -261,8 +262,38 @@ impl Drop for HeldKey {
     }
 }
 
+/// Creates the key unless it exists. Returns the revision of its creation.
+fn try_create(
+    client: &mut SharedClient,
+    path: &Path,
+    value: &Payload,
+) -> Result<Revision, BlockReason> {
+    loop {
+        let read = client.get(path, ReadLevel::Linearizable).map_err(BlockReason::Failed)?;
+        if let Some(holder) = read.answer {
+            return Err(BlockReason::Held(holder));
+        }
+        match client.create_with_mode(path, value.clone(), CreateMode::Ephemeral) {
+            Ok(written) => return Ok(written.revision),
+            // Another client has just acquired the lock. The next read returns that client's value.
+            Err(ClientError::Rejected(RejectReason::Exists)) => {}
+            Err(error) => return Err(BlockReason::Failed(error)),
+        }
+    }
+}
+
+fn watch_key(
+    options: &Options,
+    path: &Path,
+    position: Option<Position>,
+    cache: &MemberCache,
+) -> Result<WatchStream, ClientError> {
+    let watch = Watch { path: path.clone(), reach: WatchScope::Node, values: false };
+    WatchStream::start_with(options.clone(), watch, position, cache)
+}
+
 fn start_session_client(
-    options: &ClientOptions,
+    options: &Options,
     cache: &MemberCache,
 ) -> Result<SharedClient, ClientError> {
     let mut options = options.clone();
@@ -324,15 +355,14 @@ mod tests {
     /// Starts a simulated node, and returns options for its clients. The node opens sessions, and
     /// answers reads of a key with `key_value`, but never answers a watch. If `refusal` is given,
     /// the node refuses all writes for this reason.
-    fn start_fake_node(key_value: Option<KeyValue>, refusal: Option<Refusal>) -> ClientOptions {
+    fn start_fake_node(key_value: Option<KeyValue>, refusal: Option<Refusal>) -> Options {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let options = ClientOptions::new(vec![listener.local_addr().unwrap().to_string()]);
+        let options = Options::from_endpoints(vec![listener.local_addr().unwrap().to_string()]);
         let attachment = Attachment { session: SessionId::new(1), since: Revision::new(1) };
-        let (opened_at, timeout) = (WallTime::from_millis(0), 10_000);
-        let info = SessionInfo { attachment, opened_at, timeout, last: 0, keys: 1 };
-        let done =
-            |answer| Some(RequestResult::Done { revision: Revision::new(1), response: answer });
-        let answer = move |op: &Op| match op {
+        let opened_at = WallTime::from_millis(0);
+        let info = SessionInfo { attachment, opened_at, timeout: 10_000, last: 0, keys: 1 };
+        let done = |response| Some(RequestResult::Done { revision: Revision::new(1), response });
+        let respond = move |op: &Op| match op {
             Op::Read { query: Query::Watch { .. }, .. } => None,
             Op::Read { query: Query::Get { .. }, .. } => {
                 done(Response::KeyValue(key_value.clone()))
@@ -344,8 +374,8 @@ mod tests {
         };
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                let answer = answer.clone();
-                thread::spawn(move || serve_with(stream, answer));
+                let respond = respond.clone();
+                thread::spawn(move || serve_with(stream, respond));
             }
         });
         options
@@ -356,7 +386,7 @@ mod tests {
         let options = start_fake_node(key_value, None);
         let path = Path::root();
         let watch = Watch { path: path.clone(), reach: WatchScope::Node, values: false };
-        let watch_stream = WatchStream::new(options.clone(), watch, None).unwrap();
+        let watch_stream = WatchStream::open(options.clone(), watch, None).unwrap();
         HeldKey::new(
             start_session_client(&options, &MemberCache::new()).unwrap(),
             watch_stream,
@@ -385,8 +415,8 @@ mod tests {
                 assert_ne!(*blocked, BlockReason::Failed(refused.clone()));
                 true
             };
-            let (options, value) =
-                (start_fake_node(None, Some(reason.into())), b"".as_slice().into());
+            let options = start_fake_node(None, Some(reason.into()));
+            let value = b"".as_slice().into();
             let lock =
                 HeldKey::acquire(options, &Path::root(), value, &MemberCache::new(), keep_waiting);
             assert_eq!(lock.unwrap_err(), refused);

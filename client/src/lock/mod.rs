@@ -5,7 +5,9 @@ mod registration;
 
 pub use held_key::BlockReason;
 
-use crate::{ClientError, ClientOptions, MemberCache};
+use crate::error::ClientError;
+use crate::member_cache::MemberCache;
+use crate::options::{ClientOptions, Options};
 use held_key::HeldKey;
 use registration::{Registration, ServiceInstance};
 use std::time::{Duration, Instant};
@@ -17,12 +19,12 @@ use zabkeeper_core::types::{Payload, Revision};
 /// ```no_run
 /// use std::time::Duration;
 /// use zabkeeper_client::api::Path;
-/// use zabkeeper_client::{ClientOptions, Lock};
+/// use zabkeeper_client::{Lock, Options};
 ///
-/// let options = ClientOptions::new(vec!["127.0.0.1:4213".to_owned()]);
+/// let options = Options::new("127.0.0.1:4213")?;
 /// let key = Path::parse("locks/reports")?;
-/// let patience = Some(Duration::from_secs(60));
-/// if let Some(mut lock) = Lock::acquire(options, &key, b"worker 7".to_vec().into(), patience)? {
+/// let max_wait = Some(Duration::from_secs(60));
+/// if let Some(mut lock) = Lock::open(options, &key, b"worker 7".to_vec().into(), max_wait)? {
 ///     while lock.is_held(Duration::ZERO) {
 ///         // Do a piece of work that ends before `lock.lease_expiry()`. Send `lock.token()` with
 ///         // each request to another service, which should refuse any token lower than the highest
@@ -53,8 +55,8 @@ impl Lock {
     /// Acquires the lock by creating the key with this value. Waits for up to `max_wait` while
     /// another client holds the lock or no node can be reached. Then returns `None` in the first
     /// case, and an error in the second. Without `max_wait`, the waiting time is not limited.
-    pub fn acquire(
-        options: ClientOptions,
+    pub fn open(
+        options: Options,
         path: &Path,
         value: Payload,
         max_wait: Option<Duration>,
@@ -62,7 +64,17 @@ impl Lock {
         let started_at = Instant::now();
         let keep_waiting =
             |_: &BlockReason| max_wait.is_none_or(|max_wait| started_at.elapsed() < max_wait);
-        Self::acquire_while(options, path, value, keep_waiting)
+        Self::acquire_with(options, path, value, &MemberCache::new(), keep_waiting)
+    }
+
+    /// Like [`Lock::open`], with [`ClientOptions`].
+    pub fn acquire(
+        options: ClientOptions,
+        path: &Path,
+        value: Payload,
+        max_wait: Option<Duration>,
+    ) -> Result<Option<Self>, ClientError> {
+        Self::open(options.into(), path, value, max_wait)
     }
 
     /// Like [`Lock::acquire`], but waits as long as `keep_waiting` returns true. `keep_waiting` is
@@ -79,19 +91,19 @@ impl Lock {
     /// Like [`Lock::acquire_while`], but shares what it learns about the ensemble with other
     /// clients.
     pub fn acquire_with(
-        options: ClientOptions,
+        options: impl Into<Options>,
         path: &Path,
         value: Payload,
         cache: &MemberCache,
         keep_waiting: impl FnMut(&BlockReason) -> bool,
     ) -> Result<Option<Self>, ClientError> {
-        let key = HeldKey::acquire(options, path, value, cache, keep_waiting)?;
+        let key = HeldKey::acquire(options.into(), path, value, cache, keep_waiting)?;
         Ok(key.map(|key| Self(Ownership::Single(Box::new(key)))))
     }
 
     /// Like [`Lock::acquire_with`], but the key is created again whenever it is lost.
     pub(crate) fn register(
-        options: ClientOptions,
+        options: Options,
         path: &Path,
         value: Payload,
         cache: &MemberCache,
@@ -113,7 +125,7 @@ impl Lock {
     }
 
     /// The earliest time at which the lock may be lost. See
-    /// [`Shared::lease_expiry`](crate::Shared::lease_expiry).
+    /// [`SharedClient::lease_expiry`](crate::SharedClient::lease_expiry).
     pub fn lease_expiry(&self) -> Option<Instant> {
         match &self.0 {
             Ownership::Single(key) => key.lease_expiry(),

@@ -1,7 +1,11 @@
 //! The registration of a service: a thread creates the key again whenever it is lost.
 
 use super::held_key::{BlockReason, HeldKey, MAX_DROP_WAIT};
-use crate::{ClientError, ClientOptions, Hook, MemberCache, SharedClient};
+use crate::error::ClientError;
+use crate::member_cache::MemberCache;
+use crate::options::Options;
+use crate::shared_client::SharedClient;
+use crate::trace::Hook;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -19,7 +23,7 @@ static REGISTRATIONS: Mutex<Vec<Weak<SharedRegistration>>> = Mutex::new(Vec::new
 /// The instance of a service that is registered.
 #[derive(Debug)]
 pub(super) struct ServiceInstance {
-    pub(super) options: ClientOptions,
+    pub(super) options: Options,
     pub(super) path: Path,
     pub(super) value: Payload,
     pub(super) cache: MemberCache,
@@ -92,7 +96,7 @@ impl Registration {
         thread::Builder::new()
             .name("zabkeeper registration".to_owned())
             .spawn(move || shared.run(key))
-            .map_err(|error| ClientError::Options(format!("cannot start a thread: {error}")))?;
+            .map_err(ClientError::from_spawn_error)?;
         Ok(Some(registration))
     }
 
@@ -140,7 +144,9 @@ impl Drop for Registration {
 impl KeyState {
     fn lease_expiry(&mut self) -> Option<Instant> {
         let expiry = self.client.as_ref().and_then(SharedClient::lease_expiry);
-        self.is_loss_reported |= expiry.is_none();
+        if expiry.is_none() {
+            self.is_loss_reported = true;
+        }
         expiry
     }
 }

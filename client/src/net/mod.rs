@@ -7,3 +7,4 @@ pub(crate) mod conn;
 pub(crate) mod lookup;
 pub(crate) mod name_cache;
 pub(crate) mod resolver;
+pub(crate) mod wake_guard;

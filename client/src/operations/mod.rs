@@ -4,82 +4,25 @@ pub(crate) mod page_cursor;
 pub(crate) mod ttl;
 pub(crate) mod typed_op;
 
-use super::{ClientError, Completion, ListIter};
+use crate::error::ClientError;
+use crate::results::{CasResult, Completion, Deleted, Read, Written};
+use page_cursor::PageCursor;
 use std::time::Duration;
-use typed_op::TypedOp;
+use ttl::TtlWrite;
+use typed_op::{Listing, TypedOp};
 use zabkeeper_core::api::{
     Command, CreateMode, ExpectedState, KeyValue, Op, Page, ParentPolicy, Path, RejectReason,
-    SessionInfo, Stat, Step, StepResult, Txn, TxnResult,
+    SessionInfo, Step, StepResult, Txn, TxnResult,
 };
 use zabkeeper_core::types::{Payload, ReadLevel, Revision, SessionId};
 use zabkeeper_core::zab::Status;
-
-/// The result of a successful write.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Written {
-    /// The revision that the write created.
-    pub revision: Revision,
-    /// The key's metadata after the write. If the write has deleted the key, the metadata before
-    /// the write.
-    pub stat: Stat,
-}
-
-/// The result of a successful [`Operations::delete_all`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Deleted {
-    /// The result of the last write, which deleted the key itself.
-    pub written: Written,
-    /// Number of writes that were needed to delete all keys.
-    pub parts: u64,
-}
-
-/// The result of a conditional change.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum CasResult {
-    /// The key was as expected, and the change was made.
-    Done(Written),
-    /// The key was not as expected, so nothing was changed. Contains the current state of the key.
-    Differs(Read<KeyValue>),
-}
-
-/// The result of a successful read.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Read<T> {
-    /// The revision of the state that was read.
-    pub revision: Revision,
-    /// The data that was read. `None` if the key does not exist.
-    pub answer: Option<T>,
-}
-
-/// The parameters of a listing.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Listing {
-    /// The key whose children or descendants are listed.
-    pub path: Path,
-    /// True to list all descendants of the key, not only its children.
-    pub recursive: bool,
-    /// Lists only keys after this one. To continue a listing, use the last key of the previous
-    /// page.
-    pub after: Option<Path>,
-    /// Maximum number of keys. A page can contain fewer, even if there are more keys.
-    pub limit: u32,
-    /// True to include the values of the keys.
-    pub values: bool,
-}
-
-impl Listing {
-    /// The children of a key, without their values.
-    pub fn below(path: Path) -> Self {
-        Self { path, recursive: false, after: None, limit: u32::MAX, values: false }
-    }
-}
 
 /// The operations that a client can execute on an ensemble.
 pub trait Operations {
     /// Executes one operation and waits for its result. Every implementation must provide this
     /// method. All others are built on it.
     fn execute(&mut self, op: Op) -> Result<Completion, ClientError> {
-        crate::v0_1::execute_with_call(self, op)
+        crate::v0_1::operations::execute_with_call::<Self>(op, |op| self.call(op))
     }
 
     v0_1_operations!();
@@ -108,7 +51,7 @@ pub trait Operations {
         value: Payload,
         ttl: Duration,
     ) -> Result<Written, ClientError> {
-        match ttl::set_with_ttl(self, path, None, value, ttl)? {
+        match run_set_with_ttl(self, path, None, value, ttl)? {
             CasResult::Done(written) => Ok(written),
             CasResult::Differs(_) => Err(ClientError::Unknown),
         }
@@ -123,7 +66,7 @@ pub trait Operations {
         value: Payload,
         ttl: Duration,
     ) -> Result<CasResult, ClientError> {
-        ttl::set_with_ttl(self, path, Some(expected), value, ttl)
+        run_set_with_ttl(self, path, Some(expected), value, ttl)
     }
 
     /// Creates a key. Rejected if the key already exists.
@@ -153,7 +96,7 @@ pub trait Operations {
                 other => return other.map(|written| Deleted { written, parts: write_count }),
             }
         }
-        unreachable!("parts have no end")
+        unreachable!("the range of the loop has no end")
     }
 
     /// Deletes a key. Rejected if the key does not exist, or if it has children and `recursive` is
@@ -171,8 +114,8 @@ pub trait Operations {
         expected: ExpectedState,
         value: Payload,
     ) -> Result<CasResult, ClientError> {
-        let (path, parents) = (path.clone(), ParentPolicy::Make);
-        self.compare(path.clone(), expected, Step::Set { path, value, parents })
+        let step = Step::Set { path: path.clone(), value, parents: ParentPolicy::Make };
+        self.compare(path.clone(), expected, step)
     }
 
     /// Deletes a key if it matches `expected`. The key must not have children.
@@ -181,8 +124,7 @@ pub trait Operations {
         path: &Path,
         expected: ExpectedState,
     ) -> Result<CasResult, ClientError> {
-        let (path, recursive) = (path.clone(), false);
-        self.compare(path.clone(), expected, Step::Delete { path, recursive })
+        self.compare(path.clone(), expected, Step::Delete { path: path.clone(), recursive: false })
     }
 
     #[doc(hidden)]
@@ -211,7 +153,7 @@ pub trait Operations {
     where
         Self: Sized,
     {
-        ListIter::new(self, listing, level)
+        ListIter { client: self, level, pages: PageCursor::new(listing) }
     }
 
     /// Returns the status of the node that answers the request.
@@ -246,10 +188,7 @@ pub trait Operations {
     #[doc(hidden)]
     fn step(&mut self, step: Step) -> Result<(Revision, StepResult), ClientError> {
         let (revision, txn_result) = self.run_txn(Txn { then: vec![step], ..Txn::default() })?;
-        match txn_result.steps {
-            Ok(mut steps) => steps.pop().map(|step| (revision, step)).ok_or(ClientError::Unknown),
-            Err(failure) => Err(ClientError::Rejected(failure.error.into())),
-        }
+        Ok((revision, typed_op::last_step(txn_result)?))
     }
 
     /// Lists the sessions that were opened after the session `after`, oldest first. The second
@@ -267,7 +206,52 @@ pub trait Operations {
     }
 }
 
-/// Executes an operation, and converts its answer to the type `T`.
+/// The keys of a listing, in order. Each page is requested when it is needed, so the pages can have
+/// different revisions. Changes that are made during the listing may or may not be included. The
+/// iteration ends after an error.
+#[derive(Debug)]
+pub struct ListIter<'a, C> {
+    client: &'a mut C,
+    level: ReadLevel,
+    pages: PageCursor,
+}
+
+impl<'a, C: Operations> ListIter<'a, C> {
+    /// The revisions of the first and the latest page that were read. `None` before the first page.
+    pub fn revisions(&self) -> Option<(Revision, Revision)> {
+        self.pages.revisions
+    }
+
+    /// True if the key [`Listing::path`] did not exist when the latest page was read. Only valid
+    /// after the first page.
+    pub fn is_missing(&self) -> bool {
+        self.pages.is_missing
+    }
+}
+
+impl<C: Operations> Iterator for ListIter<'_, C> {
+    type Item = Result<KeyValue, ClientError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.pages.next(|listing| self.client.list(listing, self.level))
+    }
+}
+
+/// Sets a key with this time to live, if the key meets the condition `expected`.
+fn run_set_with_ttl<C: Operations + ?Sized>(
+    client: &mut C,
+    path: &Path,
+    expected: Option<ExpectedState>,
+    value: Payload,
+    ttl: Duration,
+) -> Result<CasResult, ClientError> {
+    let write = TtlWrite::new(path, expected, value, ttl)?;
+    // A local read needs no majority, but may return an outdated state. The write detects that.
+    let current = client.get(path, ReadLevel::Local(Revision::ZERO))?.answer;
+    write.run(current, |op| client.execute(op))
+}
+
+/// Executes an operation, and converts its response to the type `T`.
 fn run_typed<C: Operations + ?Sized, T>(
     client: &mut C,
     typed_op: TypedOp<T>,

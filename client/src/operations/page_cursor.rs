@@ -1,79 +1,51 @@
-//! Iterates over a listing of any length.
+//! Reads a listing of any length, page by page.
 
-use crate::{ClientError, Listing, Operations};
+use crate::error::ClientError;
+use crate::operations::typed_op::Listing;
+use crate::results::Read;
 use std::vec;
-use zabkeeper_core::api::KeyValue;
-use zabkeeper_core::types::{ReadLevel, Revision};
-
-/// The keys of a listing, in order. Each page is requested when it is needed, so the pages can have
-/// different revisions. Changes that are made during the listing may or may not be included. The
-/// iteration ends after an error.
-#[derive(Debug)]
-pub struct ListIter<'a, C> {
-    client: &'a mut C,
-    pages: PageCursor,
-}
+use zabkeeper_core::api::{KeyValue, Page};
+use zabkeeper_core::types::Revision;
 
 /// The state of an iteration over a listing.
 #[derive(Debug)]
 pub(crate) struct PageCursor {
-    level: ReadLevel,
     /// The part of the listing that was not requested yet.
     remaining_listing: Option<Listing>,
     page: vec::IntoIter<KeyValue>,
-    revisions: Option<(Revision, Revision)>,
-    is_missing: bool,
-}
-
-impl<'a, C: Operations> ListIter<'a, C> {
-    pub(crate) fn new(client: &'a mut C, listing: Listing, level: ReadLevel) -> Self {
-        Self { client, pages: PageCursor::new(listing, level) }
-    }
-
-    /// The revisions of the first and the latest page that were read. `None` before the first page.
-    pub fn revisions(&self) -> Option<(Revision, Revision)> {
-        self.pages.revisions
-    }
-
-    /// True if the key [`Listing::path`] did not exist when the latest page was read. Only valid
-    /// after the first page.
-    pub fn is_missing(&self) -> bool {
-        self.pages.is_missing
-    }
+    /// The revisions of the first and the latest page.
+    pub(super) revisions: Option<(Revision, Revision)>,
+    pub(super) is_missing: bool,
 }
 
 impl PageCursor {
-    pub(crate) fn new(listing: Listing, level: ReadLevel) -> Self {
+    pub(crate) fn new(listing: Listing) -> Self {
         let page = Vec::new().into_iter();
-        Self { level, remaining_listing: Some(listing), page, revisions: None, is_missing: false }
+        Self { remaining_listing: Some(listing), page, revisions: None, is_missing: false }
     }
 
     /// The next key. Requests the next page if needed.
     pub(crate) fn next(
         &mut self,
-        client: &mut impl Operations,
+        mut read_page: impl FnMut(&Listing) -> Result<Read<Page>, ClientError>,
     ) -> Option<Result<KeyValue, ClientError>> {
         loop {
             if let Some(key_value) = self.page.next() {
                 return Some(Ok(key_value));
             }
             let listing = self.remaining_listing.take()?;
-            if let Err(error) = self.fetch_page(client, listing) {
-                return Some(Err(error));
+            match read_page(&listing) {
+                Ok(read) => self.store_page(listing, read),
+                Err(error) => return Some(Err(error)),
             }
         }
     }
 
-    fn fetch_page(
-        &mut self,
-        client: &mut impl Operations,
-        mut listing: Listing,
-    ) -> Result<(), ClientError> {
-        let read = client.list(&listing, self.level)?;
+    fn store_page(&mut self, mut listing: Listing, read: Read<Page>) {
         let first = self.revisions.map_or(read.revision, |(first, _)| first);
         self.revisions = Some((first, read.revision));
         self.is_missing = read.answer.is_none();
-        let Some(page) = read.answer else { return Ok(()) };
+        let Some(page) = read.answer else { return };
         listing.limit =
             listing.limit.saturating_sub(u32::try_from(page.nodes.len()).unwrap_or(u32::MAX));
         if let Some(last) = page.nodes.last().filter(|_| page.more && listing.limit > 0) {
@@ -81,14 +53,5 @@ impl PageCursor {
             self.remaining_listing = Some(listing);
         }
         self.page = page.nodes.into_iter();
-        Ok(())
-    }
-}
-
-impl<C: Operations> Iterator for ListIter<'_, C> {
-    type Item = Result<KeyValue, ClientError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        self.pages.next(self.client)
     }
 }

@@ -7,54 +7,87 @@
 //! has changed, the transaction returns the current state of the key for the next attempt.
 
 use super::typed_op::decode_txn_result;
-use crate::{CasResult, ClientError, Operations, Read, Written};
+use crate::error::ClientError;
+use crate::results::{CasResult, Completion, Read, Written};
 use std::time::Duration;
 use zabkeeper_core::api::{
     Check, Command, CreateMode, ExpectedState, KeyValue, Op, Owner, ParentPolicy, Path, Step,
     StepResult, Txn,
 };
-use zabkeeper_core::types::{Payload, ReadLevel, Revision};
+use zabkeeper_core::types::Payload;
 
-/// Sets a key with this time to live, if the key meets the condition `expected`.
-pub(crate) fn set_with_ttl<C: Operations + ?Sized>(
-    client: &mut C,
-    path: &Path,
+/// A write that sets a key with a time to live, if the key meets the condition `expected`.
+pub(super) struct TtlWrite<'a> {
+    path: &'a Path,
     expected: Option<ExpectedState>,
     value: Payload,
-    ttl: Duration,
-) -> Result<CasResult, ClientError> {
-    let too_long = |_| ClientError::Options("the time to live is too long".to_owned());
-    let ttl_millis = u64::try_from(ttl.as_millis()).map_err(too_long)?;
-    // A local read needs no majority, but may return an outdated state. The transaction below fails
-    // if the state was outdated.
-    let mut current = client.get(path, ReadLevel::Local(Revision::ZERO))?.answer;
-    loop {
-        let unchanged_check = expect_unchanged(current.as_ref());
-        let checks = expected.iter().chain([&unchanged_check]).cloned();
-        let checks = checks.map(|expected| Check { path: path.clone(), expected }).collect();
-        let then = write_steps(path, current.as_ref(), &value, ttl_millis);
-        let otherwise = vec![Step::Get(path.clone())];
-        let txn = Op::Write(Command::Txn(Txn { checks, then, otherwise }));
-        let (revision, txn_result) = client.execute(txn).and_then(decode_txn_result)?;
-        match txn_result.steps.map(|mut steps| steps.pop()) {
-            Ok(Some(StepResult::Written(stat))) => {
-                return Ok(CasResult::Done(Written { revision, stat }));
+    ttl_millis: u64,
+}
+
+impl<'a> TtlWrite<'a> {
+    pub(super) fn new(
+        path: &'a Path,
+        expected: Option<ExpectedState>,
+        value: Payload,
+        ttl: Duration,
+    ) -> Result<Self, ClientError> {
+        let too_long = |_| ClientError::Options("the time to live is too long".to_owned());
+        let ttl_millis = u64::try_from(ttl.as_millis()).map_err(too_long)?;
+        Ok(Self { path, expected, value, ttl_millis })
+    }
+
+    /// Executes transactions until one decides. `current` is the key as it was last read.
+    pub(super) fn run(
+        &self,
+        mut current: Option<KeyValue>,
+        mut execute: impl FnMut(Op) -> Result<Completion, ClientError>,
+    ) -> Result<CasResult, ClientError> {
+        loop {
+            let unchanged_check = expect_unchanged(current.as_ref());
+            let checks = self.expected.iter().chain([&unchanged_check]).cloned();
+            let checks =
+                checks.map(|expected| Check { path: self.path.clone(), expected }).collect();
+            let then = self.write_steps(current.as_ref());
+            let otherwise = vec![Step::Get(self.path.clone())];
+            let txn = Op::Write(Command::Txn(Txn { checks, then, otherwise }));
+            let (revision, txn_result) = execute(txn).and_then(decode_txn_result)?;
+            match txn_result.steps.map(|mut steps| steps.pop()) {
+                Ok(Some(StepResult::Written(stat))) => {
+                    return Ok(CasResult::Done(Written { revision, stat }));
+                }
+                // The original response was lost, and the ensemble has sent its stored copy, which lacks
+                // the value. The transaction has changed nothing, so try again.
+                Ok(Some(StepResult::Read(Some(latest)))) if latest.value.is_none() => {
+                    current = Some(latest)
+                }
+                // The key has not changed since it was read. So the transaction failed because of the
+                // caller's own condition.
+                Ok(Some(StepResult::Read(latest)))
+                    if expect_unchanged(latest.as_ref()) == unchanged_check =>
+                {
+                    return Ok(CasResult::Differs(Read { revision, answer: latest }));
+                }
+                Ok(Some(StepResult::Read(latest))) => current = latest,
+                Ok(_) => return Err(ClientError::Unknown),
+                Err(failure) => return Err(ClientError::Rejected(failure.error.into())),
             }
-            // The original answer was lost, and the ensemble has sent its stored copy, which lacks
-            // the value. The transaction has changed nothing, so try again.
-            Ok(Some(StepResult::Read(Some(latest)))) if latest.value.is_none() => {
-                current = Some(latest)
+        }
+    }
+
+    fn write_steps(&self, current: Option<&KeyValue>) -> Vec<Step> {
+        let path = self.path.clone();
+        let value = self.value.clone();
+        let parents = ParentPolicy::Make;
+        let mode = CreateMode::TtlMillis(self.ttl_millis);
+        match current.map(|key_value| key_value.stat.owner) {
+            Some(Owner::TimeToLive(existing_ttl)) if existing_ttl == self.ttl_millis => {
+                vec![Step::Set { path, value, parents }]
             }
-            // The key has not changed since it was read. So the transaction failed because of the
-            // caller's own condition.
-            Ok(Some(StepResult::Read(latest)))
-                if expect_unchanged(latest.as_ref()) == unchanged_check =>
-            {
-                return Ok(CasResult::Differs(Read { revision, answer: latest }));
+            None => vec![Step::Add { path, value, parents, mode }],
+            Some(_) => {
+                let delete = Step::Delete { path: path.clone(), recursive: false };
+                vec![delete, Step::Add { path, value, parents, mode }]
             }
-            Ok(Some(StepResult::Read(latest))) => current = latest,
-            Ok(_) => return Err(ClientError::Unknown),
-            Err(failure) => return Err(ClientError::Rejected(failure.error.into())),
         }
     }
 }
@@ -66,42 +99,22 @@ fn expect_unchanged(current: Option<&KeyValue>) -> ExpectedState {
         .map_or(ExpectedState::Absent, |key_value| ExpectedState::Revision(key_value.stat.modified))
 }
 
-fn write_steps(
-    path: &Path,
-    current: Option<&KeyValue>,
-    value: &Payload,
-    ttl_millis: u64,
-) -> Vec<Step> {
-    let (path, value, parents) = (path.clone(), value.clone(), ParentPolicy::Make);
-    let mode = CreateMode::TtlMillis(ttl_millis);
-    match current.map(|key_value| key_value.stat.owner) {
-        Some(Owner::TimeToLive(existing_ttl)) if existing_ttl == ttl_millis => {
-            vec![Step::Set { path, value, parents }]
-        }
-        None => vec![Step::Add { path, value, parents, mode }],
-        Some(_) => {
-            let delete = Step::Delete { path: path.clone(), recursive: false };
-            vec![delete, Step::Add { path, value, parents, mode }]
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Completion;
+    use crate::Operations;
     use std::mem;
     use zabkeeper_core::api::{Command, Op, RejectReason};
     use zabkeeper_core::replica::application::Application;
     use zabkeeper_core::store::Store;
-    use zabkeeper_core::types::{EntryMeta, WallTime};
+    use zabkeeper_core::types::{EntryMeta, ReadLevel, Revision, WallTime};
 
     const TTL: Duration = Duration::from_secs(30);
     const TTL_OWNER: Owner = Owner::TimeToLive(30_000);
 
     /// A client that executes its operations on a tree in memory, without an ensemble.
     struct InMemoryClient {
-        tree: Store,
+        store: Store,
         revision: Revision,
         /// Commands of other clients, which are executed between a read and the next write of this
         /// client.
@@ -110,7 +123,11 @@ mod tests {
 
     impl InMemoryClient {
         fn new() -> Self {
-            Self { tree: Store::empty(), revision: Revision::ZERO, concurrent_commands: Vec::new() }
+            Self {
+                store: Store::empty(),
+                revision: Revision::ZERO,
+                concurrent_commands: Vec::new(),
+            }
         }
 
         fn apply(&mut self, command: &Command) -> Completion {
@@ -118,7 +135,7 @@ mod tests {
             let meta = EntryMeta { revision: self.revision, time: WallTime::from_millis(1) };
             Completion {
                 revision: meta.revision,
-                response: self.tree.apply(meta, &command.encode()),
+                response: self.store.apply(meta, &command.encode()),
             }
         }
 
@@ -141,7 +158,7 @@ mod tests {
                     Ok(self.apply(&command))
                 }
                 Op::Read { query, .. } => {
-                    Ok(Completion { revision: self.revision, response: self.tree.query(&query) })
+                    Ok(Completion { revision: self.revision, response: self.store.query(&query) })
                 }
                 _ => Err(ClientError::Unknown),
             }
@@ -197,7 +214,9 @@ mod tests {
             (vec![set_command("a")], vec![delete(), set_command("a")]),
         ] {
             let mut client = InMemoryClient::new();
-            before.iter().for_each(|command| drop(client.apply(command)));
+            for command in &before {
+                client.apply(command);
+            }
             client.concurrent_commands = concurrent_commands;
             assert_eq!(client.renew("a", "b").unwrap().stat.owner, TTL_OWNER);
         }

@@ -1,13 +1,37 @@
-//! Operations that convert their answers to specific result types. The blocking and the async
+//! Operations that convert their responses to specific result types. The blocking and the async
 //! clients share them.
 
-use crate::{CasResult, ClientError, Completion, Listing, Read, Written};
+use crate::error::ClientError;
+use crate::results::{CasResult, Completion, Read, Written};
 use zabkeeper_core::api::{
     Command, CreateMode, ExpectedState, KeyValue, Op, Page, ParentPolicy, Path, Query, Response,
     SessionInfo, Step, StepResult, Txn, TxnResult,
 };
 use zabkeeper_core::types::{Payload, ReadLevel, Revision, SessionId};
 use zabkeeper_core::zab::Status;
+
+/// The parameters of a listing.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Listing {
+    /// The key whose children or descendants are listed.
+    pub path: Path,
+    /// True to list all descendants of the key, not only its children.
+    pub recursive: bool,
+    /// Lists only keys after this one. To continue a listing, use the last key of the previous
+    /// page.
+    pub after: Option<Path>,
+    /// Maximum number of keys. A page can contain fewer, even if there are more keys.
+    pub limit: u32,
+    /// True to include the values of the keys.
+    pub values: bool,
+}
+
+impl Listing {
+    /// The children of a key, without their values.
+    pub fn below(path: Path) -> Self {
+        Self { path, recursive: false, after: None, limit: u32::MAX, values: false }
+    }
+}
 
 /// An operation whose result has the type `T`.
 pub(crate) struct TypedOp<T> {
@@ -18,11 +42,11 @@ pub(crate) struct TypedOp<T> {
 impl TypedOp<Read<KeyValue>> {
     pub(crate) fn get(path: &Path, level: ReadLevel) -> Self {
         let query = Query::Get { path: path.clone() };
-        let decode = |response| match response {
+        let decode = |completion| match completion {
             Completion { revision, response: Response::KeyValue(answer) } => {
                 Ok(Read { revision, answer })
             }
-            _ => Err(wrong_answer_type_error()),
+            _ => Err(wrong_response_type_error()),
         };
         Self { op: Op::Read { query, level }, decode }
     }
@@ -32,11 +56,11 @@ impl TypedOp<Read<Page>> {
     pub(crate) fn list(listing: &Listing, level: ReadLevel) -> Self {
         let Listing { path, recursive, after, limit, values } = listing.clone();
         let query = Query::List { path, recursive, after, limit, with_values: values };
-        let decode = |response| match response {
+        let decode = |completion| match completion {
             Completion { revision, response: Response::List(answer) } => {
                 Ok(Read { revision, answer })
             }
-            _ => Err(wrong_answer_type_error()),
+            _ => Err(wrong_response_type_error()),
         };
         Self { op: Op::Read { query, level }, decode }
     }
@@ -44,9 +68,9 @@ impl TypedOp<Read<Page>> {
 
 impl TypedOp<Status> {
     pub(crate) fn status() -> Self {
-        let decode = |response: Completion| match response.response {
+        let decode = |completion: Completion| match completion.response {
             Response::Status(status) => Ok(*status),
-            _ => Err(wrong_answer_type_error()),
+            _ => Err(wrong_response_type_error()),
         };
         Self { op: Op::Status, decode }
     }
@@ -55,9 +79,9 @@ impl TypedOp<Status> {
 impl TypedOp<(Vec<SessionInfo>, bool)> {
     pub(crate) fn sessions(after: Option<SessionId>) -> Self {
         let query = Query::Sessions { after, limit: u32::MAX };
-        let decode = |response: Completion| match response.response {
-            Response::Sessions { sessions, has_more: more } => Ok((sessions, more)),
-            _ => Err(wrong_answer_type_error()),
+        let decode = |completion: Completion| match completion.response {
+            Response::Sessions { sessions, has_more } => Ok((sessions, has_more)),
+            _ => Err(wrong_response_type_error()),
         };
         Self { op: Op::Read { query, level: ReadLevel::Linearizable }, decode }
     }
@@ -65,27 +89,27 @@ impl TypedOp<(Vec<SessionInfo>, bool)> {
 
 impl TypedOp<Written> {
     pub(crate) fn write(command: Command) -> Self {
-        let decode = |response| match response {
-            Completion { revision, response: Response::Written(outcome) } => match outcome {
+        let decode = |completion| match completion {
+            Completion { revision, response: Response::Written(result) } => match result {
                 Ok(stat) => Ok(Written { revision, stat }),
                 Err(error) => Err(ClientError::Rejected(error.into())),
             },
             Completion { response: Response::Session(Err(reason)), .. } => {
                 Err(ClientError::Session(reason))
             }
-            // An answer of any other type is invalid, but the write may have been executed.
+            // A response of any other type is invalid, but the write may have been executed.
             _ => Err(ClientError::Unknown),
         };
         Self { op: Op::Write(command), decode }
     }
 
     pub(crate) fn create(path: &Path, value: Payload, mode: CreateMode) -> Self {
-        let (path, parents) = (path.clone(), ParentPolicy::Make);
-        let decode = |response| match decode_last_step(response)? {
+        let step = Step::Add { path: path.clone(), value, parents: ParentPolicy::Make, mode };
+        let decode = |completion| match decode_last_step(completion)? {
             (revision, StepResult::Written(stat)) => Ok(Written { revision, stat }),
             _ => Err(ClientError::Unknown),
         };
-        Self { op: single_step_txn(Step::Add { path, value, parents, mode }), decode }
+        Self { op: single_step_txn(step), decode }
     }
 }
 
@@ -96,27 +120,30 @@ impl TypedOp<(Path, Written)> {
         value: Payload,
         mode: CreateMode,
     ) -> Self {
-        let (parent, prefix, parents) = (parent.clone(), prefix.to_owned(), ParentPolicy::Make);
-        let decode = |response| match decode_last_step(response)? {
+        let step = Step::AddSequential {
+            parent: parent.clone(),
+            prefix: prefix.to_owned(),
+            value,
+            parents: ParentPolicy::Make,
+            mode,
+        };
+        let decode = |completion| match decode_last_step(completion)? {
             (revision, StepResult::CreatedSequential(path, stat)) => {
                 Ok((path, Written { revision, stat }))
             }
             _ => Err(ClientError::Unknown),
         };
-        Self {
-            op: single_step_txn(Step::AddSequential { parent, prefix, value, parents, mode }),
-            decode,
-        }
+        Self { op: single_step_txn(step), decode }
     }
 }
 
 impl TypedOp<CasResult> {
     pub(crate) fn compare_and_swap(path: Path, expected: ExpectedState, change: Step) -> Self {
-        let decode = |response| match decode_last_step(response)? {
+        let decode = |completion| match decode_last_step(completion)? {
             (revision, StepResult::Written(stat)) => {
                 Ok(CasResult::Done(Written { revision, stat }))
             }
-            // The original answer was lost, and the ensemble has sent its stored copy, which lacks
+            // The original response was lost, and the ensemble has sent its stored copy, which lacks
             // the value. So the caller must read the key.
             (_, StepResult::Read(Some(KeyValue { value: None, .. }))) => Err(ClientError::Unknown),
             (revision, StepResult::Read(answer)) => {
@@ -139,7 +166,7 @@ pub(crate) fn complete_txn_result(
     completion: Completion,
 ) -> Result<(Revision, TxnResult), ClientError> {
     let (revision, txn_result) = decode_txn_result(completion)?;
-    // If the original answer was lost, the ensemble sends a stored copy, which lacks the values.
+    // If the original response was lost, the ensemble sends a stored copy, which lacks the values.
     let lacks_value =
         |step: &StepResult| matches!(step, StepResult::Read(Some(KeyValue { value: None, .. })));
     if txn_result.steps.iter().flatten().any(lacks_value) {
@@ -148,35 +175,38 @@ pub(crate) fn complete_txn_result(
     Ok((revision, txn_result))
 }
 
-/// A transaction with one step.
 fn single_step_txn(step: Step) -> Op {
     Op::Write(Command::Txn(Txn { then: vec![step], ..Txn::default() }))
 }
 
 pub(crate) fn decode_txn_result(
-    response: Completion,
+    completion: Completion,
 ) -> Result<(Revision, TxnResult), ClientError> {
-    match response {
+    match completion {
         Completion { revision, response: Response::Txn(txn_result) } => Ok((revision, txn_result)),
         Completion { response: Response::Session(Err(reason)), .. } => {
             Err(ClientError::Session(reason))
         }
-        // An answer of any other type is invalid, but the transaction may have been executed.
+        // A response of any other type is invalid, but the transaction may have been executed.
         _ => Err(ClientError::Unknown),
     }
 }
 
 /// The result of the last step of a transaction.
-fn decode_last_step(response: Completion) -> Result<(Revision, StepResult), ClientError> {
-    let (revision, txn_result) = decode_txn_result(response)?;
+fn decode_last_step(completion: Completion) -> Result<(Revision, StepResult), ClientError> {
+    let (revision, txn_result) = decode_txn_result(completion)?;
+    Ok((revision, last_step(txn_result)?))
+}
+
+pub(super) fn last_step(txn_result: TxnResult) -> Result<StepResult, ClientError> {
     match txn_result.steps {
-        Ok(mut steps) => steps.pop().map(|step| (revision, step)).ok_or(ClientError::Unknown),
+        Ok(mut steps) => steps.pop().ok_or(ClientError::Unknown),
         Err(failure) => Err(ClientError::Rejected(failure.error.into())),
     }
 }
 
-/// The error for a read whose answer has the wrong type.
-fn wrong_answer_type_error() -> ClientError {
+/// The error for a read whose response has the wrong type.
+fn wrong_response_type_error() -> ClientError {
     ClientError::Invalid("the answer does not belong to the question".to_owned())
 }
 
@@ -185,9 +215,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_with_an_answer_of_the_wrong_type_may_have_been_executed() {
+    fn a_write_with_a_response_of_the_wrong_type_may_have_been_executed() {
         let path = Path::parse("a").unwrap();
-        let answers = [
+        let responses = [
             Response::KeyValue(None),
             Response::Txn(TxnResult { checks_passed: true, steps: Ok(Vec::new()) }),
             Response::Txn(TxnResult {
@@ -195,14 +225,19 @@ mod tests {
                 steps: Ok(vec![StepResult::Read(None)]),
             }),
         ];
-        for answer in answers {
-            let response = || Completion { revision: Revision::new(7), response: answer.clone() };
+        for response in responses {
+            let completion =
+                || Completion { revision: Revision::new(7), response: response.clone() };
             let mode = CreateMode::default();
             let created = TypedOp::create(&path, Payload::from(b"v".as_slice()), mode);
-            assert_eq!((created.decode)(response()), Err(ClientError::Unknown), "{answer:?}");
+            assert_eq!((created.decode)(completion()), Err(ClientError::Unknown), "{response:?}");
             let sequential =
                 TypedOp::create_sequential(&path, "n", Payload::from(b"v".as_slice()), mode);
-            assert_eq!((sequential.decode)(response()), Err(ClientError::Unknown), "{answer:?}");
+            assert_eq!(
+                (sequential.decode)(completion()),
+                Err(ClientError::Unknown),
+                "{response:?}"
+            );
         }
     }
 }

@@ -9,12 +9,13 @@
 //! uses a node whose membership is older than one that it has seen.
 
 use super::endpoints::Endpoints;
-use super::probe::{ProbeTargets, StatusProbe};
-use crate::FailedEndpoints;
+use super::probe::{ProbeEndpoint, ProbeTargets, StatusProbe};
+use crate::error::FailedEndpoints;
 use crate::member_cache::{MemberCache, NodeReport};
 use crate::net::resolver::Resolver;
 use std::net::SocketAddr;
 use std::time::Duration;
+use zabkeeper_core::types::ConnId;
 
 /// Maximum time for which endpoints that do not answer can delay the first request.
 const MAX_PROBE_TIME: Duration = Duration::from_millis(500);
@@ -24,6 +25,7 @@ const PROBE_TIME_DIVISOR: u32 = 3;
 /// A node that has answered on a new connection, and has not been accepted yet.
 #[derive(Debug)]
 pub(crate) struct CandidateNode {
+    pub(super) conn: ConnId,
     pub(super) report: NodeReport,
     /// The name by which the node was reached.
     pub(super) name: String,
@@ -141,7 +143,7 @@ impl NodeAdmission {
             .other_members()
             .all_unlisted()
             .into_iter()
-            .map(|member| (member, None))
+            .map(ProbeEndpoint::unresolved)
             .collect();
         EnsembleComparison {
             candidate: candidate.report.clone(),
@@ -165,7 +167,9 @@ impl NodeAdmission {
         let EnsembleComparison { candidate, mut reports, .. } = comparison;
         if reports.iter().all(|report| report.cluster == candidate.cluster) {
             self.cache.adopt_ensemble(&candidate);
-            reports.iter().for_each(|report| self.cache.update(report));
+            for report in &reports {
+                self.cache.update(report);
+            }
             return None;
         }
         self.cache.record_conflict();
@@ -212,13 +216,13 @@ fn unlisted_targets(
     let mut excluded: Vec<SocketAddr> = listed.iter().filter_map(|it| it.parse().ok()).collect();
     excluded.push(candidate.addr);
     let others = endpoints.iter().filter(|it| **it != candidate.name && !listed.contains(it));
-    let mut targets: Vec<_> = others.map(|endpoint| (endpoint.clone(), None)).collect();
+    let mut targets: Vec<_> = others.cloned().map(ProbeEndpoint::unresolved).collect();
     // Addresses of the other family lead to the same machines.
     addrs.retain(|addr| addr.is_ipv4() == candidate.addr.is_ipv4());
     // Several members can have the same name, such as that of a service.
     let members_with_name = listed.iter().filter(|it| **it == candidate.name).count();
     if addrs.len() > members_with_name && addrs.iter().any(|addr| !excluded.contains(addr)) {
-        targets.push((candidate.name.clone(), Some(addrs)));
+        targets.push(ProbeEndpoint { name: candidate.name.clone(), addrs: Some(addrs) });
     }
     ProbeTargets { endpoints: targets, excluded }
 }

@@ -1,7 +1,8 @@
 //! The endpoints of a client with their recent failures, and the current members of the ensemble.
 
+use crate::error::{ClientError, FailedEndpoints};
 use crate::member_cache::MemberCache;
-use crate::{ClientError, FailedEndpoints, random};
+use crate::random;
 use rand::RngExt;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -83,11 +84,10 @@ impl Endpoints {
         let endpoint = |name: &String| {
             // An endpoint whose node is known to be removed counts as having failed once.
             let failure_count = usize::from(cache.is_removed(name));
-            let (name, last_target) = (name.clone(), name.clone());
             Endpoint {
-                name,
+                name: name.clone(),
                 last_failure: None,
-                last_target,
+                last_target: name.clone(),
                 failure_count,
                 tried_addrs: Vec::new(),
             }
@@ -115,14 +115,12 @@ impl Endpoints {
     pub(crate) fn next_target(&mut self, index: usize) -> Option<String> {
         let other_members = self.other_members.replacements();
         let endpoint = self.list.get_mut(index)?;
-        let other = match endpoint.failure_count % 2 {
-            1 => other_members.get(
-                (self.first_member_index + endpoint.failure_count / 2 + index)
-                    % other_members.len().max(1),
-            ),
-            _ => None,
+        let member_index = self.first_member_index + endpoint.failure_count / 2 + index;
+        let target = match other_members.get(member_index % other_members.len().max(1)) {
+            Some(member) if endpoint.failure_count % 2 == 1 => member,
+            _ => &endpoint.name,
         };
-        endpoint.last_target.clone_from(other.unwrap_or(&endpoint.name));
+        endpoint.last_target.clone_from(target);
         Some(endpoint.last_target.clone())
     }
 
@@ -157,7 +155,9 @@ impl Endpoints {
     }
 
     pub(crate) fn clear_failures(&mut self) {
-        self.list.iter_mut().for_each(|endpoint| endpoint.last_failure = None);
+        for endpoint in &mut self.list {
+            endpoint.last_failure = None;
+        }
     }
 
     pub(crate) fn record_success(&mut self, index: usize) {
@@ -196,47 +196,35 @@ impl Endpoints {
 
     /// Describes what a request is waiting for. `timeout` is its time limit.
     pub(crate) fn describe_wait(&self, timeout: Duration) -> String {
+        let failed = self.failed_endpoints();
+        if failed.0.is_empty() {
+            format!("waiting for an answer for up to {timeout:?}")
+        } else {
+            format!("no answer yet ({failed}); retrying for up to {timeout:?}")
+        }
+    }
+
+    fn failed_endpoints(&self) -> FailedEndpoints {
         let failures = self.list.iter().filter_map(|Endpoint { name, last_failure, .. }| {
             Some((name.clone(), last_failure.as_ref()?.reason().to_owned()))
         });
-        let failed = FailedEndpoints(failures.collect());
-        match failed.0.is_empty() {
-            true => format!("waiting for an answer for up to {timeout:?}"),
-            false => format!("no answer yet ({failed}); retrying for up to {timeout:?}"),
-        }
+        FailedEndpoints(failures.collect())
     }
 
     /// The error of a request that was not answered in time.
     pub(crate) fn timeout_error(&self, timeout: Duration) -> ClientError {
-        let mut failed = Vec::new();
-        let mut any_reached = false;
-        let mut invalid = None;
-        let mut all_invalid = true;
-        for Endpoint { name, last_failure, .. } in self.list.iter() {
-            all_invalid &= matches!(last_failure, Some(EndpointFailure::Invalid(_)));
-            let reason = match last_failure {
-                Some(EndpointFailure::Invalid(reason)) => {
-                    invalid = Some(reason);
-                    reason
-                }
-                Some(EndpointFailure::Connect(reason)) => reason,
-                Some(EndpointFailure::Lost(reason)) => {
-                    any_reached = true;
-                    reason
-                }
-                None => {
-                    any_reached = true;
-                    continue;
-                }
-            };
-            failed.push((name.clone(), reason.clone()));
+        let failures = || self.list.iter().map(|endpoint| endpoint.last_failure.as_ref());
+        // Report invalid data only if all endpoints sent it: a single endpoint may belong to another
+        // program.
+        let all_invalid = failures().all(|it| matches!(it, Some(EndpointFailure::Invalid(_))));
+        if all_invalid && let Some(Some(failure)) = failures().next_back() {
+            return ClientError::Invalid(failure.reason().to_owned());
         }
-        match (invalid, any_reached) {
-            // Report invalid data only if all endpoints sent it: a single endpoint may belong to
-            // another program.
-            (Some(reason), _) if all_invalid => ClientError::Invalid(reason.clone()),
-            (_, true) => ClientError::Timeout(timeout, FailedEndpoints(failed)),
-            (_, false) => ClientError::Unreachable(FailedEndpoints(failed)),
+        let any_reached = failures().any(|it| matches!(it, None | Some(EndpointFailure::Lost(_))));
+        if any_reached {
+            ClientError::Timeout(timeout, self.failed_endpoints())
+        } else {
+            ClientError::Unreachable(self.failed_endpoints())
         }
     }
 }

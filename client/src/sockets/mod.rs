@@ -7,15 +7,15 @@ pub(crate) mod node_socket;
 mod probe;
 mod replies;
 
-pub(super) use probe::WakeGuard;
-
-use super::endpoint_list::parse_endpoint;
-use super::member_cache::MemberCache;
-use super::net::resolver::Resolver;
-use super::options::state_machine_config;
-use super::trace::{TraceEvent, Tracer};
-use super::{ClientError, ClientOptions, FailedEndpoints, random};
+use crate::endpoint_list::parse_endpoint;
+use crate::error::{ClientError, FailedEndpoints};
+use crate::fork::check_not_forked;
+use crate::member_cache::MemberCache;
 use crate::net::client_port;
+use crate::net::resolver::Resolver;
+use crate::options::Options;
+use crate::random;
+use crate::trace::{TraceEvent, Tracer};
 use admission::{CandidateNode, NodeAdmission};
 use endpoints::{EndpointFailure, Endpoints};
 use mio::{Events, Poll, Token, Waker};
@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use zabkeeper_core::api::{Op, Response};
 use zabkeeper_core::client::{Event as MachineEvent, NodeEnsemble};
-use zabkeeper_core::types::ConnId;
+use zabkeeper_core::types::{ConnId, Micros, RequestId};
 use zabkeeper_proto::client::{ClientRequest, encode_request};
 
 type Event = MachineEvent<Op, Response>;
@@ -38,7 +38,7 @@ type Event = MachineEvent<Op, Response>;
 pub(super) enum SocketEvent {
     /// A connection is open, and the node has described its ensemble.
     Connected(ConnId, NodeEnsemble),
-    /// A part of an answer was received, or a part of the queued requests was sent.
+    /// A part of a reply was received, or a part of the queued requests was sent.
     Progress(ConnId),
     /// The endpoints belong to different ensembles, so no request may be sent.
     MixedEnsembles(FailedEndpoints),
@@ -64,7 +64,7 @@ pub(super) struct SocketSet {
     admission: NodeAdmission,
     /// The connection whose node has answered, but has not been accepted yet. A client opens only
     /// one connection at a time.
-    candidate: Option<(ConnId, CandidateNode)>,
+    candidate: Option<CandidateNode>,
     /// Time limit for opening a connection.
     connect_timeout: Duration,
     conns: BTreeMap<ConnId, NodeSocket>,
@@ -81,7 +81,7 @@ pub(super) struct SocketSet {
 
 impl SocketSet {
     /// Checks the endpoints, but does not connect to them yet.
-    pub(super) fn open(options: &ClientOptions, cache: &MemberCache) -> Result<Self, ClientError> {
+    pub(super) fn open(options: &Options, cache: &MemberCache) -> Result<Self, ClientError> {
         let names = options.endpoints.iter().map(|name| parse_endpoint(name));
         let mut names = names.collect::<Result<Vec<_>, _>>()?;
         if names.is_empty() {
@@ -92,7 +92,7 @@ impl SocketSet {
         }
         let tracer = Tracer { hook: options.hook.clone(), ..Tracer::default() };
         let connect_timeout =
-            Duration::from_micros(state_machine_config(options).connect_timeout.get());
+            Duration::from_micros(options.state_machine_config().connect_timeout.get());
         // With `fail_fast`, the caller wants to know whether these endpoints work. So the client
         // does not connect to other members.
         let endpoints = Endpoints::new(names, !options.fail_fast, cache.clone());
@@ -189,7 +189,7 @@ impl SocketSet {
             let reason = "its name was not resolved in time".to_owned();
             self.record_failure(endpoint, EndpointFailure::Connect(reason));
         }
-        self.candidate.take_if(|(candidate, _)| *candidate == conn);
+        self.drop_candidate(conn);
         let Some(socket) = self.conns.remove(&conn) else {
             return;
         };
@@ -215,14 +215,16 @@ impl SocketSet {
     }
 
     /// Queues a request. The next [`SocketSet::wait`] sends it.
-    pub(super) fn send(&mut self, conn: ConnId, request: &ClientRequest) {
+    pub(super) fn send(&mut self, conn: ConnId, id: RequestId, op: Op, node_timeout: Micros) {
+        let timeout_ms = u32::try_from(node_timeout.get() / 1000).unwrap_or(u32::MAX);
+        let request = ClientRequest { id: id.get(), timeout_ms, op };
         if let Some(socket) = self.conns.get_mut(&conn)
             && let Some(protocol) = &mut socket.protocol
         {
             protocol.register_request(request.id, &request.op);
             let output = socket.conn.output();
             let len_before = output.len();
-            encode_request(request, output);
+            encode_request(&request, output);
             self.tracer.counters.bytes_sent.add(output.len() - len_before);
         }
     }
@@ -230,7 +232,7 @@ impl SocketSet {
     /// Writes queued data, waits for events or the timeout, and returns the events.
     pub(super) fn wait(&mut self, timeout: Option<Duration>) -> io::Result<Vec<SocketEvent>> {
         // After a fork, both processes would read from the same connections, and get each other's
-        // answers.
+        // replies.
         check_not_forked(self.owner_pid)?;
         self.refresh_status();
         let with_unsent_data = |(conn, socket): (&ConnId, &NodeSocket)| {
@@ -240,32 +242,21 @@ impl SocketSet {
         for conn in writers {
             self.run_io(conn, NodeSocket::write);
         }
-        let timeout = match self.pending_events.is_empty() {
-            true => {
-                let attempts = self.conns.values().filter_map(NodeSocket::time_until_next_attempt);
-                let probe_timeout =
-                    self.candidate.as_ref().and_then(|_| self.admission.remaining_time());
-                attempts
-                    .chain(self.resolver.time_until_fallback())
-                    .chain(probe_timeout)
-                    .chain(timeout)
-                    .min()
-            }
-            false => Some(Duration::ZERO),
-        };
+        let timeout = self.time_until_next_work().into_iter().chain(timeout).min();
         match self.poll.poll(&mut self.poll_events, timeout) {
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             result => result?,
         }
-        let dispatch_event = |event: &mio::event::Event| {
-            if let Some(socket) = self.conns.get_mut(&conn_id(event.token())) {
+        let mut ready_conns = Vec::new();
+        for event in self.poll_events.iter().filter(|event| event.token() != WAKER_TOKEN) {
+            let conn = conn_id(event.token());
+            if let Some(socket) = self.conns.get_mut(&conn) {
                 socket.on_event(event);
             }
-            event.token()
-        };
-        let ready_tokens: Vec<_> = self.poll_events.iter().map(dispatch_event).collect();
-        for token in ready_tokens.into_iter().filter(|token| *token != WAKER_TOKEN) {
-            self.on_ready(conn_id(token));
+            ready_conns.push(conn);
+        }
+        for conn in ready_conns {
+            self.on_ready(conn);
         }
         self.decide_on_candidate();
         self.connect_resolved();
@@ -278,11 +269,23 @@ impl SocketSet {
         Ok(std::mem::take(&mut self.pending_events))
     }
 
+    /// The longest time for which [`SocketSet::wait`] may block. `None` if there is no limit.
+    fn time_until_next_work(&self) -> Option<Duration> {
+        if !self.pending_events.is_empty() {
+            return Some(Duration::ZERO);
+        }
+        let attempts = self.conns.values().filter_map(NodeSocket::time_until_next_attempt);
+        let probe_timeout = self.candidate.as_ref().and_then(|_| self.admission.remaining_time());
+        attempts.chain(self.resolver.time_until_fallback()).chain(probe_timeout).min()
+    }
+
     fn refresh_status(&mut self) {
-        let is_due = |socket: &&mut NodeSocket| {
-            socket.is_open() && socket.last_status_request_at.elapsed() > STATUS_REFRESH_INTERVAL
-        };
-        self.conns.values_mut().filter(is_due).for_each(NodeSocket::send_status_request);
+        for socket in self.conns.values_mut() {
+            if socket.is_open() && socket.last_status_request_at.elapsed() > STATUS_REFRESH_INTERVAL
+            {
+                socket.send_status_request();
+            }
+        }
     }
 
     /// Forgets earlier failures, so that [`Endpoints::fail_fast_error`] considers only later
@@ -303,12 +306,10 @@ impl SocketSet {
     /// For each connection on which no node has answered yet, tries the next address if it is due.
     fn try_other_addresses(&mut self) {
         for (conn, socket) in &mut self.conns {
-            let addr = socket.take_due_address();
-            let dialled =
-                addr.map(|addr| client_port::dial(addr, conn_token(*conn), self.poll.registry()));
+            let Some(addr) = socket.take_due_address() else { continue };
             // Ignore errors: an address to which no attempt can start is treated like one that does
             // not answer.
-            if let Some(Ok(attempt)) = dialled {
+            if let Ok(attempt) = client_port::dial(addr, conn_token(*conn), self.poll.registry()) {
                 socket.add_attempt(attempt);
             }
         }
@@ -354,12 +355,12 @@ impl SocketSet {
     }
 
     /// Reads from or writes to a connection, if it is connected.
-    fn run_io(&mut self, conn: ConnId, step: fn(&mut NodeSocket) -> io::Result<()>) {
+    fn run_io(&mut self, conn: ConnId, io_fn: fn(&mut NodeSocket) -> io::Result<()>) {
         let is_connected = |socket: &&mut NodeSocket| socket.protocol.is_some();
         let Some(socket) = self.conns.get_mut(&conn).filter(is_connected) else {
             return;
         };
-        if let Err(error) = step(socket) {
+        if let Err(error) = io_fn(socket) {
             // Replies that arrived before the error are valid, so process them first. If a write
             // has failed, they may not have been read yet.
             let _ = socket.read();
@@ -386,21 +387,27 @@ impl SocketSet {
         let unreported_index = self.pending_events.iter().position(
             |event| matches!(event, SocketEvent::Connected(connected, _) if *connected == conn),
         );
-        unreported_index.map(|index| self.pending_events.remove(index));
-        let candidate = self.candidate.take_if(|(candidate, _)| *candidate == conn);
-        match socket.is_open() && unreported_index.is_none() && candidate.is_none() {
-            true => self.pending_events.push(SocketEvent::Event(Event::Closed(conn))),
-            false => self.pending_events.push(SocketEvent::Event(Event::ConnectFailed(conn))),
+        if let Some(index) = unreported_index {
+            self.pending_events.remove(index);
         }
+        let was_candidate = self.drop_candidate(conn);
+        let was_reported_open = socket.is_open() && unreported_index.is_none() && !was_candidate;
+        let event =
+            if was_reported_open { Event::Closed(conn) } else { Event::ConnectFailed(conn) };
+        self.pending_events.push(SocketEvent::Event(event));
+    }
+
+    /// Returns true if the node of this connection was waiting to be accepted.
+    fn drop_candidate(&mut self, conn: ConnId) -> bool {
+        self.candidate.take_if(|candidate| candidate.conn == conn).is_some()
     }
 
     /// Continues with the remaining attempts and addresses after an attempt has failed.
     fn try_remaining_addrs(&mut self, conn: ConnId, mut socket: NodeSocket, error: io::Error) {
-        match socket.replace_failed_attempt() {
-            true => drop(self.conns.insert(conn, socket)),
-            false => {
-                self.connect_next_addr(conn, socket.endpoint, socket.untried_addrs, Some(error))
-            }
+        if socket.replace_failed_attempt() {
+            self.conns.insert(conn, socket);
+        } else {
+            self.connect_next_addr(conn, socket.endpoint, socket.untried_addrs, Some(error))
         }
     }
 
@@ -412,15 +419,6 @@ impl SocketSet {
         }
         self.endpoints.record_failure(endpoint, failure);
     }
-}
-
-/// Returns an error if this process is not `owner_pid`, the process that has created the client.
-pub(super) fn check_not_forked(owner_pid: u32) -> io::Result<()> {
-    if owner_pid == std::process::id() {
-        return Ok(());
-    }
-    let reason = "this client belongs to the parent process; create a new one after a fork";
-    Err(io::Error::other(reason))
 }
 
 /// Converts a connection's number to a token. The numbers start from 1 in each client, and never

@@ -11,7 +11,7 @@ use zabkeeper_core::api::Op;
 use zabkeeper_core::client::{ClientConnection, HANDSHAKE_TIMEOUT};
 use zabkeeper_proto::client::{ClientRequest, encode_subscription};
 
-/// The request id of the greeting: a status request, which the client sends first on each
+/// The request id of the handshake: a status request, which the client sends first on each
 /// connection, and repeats regularly. No other request has this id.
 pub(crate) const HANDSHAKE_ID: u64 = 0;
 
@@ -43,10 +43,10 @@ pub(crate) struct NodeSocket {
     pub(crate) protocol: Option<ClientConnection>,
     /// False if the node has last reported that it does not serve clients.
     pub(crate) is_serving: bool,
-    /// The time at which the last greeting was sent.
+    /// The time at which the last status request was sent.
     pub(crate) last_status_request_at: Instant,
-    /// True if a part of an answer was received, or a part of the queued requests was sent, and
-    /// [`Sockets`](super::Sockets) has not reported this progress yet.
+    /// True if a part of a reply was received, or a part of the queued requests was sent, and
+    /// [`SocketSet`](super::SocketSet) has not reported this progress yet.
     has_unreported_progress: bool,
     /// The time until which the kernel may still be sending the last bytes of a large request.
     kernel_sending_until: Option<Instant>,
@@ -56,9 +56,15 @@ pub(crate) struct NodeSocket {
     /// Addresses of the name that were not tried yet.
     pub(crate) untried_addrs: VecDeque<SocketAddr>,
     /// The other attempts in progress, besides `conn`.
-    other_attempts: VecDeque<(Conn, Option<ClientConnection>)>,
+    other_attempts: VecDeque<ConnectAttempt>,
     attempt_delay: Duration,
     next_attempt_at: Instant,
+}
+
+#[derive(Debug)]
+struct ConnectAttempt {
+    conn: Conn,
+    protocol: Option<ClientConnection>,
 }
 
 impl NodeSocket {
@@ -122,14 +128,16 @@ impl NodeSocket {
 
     /// Removes and returns the next address if it must be tried now.
     pub(crate) fn take_due_address(&mut self) -> Option<SocketAddr> {
-        self.time_until_next_attempt().filter(Duration::is_zero)?;
+        if self.time_until_next_attempt() != Some(Duration::ZERO) {
+            return None;
+        }
         self.next_attempt_at = Instant::now() + self.attempt_delay;
         self.untried_addrs.pop_front()
     }
 
     /// Adds an attempt at another address.
     pub(crate) fn add_attempt(&mut self, conn: Conn) {
-        self.other_attempts.push_back((conn, None));
+        self.other_attempts.push_back(ConnectAttempt { conn, protocol: None });
     }
 
     /// Number of attempts in progress.
@@ -139,7 +147,7 @@ impl NodeSocket {
 
     /// The addresses of the other attempts in progress.
     pub(crate) fn other_attempt_addrs(&self) -> impl Iterator<Item = SocketAddr> {
-        self.other_attempts.iter().map(|(conn, _)| conn.peer())
+        self.other_attempts.iter().map(|attempt| attempt.conn.peer())
     }
 
     /// If a node has answered, ends all other attempts. Otherwise, makes the next attempt the
@@ -147,10 +155,17 @@ impl NodeSocket {
     pub(crate) fn rotate_attempts(&mut self) {
         if self.is_open() {
             self.other_attempts.clear();
-        } else if let Some((conn, protocol)) = self.other_attempts.pop_front() {
-            let previous =
-                (mem::replace(&mut self.conn, conn), mem::replace(&mut self.protocol, protocol));
+        } else if let Some(next) = self.other_attempts.pop_front() {
+            let previous = self.switch_attempt(next);
             self.other_attempts.push_back(previous);
+        }
+    }
+
+    /// Makes `next` the current attempt, and returns the previous one.
+    fn switch_attempt(&mut self, next: ConnectAttempt) -> ConnectAttempt {
+        ConnectAttempt {
+            conn: mem::replace(&mut self.conn, next.conn),
+            protocol: mem::replace(&mut self.protocol, next.protocol),
         }
     }
 
@@ -158,14 +173,17 @@ impl NodeSocket {
     /// the next address immediately. Returns false if no other attempt is in progress.
     pub(crate) fn replace_failed_attempt(&mut self) -> bool {
         self.next_attempt_at = Instant::now();
-        let next = self.other_attempts.pop_front();
-        next.map(|(conn, protocol)| (self.conn, self.protocol) = (conn, protocol)).is_some()
+        let Some(next) = self.other_attempts.pop_front() else { return false };
+        self.switch_attempt(next);
+        true
     }
 
     /// Passes an event to all attempts, because all of them share one token.
     pub(crate) fn on_event(&mut self, event: &Event) {
-        let other_attempts = self.other_attempts.iter_mut().map(|(conn, _)| conn);
-        other_attempts.chain([&mut self.conn]).for_each(|conn| conn.on_event(event));
+        self.conn.on_event(event);
+        for attempt in &mut self.other_attempts {
+            attempt.conn.on_event(event);
+        }
     }
 
     /// True once the node has answered. Requests can then be sent.
@@ -175,7 +193,8 @@ impl NodeSocket {
 
     /// Writes queued requests, as far as the kernel accepts them.
     pub(crate) fn write(&mut self) -> io::Result<()> {
-        let (blocked_since, written_before) = (self.blocked_since, self.conn.total_written());
+        let blocked_since = self.blocked_since;
+        let written_before = self.conn.total_written();
         self.conn.write()?;
         let is_blocked = self.conn.unsent_len() > 0;
         self.blocked_since = is_blocked.then(|| blocked_since.unwrap_or_else(Instant::now));
@@ -196,7 +215,8 @@ impl NodeSocket {
     /// Clears the recorded progress after a complete reply, because the reply itself shows that the
     /// node works.
     pub(crate) fn clear_progress(&mut self) {
-        (self.has_unreported_progress, self.kernel_sending_until) = (false, None);
+        self.has_unreported_progress = false;
+        self.kernel_sending_until = None;
     }
 
     /// True if a transfer has made progress since the last call, or if the kernel may still be
@@ -212,7 +232,9 @@ impl NodeSocket {
     pub(crate) fn read(&mut self) -> io::Result<()> {
         let unread_before = self.conn.unread().len();
         let status = self.conn.read(usize::MAX)?;
-        self.has_unreported_progress |= self.conn.unread().len() > unread_before;
+        if self.conn.unread().len() > unread_before {
+            self.has_unreported_progress = true;
+        }
         match status {
             ReadStatus::Drained | ReadStatus::MaybeMore => Ok(()),
             ReadStatus::Eof => {

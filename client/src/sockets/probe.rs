@@ -4,6 +4,7 @@
 use crate::member_cache::NodeReport;
 use crate::net::client_port::request_status;
 use crate::net::resolver::LookupFn;
+use crate::net::wake_guard::WakeGuard;
 use mio::Waker;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,10 +18,22 @@ const MAX_ADDRESSES_PER_NAME: usize = 32;
 /// The nodes to ask.
 #[derive(Debug, Default)]
 pub(super) struct ProbeTargets {
-    /// Endpoints, each with its addresses if they need not be looked up.
-    pub(super) endpoints: Vec<(String, Option<Vec<SocketAddr>>)>,
+    pub(super) endpoints: Vec<ProbeEndpoint>,
     /// Addresses that are not asked, even if a name resolves to them.
     pub(super) excluded: Vec<SocketAddr>,
+}
+
+#[derive(Debug)]
+pub(super) struct ProbeEndpoint {
+    pub(super) name: String,
+    /// `None` if the name must be looked up.
+    pub(super) addrs: Option<Vec<SocketAddr>>,
+}
+
+impl ProbeEndpoint {
+    pub(super) const fn unresolved(name: String) -> Self {
+        Self { name, addrs: None }
+    }
 }
 
 /// Status requests in progress.
@@ -29,17 +42,6 @@ pub(super) struct StatusProbe {
     receiver: Receiver<NodeReport>,
     reports: Vec<NodeReport>,
     deadline: Instant,
-}
-
-/// Interrupts the client's wait when it is dropped.
-#[derive(Debug)]
-pub(crate) struct WakeGuard(pub(crate) Arc<Waker>);
-
-impl Drop for WakeGuard {
-    fn drop(&mut self) {
-        // If the client has ended, there is nothing to wake.
-        let _ = self.0.wake();
-    }
 }
 
 /// The data of one thread.
@@ -62,14 +64,13 @@ impl StatusProbe {
         let (sender, receiver) = channel();
         let deadline = Instant::now() + timeout;
         let worker = ProbeWorker { deadline, sender, _guard: Arc::new(WakeGuard(waker)) };
-        for (endpoint, addrs) in targets.endpoints {
+        for ProbeEndpoint { name, addrs } in targets.endpoints {
             let excluded = targets.excluded.clone();
             worker.spawn(move |worker| {
-                let mut addrs =
-                    addrs.unwrap_or_else(|| resolve(&endpoint).unwrap_or_default().into());
+                let mut addrs = addrs.unwrap_or_else(|| resolve(&name).unwrap_or_default().into());
                 addrs.retain(|addr| !excluded.contains(addr));
                 for addr in addrs.into_iter().take(MAX_ADDRESSES_PER_NAME) {
-                    let label = node_label(&endpoint, addr);
+                    let label = node_label(&name, addr);
                     worker.spawn(move |worker| worker.probe_and_report(label, addr));
                 }
             });

@@ -61,7 +61,9 @@ impl SocketSet {
         if let Some(report) = &report {
             self.cache.update(report);
             // The cache ignores an ensemble until its first node is accepted.
-            if let Some((_, candidate)) = self.candidate.as_mut().filter(|(id, _)| *id == conn) {
+            if let Some(candidate) = &mut self.candidate
+                && candidate.conn == conn
+            {
                 candidate.report.clone_from(report);
             }
         }
@@ -87,7 +89,7 @@ impl SocketSet {
         Ok(true)
     }
 
-    /// Handles the first answer on a connection. `report` is `None` if the node belongs to no
+    /// Handles the first reply on a connection. `report` is `None` if the node belongs to no
     /// ensemble.
     fn on_handshake_reply(&mut self, conn: ConnId, report: Option<NodeReport>) {
         let Some(socket) = self.conns.get(&conn) else { return };
@@ -100,7 +102,7 @@ impl SocketSet {
         match report {
             Some(report) => {
                 let name = self.endpoints.last_target(socket.endpoint).to_owned();
-                self.candidate = Some((conn, CandidateNode { report, name, addr }));
+                self.candidate = Some(CandidateNode { conn, report, name, addr });
             }
             None => self.accept(conn, None),
         }
@@ -108,8 +110,8 @@ impl SocketSet {
 
     /// Decides about the node that waits to be accepted, if there is one.
     pub(super) fn decide_on_candidate(&mut self) {
-        let Some((conn, candidate)) = &self.candidate else { return };
-        let conn = *conn;
+        let Some(candidate) = &self.candidate else { return };
+        let conn = candidate.conn;
         match self.admission.decide(candidate, &self.endpoints, &self.resolver) {
             AdmissionVerdict::Wait => {}
             AdmissionVerdict::Accept => self.accept(conn, None),

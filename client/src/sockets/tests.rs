@@ -21,25 +21,26 @@ fn fake_lookup(_: &str) -> LookupResult {
     Ok(ADDRESSES.get().expect("the test has set them").iter().copied().collect())
 }
 
-/// Serves one connection: answers the greeting, and answers each request as if the key did not
+/// Serves one connection: answers the handshake, and answers each request as if the key did not
 /// exist.
 fn serve(stream: TcpStream) {
-    serve_answer(stream, &Response::KeyValue(None));
+    serve_response(stream, &Response::KeyValue(None));
 }
 
-/// Serves one connection: answers the greeting, and gives the same answer to each request.
-pub(crate) fn serve_answer(stream: TcpStream, answer: &Response) {
+/// Serves one connection: answers the handshake, and gives the same response to each request.
+pub(crate) fn serve_response(stream: TcpStream, response: &Response) {
     let revision = Revision::new(1);
-    serve_with(stream, |_| Some(RequestResult::Done { revision, response: answer.clone() }));
+    serve_with(stream, |_| Some(RequestResult::Done { revision, response: response.clone() }));
 }
 
-/// Serves one connection: answers the greeting, and the requests for which `respond` returns a
+/// Serves one connection: answers the handshake, and the requests for which `respond` returns a
 /// result.
 pub(crate) fn serve_with(
     mut stream: TcpStream,
     respond: impl Fn(&Op) -> Option<RequestResult<Response>>,
 ) {
-    let (mut bytes, mut chunk) = (Vec::new(), [0; 4096]);
+    let mut bytes = Vec::new();
+    let mut chunk = [0; 4096];
     while let Ok(count @ 1..) = stream.read(&mut chunk) {
         bytes.extend_from_slice(&chunk[..count]);
         while let Ok(Some(frame)) = frame::parse(&bytes, Kind::Request, 1 << 20) {
@@ -81,9 +82,8 @@ fn all_addresses_of_a_name_are_tried_in_time() {
     });
     thread::spawn(move || node.incoming().flatten().for_each(serve));
 
-    let mut options = ClientOptions::new(vec!["name:1".to_owned()]);
-    (options.timeout, options.fail_fast) = (Duration::from_secs(4), true);
-    let mut client = Client::connect(options).unwrap();
+    let options = Options::new("name:1").unwrap().timeout(Duration::from_secs(4)).fail_fast();
+    let mut client = Client::open(options).unwrap();
     client.sockets.resolver = Resolver::with_lookup_fn(client.sockets.waker(), fake_lookup);
     let read = client.get(&Path::root(), ReadLevel::Linearizable);
     assert_eq!(read.unwrap().answer, None);
@@ -109,7 +109,7 @@ fn a_client_reconnects_while_the_name_server_is_silent() {
             serve(stream);
         }
     });
-    let mut client = Client::connect(ClientOptions::new(vec!["name:1".to_owned()])).unwrap();
+    let mut client = Client::open(Options::from_endpoints(vec!["name:1".to_owned()])).unwrap();
     client.sockets.resolver = Resolver::with_lookup_fn(client.sockets.waker(), fake_lookup);
     for _ in 0..2 {
         let read = client.get(&Path::root(), ReadLevel::Linearizable);
@@ -123,7 +123,7 @@ const CONN_ID: ConnId = ConnId::new(1);
 /// An open connection, and the node's side of it.
 fn open_connection() -> (SocketSet, TcpStream) {
     let node = TcpListener::bind("127.0.0.1:0").unwrap();
-    let options = ClientOptions::new(vec![node.local_addr().unwrap().to_string()]);
+    let options = Options::from_endpoints(vec![node.local_addr().unwrap().to_string()]);
     let mut sockets = SocketSet::open(&options, &MemberCache::new()).unwrap();
     sockets.connect(CONN_ID, 0);
     let (mut stream, _) = node.accept().unwrap();
@@ -138,9 +138,9 @@ fn encoded_reply(id: u64) -> Vec<u8> {
     bytes
 }
 
-fn set_request(id: u64, bytes: usize) -> ClientRequest {
+fn send_set(sockets: &mut SocketSet, id: u64, bytes: usize) {
     let command = Command::Set { path: Path::root(), value: vec![7; bytes].into() };
-    ClientRequest { id, timeout_ms: 1000, op: Op::Write(command) }
+    sockets.send(CONN_ID, RequestId::new(id), Op::Write(command), Micros::millis(1000));
 }
 
 /// Waits for the next event.
@@ -159,7 +159,7 @@ fn the_next_attempt_does_not_begin_with_an_address_that_did_not_answer() {
     let [silent, node] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let [dead, alive] = [&silent, &node].map(|listener| listener.local_addr().unwrap());
     thread::spawn(move || node.incoming().flatten().for_each(serve));
-    let options = ClientOptions::new(vec!["name:1".to_owned()]);
+    let options = Options::from_endpoints(vec!["name:1".to_owned()]);
     let mut sockets = SocketSet::open(&options, &MemberCache::new()).unwrap();
     let mut addrs = VecDeque::from([dead, alive]);
     sockets.connect_sorted(CONN_ID, 0, addrs.clone());
@@ -169,9 +169,9 @@ fn the_next_attempt_does_not_begin_with_an_address_that_did_not_answer() {
 }
 
 #[test]
-fn a_part_of_an_answer_is_reported_as_progress() {
+fn a_part_of_a_reply_is_reported_as_progress() {
     let (mut sockets, mut stream) = open_connection();
-    sockets.send(CONN_ID, &set_request(1, 10));
+    send_set(&mut sockets, 1, 10);
     let reply = encoded_reply(1);
     let (first, rest) = reply.split_at(reply.len() / 2);
     stream.write_all(first).unwrap();
@@ -189,13 +189,13 @@ fn requests_make_progress_only_if_the_node_receives_them() {
     let (mut sockets, mut stream) = open_connection();
     // The kernel accepts small requests immediately, even if the node hangs.
     for id in 1..100 {
-        sockets.send(CONN_ID, &set_request(id, 10));
+        send_set(&mut sockets, id, 10);
         assert!(sockets.wait(Some(Duration::ZERO)).unwrap().is_empty());
     }
     // Send more than fits into the kernel's buffers.
     let mut id = 100;
     while sockets.conns.get(&CONN_ID).unwrap().conn.unsent_len() == 0 {
-        sockets.send(CONN_ID, &set_request(id, 1 << 20));
+        send_set(&mut sockets, id, 1 << 20);
         sockets.wait(Some(Duration::ZERO)).unwrap();
         id += 1;
     }
@@ -214,9 +214,8 @@ fn requests_make_progress_only_if_the_node_receives_them() {
 }
 
 fn fail_fast_client(endpoints: &[SocketAddr]) -> Client {
-    let mut options = ClientOptions::new(endpoints.iter().map(ToString::to_string).collect());
-    (options.timeout, options.fail_fast) = (Duration::from_secs(4), true);
-    Client::connect(options).unwrap()
+    let options = Options::from_endpoints(endpoints.iter().map(ToString::to_string).collect());
+    Client::open(options.timeout(Duration::from_secs(4)).fail_fast()).unwrap()
 }
 
 #[test]

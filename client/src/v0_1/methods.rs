@@ -1,8 +1,14 @@
 //! The former names of public methods.
 
 use super::results::{Asked, Completed, Done};
+use crate::async_client::{AsyncClient, Reply};
+use crate::client::Client;
+use crate::error::ClientError;
+use crate::lock::Lock;
 use crate::operations::typed_op::{self, TypedOp};
-use crate::{AsyncClient, Client, ClientError, Lock, Reply, SharedClient, WatchStream, Written};
+use crate::results::Written;
+use crate::shared_client::SharedClient;
+use crate::watch_stream::WatchStream;
 use std::time::Instant;
 use zabkeeper_core::api::{self, Path};
 use zabkeeper_core::store::{Lasts, Op, Transacted, Txn};

@@ -5,8 +5,9 @@
 pub(crate) mod aliases;
 mod methods;
 #[macro_use]
-mod operations;
-mod results;
+pub(crate) mod operations;
+pub(crate) mod results;
 mod trace;
 
-pub(crate) use operations::execute_with_call;
+#[cfg(test)]
+mod tests;

@@ -1,6 +1,8 @@
 //! The results of release 0.1.0.
 
-use crate::{ClientError, Completion, PendingReply};
+use crate::error::ClientError;
+use crate::reply_slot::PendingReply;
+use crate::results::Completion;
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -1,7 +1,8 @@
 //! The hook of release 0.1.0.
 
 use super::results::Done;
-use crate::{ClientError, Hook, TraceEvent};
+use crate::error::ClientError;
+use crate::trace::{Hook, TraceEvent};
 use std::time::Duration;
 use zabkeeper_core::store::Op;
 use zabkeeper_core::types::RequestId;
