@@ -8,12 +8,11 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::time::Duration;
-use zabkeeper_client::api::{Command, Op, Path};
 use zabkeeper_client::kv::{self, Client, Event, Options};
+
+use zabkeeper_client::api::{Command, Op, Path};
 use zabkeeper_client::types::ReadLevel;
-use zabkeeper_client::{
-    AsyncClient, ClientOptions, Hook, SessionOptions, SharedClient, TraceEvent, endpoint_list,
-};
+use zabkeeper_client::{AsyncClient, Hook, SessionOptions, SharedClient, TraceEvent};
 
 type ExampleResult = Result<(), Box<dyn Error>>;
 
@@ -121,11 +120,11 @@ fn show_deadline(client: &Client) -> ExampleResult {
 }
 
 fn show_options(nodes: &str) -> ExampleResult {
-    let hook = Hook::from_fn(|step| match step {
-        TraceEvent::Ended { elapsed: took, result: Err(error), .. } => {
-            eprintln!("{error}, after {took:?}")
+    let hook = Hook::from_fn(|event| match event {
+        TraceEvent::Ended { elapsed, result: Err(error), .. } => {
+            eprintln!("{error}, after {elapsed:?}");
         }
-        TraceEvent::ConnectionFailed { endpoint, reason: why } => eprintln!("{endpoint}: {why}"),
+        TraceEvent::ConnectionFailed { endpoint, reason } => eprintln!("{endpoint}: {reason}"),
         _ => {}
     });
     let options = Options::new(nodes)?.prefix("teams/search")?.hook(hook);
@@ -151,9 +150,8 @@ fn show_pipeline(client: &Client) -> ExampleResult {
 
 /// The example of `docs/sessions.md`.
 fn show_session(nodes: &str) -> ExampleResult {
-    let mut options = ClientOptions::new(endpoint_list(nodes)?);
-    options.session = Some(SessionOptions::new(Duration::from_secs(10)));
-    let mut worker = SharedClient::start(options)?;
+    let session = SessionOptions::new(Duration::from_secs(10));
+    let mut worker = SharedClient::open(Options::new(nodes)?.session(session))?;
 
     worker.end_session()?;
     Ok(())
@@ -165,7 +163,7 @@ fn show_async_client(nodes: &str) -> ExampleResult {
 }
 
 async fn set_color_async(nodes: &str) -> ExampleResult {
-    let client = AsyncClient::start(ClientOptions::new(endpoint_list(nodes)?))?;
+    let client = AsyncClient::open(Options::new(nodes)?)?;
     let color = Path::parse("app/color")?;
     client.set(&color, b"black".to_vec().into()).await?;
     let read = client.get(&color, ReadLevel::Linearizable).await?;

@@ -27,18 +27,18 @@
 #![cfg_attr(not(doctest), doc = "\n", doc = include_str!("../README.md"))]
 //!
 
-mod endpoint_list;
-mod net;
 #[macro_use]
 mod v0_1;
 
 mod async_client;
 mod client;
+mod endpoint_list;
 mod error;
 mod fork;
 pub mod kv;
 mod lock;
 mod member_cache;
+mod net;
 mod operations;
 mod options;
 mod prefix;

@@ -43,8 +43,8 @@ impl Options {
         Ok(Self::from_endpoints(endpoint_list(nodes)?))
     }
 
-    /// Like [`Options::new`], with one `host:port` in each string. They are checked when a client is
-    /// opened.
+    /// Like [`Options::new`], with one `host:port` in each string. They are checked when a client
+    /// is opened.
     pub fn from_endpoints(endpoints: Vec<String>) -> Self {
         ClientOptions::new(endpoints).into()
     }
@@ -142,8 +142,8 @@ pub struct ClientOptions {
     /// True to shuffle the endpoints, so that many clients spread over the nodes. If false, the
     /// client begins with the first endpoint, so the nearest node can be listed first.
     pub shuffle: bool,
-    /// The key that this client uses as its root. All keys in its requests and responses are relative
-    /// to this key. The key does not have to exist.
+    /// The key that this client uses as its root. All keys in its requests and responses are
+    /// relative to this key. The key does not have to exist.
     pub prefix: Path,
     /// Time limit for a request, including all retries.
     pub timeout: Duration,

@@ -55,13 +55,13 @@ impl<'a> TtlWrite<'a> {
                 Ok(Some(StepResult::Written(stat))) => {
                     return Ok(CasResult::Done(Written { revision, stat }));
                 }
-                // The original response was lost, and the ensemble has sent its stored copy, which lacks
-                // the value. The transaction has changed nothing, so try again.
+                // The original response was lost, and the ensemble has sent its stored copy, which
+                // lacks the value. The transaction has changed nothing, so try again.
                 Ok(Some(StepResult::Read(Some(latest)))) if latest.value.is_none() => {
                     current = Some(latest)
                 }
-                // The key has not changed since it was read. So the transaction failed because of the
-                // caller's own condition.
+                // The key has not changed since it was read. So the transaction failed because of
+                // the caller's own condition.
                 Ok(Some(StepResult::Read(latest)))
                     if expect_unchanged(latest.as_ref()) == unchanged_check =>
                 {

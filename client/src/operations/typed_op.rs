@@ -143,8 +143,8 @@ impl TypedOp<CasResult> {
             (revision, StepResult::Written(stat)) => {
                 Ok(CasResult::Done(Written { revision, stat }))
             }
-            // The original response was lost, and the ensemble has sent its stored copy, which lacks
-            // the value. So the caller must read the key.
+            // The original response was lost, and the ensemble has sent its stored copy, which
+            // lacks the value. So the caller must read the key.
             (_, StepResult::Read(Some(KeyValue { value: None, .. }))) => Err(ClientError::Unknown),
             (revision, StepResult::Read(answer)) => {
                 Ok(CasResult::Differs(Read { revision, answer }))

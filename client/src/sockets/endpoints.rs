@@ -214,8 +214,8 @@ impl Endpoints {
     /// The error of a request that was not answered in time.
     pub(crate) fn timeout_error(&self, timeout: Duration) -> ClientError {
         let failures = || self.list.iter().map(|endpoint| endpoint.last_failure.as_ref());
-        // Report invalid data only if all endpoints sent it: a single endpoint may belong to another
-        // program.
+        // Report invalid data only if all endpoints sent it: a single endpoint may belong to
+        // another program.
         let all_invalid = failures().all(|it| matches!(it, Some(EndpointFailure::Invalid(_))));
         if all_invalid && let Some(Some(failure)) = failures().next_back() {
             return ClientError::Invalid(failure.reason().to_owned());

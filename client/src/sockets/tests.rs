@@ -71,7 +71,9 @@ fn all_addresses_of_a_name_are_tried_in_time() {
     let address = |listener: &TcpListener| listener.local_addr().unwrap();
     // The name has five addresses: two accept connections but never answer, one refuses
     // connections, one belongs to an HTTP server, and only one belongs to a node.
-    let (silent, http_server, node) = ([listener(), listener()], listener(), listener());
+    let silent = [listener(), listener()];
+    let http_server = listener();
+    let node = listener();
     let refused = address(&listener());
     let [first, second] = silent.each_ref().map(address);
     ADDRESSES.set(vec![first, refused, second, address(&http_server), address(&node)]).unwrap();
@@ -94,11 +96,11 @@ fn a_client_reconnects_while_the_name_server_is_silent() {
     static ADDRESS: Mutex<Option<SocketAddr>> = Mutex::new(None);
     // Only the first lookup gets an answer.
     let fake_lookup = |_: &str| {
-        let answer = ADDRESS.lock().unwrap().take();
-        while answer.is_none() {
+        let addr = ADDRESS.lock().unwrap().take();
+        while addr.is_none() {
             thread::park();
         }
-        Ok(answer.into_iter().collect())
+        Ok(addr.into_iter().collect())
     };
     let node = TcpListener::bind("127.0.0.1:0").unwrap();
     *ADDRESS.lock().unwrap() = Some(node.local_addr().unwrap());

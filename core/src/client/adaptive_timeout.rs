@@ -6,18 +6,23 @@
 use super::types::Config;
 use crate::types::{Instant, Micros};
 
-/// Time for which a slow answer extends the timeout.
+/// Time for which a slow reply extends the timeout.
 const EXTENSION_DURATION: Micros = Micros::millis(10_000);
-/// The extended timeout is this multiple of the silence before a slow answer.
+/// The extended timeout is this multiple of the silence before a slow reply.
 const SILENCE_MULTIPLIER: u64 = 3;
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct AdaptiveTimeout {
+pub(crate) struct AdaptiveTimeout {
     /// Time after which no extended timeout lasts. A session sets it, so that the client can still
     /// reach another node before the session ends.
     pub(super) max_deadline: Instant,
-    /// The extended timeout, and the time until which it applies.
-    extension: Option<(Micros, Instant)>,
+    extension: Option<Extension>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Extension {
+    timeout: Micros,
+    expires_at: Instant,
 }
 
 impl AdaptiveTimeout {
@@ -26,7 +31,7 @@ impl AdaptiveTimeout {
         if silence > config.attempt_timeout {
             let timeout = Micros::new(silence.get().saturating_mul(SILENCE_MULTIPLIER));
             let timeout = self.timeout_at(now).map_or(timeout, |earlier| earlier.max(timeout));
-            self.extension = Some((timeout, now.after(EXTENSION_DURATION)));
+            self.extension = Some(Extension { timeout, expires_at: now.after(EXTENSION_DURATION) });
         }
     }
 
@@ -37,8 +42,6 @@ impl AdaptiveTimeout {
     }
 
     fn timeout_at(&self, silent_since: Instant) -> Option<Micros> {
-        self.extension
-            .filter(|(_, expires_at)| silent_since < *expires_at)
-            .map(|(timeout, _)| timeout)
+        self.extension.filter(|it| silent_since < it.expires_at).map(|it| it.timeout)
     }
 }

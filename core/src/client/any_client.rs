@@ -1,8 +1,9 @@
 //! A client, with or without a session.
 
-use super::connection::is_watch;
-use super::session::{Session, SessionConfig};
-use super::{Action, Client, Config, Event, NodeEnsemble};
+use super::connection::NodeEnsemble;
+use super::session::{Session, SessionConfig, session_ended_result};
+use super::sessionless::Client;
+use super::types::{Action, Config, Event};
 use crate::api::{Op, Response, SessionError};
 use crate::types::{ConnId, Instant, RequestId};
 use alloc::boxed::Box;
@@ -21,9 +22,7 @@ impl AnyClient {
     /// Creates a client, with a session if `session` is given. Panics if there is no endpoint.
     pub fn new(config: Config, session: Option<SessionConfig>, seed: u64, now: Instant) -> Self {
         match session {
-            None => {
-                Self::Sessionless(Box::new(Client { is_watch, ..Client::new(config, seed, now) }))
-            }
+            None => Self::Sessionless(Box::new(Client::with_watches(config, seed, now))),
             Some(session) => Self::Session(Box::new(Session::new(config, session, seed, now))),
         }
     }
@@ -75,7 +74,7 @@ impl AnyClient {
     ) {
         match self {
             Self::Sessionless(_) => {
-                let result = super::session::session_ended_result(SessionError::Gone);
+                let result = session_ended_result(SessionError::Gone);
                 out.push(Action::Done { id, result });
             }
             Self::Session(session) => session.end(now, id, deadline, out),

@@ -1,7 +1,7 @@
-//! One connection of a client: its unanswered requests, and the interpretation of answers.
+//! One connection of a client: its unanswered requests, and the interpretation of replies.
 //!
 //! An accepted connection does not prove that the node works. So the client first asks for the
-//! node's status, and sends no other request before the answer arrives. Otherwise, it could send a
+//! node's status, and sends no other request before the reply arrives. Otherwise, it could send a
 //! write to a node that hangs, and the result of the write would be unknown.
 
 use crate::api::{Op, Query, Refusal, RequestResult, Response, WatchStatus};
@@ -12,19 +12,19 @@ use alloc::collections::{BTreeSet, VecDeque};
 /// [`Config::connect_timeout`](super::Config::connect_timeout), which is shorter by default.
 pub const HANDSHAKE_TIMEOUT: Micros = Micros::millis(1_000);
 
-/// State of a connection, from the first request to the last answer.
+/// State of a connection, from the first request to the last reply.
 #[derive(Clone, Debug)]
 pub struct ClientConnection {
     /// True once the node has answered the first request.
     is_open: bool,
     ensemble: NodeEnsemble,
-    /// Requests without an answer, oldest first.
+    /// Requests without a reply, oldest first.
     unanswered_ids: VecDeque<u64>,
-    /// Requests that have set a watch. Each of them can get any number of answers.
+    /// Requests that have set a watch. Each of them can get any number of replies.
     watch_ids: BTreeSet<u64>,
 }
 
-/// A node's ensemble, according to its first answer on a connection.
+/// A node's ensemble, according to its first reply on a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum NodeEnsemble {
     /// The node has not reported its ensemble.
@@ -53,7 +53,7 @@ impl NodeEnsemble {
     }
 }
 
-/// What the runtime must do with a node's answer.
+/// What the runtime must do with a node's reply.
 #[derive(Clone, PartialEq, Debug)]
 pub enum ReplyAction {
     /// The connection is open: pass [`Event::Connected`](super::Event::Connected) to the client.
@@ -66,7 +66,7 @@ pub enum ReplyAction {
     Deliver(RequestResult<Response>),
 }
 
-/// True if the operation sets a watch, which can get any number of answers.
+/// True if the operation sets a watch, which can get any number of replies.
 pub(super) const fn is_watch(op: &Op) -> bool {
     matches!(op, Op::Read { query: Query::Watch { .. }, .. })
 }
@@ -75,11 +75,13 @@ impl ClientConnection {
     /// Begins a connection, and returns its first request. The caller must send this request with
     /// the id `handshake_id`, and use the id for no other request.
     pub fn start_handshake(handshake_id: u64) -> (Self, Op) {
-        let (unanswered_ids, watch_ids) = ([handshake_id].into(), BTreeSet::new());
-        (
-            Self { is_open: false, ensemble: NodeEnsemble::Unknown, unanswered_ids, watch_ids },
-            Op::Status,
-        )
+        let connection = Self {
+            is_open: false,
+            ensemble: NodeEnsemble::Unknown,
+            unanswered_ids: [handshake_id].into(),
+            watch_ids: BTreeSet::new(),
+        };
+        (connection, Op::Status)
     }
 
     /// True once the node has answered the first request.
@@ -87,18 +89,18 @@ impl ClientConnection {
         self.is_open
     }
 
-    /// True if a request has no answer yet.
+    /// True if a request has no reply yet.
     pub fn has_unanswered_requests(&self) -> bool {
         !self.unanswered_ids.is_empty()
     }
 
-    /// The node's ensemble, according to its first answer. Pass it to the client with
+    /// The node's ensemble, according to its first reply. Pass it to the client with
     /// `on_connected`.
     pub const fn ensemble(&self) -> NodeEnsemble {
         self.ensemble
     }
 
-    /// Registers a request, so that its answer is recognized. The caller must call this for every
+    /// Registers a request, so that its reply is recognized. The caller must call this for every
     /// request it sends, except for the first one.
     pub fn register_request(&mut self, id: u64, op: &Op) {
         self.unanswered_ids.push_back(id);
@@ -107,21 +109,28 @@ impl ClientConnection {
         }
     }
 
-    /// Interprets an answer. `None` if the answer belongs to no request, or arrives out of order.
+    /// Interprets a reply. `None` if the reply belongs to no request, or arrives out of order.
     /// The caller must then close the connection.
     pub fn on_reply(&mut self, id: u64, result: RequestResult<Response>) -> Option<ReplyAction> {
-        let is_oldest = self.unanswered_ids.pop_front_if(|oldest| *oldest == id).is_some();
+        let is_oldest = self.unanswered_ids.front() == Some(&id);
+        if is_oldest {
+            self.unanswered_ids.pop_front();
+        }
         let watch_status = match &result {
             RequestResult::Done { response: Response::Changes(changes), .. } => {
                 Some(changes.status)
             }
             _ => None,
         };
-        let is_known_watch = match watch_status {
-            None | Some(WatchStatus::MustResume) => self.watch_ids.remove(&id),
-            Some(WatchStatus::Live | WatchStatus::ChangesLost) => self.watch_ids.contains(&id),
+        let is_watch_report = watch_status.is_some() && self.watch_ids.contains(&id);
+        let ends_watch = match watch_status {
+            None | Some(WatchStatus::MustResume) => true,
+            Some(WatchStatus::Live | WatchStatus::ChangesLost) => false,
         };
-        if !(is_oldest || watch_status.is_some() && is_known_watch) {
+        if ends_watch {
+            self.watch_ids.remove(&id);
+        }
+        if !is_oldest && !is_watch_report {
             return None;
         }
         Some(match result {
@@ -150,8 +159,8 @@ mod tests {
     use alloc::vec::Vec;
 
     fn changes(watch_status: WatchStatus) -> RequestResult<Response> {
-        let answer = Response::Changes(WatchReport { changes: Vec::new(), status: watch_status });
-        RequestResult::Done { revision: Revision::new(1), response: answer }
+        let response = Response::Changes(WatchReport { changes: Vec::new(), status: watch_status });
+        RequestResult::Done { revision: Revision::new(1), response }
     }
 
     #[test]
@@ -182,9 +191,9 @@ mod tests {
             connection.on_reply(1, changes(WatchStatus::Live)),
             Some(ReplyAction::Deliver(changes(WatchStatus::Live)))
         );
-        assert!(connection.on_reply(1, changes(WatchStatus::Live)).is_some(), "again and again");
+        assert!(connection.on_reply(1, changes(WatchStatus::Live)).is_some(), "a further report");
         assert!(connection.on_reply(2, RequestResult::Unknown).is_some());
         assert!(connection.on_reply(1, changes(WatchStatus::MustResume)).is_some());
-        assert_eq!(connection.on_reply(1, changes(WatchStatus::Live)), None, "it was over");
+        assert_eq!(connection.on_reply(1, changes(WatchStatus::Live)), None, "the watch has ended");
     }
 }

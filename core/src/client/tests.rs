@@ -3,13 +3,18 @@
 //! time of the next tick.
 
 use super::*;
+use crate::api::{Refusal, RequestResult};
+use crate::types::{ConnId, Instant, Operation, RequestId, Revision};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 use proptest::prelude::*;
 
 mod ensembles;
 mod resends;
 mod sessions;
+mod watches;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Op {
@@ -108,7 +113,7 @@ fn run_script(endpoints: usize, script: &str) {
         let deadline = client.deadline();
         assert!(
             deadline.is_none_or(|deadline| deadline > client.now),
-            "never at rest after: {input}"
+            "a busy loop after: {input}"
         );
     }
 }
@@ -345,7 +350,7 @@ fn silent_connection_keeps_writes_and_retries_reads_elsewhere() {
 }
 
 #[test]
-fn answers_keep_a_connection_alive() {
+fn replies_keep_a_connection_alive() {
     run_script(
         2,
         "0 read t1 9000 : connect c1 e0
@@ -358,7 +363,7 @@ fn answers_keep_a_connection_alive() {
 }
 
 #[test]
-fn a_connection_that_transfers_a_large_answer_is_not_silent() {
+fn a_connection_that_transfers_a_large_reply_is_not_silent() {
     run_script(
         2,
         "0 read t1 9000 : connect c1 e0
@@ -469,7 +474,8 @@ proptest! {
         steps in prop::collection::vec((0..9u8, 0..6u64, 0..1500u64), 1..80),
     ) {
         let mut client = Client::new(Config::new(endpoints), 1, ms(0));
-        let (mut open_conns, mut pending_deadlines) = (BTreeSet::new(), BTreeMap::new());
+        let mut open_conns = BTreeSet::new();
+let mut pending_deadlines = BTreeMap::new();
         let mut sent_and_not_refused = BTreeSet::new();
         let mut on_wire: BTreeMap<ConnId, VecDeque<RequestId>> = BTreeMap::new();
         let mut now = 0;

@@ -8,18 +8,26 @@ use crate::types::{ConnId, Instant, Micros, RequestId};
 /// whole timeout of a request.
 const MAX_CONNECT_TIMEOUT_DOUBLINGS: usize = 1;
 
+/// Minimum timeout that is sent to a node if there may be other nodes to try, in microseconds.
+/// Normally, the timeout is half of the remaining time, so that the client can then try another
+/// node. If less time remains than this minimum, the timeout is the whole remaining time.
+const MIN_HALVED_TIMEOUT_MICROS: u64 = 1_000_000;
+/// Minimum timeout sent to any node, in microseconds. It applies even if less time remains for the
+/// request.
+const MIN_NODE_TIMEOUT_MICROS: u64 = 1_000;
+
 /// Timeouts and retry intervals of a client.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Config {
     /// Number of endpoints, at least 1. They are numbered from 0 and tried in turn.
     pub endpoints: usize,
-    /// Maximum time until a new connection is open, including the node's first answer. It doubles
+    /// Maximum time until a new connection is open, including the node's first reply. It doubles
     /// once if all endpoints took too long.
     pub connect_timeout: Micros,
     /// Maximum silence on a connection with unanswered requests. A connection that is silent for
     /// longer gets no new requests, and its reads are retried on another connection.
     pub attempt_timeout: Micros,
-    /// Maximum time between the last answer on a connection and its next write. After a longer
+    /// Maximum time between the last reply on a connection and its next write. After a longer
     /// pause, the client first opens a new connection, to check that the node is alive. Reads and
     /// repeatable writes use the old connection, unless there is no time for a second attempt.
     pub idle_timeout: Micros,
@@ -54,6 +62,21 @@ impl Config {
         let doublings = (connect_timeouts / self.endpoints).min(MAX_CONNECT_TIMEOUT_DOUBLINGS);
         Micros::new(self.connect_timeout.get() << doublings)
     }
+
+    /// Returns the timeout to send to a node for a request. `remaining` is the time until the
+    /// caller's deadline.
+    ///
+    /// A node without a leader holds the request until this timeout. With `may_switch`, the timeout
+    /// is usually half of the remaining time, so that the client can then try another node.
+    pub(super) fn node_timeout(&self, remaining: Micros, may_switch: bool) -> Micros {
+        let remaining = remaining.get() - self.margin.get().min(remaining.get() / 8);
+        let timeout = if may_switch {
+            (remaining / 2).max(remaining.min(MIN_HALVED_TIMEOUT_MICROS))
+        } else {
+            remaining
+        };
+        Micros::new(timeout.max(MIN_NODE_TIMEOUT_MICROS))
+    }
 }
 
 /// An input of a client.
@@ -72,7 +95,7 @@ pub enum Event<O, R> {
     Connected(ConnId),
     /// A connection requested by [`Action::Connect`] could not be opened.
     ConnectFailed(ConnId),
-    /// An answer to the oldest unanswered request on a connection.
+    /// A reply to the oldest unanswered request on a connection.
     Received {
         conn: ConnId,
         /// The result, according to the node.
@@ -105,6 +128,6 @@ pub enum Action<O, R> {
     /// the latest.
     ///
     /// A refusal contains the last reason that a node gave, or
-    /// [`TimedOut`](crate::api::TimedOut) if no node gave a reason.
+    /// [`TimedOut`](crate::api::Refusal::TimedOut) if no node gave a reason.
     Done { id: RequestId, result: RequestResult<R> },
 }

@@ -3,10 +3,13 @@
 //! After a reconnection, the node reports the missed changes from its history. If the history is
 //! too short, the watch reads the current state instead.
 //!
-//! A watch has the same events and actions as a [`Client`](super::Client). It returns reports to
-//! the caller in a separate list.
+//! A watch has the same events and actions as a [`Client`](super::Client). It returns its own
+//! events to the caller in a separate list.
 
-use super::{Action, Config, Event, NodeEnsemble, Position};
+use super::backoff::Backoff;
+use super::connection::NodeEnsemble;
+use super::position::Position;
+use super::types::{Action, Config, Event};
 use crate::api::{
     KeyValue, Op, Page, Path, Query, Refusal, RequestResult, Response, RevisionChanges, Watch,
     WatchReport, WatchScope, WatchStatus,
@@ -25,14 +28,14 @@ const MAX_TIMEOUT_DOUBLINGS: usize = 6;
 /// Maximum number of keys in one page when the watch reads the current state.
 const MAX_KEYS_PER_PAGE: u32 = 1000;
 
-/// A report to the caller of a watch.
+/// What a watch reports to its caller.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum WatchEvent {
     /// Changes made by one command, or by a whole transaction.
     Changes(RevisionChanges),
     /// All changes up to this revision were reported.
     Upto(Revision),
-    /// Some changes up to this revision were missed. The caller must discard all earlier reports:
+    /// Some changes up to this revision were missed. The caller must discard all earlier events:
     /// the current state follows.
     Lost(Revision),
     /// A part of the current state. Changes may be reported between the parts. A part omits the
@@ -66,9 +69,9 @@ enum StateRead {
 pub struct Watcher {
     config: Config,
     watch: Watch,
-    /// Revision up to which the caller has all reports, if there is one.
+    /// Revision up to which the caller has all events, if there is one.
     last_revision: Option<Revision>,
-    /// Ensemble to which the revision `after` belongs, if known.
+    /// Ensemble to which `last_revision` belongs, if known.
     ensemble: Option<ClusterId>,
     rng: Rng,
     now: Instant,
@@ -82,18 +85,18 @@ pub struct Watcher {
     silence_timeouts: usize,
     /// Number of attempts to connect that have timed out since the last successful attempt.
     connect_timeouts: usize,
-    backoff: Micros,
+    backoff: Backoff,
     /// While the watch is connected or connecting to a node: the time at which it gives up on this
     /// node. Otherwise, the time at which it connects to the next node.
     deadline: Instant,
     read_in_flight: Option<StateRead>,
     /// True if the current state must be read from the beginning, once the watch is set again.
     needs_resync: bool,
-    /// If set, the answer to the read in progress must be ignored, and this part of the current
+    /// If set, the response to the read in progress must be ignored, and this part of the current
     /// state is read next.
     replacement_read: Option<StateRead>,
     /// Changes that were reported since the read in progress was sent: the keys, and the revisions
-    /// of their last changes. The answer to the read may be older than these changes.
+    /// of their last changes. The response to the read may be older than these changes.
     changed_during_read: BTreeMap<Path, Revision>,
     /// The last reason why a node refused the watch. `None` once a node accepts it.
     last_refusal: Option<RequestResult<Response>>,
@@ -111,7 +114,7 @@ impl Watcher {
     ) -> Self {
         assert!(config.endpoints > 0, "a watch needs an endpoint");
         Self {
-            backoff: config.backoff_min,
+            backoff: Backoff::new(&config),
             config,
             watch,
             last_revision: after,
@@ -147,7 +150,7 @@ impl Watcher {
         Self { ensemble: position.ensemble(), ..Self::new(config, watch, after, seed, now) }
     }
 
-    /// Position up to which the caller has all reports, and from which another process can resume.
+    /// Position up to which the caller has all events, and from which another process can resume.
     /// `None` while the current state is read. If the watch was created without a revision, also
     /// `None` until it is set.
     pub fn position(&self) -> Option<Position> {
@@ -161,10 +164,7 @@ impl Watcher {
 
     /// Revision of [`Watcher::position`].
     pub const fn last_revision(&self) -> Option<Revision> {
-        match self.read_in_flight.is_none() && !self.needs_resync {
-            true => self.last_revision,
-            false => None,
-        }
+        if self.read_in_flight.is_none() && !self.needs_resync { self.last_revision } else { None }
     }
 
     /// The last reason why a node refused the watch. `None` once a node accepts it.
@@ -178,7 +178,7 @@ impl Watcher {
         self.deadline
     }
 
-    /// Handles one event. Appends the resulting actions to `out`, and reports for the caller to
+    /// Handles one event. Appends the resulting actions to `out`, and events for the caller to
     /// `events`.
     pub fn handle(
         &mut self,
@@ -203,8 +203,11 @@ impl Watcher {
             }
             Event::Tick if self.deadline <= self.now => {
                 if let WatchConn::Connecting(conn) | WatchConn::Open(conn) = self.conn {
-                    self.silence_timeouts += usize::from(self.conn == WatchConn::Open(conn));
-                    self.connect_timeouts += usize::from(self.conn == WatchConn::Connecting(conn));
+                    if self.conn == WatchConn::Open(conn) {
+                        self.silence_timeouts += 1;
+                    } else {
+                        self.connect_timeouts += 1;
+                    }
                     out.push(Action::Close(conn));
                     self.switch_endpoint();
                 }
@@ -249,10 +252,12 @@ impl Watcher {
             NodeEnsemble::Serving(ensemble) => {
                 let previous = self.ensemble.replace(ensemble);
                 let is_replaced = previous.is_some_and(|previous| previous != ensemble);
-                if mutant!(ResumeAnywhere, is_replaced => false) {
+                mutant!(ResumeAnywhere: is_replaced = false);
+                if is_replaced && self.last_revision.is_some() {
                     // Another ensemble has replaced the known one. The last reported revision has
                     // no meaning there, so the watch must read the current state.
-                    self.needs_resync |= self.last_revision.take().is_some();
+                    self.last_revision = None;
+                    self.needs_resync = true;
                 }
             }
         }
@@ -280,15 +285,16 @@ impl Watcher {
     /// Switches to the next endpoint. Pauses first if all endpoints have failed.
     fn switch_endpoint(&mut self) {
         self.conn = WatchConn::None;
-        self.needs_resync |= self.read_in_flight.take().is_some();
+        if self.read_in_flight.is_some() {
+            self.read_in_flight = None;
+            self.needs_resync = true;
+        }
         self.replacement_read = None;
         self.endpoint = (self.endpoint + 1) % self.config.endpoints;
         self.endpoint_failures += 1;
         self.deadline = self.now;
         if self.endpoint_failures.is_multiple_of(self.config.endpoints) {
-            let half = self.backoff.get() / 2;
-            self.deadline = self.now.after(Micros::new(half + self.rng.below(half + 1)));
-            self.backoff = self.backoff.doubled(self.config.backoff_max);
+            self.deadline = self.now.after(self.backoff.next_pause(&self.config, &mut self.rng));
         }
     }
 
@@ -324,18 +330,18 @@ impl Watcher {
         out: &mut Vec<Action<Op, Response>>,
         events: &mut Vec<WatchEvent>,
     ) {
-        let RequestResult::Done { revision, response: answer } = result else {
+        let RequestResult::Done { revision, response } = result else {
             self.last_refusal = Some(result);
             out.push(Action::Close(conn));
             return self.switch_endpoint();
         };
         self.last_refusal = None;
-        if matches!(answer, Response::KeyValue(_) | Response::List(_))
+        if matches!(response, Response::KeyValue(_) | Response::List(_))
             && let Some(replacement) = self.replacement_read.take()
         {
             return self.read_next_part(Some(replacement), conn, out, events);
         }
-        match answer {
+        match response {
             Response::Changes(changes) => self.on_changes(conn, revision, changes, out, events),
             Response::KeyValue(key_value) => {
                 let key_value = key_value
@@ -364,8 +370,9 @@ impl Watcher {
         // The backoff is reset only after the whole current state was read. Otherwise, a watch that
         // fails halfway each time would start again without a pause.
         if self.read_in_flight.is_none() && !self.needs_resync {
-            (self.endpoint_failures, self.silence_timeouts) = (0, 0);
-            self.backoff = self.config.backoff_min;
+            self.endpoint_failures = 0;
+            self.silence_timeouts = 0;
+            self.backoff = Backoff::new(&self.config);
         }
     }
 
@@ -409,31 +416,37 @@ impl Watcher {
         }
         match status {
             WatchStatus::MustResume => {
-                // The watch has ended, and is set again. The answer to a read in progress may
+                // The watch has ended, and is set again. The response to a read in progress may
                 // already contain changes that the new watch reports later. The caller could then
-                // get an old value of a key after a newer one. So the client ignores the answer,
+                // get an old value of a key after a newer one. So the client ignores the response,
                 // and repeats the read.
                 self.replacement_read =
                     self.replacement_read.take().or_else(|| self.read_in_flight.clone());
-                return self.send_watch_request(conn, out);
+                self.send_watch_request(conn, out);
             }
-            WatchStatus::Live => {
-                let has_advanced = self.last_revision < Some(revision);
-                self.last_revision = self.last_revision.max(Some(revision));
-                if !core::mem::take(&mut self.needs_resync) {
-                    if has_advanced {
-                        events.push(WatchEvent::Upto(revision));
-                    }
-                    return;
+            WatchStatus::Live if !self.needs_resync => {
+                if self.last_revision < Some(revision) {
+                    self.last_revision = Some(revision);
+                    events.push(WatchEvent::Upto(revision));
                 }
             }
-            WatchStatus::ChangesLost => {
+            WatchStatus::Live | WatchStatus::ChangesLost => {
                 self.last_revision = self.last_revision.max(Some(revision));
-                self.needs_resync = false;
+                self.start_resync(conn, out, events);
             }
         }
+    }
+
+    /// Tells the caller that changes were missed, and begins to read the current state.
+    fn start_resync(
+        &mut self,
+        conn: ConnId,
+        out: &mut Vec<Action<Op, Response>>,
+        events: &mut Vec<WatchEvent>,
+    ) {
+        self.needs_resync = false;
         events.push(WatchEvent::Lost(self.last_revision.unwrap_or_default()));
-        // If a read is in progress, the watch waits for its answer before it sends the next read.
+        // If a read is in progress, the watch waits for its response before it sends the next read.
         self.replacement_read = self.read_in_flight.is_some().then(|| self.first_read());
         if self.replacement_read.is_none() {
             self.read_next_part(Some(self.first_read()), conn, out, events);

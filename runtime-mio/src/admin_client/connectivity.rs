@@ -8,8 +8,8 @@ use super::transport::{
     send_operator_request,
 };
 use std::collections::{BTreeMap, BTreeSet};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{mem, thread};
 use zabkeeper_core::api::{
     DiagnosticRequest, DiagnosticTarget, OperatorRequest, Refusal, RequestResult,
 };
@@ -34,7 +34,7 @@ pub(crate) enum ProbeVerdict {
 impl ProbeVerdict {
     pub(crate) fn into_failure(self) -> Option<String> {
         match self {
-            Self::Failed(why) => Some(why),
+            Self::Failed(reason) => Some(reason),
             Self::Passed | Self::Unknown => None,
         }
     }
@@ -52,31 +52,35 @@ pub(crate) fn probe_all(
     let deadline = Instant::now() + RESULT_TIMEOUT;
     let mut pause = MIN_POLL_PAUSE;
     loop {
-        pending.retain_mut(|(request, verdict)| {
+        for (request, verdict) in mem::take(&mut pending) {
             if Instant::now() >= deadline {
-                return false;
+                break;
             }
-            **verdict = match send_operator_request(
-                address,
-                OperatorRequest::Diagnose(request.clone()),
-                NODE_TIMEOUT,
-            ) {
-                Ok(RequestResult::Refused(Refusal::Busy)) => return true,
-                Ok(RequestResult::Done { .. }) => ProbeVerdict::Passed,
-                Ok(RequestResult::Invalid(why))
-                    if why != UNKNOWN_REQUEST_ERROR && why != UNKNOWN_ADMIN_REQUEST_ERROR =>
-                {
-                    ProbeVerdict::Failed(why)
-                }
-                Ok(_) | Err(_) => ProbeVerdict::Unknown,
-            };
-            false
-        });
+            match poll_verdict(address, &request) {
+                Some(decided) => *verdict = decided,
+                None => pending.push((request, verdict)),
+            }
+        }
         if pending.is_empty() {
             return verdicts;
         }
         thread::sleep(pause);
         pause = (pause * 2).min(MAX_POLL_PAUSE);
+    }
+}
+
+/// `None` while the node is still running the probe.
+fn poll_verdict(address: &str, request: &DiagnosticRequest) -> Option<ProbeVerdict> {
+    let request = OperatorRequest::Diagnose(request.clone());
+    match send_operator_request(address, request, NODE_TIMEOUT) {
+        Ok(RequestResult::Refused(Refusal::Busy)) => None,
+        Ok(RequestResult::Done { .. }) => Some(ProbeVerdict::Passed),
+        Ok(RequestResult::Invalid(reason))
+            if reason != UNKNOWN_REQUEST_ERROR && reason != UNKNOWN_ADMIN_REQUEST_ERROR =>
+        {
+            Some(ProbeVerdict::Failed(reason))
+        }
+        Ok(_) | Err(_) => Some(ProbeVerdict::Unknown),
     }
 }
 
@@ -213,23 +217,22 @@ impl Connectivity {
             let Some(worst_node) = worst_node else { break };
             let clearest_failure =
                 failures_of(worst_node).min_by_key(|(link, _)| link.target != worst_node);
-            let Some((_, why)) = clearest_failure else { break };
-            problems.push((*why).clone());
+            let Some((_, reason)) = clearest_failure else { break };
+            problems.push((*reason).clone());
             connected.remove(&worst_node);
         }
-        connected.retain(|node| {
-            let mut incoming = links.iter().filter(|link| link.target == *node);
-            // If all other nodes run an older release, nobody can probe the observer.
-            if *node == local_node
-                || incoming.clone().any(|link| link.verdict == ProbeVerdict::Passed)
-            {
-                return true;
+        for node in connected.clone() {
+            let mut incoming = links.iter().filter(|link| link.target == node);
+            let was_reached = incoming.clone().any(|link| link.verdict == ProbeVerdict::Passed);
+            // If all other nodes run an older release, nobody can probe the local node.
+            if !was_reached && node != local_node {
+                let reason = incoming.find_map(LinkProbe::failure).cloned();
+                problems.push(
+                    reason.unwrap_or_else(|| format!("the ports of {node} could not be tested")),
+                );
+                connected.remove(&node);
             }
-            let why = incoming.find_map(LinkProbe::failure).cloned();
-            problems
-                .push(why.unwrap_or_else(|| format!("the ports of {node} could not be tested")));
-            false
-        });
+        }
         problems.sort();
         Self { connected, problems }
     }
@@ -238,7 +241,7 @@ impl Connectivity {
 impl LinkProbe {
     fn failure(&self) -> Option<&String> {
         match &self.verdict {
-            ProbeVerdict::Failed(why) => Some(why),
+            ProbeVerdict::Failed(reason) => Some(reason),
             ProbeVerdict::Passed | ProbeVerdict::Unknown => None,
         }
     }
@@ -248,7 +251,7 @@ impl LinkProbe {
 mod tests {
     use super::*;
 
-    /// Evaluates probes of `group` from all of n1 to n4. n1 is the observer, and n4 is new.
+    /// Evaluates probes of `group` from all of n1 to n4. n1 is the local node, and n4 is new.
     fn evaluate(group: &[u32], verdict: impl Fn(u32, u32) -> Option<bool>) -> (Vec<u32>, String) {
         let mut links = Vec::new();
         for source in 1..=4 {

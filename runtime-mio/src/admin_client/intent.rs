@@ -1,6 +1,8 @@
 //! Checks of a requested membership change that the command line and the HTTP API share.
 
-use super::{AdminError, NODE_TIMEOUT, identify, transport};
+use super::client::identify;
+use super::error::AdminError;
+use super::transport::{self, NODE_TIMEOUT};
 use std::net::SocketAddr;
 use std::time::Duration;
 use zabkeeper_core::types::{ChangeId, NodeId};
@@ -120,14 +122,14 @@ fn explain_not_joinable(
 
 /// Adds the remedy to the leader's reason for refusing `steps`: if a new node has the address of a
 /// member, names the member and the command that replaces it.
-pub fn explain_refusal(why: String, current: &Membership, steps: &[ChangeStep]) -> String {
+pub fn explain_refusal(reason: String, current: &Membership, steps: &[ChangeStep]) -> String {
     for step in steps {
         let ChangeStep::Add { addresses, .. } = step else { continue };
         for (purpose, address) in addresses.iter() {
             let mut members = current.members().iter();
             let owner = members.find(|(_, member)| member.addresses.get(purpose) == address);
             if let Some((node, _)) = owner
-                && why == ChangeError::DuplicateAddress(address.to_owned()).to_string()
+                && reason == ChangeError::DuplicateAddress(address.to_owned()).to_string()
             {
                 let new_address = addresses.get(Addresses::REQUEST);
                 return format!(
@@ -137,7 +139,7 @@ pub fn explain_refusal(why: String, current: &Membership, steps: &[ChangeStep]) 
             }
         }
     }
-    why
+    reason
 }
 
 /// Checks a request whose id the ensemble already knows. The log does not record the steps of a
@@ -226,17 +228,18 @@ mod tests {
 
     #[test]
     fn a_refusal_names_the_member_that_has_the_address() {
-        let (current, steps) =
-            (single_member_ensemble("h:1", "h:2"), [add_step("h:1", "h:2", "h:3")]);
-        let why = ChangeError::DuplicateAddress("h:1".to_owned()).to_string();
-        let text = explain_refusal(why, &current, &steps);
+        let current = single_member_ensemble("h:1", "h:2");
+        let steps = [add_step("h:1", "h:2", "h:3")];
+        let reason = ChangeError::DuplicateAddress("h:1".to_owned()).to_string();
+        let text = explain_refusal(reason, &current, &steps);
         assert!(text.ends_with("run `zabkeeper member replace n2 h:3`"), "{text}");
         assert_eq!(explain_refusal("another".to_owned(), &current, &steps), "another");
     }
 
     #[test]
     fn known_change_id_is_accepted_only_for_same_change() {
-        let (before, id) = (single_member_ensemble("h:1", "h:2"), ChangeId::new(1));
+        let before = single_member_ensemble("h:1", "h:2");
+        let id = ChangeId::new(1);
         let steps = vec![add_step("i:1", "i:2", "i:3")];
         let request = ChangeRequest { id, base: before.version(), steps };
         let running = before.begin_change(Txid::first(Epoch::new(2)), &request).unwrap();

@@ -1,9 +1,9 @@
 //! Single requests to one node, each on a connection of its own.
 
-use crate::client::{Client, ClientError, ClientOptions, Operations};
 use crate::net::request_once;
 use std::io;
 use std::time::Duration;
+use zabkeeper_client::{Client, ClientError, Operations, Options};
 use zabkeeper_core::api::{Op, OperatorRequest, RequestResult, Response};
 use zabkeeper_core::zab::Status;
 
@@ -20,18 +20,20 @@ pub(super) const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Queries the status of the node at `endpoint`. The error does not name the endpoint.
 pub(crate) fn query_status(endpoint: &str, timeout: Duration) -> Result<Status, String> {
-    let mut options = ClientOptions::new(vec![endpoint.to_owned()]);
-    options.timeout = timeout;
-    options.fail_fast = true;
-    let status = Client::connect(options).and_then(|mut client| client.status());
-    status.map_err(|error| describe_cause(&error))
+    request_status(endpoint, timeout).map_err(|error| describe_cause(&error))
+}
+
+/// Like [`query_status`], with the error of the client library.
+pub(crate) fn request_status(endpoint: &str, timeout: Duration) -> Result<Status, ClientError> {
+    let options = Options::from_endpoints(vec![endpoint.to_owned()]).timeout(timeout).fail_fast();
+    Client::open(options)?.status()
 }
 
 /// The cause of a failed request to one node, without the client library's advice.
 pub(crate) fn describe_cause(error: &ClientError) -> String {
     match error {
         ClientError::Unreachable(failures) | ClientError::Timeout(_, failures) => {
-            failures.0.last().map_or("no answer".to_owned(), |(_, why)| why.clone())
+            failures.0.last().map_or("no answer".to_owned(), |(_, reason)| reason.clone())
         }
         error => error.to_string(),
     }

@@ -1,6 +1,8 @@
 //! The status of an ensemble as JSON, for programs.
 
-use super::{ClusterStatus, NO_ADDRESS_ERROR, NodeReport, text};
+use super::reports::{NO_ADDRESS_ERROR, NodeReport};
+use super::summary::ClusterStatus;
+use super::text;
 use serde_json::{Value, json};
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::{
@@ -25,13 +27,13 @@ impl ClusterStatus {
     fn node_json(&self, report: &NodeReport) -> Value {
         let status = match &report.said {
             Ok(status) => status,
-            Err(why) => {
+            Err(reason) => {
                 let node = self.node_at(&report.addr).map(|node| node.to_string());
                 return json!({
                     "node": node,
                     "address": report.addr,
                     "reached": false,
-                    "error": why,
+                    "error": reason,
                 });
             }
         };

@@ -1,7 +1,7 @@
 //! Finds members that run with empty data directories, if the members that still have data do not
 //! form a majority.
 
-use super::ClusterStatus;
+use super::summary::ClusterStatus;
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::{RoleStatus, Status};
 
@@ -44,9 +44,10 @@ fn describe_lost_data(statuses: &[&Status]) -> Option<String> {
         _ => ("run", "empty data directories"),
     };
     let have_verb = if with_data.len() == 1 { "has" } else { "have" };
-    let remedy = match members.is_quorum(|node| !without_data.contains(&node)) {
-        true => "start the other members",
-        false => "see `zabkeeper recover --help`",
+    let remedy = if members.is_quorum(|node| !without_data.contains(&node)) {
+        "start the other members"
+    } else {
+        "see `zabkeeper recover --help`"
     };
     Some(format!(
         "{} {run_verb} with {directories}, and {} {have_verb} the data: do not delete it; {remedy}",
@@ -68,9 +69,10 @@ mod tests {
         let member = |node| (NodeId::new(node), Member::initial(format!("h{node}:1"), "h:2"));
         let members = (1..=3).map(member).collect();
         let first = Txid::first(Epoch::new(1));
-        let (last, membership) = match has_data {
-            true => (first, Membership::new(first, ClusterId::new(7), members)),
-            false => (Txid::ZERO, Membership::initial(members)),
+        let (last, membership) = if has_data {
+            (first, Membership::new(first, ClusterId::new(7), members))
+        } else {
+            (Txid::ZERO, Membership::initial(members))
         };
         Status {
             last,

@@ -1,6 +1,7 @@
 //! Finds out which release each node runs.
 
-use super::{ClusterStatus, NodeReport};
+use super::reports::NodeReport;
+use super::summary::ClusterStatus;
 use crate::admin_client::transport::{UNKNOWN_REQUEST_ERROR, send_operator_request};
 use crate::net::request_release;
 use std::collections::BTreeMap;

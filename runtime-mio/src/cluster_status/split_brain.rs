@@ -1,9 +1,9 @@
-//! Finds out whether the surveyed nodes form more than one ensemble.
+//! Finds out whether the queried nodes form more than one ensemble.
 
-use super::{ClusterStatus, is_leader};
+use super::reports::is_leader;
+use super::summary::ClusterStatus;
 use std::collections::BTreeMap;
 use zabkeeper_core::types::ClusterId;
-use zabkeeper_core::zab::Status;
 
 impl ClusterStatus {
     /// Describes the problem if the nodes belong to different ensembles, or if several of them
@@ -41,22 +41,17 @@ impl ClusterStatus {
     }
 }
 
-/// False only if both nodes know their ensembles, and these differ.
-pub(super) fn is_same_ensemble(a: &Status, b: &Status) -> bool {
-    a.membership.cluster().zip(b.membership.cluster()).is_none_or(|(a, b)| a == b)
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::NodeReport;
     use super::*;
     use std::sync::Arc;
     use zabkeeper_core::types::{Epoch, Incarnation, NodeId, Txid};
-    use zabkeeper_core::zab::{Membership, RoleStatus};
+    use zabkeeper_core::zab::{Membership, RoleStatus, Status};
 
     const LEADING: RoleStatus = RoleStatus::Leading { established: true };
 
-    /// Surveys one node for each id, cluster id and role.
+    /// The warning for nodes with these ids, cluster ids and roles.
     fn split_brain(nodes: &[(u32, u64, RoleStatus)]) -> Option<String> {
         let reply = |(incarnation, (node, cluster, role)): (u64, &(u32, u64, RoleStatus))| {
             let version = Txid::first(Epoch::new(1));

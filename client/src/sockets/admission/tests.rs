@@ -55,13 +55,13 @@ impl FakeNode {
     }
 
     fn answer(&self, op: &Op) -> Option<RequestResult<Response>> {
-        let answer = if *op == Op::Status {
+        let response = if *op == Op::Status {
             Response::Status(Box::new(self.status.lock().unwrap().clone()?))
         } else {
             self.request_count.fetch_add(1, Ordering::SeqCst);
             Response::KeyValue(None)
         };
-        Some(RequestResult::Done { revision: Revision::new(1), response: answer })
+        Some(RequestResult::Done { revision: Revision::new(1), response })
     }
 
     fn set_status(&self, role: RoleStatus, membership: Membership) {
@@ -116,8 +116,11 @@ fn every_kind_of_client_refuses_different_ensembles_at_once() {
     let [first, second] = start_nodes();
     first.lead_with(membership(1, 1, &[first.addr]));
     second.lead_with(membership(2, 1, &[second.addr]));
-    let (both, options) = ([&first, &second], options(&[first.addr, second.addr]));
-    let (started_at, root, value) = (Instant::now(), Path::root(), || b"".as_slice().into());
+    let both = [&first, &second];
+    let options = options(&[first.addr, second.addr]);
+    let started_at = Instant::now();
+    let root = Path::root();
+    let value = || b"".as_slice().into();
 
     let mut client = Client::connect(options.clone()).unwrap();
     assert_refused(read(&mut client), &both);
@@ -165,7 +168,8 @@ fn alias_hanging_unformed_and_dead_endpoints_are_ignored() {
     // No other test uses this IP address, so the port stays closed.
     let dead = TcpListener::bind("127.0.0.80:0").unwrap().local_addr().unwrap();
     let options = options(&[first.addr, alias.addr, hanging.addr, unformed.addr, dead]);
-    let (cache, started_at) = (MemberCache::new(), Instant::now());
+    let cache = MemberCache::new();
+    let started_at = Instant::now();
     for _ in 0..3 {
         read(&mut Client::connect_with(options.clone(), &cache).unwrap()).unwrap();
     }
@@ -182,7 +186,8 @@ fn an_old_copy_of_the_first_node_is_never_used() {
     let [copy, member] = start_nodes();
     copy.lead_with(membership(1, 1, &[copy.addr]));
     member.lead_with(membership(1, 2, &[copy.addr, member.addr]));
-    let (options, cache) = (options(&[copy.addr, member.addr]), MemberCache::new());
+    let options = options(&[copy.addr, member.addr]);
+    let cache = MemberCache::new();
     read(&mut Client::connect_with(options.clone(), &cache).unwrap()).unwrap();
 
     *member.status.lock().unwrap() = None;
@@ -195,7 +200,8 @@ fn an_old_copy_of_the_first_node_is_never_used() {
 #[test]
 fn a_running_program_stays_with_its_ensemble_while_that_exists() {
     let [first, second] = start_nodes();
-    let (options, cache) = (options(&[first.addr, second.addr]), MemberCache::new());
+    let options = options(&[first.addr, second.addr]);
+    let cache = MemberCache::new();
     let read_again = || read(&mut Client::connect_with(options.clone(), &cache).unwrap()).unwrap();
     let full_membership = membership(1, 1, &[first.addr, second.addr]);
     first.lead_with(full_membership.clone());
@@ -213,7 +219,8 @@ fn a_running_program_stays_with_its_ensemble_while_that_exists() {
 #[test]
 fn a_program_with_one_endpoint_does_not_follow_that_node_into_another_ensemble() {
     let [first, second] = start_nodes();
-    let (options, cache) = (options(&[first.addr]), MemberCache::new());
+    let options = options(&[first.addr]);
+    let cache = MemberCache::new();
     let full_membership = membership(1, 1, &[first.addr, second.addr]);
     first.lead_with(full_membership.clone());
     second.lead_with(full_membership);
@@ -250,7 +257,8 @@ fn all_addresses_of_a_name_are_compared() {
 #[test]
 fn a_client_leaves_its_only_endpoint_for_a_new_member_if_the_node_cannot_serve() {
     let [old, new] = start_nodes();
-    let (options, cache) = (options(&[old.addr]), MemberCache::new());
+    let options = options(&[old.addr]);
+    let cache = MemberCache::new();
     let connect = || Client::connect_with(options.clone(), &cache).unwrap();
     let grown = membership(1, 2, &[old.addr, new.addr]);
     for membership in [membership(1, 1, &[old.addr]), grown.clone()] {

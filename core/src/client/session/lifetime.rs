@@ -1,14 +1,16 @@
 //! Lifetime of a session: the lease that its client can rely on, and the end of the session.
 
-use super::{RequestPurpose, Session, SessionState, session_ended_result};
+use super::pending_write::{CallerRequest, session_ended_result};
+use super::{RequestPurpose, Session, SessionState};
 use crate::api::{
     Attachment, Command, Op, RequestResult, Response, SessionCommand, SessionError, SessionInfo,
 };
-use crate::client::{Action, NodeEnsemble};
+use crate::client::connection::NodeEnsemble;
+use crate::client::types::Action;
 use crate::types::{ConnId, Instant, Micros, RequestId};
 use alloc::vec::Vec;
 
-/// The client's lease is shorter than the timeout by `1 / CLOCK_ERROR` of the timeout. This allows
+/// The client's lease is shorter than the timeout by this fraction of it. This allows
 /// for clocks that run at different speeds, for example while chrony corrects one of them.
 const CLOCK_DRIFT_DIVISOR: u64 = 10;
 
@@ -36,7 +38,7 @@ impl Session {
     /// writes in progress. Writes beyond this limit may fail.
     ///
     /// The result is reported as [`Action::Done`] with the id `id`. It has the same form as the
-    /// answer to [`SessionCommand::End`].
+    /// response to [`SessionCommand::End`].
     pub fn end(
         &mut self,
         now: Instant,
@@ -53,7 +55,7 @@ impl Session {
                 out.push(Action::Done { id, result: session_ended_result(SessionError::Gone) });
             }
             SessionState::Opening | SessionState::Open(..) => {
-                self.queued_end_requests.push((id, deadline))
+                self.queued_end_requests.push(CallerRequest { id, deadline })
             }
         }
         self.run_due_work(out);
@@ -64,7 +66,7 @@ impl Session {
         if self.state == SessionState::Opening {
             return;
         }
-        for (id, deadline) in core::mem::take(&mut self.queued_end_requests) {
+        for CallerRequest { id, deadline } in core::mem::take(&mut self.queued_end_requests) {
             match self.state {
                 SessionState::Open(info, _) => {
                     self.send_end_request(info.attachment, id, deadline, out)
@@ -89,7 +91,7 @@ impl Session {
         self.submit_inner(RequestPurpose::EndSession(id), op, deadline, out);
     }
 
-    /// Handles the answer to a request to end the session.
+    /// Handles the response to a request to end the session.
     ///
     /// If the request may have taken effect, the client stops using the session. If the session
     /// still exists, it then expires for lack of keepalives.

@@ -1,13 +1,12 @@
 //! The numbered writes of a session: sending, repeating and answering them.
 
-use super::{
-    INNER_REQUEST_TIMEOUT, MAX_WRITES_IN_FLIGHT, PendingWrite, RequestPurpose, SendState, Session,
-    SessionState, noop_command,
-};
+use super::pending_write::{CallerRequest, PendingWrite, SendState, noop_command};
+use super::{INNER_REQUEST_TIMEOUT, MAX_WRITES_IN_FLIGHT, RequestPurpose, Session, SessionState};
 use crate::api::{
     Command, Op, Refusal, RequestResult, Response, SessionError, SessionInfo, SessionSeq,
+    StepResult,
 };
-use crate::client::Action;
+use crate::client::types::Action;
 use crate::types::{ConnId, Instant};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -19,6 +18,15 @@ const WRITES_PER_WINDOW_INCREASE: u64 = 32;
 const LARGE_WRITE_BYTES: usize = 64 << 10;
 
 impl Session {
+    /// Gives a write the next sequence number.
+    pub(super) fn queue_write(&mut self, write: PendingWrite) {
+        if let Some(caller) = write.caller {
+            self.deadlines.insert((caller.deadline, self.next_sequence));
+        }
+        self.writes.insert(self.next_sequence, write);
+        self.next_sequence += 1;
+    }
+
     /// Sends the writes that are due, in order.
     pub(super) fn send_writes(&mut self, out: &mut Vec<Action<Op, Response>>) {
         let SessionState::Open(SessionInfo { attachment, .. }, _) = self.state else {
@@ -50,7 +58,8 @@ impl Session {
             write.send_state = SendState::InFlight;
             let session_seq = SessionSeq { attachment, sequence, first_unacked: oldest_sequence };
             let op = Op::Write(Command::Sequenced(session_seq, Box::new(write.command.clone())));
-            let caller_deadline = write.caller.map_or(Instant::from_micros(u64::MAX), |(_, at)| at);
+            let caller_deadline =
+                write.caller.map_or(Instant::from_micros(u64::MAX), |it| it.deadline);
             let deadline = self.now.after(INNER_REQUEST_TIMEOUT).min(caller_deadline);
             self.submit_inner(RequestPurpose::Write(sequence), op, deadline, out);
         }
@@ -76,13 +85,13 @@ impl Session {
             requests.find(|(_, purpose)| matches!(purpose, RequestPurpose::Keepalive(_)))
             && self.client.move_to_queue_front(*id)
         {
-            // The keepalive is sent at this moment, not when it was queued. So its answer renews
+            // The keepalive is sent at this moment, not when it was queued. So its response renews
             // the lease from this moment.
             *purpose = RequestPurpose::Keepalive(self.now);
         }
     }
 
-    /// If this answer proves that a copy of a write had no effect, reduces the number of copies
+    /// If this response proves that a copy of a write had no effect, reduces the number of copies
     /// that may have taken effect.
     pub(super) fn record_refusal(&mut self, conn: ConnId, result: &RequestResult<Response>) {
         let purpose =
@@ -139,9 +148,9 @@ impl Session {
                 }
             },
             RequestResult::Done { .. } => {
-                self.write_window = (self.write_window
-                    + usize::from(sequence.is_multiple_of(WRITES_PER_WINDOW_INCREASE)))
-                .min(MAX_WRITES_IN_FLIGHT);
+                if sequence.is_multiple_of(WRITES_PER_WINDOW_INCREASE) {
+                    self.write_window = (self.write_window + 1).min(MAX_WRITES_IN_FLIGHT);
+                }
                 self.maybe_repeat_transaction(sequence, &result);
                 self.finish_write(sequence, result, out);
             }
@@ -169,6 +178,35 @@ impl Session {
         }
     }
 
+    /// Submits the write `sequence` again as a new write, if the response lacks values that the
+    /// write has read. The caller then gets the result of the new write.
+    ///
+    /// Does this only if the original write has changed nothing, and no later write was submitted.
+    /// Otherwise, changes would be made twice or out of order.
+    ///
+    /// If a response is lost, the client sends the write again, and the ensemble returns the stored
+    /// response, which lacks the values.
+    fn maybe_repeat_transaction(&mut self, sequence: u64, result: &RequestResult<Response>) {
+        let RequestResult::Done { response: Response::Txn(txn_result), .. } = result else {
+            return;
+        };
+        let (Ok(steps), Some(write)) = (&txn_result.steps, self.writes.get_mut(&sequence)) else {
+            return;
+        };
+        let is_read =
+            |step: &StepResult| matches!(step, StepResult::Read(_) | StepResult::CheckPassed);
+        let lacks_value = |step: &StepResult| matches!(step, StepResult::Read(Some(key_value)) if key_value.value.is_none());
+        let can_repeat = sequence + 1 == self.next_sequence && steps.iter().all(is_read);
+        if !can_repeat || !steps.iter().any(lacks_value) {
+            return;
+        }
+        let Some(caller) = write.caller.take() else { return };
+        let repeated =
+            PendingWrite { is_repeat: true, ..PendingWrite::new(write.command.clone(), caller) };
+        self.deadlines.remove(&(caller.deadline, sequence));
+        self.queue_write(repeated);
+    }
+
     /// Reports the result of a write, and removes the write. Later writes that the ensemble could
     /// not apply yet can then be sent again.
     pub(super) fn finish_write(
@@ -194,16 +232,16 @@ impl Session {
         result: RequestResult<Response>,
         out: &mut Vec<Action<Op, Response>>,
     ) {
-        let write = self.writes.get_mut(&sequence);
-        let Some(write) = write else { return };
+        let Some(write) = self.writes.get_mut(&sequence) else { return };
         // The original write was executed. So if the repeated write gets no result, it ends as
         // unknown, and never as refused.
-        let is_result = matches!(
+        let has_write_response = matches!(
             result,
             RequestResult::Done { response: Response::Written(_) | Response::Txn(_), .. }
         );
-        let result = if write.is_repeat && !is_result { RequestResult::Unknown } else { result };
-        if let Some((id, deadline)) = write.caller.take() {
+        let result =
+            if write.is_repeat && !has_write_response { RequestResult::Unknown } else { result };
+        if let Some(CallerRequest { id, deadline }) = write.caller.take() {
             self.deadlines.remove(&(deadline, sequence));
             out.push(Action::Done { id, result });
         }
@@ -219,7 +257,7 @@ impl Session {
         self.next_sequence = last_used + 1 + writes.len() as u64;
         self.writes = (last_used + 1..).zip(writes.into_values()).collect();
         let deadline_entry =
-            |(sequence, write): (&u64, &PendingWrite)| Some((write.caller?.1, *sequence));
+            |(sequence, write): (&u64, &PendingWrite)| Some((write.caller?.deadline, *sequence));
         self.deadlines = self.writes.iter().filter_map(deadline_entry).collect();
     }
 
@@ -230,7 +268,7 @@ impl Session {
         let unsent = self.writes.iter().find(|(_, write)| write.send_state == SendState::NeverSent);
         let Some(mut next_sequence) = unsent.map(|(sequence, _)| *sequence) else { return };
         for (sequence, write) in self.writes.split_off(&next_sequence) {
-            let Some((_, deadline)) = write.caller else { continue };
+            let Some(CallerRequest { deadline, .. }) = write.caller else { continue };
             self.deadlines.remove(&(deadline, sequence));
             self.deadlines.insert((deadline, next_sequence));
             self.writes.insert(next_sequence, write);

@@ -182,13 +182,14 @@ fn resume_watch(ensemble: NodeEnsemble) -> (Vec<WatchEvent>, Option<Position>) {
     let watch = Watch { path: path("a"), reach: WatchScope::Node, values: true };
     let position = Position::new(Revision::new(60), Some(ClusterId::new(1)));
     let mut watcher = Watcher::resume(Config::new(1), watch, position, 7, ms(0));
-    let (mut out, mut events) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut events = Vec::new();
     watcher.handle(ms(0), Event::Tick, &mut out, &mut events);
     let conn = ConnId::new(1);
     watcher.on_connected(ms(0), conn, ensemble, &mut out, &mut events);
     let watch_reply = Response::Changes(WatchReport { changes: vec![], status: WatchStatus::Live });
     for answer in [watch_reply, Response::KeyValue(None)] {
-        let event = Event::Received { conn, result: done_result(5, answer) };
+        let event = Event::Received { conn, result: done_result(5, response) };
         watcher.handle(ms(1), event, &mut out, &mut events);
     }
     (events, watcher.position())
@@ -204,12 +205,13 @@ fn a_watch_restarts_in_another_ensemble() {
     assert_eq!(position, Some(Position::new(Revision::new(5), Some(ClusterId::new(2)))));
     let watch = Watch { path: path("a"), reach: WatchScope::Node, values: true };
     let mut watcher = Watcher::new(Config::new(1), watch, None, 7, ms(0));
-    let (mut out, mut events) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut events = Vec::new();
     watcher.handle(ms(0), Event::Tick, &mut out, &mut events);
     let idle = NodeEnsemble::Idle(ClusterId::new(1));
     watcher.on_connected(ms(0), ConnId::new(1), idle, &mut out, &mut events);
     assert_eq!(watcher.ensemble(), Some(ClusterId::new(1)), "the node may serve the watch later");
     let (events, position) = resume_watch(NodeEnsemble::Unformed);
-    assert_eq!(events, [], "such a node cannot tell of changes");
+    assert_eq!(events, [], "such a node cannot report changes");
     assert_eq!(position, Some(Position::new(Revision::new(60), Some(ClusterId::new(1)))));
 }

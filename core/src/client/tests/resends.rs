@@ -28,7 +28,8 @@ impl SessionHarness {
     }
 
     fn with_timeout(millis: u64) -> Self {
-        let (timeout, secret) = (Micros::millis(millis), Secret::new([7; 16]));
+        let timeout = Micros::millis(millis);
+        let secret = Secret::new([7; 16]);
         let config = SessionConfig { timeout, secret, resume: None };
         let session = Session::new(Config::new(3), config, 7, ms(0));
         Self { session, now_ms: 0, out: Vec::new(), tree: Store::empty(), log_entries: 0 }
@@ -46,7 +47,8 @@ impl SessionHarness {
             parents: ParentPolicy::Make,
         };
         let txn = Txn { then: (0..steps).map(step).collect(), ..Txn::default() };
-        let (id, op) = (RequestId::new(id), Op::Write(Command::Txn(txn)));
+        let id = RequestId::new(id);
+        let op = Op::Write(Command::Txn(txn));
         self.handle(Event::Submit { id, op, deadline: ms(self.now_ms + 60_000) });
     }
 
@@ -56,7 +58,8 @@ impl SessionHarness {
         let mut succeeded = 0;
         while !self.out.is_empty() {
             // The requests arrive together, so the node logs them before it applies any of them.
-            let (mut in_flight, mut requests) = (BTreeSet::new(), Vec::new());
+            let mut in_flight = BTreeSet::new();
+            let mut requests = Vec::new();
             for action in mem::take(&mut self.out) {
                 match action {
                     Action::Connect { conn, .. } => self.handle(Event::Connected(conn)),
@@ -79,7 +82,7 @@ impl SessionHarness {
                 }
             }
             for (conn, command, stored_result) in requests {
-                let (revision, answer) = stored_result.unwrap_or_else(|| {
+                let (revision, response) = stored_result.unwrap_or_else(|| {
                     self.log_entries += 1;
                     let revision = Revision::new(self.log_entries);
                     let meta =
@@ -88,7 +91,7 @@ impl SessionHarness {
                 });
                 self.handle(Event::Received {
                     conn,
-                    result: RequestResult::Done { revision, response: answer },
+                    result: RequestResult::Done { revision, response },
                 });
             }
         }

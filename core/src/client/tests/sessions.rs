@@ -1,14 +1,13 @@
-//! Tests of clients with a session, and of watches.
+//! Tests of clients with a session.
 
 use super::ms;
 use crate::api::{
-    Attachment, Command, Effect, ExpectedState, KeyValue, Op, Page, Path, Query, Refusal,
-    RequestResult, Response, RevisionChanges, Secret, SessionCommand, SessionError, SessionInfo,
-    Stat, Step, StepResult, Txn, TxnResult, Watch, WatchReport, WatchScope, WatchStatus,
+    Attachment, Command, ExpectedState, KeyValue, Op, Path, Query, Refusal, RequestResult,
+    Response, Secret, SessionCommand, SessionError, SessionInfo, Stat, Step, StepResult, Txn,
+    TxnResult, Watch, WatchReport, WatchScope, WatchStatus,
 };
 use crate::client::{
-    Action, AnyClient, Client, Config, Event, Session, SessionConfig, SessionState, WatchEvent,
-    Watcher,
+    Action, AnyClient, Client, Config, Event, Session, SessionConfig, SessionState,
 };
 use crate::types::{ConnId, Instant, Micros, ReadLevel, RequestId, Revision, SessionId, WallTime};
 use alloc::vec;
@@ -53,7 +52,8 @@ impl SessionHarness {
 
     pub(super) fn submit_write(&mut self, id: u64, deadline_ms: u64) {
         let command = Command::Set { path: path("a"), value: b"1".as_slice().into() };
-        let (id, op) = (RequestId::new(id), Op::Write(command));
+        let id = RequestId::new(id);
+        let op = Op::Write(command);
         self.handle(Event::Submit { id, op, deadline: ms(deadline_ms) });
     }
 
@@ -101,8 +101,8 @@ fn session_opened_reply() -> RequestResult<Response> {
     done_result(5, Response::Session(Ok(info)))
 }
 
-pub(super) fn done_result(revision: u64, answer: Response) -> RequestResult<Response> {
-    RequestResult::Done { revision: Revision::new(revision), response: answer }
+pub(super) fn done_result(revision: u64, response: Response) -> RequestResult<Response> {
+    RequestResult::Done { revision: Revision::new(revision), response }
 }
 
 #[test]
@@ -166,13 +166,15 @@ fn state_after_end_request(
 #[test]
 fn a_write_tries_other_nodes_if_one_has_no_space() {
     let no_space: RequestResult<Response> = RequestResult::Refused(Refusal::NoSpace);
-    let (mut client, mut out) = (Client::new(Config::new(3), 7, ms(0)), Vec::new());
+    let mut client = Client::new(Config::new(3), 7, ms(0));
+    let mut out = Vec::new();
     let command = Command::Set { path: path("a"), value: b"1".as_slice().into() };
     for id in [1, 2, 3].map(RequestId::new) {
         let op = Op::Write(command.clone());
         client.handle(ms(0), Event::Submit { id, op, deadline: ms(9_000) }, &mut out);
     }
-    let (mut tried_endpoints, mut finished_count) = (Vec::new(), 0);
+    let mut tried_endpoints = Vec::new();
+    let mut finished_count = 0;
     for now in 0..9_000 {
         for action in core::mem::take(&mut out) {
             match action {
@@ -317,76 +319,6 @@ fn expired_unsent_writes_are_dropped() {
 }
 
 #[test]
-fn watch_reports_missed_changes_before_state_is_complete() {
-    let watch = Watch { path: path("a"), reach: WatchScope::Subtree, values: true };
-    let mut watcher = Watcher::new(Config::new(1), watch, Some(Revision::new(1)), 7, ms(0));
-    let conn = ConnId::new(1);
-    let key_value = |text: &str| KeyValue { path: path(text), value: None, stat: Stat::default() };
-    let page = |text: &str, more| Response::List(Some(Page { nodes: vec![key_value(text)], more }));
-    let changes = |changes_by_revision, status| {
-        Response::Changes(WatchReport { changes: changes_by_revision, status })
-    };
-    let deleted = Effect::new(&path("a/1"), (Some(0), None), None);
-    let created = Effect::new(&path("a/9"), (None, Some(0)), None);
-    let move_changes =
-        RevisionChanges { revision: Revision::new(15), effects: [deleted, created].into() };
-    let mut events = Vec::new();
-    let mut handle_event = |event| watcher.handle(ms(1), event, &mut Vec::new(), &mut events);
-    handle_event(Event::Tick);
-    handle_event(Event::Connected(conn));
-    for (revision, answer) in [
-        (10, changes(vec![], WatchStatus::ChangesLost)),
-        (10, Response::KeyValue(Some(key_value("a")))),
-        (10, page("a/1", true)),
-        // The node ends the watch, so the client must set it again.
-        (12, changes(vec![], WatchStatus::MustResume)),
-        (20, page("a/9", false)),
-        (20, changes(vec![move_changes], WatchStatus::Live)),
-        (20, page("a/9", false)),
-    ] {
-        handle_event(Event::Received { conn, result: done_result(revision, answer) });
-    }
-    let index_of = |wanted: fn(&WatchEvent) -> bool| events.iter().position(wanted).unwrap();
-    let (change_index, complete_index) = (
-        index_of(|it| matches!(it, WatchEvent::Changes(_))),
-        index_of(|it| *it == WatchEvent::Whole),
-    );
-    assert!(change_index < complete_index && complete_index + 1 == events.len(), "{events:#?}");
-}
-
-#[test]
-fn a_watch_stays_at_a_node_that_transfers_a_large_answer() {
-    let watch = Watch { path: path("a"), reach: WatchScope::Subtree, values: true };
-    let mut watcher = Watcher::new(Config::new(1), watch, None, 7, ms(0));
-    let conn = ConnId::new(1);
-    let closes_conn = |watcher: &mut Watcher, at, event| {
-        let mut out = Vec::new();
-        watcher.handle(ms(at), event, &mut out, &mut Vec::new());
-        out.contains(&Action::Close(conn))
-    };
-    assert!(!closes_conn(&mut watcher, 0, Event::Tick));
-    assert!(!closes_conn(&mut watcher, 0, Event::Connected(conn)));
-    watcher.on_transfer_progress(ms(5_000), conn);
-    assert!(!closes_conn(&mut watcher, 10_999, Event::Tick));
-    assert!(closes_conn(&mut watcher, 11_000, Event::Tick), "silent for six seconds");
-}
-
-#[test]
-fn a_watch_gives_slow_nodes_more_time_to_accept_its_connection() {
-    let watch = Watch { path: path("a"), reach: WatchScope::Subtree, values: true };
-    let mut watcher = Watcher::new(Config::new(1), watch, None, 7, ms(0));
-    let (mut now, mut timeouts_ms) = (ms(0), Vec::new());
-    for _ in 0..5 {
-        watcher.handle(now, Event::Tick, &mut Vec::new(), &mut Vec::new());
-        timeouts_ms.push(watcher.deadline().since(now).get() / 1000);
-        // The attempt to connect times out, and the watch pauses before the next one.
-        watcher.handle(watcher.deadline(), Event::Tick, &mut Vec::new(), &mut Vec::new());
-        now = watcher.deadline();
-    }
-    assert_eq!(timeouts_ms, [500, 1000, 1000, 1000, 1000]);
-}
-
-#[test]
 fn later_reports_of_a_watch_do_not_answer_other_requests() {
     let watch = Watch { path: path("a"), reach: WatchScope::Node, values: true };
     let queries = [Query::Watch { watch, after: None }, Query::Get { path: path("b") }];
@@ -397,7 +329,8 @@ fn later_reports_of_a_watch_do_not_answer_other_requests() {
         let event = Event::Submit { id: RequestId::new(id), op, deadline: ms(9_000) };
         client.handle(ms(0), event, &mut out);
     }
-    let (first, second) = (ConnId::new(1), ConnId::new(2));
+    let first = ConnId::new(1);
+    let second = ConnId::new(2);
     client.handle(ms(1), Event::Connected(first), &mut out);
     out.clear();
     let report = done_result(
@@ -417,7 +350,7 @@ fn later_reports_of_a_watch_do_not_answer_other_requests() {
 }
 
 #[test]
-fn a_session_keeps_a_connection_that_transfers_a_large_answer() {
+fn a_session_keeps_a_connection_that_transfers_a_large_reply() {
     let mut harness = SessionHarness::new();
     let op = Op::Read { query: Query::Get { path: path("a") }, level: ReadLevel::Linearizable };
     harness.handle(Event::Submit { id: RequestId::new(2), op, deadline: ms(9_000) });
@@ -435,7 +368,9 @@ fn a_session_keeps_a_connection_that_transfers_a_large_answer() {
 fn a_client_renews_its_lease_before_a_large_write() {
     let mut harness = SessionHarness::new();
     let command = Command::Set { path: path("a"), value: vec![0; 100_000].into() };
-    let (id, op, deadline) = (RequestId::new(2), Op::Write(command), ms(900_000));
+    let id = RequestId::new(2);
+    let op = Op::Write(command);
+    let deadline = ms(900_000);
     harness.handle(Event::Submit { id, op, deadline });
     let is_keepalive = |op: &Op| matches!(op, Op::Read { query: Query::Session(_), .. });
     let sent = harness.out.iter().filter_map(|action| match action {
@@ -468,11 +403,11 @@ fn a_client_renews_its_lease_before_a_large_write() {
 }
 
 #[test]
-fn a_failed_comparison_reports_the_value_although_its_answer_was_lost() {
+fn a_failed_comparison_reports_the_value_although_its_response_was_lost() {
     let mut harness = SessionHarness::new();
     let conn = ConnId::new(1);
     let key = KeyValue { path: path("a"), value: None, stat: Stat::default() };
-    let answer = |checks_passed, value: Option<&[u8]>| {
+    let response = |checks_passed, value: Option<&[u8]>| {
         let key_value = KeyValue { value: value.map(Into::into), ..key.clone() };
         let steps = Ok(vec![StepResult::Read(Some(key_value))]);
         Response::Txn(TxnResult { checks_passed, steps })
@@ -482,10 +417,10 @@ fn a_failed_comparison_reports_the_value_although_its_answer_was_lost() {
     let op = Op::Write(Command::Txn(txn));
     harness.handle(Event::Submit { id: RequestId::new(2), op, deadline: ms(1_000) });
     // The ensemble repeats a stored answer, which has no values.
-    harness.handle(Event::Received { conn, result: done_result(7, answer(false, None)) });
+    harness.handle(Event::Received { conn, result: done_result(7, response(false, None)) });
     assert!(!harness.out.iter().any(|it| matches!(it, Action::Done { .. })), "{:?}", harness.out);
-    harness.handle(Event::Received { conn, result: done_result(9, answer(false, Some(b"1"))) });
-    let result = done_result(9, answer(false, Some(b"1")));
+    harness.handle(Event::Received { conn, result: done_result(9, response(false, Some(b"1"))) });
+    let result = done_result(9, response(false, Some(b"1")));
     assert_eq!(harness.out.last(), Some(&Action::Done { id: RequestId::new(2), result }));
     assert_eq!(harness.session.pending_count(), 0);
 }

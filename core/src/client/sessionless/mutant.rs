@@ -1,8 +1,9 @@
 //! Deliberately wrong code: bugs planted in the client, which tests must find.
 
 use super::Client;
+use crate::types::Operation;
 
-impl<O: super::Operation> Client<O> {
+impl<O: Operation> Client<O> {
     /// Planted bug: the client forgets expired requests, and then mistakes their late replies for
     /// replies to later requests.
     pub(super) fn forget_expired(&mut self) {

@@ -2,8 +2,11 @@
 //! the ensemble was set up again at the same addresses. Revisions of the earlier ensemble are then
 //! invalid.
 
-use super::{Action, ActiveConn, Client, NodeEnsemble, PendingRequest};
+use super::requests::PendingRequest;
+use super::{ActiveConn, Client};
 use crate::api::{Refusal, RequestResult};
+use crate::client::connection::NodeEnsemble;
+use crate::client::types::Action;
 use crate::types::{ClusterId, ConnId, Instant, Operation, Revision};
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -19,8 +22,8 @@ impl<O: Operation> Client<O> {
         self.ensemble
     }
 
-    /// Handles [`Event::Connected`](super::Event::Connected). `ensemble` is the result of
-    /// [`ClientConnection::ensemble`](super::ClientConnection::ensemble).
+    /// Handles [`Event::Connected`](crate::client::Event::Connected). `ensemble` is the result of
+    /// [`ClientConnection::ensemble`](crate::client::ClientConnection::ensemble).
     pub fn on_connected<R>(
         &mut self,
         now: Instant,
@@ -92,9 +95,10 @@ impl<O: Operation> Client<O> {
         pending: PendingRequest<O>,
         out: &mut Vec<Action<O, R>>,
     ) {
-        let result = match pending.unresolved_copies > 0 && pending.op.has_effect() {
-            true => RequestResult::Unknown,
-            false => RequestResult::Invalid(ENSEMBLE_REPLACED.to_string()),
+        let result = if pending.unresolved_copies > 0 && pending.op.has_effect() {
+            RequestResult::Unknown
+        } else {
+            RequestResult::Invalid(ENSEMBLE_REPLACED.to_string())
         };
         self.complete(pending, result, out);
     }

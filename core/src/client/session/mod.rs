@@ -2,7 +2,8 @@
 //! nodes or leaders fail.
 //!
 //! The client numbers its writes, so that the ensemble recognizes copies. Each write also confirms
-//! the answers that the client has received, so that the ensemble can delete the stored answers.
+//! the responses that the client has received, so that the ensemble can delete the stored
+//! responses.
 //!
 //! A client opens a new session, or attaches an existing one. By attaching a session, it takes over
 //! the session from the previous client.
@@ -10,29 +11,32 @@
 //! A session wraps a [`Client`](super::Client), which handles connections and retries. Both have
 //! the same events and actions.
 //!
-//! - A write that was sent ends as [`End::Unknown`] if it times out, or if the session ends, before
-//!   the answer arrives.
+//! - A write that was sent ends as [`RequestResult::Unknown`] if it times out, or if the session
+//!   ends, before the response arrives.
 //! - A session that has ended is never replaced. All later writes end with a [`SessionError`].
 
-use super::connection::is_watch;
-use super::{Action, ActiveConn, Client, Config, Event};
+use super::sessionless::Client;
+use super::types::{Action, Config, Event};
 use crate::api::{
-    Attachment, Command, Op, Query, Refusal, RequestResult, Response, Secret, SessionCommand,
-    SessionError, SessionInfo, Txn,
+    Attachment, Command, Op, Refusal, RequestResult, Response, Secret, SessionCommand,
+    SessionError, SessionInfo,
 };
-use crate::types::{Instant, Micros, Operation, ReadLevel, RequestId, Revision, SessionId};
+use crate::types::{Instant, Micros, Operation, RequestId, Revision, SessionId};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+pub(super) use pending_write::session_ended_result;
+use pending_write::{CallerRequest, PendingWrite, SendState, noop_command};
 
 mod lifetime;
-mod repeat;
+mod pending_write;
+mod renewal;
 mod writes;
 
 /// Maximum number of writes in progress at a time. The ensemble must store their results, and has
 /// limited space for them.
 const MAX_WRITES_IN_FLIGHT: usize = 128;
 
-/// Timeout of requests to the wrapped client. A write without an answer is submitted again after
+/// Timeout of requests to the wrapped client. A write without a response is submitted again after
 /// this time.
 const INNER_REQUEST_TIMEOUT: Micros = Micros::millis(60_000);
 
@@ -65,46 +69,6 @@ pub enum SessionState {
     Open(SessionInfo, Instant),
     /// The session has ended, or another client has attached it.
     Ended(SessionError),
-}
-
-/// A write that has no answer yet.
-#[derive(Clone, Debug)]
-struct PendingWrite {
-    command: Command,
-    /// The caller's request and its deadline. `None` once the caller has a result.
-    caller: Option<(RequestId, Instant)>,
-    send_state: SendState,
-    /// Number of copies of this write that were sent and may have taken effect.
-    unresolved_copies: u32,
-    /// Reason for the last refusal of this write.
-    last_refusal: Option<Refusal>,
-    /// True if this write repeats an executed write, to get the values that the stored answer
-    /// lacks.
-    is_repeat: bool,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum SendState {
-    /// No copy of the write was ever sent.
-    NeverSent,
-    /// The write must be sent again.
-    NeedsResend,
-    /// The wrapped client has the write, and has not reported a result.
-    InFlight,
-    /// The ensemble could not apply the write yet: an earlier write was missing, or there was no
-    /// space for the result. The client sends the write again once an earlier write is answered.
-    AwaitsEarlierWrite,
-}
-
-impl PendingWrite {
-    /// Result for the caller if the session ends before the write is answered.
-    fn result_on_session_end(&self, reason: SessionError) -> RequestResult<Response> {
-        if self.unresolved_copies > 0 {
-            RequestResult::Unknown
-        } else {
-            session_ended_result(reason)
-        }
-    }
 }
 
 /// Purpose of a request to the wrapped client.
@@ -144,7 +108,7 @@ pub struct Session {
     /// Requests without a sequence number that wait until an existing session is attached. If they
     /// were sent earlier, they could read an older state than the session's previous client has
     /// seen.
-    deferred_requests: Vec<(RequestId, Op, Instant)>,
+    deferred_requests: Vec<(CallerRequest, Op)>,
     next_sequence: u64,
     deadlines: BTreeSet<(Instant, u64)>,
     /// Current limit on the number of writes in progress. It falls when the ensemble has no space
@@ -154,10 +118,10 @@ pub struct Session {
     expired_unsent_writes: usize,
     /// Beginning of the current lease: the time at which the last successful keepalive was sent.
     ///
-    /// Answers to writes do not renew the lease, because the ensemble may have stored an answer
-    /// long ago. Such an answer does not prove that the session still exists.
+    /// Responses to writes do not renew the lease, because the ensemble may have stored a response
+    /// long ago. Such a response does not prove that the session still exists.
     lease_start: Instant,
-    /// True while the client waits for an answer that it needs to open, attach or renew the
+    /// True while the client waits for a response that it needs to open, attach or renew the
     /// session.
     awaits_session_reply: bool,
     /// Earliest time at which the client can next try to open, attach or renew the session.
@@ -170,7 +134,7 @@ pub struct Session {
     /// newest revision.
     attach_revision: Option<Revision>,
     /// Requests to end the session. They are sent once the session is open.
-    queued_end_requests: Vec<(RequestId, Instant)>,
+    queued_end_requests: Vec<CallerRequest>,
     /// Number of unanswered requests to end the session.
     end_requests_in_flight: u32,
     /// True if the client does not use the session any more, because a request to end it was not
@@ -186,7 +150,7 @@ impl Session {
     /// in [`SessionConfig::resume`].
     pub fn new(config: Config, session: SessionConfig, seed: u64, now: Instant) -> Self {
         Self {
-            client: Client { is_watch, ..Client::new(config, seed, now) },
+            client: Client::with_watches(config, seed, now),
             config: session,
             state: SessionState::Opening,
             now,
@@ -223,10 +187,10 @@ impl Session {
 
     /// Number of requests that have not ended.
     pub fn pending_count(&self) -> usize {
-        let is_callers = |purpose: &&RequestPurpose| {
+        let is_from_caller = |purpose: &&RequestPurpose| {
             matches!(purpose, RequestPurpose::Unsequenced(_) | RequestPurpose::EndSession(_))
         };
-        let caller_requests = self.inner_requests.values().filter(is_callers).count();
+        let caller_requests = self.inner_requests.values().filter(is_from_caller).count();
         caller_requests
             + self.deferred_requests.len()
             + self.queued_end_requests.len()
@@ -237,7 +201,7 @@ impl Session {
     /// `None` if the client itself has created the request, for example as a keepalive.
     pub fn caller_request_id(&self, sent_id: RequestId) -> Option<RequestId> {
         match self.inner_requests.get(&sent_id)? {
-            RequestPurpose::Write(sequence) => Some(self.writes.get(sequence)?.caller?.0),
+            RequestPurpose::Write(sequence) => Some(self.writes.get(sequence)?.caller?.id),
             RequestPurpose::Unsequenced(caller_id) | RequestPurpose::EndSession(caller_id) => {
                 Some(*caller_id)
             }
@@ -250,32 +214,16 @@ impl Session {
     /// Time at which the runtime must pass the next [`Event::Tick`], unless another event comes
     /// first.
     pub fn deadline(&self) -> Option<Instant> {
-        let deferred_deadlines = self.deferred_requests.iter().map(|(_, _, at)| *at);
-        let deferred_deadlines =
-            deferred_deadlines.chain(self.queued_end_requests.iter().map(|(_, at)| *at));
-        let caller_deadline =
-            self.deadlines.first().map(|(at, _)| *at).into_iter().chain(deferred_deadlines).min();
-        let should_open = self.state == SessionState::Opening
-            && !self.awaits_session_reply
-            && self.needs_session();
-        let session_timer =
-            self.next_keepalive_at().or_else(|| should_open.then_some(self.next_attempt_at));
-        self.client.deadline().into_iter().chain(caller_deadline).chain(session_timer).min()
-    }
-
-    /// Time of the next keepalive. `None` if the session is not open, or if a request about the
-    /// session is in progress.
-    ///
-    /// An idle client that has lost its connection sends the keepalive early. So it soon notices if
-    /// the session has ended because the ensemble was set up again.
-    fn next_keepalive_at(&self) -> Option<Instant> {
-        let is_open = matches!(self.state, SessionState::Open(..));
-        let interval = Micros::new(self.config.timeout.get() / 3);
-        let regular_at = self.lease_start.after(interval);
-        let is_disconnected =
-            self.client.active_conn == ActiveConn::None && self.client.pending_count() == 0;
-        let next_at = if is_disconnected { regular_at.min(self.reconnect_at) } else { regular_at };
-        (is_open && !self.awaits_session_reply).then(|| next_at.max(self.next_attempt_at))
+        let deferred = self.deferred_requests.iter().map(|(caller, _)| caller);
+        let unsent_deadlines = deferred.chain(&self.queued_end_requests).map(|it| it.deadline);
+        let write_deadline = self.deadlines.first().map(|(deadline, _)| *deadline);
+        let timers = [
+            self.client.deadline(),
+            write_deadline,
+            self.next_keepalive_at(),
+            self.next_open_attempt_at(),
+        ];
+        timers.into_iter().flatten().chain(unsent_deadlines).min()
     }
 
     /// Handles one event, and appends the resulting actions to `out`, in order.
@@ -309,8 +257,8 @@ impl Session {
         self.expire(self.now, out);
         self.maybe_open(out);
         if self.state != SessionState::Opening {
-            for (id, op, deadline) in core::mem::take(&mut self.deferred_requests) {
-                self.submit_inner(RequestPurpose::Unsequenced(id), op, deadline, out);
+            for (caller, op) in core::mem::take(&mut self.deferred_requests) {
+                self.submit_inner(RequestPurpose::Unsequenced(caller.id), op, caller.deadline, out);
             }
         }
         self.send_writes(out);
@@ -335,22 +283,10 @@ impl Session {
                 out.push(Action::Done { id, result: session_ended_result(reason) })
             }
             (Op::Write(command), _) if !matches!(command, Command::Session(_)) => {
-                let caller = Some((id, deadline));
-                let (send_state, last_refusal, is_repeat) = (SendState::NeverSent, None, false);
-                let write = PendingWrite {
-                    command,
-                    caller,
-                    send_state,
-                    unresolved_copies: 0,
-                    last_refusal,
-                    is_repeat,
-                };
-                self.writes.insert(self.next_sequence, write);
-                self.deadlines.insert((deadline, self.next_sequence));
-                self.next_sequence += 1;
+                self.queue_write(PendingWrite::new(command, CallerRequest { id, deadline }));
             }
             (op, SessionState::Opening) if self.config.resume.is_some() && !op.is_about_node() => {
-                self.deferred_requests.push((id, op, deadline));
+                self.deferred_requests.push((CallerRequest { id, deadline }, op));
             }
             (
                 Op::Write(Command::Session(SessionCommand::End(attachment))),
@@ -424,43 +360,7 @@ impl Session {
                 }
             }
             Some(RequestPurpose::OpenSession(sent_at) | RequestPurpose::Keepalive(sent_at)) => {
-                self.awaits_session_reply = false;
-                match result {
-                    // The session has already ended, so this answer does not matter.
-                    _ if matches!(self.state, SessionState::Ended(_)) => {}
-                    // The session was attached again, perhaps by an earlier copy of this request
-                    // whose answer was lost. So the client tries again with a newer revision.
-                    RequestResult::Done {
-                        response: Response::Session(Err(SessionError::Moved)),
-                        ..
-                    } if self.state == SessionState::Opening => {
-                        self.attach_revision = None;
-                    }
-                    RequestResult::Done { response: Response::Session(Ok(info)), .. } => {
-                        if self.state == SessionState::Opening {
-                            self.next_sequence = self.next_sequence.max(info.last + 1);
-                            self.renumber(info.last);
-                        }
-                        self.lease_start = sent_at.max(self.lease_start);
-                        let two_thirds = Micros::new(self.config.timeout.get() / 3 * 2);
-                        self.client.adaptive_timeout.max_deadline =
-                            self.lease_start.after(two_thirds);
-                        self.state = SessionState::Open(info, sent_at);
-                        self.last_open_refusal = None;
-                    }
-                    // An error that this release does not recognize is decoded as `Answered`. Such
-                    // an error does not prove that the session has ended.
-                    RequestResult::Done {
-                        response: Response::Session(Err(SessionError::Answered)),
-                        ..
-                    } => {
-                        self.next_attempt_at = self.now.after(RETRY_DELAY);
-                    }
-                    RequestResult::Done { response: Response::Session(Err(reason)), .. } => {
-                        self.on_session_lost(reason, out)
-                    }
-                    _ => self.next_attempt_at = self.now.after(RETRY_DELAY),
-                }
+                self.on_renewal_result(sent_at, result, out);
             }
             Some(RequestPurpose::Write(sequence)) => self.on_write_result(sequence, result, out),
             None => {}
@@ -496,11 +396,11 @@ impl Session {
     fn expire(&mut self, now: Instant, out: &mut Vec<Action<Op, Response>>) {
         let timeout_result =
             RequestResult::Refused(self.last_open_refusal.unwrap_or(Refusal::TimedOut));
-        for (id, ..) in self.deferred_requests.extract_if(.., |(_, _, deadline)| *deadline <= now) {
-            out.push(Action::Done { id, result: timeout_result.clone() });
+        for (caller, _) in self.deferred_requests.extract_if(.., |(it, _)| it.deadline <= now) {
+            out.push(Action::Done { id: caller.id, result: timeout_result.clone() });
         }
-        for (id, _) in self.queued_end_requests.extract_if(.., |(_, deadline)| *deadline <= now) {
-            out.push(Action::Done { id, result: timeout_result.clone() });
+        for caller in self.queued_end_requests.extract_if(.., |it| it.deadline <= now) {
+            out.push(Action::Done { id: caller.id, result: timeout_result.clone() });
         }
         if self.deadlines.first().is_some_and(|(deadline, _)| *deadline <= now) {
             // The tick lets the wrapped client end its requests for the expired writes, so that it
@@ -514,15 +414,15 @@ impl Session {
             // The caller gets the result of the write now, so the command must not be sent again.
             // An empty command replaces it, and keeps the number of the write.
             write.command = noop_command();
-            let result = match write.unresolved_copies > 0 {
-                true => RequestResult::Unknown,
-                false => {
-                    self.expired_unsent_writes +=
-                        usize::from(write.send_state == SendState::NeverSent);
-                    RequestResult::Refused(
-                        write.last_refusal.or(self.last_open_refusal).unwrap_or(Refusal::TimedOut),
-                    )
+            let result = if write.unresolved_copies > 0 {
+                RequestResult::Unknown
+            } else {
+                if write.send_state == SendState::NeverSent {
+                    self.expired_unsent_writes += 1;
                 }
+                RequestResult::Refused(
+                    write.last_refusal.or(self.last_open_refusal).unwrap_or(Refusal::TimedOut),
+                )
             };
             self.report_result(sequence, result, out);
         }
@@ -530,63 +430,6 @@ impl Session {
             && self.expired_unsent_writes > self.writes.len() / 2
         {
             self.drop_expired_unsent_writes();
-        }
-    }
-
-    /// True if the client needs a session, because it has writes or must attach an existing
-    /// session.
-    fn needs_session(&self) -> bool {
-        !self.writes.is_empty() || self.config.resume.is_some()
-    }
-
-    /// Opens or attaches the session, if it is needed and not open yet.
-    fn maybe_open(&mut self, out: &mut Vec<Action<Op, Response>>) {
-        let is_due = self.state == SessionState::Opening
-            && !self.awaits_session_reply
-            && self.next_attempt_at <= self.now;
-        if !is_due || !self.needs_session() {
-            return;
-        }
-        let SessionConfig { timeout, secret, resume } = self.config;
-        let timeout = timeout.get() / 1000;
-        let command = match resume.map(|session| (session, self.attach_revision)) {
-            Some((_, None)) => {
-                self.awaits_session_reply = true;
-                let query = Query::Sessions { after: None, limit: 1 };
-                let op = Op::Read { query, level: ReadLevel::Linearizable };
-                return self.submit_inner(
-                    RequestPurpose::FetchRevision,
-                    op,
-                    self.now.after(INNER_REQUEST_TIMEOUT),
-                    out,
-                );
-            }
-            Some((session, Some(attach_revision))) => SessionCommand::Attach {
-                session,
-                secret,
-                timeout,
-                max_attached_at: attach_revision,
-            },
-            None => SessionCommand::Open { secret, timeout, stores_results: true },
-        };
-        self.awaits_session_reply = true;
-        let deadline = self.now.after(INNER_REQUEST_TIMEOUT);
-        let op = Op::Write(Command::Session(command));
-        self.submit_inner(RequestPurpose::OpenSession(self.now), op, deadline, out);
-    }
-
-    /// Sends a keepalive.
-    fn send_keepalive(&mut self, out: &mut Vec<Action<Op, Response>>) {
-        if let SessionState::Open(SessionInfo { attachment, .. }, _) = self.state {
-            self.awaits_session_reply = true;
-            let query = Query::Session(attachment);
-            let op = Op::Read { query, level: ReadLevel::Linearizable };
-            self.submit_inner(
-                RequestPurpose::Keepalive(self.now),
-                op,
-                self.now.after(INNER_REQUEST_TIMEOUT),
-                out,
-            );
         }
     }
 
@@ -598,15 +441,4 @@ impl Session {
             SessionState::Opening | SessionState::Ended(_) => None,
         }
     }
-}
-
-/// Empty command. It replaces a write that must not be executed, and keeps the number of the write,
-/// because the numbers of a session's writes must be consecutive.
-fn noop_command() -> Command {
-    Command::Txn(Txn::default())
-}
-
-/// Creates the answer to a request whose session has ended.
-pub(super) fn session_ended_result(reason: SessionError) -> RequestResult<Response> {
-    RequestResult::Done { revision: Revision::ZERO, response: Response::Session(Err(reason)) }
 }

@@ -1,35 +1,18 @@
-//! Operators' requests: membership changes and leadership transfers.
-//!
-//! ```no_run
-//! use std::time::Duration;
-//! use zabkeeper_runtime_mio::admin::Admin;
-//!
-//! let mut admin = Admin::new(vec!["10.0.0.1:5003".into()], Duration::from_secs(10));
-//! let members = admin.members()?;
-//! println!("{} voters", members.voters().count());
-//! # Ok::<(), zabkeeper_runtime_mio::admin::AdminError>(())
-//! ```
+//! Finds the leader of an ensemble, and sends it operators' requests.
 
-pub(crate) mod connectivity;
-mod intent;
-pub(crate) mod transport;
-
-pub use intent::{ChangeIntent, check_retry, explain_refusal, plan_change};
-pub(crate) use transport::{describe_cause, query_status};
-
-use connectivity::probe;
+use super::connectivity::probe;
+use super::error::AdminError;
+use super::transport::{
+    NODE_TIMEOUT, RETRY_PAUSE, UNKNOWN_REQUEST_ERROR, query_status, send_operator_request,
+};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use std::{fmt, io, thread};
-use transport::{NODE_TIMEOUT, RETRY_PAUSE, UNKNOWN_REQUEST_ERROR, send_operator_request};
+use std::{io, thread};
 use zabkeeper_core::api::{DiagnosticTarget, OperatorRequest, Refusal, RequestResult, Response};
 use zabkeeper_core::types::{ClusterId, NodeId};
 use zabkeeper_core::zab::{Addresses, AdminRequest, Membership, RoleStatus, Status};
-
-#[doc(hidden)]
-pub use crate::v0_1::aliases::admin_client::*;
 
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -62,33 +45,6 @@ impl Endpoint {
         is_other_cluster(self.cluster, status)
     }
 }
-
-/// The reason why an operator's request failed.
-#[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-pub enum AdminError {
-    /// No leader answered in time. The text says what the nodes answered.
-    NoLeader(String),
-    /// The request changed nothing, for example because the leader refused it. The text gives the
-    /// reason.
-    Refused(String),
-    /// The request was sent, but not answered in time. It may have been executed.
-    Unknown(String),
-}
-
-impl fmt::Display for AdminError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoLeader(why) => write!(f, "no leader answered: {why}"),
-            Self::Refused(why) => write!(f, "{why}"),
-            Self::Unknown(why) => {
-                write!(f, "no answer to the request, which may have been executed: {why}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for AdminError {}
 
 impl AdminClient {
     /// Prepares requests to the ensemble that serves clients at `endpoints`. Each request fails if
@@ -148,8 +104,8 @@ impl AdminClient {
         addresses: Addresses,
     ) -> Result<(), AdminError> {
         match self.probe_at_leader(DiagnosticTarget::Ports(node, addresses))? {
-            Some(why) => {
-                Err(AdminError::Refused(format!("{why}; check the address and the firewalls")))
+            Some(reason) => {
+                Err(AdminError::Refused(format!("{reason}; check the address and the firewalls")))
             }
             None => Ok(()),
         }
@@ -176,17 +132,17 @@ impl AdminClient {
             }
             match send_while_busy(address, &operator_request, deadline) {
                 Ok(RequestResult::Done { .. }) => Ok(Some(true)),
-                Ok(RequestResult::Invalid(why)) if why == UNKNOWN_REQUEST_ERROR => {
+                Ok(RequestResult::Invalid(reason)) if reason == UNKNOWN_REQUEST_ERROR => {
                     Err(AdminError::Refused(format!(
                         "{} leads and runs an older release: start the new release there",
                         status.node
                     )))
                 }
-                Ok(RequestResult::Invalid(why)) => Err(AdminError::Refused(why)),
+                Ok(RequestResult::Invalid(reason)) => Err(AdminError::Refused(reason)),
                 Ok(RequestResult::Refused(Refusal::Busy)) if !was_unanswered.get() => {
-                    let why =
+                    let reason =
                         "the leader has not finished testing the new addresses: allow more time";
-                    Err(AdminError::Refused(why.to_owned()))
+                    Err(AdminError::Refused(reason.to_owned()))
                 }
                 // Try again in all other cases, because requests can be repeated safely.
                 Ok(RequestResult::Refused(_)) => Ok(None),
@@ -197,7 +153,7 @@ impl AdminClient {
             }
         });
         result.map_err(|error| match error {
-            AdminError::NoLeader(why) if was_unanswered.get() => AdminError::Unknown(why),
+            AdminError::NoLeader(reason) if was_unanswered.get() => AdminError::Unknown(reason),
             error => error,
         })
     }
@@ -209,12 +165,12 @@ impl AdminClient {
         action: impl Fn(&str, Status) -> Result<Option<T>, AdminError>,
     ) -> Result<T, AdminError> {
         let deadline = Instant::now() + self.timeout;
-        let mut outcomes: BTreeMap<String, String> = BTreeMap::new();
+        let mut findings: BTreeMap<String, String> = BTreeMap::new();
         loop {
             for endpoint in self.endpoints.clone() {
                 let remaining = deadline.saturating_duration_since(Instant::now());
                 let address = endpoint.address.as_str();
-                let outcome =
+                let finding =
                     match query_status(address, remaining.min(NODE_TIMEOUT).max(RETRY_PAUSE)) {
                         Ok(status)
                             if endpoint.is_foreign(&status)
@@ -224,28 +180,29 @@ impl AdminClient {
                         }
                         Ok(status) => {
                             self.learn_endpoints(&status);
-                            let outcome = describe_role(address, &status);
+                            let finding = describe_role(address, &status);
                             if status.role == (RoleStatus::Leading { established: true }) {
                                 self.verify_same_cluster(address, &status)?;
                                 if let Some(result) = action(address, status)? {
                                     return Ok(result);
                                 }
                             }
-                            outcome
+                            finding
                         }
                         // The last attempts have little time, so an earlier result says more.
-                        Err(_) if remaining < NODE_TIMEOUT && outcomes.contains_key(address) => {
+                        Err(_) if remaining < NODE_TIMEOUT && findings.contains_key(address) => {
                             continue;
                         }
-                        Err(why) => format!("{address} does not answer ({why})"),
+                        Err(reason) => format!("{address} does not answer ({reason})"),
                     };
-                outcomes.insert(endpoint.address, outcome);
+                findings.insert(endpoint.address, finding);
             }
             if Instant::now() >= deadline {
-                let outcomes: Vec<String> = outcomes.into_values().collect();
-                return Err(AdminError::NoLeader(match outcomes.is_empty() {
-                    true => "there are no endpoints".to_owned(),
-                    false => outcomes.join("; "),
+                let findings: Vec<String> = findings.into_values().collect();
+                return Err(AdminError::NoLeader(if findings.is_empty() {
+                    "there are no endpoints".to_owned()
+                } else {
+                    findings.join("; ")
                 }));
             }
             thread::sleep(RETRY_PAUSE);
@@ -256,29 +213,17 @@ impl AdminClient {
     /// change the wrong one. Otherwise, accepts only nodes of the ensemble of `leader` from now on.
     fn verify_same_cluster(&mut self, leader: &str, status: &Status) -> Result<(), AdminError> {
         let Some(leader_cluster) = status.membership.cluster() else { return Ok(()) };
-        let others = self.endpoints.iter().filter(|it| it.cluster.is_none());
-        let others: Vec<_> = others.map(|it| &it.address).filter(|it| *it != leader).collect();
-        let foreign = thread::scope(|scope| {
-            let query_cluster =
-                |address: &String| query_status(address, NODE_TIMEOUT).ok()?.membership.cluster();
-            let threads: Vec<_> = others
-                .iter()
-                .map(|address| (address, scope.spawn(move || query_cluster(address))))
-                .collect();
-            let clusters = threads
-                .into_iter()
-                .map(|(address, thread)| (address, thread.join().ok().flatten()));
-            // Join all threads before the search, which may stop early. If a thread panics and is
-            // not joined, the scope panics, too.
-            let clusters: Vec<_> = clusters.collect();
-            clusters.into_iter().find(|(_, cluster)| cluster.is_some_and(|it| it != leader_cluster))
-        });
-        if let Some((other, _)) = foreign {
+        let unverified =
+            self.endpoints.iter().filter(|it| it.cluster.is_none() && it.address != leader);
+        let addresses: Vec<_> = unverified.map(|it| it.address.as_str()).collect();
+        if let Some(other) = find_foreign_node(&addresses, leader_cluster) {
             return Err(AdminError::Refused(format!(
                 "{leader} and {other} belong to different ensembles: name only the nodes of one"
             )));
         }
-        self.endpoints.iter_mut().for_each(|it| it.cluster = Some(leader_cluster));
+        for endpoint in &mut self.endpoints {
+            endpoint.cluster = Some(leader_cluster);
+        }
         self.cluster = Some(leader_cluster);
         Ok(())
     }
@@ -298,6 +243,25 @@ impl AdminClient {
             known.rotate_right(1);
         }
     }
+}
+
+/// Queries all addresses at the same time. Returns the first whose node belongs to another
+/// ensemble.
+fn find_foreign_node<'a>(addresses: &[&'a str], cluster: ClusterId) -> Option<&'a str> {
+    let is_foreign = |address| {
+        query_status(address, NODE_TIMEOUT)
+            .is_ok_and(|status| is_other_cluster(Some(cluster), &status))
+    };
+    thread::scope(|scope| {
+        let threads: Vec<_> = addresses
+            .iter()
+            .map(|address| scope.spawn(move || is_foreign(address).then_some(*address)))
+            .collect();
+        // Join all threads. If a thread panics and is not joined, the scope panics, too.
+        let foreign: Vec<_> =
+            threads.into_iter().filter_map(|it| it.join().ok().flatten()).collect();
+        foreign.first().copied()
+    })
 }
 
 /// What a node knows about the leader, for the error after a request has found none.
@@ -335,16 +299,19 @@ fn send_while_busy(
 /// member is the queried node. Retries for up to `timeout`, because the node may still be starting.
 pub fn identify(address: &str, timeout: Duration) -> Result<Arc<Membership>, AdminError> {
     let deadline = Instant::now() + timeout.min(MAX_TIMEOUT);
-    let mut response =
-        send_operator_request(address, OperatorRequest::Identify, NODE_TIMEOUT.min(timeout));
-    while response.is_err() && Instant::now() < deadline {
-        thread::sleep(RETRY_PAUSE);
-        response =
+    let result = loop {
+        let result =
             send_operator_request(address, OperatorRequest::Identify, NODE_TIMEOUT.min(timeout));
-    }
-    match response {
+        if result.is_ok() || Instant::now() >= deadline {
+            break result;
+        }
+        thread::sleep(RETRY_PAUSE);
+    };
+    match result {
         Ok(RequestResult::Done { response: Response::Status(status), .. }) => Ok(status.membership),
-        Ok(RequestResult::Invalid(why)) => Err(AdminError::Refused(format!("{address}: {why}"))),
+        Ok(RequestResult::Invalid(reason)) => {
+            Err(AdminError::Refused(format!("{address}: {reason}")))
+        }
         Ok(_) => Err(AdminError::Refused(format!("{address} does not wait to be added"))),
         Err(error) => Err(AdminError::Refused(format!(
             "{address} does not answer ({error}): start the new node there with Join or --join"

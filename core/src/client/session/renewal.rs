@@ -1,0 +1,132 @@
+//! Opens or attaches a session, and renews its lease with keepalives.
+
+use super::{
+    INNER_REQUEST_TIMEOUT, RETRY_DELAY, RequestPurpose, Session, SessionConfig, SessionState,
+};
+use crate::api::{
+    Command, Op, Query, RequestResult, Response, SessionCommand, SessionError, SessionInfo,
+};
+use crate::client::types::Action;
+use crate::types::{Instant, Micros, ReadLevel};
+use alloc::vec::Vec;
+
+impl Session {
+    /// True if the client needs a session, because it has writes or must attach an existing
+    /// session.
+    pub(super) fn needs_session(&self) -> bool {
+        !self.writes.is_empty() || self.config.resume.is_some()
+    }
+
+    /// `None` if the session is open or not needed, or if an attempt is in progress.
+    pub(super) fn next_open_attempt_at(&self) -> Option<Instant> {
+        let should_open = self.state == SessionState::Opening
+            && !self.awaits_session_reply
+            && self.needs_session();
+        should_open.then_some(self.next_attempt_at)
+    }
+
+    /// Opens or attaches the session, if it is needed and not open yet.
+    pub(super) fn maybe_open(&mut self, out: &mut Vec<Action<Op, Response>>) {
+        if self.next_open_attempt_at().is_none_or(|at| at > self.now) {
+            return;
+        }
+        let SessionConfig { timeout, secret, resume } = self.config;
+        let timeout = timeout.get() / 1000;
+        let command = match resume.map(|session| (session, self.attach_revision)) {
+            Some((_, None)) => {
+                self.awaits_session_reply = true;
+                let query = Query::Sessions { after: None, limit: 1 };
+                let op = Op::Read { query, level: ReadLevel::Linearizable };
+                return self.submit_inner(
+                    RequestPurpose::FetchRevision,
+                    op,
+                    self.now.after(INNER_REQUEST_TIMEOUT),
+                    out,
+                );
+            }
+            Some((session, Some(attach_revision))) => SessionCommand::Attach {
+                session,
+                secret,
+                timeout,
+                max_attached_at: attach_revision,
+            },
+            None => SessionCommand::Open { secret, timeout, stores_results: true },
+        };
+        self.awaits_session_reply = true;
+        let deadline = self.now.after(INNER_REQUEST_TIMEOUT);
+        let op = Op::Write(Command::Session(command));
+        self.submit_inner(RequestPurpose::OpenSession(self.now), op, deadline, out);
+    }
+
+    /// Time of the next keepalive. `None` if the session is not open, or if a request about the
+    /// session is in progress.
+    ///
+    /// An idle client that has lost its connection sends the keepalive early. So it soon notices if
+    /// the session has ended because the ensemble was set up again.
+    pub(super) fn next_keepalive_at(&self) -> Option<Instant> {
+        let is_open = matches!(self.state, SessionState::Open(..));
+        let interval = Micros::new(self.config.timeout.get() / 3);
+        let regular_at = self.lease_start.after(interval);
+        let is_disconnected = !self.client.has_active_conn() && self.client.pending_count() == 0;
+        let next_at = if is_disconnected { regular_at.min(self.reconnect_at) } else { regular_at };
+        (is_open && !self.awaits_session_reply).then(|| next_at.max(self.next_attempt_at))
+    }
+
+    pub(super) fn send_keepalive(&mut self, out: &mut Vec<Action<Op, Response>>) {
+        if let SessionState::Open(SessionInfo { attachment, .. }, _) = self.state {
+            self.awaits_session_reply = true;
+            let query = Query::Session(attachment);
+            let op = Op::Read { query, level: ReadLevel::Linearizable };
+            self.submit_inner(
+                RequestPurpose::Keepalive(self.now),
+                op,
+                self.now.after(INNER_REQUEST_TIMEOUT),
+                out,
+            );
+        }
+    }
+
+    /// Handles the result of a keepalive, or of a request to open or attach the session.
+    pub(super) fn on_renewal_result(
+        &mut self,
+        sent_at: Instant,
+        result: RequestResult<Response>,
+        out: &mut Vec<Action<Op, Response>>,
+    ) {
+        self.awaits_session_reply = false;
+        match result {
+            // The session has already ended, so this response does not matter.
+            _ if matches!(self.state, SessionState::Ended(_)) => {}
+            // The session was attached again, perhaps by an earlier copy of this request
+            // whose response was lost. So the client tries again with a newer revision.
+            RequestResult::Done {
+                response: Response::Session(Err(SessionError::Moved)), ..
+            } if self.state == SessionState::Opening => {
+                self.attach_revision = None;
+            }
+            RequestResult::Done { response: Response::Session(Ok(info)), .. } => {
+                if self.state == SessionState::Opening {
+                    self.next_sequence = self.next_sequence.max(info.last + 1);
+                    self.renumber(info.last);
+                }
+                self.lease_start = sent_at.max(self.lease_start);
+                let two_thirds = Micros::new(self.config.timeout.get() / 3 * 2);
+                self.client.adaptive_timeout.max_deadline = self.lease_start.after(two_thirds);
+                self.state = SessionState::Open(info, sent_at);
+                self.last_open_refusal = None;
+            }
+            // An error that this release does not recognize is decoded as `Answered`. Such
+            // an error does not prove that the session has ended.
+            RequestResult::Done {
+                response: Response::Session(Err(SessionError::Answered)),
+                ..
+            } => {
+                self.next_attempt_at = self.now.after(RETRY_DELAY);
+            }
+            RequestResult::Done { response: Response::Session(Err(reason)), .. } => {
+                self.on_session_lost(reason, out)
+            }
+            _ => self.next_attempt_at = self.now.after(RETRY_DELAY),
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! What the replies of all nodes say about their ensemble.
+
+use super::reports::{NodeReport, absent_members, is_same_ensemble, newest_status};
+use std::collections::{BTreeMap, BTreeSet};
+use zabkeeper_core::types::{Digest, Incarnation, NodeId, Txid};
+use zabkeeper_core::zab::{HealthIssue, RoleStatus, Status};
+
+/// The result of querying all nodes of an ensemble.
+#[derive(Clone, Debug)]
+pub struct ClusterStatus {
+    pub(super) reports: Vec<NodeReport>,
+    pub(super) missing_members: Vec<NodeId>,
+    pub(super) releases: BTreeMap<Incarnation, String>,
+}
+
+impl ClusterStatus {
+    pub(super) fn from_reports(all_reports: Vec<NodeReport>) -> Self {
+        // A node may have replied at two addresses, so keep only its first reply.
+        let mut seen_nodes = BTreeSet::new();
+        let mut reports = Vec::new();
+        for report in all_reports {
+            let is_new = match &report.said {
+                Ok(status) => seen_nodes.insert((status.node, status.incarnation)),
+                Err(_) => true,
+            };
+            if is_new {
+                reports.push(report);
+            }
+        }
+        reports.sort_by_key(|report| {
+            let node = report.said.as_ref().map(|status| status.node).ok();
+            (node.is_none(), node, report.addr.clone())
+        });
+        let missing = absent_members(&reports).into_iter().map(|(node, _)| node).collect();
+        Self { reports, missing_members: missing, releases: BTreeMap::new() }
+    }
+
+    /// The status of each node that replied.
+    pub fn statuses(&self) -> impl Iterator<Item = &Status> {
+        self.reports.iter().filter_map(|report| report.said.as_ref().ok())
+    }
+
+    /// The member with this client address, according to the newest known membership.
+    pub fn node_at(&self, addr: &str) -> Option<NodeId> {
+        let mut members = newest_status(&self.reports)?.membership.members().iter();
+        members.find(|(_, member)| member.client_addr() == addr).map(|(node, _)| *node)
+    }
+
+    /// The established leader of the newest epoch.
+    pub fn leader(&self) -> Option<&Status> {
+        self.statuses()
+            .filter(|status| status.role == RoleStatus::Leading { established: true })
+            .max_by_key(|status| status.current)
+    }
+
+    /// The reason why no leader was found.
+    pub fn no_leader_reason(&self) -> &'static str {
+        if self.statuses().next().is_none() {
+            return "no node replied; if other nodes are running, name one with --endpoints";
+        }
+        if self.lost_data_warning().is_some() {
+            return "some nodes have lost their data: start those that still have it; if too few \
+                    are left, see `zabkeeper recover --help`";
+        }
+        if self.statuses().any(|status| status.role.is_serving()) {
+            return "a node leads, but its client port cannot be reached from here";
+        }
+        let mut issues = self.statuses().flat_map(|status| &status.obstacles);
+        if issues.any(|it| matches!(it, HealthIssue::Forming { .. })) {
+            "the ensemble has not formed yet; the first time, all its nodes must be present: \
+             start those that are missing, or correct their addresses"
+        } else {
+            "no node leads with a majority behind it; start the nodes that are down"
+        }
+    }
+
+    /// The number of log entries that a node lacks. `None` if no leader was found, or if the node
+    /// is not one of the leader's followers.
+    pub fn lag(&self, status: &Status) -> Option<u64> {
+        let leader = self.leader().filter(|leader| is_same_ensemble(leader, status))?;
+        if leader.node == status.node {
+            return Some(0);
+        }
+        let mut followers = leader.followers.iter();
+        followers.find(|follower| follower.node == status.node).map(|follower| follower.lag)
+    }
+
+    /// True if a node's state equals that of all other nodes that have applied the same entries.
+    /// `None` if there are no such nodes.
+    pub fn has_matching_digest(&self, status: &Status) -> Option<bool> {
+        let mut digests: BTreeMap<Txid, Vec<Digest>> = BTreeMap::new();
+        for other in self.statuses().filter(|other| is_same_ensemble(other, status)) {
+            digests.entry(other.applied).or_default().push(other.digest);
+        }
+        let same_position = digests.get(&status.applied)?;
+        (same_position.len() > 1)
+            .then(|| same_position.iter().all(|digest| *digest == status.digest))
+    }
+
+    /// All nodes that were queried, sorted by id. Nodes that did not reply come last.
+    pub fn reports(&self) -> &[NodeReport] {
+        &self.reports
+    }
+
+    /// Members that did not reply and whose address is unknown.
+    pub fn missing_members(&self) -> &[NodeId] {
+        &self.missing_members
+    }
+}
