@@ -17,7 +17,7 @@ pub struct Completion {
 }
 
 impl Completion {
-    /// Creates a result, for example in a mock of [`Operations`].
+    /// Creates a result, for example in a mock of [`Operations`](crate::Operations).
     pub const fn new(revision: Revision, response: Response) -> Self {
         Self { revision, response }
     }
@@ -36,7 +36,7 @@ pub struct Written {
     pub stat: Stat,
 }
 
-/// The result of a successful [`Operations::delete_all`].
+/// The result of a successful [`Operations::delete_all`](crate::Operations::delete_all).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Deleted {
     /// The result of the last write, which deleted the key itself.

@@ -210,7 +210,7 @@ impl Client {
     }
 
     /// Reports the current value of a key and of all keys below it, and then each change. The
-    /// watch keeps trying while no node can be reached: see [`Watch::trouble`].
+    /// watch keeps trying while no node can be reached: see [`Watch::failure`].
     pub fn watch(&self, key: &str) -> Result<Watch, Error> {
         Watch::start(self.options.clone(), Path::parse(key)?, &self.cache)
     }

@@ -89,7 +89,7 @@ impl Watch {
 
     /// The reason why the watch cannot report anything: no node can be reached, or no node accepts
     /// the watch. The watch keeps trying. `None` if the watch works.
-    pub fn trouble(&self) -> Option<Error> {
+    pub fn failure(&self) -> Option<Error> {
         self.stream.failure().map(Error::from)
     }
 

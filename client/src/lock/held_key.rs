@@ -68,8 +68,11 @@ impl HeldKey {
         let mut client = start_session_client(&options, cache)?;
         loop {
             let blocked = match try_create(&mut client, path, &value) {
-                Ok(token) => return Self::start(client, &options, path, token, cache).map(Some),
-                Err(blocked) => blocked,
+                Ok(CreateResult::Created(token)) => {
+                    return Self::start(client, &options, path, token, cache).map(Some);
+                }
+                Ok(CreateResult::Exists(holder)) => BlockReason::Held(holder),
+                Err(error) => BlockReason::Failed(error),
             };
             let max_wait = match &blocked {
                 BlockReason::Failed(error) if is_permanent(error) => return Err(error.clone()),
@@ -262,22 +265,26 @@ impl Drop for HeldKey {
     }
 }
 
-/// Creates the key unless it exists. Returns the revision of its creation.
+enum CreateResult {
+    Created(Revision),
+    Exists(KeyValue),
+}
+
 fn try_create(
     client: &mut SharedClient,
     path: &Path,
     value: &Payload,
-) -> Result<Revision, BlockReason> {
+) -> Result<CreateResult, ClientError> {
     loop {
-        let read = client.get(path, ReadLevel::Linearizable).map_err(BlockReason::Failed)?;
+        let read = client.get(path, ReadLevel::Linearizable)?;
         if let Some(holder) = read.answer {
-            return Err(BlockReason::Held(holder));
+            return Ok(CreateResult::Exists(holder));
         }
         match client.create_with_mode(path, value.clone(), CreateMode::Ephemeral) {
-            Ok(written) => return Ok(written.revision),
+            Ok(written) => return Ok(CreateResult::Created(written.revision)),
             // Another client has just acquired the lock. The next read returns that client's value.
             Err(ClientError::Rejected(RejectReason::Exists)) => {}
-            Err(error) => return Err(BlockReason::Failed(error)),
+            Err(error) => return Err(error),
         }
     }
 }

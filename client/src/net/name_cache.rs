@@ -1,6 +1,6 @@
 //! The addresses of other nodes, for the event loop of a node, which must not wait for a lookup.
 //!
-//! If the last answer for a name is older than [`CACHE_TTL`], the next use of the name starts
+//! If the last answer for a name is older than `CACHE_TTL`, the next use of the name starts
 //! another lookup. Nodes need addresses only for elections and new connections, so a stable
 //! ensemble causes no lookups.
 

@@ -4,6 +4,7 @@ use super::results::{Asked, Completed, Done};
 use crate::async_client::{AsyncClient, Reply};
 use crate::client::Client;
 use crate::error::ClientError;
+use crate::kv;
 use crate::lock::Lock;
 use crate::operations::typed_op::{self, TypedOp};
 use crate::results::Written;
@@ -47,6 +48,14 @@ impl Client {
 
     pub fn collect(&mut self) -> Result<Option<Completed>, ClientError> {
         Ok(self.receive()?.map(|(request_id, result)| (request_id, result.map(Done::from))))
+    }
+}
+
+#[doc(hidden)]
+impl kv::Watch {
+    #[deprecated = "renamed to `failure`"]
+    pub fn trouble(&self) -> Option<kv::Error> {
+        self.failure()
     }
 }
 

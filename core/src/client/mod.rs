@@ -2,8 +2,9 @@
 //!
 //! - On one connection, requests are sent in the order of their submission, and answered in the
 //!   same order. There is no guarantee about the order of requests on different connections.
-//! - A write that was sent and not answered ends as [`RequestResult::Unknown`]. The client does not
-//!   send it again, because it could then take effect twice.
+//! - A write that was sent and not answered ends as
+//!   [`Unknown`](crate::api::RequestResult::Unknown). The client does not send it again, because it
+//!   could then take effect twice.
 //! - Commands that can safely be repeated, such as the end of a session, are retried at other
 //!   endpoints until their deadline. The same applies to reads, unsent writes and refused requests.
 //! - After a refusal, the client opens a new connection even if it has a single endpoint, because

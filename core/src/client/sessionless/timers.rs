@@ -7,7 +7,8 @@ use crate::client::types::Action;
 use crate::types::{ConnId, Instant, Micros, Operation, RequestId};
 use alloc::vec::Vec;
 
-/// Maximum number of times that [`Config::attempt_timeout`] is doubled for a request.
+/// Maximum number of times that [`attempt_timeout`](crate::client::Config::attempt_timeout) is
+/// doubled for a request.
 const MAX_TIMEOUT_DOUBLINGS: usize = 6;
 
 impl<O: Operation> Client<O> {

@@ -188,7 +188,7 @@ fn resume_watch(ensemble: NodeEnsemble) -> (Vec<WatchEvent>, Option<Position>) {
     let conn = ConnId::new(1);
     watcher.on_connected(ms(0), conn, ensemble, &mut out, &mut events);
     let watch_reply = Response::Changes(WatchReport { changes: vec![], status: WatchStatus::Live });
-    for answer in [watch_reply, Response::KeyValue(None)] {
+    for response in [watch_reply, Response::KeyValue(None)] {
         let event = Event::Received { conn, result: done_result(5, response) };
         watcher.handle(ms(1), event, &mut out, &mut events);
     }
