@@ -1,6 +1,6 @@
 //! A table of connections by id, with constant lookup time. Ids are never reused.
 
-use super::ConnId;
+use crate::types::ids::ConnId;
 use alloc::vec::Vec;
 
 /// The number of low bits of a connection id that hold the connection's index in the table. The

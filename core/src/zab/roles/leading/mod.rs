@@ -9,7 +9,6 @@ mod log_reader;
 mod progress;
 pub(crate) mod read_index;
 mod snapshot_sender;
-mod transfer_state;
 
 pub(crate) use discovery::Discovering;
 pub(crate) use leader::Leading;

@@ -15,7 +15,6 @@ use super::forward_queue::ForwardQueue;
 use super::progress::Progress;
 use super::read_index::ReadIndexQueue;
 use super::snapshot_sender::SnapshotSender;
-use super::transfer_state::LeaderTransfer;
 use crate::types::{ConnId, Epoch, Instant, Micros, NodeId, Txid};
 use crate::zab::context::{Context, Transition};
 use crate::zab::error::{CloseReason, PeerFault};
@@ -26,6 +25,7 @@ use crate::zab::state::{IdentifiedPeer, NodeState, RetentionHold};
 use crate::zab::status::FollowerStatus;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use transfer::state::LeaderTransfer;
 
 /// The role of a leader whose epoch a quorum has promised.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

@@ -1,8 +1,6 @@
 //! Leadership transfers with several nodes.
 
-mod net;
-
-use net::{LATENCY_MICROS, SECOND, TestNetwork, n};
+use crate::network::{LATENCY_MICROS, SECOND, TestNetwork, n};
 use zabkeeper_core::types::{Instant, NodeId, RequestId};
 use zabkeeper_core::zab::{Event, Note, Submission};
 

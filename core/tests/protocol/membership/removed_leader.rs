@@ -1,8 +1,8 @@
 //! A leader gives up its leadership while disks are slow, and its application proposes commands all
 //! the time.
 
-use super::net::{SECOND, n};
 use super::{TestCluster, remove_step};
+use crate::network::{SECOND, n};
 use zabkeeper_core::zab::{AdminRequest, ChangeStep, Event, Note, TargetRole};
 
 /// Lets the leader propose a command every 100 ms, as it does while keys expire, until `is_done`

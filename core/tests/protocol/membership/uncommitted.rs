@@ -1,7 +1,7 @@
 //! A majority elects a leader although one of its nodes has an uncommitted membership entry.
 
-use super::net::{ConnectFault, LATENCY_MICROS, SECOND, n};
 use super::{TestCluster, add_step, addresses, remove_step};
+use crate::network::{ConnectFault, LATENCY_MICROS, SECOND, n};
 use zabkeeper_core::types::Incarnation;
 use zabkeeper_core::zab::{
     Addresses, AdminRequest, ChangeStep, Event, MemberKind, Note, TargetRole,

@@ -1,5 +1,4 @@
 //! Nodes of one ensemble, on a network with configurable faults.
-#![allow(dead_code, reason = "no test program needs all of it")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

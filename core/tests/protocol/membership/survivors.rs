@@ -1,8 +1,8 @@
 //! Interrupts random membership changes, and lets a random set of nodes survive. Whenever the disks
 //! of the survivors allow a leader, one must be established, and all surviving members must serve.
 
-use super::net::{ConnectFault, SECOND, TestNetwork, n};
 use super::{TestCluster, addresses};
+use crate::network::{ConnectFault, SECOND, TestNetwork, n};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use zabkeeper_core::types::{ChangeId, Incarnation, NodeId, Rng};

@@ -4,13 +4,15 @@
 //!
 //! Promises and histories are checked as usual, so a bad choice of the successor is harmless.
 
+pub(super) mod state;
+
 use super::{FollowerConn, Leading};
 use crate::types::{ConnId, Micros, NodeId, Version};
 use crate::zab::context::{Context, Transition};
 use crate::zab::message::Message;
 use crate::zab::note::{LeaveReason, Note};
-use crate::zab::roles::leading::transfer_state::LeaderTransfer;
 use alloc::vec::Vec;
+use state::LeaderTransfer;
 
 /// The first protocol version that contains the message LEADER-TRANSFER.
 const MIN_TRANSFER_VERSION: Version = Version::new(2);

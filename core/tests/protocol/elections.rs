@@ -1,9 +1,7 @@
 //! Elections with several nodes and a faulty network: forged and replayed votes, broken
 //! connections, and failing candidates.
 
-mod net;
-
-use net::{ConnectFault, Packet, SECOND, TestNetwork, n, t};
+use crate::network::{ConnectFault, Packet, SECOND, TestNetwork, n, t};
 use zabkeeper_core::types::{Epoch, Round};
 use zabkeeper_core::zab::{
     Candidate, Event, LeaveReason, Message, Note, PeerState, ReplayStamp, Vote,

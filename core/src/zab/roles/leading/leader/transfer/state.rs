@@ -4,21 +4,21 @@ use crate::types::{ConnId, Instant, NodeId};
 
 /// A leadership transfer in progress.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct LeaderTransfer {
+pub(crate) struct LeaderTransfer {
     /// The requested successor; `None` if any follower will do.
-    pub(super) target: Option<NodeId>,
+    pub(crate) target: Option<NodeId>,
     /// Until this time, a successor is chosen only if all followers are up to date.
-    pub(super) wait_for_all_until: Instant,
+    pub(crate) wait_for_all_until: Instant,
     /// The deadline of the transfer. If no successor has taken over by then, this node continues to
     /// lead if it is a voter, and steps down otherwise.
-    pub(super) deadline: Instant,
+    pub(crate) deadline: Instant,
     /// The follower that was asked to take over, with its connection.
-    pub(super) successor: Option<(ConnId, NodeId)>,
+    pub(crate) successor: Option<(ConnId, NodeId)>,
 }
 
 impl LeaderTransfer {
     #[cfg(feature = "explore")]
-    pub(super) fn rebase(&mut self, rebase: crate::zab::testing::rebase::Rebase) {
+    pub(crate) fn rebase(&mut self, rebase: crate::zab::testing::rebase::Rebase) {
         rebase.shift_instant(&mut self.wait_for_all_until);
         rebase.shift_instant(&mut self.deadline);
     }

@@ -2,8 +2,6 @@
 //! while its node leads, and the core reports a change before it answers any read that shows this
 //! change.
 
-mod keepalive_rejoin;
-
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use zabkeeper_core::replica::application::Application;

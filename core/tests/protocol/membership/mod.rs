@@ -1,12 +1,10 @@
 //! Membership changes with several nodes.
 
-#[path = "../net/mod.rs"]
-mod net;
 mod removed_leader;
 mod survivors;
 mod uncommitted;
 
-use net::{LATENCY_MICROS, Packet, SECOND, TestNetwork, initial_history, n};
+use crate::network::{LATENCY_MICROS, Packet, SECOND, TestNetwork, initial_history, n};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use zabkeeper_core::types::{
