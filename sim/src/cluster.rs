@@ -1,6 +1,7 @@
 //! An ensemble for unit tests, in virtual time.
 
 use crate::model::event::WorldEvent;
+use crate::model::queue::FAR_FUTURE_MICROS;
 use crate::plan::Plan;
 use crate::plan::op::{OpKind, PlannedOp};
 use crate::plan::options::SimOptions;
@@ -129,7 +130,7 @@ pub enum Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Refused(why) => write!(f, "refused, certainly not done: {why:?}"),
+            Self::Refused(error) => write!(f, "refused, certainly not done: {error:?}"),
             Self::Unknown => write!(f, "no answer: perhaps done, perhaps not"),
             Self::Rejected(error) => write!(f, "{error}"),
             Self::Session(error) => write!(f, "{error}"),
@@ -142,9 +143,6 @@ impl std::error::Error for Failure {}
 /// Id of the client [`Via::Any`]. The id of a client that connects only to one node is the number
 /// of that node.
 const ANY_NODE_CLIENT_ID: u32 = 0;
-
-/// Time later than the end of any test, in microseconds.
-const FAR_FUTURE_MICROS: u64 = u64::MAX / 4;
 
 impl Cluster {
     /// Starts an ensemble of `nodes` voters on a fast network without random faults. The same seed
@@ -185,12 +183,12 @@ impl Cluster {
         self.world.now = end;
     }
 
-    /// Advances virtual time until `done` holds, but at most by `limit`. Returns whether `done`
-    /// holds at the end.
-    pub fn run_until(&mut self, limit: Duration, done: impl Fn(&Self) -> bool) -> bool {
+    /// Advances virtual time until `is_done` holds, but at most by `limit`. Returns whether
+    /// `is_done` holds at the end.
+    pub fn run_until(&mut self, limit: Duration, is_done: impl Fn(&Self) -> bool) -> bool {
         let end = self.world.now + to_micros(limit);
-        self.run_while(end, |cluster| !done(cluster));
-        done(self)
+        self.run_while(end, |cluster| !is_done(cluster));
+        is_done(self)
     }
 
     /// Advances virtual time until a majority follows an established leader, but at most by
@@ -280,8 +278,8 @@ impl Cluster {
     /// ```
     pub fn run_txn(&mut self, via: impl Into<Via>, txn: Txn) -> Result<TxnResult, Failure> {
         let call = self.begin_write(via, Command::Txn(txn));
-        match self.wait_for_answer(call)? {
-            Response::Txn(done) => Ok(done),
+        match self.wait_for_response(call)? {
+            Response::Txn(txn_result) => Ok(txn_result),
             _ => Err(Failure::Unknown),
         }
     }
@@ -310,9 +308,12 @@ impl Cluster {
     /// `None` if the key does not exist. For pages, values or whole subtrees, see
     /// [`Cluster::query`].
     pub fn list(&mut self, via: impl Into<Via>, key: &str) -> Result<Option<Vec<String>>, Failure> {
-        let (via, mut names, mut after) = (via.into(), Vec::new(), None);
+        let via = via.into();
+        let mut names = Vec::new();
+        let mut after = None;
         loop {
-            let (limit, path) = (u32::MAX, parse_path(key));
+            let limit = u32::MAX;
+            let path = parse_path(key);
             let query = Query::List { path, recursive: false, after, limit, with_values: false };
             let Response::List(Some(page)) = self.query(via, query, ReadLevel::Linearizable)?
             else {
@@ -334,7 +335,7 @@ impl Cluster {
         level: ReadLevel,
     ) -> Result<Response, Failure> {
         let call = self.begin_read(via, query, level);
-        self.wait_for_answer(call)
+        self.wait_for_response(call)
     }
 
     /// Starts creating a key. Does not wait for the result.
@@ -390,15 +391,15 @@ impl Cluster {
     pub fn outcome(&self, call: CallId) -> Option<Result<Revision, Failure>> {
         let (_, result) = self.world.history.calls[call.0].outcome.as_ref()?;
         Some(match result {
-            RequestResult::Done { response: Response::Session(Err(why)), .. } => {
-                Err(Failure::Session(*why))
+            RequestResult::Done { response: Response::Session(Err(error)), .. } => {
+                Err(Failure::Session(*error))
             }
-            RequestResult::Done { revision, response: answer } => match answer.command_error() {
-                Some(why) => Err(Failure::Rejected(why.into())),
+            RequestResult::Done { revision, response } => match response.command_error() {
+                Some(error) => Err(Failure::Rejected(error.into())),
                 None => Ok(*revision),
             },
-            RequestResult::Refused(why) => Err(Failure::Refused((*why).into())),
-            RequestResult::Invalid(why) => panic!("the request makes no sense: {why}"),
+            RequestResult::Refused(error) => Err(Failure::Refused((*error).into())),
+            RequestResult::Invalid(error) => panic!("the request makes no sense: {error}"),
             RequestResult::Unknown => Err(Failure::Unknown),
         })
     }
@@ -472,7 +473,8 @@ impl Cluster {
             Via::Node(node) => panic!("there is no node {node}"),
             Via::Any => (ANY_NODE_CLIENT_ID, 1),
         };
-        let (at, timeout) = (self.world.now, self.timeout);
+        let at = self.world.now;
+        let timeout = self.timeout;
         let op = PlannedOp { at, client, node, kind, key: 0, size: 0, timeout };
         let call = self.world.history.add_custom(op, query, command);
         self.world.queue.push(at, WorldEvent::StartCalls(vec![call]));
@@ -484,10 +486,10 @@ impl Cluster {
         self.outcome(call).unwrap_or(Err(Failure::Unknown))
     }
 
-    fn wait_for_answer(&mut self, call: CallId) -> Result<Response, Failure> {
+    fn wait_for_response(&mut self, call: CallId) -> Result<Response, Failure> {
         self.wait_for_outcome(call)?;
         match &self.world.history.calls[call.0].outcome {
-            Some((_, RequestResult::Done { response: answer, .. })) => Ok(answer.clone()),
+            Some((_, RequestResult::Done { response, .. })) => Ok(response.clone()),
             _ => Err(Failure::Unknown),
         }
     }
@@ -534,6 +536,6 @@ fn to_micros(duration: Duration) -> u64 {
 fn parse_path(key: &str) -> Path {
     match Path::parse(key) {
         Ok(path) => path,
-        Err(why) => panic!("{key:?} is not a key: {why}"),
+        Err(error) => panic!("{key:?} is not a key: {error}"),
     }
 }

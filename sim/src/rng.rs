@@ -15,7 +15,7 @@ pub(crate) enum RngStream {
     Faults,
     /// Requests from clients.
     Workload,
-    /// Fate of each message, such as its delay or loss.
+    /// Delay and loss of each message.
     Network,
     /// Duration of each flush, and the data that survives a crash.
     Disk,

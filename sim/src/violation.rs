@@ -36,3 +36,11 @@ macro_rules! ensure {
     };
 }
 pub(crate) use ensure;
+
+/// Returns a [`Violation`] from the current function.
+macro_rules! fail {
+    ($invariant:expr, $($detail:tt)*) => {
+        return Err($crate::violation::Violation::new($invariant, format!($($detail)*)))
+    };
+}
+pub(crate) use fail;

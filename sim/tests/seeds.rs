@@ -41,7 +41,8 @@ fn the_same_seed_gives_the_same_run() {
     catch_panics();
     for seed in [3, 14, 159, 2653] {
         let plan = Plan::generate(seed);
-        let (first, second) = (run(&plan, false), run(&plan, true));
+        let first = run(&plan, false);
+        let second = run(&plan, true);
         assert_eq!(first.hash, second.hash, "seed {seed}");
         assert_eq!(first.steps, second.steps, "seed {seed}");
     }
@@ -56,8 +57,8 @@ fn trace_hashes_match_recorded_hashes() {
         std::fs::write(&file, text).expect("the file can be written");
     }
     let text = std::fs::read_to_string(&file).expect("the file can be read");
-    if let Err(why) = hashes::verify(&text, JOBS) {
-        panic!("{why}. If runs are meant to change, set UPDATE=1 and run this test again");
+    if let Err(error) = hashes::verify(&text, JOBS) {
+        panic!("{error}. If runs are meant to change, set UPDATE=1 and run this test again");
     }
 }
 

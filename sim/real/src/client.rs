@@ -161,11 +161,12 @@ impl<'a> WorkloadClient<'a> {
         match event {
             SocketEvent::Connected(conn, stream) => {
                 let (protocol, op) = ClientConnection::start_handshake(HANDSHAKE_ID);
-                let handshake = (HANDSHAKE_ID, op, HANDSHAKE_TIMEOUT);
-                self.conns
-                    .entry(conn)
-                    .or_insert(Conn { stream, protocol })
-                    .write_request(handshake);
+
+                self.conns.entry(conn).or_insert(Conn { stream, protocol }).write_request(
+                    HANDSHAKE_ID,
+                    op,
+                    HANDSHAKE_TIMEOUT,
+                );
             }
             SocketEvent::ConnectFailed(conn) => self.handle(Event::ConnectFailed(conn)),
             SocketEvent::Reply(conn, id, result) => {
@@ -199,9 +200,10 @@ impl<'a> WorkloadClient<'a> {
     fn on_conn_lost(&mut self, conn: ConnId) {
         let Some(Conn { stream, protocol }) = self.conns.remove(&conn) else { return };
         let _ = stream.shutdown(Shutdown::Both);
-        self.handle(match protocol.is_open() {
-            true => Event::Closed(conn),
-            false => Event::ConnectFailed(conn),
+        self.handle(if protocol.is_open() {
+            Event::Closed(conn)
+        } else {
+            Event::ConnectFailed(conn)
         });
     }
 
@@ -212,8 +214,8 @@ impl<'a> WorkloadClient<'a> {
         for action in actions {
             match action {
                 Action::Connect { conn, endpoint } => {
-                    let (addr, event_sender) =
-                        (self.endpoints[endpoint], self.event_sender.clone());
+                    let addr = self.endpoints[endpoint];
+                    let event_sender = self.event_sender.clone();
                     thread::spawn(move || connect_and_read(conn, addr, &event_sender));
                 }
                 Action::Send { conn, id, op, timeout } => self.send(conn, id, op, timeout),
@@ -232,7 +234,7 @@ impl<'a> WorkloadClient<'a> {
     fn send(&mut self, conn: ConnId, id: RequestId, op: Op, timeout: Micros) {
         if let Some(conn) = self.conns.get_mut(&conn) {
             conn.protocol.register_request(id.get(), &op);
-            conn.write_request((id.get(), op, timeout));
+            conn.write_request(id.get(), op, timeout);
         }
     }
 
@@ -242,7 +244,7 @@ impl<'a> WorkloadClient<'a> {
 }
 
 impl Conn {
-    fn write_request(&mut self, (id, op, timeout): (u64, Op, Micros)) {
+    fn write_request(&mut self, id: u64, op: Op, timeout: Micros) {
         let mut bytes = Vec::new();
         let timeout_ms = (timeout.get() / 1000) as u32;
         encode_request(&ClientRequest { id, timeout_ms, op }, &mut bytes);

@@ -67,7 +67,7 @@ impl Ensemble {
             network,
         };
         for node in 0..NODE_COUNT {
-            fs::create_dir_all(ensemble.disk_dir(node)).map_err(|e| e.to_string())?;
+            fs::create_dir_all(ensemble.disk_dir(node)).map_err(|error| error.to_string())?;
         }
         ensemble.mount_small_disk();
         Ok(ensemble)
@@ -187,13 +187,12 @@ impl Ensemble {
         let config = self.dir.join(format!("n{}.json", node + 1));
         fs::write(&config, self.config(node).to_string())?;
         let log = File::options().append(true).create(true).open(self.log_path(node))?;
-        let mut command = match node == RLIMITED_NODE && self.has_prlimit {
-            true => {
-                let mut command = Command::new("prlimit");
-                command.args(PRLIMIT_ARGS).arg(&self.binary);
-                command
-            }
-            false => Command::new(&self.binary),
+        let mut command = if node == RLIMITED_NODE && self.has_prlimit {
+            let mut command = Command::new("prlimit");
+            command.args(PRLIMIT_ARGS).arg(&self.binary);
+            command
+        } else {
+            Command::new(&self.binary)
         };
         if let Some(slow_disks) = &self.slow_disks {
             slow_disks.configure_command(node, &mut command);
@@ -235,7 +234,7 @@ impl Ensemble {
     fn signal(&self, node: usize, name: &str) -> bool {
         let Some(child) = &self.nodes[node] else { return false };
         let pid = child.id().to_string();
-        Command::new("kill").args(["-s", name, &pid]).status().is_ok_and(|s| s.success())
+        Command::new("kill").args(["-s", name, &pid]).status().is_ok_and(|status| status.success())
     }
 
     /// True if the node has a process, even if that process is paused.
@@ -392,9 +391,10 @@ fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let target = to.join(entry.file_name());
-        match entry.file_type()?.is_dir() {
-            true => copy_dir(&entry.path(), &target)?,
-            false => drop(fs::copy(entry.path(), target)?),
+        if entry.file_type()?.is_dir() {
+            copy_dir(&entry.path(), &target)?;
+        } else {
+            fs::copy(entry.path(), target)?;
         }
     }
     Ok(())

@@ -7,7 +7,7 @@
 //! resources.
 //!
 //! Meanwhile, clients send requests through the production client, and a [`HistoryChecker`]
-//! examines the replies. After each storm of faults, clients must be served again within a time
+//! examines the replies. After each fault phase, clients must be served again within a time
 //! limit. At the end, all nodes must have the same state.
 //!
 //! Unlike the simulator, this crate uses real time, threads and sockets. The seed
@@ -26,7 +26,7 @@ mod tcp;
 mod udp;
 
 pub use history::{HistoryChecker, RequestCounts, RequestKind, WorkloadRequest};
-pub use resource_usage::{ProcessUsage, ResourceUsage, UsageSample};
+pub use resource_usage::{Outage, ProcessUsage, ResourceUsage, UsageSample};
 pub use slow_links::{measure_catch_up, measure_large_write};
 
 use client::WorkloadClient;
@@ -40,7 +40,7 @@ use std::time::{Duration, Instant, SystemTime};
 use std::{fmt, thread};
 use zabkeeper_core::types::Rng;
 
-/// Maximum duration of a storm, which is a period with many faults. In short runs, a storm lasts at
+/// Maximum duration of a fault phase. In short runs, a phase lasts at
 /// most a third of the time for faults.
 const MAX_FAULT_PHASE_DURATION: Duration = Duration::from_secs(8);
 
@@ -75,7 +75,7 @@ pub struct Report {
     /// Number of faults of each kind.
     pub faults: BTreeMap<String, u64>,
     pub counts: RequestCounts,
-    /// Longest time from the end of a storm until clients were served again.
+    /// Longest time from the end of a fault phase until clients were served again.
     pub max_recovery_time: Duration,
     /// Resources that the daemons used, and periods in which no client was served.
     pub resource_usage: ResourceUsage,
@@ -133,31 +133,25 @@ pub fn run(args: &Args, checker: Box<dyn HistoryChecker>) -> Result<Report, Stri
     std::fs::create_dir_all(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
     let rng = Rng::new(seed);
     let history = History::new(start, checker);
-    let (verdict, nemesis_results) = {
-        let mut ensemble = Ensemble::new(&binary, &dir, &rng.split(1))?;
-        let endpoints = ensemble.endpoints();
-        let mut nemesis = Nemesis::new(&mut ensemble, &history, &rng.split(2), args.trace);
-        let client_rng = rng.split(3);
-        let new_client = |index| WorkloadClient::new(index, &history, &endpoints, &client_rng);
-        let verdict = run_under_faults(args, &mut nemesis, new_client).and_then(|()| {
-            let keys = history.used_keys();
-            new_client(args.clients).read_all(&keys, 10_000_000);
-            nemesis.wait_for_agreement()?;
-            nemesis.sample_final_usage();
-            history.check_linearizable()
-        });
-        (
-            verdict,
-            (
-                nemesis.fault_counts,
-                nemesis.fault_log,
-                nemesis.max_recovery_time,
-                nemesis.resource_usage,
-            ),
-        )
-    };
-    let (faults, fault_log, max_recovery_time, resource_usage) = nemesis_results;
-    let (elapsed, counts) = (start.elapsed(), history.counts());
+
+    let mut ensemble = Ensemble::new(&binary, &dir, &rng.split(1))?;
+    let endpoints = ensemble.endpoints();
+    let mut nemesis = Nemesis::new(&mut ensemble, &history, &rng.split(2), args.trace);
+    let client_rng = rng.split(3);
+    let new_client = |index| WorkloadClient::new(index, &history, &endpoints, &client_rng);
+    let verdict = run_under_faults(args, &mut nemesis, new_client).and_then(|()| {
+        let keys = history.used_keys();
+        new_client(args.clients).read_all(&keys, 10_000_000);
+        nemesis.wait_for_agreement()?;
+        nemesis.sample_final_usage();
+        history.check_linearizable()
+    });
+    let Nemesis { fault_counts: faults, fault_log, max_recovery_time, resource_usage, .. } =
+        { nemesis };
+    // The daemons must have ended before their directory is removed.
+    drop(ensemble);
+    let elapsed = start.elapsed();
+    let counts = history.counts();
     let artifacts_dir = if verdict.is_ok() {
         let _ = std::fs::remove_dir_all(&dir);
         None
@@ -177,7 +171,7 @@ pub fn run(args: &Args, checker: Box<dyn HistoryChecker>) -> Result<Report, Stri
     })
 }
 
-/// Runs storms of faults while clients send requests.
+/// Runs fault phases while clients send requests.
 fn run_under_faults<'a>(
     args: &Args,
     nemesis: &mut Nemesis<'_>,
@@ -203,8 +197,10 @@ fn run_under_faults<'a>(
             if remaining.is_zero() || verdict.is_err() {
                 break;
             }
-            if args.canary && phase < 2 {
-                verdict = nemesis.save_or_restore_disks(phase == 1);
+            match phase {
+                0 if args.canary => verdict = nemesis.save_disks(),
+                1 if args.canary => verdict = nemesis.restore_disks(),
+                _ => {}
             }
             verdict = verdict.and_then(|()| nemesis.run_fault_phase(remaining.min(phase_duration)));
         }

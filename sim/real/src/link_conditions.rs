@@ -28,7 +28,7 @@ pub(crate) struct LinkConditions {
     pub(crate) cut_count: u64,
 }
 
-const HEALTHY_LINK: LinkConditions = LinkConditions {
+pub(crate) const HEALTHY_LINK: LinkConditions = LinkConditions {
     is_open: true,
     loss_ppm: 0,
     duplicate_ppm: 0,

@@ -6,8 +6,8 @@ use std::{fmt, fs};
 
 /// Number of recent faults that the report lists for the longest period without replies.
 const RECENT_FAULT_COUNT: usize = 8;
-/// Minimum number of storms in the second third of a run, and also in the last third. If there are
-/// fewer, the memory usage in these two periods is not compared.
+/// Minimum number of fault phases in the second third of a run, and also in the last third. If
+/// there are fewer, the memory usage in these two periods is not compared.
 const MIN_SAMPLES_PER_THIRD: usize = 5;
 
 /// Resources that a daemon uses.
@@ -59,12 +59,21 @@ impl Outage {
     }
 }
 
+/// Conditions under which a quorum can serve clients.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct ServingQuorum {
+    /// Hash of the process ids and the link conditions.
+    pub(crate) fingerprint: u64,
+    /// Delay that is added to each flush on the slowest disk.
+    pub(crate) flush_delay: Duration,
+}
+
 /// Measurements of a run.
 #[derive(Clone, Debug, Default)]
 pub struct ResourceUsage {
     /// Resource usage at the start, about once a minute, and at the end.
     pub samples: Vec<UsageSample>,
-    /// Mean memory usage of the nodes in KiB, recorded after each storm.
+    /// Mean memory usage of the nodes in KiB, recorded after each fault phase.
     mean_rss_samples: Vec<(Duration, u64)>,
     /// Longest period without replies while no disk was slowed down. During this period, a quorum
     /// was running and connected, and no node or link changed.
@@ -73,7 +82,8 @@ pub struct ResourceUsage {
     /// was running and connected, and no node or link changed. Slow disks prolong such periods,
     /// because an election needs several flushes.
     pub longest_slow_disk_outage: Outage,
-    stable_quorum: Option<((u64, Duration), Instant)>,
+    /// The current quorum, and the time since which it has been unchanged and has answered nothing.
+    stable_quorum: Option<(ServingQuorum, Instant)>,
     answered: u64,
 }
 
@@ -91,12 +101,10 @@ impl ResourceUsage {
     }
 
     /// Updates the longest periods without replies. `quorum` is `None` if no quorum can serve
-    /// clients. Otherwise, it contains a hash of the process ids and the link conditions, and the
-    /// delay added to each flush on the slowest disk. `answered` is the number of requests answered
-    /// since the start of the run.
+    /// clients. `answered` is the number of requests answered since the start of the run.
     pub(crate) fn track_outage(
         &mut self,
-        quorum: Option<(u64, Duration)>,
+        quorum: Option<ServingQuorum>,
         answered: u64,
         fault_log: &[String],
     ) {
@@ -109,12 +117,13 @@ impl ResourceUsage {
                     || fault_log.iter().rev().take(RECENT_FAULT_COUNT).rev().cloned().collect();
                 let outage = Outage {
                     duration: now - since,
-                    flush_delay: state.1,
+                    flush_delay: state.flush_delay,
                     recent_faults: Vec::new(),
                 };
-                let longest = match outage.flush_delay.is_zero() {
-                    true => &mut self.longest_outage,
-                    false => &mut self.longest_slow_disk_outage,
+                let longest = if outage.flush_delay.is_zero() {
+                    &mut self.longest_outage
+                } else {
+                    &mut self.longest_slow_disk_outage
                 };
                 if outage.excess_duration() > longest.excess_duration() {
                     *longest = Outage { recent_faults: recent_faults(), ..outage };
@@ -127,11 +136,12 @@ impl ResourceUsage {
 
     /// Returns the mean memory usage of a node in KiB, in the second and in the last third of the
     /// run. The first third is ignored, because a node uses less memory shortly after its start.
-    /// Returns `None` if there were too few storms.
+    /// Returns `None` if there were too few fault phases.
     fn mean_rss_by_third(&self) -> Option<(u64, u64)> {
         let end = self.mean_rss_samples.last()?.0;
         let mean = |third: u32| {
-            let (from, to) = (end * third / 3, end * (third + 1) / 3);
+            let from = end * third / 3;
+            let to = end * (third + 1) / 3;
             let within = self.mean_rss_samples.iter().filter(|(at, _)| (from..=to).contains(at));
             let values: Vec<u64> = within.map(|(_, rss_kib)| *rss_kib).collect();
             (values.len() >= MIN_SAMPLES_PER_THIRD)
@@ -252,7 +262,8 @@ mod tests {
     fn outages_with_slow_disks_are_tracked_separately() {
         let mut resources = ResourceUsage::default();
         let fault_log = ["kill n1".to_string()];
-        for (quorum, pause) in [((1, Duration::ZERO), 2), ((1, Duration::from_micros(1)), 30)] {
+        for (flush_delay, pause) in [(Duration::ZERO, 2), (Duration::from_micros(1), 30)] {
+            let quorum = ServingQuorum { fingerprint: 1, flush_delay };
             resources.track_outage(Some(quorum), 0, &fault_log);
             std::thread::sleep(Duration::from_millis(pause));
             resources.track_outage(Some(quorum), 0, &fault_log);

@@ -19,15 +19,17 @@ pub(crate) struct SlowDisks {
 impl SlowDisks {
     /// Compiles the library in `dir`. If this fails, prints the reason and returns `None`.
     pub(crate) fn new(dir: &Path) -> Option<Self> {
-        let (source, library) = (dir.join("slow_disk.c"), dir.join("slow_disk.so"));
+        let source = dir.join("slow_disk.c");
+        let library = dir.join("slow_disk.so");
         let compile = || {
             fs::write(&source, PRELOAD_LIBRARY_SOURCE).map_err(|error| error.to_string())?;
             let mut cc = Command::new("cc");
             cc.args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).arg(&source).arg("-ldl");
             let output = cc.output().map_err(|error| format!("cc cannot be run ({error})"))?;
-            match output.status.success() {
-                true => Ok(()),
-                false => Err(String::from_utf8_lossy(&output.stderr).trim().to_string()),
+            if output.status.success() {
+                Ok(())
+            } else {
+                Err(String::from_utf8_lossy(&output.stderr).trim().to_string())
             }
         };
         match compile() {

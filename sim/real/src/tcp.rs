@@ -41,7 +41,9 @@ impl TcpProxy {
     }
 
     fn accept_loop(&self, network: &Arc<NetworkConditions>, rng: Rng) {
-        let (to, node_addr, is_peer_port) = (self.node, self.node_addr, self.is_peer_port);
+        let to = self.node;
+        let node_addr = self.node_addr;
+        let is_peer_port = self.is_peer_port;
         let mut count = 0;
         while !network.is_stopped() {
             let Ok((stream, _)) = self.listener.accept() else {
@@ -49,7 +51,8 @@ impl TcpProxy {
                 continue;
             };
             count += 1;
-            let (network, rng) = (Arc::clone(network), rng.split(count));
+            let network = Arc::clone(network);
+            let rng = rng.split(count);
             // If `proxy_connection` fails, it drops both connections, so that the caller and the
             // node notice the failure.
             thread::spawn(move || {
@@ -80,9 +83,10 @@ fn proxy_connection(
     stream.set_nonblocking(false)?;
     stream.set_nodelay(true)?;
     let mut handshake = Vec::new();
-    let from = match is_peer_port {
-        true => read_peer_handshake(&mut stream, &mut handshake)?,
-        false => CLIENTS_INDEX,
+    let from = if is_peer_port {
+        read_peer_handshake(&mut stream, &mut handshake)?
+    } else {
+        CLIENTS_INDEX
     };
     let has_ended = Arc::new(AtomicBool::new(false));
     let direction = |from: usize, to: usize| StreamDirection {
@@ -92,14 +96,16 @@ fn proxy_connection(
         network: Arc::clone(network),
         has_ended: Arc::clone(&has_ended),
     };
-    let (forward, backward) = (direction(from, to), direction(to, from));
+    let forward = direction(from, to);
+    let backward = direction(to, from);
     if !forward.wait_for_link(0) {
         return Ok(());
     }
     let mut node = TcpStream::connect_timeout(&node_addr, HANDSHAKE_TIMEOUT)?;
     node.set_nodelay(true)?;
     node.write_all(&handshake)?;
-    let (from_node, to_initiator) = (node.try_clone()?, stream.try_clone()?);
+    let from_node = node.try_clone()?;
+    let to_initiator = stream.try_clone()?;
     let rng_back = rng.split(1);
     thread::spawn(move || backward.run(from_node, to_initiator, rng_back));
     forward.run(stream, node, rng.split(0));

@@ -34,8 +34,10 @@ pub(crate) fn start_proxy(
     let (queue_sender, queue_receiver) = channel();
     for to in 0..NODE_COUNT {
         public_sockets[to].set_read_timeout(Some(POLL_INTERVAL))?;
-        let (public_sockets, network) = (Arc::clone(&public_sockets), Arc::clone(network));
-        let (rng, queue_sender) = (Arc::clone(&rng), queue_sender.clone());
+        let public_sockets = Arc::clone(&public_sockets);
+        let network = Arc::clone(network);
+        let rng = Arc::clone(&rng);
+        let queue_sender = queue_sender.clone();
         thread::spawn(move || {
             receive_loop(&public_sockets[to], to, &private_addrs, &network, &rng, &queue_sender);
         });

@@ -12,7 +12,8 @@ fn env_number(name: &str, default: u64) -> u64 {
 #[test]
 fn a_late_node_catches_up_over_a_slow_and_unreliable_link() {
     let binary = daemon_of_this_build();
-    let (state, rate) = (env_number("STATE", 160_000), env_number("RATE", 40_000));
+    let state = env_number("STATE", 160_000);
+    let rate = env_number("RATE", 40_000);
     let cut_interval = Duration::from_secs(env_number("CUT", 1));
     let took = measure_catch_up(&binary, state, rate, cut_interval).expect("it gets there");
     let transfer_time = Duration::from_secs_f64(state as f64 / rate as f64);
@@ -25,7 +26,8 @@ fn a_late_node_catches_up_over_a_slow_and_unreliable_link() {
 #[test]
 fn a_large_value_on_slow_links_causes_no_election() {
     let binary = daemon_of_this_build();
-    let (bytes, rate) = (env_number("VALUE", 1 << 20), env_number("LINK", 250_000));
+    let bytes = env_number("VALUE", 1 << 20);
+    let rate = env_number("LINK", 250_000);
     let (took, epochs) = measure_large_write(&binary, bytes, rate).expect("it is written");
     println!("{bytes} bytes at {rate} a second: {took:.1?}, {epochs} changes of the leader");
     assert_eq!(epochs, 0);

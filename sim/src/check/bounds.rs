@@ -46,7 +46,7 @@ pub struct QueueLimits {
     /// Maximum size in bytes of the messages in transit on a connection to a peer, except for
     /// forwarded client requests.
     pub peer_bytes: u64,
-    /// Maximum number of bytes that a process may receive, apply and send in one turn.
+    /// Maximum number of bytes that a process may receive, apply and send in one loop iteration.
     pub iteration_bytes: u64,
 }
 
@@ -67,9 +67,9 @@ impl QueueLimits {
             journal_bytes: log + limits.pending_bytes as u64 + 2 * window,
             staged_bytes: 2 * parts,
             peer_bytes: 2 * window + parts,
-            // In one turn, a process may handle its input, a part of a checkpoint, and the entries
-            // that it applies. For each peer, it may also handle all unacknowledged entries and
-            // snapshot parts.
+            // In one loop iteration, a process may handle its input, a part of a checkpoint, and
+            // the entries that it applies. For each peer, it may also handle all unacknowledged
+            // entries and snapshot parts.
             iteration_bytes: u64::from(options.nodes) * (window + parts)
                 + limits.checkpoint_part as u64 * max_value_bytes
                 + 3 * window,
@@ -77,17 +77,30 @@ impl QueueLimits {
     }
 }
 
-/// Name, current size and limit of each queue of a node.
-pub fn queue_sizes(
-    host: &Host,
-    status: &Status,
-    limits: &QueueLimits,
-) -> [(&'static str, u64, u64); 3] {
+/// Current size of a queue, and its limit.
+#[derive(Clone, Copy, Debug)]
+#[allow(missing_docs, reason = "the names describe the fields")]
+pub struct QueueSize {
+    pub name: &'static str,
+    pub bytes: u64,
+    pub limit: u64,
+}
+
+/// Sizes of the queues of a node.
+pub fn queue_sizes(host: &Host, status: &Status, limits: &QueueLimits) -> [QueueSize; 3] {
     let disk = &host.disk;
     [
-        ("log bytes", status.log_bytes as u64, limits.log_bytes),
-        ("bytes for the journal", disk.queue(DiskFile::Journal).bytes(), limits.journal_bytes),
-        ("bytes staged", disk.unflushed_stage_bytes(), limits.staged_bytes),
+        QueueSize { name: "log bytes", bytes: status.log_bytes as u64, limit: limits.log_bytes },
+        QueueSize {
+            name: "bytes for the journal",
+            bytes: disk.queue(DiskFile::Journal).bytes(),
+            limit: limits.journal_bytes,
+        },
+        QueueSize {
+            name: "bytes staged",
+            bytes: disk.unflushed_stage_bytes(),
+            limit: limits.staged_bytes,
+        },
     ]
 }
 
@@ -144,6 +157,11 @@ impl ActionRates {
 /// many datagrams arrive.
 const MAX_ANSWERS_PER_RESEND: u64 = 32;
 
+/// Actions per second that elections may cause beyond those that timers cause.
+const RATE_SLACK: u64 = 50;
+
+const MAX_HALTS_PER_SECOND: u64 = 5;
+
 /// True if the plan contains forged or repeated messages.
 pub fn has_forged_messages(plan: &Plan) -> bool {
     let injects_messages = |planned: &PlannedFault| {
@@ -161,10 +179,11 @@ pub fn has_forged_messages(plan: &Plan) -> bool {
 /// core's timeouts.
 pub fn max_per_second(action: RateLimitedAction, options: &SimOptions, has_forgeries: bool) -> u64 {
     let per_second = |interval: u64| 1_000_000 / interval.max(1) + 1;
-    let (timeouts, peers) = (&options.timeouts, u64::from(options.nodes) - 1);
+    let timeouts = &options.timeouts;
+    let peers = u64::from(options.nodes) - 1;
     // Number of additional actions that elections may cause. If an epoch can hold only a few
     // entries, it soon ends, so elections are frequent.
-    let extra = if options.limits.counter_max < 1_000 { 100 } else { 50 };
+    let extra = if options.limits.counter_max < 1_000 { 2 * RATE_SLACK } else { RATE_SLACK };
     match action {
         // A node sends each peer three kinds of datagrams: its own votes at up to twice the resend
         // rate, one answer in each resend interval, and the votes of new elections.
@@ -176,9 +195,9 @@ pub fn max_per_second(action: RateLimitedAction, options: &SimOptions, has_forge
         RateLimitedAction::Datagram => {
             peers * ((3 + MAX_ANSWERS_PER_RESEND) * per_second(timeouts.resend_min) + extra)
         }
-        RateLimitedAction::Dial => per_second(timeouts.redial) + 50,
+        RateLimitedAction::Dial => per_second(timeouts.redial) + RATE_SLACK,
         RateLimitedAction::Election => per_second(timeouts.finalize) + extra,
-        RateLimitedAction::Halt => 5,
+        RateLimitedAction::Halt => MAX_HALTS_PER_SECOND,
     }
 }
 

@@ -8,16 +8,16 @@
 //! A second checker, which does not use revisions, is in [`super::linearizability`].
 
 use super::global_log::{GlobalLog, without_session_seq};
-use super::sessions::is_same_answer;
+use super::sessions::is_same_response;
 use crate::clients::history::{CallHistory, ClientCall};
 use crate::plan::op::OpKind;
-use crate::violation::{CheckResult, ensure};
+use crate::violation::{CheckResult, ensure, fail};
 use zabkeeper_core::api::{Command, RequestResult, Response};
 use zabkeeper_core::types::Revision;
 use zabkeeper_core::zab::EntryBody;
 
 /// Checks a node's answer to a call.
-pub fn check_answer(
+pub fn check_response(
     call: &ClientCall,
     result: &RequestResult<Response>,
     log: &GlobalLog,
@@ -25,7 +25,7 @@ pub fn check_answer(
     match result {
         RequestResult::Done {
             revision,
-            response: answer @ (Response::Written(_) | Response::Txn(_)),
+            response: response @ (Response::Written(_) | Response::Txn(_)),
         } => {
             let committed = log.entry_at_revision(*revision).and_then(|entry| match &entry.body {
                 EntryBody::Command(bytes) => Command::decode(bytes).ok(),
@@ -39,18 +39,18 @@ pub fn check_answer(
                 call.op
             );
             ensure!(
-                log.answer(*revision).is_some_and(|first| is_same_answer(first, answer)),
+                log.response(*revision).is_some_and(|first| is_same_response(first, response)),
                 "AnsweredIsCommitted (26)",
-                "{:?} at {revision} led to {:?}, the client is told {answer:?}",
+                "{:?} at {revision} led to {:?}, the client is told {response:?}",
                 call.op,
-                log.answer(*revision)
+                log.response(*revision)
             );
         }
         // A write that the session refused must not have taken effect.
         RequestResult::Done { response: Response::Session(Err(_)), .. } => {
             check_not_committed(call, log)?
         }
-        RequestResult::Done { revision: applied, response: answer } => {
+        RequestResult::Done { revision: applied, response } => {
             ensure!(
                 *applied == Revision::ZERO || log.entry_at_revision(*applied).is_some(),
                 "NoUncommittedRead (22)",
@@ -58,16 +58,16 @@ pub fn check_answer(
                 call.op
             );
             ensure!(
-                log.is_correct_answer(&call.query, *applied, answer),
+                log.is_correct_response(&call.query, *applied, response),
                 "NoUncommittedRead (22)",
-                "{:?} at {applied} is not what the client of {:?} is told: {answer:?}",
+                "{:?} at {applied} is not what the client of {:?} is told: {response:?}",
                 call.query,
                 call.op
             );
         }
         RequestResult::Refused(_) => check_not_committed(call, log)?,
-        RequestResult::Invalid(why) => {
-            ensure!(false, "requests make sense", "{:?} is invalid: {why}", call.op)
+        RequestResult::Invalid(error) => {
+            fail!("requests make sense", "{:?} is invalid: {error}", call.op)
         }
         RequestResult::Unknown => {}
     }
@@ -141,8 +141,8 @@ pub fn check_ended_by_deadline(call: &ClientCall) -> CheckResult {
 }
 
 /// Checks at the end of a run that no refused request took effect.
-pub fn check_refused_calls(clients: &CallHistory, log: &GlobalLog) -> CheckResult {
-    for call in clients.calls.iter().filter(|call| !call.from_old_ensemble) {
+pub fn check_refused_calls(history: &CallHistory, log: &GlobalLog) -> CheckResult {
+    for call in history.calls.iter().filter(|call| !call.from_old_ensemble) {
         let is_refusal = |result: &RequestResult<Response>| {
             matches!(
                 result,
@@ -160,8 +160,8 @@ pub fn check_refused_calls(clients: &CallHistory, log: &GlobalLog) -> CheckResul
 fn check_not_committed(call: &ClientCall, log: &GlobalLog) -> CheckResult {
     // Skip deletions, and calls with key 0. Another call may have the same command, so it would be
     // unclear which of the two was committed.
-    let unique = call.op.kind != OpKind::Delete && call.op.key > 0;
-    if let (Some(command), true) = (&call.command, unique) {
+    let is_unique = call.op.kind != OpKind::Delete && call.op.key > 0;
+    if is_unique && let Some(command) = &call.command {
         let committed_as = log.txid_of_command(command);
         ensure!(
             committed_as.is_none(),

@@ -32,26 +32,8 @@ impl DurabilityChecker {
                 self.check_ack(host, *epoch, *end, "NEW-LEADER-ACK", log)
             }
             Message::EpochAck(ack) => check_epoch_ack(host, to, ack),
-            Message::LeaderInfo { epoch, .. } => {
-                let durable = host.disk.journal_state.promise;
-                ensure!(
-                    durable.is_some_and(|p| p.epoch == *epoch && p.leader == host.id),
-                    "DurableBeforeAck (14)",
-                    "{} offers {epoch} but its disk holds the promise {durable:?}",
-                    host.id
-                );
-                Ok(())
-            }
-            Message::Pong { epoch, .. } => {
-                let promised = host.issued_journal.promise.map_or(Epoch::ZERO, |p| p.epoch);
-                ensure!(
-                    promised == *epoch,
-                    "NoOldAck (16)",
-                    "{} answers a heartbeat of {epoch} after it promised {promised}",
-                    host.id
-                );
-                Ok(())
-            }
+            Message::LeaderInfo { epoch, .. } => check_offer_durable(host, *epoch),
+            Message::Pong { epoch, .. } => check_pong(host, *epoch),
             Message::LogEntriesAck { upto } => {
                 let last_durable = host.disk.journal_state.log.last().txid;
                 ensure!(
@@ -132,9 +114,13 @@ impl DurabilityChecker {
             host.id,
             journal.log.last().txid
         );
-        let last_ack = self.last_acks.entry(host.id).or_insert((epoch, Position::ZERO));
-        if let Some(at) = at.filter(|at| (epoch, at.txid) > (last_ack.0, last_ack.1.txid)) {
-            *last_ack = (epoch, at);
+        let (last_epoch, last_at) =
+            self.last_acks.entry(host.id).or_insert((epoch, Position::ZERO));
+        if let Some(at) = at
+            && (epoch, at.txid) > (*last_epoch, last_at.txid)
+        {
+            *last_epoch = epoch;
+            *last_at = at;
         }
         Ok(())
     }
@@ -170,7 +156,8 @@ fn check_epoch_ack(host: &Host, to: NodeId, ack: &EpochAck) -> CheckResult {
     let journal = &host.disk.journal_state;
     let promise = journal.promise;
     ensure!(
-        !ack.counted || promise.is_some_and(|p| p.epoch == ack.epoch && p.leader == to),
+        !ack.counted
+            || promise.is_some_and(|promise| promise.epoch == ack.epoch && promise.leader == to),
         "DurableBeforeAck (14)",
         "{} promises {} to {to} but its disk holds the promise {promise:?}",
         host.id,
@@ -214,6 +201,28 @@ pub fn check_vote_durable(host: &Host, vote: &Vote) -> CheckResult {
         vote.candidate.epoch,
         journal.log.last().txid,
         journal.current
+    );
+    Ok(())
+}
+
+fn check_offer_durable(host: &Host, epoch: Epoch) -> CheckResult {
+    let durable = host.disk.journal_state.promise;
+    ensure!(
+        durable.is_some_and(|promise| promise.epoch == epoch && promise.leader == host.id),
+        "DurableBeforeAck (14)",
+        "{} offers {epoch} but its disk holds the promise {durable:?}",
+        host.id
+    );
+    Ok(())
+}
+
+fn check_pong(host: &Host, epoch: Epoch) -> CheckResult {
+    let promised = host.issued_journal.promise.map_or(Epoch::ZERO, |promise| promise.epoch);
+    ensure!(
+        promised == epoch,
+        "NoOldAck (16)",
+        "{} answers a heartbeat of {epoch} after it promised {promised}",
+        host.id
     );
     Ok(())
 }

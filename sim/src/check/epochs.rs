@@ -4,7 +4,7 @@
 use super::global_log::GlobalLog;
 use super::quorum::{active_memberships, has_history, is_quorum};
 use crate::model::host::{Host, host_index};
-use crate::violation::{CheckResult, ensure};
+use crate::violation::{CheckResult, ensure, fail};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -19,17 +19,29 @@ pub struct EpochChecker {
     established_leaders: BTreeMap<Epoch, (NodeId, Position)>,
     acting_leaders: BTreeMap<Epoch, NodeId>,
     promises: BTreeMap<(NodeId, Epoch), NodeId>,
-    durable_epochs: BTreeMap<NodeId, (Epoch, Epoch)>,
+    durable_epochs: BTreeMap<NodeId, DurableEpochs>,
     /// The history of each follower, as reported to a node that claims an epoch: the follower's
     /// current epoch and its last txid. The outer key contains the claiming node and the claimed
     /// epoch.
     reported_histories: BTreeMap<(NodeId, Epoch), BTreeMap<NodeId, (Epoch, Txid)>>,
-    /// All votes of the run, each with its round, its candidate and its voter.
-    votes: BTreeSet<(Round, NodeId, NodeId)>,
+    votes: BTreeSet<CastVote>,
     /// Leaders that other nodes may accept without counting a majority of votes themselves. These
     /// are nodes that counted a majority, successors in a leadership transfer, and nodes that are
     /// leaders according to a forged vote.
     accepted_leaders: BTreeSet<(Round, NodeId)>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct DurableEpochs {
+    accepted: Epoch,
+    current: Epoch,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct CastVote {
+    round: Round,
+    candidate: NodeId,
+    voter: NodeId,
 }
 
 impl EpochChecker {
@@ -54,15 +66,10 @@ impl EpochChecker {
     ) -> CheckResult {
         let host = &hosts[host_index(node)];
         if let Some((other, _)) = self.established_leaders.get(&epoch) {
-            ensure!(false, "LeaderUnique (7)", "{node} is established in {epoch}, as {other} was");
+            fail!("LeaderUnique (7)", "{node} is established in {epoch}, as {other} was");
         }
         let Some(end) = host.issued_journal.log.position_at(last) else {
-            ensure!(
-                false,
-                "PrimaryIntegrity (6)",
-                "{node} is established on {last}, not in its log"
-            );
-            return Ok(());
+            fail!("PrimaryIntegrity (6)", "{node} is established on {last}, not in its log");
         };
         let last_committed = log.committed_before(epoch);
         ensure!(
@@ -92,7 +99,11 @@ impl EpochChecker {
 
     /// Records a vote.
     pub fn record_vote(&mut self, vote: &Vote) {
-        self.votes.insert((vote.round, vote.candidate.node, vote.from));
+        self.votes.insert(CastVote {
+            round: vote.round,
+            candidate: vote.candidate.node,
+            voter: vote.from,
+        });
     }
 
     /// Checks that a node does not vote for a candidate with less history than its own: an older
@@ -150,7 +161,9 @@ impl EpochChecker {
         leader: NodeId,
         round: Round,
     ) -> CheckResult {
-        let has_voted = |from: NodeId| from == node || self.votes.contains(&(round, leader, from));
+        let has_voted = |from: NodeId| {
+            from == node || self.votes.contains(&CastVote { round, candidate: leader, voter: from })
+        };
         let majority = |members: &Arc<Membership>| is_quorum(members, true, has_voted);
         let leader_accepted = node != leader && self.accepted_leaders.contains(&(round, leader));
         let host = &hosts[host_index(node)];
@@ -246,7 +259,7 @@ impl EpochChecker {
     pub fn on_disk_changed(&mut self, host: &Host) -> CheckResult {
         let journal = &host.disk.journal_state;
         let accepted = journal.promise.map_or(Epoch::ZERO, |promise| promise.epoch);
-        let (was_accepted, was_current) =
+        let DurableEpochs { accepted: was_accepted, current: was_current } =
             self.durable_epochs.get(&host.id).copied().unwrap_or_default();
         ensure!(
             accepted >= was_accepted && journal.current >= was_current,
@@ -270,7 +283,7 @@ impl EpochChecker {
             host.id,
             journal.log.last().txid
         );
-        self.durable_epochs.insert(host.id, (accepted, journal.current));
+        self.durable_epochs.insert(host.id, DurableEpochs { accepted, current: journal.current });
         self.check_history_before_epoch(host)
     }
 

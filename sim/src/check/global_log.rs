@@ -9,14 +9,14 @@ use super::members;
 use super::sessions::{AppliedEntry, SessionChecker};
 use crate::model::host::Host;
 use crate::model::size;
-use crate::violation::{CheckResult, ensure};
+use crate::violation::{CheckResult, ensure, fail};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
 use zabkeeper_core::api::{Command, Effect, KeyValue, Path, Query, Response};
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::Store;
-use zabkeeper_core::types::{Digest, NodeId, Payload, Revision, Txid};
+use zabkeeper_core::types::{Digest, Epoch, NodeId, Payload, Revision, Txid};
 use zabkeeper_core::zab::{
     Entry, EntryBody, Membership, Position, RecordedToken, RequestOrigin, Status,
 };
@@ -31,12 +31,11 @@ pub struct GlobalLog {
     txid_by_command: BTreeMap<Payload, Txid>,
     /// The initial membership, followed by all committed ones.
     memberships: Vec<Arc<Membership>>,
-    /// Last committed *life* of each member. A life is a random number that a node chooses at each
-    /// start and stores on its disk. A disk that lacks the committed life is an old copy.
+    /// Last committed boot token of each member. A disk that lacks it is an old copy.
     boot_tokens: BTreeMap<NodeId, RecordedToken>,
     reference_tree: Store,
     digests: BTreeMap<Txid, Digest>,
-    answers: BTreeMap<Revision, Response>,
+    responses: BTreeMap<Revision, Response>,
     effects: BTreeMap<Revision, Arc<[Effect]>>,
     /// Sessions and their commands.
     pub sessions: SessionChecker,
@@ -61,7 +60,7 @@ impl GlobalLog {
             boot_tokens: BTreeMap::new(),
             digests: BTreeMap::from([(Txid::ZERO, reference_tree.digest())]),
             reference_tree,
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             effects: BTreeMap::new(),
             sessions: SessionChecker::default(),
             ttls: TtlChecker::default(),
@@ -100,7 +99,7 @@ impl GlobalLog {
     }
 
     /// Position of the last committed entry that belongs to an epoch before `epoch`.
-    pub fn committed_before(&self, epoch: zabkeeper_core::types::Epoch) -> Position {
+    pub fn committed_before(&self, epoch: Epoch) -> Position {
         let end = self.committed.partition_point(|entry| entry.txid.epoch() < epoch);
         end.checked_sub(1)
             .and_then(|index| self.committed.get(index))
@@ -154,20 +153,20 @@ impl GlobalLog {
     }
 
     /// Answer to the command of an entry.
-    pub fn answer(&self, at: Revision) -> Option<&Response> {
-        self.answers.get(&at)
+    pub fn response(&self, at: Revision) -> Option<&Response> {
+        self.responses.get(&at)
     }
 
-    /// True if `answer` is the correct answer to a query of the state after the entry `at`. A
+    /// True if `response` is the correct answer to a query of the state after the entry `at`. A
     /// listing may be cut short if it reports that more keys follow.
-    pub fn is_correct_answer(&self, query: &Query, at: Revision, answer: &Response) -> bool {
-        match (query, answer) {
+    pub fn is_correct_response(&self, query: &Query, at: Revision, response: &Response) -> bool {
+        match (query, response) {
             (Query::Get { path }, Response::KeyValue(found)) => {
                 self.key_at(path, at) == found.as_ref()
             }
             (Query::List { path, .. }, Response::List(None)) => self.key_at(path, at).is_none(),
             (
-                Query::List { path, recursive, after, limit, with_values: values },
+                Query::List { path, recursive, after, limit, with_values },
                 Response::List(Some(page)),
             ) => {
                 let below =
@@ -179,7 +178,7 @@ impl GlobalLog {
                 let expected = below
                     .filter(|(key, _)| is_listed(key))
                     .filter_map(|(key, _)| self.key_at(key, at).cloned())
-                    .map(|found| KeyValue { value: found.value.filter(|_| *values), ..found });
+                    .map(|found| KeyValue { value: found.value.filter(|_| *with_values), ..found });
                 let expected: Vec<KeyValue> = expected.collect();
                 expected.starts_with(&page.nodes)
                     && page.more == (page.nodes.len() < expected.len())
@@ -205,7 +204,7 @@ impl GlobalLog {
     /// Checks an entry that a node adds to its log. All nodes that log an entry with this txid must
     /// have the same history up to it.
     pub fn on_proposed(&mut self, node: NodeId, entry: &Entry, now: u64) -> CheckResult {
-        if matches!(&entry.body, EntryBody::Command(command) if command.get(1) == Some(&8)) {
+        if matches!(&entry.body, EntryBody::Command(command) if is_session_command(command)) {
             self.sessions.on_proposed(entry.txid, now);
         }
         let first = *self.proposed.entry(entry.txid).or_insert(entry.position());
@@ -251,7 +250,7 @@ impl GlobalLog {
         );
         self.check_agreement(host, end)?;
         let new: Vec<Entry> =
-            log.entries_after(end).take_while(|e| e.txid <= upto).cloned().collect();
+            log.entries_after(end).take_while(|entry| entry.txid <= upto).cloned().collect();
         new.into_iter().try_for_each(|entry| self.commit(host.id, entry))
     }
 
@@ -265,15 +264,14 @@ impl GlobalLog {
             "{} holds {txid} committed with the history {}, the committed one is {:?}",
             host.id,
             position.chain,
-            self.committed_position(txid).map(|p| p.chain)
+            self.committed_position(txid).map(|committed| committed.chain)
         );
         Ok(())
     }
 
     fn commit(&mut self, node: NodeId, entry: Entry) -> CheckResult {
         if let Err(gap) = entry.check_follows(self.last_committed()) {
-            ensure!(
-                false,
+            fail!(
                 "TotalOrder (2), GlobalPrimaryOrder (5), NoGap (20)",
                 "{node} commits {} but {gap}",
                 entry.txid
@@ -286,8 +284,9 @@ impl GlobalLog {
             entry.txid
         );
         if let Some(origin) = entry.origin {
+            let is_first = self.committed_origins.insert(origin);
             ensure!(
-                self.committed_origins.insert(origin),
+                is_first,
                 "Integrity (1)",
                 "request {origin:?} is committed twice, the second time as {}",
                 entry.txid
@@ -330,17 +329,17 @@ impl GlobalLog {
         let expired = leader_command.map(TtlChecker::expired_paths).unwrap_or_default();
         let before = |path: &Path| self.reference_tree.query(&Query::Get { path: path.clone() });
         let expired: Vec<Response> = expired.into_iter().map(before).collect();
-        let answer = self.reference_tree.apply_command(entry.position().meta(), bytes);
+        let response = self.reference_tree.apply_command(entry.position().meta(), bytes);
         let effects: Arc<[Effect]> = self.reference_tree.drain_effects().collect();
         for effect in &*effects {
             // The state of the parent key may change as well, because it includes the number of
             // children.
             let path = effect.path();
             let parent = path.parent();
-            [Some(path), parent]
-                .into_iter()
-                .flatten()
-                .for_each(|key| self.record_key(entry.revision, key));
+            self.record_key(entry.revision, path);
+            if let Some(parent) = parent {
+                self.record_key(entry.revision, parent);
+            }
         }
         if !effects.is_empty() {
             self.effects.insert(entry.revision, effects.clone());
@@ -354,36 +353,34 @@ impl GlobalLog {
             }
         }
         let tree = &self.reference_tree;
-        let applied = AppliedEntry { entry, answer: &answer, effects: &effects, tree };
+        let applied = AppliedEntry { entry, response: &response, effects: &effects, tree };
         self.sessions.apply(&command, &applied)?;
         // If the session refuses a command, the client may send it again. Only the entry that
         // executes the command is recorded.
-        if !matches!(answer, Response::Session(Err(_))) {
+        if !matches!(response, Response::Session(Err(_))) {
             self.txid_by_command.entry(without_session_seq(command).encode()).or_insert(entry.txid);
         }
-        self.answers.insert(entry.revision, answer);
+        self.responses.insert(entry.revision, response);
         Ok(())
     }
 
     /// Records the state of a key after an entry, if it differs from the last recorded state.
     fn record_key(&mut self, at: Revision, path: Path) {
-        let answer = self.reference_tree.query(&Query::Get { path: path.clone() });
+        let response = self.reference_tree.query(&Query::Get { path: path.clone() });
         let changes = self.key_history.entry(path).or_default();
-        if changes.last().is_none_or(|(_, last)| *last != answer) {
-            changes.push((at, answer));
+        if changes.last().is_none_or(|(_, last)| *last != response) {
+            changes.push((at, response));
         }
     }
 
     /// Checks that nodes with the same last applied entry have the same state.
     pub fn check_digest(&self, node: NodeId, status: &Status) -> CheckResult {
         let Some(expected) = self.digests.get(&status.applied) else {
-            ensure!(
-                false,
+            fail!(
                 "Integrity (1)",
                 "{node} has applied up to {}, which is not committed",
                 status.applied
             );
-            return Ok(());
         };
         ensure!(
             status.digest == *expected,
@@ -401,5 +398,26 @@ pub(crate) fn without_session_seq(command: Command) -> Command {
     match command {
         Command::Sequenced(_, command) => *command,
         command => command,
+    }
+}
+
+/// True if the command opens, attaches or ends a session. Looks only at the tag, because decoding
+/// every entry at every node would slow down the simulation.
+fn is_session_command(encoded: &[u8]) -> bool {
+    const SESSION_COMMAND_TAG: u8 = 8;
+    encoded.get(1) == Some(&SESSION_COMMAND_TAG)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zabkeeper_core::api::{Secret, SessionCommand};
+
+    #[test]
+    fn session_commands_are_recognised_by_their_tag() {
+        let secret = Secret::new([0; Secret::BYTES]);
+        let open = SessionCommand::Open { secret, timeout: 1_000, stores_results: true };
+        assert!(is_session_command(&Command::Session(open).encode()));
+        assert!(!is_session_command(&Command::Clear { path: Path::root() }.encode()));
     }
 }

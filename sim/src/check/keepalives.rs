@@ -18,7 +18,9 @@ impl KeepaliveReports {
     /// Checks a message that a node sends.
     pub fn on_send(&mut self, node: NodeId, msg: &Message) -> CheckResult {
         match msg {
-            Message::FollowerInfo(_) => drop(self.reported.remove(&node)),
+            Message::FollowerInfo(_) => {
+                self.reported.remove(&node);
+            }
             Message::Report { report } => {
                 self.reported.entry(node).or_default().extend(reported_sessions(report));
             }

@@ -75,13 +75,13 @@ pub fn histories_by_key(history: &CallHistory) -> BTreeMap<u32, Vec<KeyOp>> {
         let kind = match (call.op.kind, result) {
             (OpKind::Set, _) => KeyOpKind::Set(id),
             (OpKind::Add, _) => {
-                KeyOpKind::Add(id, outcome.map(|o| *o != Err(CommandError::Exists)))
+                KeyOpKind::Add(id, outcome.map(|outcome| *outcome != Err(CommandError::Exists)))
             }
             (OpKind::Delete, _) => {
-                KeyOpKind::Delete(outcome.map(|o| *o != Err(CommandError::NotFound)))
+                KeyOpKind::Delete(outcome.map(|outcome| *outcome != Err(CommandError::NotFound)))
             }
-            (OpKind::Get, RequestResult::Done { response: answer, .. }) => {
-                KeyOpKind::Get(commands::observed_writer(answer))
+            (OpKind::Get, RequestResult::Done { response, .. }) => {
+                KeyOpKind::Get(commands::observed_writer(response))
             }
             _ => continue,
         };
@@ -101,12 +101,12 @@ pub fn check_linearizable(ops: &[KeyOp], max_states: usize) -> Verdict {
         op.ended_at.is_some() || op.kind.written_value().is_none_or(|value| seen.contains(&value))
     };
     let relevant: Vec<KeyOp> = ops.iter().filter(is_relevant).copied().collect();
-    match relevant.len() < ops.len() {
-        true if OrderSearch::new(&relevant).run(max_states) == Verdict::Linearizable => {
-            Verdict::Linearizable
-        }
-        _ => OrderSearch::new(ops).run(max_states),
+    if relevant.len() < ops.len()
+        && OrderSearch::new(&relevant).run(max_states) == Verdict::Linearizable
+    {
+        return Verdict::Linearizable;
     }
+    OrderSearch::new(ops).run(max_states)
 }
 
 impl KeyOpKind {

@@ -61,7 +61,8 @@ pub(super) fn check_snapshot_membership(
     leader: NodeId,
     head: &SnapshotHeader,
 ) -> CheckResult {
-    let (at, sent) = (head.at.txid, head.membership.version());
+    let at = head.at.txid;
+    let sent = head.membership.version();
     let mut versions = committed.iter().map(|members| members.version());
     let missed = versions.rfind(|version| sent < *version && *version <= at);
     ensure!(
@@ -72,15 +73,13 @@ pub(super) fn check_snapshot_membership(
     Ok(())
 }
 
-/// Last recorded *life* of each member. A life is a random number that a node chooses at each
-/// start.
+/// Last recorded boot token of each member.
 pub(super) fn boot_tokens(members: &Membership) -> BTreeMap<NodeId, RecordedToken> {
     members.members().iter().filter_map(|(node, member)| Some((*node, member.life?))).collect()
 }
 
 /// Checks a new membership against the committed ones in `before`. The new membership must contain
-/// the last recorded *life* of each member. A life is a random number that a node chooses at each
-/// start and stores on its disk. A disk that lacks the recorded life is an old copy.
+/// the last recorded boot token of each member, because a disk that lacks it is an old copy.
 pub(super) fn check_successor(
     before: &[Arc<Membership>],
     recorded: &BTreeMap<NodeId, RecordedToken>,
@@ -107,8 +106,9 @@ pub(super) fn check_successor(
             );
         }
         for address in member.addresses.iter() {
+            let is_unique = addresses.insert(address);
             ensure!(
-                addresses.insert(address),
+                is_unique,
                 "UniqueAddresses (38)",
                 "two members in {} have the address {address:?}",
                 next.version()

@@ -21,7 +21,7 @@ pub mod transfers;
 pub mod watches;
 
 use crate::model::host::{Host, host_index};
-use crate::violation::{CheckResult, ensure};
+use crate::violation::{CheckResult, ensure, fail};
 use std::fmt::Debug;
 use std::sync::Arc;
 use zabkeeper_core::types::NodeId;
@@ -68,7 +68,7 @@ impl InvariantChecker {
     }
 
     /// Checks a record that a process is about to add to its journal. Must be called before the
-    /// record is added to `host.issued`.
+    /// record is added to `host.issued_journal`.
     pub fn on_record_issued(&mut self, host: &Host, record: &Record, now: u64) -> CheckResult {
         if host.is_twin {
             return Ok(());
@@ -80,7 +80,7 @@ impl InvariantChecker {
             host.issued_journal.promise.is_some_and(|promise| promise.leader == host.id);
         let role = host.process.as_ref().map(|process| &process.status.role);
         let leads = promised_itself && matches!(role, Some(RoleStatus::Leading { .. }));
-        if let (Record::Enter(epoch), true) = (record, leads) {
+        if leads && let Record::Enter(epoch) = record {
             self.epochs.check_may_lead(host, *epoch)?;
         }
         if let Record::Install { .. } = record {
@@ -121,13 +121,13 @@ impl InvariantChecker {
         }
         self.transfers.on_note(hosts, node, note)?;
         if let Note::PeerFault { fault, .. } = note {
-            ensure!(false, "no peer breaks the protocol", "{node} complains of {fault:?}");
+            fail!("no peer breaks the protocol", "{node} complains of {fault:?}");
         }
         Ok(())
     }
 
-    /// Checks a process after it has handled an event. `host.issued` must already include the
-    /// records that the process issued for this event.
+    /// Checks a process after it has handled an event. `host.issued_journal` must already include
+    /// the records that the process issued for this event.
     pub fn on_step(
         &mut self,
         hosts: &[Host],

@@ -11,7 +11,7 @@ pub fn has_history(journal: &JournalState, at: Position) -> bool {
     at.txid < journal.log.base().at.txid || journal.log.position_at(at.txid) == Some(at)
 }
 
-/// Voters of a membership.
+/// Voters of a membership. The checks do not use `Membership::voters`, which has a planted bug.
 pub fn voters(membership: &Membership) -> impl Iterator<Item = NodeId> {
     let members = membership.members().iter();
     members.filter(|(_, member)| member.kind == MemberKind::Voter).map(|(node, _)| *node)

@@ -9,6 +9,7 @@ use crate::plan::op::{FIRST_TXN_KEY, OpKind, PlannedOp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Debug, Write};
 use zabkeeper_core::api::{Op, RequestResult, Response};
+use zabkeeper_core::types::Revision;
 use zabkeeper_sim_real::{HistoryChecker, RequestKind, WorkloadRequest};
 
 /// Maximum number of states that the linearizability search visits for each key.
@@ -64,13 +65,13 @@ impl HistoryChecker for RealHistoryChecker {
     fn check_linearizable(&self) -> Result<(), String> {
         let ordered = linearize_by_revision(&self.history)?;
         let original = histories_by_key(&self.history);
-        for (key, mut steps) in histories_by_key(&ordered) {
-            complete_observed_writes(&mut steps);
-            narrow_unknown_write_intervals(&mut steps);
-            let original_steps = original.get(&key).map_or(&[][..], Vec::as_slice);
-            match check_linearizable(&steps, MAX_SEARCH_STATES) {
+        for (key, mut key_ops) in histories_by_key(&ordered) {
+            complete_observed_writes(&mut key_ops);
+            narrow_unknown_write_intervals(&mut key_ops);
+            let original_ops = original.get(&key).map_or(&[][..], Vec::as_slice);
+            match check_linearizable(&key_ops, MAX_SEARCH_STATES) {
                 Verdict::Linearizable => {}
-                verdict => return Err(explain_violation(key, verdict, original_steps)),
+                verdict => return Err(explain_violation(key, verdict, original_ops)),
             }
         }
         Ok(())
@@ -82,7 +83,8 @@ impl HistoryChecker for RealHistoryChecker {
         let mut text = String::from("# key: call client kind asked..ended (microseconds) ending\n");
         for (id, call) in calls {
             let invoked_at = call.started_at.unwrap_or(0);
-            let (op, key) = (call.op.kind, call.op.key);
+            let op = call.op.kind;
+            let key = call.op.key;
             let _ = write!(text, "k/{key}: {id} c{} {op:?} {invoked_at}..", call.op.client);
             let _ = match &call.outcome {
                 None => writeln!(text, " never ended"),
@@ -93,8 +95,8 @@ impl HistoryChecker for RealHistoryChecker {
                     let outcome = outcome.as_ref().map(|_| "done");
                     writeln!(text, "{at} {revision} {outcome:?}")
                 }
-                Some((at, RequestResult::Done { revision: applied, response: answer })) => {
-                    writeln!(text, "{at} at {applied} v{:?}", commands::observed_writer(answer))
+                Some((at, RequestResult::Done { revision: applied, response })) => {
+                    writeln!(text, "{at} at {applied} v{:?}", commands::observed_writer(response))
                 }
                 Some((at, result)) => writeln!(text, "{at} {result:?}"),
             };
@@ -103,14 +105,23 @@ impl HistoryChecker for RealHistoryChecker {
     }
 }
 
+/// The order of the fields is the order of linearization: a read follows the write of its revision.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct AnsweredCall {
+    revision: Revision,
+    is_read: bool,
+    ended_at: u64,
+    id: usize,
+}
+
 /// Assigns a linearization point to each answered write and linearizable read, in the order of the
 /// revisions in the replies. The search then only has to place calls with an unknown outcome. An
 /// order that respects these points is also valid for the original calls.
-fn linearize_by_revision(clients: &CallHistory) -> Result<CallHistory, String> {
+fn linearize_by_revision(history: &CallHistory) -> Result<CallHistory, String> {
     /// Number of time units in a microsecond, so that points in the same microsecond can differ.
     const TICKS_PER_MICRO: u64 = 1 << 20;
     let mut ordered = CallHistory::default();
-    ordered.calls.clone_from(&clients.calls);
+    ordered.calls.clone_from(&history.calls);
     let mut order = Vec::new();
     for (id, call) in ordered.calls.iter_mut().enumerate() {
         call.started_at = call.started_at.map(|invoked_at| invoked_at * TICKS_PER_MICRO);
@@ -118,10 +129,10 @@ fn linearize_by_revision(clients: &CallHistory) -> Result<CallHistory, String> {
         *at = (*at + 1) * TICKS_PER_MICRO;
         match result {
             RequestResult::Done { revision, response: Response::Written(_) } => {
-                order.push((*revision, false, *at, id))
+                order.push(AnsweredCall { revision: *revision, is_read: false, ended_at: *at, id });
             }
-            RequestResult::Done { revision: applied, .. } if call.op.kind == OpKind::Get => {
-                order.push((*applied, true, *at, id));
+            RequestResult::Done { revision, .. } if call.op.kind == OpKind::Get => {
+                order.push(AnsweredCall { revision: *revision, is_read: true, ended_at: *at, id });
             }
             _ => {}
         }
@@ -129,7 +140,7 @@ fn linearize_by_revision(clients: &CallHistory) -> Result<CallHistory, String> {
     order.sort_unstable();
     // Each point is as late as possible, to leave room before it for calls with an unknown outcome.
     let mut point = u64::MAX;
-    for (revision, _, ended_at, id) in order.into_iter().rev() {
+    for AnsweredCall { revision, ended_at, id, .. } in order.into_iter().rev() {
         point = ended_at.min(point) - 1;
         let call = &mut ordered.calls[id];
         if call.started_at > Some(point) {
@@ -147,29 +158,29 @@ fn linearize_by_revision(clients: &CallHistory) -> Result<CallHistory, String> {
 /// Excludes impossible times from the search. This concerns writes without a reply whose value was
 /// read. The last answered call before the first such read found or wrote another value, so the
 /// write took effect after that call.
-fn narrow_unknown_write_intervals(steps: &mut [KeyOp]) {
-    let has_point = |step: &&KeyOp| step.ended_at == Some(step.started_at);
+fn narrow_unknown_write_intervals(key_ops: &mut [KeyOp]) {
+    let has_point = |op: &&KeyOp| op.ended_at == Some(op.started_at);
     // A failed Add shows that the key had a value, but not which one.
-    let reveals_value = |step: &&KeyOp| !matches!(step.kind, KeyOpKind::Add(_, Some(false)));
+    let reveals_value = |op: &&KeyOp| !matches!(op.kind, KeyOpKind::Add(_, Some(false)));
     let points: BTreeSet<u64> =
-        steps.iter().filter(has_point).filter(reveals_value).map(|step| step.started_at).collect();
-    for step in steps.iter_mut() {
-        if let Some(ended_at) = step.ended_at
+        key_ops.iter().filter(has_point).filter(reveals_value).map(|op| op.started_at).collect();
+    for op in key_ops.iter_mut() {
+        if let Some(ended_at) = op.ended_at
             && let Some(before) = points.range(..ended_at).next_back()
         {
-            step.started_at = step.started_at.max(*before + 1);
+            op.started_at = op.started_at.max(*before + 1);
         }
     }
 }
 
 /// Explains why the calls on a key failed the linearizability check. Repeats the search for a valid
 /// order while ignoring the revisions, to find out whether any valid order exists.
-fn explain_violation(key: u32, ordered_verdict: Verdict, steps: &[KeyOp]) -> String {
-    let mut steps = steps.to_vec();
-    complete_observed_writes(&mut steps);
-    let count = steps.len();
+fn explain_violation(key: u32, ordered_verdict: Verdict, key_ops: &[KeyOp]) -> String {
+    let mut key_ops = key_ops.to_vec();
+    complete_observed_writes(&mut key_ops);
+    let count = key_ops.len();
     let message = format!("what clients were told of their {count} calls on k/{key}");
-    match (check_linearizable(&steps, MAX_SEARCH_STATES), ordered_verdict) {
+    match (check_linearizable(&key_ops, MAX_SEARCH_STATES), ordered_verdict) {
         (Verdict::Violated, _) => {
             format!("Linearizable (23): no order whatever explains {message}")
         }
@@ -187,19 +198,19 @@ fn explain_violation(key: u32, ordered_verdict: Verdict, steps: &[KeyOp]) -> Str
 /// Treats a write without a reply as successful if its value was read. Each value is written only
 /// once, so the write took effect before the end of that read. This does not change any verdict,
 /// but makes the search much faster.
-fn complete_observed_writes(steps: &mut [KeyOp]) {
+fn complete_observed_writes(key_ops: &mut [KeyOp]) {
     let mut first_read_at: BTreeMap<usize, u64> = BTreeMap::new();
-    for step in steps.iter() {
-        if let (KeyOpKind::Get(Some(value)), Some(ended_at)) = (step.kind, step.ended_at) {
+    for op in key_ops.iter() {
+        if let (KeyOpKind::Get(Some(value)), Some(ended_at)) = (op.kind, op.ended_at) {
             let first = first_read_at.entry(value).or_insert(ended_at);
             *first = ended_at.min(*first);
         }
     }
-    for step in steps.iter_mut().filter(|step| step.ended_at.is_none()) {
-        let (KeyOpKind::Set(value) | KeyOpKind::Add(value, _)) = step.kind else { continue };
+    for op in key_ops.iter_mut().filter(|op| op.ended_at.is_none()) {
+        let (KeyOpKind::Set(value) | KeyOpKind::Add(value, _)) = op.kind else { continue };
         if let Some(at) = first_read_at.get(&value) {
-            step.ended_at = Some(*at);
-            if let KeyOpKind::Add(_, succeeded) = &mut step.kind {
+            op.ended_at = Some(*at);
+            if let KeyOpKind::Add(_, succeeded) = &mut op.kind {
                 *succeeded = Some(true);
             }
         }
@@ -209,10 +220,9 @@ fn complete_observed_writes(steps: &mut [KeyOp]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zabkeeper_core::api::{CommandError, KeyValue, Refusal, Response, Stat};
-    use zabkeeper_core::types::Revision;
+    use zabkeeper_core::api::{CommandError, KeyValue, Refusal, Stat};
 
-    fn value_answer(call: usize) -> Response {
+    fn value_response(call: usize) -> Response {
         let value = Some(commands::unique_value(call, 0));
         Response::KeyValue(Some(KeyValue {
             path: commands::key_path(1),
@@ -240,24 +250,21 @@ mod tests {
         checker.check_linearizable()
     }
 
-    fn read_call(counter: u64, answer: Response) -> (RequestKind, RequestResult<Response>) {
-        (
-            RequestKind::Get,
-            RequestResult::Done { revision: Revision::new(counter), response: answer },
-        )
+    fn read_call(counter: u64, response: Response) -> (RequestKind, RequestResult<Response>) {
+        (RequestKind::Get, RequestResult::Done { revision: Revision::new(counter), response })
     }
 
     #[test]
     fn history_explained_by_unknown_writes_is_accepted() {
-        let answer = Response::Written(Err(CommandError::Exists));
-        let exists = RequestResult::Done { revision: Revision::new(3), response: answer };
+        let response = Response::Written(Err(CommandError::Exists));
+        let exists = RequestResult::Done { revision: Revision::new(3), response };
         let calls = vec![
             (RequestKind::Set, write_result(1)),
             (RequestKind::Delete, RequestResult::Unknown),
             (RequestKind::Add, RequestResult::Unknown),
             read_call(2, Response::KeyValue(None)),
             (RequestKind::Add, exists),
-            read_call(3, value_answer(2)),
+            read_call(3, value_response(2)),
         ];
         assert_eq!(check(calls), Ok(()));
     }
@@ -267,7 +274,7 @@ mod tests {
         let mut calls: Vec<_> =
             (0..40).map(|_| (RequestKind::Set, RequestResult::Unknown)).collect();
         for round in 1..20 {
-            calls.push(read_call(100 * round, value_answer(2 * round as usize)));
+            calls.push(read_call(100 * round, value_response(2 * round as usize)));
             calls.extend((1..80).map(|n| (RequestKind::Set, write_result(100 * round + n))));
         }
         assert_eq!(check(calls), Ok(()));
@@ -279,7 +286,7 @@ mod tests {
         calls.extend((0..30).map(|_| (RequestKind::Set, RequestResult::Unknown)));
         calls.extend((0..5).map(|_| (RequestKind::Delete, RequestResult::Unknown)));
         calls.push(read_call(50, Response::KeyValue(None)));
-        calls.push(read_call(60, value_answer(7)));
+        calls.push(read_call(60, value_response(7)));
         assert_eq!(check(calls), Ok(()));
     }
 
@@ -294,7 +301,7 @@ mod tests {
     #[test]
     fn executed_refused_write_is_detected() {
         let refused = RequestResult::Refused(Refusal::NoLeader);
-        let calls = vec![(RequestKind::Set, refused), read_call(1, value_answer(0))];
+        let calls = vec![(RequestKind::Set, refused), read_call(1, value_response(0))];
         assert!(check(calls).is_err());
     }
 

@@ -2,23 +2,19 @@
 //! in order. In addition, a session must not end too early, and the entry that ends a session must
 //! delete its keys. The checks do not use the session code of the store.
 
+use crate::plan::options::DRIFT_DIVISOR;
 use crate::variants::unknown_variant;
-use crate::violation::{CheckResult, ensure};
-use fmt::Debug;
+use crate::violation::{CheckResult, ensure, fail};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
+use std::fmt::Debug;
 use zabkeeper_core::api::{
-    Command, Effect, KeyValue, Owner, Path, Query, Response, Secret, SessionCommand, SessionError,
-    SessionSeq, Stat, StepResult, TxnResult,
+    Attachment, Command, Effect, KeyValue, Owner, Path, Query, Response, Secret, SessionCommand,
+    SessionError, SessionSeq, Stat, StepResult, TxnResult,
 };
 use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{Revision, SessionId, Txid};
 use zabkeeper_core::zab::Entry;
-
-/// A clock may run fast by up to 1/`DRIFT_DIVISOR` of the elapsed time, see
-/// [`SimOptions::drift_ppm`](crate::plan::options::SimOptions).
-const DRIFT_DIVISOR: u64 = 20;
 
 /// Recorded state of all sessions.
 #[derive(Clone, Debug, Default)]
@@ -31,7 +27,7 @@ pub struct SessionChecker {
     /// Time at which the end of each session was proposed.
     end_times: BTreeMap<SessionId, u64>,
     /// Answer to each command of a session, by session and sequence number of the command.
-    answers: BTreeMap<(SessionId, u64), Response>,
+    responses: BTreeMap<(SessionId, u64), Response>,
     /// Numbers that occur in generated key names, by the parent key and the revision that created
     /// the parent.
     sequential_suffixes: BTreeMap<(Path, Revision), BTreeSet<String>>,
@@ -55,7 +51,7 @@ struct OpenSession {
 pub struct AppliedEntry<'a> {
     pub entry: &'a Entry,
     /// Answer to the command in the entry.
-    pub answer: &'a Response,
+    pub response: &'a Response,
     pub effects: &'a [Effect],
     /// State of the tree after the entry was applied.
     pub tree: &'a Store,
@@ -87,7 +83,9 @@ impl SessionChecker {
     pub fn apply(&mut self, command: &Command, applied: &AppliedEntry<'_>) -> CheckResult {
         match command {
             Command::Session(command) => self.check_session_command(*command, applied),
-            Command::Sequenced(seq, command) => self.check_numbered_command(*seq, command, applied),
+            Command::Sequenced(seq, command) => {
+                self.check_sequenced_command(*seq, command, applied)
+            }
             Command::DeleteExpired { .. } => Ok(()),
             command => self.check_atomicity(command, applied),
         }
@@ -99,18 +97,21 @@ impl SessionChecker {
         applied: &AppliedEntry<'_>,
     ) -> CheckResult {
         let at = applied.entry.revision;
-        let Response::Session(answer) = applied.answer else {
-            return violation("a command about a session is answered by the session", applied);
+        let Response::Session(response) = applied.response else {
+            return unexpected_response(
+                "a command about a session is answered by the session",
+                applied,
+            );
         };
         let proposed_at = self.proposal_times.get(&applied.entry.txid).copied().unwrap_or_default();
         match command {
-            SessionCommand::Open { secret, timeout, .. } => {
+            SessionCommand::Open { secret, timeout: timeout_millis, .. } => {
                 let id = SessionId::new(at.get());
-                // A leader whose clock runs fast may end the session early, by up to `1 / DRIFT` of
-                // the timeout. This does not harm clients, because their leases are even shorter.
-                let timeout_millis = timeout;
-                let timeout = timeout * 1000;
-                let expires_at = proposed_at + timeout - timeout / DRIFT_DIVISOR;
+                // A leader whose clock runs fast may end the session early, by up to `1 /
+                // DRIFT_DIVISOR` of the timeout. This does not harm clients, because their leases
+                // are even shorter.
+                let timeout_micros = timeout_millis * 1000;
+                let expires_at = proposed_at + timeout_micros - timeout_micros / DRIFT_DIVISOR;
                 self.open.insert(
                     id,
                     OpenSession {
@@ -122,48 +123,67 @@ impl SessionChecker {
                         timeout_millis,
                     },
                 );
-                expect_answer(answer.map(|info| info.attachment.session), Ok(id), applied)
+                expect_response(response.map(|info| info.attachment.session), Ok(id), applied)
             }
-            SessionCommand::Attach { session: id, secret, max_attached_at: upto, timeout } => {
+            SessionCommand::Attach { session: id, secret, max_attached_at, timeout } => {
                 let Some(open) = self.open.get_mut(&id) else {
-                    return expect_answer(answer.map(|_| ()), Err(SessionError::Gone), applied);
+                    return expect_response(response.map(|_| ()), Err(SessionError::Gone), applied);
                 };
                 // A client may still hold a session of an earlier ensemble. A session of this
                 // ensemble may have the same id but a different secret.
                 if open.secret != secret {
-                    return expect_answer(answer.map(|_| ()), Err(SessionError::Denied), applied);
+                    return expect_response(
+                        response.map(|_| ()),
+                        Err(SessionError::Denied),
+                        applied,
+                    );
                 }
-                if open.attached_at > upto {
-                    return expect_answer(answer.map(|_| ()), Err(SessionError::Moved), applied);
+                if open.attached_at > max_attached_at {
+                    return expect_response(
+                        response.map(|_| ()),
+                        Err(SessionError::Moved),
+                        applied,
+                    );
                 }
                 open.attached_at = at;
                 open.timeout_millis = timeout.max(open.timeout_millis);
-                expect_answer(answer.map(|info| info.attachment.since), Ok(at), applied)
+                expect_response(response.map(|info| info.attachment.since), Ok(at), applied)
             }
-            SessionCommand::End(by) => match self.open.get(&by.session).copied() {
-                None => expect_answer(answer.map(|_| ()), Err(SessionError::Gone), applied),
-                Some(open) if open.attached_at != by.since => {
-                    expect_answer(answer.map(|_| ()), Err(SessionError::Moved), applied)
-                }
-                Some(open) => {
-                    self.open.remove(&by.session);
-                    expect_answer(answer.map(|_| ()), Ok(()), applied)?;
-                    self.end_times.insert(by.session, proposed_at);
-                    let until = self.lease_ends.remove(&by.session).unwrap_or_default();
-                    check_not_ended_early(by.session, proposed_at, until)?;
-                    // A node submits the end of a session whose id no client has received. Only the
-                    // leader's own proposals, which have no origin, must wait for the timeout.
-                    if applied.entry.origin.is_none() {
-                        check_not_ended_early(by.session, proposed_at, open.expires_at)?;
-                    }
-                    check_no_ephemeral_keys(by.session, applied)
-                }
-            },
+            SessionCommand::End(attachment) => {
+                self.check_session_end(attachment, response.map(|_| ()), proposed_at, applied)
+            }
             _ => unknown_variant(),
         }
     }
 
-    fn check_numbered_command(
+    fn check_session_end(
+        &mut self,
+        attachment: Attachment,
+        result: Result<(), SessionError>,
+        proposed_at: u64,
+        applied: &AppliedEntry<'_>,
+    ) -> CheckResult {
+        let id = attachment.session;
+        let Some(open) = self.open.get(&id).copied() else {
+            return expect_response(result, Err(SessionError::Gone), applied);
+        };
+        if open.attached_at != attachment.since {
+            return expect_response(result, Err(SessionError::Moved), applied);
+        }
+        self.open.remove(&id);
+        expect_response(result, Ok(()), applied)?;
+        self.end_times.insert(id, proposed_at);
+        let lease_end = self.lease_ends.remove(&id).unwrap_or_default();
+        check_not_ended_early(id, proposed_at, lease_end)?;
+        // A node submits the end of a session whose id no client has received. Only the leader's
+        // own proposals, which have no origin, must wait for the timeout.
+        if applied.entry.origin.is_none() {
+            check_not_ended_early(id, proposed_at, open.expires_at)?;
+        }
+        check_no_ephemeral_keys(id, applied)
+    }
+
+    fn check_sequenced_command(
         &mut self,
         seq: SessionSeq,
         command: &Command,
@@ -175,19 +195,20 @@ impl SessionChecker {
             Some(open) if open.attached_at != seq.attachment.since => Some(SessionError::Moved),
             Some(open) if seq.sequence > open.last_seq + 1 => Some(SessionError::Gap),
             Some(open) if seq.sequence <= open.last_seq => {
-                let first = self.answers.get(&(id, seq.sequence));
+                let first = self.responses.get(&(id, seq.sequence));
                 let forgotten = Response::Session(Err(SessionError::Answered));
                 ensure!(
                     applied.effects.is_empty()
-                        && (*applied.answer == forgotten
-                            || first.is_some_and(|first| is_same_answer(first, applied.answer))),
+                        && (*applied.response == forgotten
+                            || first
+                                .is_some_and(|first| is_same_response(first, applied.response))),
                     "SessionExactlyOnce (24)",
                     "{seq:?} was answered {first:?}, and now did {:?}: {:?}",
                     applied.effects,
-                    applied.answer
+                    applied.response
                 );
                 ensure!(
-                    seq.sequence < open.first_awaited_seq || *applied.answer != forgotten,
+                    seq.sequence < open.first_awaited_seq || *applied.response != forgotten,
                     "SessionExactlyOnce (24)",
                     "the answer to {seq:?} is forgotten, though its client awaits it"
                 );
@@ -195,7 +216,7 @@ impl SessionChecker {
             }
             // The session has too many stored answers. The client may send the command again, with
             // the same sequence number.
-            Some(_) if *applied.answer == Response::Session(Err(SessionError::Full)) => {
+            Some(_) if *applied.response == Response::Session(Err(SessionError::Full)) => {
                 Some(SessionError::Full)
             }
             Some(open) => {
@@ -204,37 +225,37 @@ impl SessionChecker {
                 None
             }
         };
-        if let Some(why) = refused {
+        if let Some(error) = refused {
             ensure!(
-                applied.effects.is_empty() && *applied.answer == Response::Session(Err(why)),
+                applied.effects.is_empty() && *applied.response == Response::Session(Err(error)),
                 "SessionExactlyOnce (24)",
-                "{seq:?} should be refused as {why:?}, and did {:?}: {:?}",
+                "{seq:?} should be refused as {error:?}, and did {:?}: {:?}",
                 applied.effects,
-                applied.answer
+                applied.response
             );
             return Ok(());
         }
-        self.answers.insert((id, seq.sequence), applied.answer.clone());
+        self.responses.insert((id, seq.sequence), applied.response.clone());
         self.check_atomicity(command, applied)
     }
 
     /// Checks that a command that changes the tree is carried out completely or not at all.
     fn check_atomicity(&mut self, command: &Command, applied: &AppliedEntry<'_>) -> CheckResult {
-        let failed = match applied.answer {
+        let failed = match applied.response {
             Response::Written(outcome) => {
                 outcome.is_err() && !matches!(command, Command::Clear { .. })
             }
-            Response::Txn(done) => done.steps.is_err(),
-            _ => return violation("a command of the tree has an outcome", applied),
+            Response::Txn(txn_result) => txn_result.steps.is_err(),
+            _ => return unexpected_response("a command of the tree has an outcome", applied),
         };
         ensure!(
             !failed || applied.effects.is_empty(),
             "all or nothing",
             "{command:?} led to {:?}, and changed {:?}",
-            applied.answer,
+            applied.response,
             applied.effects
         );
-        let Response::Txn(TxnResult { steps: Ok(steps), .. }) = applied.answer else {
+        let Response::Txn(TxnResult { steps: Ok(steps), .. }) = applied.response else {
             return Ok(());
         };
         for step in steps {
@@ -301,27 +322,26 @@ fn check_no_ephemeral_keys(id: SessionId, applied: &AppliedEntry<'_>) -> CheckRe
 
 /// True if two answers to a command are equal. Ignores the values that a transaction has read,
 /// because the store omits them when it repeats an answer.
-pub(crate) fn is_same_answer(first: &Response, repeated: &Response) -> bool {
-    let without_values = |answer: &Response| {
-        let mut answer = answer.clone();
-        if let Response::Txn(TxnResult { steps: Ok(steps), .. }) = &mut answer {
+pub(crate) fn is_same_response(first: &Response, repeated: &Response) -> bool {
+    let without_values = |response: &Response| {
+        let mut response = response.clone();
+        if let Response::Txn(TxnResult { steps: Ok(steps), .. }) = &mut response {
             for step in steps {
                 if let StepResult::Read(Some(found)) = step {
                     found.value = None;
                 }
             }
         }
-        answer
+        response
     };
     first == repeated || without_values(first) == without_values(repeated)
 }
 
-fn violation(rule: &'static str, applied: &AppliedEntry<'_>) -> CheckResult {
-    ensure!(false, rule, "{:?} led to {:?}", applied.entry, applied.answer);
-    Ok(())
+pub(crate) fn unexpected_response(rule: &'static str, applied: &AppliedEntry<'_>) -> CheckResult {
+    fail!(rule, "{:?} led to {:?}", applied.entry, applied.response);
 }
 
-fn expect_answer<T: PartialEq + Debug>(
+fn expect_response<T: PartialEq + Debug>(
     actual: Result<T, SessionError>,
     expected: Result<T, SessionError>,
     applied: &AppliedEntry<'_>,

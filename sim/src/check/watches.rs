@@ -49,14 +49,18 @@ impl WatchChecker {
     /// Resets the checks of the watch, because a new ensemble has replaced the old one. The
     /// revisions of the new ensemble start at zero.
     pub fn reset(&mut self) {
-        self.must_report_loss |= self.reported_upto.take().is_some();
-        (self.is_resyncing, self.has_full_state) = (false, false);
+        self.must_report_loss |= self.reported_upto.is_some();
+        self.reported_upto = None;
+        self.is_resyncing = false;
+        self.has_full_state = false;
         self.keys.clear();
     }
 
     /// Checks an event that the watch reports.
     pub fn on_event(&mut self, event: WatchEvent, log: &GlobalLog) -> CheckResult {
-        self.must_report_loss &= !matches!(event, WatchEvent::Lost(_));
+        if matches!(event, WatchEvent::Lost(_)) {
+            self.must_report_loss = false;
+        }
         ensure!(
             !self.must_report_loss,
             "WatchComplete (35)",
@@ -68,7 +72,8 @@ impl WatchChecker {
             WatchEvent::Upto(revision) => self.advance_to(revision, log)?,
             WatchEvent::Lost(revision) => {
                 self.reported_upto = self.reported_upto.max(Some(revision));
-                (self.is_resyncing, self.has_full_state) = (true, true);
+                self.is_resyncing = true;
+                self.has_full_state = true;
                 self.keys.clear();
             }
             WatchEvent::State(nodes) => {
@@ -98,7 +103,9 @@ impl WatchChecker {
                 Some(version) => {
                     self.keys.insert(effect.path(), (version, effect.value.clone()));
                 }
-                None => drop(self.keys.remove(&effect.path())),
+                None => {
+                    self.keys.remove(&effect.path());
+                }
             }
         }
         Ok(())
@@ -131,8 +138,8 @@ impl WatchChecker {
         result: &RequestResult<Response>,
         log: &GlobalLog,
     ) -> CheckResult {
-        let RequestResult::Done { revision, response: answer } = result else { return Ok(()) };
-        if let Response::Changes(changes) = answer {
+        let RequestResult::Done { revision, response } = result else { return Ok(()) };
+        if let Response::Changes(changes) = response {
             *is_set = changes.status != WatchStatus::MustResume;
             return Ok(());
         }

@@ -44,19 +44,15 @@ fn transaction(id: usize, op: &PlannedOp) -> Txn {
     let parents = ParentPolicy::Make;
     // A transaction may write several values, so each value has only a third of the planned size.
     let size = op.size / 3;
-    let (own_path, next_path) = (key_path(op.key), key_path(FIRST_TXN_KEY + (op.key + 1) % 4));
+    let own_path = key_path(op.key);
+    let next_path = key_path(FIRST_TXN_KEY + (op.key + 1) % 4);
     let child = own_path.child("c").expect("a plain segment");
     let set =
         |path: &Path| Step::Set { path: path.clone(), value: unique_value(id, size), parents };
-    let add = |path: &Path| Step::Add {
-        path: path.clone(),
-        value: unique_value(id, size),
-        parents,
-        mode: CreateMode::Persistent,
-    };
+
     let delete = |path: &Path| Step::Delete { path: path.clone(), recursive: false };
     let check = |path: &Path, expected| Check { path: path.clone(), expected };
-    let add_with_mode = |path: &Path, mode| Step::Add {
+    let add = |path: &Path, mode| Step::Add {
         path: path.clone(),
         value: unique_value(id, size),
         parents,
@@ -64,10 +60,7 @@ fn transaction(id: usize, op: &PlannedOp) -> Txn {
     };
     if op.key == EXPIRING_KEY {
         let key = own_path.child(&id.to_string()).expect("a plain segment");
-        return Txn {
-            then: vec![add_with_mode(&key, CreateMode::TtlMillis(3_000))],
-            ..Txn::default()
-        };
+        return Txn { then: vec![add(&key, CreateMode::TtlMillis(3_000))], ..Txn::default() };
     }
     match id % 9 {
         0 => Txn {
@@ -79,7 +72,7 @@ fn transaction(id: usize, op: &PlannedOp) -> Txn {
         // the next key already exists.
         1 => Txn {
             checks: vec![check(&own_path, ExpectedState::Present)],
-            then: vec![delete(&own_path), add(&next_path)],
+            then: vec![delete(&own_path), add(&next_path, CreateMode::Persistent)],
             otherwise: vec![set(&own_path)],
         },
         2 => Txn {
@@ -98,8 +91,8 @@ fn transaction(id: usize, op: &PlannedOp) -> Txn {
         // If the client has a session, the key is deleted when the session ends.
         4 | 5 => Txn {
             checks: vec![check(&own_path, ExpectedState::Present)],
-            then: vec![delete(&own_path), add_with_mode(&own_path, CreateMode::Ephemeral)],
-            otherwise: vec![add_with_mode(&own_path, CreateMode::Ephemeral), set(&next_path)],
+            then: vec![delete(&own_path), add(&own_path, CreateMode::Ephemeral)],
+            otherwise: vec![add(&own_path, CreateMode::Ephemeral), set(&next_path)],
         },
         6 => Txn {
             then: vec![
@@ -120,12 +113,12 @@ fn transaction(id: usize, op: &PlannedOp) -> Txn {
         },
         7 => Txn {
             checks: vec![check(&own_path, ExpectedState::Absent)],
-            then: vec![add_with_mode(&own_path, CreateMode::Container), set(&child)],
+            then: vec![add(&own_path, CreateMode::Container), set(&child)],
             otherwise: vec![Step::Delete { path: own_path, recursive: true }],
         },
         _ => Txn {
             checks: vec![check(&own_path, ExpectedState::Absent)],
-            then: vec![add_with_mode(&own_path, CreateMode::TtlMillis(300))],
+            then: vec![add(&own_path, CreateMode::TtlMillis(300))],
             otherwise: vec![delete(&own_path)],
         },
     }
@@ -152,8 +145,8 @@ pub fn to_query(op: &PlannedOp) -> Query {
 }
 
 /// Id of the request that wrote the value found by a Get query; `None` if the query found no value.
-pub fn observed_writer(answer: &Response) -> Option<usize> {
-    match answer {
+pub fn observed_writer(response: &Response) -> Option<usize> {
+    match response {
         Response::KeyValue(Some(found)) => writer_id(found.value.as_ref()?),
         Response::Written(_)
         | Response::Txn(_)

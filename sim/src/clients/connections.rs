@@ -1,7 +1,5 @@
 //! Client connections of a simulated process. The simulation buffers data as a kernel does, and the
 //! production service decides which connections are served or closed.
-//!
-//! A *turn* corresponds to one iteration of the production event loop.
 
 use super::hostile::HostileClient;
 use crate::check::fairness::LargeDeletions;
@@ -21,16 +19,16 @@ pub struct ClientConnections {
     pub(crate) by_id: BTreeMap<ConnId, ClientConnection>,
     /// Maps the id of each connection in the simulated network to the id that the service uses.
     pub(crate) by_net_conn: BTreeMap<ConnId, ConnId>,
-    /// Calls that were made without a client connection, and wait for the next turn.
+    /// Calls that were made without a client connection, and wait for the next loop iteration.
     pub(crate) local_calls: Vec<usize>,
     /// Number of path segments of the deepest watch that a client has requested from this process.
     pub(crate) deepest_watch: usize,
     pub(crate) large_deletions: LargeDeletions,
-    /// True while a turn is scheduled.
+    /// True while a loop iteration is scheduled.
     pub(crate) iteration_scheduled: bool,
-    /// Earliest time of the next turn: one microsecond after the last turn.
+    /// Earliest time of the next loop iteration: one microsecond after the last loop iteration.
     pub(crate) next_iteration_at: u64,
-    /// True if the next turn searches for clients that are too slow.
+    /// True if the next loop iteration searches for clients that are too slow.
     pub(crate) sweep_due: bool,
     /// Time at which the next search for slow clients is scheduled.
     pub(crate) sweep_at: Option<u64>,
@@ -70,7 +68,7 @@ pub(crate) enum ClientKind {
 }
 
 impl ClientConnections {
-    /// Creates the service of a process, without connections. Request ids (tickets) of different
+    /// Creates the service of a process, without connections. Request ids of different
     /// processes never coincide.
     pub fn new(limits: Limits, node: NodeId, boot: u64) -> Self {
         let after = RequestId::new(u64::from(node.get()) << 58 | boot << 43);
@@ -96,7 +94,7 @@ impl ClientConnections {
     }
 
     /// Unanswered calls that were made without a client connection: those in `pending_requests`,
-    /// which the replica has received, and those that wait for the next turn.
+    /// which the replica has received, and those that wait for the next loop iteration.
     pub fn pending_local_calls<'a>(
         &'a self,
         pending_requests: &'a BTreeMap<RequestId, Option<usize>>,

@@ -108,7 +108,8 @@ impl CallHistory {
         self.seen_timeline.clear();
         for call in &mut self.calls {
             call.from_old_ensemble = call.outcome.is_some();
-            (call.min_revision, call.seen_revision) = (Revision::ZERO, Revision::ZERO);
+            call.min_revision = Revision::ZERO;
+            call.seen_revision = Revision::ZERO;
         }
     }
 
@@ -142,7 +143,7 @@ impl CallHistory {
         let call = &self.calls[id];
         match call.command.as_ref().map(|bytes| Command::decode(bytes)) {
             Some(Ok(command)) => Op::Write(command),
-            Some(Err(why)) => panic!("{:?} has a command that is {why}", call.op),
+            Some(Err(error)) => panic!("{:?} has a command that is {error}", call.op),
             None => Op::Read { query: call.query.clone(), level: call.level },
         }
     }
@@ -157,7 +158,7 @@ impl CallHistory {
         let client_seen = self.seen_by_client.entry(call.op.client).or_default();
         *client_seen = seen.max(*client_seen);
         if !call.op.kind.is_local()
-            && seen > self.seen_timeline.last().map_or(Revision::ZERO, |it| it.1)
+            && seen > self.seen_timeline.last().map_or(Revision::ZERO, |(_, newest)| *newest)
         {
             self.seen_timeline.push((now, seen));
         }

@@ -45,7 +45,8 @@ impl HostileClient {
     /// Requests that the client sends as soon as it has connected. Their answers are not checked.
     pub fn initial_requests(&self) -> Vec<ClientRequest> {
         let watched = Path::parse("watched").expect("a plain segment");
-        let (value, level) = (vec![b'g'; 400].into(), ReadLevel::Local(Revision::ZERO));
+        let value = vec![b'g'; 400].into();
+        let level = ReadLevel::Local(Revision::ZERO);
         let parent = Path::parse("k").expect("a plain segment");
         let op = match self.kind {
             HostileKind::Silent => return Vec::new(),
@@ -60,7 +61,8 @@ impl HostileClient {
             HostileKind::Deleting => return to_requests(failing_deletes(self.request_count)),
             HostileKind::NeverReading | HostileKind::SlowReading => {
                 let after = None;
-                let (path, limit) = (parent, u32::MAX);
+                let path = parent;
+                let limit = u32::MAX;
                 let query = Query::List { path, recursive: true, after, limit, with_values: true };
                 Op::Read { query, level }
             }
@@ -71,11 +73,13 @@ impl HostileClient {
             // All clients of this kind watch the same key before they write to it, so each write
             // causes many watch events.
             HostileKind::WatchingLarge => {
-                let (path, value) = (watched.clone(), vec![b'g'; LARGE_VALUE_BYTES].into());
+                let path = watched.clone();
+                let value = vec![b'g'; LARGE_VALUE_BYTES].into();
                 Op::Write(Command::Set { path, value })
             }
             HostileKind::WatchingSmall => {
-                let (path, value) = (watched.clone(), vec![b'g'; SMALL_VALUE_BYTES].into());
+                let path = watched.clone();
+                let value = vec![b'g'; SMALL_VALUE_BYTES].into();
                 Op::Write(Command::Set { path, value })
             }
             HostileKind::DeepPaths => {
@@ -169,7 +173,8 @@ fn deep_writes(writes: u32) -> impl Iterator<Item = Op> {
     };
     let set = |levels: usize| {
         let path = Path::parse(&format!("deep{}", "/m".repeat(levels - 1)));
-        let (path, value) = (path.expect("plain segments"), vec![b'g'; SMALL_VALUE_BYTES].into());
+        let path = path.expect("plain segments");
+        let value = vec![b'g'; SMALL_VALUE_BYTES].into();
         Op::Write(Command::Set { path, value })
     };
     let levels = (LEVELS_PER_WRITE..=DEEP_KEY_LEVELS)
@@ -180,11 +185,11 @@ fn deep_writes(writes: u32) -> impl Iterator<Item = Op> {
 
 /// Size in bytes of the largest value that misbehaving clients write in a run.
 pub(crate) fn max_value_bytes(plan: &Plan) -> u64 {
-    let writes_big = |planned: &PlannedFault| {
+    let writes_large_values = |planned: &PlannedFault| {
         matches!(
             planned.fault,
             Fault::HostileClients { kind: HostileKind::WatchingLarge | HostileKind::Uploading, .. }
         )
     };
-    if plan.faults.iter().any(writes_big) { LARGE_VALUE_BYTES as u64 } else { 0 }
+    if plan.faults.iter().any(writes_large_values) { LARGE_VALUE_BYTES as u64 } else { 0 }
 }

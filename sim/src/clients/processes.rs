@@ -55,7 +55,7 @@ impl ClientMachine {
 
     pub(crate) const fn session(&self) -> Option<&ClientSession> {
         match self {
-            Self::Requester(AnyClient::Session(process)) => Some(process),
+            Self::Requester(AnyClient::Session(session)) => Some(session),
             _ => None,
         }
     }
@@ -164,7 +164,8 @@ impl ClientProcess {
         endpoints: Vec<NodeId>,
         tick_at: Option<u64>,
     ) -> Self {
-        let (conns, sent_writes) = (BTreeMap::new(), BTreeSet::new());
+        let conns = BTreeMap::new();
+        let sent_writes = BTreeSet::new();
         Self { machine, endpoints, conns, tick_at, sent_writes, old_attachment: None }
     }
 }

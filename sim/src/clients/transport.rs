@@ -2,6 +2,7 @@
 
 use super::connections::{ClientConnection, ClientKind};
 use crate::model::size;
+use crate::violation::{CheckResult, ensure, fail};
 use std::collections::BTreeMap;
 use zabkeeper_core::api::{Command, Op, Query, RequestResult, Response};
 use zabkeeper_core::replica::Replica;
@@ -9,12 +10,17 @@ use zabkeeper_core::service::{
     ClientFault, InboundRequest, NextRequest, Reply, SocketReadResult, SocketWriteResult, Transport,
 };
 use zabkeeper_core::store::{Store, request_cost};
-use zabkeeper_core::types::{ConnId, Micros, Rng, RngExt};
+use zabkeeper_core::types::{ConnId, Micros, NodeId, Rng, RngExt};
 use zabkeeper_core::zab::Status;
 use zabkeeper_proto::client::ClientReply;
 
+/// Number of request bytes that count as one unit of work. The work of a loop iteration is limited.
+const BYTES_PER_WORK_UNIT: usize = 512;
+/// Number of watch events by which a loop iteration may exceed its limit, because it does not check
+/// the limit after every event.
+const EVENT_LIMIT_SLACK: usize = 64;
 /// Work that each check and step of a transaction causes, expressed as a number of bytes. The check
-/// of a turn's work does not use [`request_cost`], because it must notice mistakes there.
+/// of a loop iteration's work does not use [`request_cost`], because it must notice mistakes there.
 const TXN_ELEMENT_COST_BYTES: usize = 64;
 
 /// Maximum size in bytes of a watch event that may be sent without reserving memory for it.
@@ -26,21 +32,22 @@ pub(crate) struct SimTransport<'a> {
     pub(crate) connections: &'a mut BTreeMap<ConnId, ClientConnection>,
     pub(crate) replica: &'a Replica<Store>,
     /// If set, some randomly chosen calls of `is_out_of_time` return true, as if the time of the
-    /// turn had run out.
+    /// loop iteration had run out.
     pub(crate) rng: Option<&'a mut Rng>,
     pub(crate) changes: Vec<ConnChange>,
-    /// Total work of the requests that the service has taken, and work of the largest one, in
-    /// bytes.
-    pub(crate) work_taken: (usize, usize),
+    /// Total work of the requests that the service has taken, in bytes.
+    pub(crate) total_work: usize,
+    /// Work of the largest of these requests.
+    pub(crate) largest_work: usize,
     /// See [`ClientConnections::deepest_watch`].
     pub(crate) deepest_watch: &'a mut usize,
     /// Memory budget of all connections, in bytes.
     pub(crate) memory_budget: usize,
     /// True once the service has asked to free unused buffers, as it does while memory is short.
     pub(crate) memory_was_short: bool,
-    /// Number of watch events sent since the service last checked the time, and the highest value
-    /// that this number has reached.
-    pub(crate) event_counts: (usize, usize),
+    /// Number of watch events sent since the service last checked the time.
+    pub(crate) events_in_a_row: usize,
+    pub(crate) max_events_in_a_row: usize,
     /// Description of the first violation, if any.
     pub(crate) violation: Option<String>,
 }
@@ -88,9 +95,11 @@ impl Transport for SimTransport<'_> {
             let partial = connection.inbox.front().filter(|_| connection.partial_bytes > 0);
             return NextRequest::Partial(partial.map_or(0, |next| size::client_op_bytes(&next.op)));
         };
-        let (length, elements) = (size::client_op_bytes(&next.op), size::txn_elements(&next.op));
+        let length = size::client_op_bytes(&next.op);
+        let elements = size::txn_elements(&next.op);
         let work = length.max(TXN_ELEMENT_COST_BYTES * elements);
-        self.work_taken = (self.work_taken.0 + work, self.work_taken.1.max(work));
+        self.total_work += work;
+        self.largest_work = self.largest_work.max(work);
         if let Op::Read { query: Query::Watch { watch, .. }, .. } = &next.op {
             *self.deepest_watch = watch.path.segments().count().max(*self.deepest_watch);
         }
@@ -116,9 +125,10 @@ impl Transport for SimTransport<'_> {
             }
         }
         let Some(connection) = self.connections.get_mut(&conn) else { return 0 };
-        let (Reply { id, result, is_event }, idle) = (reply, connection.outbox.is_empty());
-        self.event_counts.0 += usize::from(is_event);
-        self.event_counts.1 = self.event_counts.1.max(self.event_counts.0);
+        let Reply { id, result, is_event } = reply;
+        let was_empty = connection.outbox.is_empty();
+        self.events_in_a_row += usize::from(is_event);
+        self.max_events_in_a_row = self.max_events_in_a_row.max(self.events_in_a_row);
         match result {
             RequestResult::Done { response: Response::Changes(changes), .. } if is_event => {
                 let late_change = changes
@@ -126,7 +136,8 @@ impl Transport for SimTransport<'_> {
                     .iter()
                     .find(|changed| changed.revision <= connection.shown_revision);
                 if let Some(changed) = late_change {
-                    let (change, shown) = (changed.revision, connection.shown_revision);
+                    let change = changed.revision;
+                    let shown = connection.shown_revision;
                     let detail =
                         format!("{conn} gets the change {change} after a reply at {shown}");
                     self.violation.get_or_insert(detail);
@@ -139,7 +150,7 @@ impl Transport for SimTransport<'_> {
         }
         connection.outbox.push_back((ClientReply { id, result: result.clone() }, bytes));
         connection.outbox_bytes += bytes;
-        if idle && connection.read_rate.is_some() {
+        if was_empty && connection.read_rate.is_some() {
             self.changes.push(ConnChange::SlowReader(conn));
         }
         connection.outbox_bytes
@@ -149,8 +160,8 @@ impl Transport for SimTransport<'_> {
         let connection = self.connections.get_mut(&conn)?;
         if connection.read_rate.is_none() {
             while let Some((reply, bytes)) = connection.outbox.pop_front() {
-                (connection.drained_bytes, connection.outbox_bytes) =
-                    (connection.drained_bytes + bytes, connection.outbox_bytes - bytes);
+                connection.drained_bytes += bytes;
+                connection.outbox_bytes -= bytes;
                 if let ClientKind::Regular(net_conn) = connection.client {
                     self.changes.push(ConnChange::Reply(net_conn, reply));
                 }
@@ -167,10 +178,10 @@ impl Transport for SimTransport<'_> {
         self.connections.get(&conn).map_or(0, ClientConnection::buffered_bytes)
     }
 
-    fn close(&mut self, conn: ConnId, why: Option<ClientFault>) {
-        self.changes.extend(
-            self.connections.remove(&conn).map(|connection| ConnChange::Closed(connection, why)),
-        );
+    fn close(&mut self, conn: ConnId, fault: Option<ClientFault>) {
+        if let Some(connection) = self.connections.remove(&conn) {
+            self.changes.push(ConnChange::Closed(connection, fault));
+        }
     }
 
     fn status(&mut self) -> Status {
@@ -186,7 +197,31 @@ impl Transport for SimTransport<'_> {
     }
 
     fn is_out_of_time(&mut self) -> bool {
-        self.event_counts.0 = 0;
+        self.events_in_a_row = 0;
         self.rng.as_mut().is_some_and(|rng| rng.chance(100_000))
+    }
+}
+
+impl SimTransport<'_> {
+    /// Checks what the service has done through this transport. `batch` is its limit for the work
+    /// of one loop iteration.
+    pub(crate) fn check_limits(&self, node: NodeId, batch: usize) -> CheckResult {
+        if let Some(detail) = &self.violation {
+            fail!("changes are reported in time and within the budget", "{detail}");
+        }
+        // An iteration may exceed its limits, because it always completes the request or the
+        // watches that it has begun to handle.
+        let is_evicted = |change: &&ConnChange| matches!(change, ConnChange::Closed(_, Some(_)));
+        let extra_requests = 2 + 2 * self.changes.iter().filter(is_evicted).count();
+        let work = self.total_work / BYTES_PER_WORK_UNIT;
+        let limit = 2 * batch + extra_requests * (2 + self.largest_work / BYTES_PER_WORK_UNIT);
+        ensure!(work <= limit, "the work of a turn is limited", "{node} took {work}, not {limit}");
+        let events = self.max_events_in_a_row;
+        ensure!(
+            events <= batch + EVENT_LIMIT_SLACK,
+            "the work of a turn is limited",
+            "{node} sent {events} events at once"
+        );
+        Ok(())
     }
 }

@@ -31,7 +31,10 @@ impl History {
     /// Returns the txid of the entry that contains the write with this id, if that entry is
     /// committed.
     fn txid_of_write(&self, write: u8) -> Option<Txid> {
-        self.committed.iter().find(|c| c.write_id == Some(write)).map(|c| c.position.txid)
+        self.committed
+            .iter()
+            .find(|committed| committed.write_id == Some(write))
+            .map(|committed| committed.position.txid)
     }
 }
 
@@ -51,11 +54,13 @@ impl World {
     /// Checks a record that a node adds to its journal. `before` is the machine's state before this
     /// record.
     pub(super) fn check_record(&self, before: &Machine, record: &Record) -> CheckResult {
-        let (id, log) = (before.id, &before.issued_journal.log);
+        let id = before.id;
+        let log = &before.issued_journal.log;
         if let Record::Truncate(to) = record {
             let mut truncated = log.entries_after(to.txid);
-            let lost =
-                truncated.find(|e| self.history.committed_position(e.txid) == Some(e.position()));
+            let lost = truncated.find(|entry| {
+                self.history.committed_position(entry.txid) == Some(entry.position())
+            });
             ensure!(
                 lost.is_none(),
                 "TruncSafe (19)",
@@ -105,13 +110,18 @@ impl World {
 
     fn check_established(&mut self, id: NodeId, epoch: Epoch, last: Txid) -> CheckResult {
         let log = &self.machine(id).issued_journal.log;
-        let (end, history) = (log.position_at(last), &self.history);
+        let end = log.position_at(last);
+        let history = &self.history;
         if let Some((other, _)) = history.established_epochs.get(&epoch) {
             let message = format!("{id} is established in {epoch}, as {other} was");
             return Err(Violation::new("LeaderUnique (7)", message));
         }
-        let earlier = history.committed.iter().rev().find(|c| c.position.txid.epoch() < epoch);
-        let earlier = earlier.map_or(Position::ZERO, |c| c.position);
+        let earlier = history
+            .committed
+            .iter()
+            .rev()
+            .find(|committed| committed.position.txid.epoch() < epoch);
+        let earlier = earlier.map_or(Position::ZERO, |committed| committed.position);
         ensure!(
             end.is_some()
                 && earlier.txid <= last
@@ -122,14 +132,16 @@ impl World {
         );
         let end = end.unwrap_or_default();
         ensure!(
-            self.is_quorum(&self.machine(id).issued_journal, |m| {
-                m.disk.current >= epoch && has_history(&m.disk, end)
+            self.is_quorum(&self.machine(id).issued_journal, |machine| {
+                machine.disk.current >= epoch && has_history(&machine.disk, end)
             }),
             "EpochBeforeEntries (11)",
             "{id} is established in {epoch} on {last} without a quorum of disks that entered it"
         );
         self.history.make_mut().established_epochs.insert(epoch, (id, end));
-        self.machines.iter().try_for_each(|m| self.check_history_before_epoch(m.id, &m.disk))
+        self.machines
+            .iter()
+            .try_for_each(|machine| self.check_history_before_epoch(machine.id, &machine.disk))
     }
 
     fn check_history_before_epoch(&self, id: NodeId, disk: &JournalState) -> CheckResult {
@@ -189,8 +201,11 @@ impl World {
             "TotalOrder (2)",
             "{id} holds {upto} to be committed but does not have it"
         );
-        let new: Vec<CommittedEntry> =
-            log.entries_after(end.txid).take_while(|e| e.txid <= upto).map(to_committed).collect();
+        let new: Vec<CommittedEntry> = log
+            .entries_after(end.txid)
+            .take_while(|entry| entry.txid <= upto)
+            .map(to_committed)
+            .collect();
         for entry in new {
             self.record_commit(id, entry)?;
         }
@@ -221,9 +236,11 @@ impl World {
     /// Checks that the entries committed after `before` are on a quorum of disks. A new membership
     /// also needs a quorum of the previous membership.
     fn check_commit_quorum(&self, id: NodeId, before: Txid) -> CheckResult {
-        let (log, end) = (&self.machine(id).issued_journal.log, self.history.last_committed());
+        let log = &self.machine(id).issued_journal.log;
+        let end = self.history.last_committed();
         let new = log.entries_after(before).take_while(|entry| entry.txid <= end.txid);
-        let (mut last, mut required) = (before, Vec::new());
+        let mut last = before;
+        let mut required = Vec::new();
         for entry in new {
             if let EntryBody::Membership(_) = entry.body {
                 required.push((log.membership_at(last), entry.position()));
@@ -299,7 +316,7 @@ impl World {
     }
 
     /// Checks a node's answer to the client that requested a write.
-    pub(super) fn check_answer(
+    pub(super) fn check_response(
         &mut self,
         id: NodeId,
         request_id: RequestId,
@@ -336,7 +353,7 @@ impl World {
             Message::LeaderInfo { epoch, .. } => {
                 let durable = self.machine(id).disk.promise;
                 ensure!(
-                    durable.is_some_and(|p| p.epoch == *epoch && p.leader == id),
+                    durable.is_some_and(|promise| promise.epoch == *epoch && promise.leader == id),
                     "DurableBeforeAck (14)",
                     "{id} offers {epoch} but its disk holds the promise {durable:?}"
                 );
@@ -360,7 +377,9 @@ impl World {
         let disk = &self.machine(id).disk;
         let promise = disk.promise;
         ensure!(
-            !ack.counted || promise.is_some_and(|p| p.epoch == ack.epoch && p.leader == to),
+            !ack.counted
+                || promise
+                    .is_some_and(|promise| promise.epoch == ack.epoch && promise.leader == to),
             "DurableBeforeAck (14)",
             "{id} promises {} to {to} but its disk holds the promise {promise:?}",
             ack.epoch

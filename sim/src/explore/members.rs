@@ -43,10 +43,8 @@ impl FromStr for VoterChange {
         let parse_ids =
             |text: &str| text.split(',').map(str::parse).collect::<Result<BTreeSet<u8>, _>>();
         let (before, after) = text.split_once(':').ok_or_else(syntax_error)?;
-        let (before, after) = (
-            parse_ids(before).map_err(|_| syntax_error())?,
-            parse_ids(after).map_err(|_| syntax_error())?,
-        );
+        let before = parse_ids(before).map_err(|_| syntax_error())?;
+        let after = parse_ids(after).map_err(|_| syntax_error())?;
         let is_contiguous = |ids: &BTreeSet<u8>| ids.iter().copied().eq(1..=ids.len() as u8);
         let all = &before | &after;
         if !is_contiguous(&before) || !is_contiguous(&all) || all.len() > usize::from(MAX_MACHINES)
@@ -111,8 +109,9 @@ impl VoterChange {
             world.machines.push(Fingerprinted::new(machine));
         }
         world = run_to_initial_state(world, InitialState::Established, cache)?;
-        (world.budget, world.leader_ticks_left, world.extra_requests_left) =
-            (budget, self.leader_ticks, self.extra_requests);
+        world.budget = budget;
+        world.leader_ticks_left = self.leader_ticks;
+        world.extra_requests_left = self.extra_requests;
         Ok(world)
     }
 }
@@ -121,25 +120,31 @@ impl World {
     /// Returns the index of the established leader, and the committed membership.
     fn leader(&self) -> Option<(u8, Arc<Membership>)> {
         let nodes = (0..).zip(&self.machines);
-        let mut nodes = nodes.filter_map(|(i, machine)| Some((i, machine.node.as_ref()?)));
-        let (i, leader) = nodes.find(|(_, node)| node.is_established())?;
-        Some((i, leader.ensemble().committed().clone()))
+        let mut nodes = nodes.filter_map(|(index, machine)| Some((index, machine.node.as_ref()?)));
+        let (index, leader) = nodes.find(|(_, node)| node.is_established())?;
+        Some((index, leader.ensemble().committed().clone()))
     }
 
     /// Requests another membership change, which only gives a member a new address and therefore
     /// takes a single log entry.
-    pub(super) fn request_extra_change(&mut self, i: u8, cache: &TransitionCache) -> CheckResult {
-        let machine = &self.machines[usize::from(i)];
+    pub(super) fn request_extra_change(
+        &mut self,
+        index: u8,
+        cache: &TransitionCache,
+    ) -> CheckResult {
+        let machine = &self.machines[usize::from(index)];
         let Some(membership) = machine.node.as_ref().map(|node| node.ensemble().latest()) else {
             return Ok(());
         };
         let node = membership.voters().next().unwrap_or(machine.id);
-        let mut addresses = membership.members().get(&node).map(|member| member.addresses.clone());
-        addresses.iter_mut().for_each(|addresses| addresses.set("request", "elsewhere"));
-        let addresses = addresses.unwrap_or_default();
+        let mut addresses = Default::default();
+        if let Some(member) = membership.members().get(&node) {
+            addresses = member.addresses.clone();
+            addresses.set("request", "elsewhere");
+        }
         let steps = vec![ChangeStep::SetAddresses { node, addresses }];
         let request = ChangeRequest { id: ChangeId::new(2), base: membership.version(), steps };
-        self.handle_event(i, Event::Administer(AdminRequest::Change(request)), cache)
+        self.handle_event(index, Event::Administer(AdminRequest::Change(request)), cache)
     }
 
     /// Delivers a datagram that informs a node of a newer membership or of its own removal. The
@@ -160,9 +165,10 @@ impl World {
                 return Err(Violation::new("outside of what is explored", message));
             }
         };
-        match self.machine(to).node.is_some() {
-            true => self.handle_event(machine_index(to) as u8, event, cache),
-            false => Ok(()),
+        if self.machine(to).node.is_some() {
+            self.handle_event(machine_index(to) as u8, event, cache)
+        } else {
+            Ok(())
         }
     }
 

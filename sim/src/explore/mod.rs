@@ -14,6 +14,7 @@
 //! `docs/internals/simulation.md` explains how the search reduces the number of states, and which
 //! bugs this can hide.
 
+mod actions;
 mod check;
 mod fingerprint;
 mod members;

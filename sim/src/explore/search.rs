@@ -115,8 +115,10 @@ struct Edge<S: SearchState> {
 
 impl<'a, S: SearchState> Search<'a, S> {
     pub(super) fn new(cx: &'a S::Context, limits: SearchLimits) -> Self {
-        let (visited, parents) = (VisitedSet::default(), Vec::new());
-        let (stats, pools) = (SearchStats::default(), S::Pools::default());
+        let visited = VisitedSet::default();
+        let parents = Vec::new();
+        let stats = SearchStats::default();
+        let pools = S::Pools::default();
         Self { cx, limits, visited, parents, stats, pools }
     }
 
@@ -176,8 +178,8 @@ impl<'a, S: SearchState> Search<'a, S> {
 
     fn successors(&self, state: &S) -> Successors<S> {
         let steps = state.enabled_steps();
-        let count = steps.len();
-        let is_stuck = if steps.is_empty() { state.timeout_step() } else { None };
+        let step_count = steps.len();
+        let timeout_step = if steps.is_empty() { state.timeout_step() } else { None };
         let edges = steps.into_iter().filter_map(|step| {
             let next = catch_as_violation(|| state.successor(step, self.cx));
             let next = next.map(|next| (fingerprint(&next), next));
@@ -186,12 +188,12 @@ impl<'a, S: SearchState> Search<'a, S> {
             (!is_visited).then_some(Edge { step, next })
         });
         let mut edges: Vec<Edge<S>> = edges.collect();
-        if let Some(step) = is_stuck
+        if let Some(step) = timeout_step
             && let Err(violation) = catch_as_violation(|| state.check_liveness(self.cx))
         {
             edges.push(Edge { step, next: Err(violation) });
         }
-        Successors { step_count: count, is_stuck: is_stuck.is_some(), edges }
+        Successors { step_count, is_stuck: timeout_step.is_some(), edges }
     }
 
     /// Adds the new successors of a state. Returns the reason to end the search, if there is one.
@@ -295,12 +297,12 @@ impl fmt::Display for SearchResult {
 
 impl fmt::Display for SearchStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { states, transitions, dead_ends, stuck_states: stuck, depth, .. } = self;
+        let Self { states, transitions, dead_ends, stuck_states, depth, .. } = self;
         write!(
             f,
             "{states} states, {transitions} transitions, depth {depth}, {dead_ends} dead ends"
         )?;
-        match stuck {
+        match stuck_states {
             0 => Ok(()),
             stuck => write!(f, " ({stuck} without a leader until time passes)"),
         }

@@ -9,13 +9,9 @@ use super::world::{
 };
 use crate::panics::catch_as_violation;
 use crate::violation::{CheckResult, Violation};
-use std::collections::VecDeque;
 use std::fmt::Debug;
-use std::sync::Arc;
-use zabkeeper_core::types::{ConnId, Instant, NodeId, RequestId, Txid};
-use zabkeeper_core::zab::{
-    Action, Event, HaltReason, Message, Node, Position, RoleStatus, Submission, Upcall, Vote,
-};
+use zabkeeper_core::types::{ConnId, Instant, NodeId, RequestId};
+use zabkeeper_core::zab::{Event, Message, Node, RoleStatus, Submission, Vote};
 
 /// Step of the search. Nodes are numbered from 0.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -23,25 +19,25 @@ pub(super) enum Step {
     /// A node handles a timer that is due.
     Tick(u8),
     /// The disk of a node completes the given number of writes.
-    Flush(u8, u8),
+    Flush { node: u8, writes: u8 },
     /// The next message in one direction of a connection arrives.
-    Deliver(u16, u8),
+    Deliver { conn: u16, direction: u8 },
     /// The receiver learns that one direction of a connection has ended.
-    NotifyClosed(u16, u8),
+    NotifyClosed { conn: u16, direction: u8 },
     /// The next datagram in transit from one node to another arrives.
-    DeliverVote(u8, u8),
+    DeliverVote { from: u8, to: u8 },
     /// A connection from one node to another opens.
-    Connect(u8, u8),
+    Connect { from: u8, to: u8 },
     /// A machine starts.
     Start(u8),
     /// A client sends a write to a leader.
     Propose(u8),
     /// A machine loses power after its disk has completed the given number of pending writes.
-    Crash(u8, u8),
+    Crash { node: u8, flushed: u8 },
     /// A connection breaks.
     BreakConnection(u16),
     /// The next datagram in transit from one node to another is lost.
-    LoseVote(u8, u8),
+    LoseVote { from: u8, to: u8 },
     /// All timeouts of a node expire.
     ExpireTimeouts(u8),
     /// The timer of a leader fires, and the leader proceeds with a membership change.
@@ -63,32 +59,36 @@ impl SearchState for World {
     fn enabled_steps(&self) -> Vec<Step> {
         let mut steps = Vec::new();
         let is_up = |node: u8| self.machines[usize::from(node)].node.is_some();
-        for (i, machine) in (0..).zip(&self.machines) {
+        for (index, machine) in (0..).zip(&self.machines) {
             let Some(node) = &machine.node else {
                 if !self.may_stay_off(machine.id) {
-                    steps.push(Step::Start(i));
+                    steps.push(Step::Start(index));
                 }
                 continue;
             };
             if node.deadline().is_some_and(|at| at <= FROZEN_NOW) {
-                steps.push(Step::Tick(i));
+                steps.push(Step::Tick(index));
             }
             let pending = machine.pending_writes.len() as u8;
-            steps.extend((1..=pending).map(|writes| Step::Flush(i, writes)));
+            steps.extend((1..=pending).map(|writes| Step::Flush { node: index, writes }));
         }
         for (conn, link) in &self.links {
             for (direction, channel) in (0..).zip(&link.channels) {
                 if !channel.queue.is_empty() {
-                    steps.push(Step::Deliver(conn.get() as u16, direction));
+                    steps.push(Step::Deliver { conn: conn.get() as u16, direction });
                 }
                 if channel.can_notify_closed() {
-                    steps.push(Step::NotifyClosed(conn.get() as u16, direction));
+                    steps.push(Step::NotifyClosed { conn: conn.get() as u16, direction });
                 }
             }
         }
-        steps.extend(self.votes_in_flight.keys().map(|(from, to)| Step::DeliverVote(*from, *to)));
+        steps.extend(
+            self.votes_in_flight
+                .keys()
+                .map(|(from, to)| Step::DeliverVote { from: *from, to: *to }),
+        );
         let dials = self.pending_connects.iter().filter(|(_, to)| is_up(*to));
-        steps.extend(dials.map(|(from, to)| Step::Connect(*from, *to)));
+        steps.extend(dials.map(|(from, to)| Step::Connect { from: *from, to: *to }));
         self.push_budgeted_steps(&mut steps);
         steps
     }
@@ -114,13 +114,13 @@ impl SearchState for World {
     fn check_liveness(&self, cache: &TransitionCache) -> CheckResult {
         let mut world = self.clone();
         for _ in 0..MAX_TIMEOUT_ROUNDS {
-            for i in 0..world.machines.len() as u8 {
+            for index in 0..world.machines.len() as u8 {
                 world.budget = Budget { proposals: 0, crashes: 0, losses: 0, timeouts: 1 };
-                world = world.successor(Step::ExpireTimeouts(i), cache)?;
+                world = world.successor(Step::ExpireTimeouts(index), cache)?;
             }
-            let mut steps_left = 0..MAX_STEPS_PER_ROUND;
-            while let (Some(_), Some(step)) = (steps_left.next(), world.enabled_steps().first()) {
-                world = world.successor(*step, cache)?;
+            for _ in 0..MAX_STEPS_PER_ROUND {
+                let Some(step) = world.enabled_steps().first().copied() else { break };
+                world = world.successor(step, cache)?;
             }
             if world.has_serving_leader() {
                 return Ok(());
@@ -146,27 +146,28 @@ impl World {
     /// Adds the possible steps that count against the budget.
     fn push_budgeted_steps(&self, steps: &mut Vec<Step>) {
         let budget = self.budget;
-        for (i, machine) in (0..).zip(&self.machines) {
+        for (index, machine) in (0..).zip(&self.machines) {
             let Some(node) = &machine.node else { continue };
             if budget.proposals > 0 && node.is_established() {
-                steps.push(Step::Propose(i));
+                steps.push(Step::Propose(index));
             }
             if budget.crashes > 0 {
                 steps.extend(
-                    (0..=machine.pending_writes.len() as u8).map(|flushed| Step::Crash(i, flushed)),
+                    (0..=machine.pending_writes.len() as u8)
+                        .map(|flushed| Step::Crash { node: index, flushed }),
                 );
             }
             if budget.timeouts > 0 {
-                steps.push(Step::ExpireTimeouts(i));
+                steps.push(Step::ExpireTimeouts(index));
             }
             if self.leader_ticks_left > 0 && node.is_established() && has_pending_change(node) {
-                steps.push(Step::AdvanceChange(i));
+                steps.push(Step::AdvanceChange(index));
             }
             if self.extra_requests_left > 0
                 && node.is_established()
                 && node.ensemble().pending().is_some()
             {
-                steps.push(Step::RequestChange(i));
+                steps.push(Step::RequestChange(index));
             }
         }
         if budget.losses > 0 {
@@ -179,7 +180,11 @@ impl World {
             };
             let links = self.links.iter().filter(|(_, link)| is_alive(link));
             steps.extend(links.map(|(conn, _)| Step::BreakConnection(conn.get() as u16)));
-            steps.extend(self.votes_in_flight.keys().map(|(from, to)| Step::LoseVote(*from, *to)));
+            steps.extend(
+                self.votes_in_flight
+                    .keys()
+                    .map(|(from, to)| Step::LoseVote { from: *from, to: *to }),
+            );
         }
     }
 
@@ -196,47 +201,50 @@ impl World {
                 && matches!(node.status().role, RoleStatus::Following { .. })
         };
         let nodes = (0..).zip(&self.machines);
-        let mut reconnecting = nodes.filter(|(_, m)| m.node.as_ref().is_some_and(wants_reconnect));
-        dial.map(|(from, to)| Step::Connect(*from, *to))
+        let mut reconnecting =
+            nodes.filter(|(_, machine)| machine.node.as_ref().is_some_and(wants_reconnect));
+        dial.map(|(from, to)| Step::Connect { from: *from, to: *to })
             .or_else(|| Some(Step::Tick(reconnecting.next()?.0)))
     }
 
     /// Takes a step, and checks the invariants.
     pub(super) fn apply_step(&mut self, step: Step, cache: &TransitionCache) -> CheckResult {
         match step {
-            Step::Tick(i) => self.handle_event(i, Event::Tick, cache),
-            Step::ExpireTimeouts(i) => {
+            Step::Tick(index) => self.handle_event(index, Event::Tick, cache),
+            Step::ExpireTimeouts(index) => {
                 self.budget.timeouts -= 1;
-                self.handle_input(i, &MachineInput::ExpireTimeouts, cache)
+                self.handle_input(index, &MachineInput::ExpireTimeouts, cache)
             }
-            Step::Flush(i, writes) => self.handle_input(i, &MachineInput::Flush(writes), cache),
-            Step::Deliver(conn, direction) => {
+            Step::Flush { node: index, writes } => {
+                self.handle_input(index, &MachineInput::Flush(writes), cache)
+            }
+            Step::Deliver { conn, direction } => {
                 self.deliver(ConnId::new(conn.into()), direction, cache)
             }
-            Step::NotifyClosed(conn, direction) => {
+            Step::NotifyClosed { conn, direction } => {
                 self.notify_closed(ConnId::new(conn.into()), direction, cache)
             }
-            Step::DeliverVote(from, to) => match self.pop_vote(from, to) {
+            Step::DeliverVote { from, to } => match self.pop_vote(from, to) {
                 Some(vote) => self.handle_event(to, Event::Notified(vote), cache),
                 None => Ok(()),
             },
-            Step::LoseVote(from, to) => {
+            Step::LoseVote { from, to } => {
                 self.budget.losses -= 1;
                 self.pop_vote(from, to);
                 Ok(())
             }
-            Step::Connect(from, to) => self.connect(from, to, cache),
-            Step::Start(i) => self.handle_input(i, &MachineInput::Start, cache),
-            Step::AdvanceChange(i) => {
+            Step::Connect { from, to } => self.connect(from, to, cache),
+            Step::Start(index) => self.handle_input(index, &MachineInput::Start, cache),
+            Step::AdvanceChange(index) => {
                 self.leader_ticks_left -= 1;
-                self.handle_event(i, Event::Tick, cache)
+                self.handle_event(index, Event::Tick, cache)
             }
-            Step::RequestChange(i) => {
+            Step::RequestChange(index) => {
                 self.extra_requests_left -= 1;
-                self.request_extra_change(i, cache)
+                self.request_extra_change(index, cache)
             }
-            Step::Propose(i) => self.propose(i, cache),
-            Step::Crash(i, flushed) => self.crash(i, flushed, cache),
+            Step::Propose(index) => self.propose(index, cache),
+            Step::Crash { node: index, flushed } => self.crash(index, flushed, cache),
             Step::BreakConnection(conn) => {
                 self.budget.losses -= 1;
                 self.break_connection(ConnId::new(conn.into()));
@@ -299,7 +307,7 @@ impl World {
         self.handle_event(to, Event::Closed(conn), cache)
     }
 
-    fn propose(&mut self, i: u8, cache: &TransitionCache) -> CheckResult {
+    fn propose(&mut self, index: u8, cache: &TransitionCache) -> CheckResult {
         self.budget.proposals -= 1;
         let writes = &mut self.history.make_mut().write_outcomes;
         let number = writes.len() as u8;
@@ -310,157 +318,22 @@ impl World {
             deadline: Instant::from_micros(u64::MAX),
             grows: false,
         };
-        self.handle_event(i, Event::Submit(vec![submission]), cache)
+        self.handle_event(index, Event::Submit(vec![submission]), cache)
     }
 
-    fn crash(&mut self, i: u8, flushed: u8, cache: &TransitionCache) -> CheckResult {
+    fn crash(&mut self, index: u8, flushed: u8, cache: &TransitionCache) -> CheckResult {
         self.budget.crashes -= 1;
-        self.handle_input(i, &MachineInput::Crash(flushed), cache)?;
-        self.votes_in_flight.retain(|(_, to), _| *to != i);
-        self.pending_connects.retain(|(from, _)| *from != i);
-        let conns: Vec<ConnId> =
-            self.links.iter().filter(|(_, l)| l.ends.contains(&i)).map(|(conn, _)| *conn).collect();
-        for conn in conns {
-            self.close_at(i, conn, ChannelState::Broken);
-        }
-        Ok(())
-    }
-
-    fn close_at(&mut self, i: u8, conn: ConnId, state: ChannelState) {
-        let Some(link) = self.links.get_mut(&conn) else { return };
-        link.make_mut().close_at(i, state);
-        if link.is_finished() {
-            self.links.remove(&conn);
-        }
-    }
-
-    pub(super) fn handle_event(
-        &mut self,
-        i: u8,
-        event: Event,
-        cache: &TransitionCache,
-    ) -> CheckResult {
-        self.handle_input(i, &MachineInput::Event(Box::new(event)), cache)
-    }
-
-    /// Gives an input to a machine. Then checks the resulting actions, and carries them out.
-    fn handle_input(
-        &mut self,
-        i: u8,
-        input: &MachineInput,
-        cache: &TransitionCache,
-    ) -> CheckResult {
-        let before = self.machines[usize::from(i)].clone();
-        let id = before.id;
-        let transition = cache.get_or_compute(&before, input)?;
-        self.machines[usize::from(i)] = transition.machine.clone();
-        if let MachineInput::Flush(_) | MachineInput::Crash(_) = input {
-            self.check_disk(&transition.machine)?;
-        }
-        for action in &transition.output.actions {
-            match action {
-                Action::Note(note) => self.check_note(id, note)?,
-                Action::Persist { record, .. } => self.check_record(&before, record)?,
-                _ => {}
-            }
-        }
-        self.check_unique_leader(id, transition.led_epoch)?;
-        self.extend_committed(id, transition.committed_after)?;
-        self.check_upcalls(id, transition.applied_before, &transition.output.upcalls)?;
-        transition
-            .output
-            .actions
+        self.handle_input(index, &MachineInput::Crash(flushed), cache)?;
+        self.votes_in_flight.retain(|(_, to), _| *to != index);
+        self.pending_connects.retain(|(from, _)| *from != index);
+        let conns: Vec<ConnId> = self
+            .links
             .iter()
-            .try_for_each(|action| self.perform_action(i, id, action, cache))
-    }
-
-    fn check_upcalls(&mut self, id: NodeId, applied: Txid, upcalls: &[Upcall]) -> CheckResult {
-        let mut applied = applied;
-        for upcall in upcalls {
-            match upcall {
-                Upcall::Deliver { at: Position { txid, .. }, ticket: request_id, .. } => {
-                    self.check_delivery(id, applied, *txid)?;
-                    applied = *txid;
-                    if let Some(request_id) = request_id {
-                        self.check_answer(id, *request_id, WriteOutcome::Done(*txid))?;
-                    }
-                }
-                Upcall::Refuse { ticket: request_id, .. } => {
-                    self.check_answer(id, *request_id, WriteOutcome::Refused)?
-                }
-                Upcall::Unknown(request_id) => {
-                    self.check_answer(id, *request_id, WriteOutcome::Unknown)?
-                }
-                other => {
-                    let message = format!("{id} asks its application for {other:?}");
-                    return Err(Violation::new("outside of what is explored", message));
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn perform_action(
-        &mut self,
-        i: u8,
-        id: NodeId,
-        action: &Action,
-        cache: &TransitionCache,
-    ) -> CheckResult {
-        match action {
-            Action::Notify { to, vote } => {
-                let to = machine_index(*to) as u8;
-                if self.machines[usize::from(to)].node.is_some() {
-                    let empty = || Fingerprinted::new(VecDeque::new());
-                    let queue = self.votes_in_flight.entry((i, to)).or_insert_with(empty);
-                    if queue.back() != Some(vote) {
-                        let queue = queue.make_mut();
-                        if !cache.orderings.all_votes {
-                            queue.clear();
-                        }
-                        queue.push_back(vote.clone());
-                    }
-                }
-            }
-            Action::Connect(to) => {
-                self.pending_connects.insert((i, machine_index(*to) as u8));
-            }
-            Action::Send { to, msg } => {
-                let msg = Arc::new(msg.clone());
-                to.iter().try_for_each(|conn| self.send(i, id, *conn, &msg))?;
-            }
-            Action::Close { conn, .. } => self.close_at(i, *conn, ChannelState::Closed),
-            Action::Halt(HaltReason::NotMember) => self.check_removed(id)?,
-            Action::NotifyRejected { to, why } => self.deliver_rejection(id, *to, why, cache)?,
-            Action::Halt(why) => {
-                let message = format!("{id} halts without cause: {why}");
-                return Err(Violation::new("no needless halt", message));
-            }
-            Action::Note(_) | Action::Persist { .. } | Action::Speak { .. } => {}
-            other @ (Action::KeepLog(_)
-            | Action::ReadLog { .. }
-            | Action::StageOpen(_)
-            | Action::Stage { .. }
-            | Action::Seal { .. }
-            | Action::StageDrop(_)
-            | Action::CheckpointPart { .. }
-            | Action::Checkpoint(_)) => {
-                let message = format!("{id} wants {other:?}");
-                return Err(Violation::new("outside of what is explored", message));
-            }
-        }
-        Ok(())
-    }
-
-    fn send(&mut self, i: u8, id: NodeId, conn: ConnId, msg: &Arc<Message>) -> CheckResult {
-        let Some(link) = self.links.get(&conn) else { return Ok(()) };
-        let from = link.direction_from(i);
-        let to = self.machines[usize::from(link.ends[1 - from])].id;
-        self.check_message(id, to, msg)?;
-        if let Some(link) = self.links.get_mut(&conn)
-            && link.channels[from].state == ChannelState::Open
-        {
-            link.make_mut().channels[from].queue.push_back(msg.clone());
+            .filter(|(_, link)| link.ends.contains(&index))
+            .map(|(conn, _)| *conn)
+            .collect();
+        for conn in conns {
+            self.close_at(index, conn, ChannelState::Broken);
         }
         Ok(())
     }

@@ -35,12 +35,12 @@ impl World {
     fn describe_step(&self, step: Step) -> String {
         let id = |node: u8| self.machines[usize::from(node)].id;
         match step {
-            Step::Tick(i) => format!("{} a timer fires", id(i)),
-            Step::Flush(i, writes) => {
-                let records = self.describe_records(i, 0, usize::from(writes));
-                format!("{} has on disk: {records}", id(i))
+            Step::Tick(index) => format!("{} a timer fires", id(index)),
+            Step::Flush { node: index, writes } => {
+                let records = self.describe_records(index, 0, usize::from(writes));
+                format!("{} has on disk: {records}", id(index))
             }
-            Step::Deliver(conn, direction) => {
+            Step::Deliver { conn, direction } => {
                 let Some(link) = self.links.get(&ConnId::new(conn.into())) else {
                     return String::new();
                 };
@@ -50,7 +50,7 @@ impl World {
                     [direction, 1 - direction].map(|end| id(link.ends[usize::from(end)]));
                 format!("{to} <- {from} {msg}")
             }
-            Step::NotifyClosed(conn, direction) => {
+            Step::NotifyClosed { conn, direction } => {
                 let Some(link) = self.links.get(&ConnId::new(conn.into())) else {
                     return String::new();
                 };
@@ -63,28 +63,28 @@ impl World {
                 };
                 format!("{to} <- {from} the connection has ended{lost}")
             }
-            Step::DeliverVote(from, to) | Step::LoseVote(from, to) => {
+            Step::DeliverVote { from, to } | Step::LoseVote { from, to } => {
                 let vote = self.votes_in_flight.get(&(from, to)).and_then(|queue| queue.front());
                 let vote = vote.map_or(String::new(), describe::vote);
-                let lost = if matches!(step, Step::LoseVote(..)) { "LOST: " } else { "" };
+                let lost = if matches!(step, Step::LoseVote { .. }) { "LOST: " } else { "" };
                 format!("{} <- {} {lost}{vote}", id(to), id(from))
             }
-            Step::Connect(from, to) => format!("{} connects to {}", id(from), id(to)),
-            Step::Start(i) => format!("{} starts", id(i)),
-            Step::Propose(i) => {
+            Step::Connect { from, to } => format!("{} connects to {}", id(from), id(to)),
+            Step::Start(index) => format!("{} starts", id(index)),
+            Step::Propose(index) => {
                 let number = self.history.write_outcomes.len();
-                format!("{} is asked for write {number}", id(i))
+                format!("{} is asked for write {number}", id(index))
             }
-            Step::Crash(i, flushed) => {
-                let (flushed, total) =
-                    (usize::from(flushed), self.machines[usize::from(i)].pending_writes.len());
-                let describe = |prefix, from, to| match self.describe_records(i, from, to) {
+            Step::Crash { node: index, flushed } => {
+                let flushed = usize::from(flushed);
+                let total = self.machines[usize::from(index)].pending_writes.len();
+                let describe = |prefix, from, to| match self.describe_records(index, from, to) {
                     records if records.is_empty() => records,
                     records => format!(" {prefix} {records}"),
                 };
                 format!(
                     "{} CRASHES{}{}",
-                    id(i),
+                    id(index),
                     describe("with", 0, flushed),
                     describe("without", flushed, total)
                 )
@@ -94,16 +94,18 @@ impl World {
                 let ends = link.map_or([0, 0], |link| link.ends).map(id);
                 format!("the connection of {} and {} BREAKS", ends[0], ends[1])
             }
-            Step::ExpireTimeouts(i) => format!("{} has waited too long", id(i)),
-            Step::AdvanceChange(i) => format!("{} continues the change of the members", id(i)),
-            Step::RequestChange(i) => {
-                format!("{} is asked for another change of the members", id(i))
+            Step::ExpireTimeouts(index) => format!("{} has waited too long", id(index)),
+            Step::AdvanceChange(index) => {
+                format!("{} continues the change of the members", id(index))
+            }
+            Step::RequestChange(index) => {
+                format!("{} is asked for another change of the members", id(index))
             }
         }
     }
 
-    fn describe_records(&self, i: u8, from: usize, to: usize) -> String {
-        let pending = &self.machines[usize::from(i)].pending_writes;
+    fn describe_records(&self, index: u8, from: usize, to: usize) -> String {
+        let pending = &self.machines[usize::from(index)].pending_writes;
         let records = pending.iter().take(to).skip(from).map(describe::record);
         records.collect::<Vec<_>>().join(", ")
     }

@@ -1,6 +1,6 @@
-//! Computes and caches *turns*. In a turn, a machine handles one input. The result depends only on
-//! the machine and the input. The cache saves time, because there are far fewer states of single
-//! machines than of the whole ensemble.
+//! Computes and caches transitions. In a transition, a machine handles one input. The result
+//! depends only on the machine and the input. The cache saves time, because there are far fewer
+//! states of single machines than of the whole ensemble.
 
 use super::fingerprint::{Fingerprinted, fingerprint};
 use super::world::{BEYOND_ALL_TIMEOUTS, ExtraOrderings, FROZEN_NOW, Machine, node_config};
@@ -29,23 +29,23 @@ pub(super) enum MachineInput {
     Start,
 }
 
-/// Result of a turn.
+/// Result of a transition.
 #[derive(Debug)]
 pub(super) struct Transition {
-    /// Machine after the turn.
+    /// Machine after the transition.
     pub(super) machine: Fingerprinted<Machine>,
     pub(super) output: Actions,
-    /// Txid of the last entry that was applied before the turn.
+    /// Txid of the last entry that was applied before the transition.
     pub(super) applied_before: Txid,
-    /// Txid of the last entry that the node considers committed after the turn.
+    /// Txid of the last entry that the node considers committed after the transition.
     pub(super) committed_after: Txid,
-    /// Epoch that the node leads after the turn, if any.
+    /// Epoch that the node leads after the transition, if any.
     pub(super) led_epoch: Option<Epoch>,
 }
 
 type CacheShard = BTreeMap<u128, Arc<Transition>>;
 
-/// Cache of turns, split into shards so that several threads can use it.
+/// Cache of transitions, split into shards so that several threads can use it.
 pub(super) struct TransitionCache {
     pub(super) orderings: ExtraOrderings,
     mutant: Option<Mutant>,
@@ -54,8 +54,8 @@ pub(super) struct TransitionCache {
 
 impl TransitionCache {
     const SHARD_COUNT: usize = 64;
-    /// Maximum number of turns in a shard. When it is reached, the shard is cleared. This limits
-    /// the memory and has no effect on results.
+    /// Maximum number of transitions in a shard. When it is reached, the shard is cleared. This
+    /// limits the memory and has no effect on results.
     const MAX_SHARD_ENTRIES: usize = 8000;
 
     pub(super) fn new(mutant: Option<Mutant>, orderings: ExtraOrderings) -> Self {
@@ -124,7 +124,7 @@ impl Machine {
             node_config(self.id, self.joined),
             disk,
             seed,
-            at(FROZEN_NOW),
+            clock_reading(FROZEN_NOW),
             &mut output,
         );
         self.node = Some(node.map_err(|error| {
@@ -145,7 +145,7 @@ impl Machine {
             return self.finish_transition(output, Txid::ZERO, Txid::ZERO, 0);
         };
         let before = node.status();
-        node.handle(at(now), event, &mut output);
+        node.handle(clock_reading(now), event, &mut output);
         self.finish_transition(output, before.committed, before.applied, completed_writes)
     }
 
@@ -161,8 +161,8 @@ impl Machine {
         self.check_disk(&before)
     }
 
-    /// Completes a turn: adds the node's new journal records to the pending writes, and runs the
-    /// checks that only concern this machine.
+    /// Completes a transition: adds the node's new journal records to the pending writes, and runs
+    /// the checks that only concern this machine.
     fn finish_transition(
         mut self,
         output: Actions,
@@ -179,13 +179,14 @@ impl Machine {
                 self.pending_writes.push_back(record.clone());
             }
         }
-        let (before, mut led_epoch) = ((committed, applied), None);
-        let mut committed = Txid::ZERO;
+        let mut committed_after = Txid::ZERO;
+        let mut led_epoch = None;
         if let Some(node) = &mut self.node {
             node.assert_invariants();
             node.rebase(FROZEN_NOW, completed_writes);
-            (committed, led_epoch) = (node.status().committed, node.leader_epoch());
-            self.check_node(before)?;
+            committed_after = node.status().committed;
+            led_epoch = node.leader_epoch();
+            self.check_node(committed, applied)?;
         }
         for action in &output.actions {
             match action {
@@ -203,14 +204,15 @@ impl Machine {
             machine: Fingerprinted::new(self),
             output,
             applied_before: applied,
-            committed_after: committed,
+            committed_after,
             led_epoch,
         })
     }
 
-    fn check_node(&self, (committed, applied): (Txid, Txid)) -> CheckResult {
+    fn check_node(&self, committed: Txid, applied: Txid) -> CheckResult {
         let Some(status) = self.node.as_ref().map(Node::status) else { return Ok(()) };
-        let (id, end) = (self.id, self.disk.log.last().txid);
+        let id = self.id;
+        let end = self.disk.log.last().txid;
         ensure!(
             status.committed >= committed,
             "CommitMonotone (18)",
@@ -234,19 +236,22 @@ impl Machine {
 
     /// Checks the disk after its contents have changed from `before`.
     fn check_disk(&self, before: &JournalState) -> CheckResult {
-        let (id, disk) = (self.id, &self.disk);
+        let id = self.id;
+        let disk = &self.disk;
         let accepted =
             |disk: &JournalState| disk.promise.map_or(Epoch::ZERO, |promise| promise.epoch);
-        let (old, new) = ((accepted(before), before.current), (accepted(disk), disk.current));
+        let old = (accepted(before), before.current);
+        let new = (accepted(disk), disk.current);
+        let never_decreases = accepted(disk) >= accepted(before) && disk.current >= before.current;
         let last = disk.log.last().txid;
         ensure!(
-            new.0 >= old.0 && new.1 >= old.1 && new.1 <= new.0 && last.epoch() <= new.0,
+            never_decreases && disk.current <= accepted(disk) && last.epoch() <= accepted(disk),
             "EpochMonotone (13)",
             "{id}'s disk goes from accepted and current {old:?} to {new:?}, its log to {last}"
         );
         if let Some((epoch, at)) = self.last_acked {
             ensure!(
-                new.0 > epoch || has_history(disk, at),
+                accepted(disk) > epoch || has_history(disk, at),
                 "AckStaysTrue (15)",
                 "{id} acknowledged {} in {epoch}, but its disk ends at {last} now",
                 at.txid
@@ -256,7 +261,8 @@ impl Machine {
     }
 
     fn check_ack(&mut self, epoch: Epoch, upto: Txid, ack_name: &str) -> CheckResult {
-        let (id, disk) = (self.id, &self.disk);
+        let id = self.id;
+        let disk = &self.disk;
         let promised = self.issued_journal.promise.map_or(Epoch::ZERO, |promise| promise.epoch);
         ensure!(
             epoch >= promised,
@@ -287,7 +293,9 @@ impl Machine {
     /// Checks a vote. If a node votes for itself, the vote must contain the epoch and the last txid
     /// on the node's disk.
     fn check_vote(&self, vote: &Vote) -> CheckResult {
-        let (id, candidate, disk) = (self.id, &vote.candidate, &self.disk);
+        let id = self.id;
+        let candidate = &vote.candidate;
+        let disk = &self.disk;
         let is_self_vote = vote.stance == PeerState::Looking && candidate.node == id;
         ensure!(
             !is_self_vote
@@ -303,6 +311,6 @@ impl Machine {
     }
 }
 
-fn at(at: Instant) -> Now {
+fn clock_reading(at: Instant) -> Now {
     Now { at, wall: WallTime::default() }
 }

@@ -20,8 +20,8 @@ pub(super) const FROZEN_NOW: Instant = Instant::from_micros(1_000_000_000);
 /// Duration that is longer than all timeouts of a node.
 pub(super) const BEYOND_ALL_TIMEOUTS: Micros = Micros::millis(100_000);
 
-/// Maximum number of events of some kinds. [`Change`](super::Change) limits further kinds. The
-/// number of other events is not limited.
+/// Maximum number of events of some kinds. [`VoterChange`](super::VoterChange) limits further
+/// kinds. The number of other events is not limited.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Budget {
     /// Number of writes that clients send to an established leader.
@@ -200,8 +200,8 @@ impl Machine {
         joined: Option<JoinInfo>,
     ) -> Self {
         let mut disk = JournalState::new(LogBase { at: Position::ZERO, membership });
-        // A real node draws a new random number, its *life*, at each start. Nodes use lives only to
-        // recognise copied disks. The search copies no disks, so each machine keeps a single life.
+        // A real node draws a new boot token at each start, which serves only to recognise copied
+        // disks. The search copies no disks, so each machine keeps a single token.
         disk.lives = BootTokens::first(BootToken::new(id.get().into()));
         Self {
             id,

@@ -52,7 +52,8 @@ pub(crate) fn maybe_use_majority_scenario(rng: &mut Rng, swarm: &SwarmConfig, pl
 /// former leader is often needed for a majority.
 fn lost_change_faults(rng: &mut Rng, options: &SimOptions) -> Vec<PlannedFault> {
     use MemberChange::{AddLearner, AddVoter, Demote, Move, Remove, Replace};
-    let (duration, at) = (DURATION_MICROS, 2 * FORMED_AT_MICROS);
+    let duration = DURATION_MICROS;
+    let at = 2 * FORMED_AT_MICROS;
     let lost = match rng.weighted_index(&[4, 5, 1]) {
         0 => Move,
         1 => *rng.pick(&[Replace, AddVoter, AddLearner]),
@@ -79,7 +80,8 @@ fn lost_change_faults(rng: &mut Rng, options: &SimOptions) -> Vec<PlannedFault> 
 /// The leader is removed or demoted while a commit takes longer than the
 /// interval at which the leader deletes expired keys.
 fn slow_removal_faults(rng: &mut Rng, options: &SimOptions) -> Vec<PlannedFault> {
-    let (nodes, duration) = (options.nodes, DURATION_MICROS);
+    let nodes = options.nodes;
+    let duration = DURATION_MICROS;
     let leader = rng.between(1, u64::from(nodes)) as u32;
     let removal = *rng.pick(&[MemberChange::Remove, MemberChange::Demote]);
     let mut faults = vec![
@@ -121,7 +123,7 @@ fn fault_at(at: u64, fault: Fault) -> PlannedFault {
 pub(crate) const TWIN_STREAM: u64 = 130;
 
 /// For half of the seeds with one node, grows the ensemble. Then the first node loses its disk, or
-/// gets back a copy from before the growth. Of the `other_faults` faults, only those after the
+/// gets back a copy from before the growth. Of the `other_faults`, only those after the
 /// growth are kept, because they would often prevent it.
 pub(crate) fn generate_twin_faults(
     rng: &mut Rng,
@@ -140,9 +142,10 @@ pub(crate) fn generate_twin_faults(
     let grow = Fault::ChangeMembers { change: MemberChange::AddVoter, choice: 0 };
     faults.extend((2..7).map(|steps| planned(steps, grow.clone())));
     let downtime = rng.log_uniform(1_000, 100_000);
-    faults.push(match rng.chance(500_000) {
-        true => planned(8, Fault::WipeDisk { node: 1, downtime }),
-        false => planned(1, Fault::OldDisk { node: 1, downtime, after: 7 * step }),
+    faults.push(if rng.chance(500_000) {
+        planned(8, Fault::WipeDisk { node: 1, downtime })
+    } else {
+        planned(1, Fault::OldDisk { node: 1, downtime, after: 7 * step })
     });
     Some(faults)
 }

@@ -9,13 +9,9 @@ mod scenarios;
 pub mod swarm;
 
 use crate::plan::Plan;
-use crate::plan::fault::{Fault, FloodKind, PlannedFault};
+use crate::plan::fault::PlannedFault;
 use crate::rng::{RngStream, stream_rng};
-use faults::{
-    random_crash, random_crash_in_step, random_fake_peer, random_forgery, random_hostile_clients,
-    random_links, random_node, random_partition, random_times, random_triggered_fault,
-    random_vote_replay,
-};
+use faults::{fault_classes, random_times, random_triggered_fault};
 use member_scenarios::{
     MAJORITY_STREAM, TWIN_STREAM, generate_twin_faults, maybe_use_majority_scenario,
 };
@@ -79,93 +75,10 @@ fn generate_faults(rng: &Rng, swarm: &SwarmConfig) -> Vec<PlannedFault> {
     let nodes = u64::from(swarm.options.nodes);
     let mut faults = Vec::new();
     let offset = swarm.options.wide.as_ref().map_or(0, |bandwidth| bandwidth.from);
-    type FaultGenerator = fn(&mut Rng, u64, u64) -> Fault;
-    let classes: [(u64, FaultGenerator); 22] = [
-        (swarm.crash_gap, random_crash),
-        (swarm.crash_in_step_gap, random_crash_in_step),
-        (swarm.power_cut_gap, |rng, _, _| Fault::PowerCut {
-            downtime: rng.log_uniform(1_000, 2_000_000),
-        }),
-        (swarm.pause_gap, |rng, nodes, _| Fault::Pause {
-            node: random_node(rng, nodes),
-            duration: rng.log_uniform(1_000, 10_000_000),
-        }),
-        (swarm.partition_gap, random_partition),
-        (swarm.break_gap, |rng, nodes, _| Fault::BreakConnections {
-            a: random_node(rng, nodes),
-            b: rng.between(1, nodes) as u32,
-        }),
-        (swarm.disk_stall_gap, |rng, nodes, _| Fault::DiskStall {
-            node: random_node(rng, nodes),
-            duration: rng.log_uniform(10_000, 20_000_000),
-        }),
-        (swarm.disk_fail_gap, |rng, nodes, _| Fault::DiskFail { node: random_node(rng, nodes) }),
-        (swarm.wipe_gap, |rng, nodes, _| {
-            let (node, downtime) = (random_node(rng, nodes), rng.log_uniform(1_000, 2_000_000));
-            match rng.chance(500_000) {
-                true => Fault::WipeDisk { node, downtime },
-                false => Fault::ForeignDisk { node, downtime },
-            }
-        }),
-        (swarm.clock_jump_gap, |rng, nodes, _| Fault::WallClockJump {
-            node: random_node(rng, nodes),
-            millis: rng.between(0, 7_200_000) as i64 - 3_600_000,
-        }),
-        (swarm.vote_replay_gap, random_vote_replay),
-        (swarm.old_disk_gap, |rng, nodes, _| Fault::OldDisk {
-            node: random_node(rng, nodes),
-            downtime: rng.log_uniform(1_000, 1_000_000),
-            after: rng.log_uniform(300_000, 6_000_000),
-        }),
-        (swarm.stream_cut_gap, |rng, nodes, _| Fault::CutStreams {
-            links: random_links(rng, nodes),
-            duration: rng.log_uniform(10_000, 10_000_000),
-        }),
-        (swarm.slow_link_gap, |rng, nodes, _| Fault::SlowLinks {
-            links: random_links(rng, nodes),
-            rate: rng.log_uniform(2_000, 2_000_000),
-            duration: rng.log_uniform(100_000, 10_000_000),
-        }),
-        (swarm.slow_disk_gap, |rng, nodes, _| Fault::SlowDisk {
-            node: random_node(rng, nodes),
-            latency: rng.log_uniform(1_000, 1_000_000),
-            rate: rng.log_uniform(2_000, 2_000_000),
-            duration: rng.log_uniform(100_000, 10_000_000),
-        }),
-        (swarm.store_stall_gap, |rng, nodes, _| Fault::StoreStall {
-            node: random_node(rng, nodes),
-            duration: rng.log_uniform(10_000, 20_000_000),
-        }),
-        (swarm.full_disk_gap, |rng, nodes, _| Fault::FullDisk {
-            node: random_node(rng, nodes),
-            reserve: rng.log_uniform(1_000, 32 << 20),
-            duration: rng.log_uniform(100_000, 20_000_000),
-        }),
-        (swarm.forge_gap, random_forgery),
-        (swarm.fake_peer_gap, random_fake_peer),
-        (swarm.flood_gap, |rng, nodes, _| Fault::Flood {
-            node: random_node(rng, nodes),
-            kind: *rng.pick(&[
-                FloodKind::Writes,
-                FloodKind::Reads,
-                FloodKind::LocalReads,
-                FloodKind::FutureReads,
-                FloodKind::BulkKeys,
-                FloodKind::BulkKeys,
-            ]),
-            count: rng.log_uniform(100, 3_000) as u32,
-            timeout: rng.log_uniform(100_000, 60_000_000),
-        }),
-        (swarm.suspend_gap, |rng, nodes, _| Fault::Suspend {
-            node: random_node(rng, nodes),
-            duration: rng.log_uniform(1_000, 10_000_000),
-        }),
-        (swarm.hostile_client_gap, |rng, nodes, _| random_hostile_clients(rng, nodes)),
-    ];
-    for (class, (gap, generator)) in classes.into_iter().enumerate() {
+    for (class, (interval, generator)) in fault_classes(swarm).into_iter().enumerate() {
         let mut rng = rng.split(class as u64);
-        for at in random_times(&mut rng, gap, swarm.options.duration) {
-            let fault = generator(&mut rng, nodes, gap);
+        for at in random_times(&mut rng, interval, swarm.options.duration) {
+            let fault = generator(&mut rng, nodes, interval);
             let at = at + offset;
             faults.push(PlannedFault { at, trigger: None, fault });
         }
@@ -182,7 +95,7 @@ fn generate_faults(rng: &Rng, swarm: &SwarmConfig) -> Vec<PlannedFault> {
     }
     let root_rng = rng;
     let mut rng = rng.split(TRIGGERED_FAULT_STREAM);
-    for at in random_times(&mut rng, swarm.triggered_fault_gap, swarm.options.duration) {
+    for at in random_times(&mut rng, swarm.triggered_fault_interval, swarm.options.duration) {
         let trigger = Some((*rng.pick(&FAULT_TRIGGERS)).to_string());
         let fault = random_triggered_fault(&mut rng);
         faults.push(PlannedFault { at, trigger, fault });

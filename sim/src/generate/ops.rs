@@ -7,25 +7,12 @@ use crate::plan::op::{FIRST_TXN_KEY, OpKind, PlannedOp};
 use zabkeeper_core::types::{Rng, RngExt};
 
 pub(super) fn generate_ops(rng: &Rng, swarm: &SwarmConfig) -> Vec<PlannedOp> {
-    let mut ops = Vec::new();
-    let keys = if swarm.options.wide.is_some() { swarm.keys } else { 0 };
-    for key in 0..keys {
-        // The initial state is written before bandwidth limits apply.
-        ops.push(PlannedOp {
-            at: 800_000 + key * 2_000,
-            client: 1 + (key % swarm.clients) as u32,
-            node: 1 + (key % u64::from(swarm.options.nodes)) as u32,
-            kind: OpKind::Set,
-            key: 1 + key as u32,
-            size: swarm.max_value_bytes as u32,
-            timeout: 5_000_000,
-        });
-    }
+    let mut ops = initial_state_ops(swarm);
     for client in 1..=swarm.clients {
         let mut rng = rng.split(client);
         // A client usually keeps using the same node.
         let mut node = rng.between(1, u64::from(swarm.options.nodes)) as u32;
-        for at in random_times(&mut rng, swarm.request_gap, swarm.options.duration) {
+        for at in random_times(&mut rng, swarm.request_interval, swarm.options.duration) {
             if rng.chance(100_000) {
                 node = rng.between(1, u64::from(swarm.options.nodes)) as u32;
             }
@@ -43,14 +30,14 @@ pub(super) fn generate_ops(rng: &Rng, swarm: &SwarmConfig) -> Vec<PlannedOp> {
             // A separate stream of random numbers, so that its use does not affect the seed's other
             // random choices.
             let mut side_rng = rng.split(at);
-            let (kind, key) = match (kind, side_rng.chance(150_000)) {
-                (OpKind::Set | OpKind::Add | OpKind::Delete, true) => (OpKind::Transact, key),
-                (kind, _) => (kind, key),
-            };
-            let reads = matches!(kind, OpKind::Get | OpKind::LocalGet) && side_rng.chance(200_000);
-            let key = match reads || kind == OpKind::Transact {
-                true => FIRST_TXN_KEY + side_rng.below(4) as u32,
-                false => key,
+            let prefers_txn = side_rng.chance(150_000);
+            let kind = if prefers_txn && kind.is_write() { OpKind::Transact } else { kind };
+            let reads_txn_key =
+                matches!(kind, OpKind::Get | OpKind::LocalGet) && side_rng.chance(200_000);
+            let key = if reads_txn_key || kind == OpKind::Transact {
+                FIRST_TXN_KEY + side_rng.below(4) as u32
+            } else {
+                key
             };
             let size = match swarm.options.wide {
                 Some(_) if rng.chance(900_000) => swarm.max_value_bytes as u32,
@@ -88,7 +75,9 @@ pub(super) fn ops_around_suspensions(faults: &[PlannedFault], nodes: u32) -> Vec
         if node == 0 || nodes < 3 || duration < 600_000 || *at < 10_000 || ops.len() >= 50 {
             continue;
         }
-        let (key, size, timeout) = (1, 10, duration + 2_000_000);
+        let key = 1;
+        let size = 10;
+        let timeout = duration + 2_000_000;
         let op = |at, client, node, kind| PlannedOp { at, client, node, kind, key, size, timeout };
         // At least one linearizable read must end before the suspension, because it proves to the
         // node that its state is recent. Several are sent, because some may end too late.
@@ -97,6 +86,25 @@ pub(super) fn ops_around_suspensions(faults: &[PlannedFault], nodes: u32) -> Vec
         }
         ops.push(op(at + 100_000, WRITER_CLIENT, node % nodes + 1, OpKind::Set));
         ops.push(op(at + duration - 1_000, READER_CLIENT, node, OpKind::LocalGet));
+    }
+    ops
+}
+
+/// Writes of the large initial state of a run with limited bandwidth.
+fn initial_state_ops(swarm: &SwarmConfig) -> Vec<PlannedOp> {
+    let mut ops = Vec::new();
+    let keys = if swarm.options.wide.is_some() { swarm.keys } else { 0 };
+    for key in 0..keys {
+        // The initial state is written before bandwidth limits apply.
+        ops.push(PlannedOp {
+            at: 800_000 + key * 2_000,
+            client: 1 + (key % swarm.clients) as u32,
+            node: 1 + (key % u64::from(swarm.options.nodes)) as u32,
+            kind: OpKind::Set,
+            key: 1 + key as u32,
+            size: swarm.max_value_bytes as u32,
+            timeout: 5_000_000,
+        });
     }
     ops
 }

@@ -1,10 +1,37 @@
 //! Random options of a run.
 
-use crate::plan::options::{ClientOptions, DiskOptions, LimitOptions, NetOptions, TimeoutOptions};
+use crate::plan::options::{
+    ClientOptions, DiskOptions, LimitOptions, NetOptions, SimOptions, TimeoutOptions,
+};
+use crate::plan::service::ServiceOptions;
+use crate::rng::{RngStream, stream_rng};
+use std::ops::RangeInclusive;
 use zabkeeper_core::types::{Rng, RngExt};
 use zabkeeper_core::zab::{Limits, Timeouts};
 
-pub(crate) fn random_timeouts(rng: &mut Rng) -> TimeoutOptions {
+pub(super) fn random_options(seed: u64, rng: &mut Rng, service_rng: &mut Rng) -> SimOptions {
+    let nodes = *rng.pick(&[1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5]);
+    let duration = rng.log_uniform(2_000_000, 40_000_000);
+    let timeouts = random_timeouts(rng);
+    let net = random_net(rng, &timeouts);
+    let clients = random_clients(&mut stream_rng(seed, RngStream::Clients), &net);
+    SimOptions {
+        nodes,
+        duration,
+        net,
+        disk: random_disk(rng, &timeouts),
+        drift_ppm: if rng.chance(500_000) { 50_000 } else { 0 },
+        tick_late: if rng.chance(500_000) { rng.log_uniform(10, 20_000) } else { 0 },
+        timeouts,
+        limits: random_limits(rng),
+        codec: rng.chance(250_000),
+        clients,
+        service: service_rng.chance(400_000).then(|| ServiceOptions::generate(service_rng)),
+        wide: None,
+    }
+}
+
+fn random_timeouts(rng: &mut Rng) -> TimeoutOptions {
     let default = TimeoutOptions::from(&Timeouts::default());
     match rng.weighted_index(&[4, 3, 2]) {
         0 => default,
@@ -20,7 +47,7 @@ pub(crate) fn random_timeouts(rng: &mut Rng) -> TimeoutOptions {
     }
 }
 
-pub(crate) fn random_net(rng: &mut Rng, timeouts: &TimeoutOptions) -> NetOptions {
+fn random_net(rng: &mut Rng, timeouts: &TimeoutOptions) -> NetOptions {
     let latency_min = rng.log_uniform(20, 1_000);
     // In some runs, the round-trip time is a large fraction of the timeouts.
     let latency_max = match rng.weighted_index(&[5, 2]) {
@@ -45,7 +72,7 @@ pub(crate) fn random_net(rng: &mut Rng, timeouts: &TimeoutOptions) -> NetOptions
     }
 }
 
-pub(crate) fn random_disk(rng: &mut Rng, timeouts: &TimeoutOptions) -> DiskOptions {
+fn random_disk(rng: &mut Rng, timeouts: &TimeoutOptions) -> DiskOptions {
     let flush_min = rng.log_uniform(10, 2_000);
     DiskOptions {
         flush_min,
@@ -56,7 +83,7 @@ pub(crate) fn random_disk(rng: &mut Rng, timeouts: &TimeoutOptions) -> DiskOptio
     }
 }
 
-pub(crate) fn random_clients(rng: &mut Rng, net: &NetOptions) -> Option<ClientOptions> {
+fn random_clients(rng: &mut Rng, net: &NetOptions) -> Option<ClientOptions> {
     let default = ClientOptions::default();
     rng.chance(500_000).then(|| {
         let backoff_min = rng.log_uniform(1_000, 50_000);
@@ -86,67 +113,35 @@ pub(crate) fn random_clients(rng: &mut Rng, net: &NetOptions) -> Option<ClientOp
     })
 }
 
-pub(crate) fn random_limits(rng: &mut Rng) -> LimitOptions {
+fn random_limits(rng: &mut Rng) -> LimitOptions {
     let default = LimitOptions::from(&Limits::default());
-    let tiny = |rng: &mut Rng| rng.chance(400_000);
+
     // A separate stream of random numbers, so that its use does not affect the seed's other random
     // choices.
     let mut side_rng = rng.split(0);
     LimitOptions {
-        retain_entries: if tiny(rng) {
-            rng.log_uniform(1, 60) as usize
+        retain_entries: tiny_or(rng, Rng::log_uniform, 1..=60, default.retain_entries),
+        retain_bytes: tiny_or(rng, Rng::log_uniform, 200..=20_000, default.retain_bytes),
+        checkpoint_entries: tiny_or(rng, Rng::log_uniform, 1..=60, default.checkpoint_entries),
+        checkpoint_bytes: tiny_or(rng, Rng::log_uniform, 200..=20_000, default.checkpoint_bytes),
+        checkpoint_part: tiny_or(rng, Rng::between, 1..=4, default.checkpoint_part),
+        read_part: tiny_or(&mut side_rng, Rng::between, 1..=3, default.read_part),
+        apply_part: tiny_or(&mut side_rng, Rng::log_uniform, 1..=300, default.apply_part),
+        message_bytes: tiny_or(rng, Rng::log_uniform, 100..=4_000, default.message_bytes),
+        window_bytes: tiny_or(rng, Rng::log_uniform, 600..=8_000, default.window_bytes),
+        window_chunks: if rng.chance(TINY_LIMIT_PPM) {
+            rng.between(1, 3)
         } else {
-            default.retain_entries
+            default.window_chunks
         },
-        retain_bytes: if tiny(rng) {
-            rng.log_uniform(200, 20_000) as usize
-        } else {
-            default.retain_bytes
-        },
-        checkpoint_entries: if tiny(rng) {
-            rng.log_uniform(1, 60) as usize
-        } else {
-            default.checkpoint_entries
-        },
-        checkpoint_bytes: if tiny(rng) {
-            rng.log_uniform(200, 20_000) as usize
-        } else {
-            default.checkpoint_bytes
-        },
-        checkpoint_part: if tiny(rng) {
-            rng.between(1, 4) as usize
-        } else {
-            default.checkpoint_part
-        },
-        read_part: if tiny(&mut side_rng) {
-            side_rng.between(1, 3) as usize
-        } else {
-            default.read_part
-        },
-        apply_part: if tiny(&mut side_rng) {
-            side_rng.log_uniform(1, 300) as usize
-        } else {
-            default.apply_part
-        },
-        message_bytes: if tiny(rng) {
-            rng.log_uniform(100, 4_000) as usize
-        } else {
-            default.message_bytes
-        },
-        window_bytes: if tiny(rng) {
-            rng.log_uniform(600, 8_000) as usize
-        } else {
-            default.window_bytes
-        },
-        window_chunks: if tiny(rng) { rng.between(1, 3) } else { default.window_chunks },
-        pending_requests: if tiny(rng) {
-            rng.between(2, 8) as usize
-        } else {
-            default.pending_requests
-        },
+        pending_requests: tiny_or(rng, Rng::between, 2..=8, default.pending_requests),
         pending_bytes: default.pending_bytes,
-        command_bytes: if tiny(rng) { 300 } else { default.command_bytes },
-        counter_max: if tiny(rng) { rng.between(20, 80) } else { default.counter_max },
+        command_bytes: if rng.chance(TINY_LIMIT_PPM) { 300 } else { default.command_bytes },
+        counter_max: if rng.chance(TINY_LIMIT_PPM) {
+            rng.between(20, 80)
+        } else {
+            default.counter_max
+        },
         journal_bytes: match side_rng.weighted_index(&[2, 1, 1]) {
             0 => 0,
             1 => side_rng.log_uniform(200, 20_000) as usize,
@@ -173,5 +168,22 @@ pub(crate) fn shortened_timeouts(divisor: u64) -> TimeoutOptions {
         redial: default.redial / divisor,
         disk: default.disk / divisor,
         hold: default.hold,
+    }
+}
+
+/// Chance, in parts per million, that a limit is so small that an ordinary run reaches it.
+const TINY_LIMIT_PPM: u32 = 400_000;
+
+/// Draws a limit from the range `tiny` for some seeds. Returns `default` for the others.
+fn tiny_or(
+    rng: &mut Rng,
+    draw: fn(&mut Rng, u64, u64) -> u64,
+    tiny: RangeInclusive<u64>,
+    default: usize,
+) -> usize {
+    if rng.chance(TINY_LIMIT_PPM) {
+        draw(rng, *tiny.start(), *tiny.end()) as usize
+    } else {
+        default
     }
 }

@@ -19,34 +19,38 @@ impl SwarmConfig {
         options.net.latency_max = options.net.latency_max.min(4_000);
         options.disk.flush_max = rng.between(options.disk.flush_min, 20_000);
         Self {
-            crash_gap: if rng.chance(500_000) { rng.log_uniform(300_000, 3_000_000) } else { 0 },
-            crash_in_step_gap: 0,
-            power_cut_gap: 0,
-            pause_gap: 0,
-            partition_gap: 0,
-            break_gap: rng.log_uniform(2_000, 60_000),
-            disk_stall_gap: 0,
-            disk_fail_gap: 0,
-            wipe_gap: 0,
-            old_disk_gap: 0,
-            stream_cut_gap: 0,
-            slow_link_gap: 0,
-            slow_disk_gap: 0,
-            store_stall_gap: 0,
-            full_disk_gap: 0,
-            suspend_gap: 0,
-            fake_peer_gap: 0,
-            flood_gap: 0,
-            hostile_client_gap: 0,
-            vote_replay_gap: if rng.chance(300_000) {
+            crash_interval: if rng.chance(500_000) {
+                rng.log_uniform(300_000, 3_000_000)
+            } else {
+                0
+            },
+            crash_in_step_interval: 0,
+            power_cut_interval: 0,
+            pause_interval: 0,
+            partition_interval: 0,
+            break_interval: rng.log_uniform(2_000, 60_000),
+            disk_stall_interval: 0,
+            disk_fail_interval: 0,
+            wipe_interval: 0,
+            old_disk_interval: 0,
+            stream_cut_interval: 0,
+            slow_link_interval: 0,
+            slow_disk_interval: 0,
+            store_stall_interval: 0,
+            full_disk_interval: 0,
+            suspend_interval: 0,
+            fake_peer_interval: 0,
+            flood_interval: 0,
+            hostile_client_interval: 0,
+            vote_replay_interval: if rng.chance(300_000) {
                 rng.log_uniform(100_000, 1_000_000)
             } else {
                 0
             },
             rival_candidates: true,
-            triggered_fault_gap: 0,
+            triggered_fault_interval: 0,
             clients: 2,
-            request_gap: rng.log_uniform(40_000, 400_000),
+            request_interval: rng.log_uniform(40_000, 400_000),
             options,
             ..self
         }
@@ -63,25 +67,25 @@ impl SwarmConfig {
         options.net.latency_max = options.net.latency_max.min(5_000);
         options.disk.flush_max = options.disk.flush_min + rng.between(0, 20_000);
         Self {
-            crash_gap: 0,
-            crash_in_step_gap: 0,
-            power_cut_gap: 0,
-            pause_gap: 0,
-            disk_stall_gap: 0,
-            disk_fail_gap: 0,
-            wipe_gap: 0,
-            old_disk_gap: 0,
-            stream_cut_gap: 0,
-            slow_disk_gap: 0,
-            store_stall_gap: 0,
-            full_disk_gap: 0,
-            suspend_gap: 0,
-            flood_gap: 0,
-            hostile_client_gap: 0,
+            crash_interval: 0,
+            crash_in_step_interval: 0,
+            power_cut_interval: 0,
+            pause_interval: 0,
+            disk_stall_interval: 0,
+            disk_fail_interval: 0,
+            wipe_interval: 0,
+            old_disk_interval: 0,
+            stream_cut_interval: 0,
+            slow_disk_interval: 0,
+            store_stall_interval: 0,
+            full_disk_interval: 0,
+            suspend_interval: 0,
+            flood_interval: 0,
+            hostile_client_interval: 0,
             formation_crashes: true,
-            triggered_fault_gap: 0,
+            triggered_fault_interval: 0,
             clients: 2,
-            request_gap: rng.log_uniform(20_000, 400_000),
+            request_interval: rng.log_uniform(20_000, 400_000),
             options,
             ..self
         }
@@ -102,18 +106,19 @@ impl SwarmConfig {
         }
         options.net.latency_max = options.net.latency_max.min(15_000);
         Self {
-            crash_gap: rng.log_uniform(200_000, 3_000_000),
-            crash_in_step_gap: rng.log_uniform(200_000, 3_000_000),
-            power_cut_gap: 0,
-            partition_gap: rng.log_uniform(60_000, 800_000),
-            break_gap: rng.log_uniform(60_000, 800_000),
-            disk_stall_gap: rng.log_uniform(200_000, 2_000_000),
-            vote_replay_gap: rng.log_uniform(100_000, 2_000_000),
-            triggered_fault_gap: rng.log_uniform(60_000, 500_000),
+            crash_interval: rng.log_uniform(200_000, 3_000_000),
+            crash_in_step_interval: rng.log_uniform(200_000, 3_000_000),
+            power_cut_interval: 0,
+            partition_interval: rng.log_uniform(60_000, 800_000),
+            break_interval: rng.log_uniform(60_000, 800_000),
+            disk_stall_interval: rng.log_uniform(200_000, 2_000_000),
+            vote_replay_interval: rng.log_uniform(100_000, 2_000_000),
+            triggered_fault_interval: rng.log_uniform(60_000, 500_000),
             clients: 2,
-            request_gap: match short_finalize {
-                true => rng.log_uniform(5_000, 100_000),
-                false => rng.log_uniform(40_000, 400_000),
+            request_interval: if short_finalize {
+                rng.log_uniform(5_000, 100_000)
+            } else {
+                rng.log_uniform(40_000, 400_000)
             },
             options,
             ..self
@@ -126,100 +131,62 @@ impl SwarmConfig {
         let scale = *rng.pick(&[64, 256, 1024]);
         let only_slow = rng.chance(500_000);
         let mut options = self.options;
-        options.nodes = *rng.pick(&[3, 3, 3, 5]);
-        options.duration = rng.between(6_000_000, 14_000_000);
-        options.tick_late = options.tick_late.min(2_000);
-        options.timeouts = shortened_timeouts(1);
-        // An answer may take a minute, so the session timeout is long. The attempt timeout is at
-        // least a second, because requests that are repeated too early would fill the slow links.
-        if let Some(clients) = &mut options.clients {
-            clients.session_timeout *= 60;
-            clients.attempt_timeout = clients.attempt_timeout.max(1_000_000);
-        }
-        options.limits = LimitOptions::from(&Limits::default()).scaled(scale as usize);
-        options.net = NetOptions { latency_max: rng.log_uniform(200, 5_000), ..fault_free_net() };
-        if !only_slow {
-            options.net.cut = if rng.chance(500_000) { rng.log_uniform(10, 500) as u32 } else { 0 };
-            options.net.half_open = rng.between(0, 500_000) as u32;
-        }
-        let flush_min = rng.log_uniform(100, 4_000);
-        let flush_max = rng.log_uniform(flush_min, 10_000);
-        options.disk = DiskOptions { flush_min, flush_max, slow: 0, slow_max: 0, batch: 1_000 };
-        let mut maybe_limit = |chance_ppm: u32, low: u64, high: u64| {
-            if rng.chance(chance_ppm) { rng.log_uniform(low, high) } else { 0 }
-        };
-        let state_bytes = maybe_limit(900_000, 1 << 20, 200 << 20);
-        let mut bandwidth = Bandwidth {
-            scale,
-            from: 2_000_000,
-            link_rate: maybe_limit(600_000, 250_000, 100_000_000),
-            journal_rate: maybe_limit(600_000, 4_000_000, 400_000_000),
-            store_rate: maybe_limit(600_000, 4_000_000, 400_000_000),
-            turn_rate: 200_000_000,
-            state_bytes,
-            fair: only_slow,
-        };
-        if rng.chance(400_000) {
-            // In these runs, a checkpoint takes longer than the disk timeout. The state store makes
-            // constant progress, so nodes must not consider it hung.
-            options.timeouts.disk = 2_000_000;
-            options.duration = rng.between(10_000_000, 16_000_000);
-            bandwidth.store_rate = rng.log_uniform(1_000_000, 4_000_000);
-            (bandwidth.link_rate, bandwidth.journal_rate) = (0, 0);
-            bandwidth.state_bytes = bandwidth.state_bytes.max(32 << 20);
-        }
+        let bandwidth = limit_bandwidth(&mut options, scale, only_slow, rng);
         // Disks are slowed down only if the disk timeout is long. With a short timeout, nodes would
         // consider slow disks hung.
         let long_disk_timeout = options.timeouts.disk > 2_000_000;
-        let slow_disk_gap = if long_disk_timeout { random_fault_gap(rng) } else { 0 };
-        let fault_gap = |rng: &mut Rng| if only_slow { 0 } else { random_fault_gap(rng) };
-        let (crash_gap, break_gap, partition_gap) =
-            (fault_gap(rng), fault_gap(rng), fault_gap(rng));
-        let (stream_cut_gap, slow_link_gap, triggered_fault_gap) =
-            (fault_gap(rng), fault_gap(rng), fault_gap(rng));
+        let slow_disk_interval = if long_disk_timeout { random_fault_interval(rng) } else { 0 };
+        let fault_interval = |rng: &mut Rng| if only_slow { 0 } else { random_fault_interval(rng) };
+        let crash_interval = fault_interval(rng);
+        let break_interval = fault_interval(rng);
+        let partition_interval = fault_interval(rng);
+        let stream_cut_interval = fault_interval(rng);
+        let slow_link_interval = fault_interval(rng);
+        let triggered_fault_interval = fault_interval(rng);
         // In some runs, a disk is full for a while. Meanwhile, clients keep overwriting large
         // values.
-        let full_disk_gap = fault_gap(rng);
+        let full_disk_interval = fault_interval(rng);
         // The state has few keys, with values up to the size limit.
         let keys = rng.log_uniform(4, 400);
-        let value = (bandwidth.state_bytes / keys).clamp(100, 1 << 20).max(scale * 8);
+        let value_bytes = (bandwidth.state_bytes / keys).clamp(100, 1 << 20).max(scale * 8);
         // Amount of data that clients write, in bytes per second. It ranges from far below to far
         // above the capacity of disks and links.
-        let load = match bandwidth.store_rate < 4_000_000 && bandwidth.store_rate > 0 {
-            true => rng.log_uniform(2 * bandwidth.store_rate, 40_000_000),
-            false => rng.log_uniform(100_000, 40_000_000),
+        let write_rate = if bandwidth.store_rate < 4_000_000 && bandwidth.store_rate > 0 {
+            rng.log_uniform(2 * bandwidth.store_rate, 40_000_000)
+        } else {
+            rng.log_uniform(100_000, 40_000_000)
         };
         let clients = rng.between(2, 12);
         Self {
-            crash_gap,
-            crash_in_step_gap: 0,
-            power_cut_gap: 0,
-            pause_gap: 0,
-            partition_gap,
-            break_gap,
-            disk_stall_gap: 0,
-            disk_fail_gap: 0,
-            wipe_gap: 0,
-            old_disk_gap: 0,
-            clock_jump_gap: 0,
-            vote_replay_gap: 0,
-            stream_cut_gap,
-            slow_link_gap,
-            slow_disk_gap,
-            store_stall_gap: 0,
-            full_disk_gap,
-            suspend_gap: 0,
-            forge_gap: 0,
-            fake_peer_gap: 0,
-            flood_gap: 0,
-            triggered_fault_gap,
+            crash_interval,
+            crash_in_step_interval: 0,
+            power_cut_interval: 0,
+            pause_interval: 0,
+            partition_interval,
+            break_interval,
+            disk_stall_interval: 0,
+            disk_fail_interval: 0,
+            wipe_interval: 0,
+            old_disk_interval: 0,
+            clock_jump_interval: 0,
+            vote_replay_interval: 0,
+            stream_cut_interval,
+            slow_link_interval,
+            slow_disk_interval,
+            store_stall_interval: 0,
+            full_disk_interval,
+            suspend_interval: 0,
+            forge_interval: 0,
+            fake_peer_interval: 0,
+            flood_interval: 0,
+            triggered_fault_interval,
             clients,
             keys,
-            request_gap: (clients * value * 1_000_000 / load).max(clients * 4_000),
+            request_interval: (clients * value_bytes * 1_000_000 / write_rate).max(clients * 4_000),
             request_timeout: rng.log_uniform(1_000_000, 10_000_000),
             op_weights: [10, 0, 0, rng.between(0, 2) as u32, rng.between(0, 2) as u32, 0, 0],
-            hostile_client_gap: 0,
-            max_value_bytes: value / scale,
+            hostile_client_interval: 0,
+            max_value_bytes: value_bytes / scale,
             options: SimOptions { wide: Some(bandwidth), ..options },
             ..self
         }
@@ -228,7 +195,7 @@ impl SwarmConfig {
 
 /// Chooses the mean time in microseconds between faults of one kind, for a run with a large state.
 /// 0 means that the fault never occurs.
-fn random_fault_gap(rng: &mut Rng) -> u64 {
+fn random_fault_interval(rng: &mut Rng) -> u64 {
     if rng.chance(500_000) { rng.log_uniform(1_000_000, 8_000_000) } else { 0 }
 }
 
@@ -252,4 +219,57 @@ impl LimitOptions {
             ..self
         }
     }
+}
+
+/// Adapts `options` to a run with a large state, and chooses its bandwidths.
+fn limit_bandwidth(
+    options: &mut SimOptions,
+    scale: u64,
+    only_slow: bool,
+    rng: &mut Rng,
+) -> Bandwidth {
+    options.nodes = *rng.pick(&[3, 3, 3, 5]);
+    options.duration = rng.between(6_000_000, 14_000_000);
+    options.tick_late = options.tick_late.min(2_000);
+    options.timeouts = shortened_timeouts(1);
+    // An answer may take a minute, so the session timeout is long. The attempt timeout is at
+    // least a second, because requests that are repeated too early would fill the slow links.
+    if let Some(clients) = &mut options.clients {
+        clients.session_timeout *= 60;
+        clients.attempt_timeout = clients.attempt_timeout.max(1_000_000);
+    }
+    options.limits = LimitOptions::from(&Limits::default()).scaled(scale as usize);
+    options.net = NetOptions { latency_max: rng.log_uniform(200, 5_000), ..fault_free_net() };
+    if !only_slow {
+        options.net.cut = if rng.chance(500_000) { rng.log_uniform(10, 500) as u32 } else { 0 };
+        options.net.half_open = rng.between(0, 500_000) as u32;
+    }
+    let flush_min = rng.log_uniform(100, 4_000);
+    let flush_max = rng.log_uniform(flush_min, 10_000);
+    options.disk = DiskOptions { flush_min, flush_max, slow: 0, slow_max: 0, batch: 1_000 };
+    let mut maybe_limit = |chance_ppm: u32, low: u64, high: u64| {
+        if rng.chance(chance_ppm) { rng.log_uniform(low, high) } else { 0 }
+    };
+    let state_bytes = maybe_limit(900_000, 1 << 20, 200 << 20);
+    let mut bandwidth = Bandwidth {
+        scale,
+        from: 2_000_000,
+        link_rate: maybe_limit(600_000, 250_000, 100_000_000),
+        journal_rate: maybe_limit(600_000, 4_000_000, 400_000_000),
+        store_rate: maybe_limit(600_000, 4_000_000, 400_000_000),
+        turn_rate: 200_000_000,
+        state_bytes,
+        fair: only_slow,
+    };
+    if rng.chance(400_000) {
+        // In these runs, a checkpoint takes longer than the disk timeout. The state store makes
+        // constant progress, so nodes must not consider it hung.
+        options.timeouts.disk = 2_000_000;
+        options.duration = rng.between(10_000_000, 16_000_000);
+        bandwidth.store_rate = rng.log_uniform(1_000_000, 4_000_000);
+        bandwidth.link_rate = 0;
+        bandwidth.journal_rate = 0;
+        bandwidth.state_bytes = bandwidth.state_bytes.max(32 << 20);
+    }
+    bandwidth
 }

@@ -33,7 +33,8 @@ pub(crate) fn maybe_replace_voters(
 ) {
     let recreates =
         faults.iter().any(|planned| matches!(planned.fault, Fault::RecreateEnsemble { .. }));
-    let (nodes, duration) = (swarm.options.nodes, swarm.options.duration);
+    let nodes = swarm.options.nodes;
+    let duration = swarm.options.duration;
     if swarm.options.wide.is_some() || recreates || nodes < 2 || !rng.chance(150_000) {
         return;
     }
@@ -79,7 +80,8 @@ pub(crate) fn maybe_use_absent_voter(
     swarm: &SwarmConfig,
     faults: &mut Vec<PlannedFault>,
 ) {
-    let (nodes, duration) = (swarm.options.nodes, swarm.options.duration);
+    let nodes = swarm.options.nodes;
+    let duration = swarm.options.duration;
     if swarm.options.wide.is_some() || nodes < 3 || !rng.chance(80_000) {
         return;
     }
@@ -124,8 +126,8 @@ pub(crate) fn maybe_add_member_changes(
     if swarm.options.wide.is_some() || recreates || !rng.chance(250_000) {
         return;
     }
-    let gap = rng.log_uniform(200_000, 10_000_000);
-    for at in random_times(rng, gap, swarm.options.duration) {
+    let interval = rng.log_uniform(200_000, 10_000_000);
+    for at in random_times(rng, interval, swarm.options.duration) {
         let change = *rng.pick(&[
             MemberChange::AddVoter,
             MemberChange::AddVoter,
@@ -147,8 +149,8 @@ pub(crate) fn maybe_add_member_changes(
             faults.push(PlannedFault { at, trigger, fault: random_triggered_fault(rng) });
         }
         if rng.chance(300_000) {
-            let (trigger, downtime) =
-                (Some(REMOVED_TRIGGER.to_string()), rng.log_uniform(1_000, 1_000_000));
+            let trigger = Some(REMOVED_TRIGGER.to_string());
+            let downtime = rng.log_uniform(1_000, 1_000_000);
             faults.push(PlannedFault { at, trigger, fault: Fault::PowerCut { downtime } });
         }
         if rng.chance(200_000) {
@@ -177,8 +179,8 @@ pub(crate) fn maybe_add_transfers(
         return;
     }
     let nodes = u64::from(swarm.options.nodes);
-    let gap = rng.log_uniform(200_000, 20_000_000);
-    for at in random_times(rng, gap, swarm.options.duration) {
+    let interval = rng.log_uniform(200_000, 20_000_000);
+    for at in random_times(rng, interval, swarm.options.duration) {
         let to = if rng.chance(700_000) { 0 } else { rng.between(1, nodes) as u32 };
         faults.push(PlannedFault {
             at,
@@ -231,11 +233,13 @@ pub(crate) fn maybe_add_costly_clients(
     swarm: &SwarmConfig,
     faults: &mut Vec<PlannedFault>,
 ) {
-    if swarm.hostile_client_gap == 0 || !rng.chance(400_000) {
+    if swarm.hostile_client_interval == 0 || !rng.chance(400_000) {
         return;
     }
-    let (nodes, duration) = (u64::from(swarm.options.nodes), swarm.options.duration);
-    // A few clients are enough to write a deep key. It takes more to fill a turn with transactions.
+    let nodes = u64::from(swarm.options.nodes);
+    let duration = swarm.options.duration;
+    // A few clients are enough to write a deep key. It takes more to fill a loop iteration with
+    // transactions.
     let groups = [
         (HostileKind::Transacting, 16),
         (HostileKind::WritingDeep, 2),
@@ -244,8 +248,10 @@ pub(crate) fn maybe_add_costly_clients(
     ];
     // Each group comes several times, because it often finds its node down or without a leader.
     for (kind, max_count) in groups.repeat(4) {
-        let (at, node) = (rng.between(duration / 8, duration), random_node(rng, nodes));
-        let (count, requests) = (rng.between(1, max_count) as u32, rng.between(1, 8) as u32);
+        let at = rng.between(duration / 8, duration);
+        let node = random_node(rng, nodes);
+        let count = rng.between(1, max_count) as u32;
+        let requests = rng.between(1, 8) as u32;
         let fault = Fault::HostileClients {
             node,
             kind,
@@ -294,13 +300,13 @@ pub(crate) fn rival_candidate_faults(
         trigger: None,
         fault: Fault::CutLinks { links: pairs.collect(), duration: swarm.options.duration },
     });
-    for at in random_times(rng, swarm.break_gap, swarm.options.duration) {
+    for at in random_times(rng, swarm.break_interval, swarm.options.duration) {
         let fault = Fault::BreakConnections { a: *bridge, b: *rng.pick(halves) };
         faults.push(PlannedFault { at: at + start, trigger: None, fault });
     }
     // The node that links the two halves also loses connections when a candidate is elected, or
     // when an epoch is proposed or accepted.
-    for at in random_times(rng, swarm.break_gap * 4, swarm.options.duration) {
+    for at in random_times(rng, swarm.break_interval * 4, swarm.options.duration) {
         let trigger = Some((*rng.pick(&["EpochProposed", "EpochAccepted", "Elected"])).to_string());
         let b = if rng.chance(500_000) { 0 } else { *rng.pick(halves) };
         faults.push(PlannedFault {

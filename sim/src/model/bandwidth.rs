@@ -34,7 +34,8 @@ impl DiskSpeed {
     /// Returns the disk speed that the options specify.
     pub fn new(options: &SimOptions) -> Self {
         let Some(bandwidth) = &options.wide else { return Self::default() };
-        let (journal_rate, store_rate) = (bandwidth.journal_rate, bandwidth.store_rate);
+        let journal_rate = bandwidth.journal_rate;
+        let store_rate = bandwidth.store_rate;
         Self { limited_from: bandwidth.from, journal_rate, store_rate, slowdown: None }
     }
 
@@ -62,8 +63,8 @@ impl DiskSpeed {
             DiskFile::Store => self.store_rate,
         };
         let normal = if now < self.limited_from { 0 } else { transfer_micros(bytes, rate) };
-        match self.slowdown.filter(|slow| now < slow.until) {
-            Some(slow) => slow.latency + normal.max(transfer_micros(bytes, slow.rate)),
+        match self.slowdown.filter(|slowdown| now < slowdown.until) {
+            Some(slowdown) => slowdown.latency + normal.max(transfer_micros(bytes, slowdown.rate)),
             None => normal,
         }
     }
@@ -107,17 +108,17 @@ impl LinkSpeeds {
 
     /// True if the bandwidth from one node to another is limited at the time `now`.
     pub fn is_slow(&self, from: NodeId, to: NodeId, now: u64) -> bool {
-        let slow = self.slowdowns.get(&(from, to)).is_some_and(|slow| now < slow.until);
-        slow || self.rate > 0 && now >= self.limited_from
+        let slowdown = self.slowdowns.get(&(from, to)).is_some_and(|slowdown| now < slowdown.until);
+        slowdown || self.rate > 0 && now >= self.limited_from
     }
 
     /// Duration of a message's transfer in microseconds, if it starts at the time `now`.
     pub fn send_micros(&self, from: NodeId, to: NodeId, bytes: u64, now: u64) -> u64 {
         let normal_rate = if now < self.limited_from { 0 } else { self.rate };
-        let slow = self.slowdowns.get(&(from, to)).filter(|slow| now < slow.until);
-        let rate = match (normal_rate, slow.map_or(0, |slow| slow.rate)) {
+        let slowdown = self.slowdowns.get(&(from, to)).filter(|slowdown| now < slowdown.until);
+        let rate = match (normal_rate, slowdown.map_or(0, |slowdown| slowdown.rate)) {
             (0, rate) | (rate, 0) => rate,
-            (normal_rate, slow) => normal_rate.min(slow),
+            (normal_rate, slowdown) => normal_rate.min(slowdown),
         };
         transfer_micros(size::unscaled(bytes, 1, self.scale), rate)
     }
@@ -130,7 +131,8 @@ mod tests {
     #[test]
     fn a_slow_link_delays_messages_by_their_size() {
         let mut links = LinkSpeeds::new(&SimOptions::fault_free(2));
-        let (a, b) = (NodeId::new(1), NodeId::new(2));
+        let a = NodeId::new(1);
+        let b = NodeId::new(2);
         assert_eq!(links.send_micros(a, b, 1_000, 5), 0, "no limit");
         links.slow_down(a, b, 1_000_000, 1_000);
         assert_eq!(links.send_micros(a, b, 500, 10), 500_000);

@@ -38,7 +38,8 @@ pub fn round_trip_vote(vote: Vote) -> Vote {
 /// request.
 pub fn add_unknown_request(message: &mut Message) -> bool {
     let Message::Forward { requests } = message else { return false };
-    let (origin, body) = (RequestOrigin { boot: 0, seq: 1 }, [u8::MAX].as_slice().into());
+    let origin = RequestOrigin { boot: 0, seq: 1 };
+    let body = [u8::MAX].as_slice().into();
     requests.push(ForwardedWrite { origin, body });
     true
 }

@@ -39,7 +39,7 @@ pub struct Host {
     /// True while the disk belongs to another ensemble, which shares no history with the simulated
     /// one.
     pub has_foreign_disk: bool,
-    /// True if the replaced disk makes the node a quorum of its own: see `faults/twins.rs`.
+    /// True if the replaced disk makes the node a quorum of its own: see `world/faults/twins.rs`.
     pub is_twin: bool,
     /// True for a machine that has not been added to the ensemble yet.
     pub is_spare: bool,
@@ -62,9 +62,7 @@ pub struct Host {
     pub process: Option<Process>,
     /// Reason why the last process halted, if it did.
     pub halt_reason: Option<HaltReason>,
-    /// Planned power loss: the number of actions that the process carries out before the power
-    /// fails, and the downtime in microseconds.
-    pub planned_crash: Option<(u32, u64)>,
+    pub planned_crash: Option<PlannedCrash>,
     /// Error of the wall clock in milliseconds.
     pub wall_skew_millis: i64,
     /// Random generator for the choices of this machine, such as the delays of timers.
@@ -78,6 +76,15 @@ pub struct Host {
     /// pause.
     paused_since: Option<u64>,
     paused_micros: u64,
+}
+
+/// Power loss in the middle of a step.
+#[derive(Clone, Copy, Debug)]
+pub struct PlannedCrash {
+    /// Number of actions that the process carries out before the power fails.
+    pub actions_left: u32,
+    /// Microseconds until the machine restarts.
+    pub downtime: u64,
 }
 
 /// A running or paused process.
@@ -222,9 +229,12 @@ impl Host {
     pub fn reset_with_disk(&mut self, disk: Disk) {
         self.issued_journal = disk.journal_state.clone();
         self.disk = disk;
-        (self.disk_copy, self.previous_journal, self.halt_reason) = (None, None, None);
-        (self.disk_replaced, self.has_foreign_disk, self.formation_is_durable) =
-            (false, false, false);
+        self.disk_copy = None;
+        self.previous_journal = None;
+        self.halt_reason = None;
+        self.disk_replaced = false;
+        self.has_foreign_disk = false;
+        self.formation_is_durable = false;
         self.is_twin = false;
     }
 
@@ -276,6 +286,26 @@ pub(crate) fn host_index(node: NodeId) -> usize {
 }
 
 impl Process {
+    pub(crate) fn new(replica: Replica<Store>, connections: ClientConnections) -> Self {
+        Self {
+            status: replica.status(),
+            replica,
+            paused_inputs: None,
+            tick_at: None,
+            busy_until: 0,
+            queued_inputs: VecDeque::new(),
+            tick_requeued: false,
+            saw_membership: false,
+            last_checkpoint: None,
+            checkpoint_parts: Vec::new(),
+            pending_log_reads: BTreeMap::new(),
+            unpromised_followers: BTreeMap::new(),
+            pending_requests: BTreeMap::new(),
+            cancelled_requests: BTreeSet::new(),
+            connections,
+        }
+    }
+
     /// Takes the next input that arrived while the process was busy.
     ///
     /// Events are handled before client requests. A timer event is handled after all events that

@@ -81,6 +81,9 @@ impl<T> EventQueue<T> {
     }
 }
 
+/// Time later than the end of any run, in microseconds.
+pub(crate) const FAR_FUTURE_MICROS: u64 = u64::MAX / 4;
+
 #[cfg(test)]
 mod tests {
     use super::*;

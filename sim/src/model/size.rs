@@ -32,8 +32,7 @@ pub fn items_bytes(items: &[SnapshotItem]) -> u64 {
 /// Size of changed elements of the tree. Elements that concern only this server are excluded,
 /// because their size does not scale with the size of the tree.
 pub fn changes_bytes(changes: &[ItemChange]) -> u64 {
-    let value_len =
-        |change: &ItemChange| change.value.as_ref().map_or(0, |value_len| value_len.len());
+    let value_len = |change: &ItemChange| change.value.as_ref().map_or(0, |value| value.len());
     let state = changes.iter().filter(|change| !Store::is_node_local(&change.key));
     state.map(|change| (change.key.len() + value_len(change)) as u64).sum()
 }
@@ -47,8 +46,8 @@ pub fn entries_bytes(entries: &[Entry]) -> u64 {
 pub fn message_bytes(message: &Message) -> u64 {
     let contents = match message {
         Message::SnapshotChunk { bytes, .. } => bytes.len() as u64,
-        Message::LogEntries { entries: list } | Message::Propose { entries: list, .. } => {
-            entries_bytes(list)
+        Message::LogEntries { entries } | Message::Propose { entries, .. } => {
+            entries_bytes(entries)
         }
         Message::Forward { requests } => {
             requests.iter().map(|request| OVERHEAD_BYTES + request.body.len() as u64).sum()
@@ -97,15 +96,15 @@ pub fn txn_elements(op: &Op) -> usize {
 pub fn result_bytes(result: &RequestResult<Response>) -> usize {
     let entry_size =
         |entry: &KeyValue| OVERHEAD_BYTES as usize + entry.value.as_ref().map_or(0, |it| it.len());
-    let RequestResult::Done { response: answer, .. } = result else {
+    let RequestResult::Done { response, .. } = result else {
         return OVERHEAD_BYTES as usize;
     };
-    match answer {
+    match response {
         Response::KeyValue(Some(entry)) => entry_size(entry),
         Response::List(Some(page)) => {
             OVERHEAD_BYTES as usize + page.nodes.iter().map(entry_size).sum::<usize>()
         }
-        Response::Txn(done) => {
+        Response::Txn(txn_result) => {
             let step = |step: &StepResult| match step {
                 StepResult::Read(Some(entry)) => entry_size(entry),
                 StepResult::CheckPassed
@@ -114,7 +113,7 @@ pub fn result_bytes(result: &RequestResult<Response>) -> usize {
                 | StepResult::CreatedSequential(..) => OVERHEAD_BYTES as usize,
                 _ => unknown_variant(),
             };
-            OVERHEAD_BYTES as usize + done.steps.iter().flatten().map(step).sum::<usize>()
+            OVERHEAD_BYTES as usize + txn_result.steps.iter().flatten().map(step).sum::<usize>()
         }
         Response::Changes(changes) => {
             let changed =

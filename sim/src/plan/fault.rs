@@ -9,8 +9,8 @@ pub struct PlannedFault {
     /// Time of the fault in microseconds. If `trigger` is set, the earliest time of the fault.
     pub at: u64,
     /// Event that triggers the fault: the name of a [`Note`], or [`REMOVED_TRIGGER`]. The fault
-    /// strikes when the event occurs at any node after the time `at`. Each occurrence triggers only
-    /// one fault.
+    /// is injected when the event occurs at any node after the time `at`. Each occurrence triggers
+    /// only one fault.
     ///
     /// [`Note`]: zabkeeper_core::zab::Note
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -20,7 +20,7 @@ pub struct PlannedFault {
     pub fault: Fault,
 }
 
-/// Value of [`PlannedFault::trigger`] for faults that strike when a node learns that it was
+/// Value of [`PlannedFault::trigger`] for faults that are injected when a node learns that it was
 /// removed.
 pub const REMOVED_TRIGGER: &str = "Dismissed";
 
@@ -336,12 +336,12 @@ pub enum ForgedStamp {
     },
 }
 
-/// What a stranger sends to the peer port of a node. A stranger is a process that is not a node of
-/// the ensemble. It pretends to be a follower. The first message of a real follower is a
+/// What an attacker sends to the peer port of a node. The attacker is not a node of the ensemble,
+/// but pretends to be a follower. The first message of a real follower is a
 /// `FollowerInfo`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum FakeHandshake {
-    /// Nothing: the stranger connects and stays silent.
+    /// Nothing: the attacker connects and stays silent.
     Silence,
     /// A `FollowerInfo` that claims a promise for an epoch far in the future.
     #[serde(rename = "Promised")]

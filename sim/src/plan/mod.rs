@@ -16,7 +16,7 @@ use std::fmt::Debug;
 /// Complete description of a run.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Plan {
-    /// Seed for the choices that the plan leaves open, such as the fate of each message and flush.
+    /// Seed for the choices that the plan leaves open, such as the delay of each message and flush.
     pub seed: u64,
     /// Name of the mutant that is active, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -48,7 +48,7 @@ pub struct ClientOptions {
     pub attempt_timeout: u64,
     /// Time since the last answer after which a connection counts as idle. Before a write, the
     /// client may replace an idle connection with a new one.
-    #[serde(default = "never")]
+    #[serde(default = "no_idle_timeout")]
     pub idle_timeout: u64,
     pub backoff_min: u64,
     pub backoff_max: u64,
@@ -133,7 +133,7 @@ pub struct LimitOptions {
     pub checkpoint_entries: usize,
     pub checkpoint_part: usize,
     pub read_part: usize,
-    #[serde(default = "apply_part")]
+    #[serde(default = "default_apply_part")]
     pub apply_part: usize,
     pub message_bytes: usize,
     pub window_bytes: usize,
@@ -154,50 +154,50 @@ fn is_zero(number: &u64) -> bool {
 }
 
 /// Value of `idle_timeout` in plans that do not contain this option.
-fn never() -> u64 {
+fn no_idle_timeout() -> u64 {
     u64::MAX
 }
 
 /// Value of `apply_part` in plans that do not contain this option.
-pub(crate) fn apply_part() -> usize {
+pub(crate) fn default_apply_part() -> usize {
     Limits::default().apply_part
 }
 
 impl From<&Timeouts> for TimeoutOptions {
-    fn from(from: &Timeouts) -> Self {
+    fn from(timeouts: &Timeouts) -> Self {
         Self {
-            resend_min: from.resend_min.get(),
-            resend_max: from.resend_max.get(),
-            finalize: from.finalize.get(),
-            init: from.init.get(),
-            sync: from.sync.get(),
-            ping: from.ping.get(),
-            redial: from.redial.get(),
-            disk: from.disk.get(),
-            hold: from.hold.get(),
+            resend_min: timeouts.resend_min.get(),
+            resend_max: timeouts.resend_max.get(),
+            finalize: timeouts.finalize.get(),
+            init: timeouts.init.get(),
+            sync: timeouts.sync.get(),
+            ping: timeouts.ping.get(),
+            redial: timeouts.redial.get(),
+            disk: timeouts.disk.get(),
+            hold: timeouts.hold.get(),
         }
     }
 }
 
 impl From<&Limits> for LimitOptions {
-    fn from(from: &Limits) -> Self {
+    fn from(limits: &Limits) -> Self {
         Self {
-            retain_bytes: from.retain_bytes,
-            retain_entries: from.retain_entries,
-            checkpoint_bytes: from.checkpoint_bytes,
-            checkpoint_entries: from.checkpoint_entries,
-            checkpoint_part: from.checkpoint_part,
-            read_part: from.read_part,
-            apply_part: from.apply_part,
-            message_bytes: from.message_bytes,
-            window_bytes: from.window_bytes,
-            window_chunks: from.window_chunks,
-            pending_requests: from.pending_requests,
-            pending_bytes: from.pending_bytes,
-            command_bytes: from.command_bytes,
-            counter_max: from.counter_max,
-            journal_bytes: from.journal_bytes,
-            batch_bytes: from.batch_bytes,
+            retain_bytes: limits.retain_bytes,
+            retain_entries: limits.retain_entries,
+            checkpoint_bytes: limits.checkpoint_bytes,
+            checkpoint_entries: limits.checkpoint_entries,
+            checkpoint_part: limits.checkpoint_part,
+            read_part: limits.read_part,
+            apply_part: limits.apply_part,
+            message_bytes: limits.message_bytes,
+            window_bytes: limits.window_bytes,
+            window_chunks: limits.window_chunks,
+            pending_requests: limits.pending_requests,
+            pending_bytes: limits.pending_bytes,
+            command_bytes: limits.command_bytes,
+            counter_max: limits.counter_max,
+            journal_bytes: limits.journal_bytes,
+            batch_bytes: limits.batch_bytes,
         }
     }
 }
@@ -335,3 +335,7 @@ impl SimOptions {
         rates.into_iter().map(|rate| 3 * transfer_micros(bytes, rate)).sum()
     }
 }
+
+/// A clock may run fast by up to 1/`DRIFT_DIVISOR` of the elapsed time, see
+/// [`SimOptions::drift_ppm`].
+pub(crate) const DRIFT_DIVISOR: u64 = 20;

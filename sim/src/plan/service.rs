@@ -27,12 +27,9 @@ impl ServiceOptions {
     /// Chooses random limits that a few misbehaving clients can reach.
     pub fn generate(rng: &mut Rng) -> Self {
         // In half of the runs, the memory limit allows more watches than a node may notify in one
-        // turn. In the other runs, the limit is usually lower. In most runs, there is enough memory
-        // for several of the largest requests, as on a real node.
-        let (low, high) = match rng.chance(500_000) {
-            true => (100_000, 400_000),
-            false => (20_000, 200_000),
-        };
+        // loop iteration. In the other runs, the limit is usually lower. In most runs, there is
+        // enough memory for several of the largest requests, as on a real node.
+        let (low, high) = if rng.chance(500_000) { (100_000, 400_000) } else { (20_000, 200_000) };
         let mut size = |low: u64, high: u64| rng.log_uniform(low, high) as usize;
         Self {
             clients: size(12, 48),

@@ -26,10 +26,6 @@ pub fn coverage_label(note: &Note) -> String {
     }
 }
 
-pub fn note(note: &Note) -> String {
-    format!("{note:?}")
-}
-
 pub fn input(input: &Input<Query>) -> String {
     match input {
         Input::Event(Event::Received { conn, msg }) => format!("{conn} {}", message(msg)),
@@ -60,8 +56,8 @@ pub fn vote(vote: &Vote) -> String {
 
 pub fn message(message: &Message) -> String {
     match message {
-        Message::LogEntries { entries: list } => format!("LogEntries {}", entries(list)),
-        Message::Propose { epoch, entries: list } => format!("Propose {epoch} {}", entries(list)),
+        Message::LogEntries { entries } => format!("LogEntries {}", entry_txids(entries)),
+        Message::Propose { epoch, entries } => format!("Propose {epoch} {}", entry_txids(entries)),
         Message::SnapshotChunk { from, bytes, last } => {
             format!("SnapshotChunk from {from}: {} bytes, last {last}", bytes.len())
         }
@@ -84,7 +80,7 @@ pub fn message(message: &Message) -> String {
 
 pub fn record(record: &Record) -> String {
     match record {
-        Record::Append { entries: list, .. } => format!("Append {}", entries(list)),
+        Record::Append { entries, .. } => format!("Append {}", entry_txids(entries)),
         Record::Install { base, stage, .. } => format!("Install {} (stage {stage})", base.at.txid),
         Record::Prune(base) => format!("Prune {}", base.at.txid),
         Record::Promise(promise) => format!("Promise {} to {}", promise.epoch, promise.leader),
@@ -93,11 +89,16 @@ pub fn record(record: &Record) -> String {
     }
 }
 
-fn entries(entries: &[Entry]) -> String {
+fn entry_txids(entries: &[Entry]) -> String {
     let labels = entries.iter().map(|entry| match &entry.body {
         EntryBody::Command(_) => format!("{}", entry.txid),
         EntryBody::Membership(_) => format!("{} (membership)", entry.txid),
         EntryBody::Lives(_) => format!("{} (lives)", entry.txid),
     });
     format!("[{}]", labels.collect::<Vec<_>>().join(" "))
+}
+
+/// Formats a time , for example `+0.112034s`.
+pub fn format_time(at: u64) -> String {
+    format!("+{}.{:06}s", at / 1_000_000, at % 1_000_000)
 }

@@ -34,5 +34,5 @@ pub struct RunReport {
     /// Text of the trace, if it was kept.
     pub trace: Vec<TraceEvent>,
     /// Data for the diagram, if it was kept.
-    pub view: Option<Box<Recording>>,
+    pub diagram: Option<Box<Recording>>,
 }

@@ -21,8 +21,10 @@
 //!
 //! Injected faults have their own lines, which begin with `==`.
 
+use super::describe::format_time;
 use super::trace::{TraceEvent, TraceEventKind};
 use std::fmt::Write;
+use zabkeeper_core::zab::Note;
 
 const COLUMN_WIDTH: usize = 22;
 
@@ -34,7 +36,7 @@ pub fn render_timeline(events: &[TraceEvent], nodes: u32) -> String {
     }
     text.push('\n');
     for event in events {
-        let time = format!("+{}.{:06}s", event.at / 1_000_000, event.at % 1_000_000);
+        let time = format_time(event.at);
         match (&event.kind, event.node) {
             (TraceEventKind::World(description), 0) if is_fault(description) => {
                 let _ = writeln!(text, "{time:<13}== {description}");
@@ -88,30 +90,20 @@ fn process_event_label(description: &str) -> Option<String> {
 }
 
 /// Returns the text that the timeline shows for a transition, or `None` if the timeline omits it.
-fn note_label(note: &str) -> Option<String> {
-    let field = |name: &str| {
-        let rest = note.split(&format!("{name}: ")).nth(1)?;
-        let end = rest.find([',', ' ', '}', ')']).unwrap_or(rest.len());
-        Some(rest.get(..end)?.to_string())
-    };
-    let tuple_field = || {
-        let rest = note.split_once('(')?.1;
-        Some(rest.trim_end_matches(')').to_string())
-    };
-    let name = note.split(|c: char| !c.is_alphanumeric()).next()?;
-    Some(match name {
-        "Looking" => format!("looking {}", field("round")?),
-        "Elected" => format!("elected {}", field("leader")?),
-        "Joins" => format!("joins {} in {}", field("leader")?, field("epoch")?),
-        "EpochProposed" => format!("proposes {}", tuple_field()?),
-        "EpochAccepted" => format!("promises {} {}", field("epoch")?, field("leader")?),
-        "Established" => format!("leads {} from {}", field("epoch")?, field("last")?),
-        "Serving" => format!("follows {} in {}", field("leader")?, field("epoch")?),
-        "SteppedDown" => format!("gives up: {}", field("why")?),
-        "LeftLeader" => format!("leaves: {}", field("why")?),
-        "Truncated" => format!("cut to {}", field("to")?),
-        "Installed" => format!("snapshot {}", tuple_field()?),
-        "MembershipCommitted" => "formed".to_string(),
+fn note_label(note: &Note) -> Option<String> {
+    Some(match note {
+        Note::Looking { round, .. } => format!("looking {round}"),
+        Note::Elected { leader, .. } => format!("elected {leader}"),
+        Note::Joins { leader, epoch } => format!("joins {leader} in {epoch}"),
+        Note::EpochProposed(epoch) => format!("proposes {epoch}"),
+        Note::EpochAccepted { epoch, leader, .. } => format!("promises {epoch} {leader}"),
+        Note::Established { epoch, last } => format!("leads {epoch} from {last}"),
+        Note::Serving { epoch, leader } => format!("follows {leader} in {epoch}"),
+        Note::SteppedDown { why, .. } => format!("gives up: {why:?}"),
+        Note::LeftLeader { why, .. } => format!("leaves: {why:?}"),
+        Note::Truncated { to, .. } => format!("cut to {to}"),
+        Note::Installed(txid) => format!("snapshot {txid}"),
+        Note::MembershipCommitted(_) => "formed".to_string(),
         _ => return None,
     })
 }
@@ -121,6 +113,8 @@ mod tests {
     use super::*;
     use crate::plan::Plan;
     use crate::run::run;
+    use zabkeeper_core::types::{Epoch, Txid};
+    use zabkeeper_core::zab::LeaveReason;
 
     #[test]
     fn a_run_has_a_line_for_each_change_of_leader() {
@@ -134,9 +128,14 @@ mod tests {
 
     #[test]
     fn notes_are_abbreviated() {
-        let note = "SteppedDown { epoch: Some(e3), why: Silence }";
-        assert_eq!(note_label(note).as_deref(), Some("gives up: Silence"));
-        assert_eq!(note_label("EpochProposed(e4)").as_deref(), Some("proposes e4"));
-        assert_eq!(note_label("Pruned(1.2)"), None);
+        let epoch = Epoch::new(3);
+        let stepped_down = |why| note_label(&Note::SteppedDown { epoch: Some(epoch), why });
+        assert_eq!(stepped_down(LeaveReason::Silence).as_deref(), Some("gives up: Silence"));
+        assert_eq!(
+            stepped_down(LeaveReason::HigherEpoch(epoch)).as_deref(),
+            Some("gives up: HigherEpoch(e3)")
+        );
+        assert_eq!(note_label(&Note::EpochProposed(epoch)).as_deref(), Some("proposes e3"));
+        assert_eq!(note_label(&Note::Pruned(Txid::ZERO)), None);
     }
 }

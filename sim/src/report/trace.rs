@@ -1,8 +1,10 @@
 //! Trace of a run: a hash to compare runs and, on request, text to read.
 
+use super::describe::format_time;
 use super::view::record::Recording;
 use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
+use zabkeeper_core::zab::Note;
 
 /// Hasher with a fixed algorithm, so that hashes can be stored and compared later.
 #[derive(Clone, Debug)]
@@ -67,31 +69,16 @@ pub enum TraceEventKind {
     #[allow(missing_docs, reason = "the names describe the fields")]
     MessageSent { to: u32, text: String },
     /// Transition of a node.
-    Note(String),
+    Note(Note),
     /// Answer to a client.
     Reply(String),
     /// Injected fault, or another event outside the node's process.
     World(String),
 }
 
-impl TraceEventKind {
-    /// Text of the event, without its kind.
-    pub fn text(&self) -> &str {
-        match self {
-            Self::Input(text)
-            | Self::Action(text)
-            | Self::Note(text)
-            | Self::Reply(text)
-            | Self::World(text)
-            | Self::MessageSent { text, .. } => text,
-        }
-    }
-}
-
 impl std::fmt::Display for TraceEvent {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (seconds, micros) = (self.at / 1_000_000, self.at % 1_000_000);
-        write!(f, "+{seconds}.{micros:06}s ")?;
+        write!(f, "{} ", format_time(self.at))?;
         match self.node {
             0 => write!(f, "   ")?,
             node => write!(f, "n{node} ")?,
@@ -100,7 +87,7 @@ impl std::fmt::Display for TraceEvent {
             TraceEventKind::Input(text) => write!(f, "<- {text}"),
             TraceEventKind::Action(text) => write!(f, "     {text}"),
             TraceEventKind::MessageSent { to, text } => write!(f, "     -> n{to} {text}"),
-            TraceEventKind::Note(text) => write!(f, "   * {text}"),
+            TraceEventKind::Note(note) => write!(f, "   * {note:?}"),
             TraceEventKind::Reply(text) => write!(f, "     answer {text}"),
             TraceEventKind::World(text) => write!(f, "== {text}"),
         }

@@ -49,9 +49,10 @@ pub fn verify(text: &str, jobs: usize) -> Result<usize, String> {
     let actual = compute(last, jobs);
     let differing = expected.iter().filter(|(seed, hash)| actual.get(seed) != Some(hash));
     let differing: Vec<String> = differing.map(|(seed, _)| seed.to_string()).collect();
-    match differing.is_empty() {
-        true => Ok(expected.len()),
-        false => Err(format!("other runs than those written down: seeds {}", differing.join(", "))),
+    if differing.is_empty() {
+        Ok(expected.len())
+    } else {
+        Err(format!("other runs than those written down: seeds {}", differing.join(", ")))
     }
 }
 

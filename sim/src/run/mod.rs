@@ -27,9 +27,9 @@ fn simulate(plan: &Plan, record_trace: bool) -> RunReport {
     for (name, count) in &world.net.fault_counts {
         event_counts.insert(format!("net: {name}"), *count);
     }
-    let mut view = world.trace.diagram.take();
-    if let Some(view) = &mut view {
-        view.on_run_end(world.now, world.net.lost_seqs.as_deref().unwrap_or_default());
+    let mut diagram = world.trace.diagram.take();
+    if let Some(diagram) = &mut diagram {
+        diagram.on_run_end(world.now, world.net.lost_seqs.as_deref().unwrap_or_default());
     }
     RunReport {
         seed: plan.seed,
@@ -42,6 +42,6 @@ fn simulate(plan: &Plan, record_trace: bool) -> RunReport {
         event_counts,
         peaks: std::mem::take(&mut world.peaks),
         trace: world.trace.events.take().unwrap_or_default(),
-        view,
+        diagram,
     }
 }

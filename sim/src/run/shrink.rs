@@ -59,17 +59,19 @@ impl Shrinker {
 
     /// Tries a smaller plan with one or more seeds, and keeps it if it violates the same invariant.
     ///
-    /// The fate of a message depends on the seed and on the number of earlier messages. A plan with
-    /// fewer requests may therefore fail only with another seed.
+    /// The delay or loss of a message depends on the seed and on the number of earlier messages. A
+    /// plan with fewer requests may therefore fail only with another seed.
     fn try_plan(&mut self, mut plan: Plan) -> bool {
         if plan == self.best.plan {
             return false;
         }
-        (0..self.seeds_per_plan).any(|_| {
-            let reproduces = self.keep_if_failing(&plan);
+        for _ in 0..self.seeds_per_plan {
+            if self.keep_if_failing(&plan) {
+                return true;
+            }
             plan.seed = plan.seed.wrapping_add(1);
-            reproduces
-        })
+        }
+        false
     }
 
     /// Runs the plan, and keeps it if it violates the same invariant.
@@ -79,7 +81,10 @@ impl Shrinker {
         }
         self.best.tries += 1;
         let report = run(plan, false);
-        let reproduces = report.violation.as_ref().is_some_and(|v| v.invariant == self.invariant);
+        let reproduces = report
+            .violation
+            .as_ref()
+            .is_some_and(|violation| violation.invariant == self.invariant);
         if reproduces {
             self.best.plan = plan.clone();
             self.best.report = report;
@@ -101,7 +106,8 @@ impl Shrinker {
         classes.sort_unstable();
         classes.dedup();
         for class in classes {
-            has_shrunk |= self.try_change(|plan| plan.faults.retain(|p| p.fault.class() != class));
+            has_shrunk |= self
+                .try_change(|plan| plan.faults.retain(|planned| planned.fault.class() != class));
         }
         for simplify in OPTION_SIMPLIFIERS {
             has_shrunk |= self.try_change(simplify);

@@ -22,13 +22,20 @@ pub struct SweepSummary {
     pub leader_count: u64,
     /// Number of times that each transition and fault occurred.
     pub event_counts: BTreeMap<String, u64>,
-    /// Peak usage of each limit in percent, and the maxima of some other measurements, each with
-    /// the seed that reached it.
-    pub peaks: BTreeMap<&'static str, (u64, u64)>,
+    /// Peak usage of each limit in percent, and the maxima of some other measurements.
+    pub peaks: BTreeMap<&'static str, Peak>,
     /// Failed runs by seed. Only the first few for each invariant are kept.
     pub failures: BTreeMap<u64, RunReport>,
     /// Number of failed runs.
     pub failure_count: u64,
+}
+
+/// Highest value of a measurement, and the seed that reached it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+#[allow(missing_docs, reason = "the names describe the fields")]
+pub struct Peak {
+    pub value: u64,
+    pub seed: u64,
 }
 
 /// Number of failures that a summary keeps for each invariant.
@@ -183,7 +190,7 @@ impl SweepSummary {
         }
         for (name, value) in std::mem::take(&mut report.peaks) {
             let peak = self.peaks.entry(name).or_default();
-            *peak = (value, report.seed).max(*peak);
+            *peak = Peak { value, seed: report.seed }.max(*peak);
         }
         let Some(violation) = &report.violation else { return };
         self.failure_count += 1;

@@ -2,7 +2,6 @@
 
 use super::World;
 use crate::check::{client, linearizability};
-use crate::model::codec;
 use crate::model::event::WorldEvent;
 use crate::mutants::CANARY_MUTANT;
 use crate::violation::{CheckResult, Violation};
@@ -41,12 +40,14 @@ impl World {
         Ok(true)
     }
 
-    /// Skips `n` pending events, and handles the event after them. The skipped events are handled
-    /// later. If at most `n` events are pending, handles the last one. Ignores the event that
-    /// starts the quiet period. Returns false if no other event is pending.
-    pub fn advance_out_of_order(&mut self, n: usize) -> Result<bool, Violation> {
+    /// Skips `skip_count` pending events, and handles the event after them. The skipped events are
+    /// handled later. If at most `skip_count` events are pending, handles the last one. Ignores the
+    /// event that starts the quiet period. Returns false if no other event is pending.
+    pub fn advance_out_of_order(&mut self, skip_count: usize) -> Result<bool, Violation> {
         let is_eligible = |event: &WorldEvent| !matches!(event, WorldEvent::StartQuietPeriod);
-        let Some((at, event)) = self.queue.take_nth(n, is_eligible) else { return Ok(false) };
+        let Some((at, event)) = self.queue.take_nth(skip_count, is_eligible) else {
+            return Ok(false);
+        };
         self.now = self.now.max(at);
         self.dispatch(event)?;
         Ok(true)
@@ -95,31 +96,16 @@ impl World {
                 self.deliver(to, Event::Notified(Arc::unwrap_or_clone(vote)))
             }
             WorldEvent::DamagedDatagram { to, vote, seed, seq } => {
-                match codec::damage_vote(&vote, seed) {
-                    Some(vote) => {
-                        self.trace_arrival(to, seq);
-                        self.deliver(to, Event::Notified(vote))
-                    }
-                    None => {
-                        self.trace.record_diagram(|view| view.on_message_lost(seq));
-                        Ok(())
-                    }
-                }
+                self.on_damaged_datagram(to, &vote, seed, seq)
             }
             WorldEvent::ConnectAttempt { from, boot, to, refused, timeout } => {
                 self.on_connect_attempt(from, boot, to, refused, timeout)
             }
             WorldEvent::ConnectFailed { from, boot, to } => {
-                if self.is_running(from, boot) {
-                    return self.deliver(from, Event::ConnectFailed(to));
-                }
-                Ok(())
+                self.deliver_if_running(from, boot, Event::ConnectFailed(to))
             }
             WorldEvent::ConnectRefused { from, boot, to } => {
-                if self.is_running(from, boot) {
-                    return self.deliver(from, Event::ConnectRefused(to));
-                }
-                Ok(())
+                self.deliver_if_running(from, boot, Event::ConnectRefused(to))
             }
             WorldEvent::RejectionNotice { to, by } => self.deliver(to, Event::Denied(by)),
             WorldEvent::RedirectNotice { to, members } => self.receive_invitation(to, members),

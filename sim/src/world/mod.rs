@@ -1,7 +1,7 @@
 //! The simulated world: a single-threaded event queue in virtual time.
 //!
-//! This file defines the state. `dispatch.rs` takes the events from the queue, and the folders beside
-//! it handle them.
+//! This file defines the state. `dispatch.rs` takes the events from the queue, and the folders
+//! beside it handle them.
 
 mod clients;
 mod dispatch;

@@ -22,7 +22,8 @@ impl World {
     /// Creates the initial state of a plan's simulation. If `record_trace` is set, the trace also
     /// records a description of each event.
     pub fn new(plan: Plan, record_trace: bool) -> Self {
-        let (seed, nodes) = (plan.seed, plan.options.nodes);
+        let seed = plan.seed;
+        let nodes = plan.options.nodes;
         let members = (1..=nodes).map(|id| {
             let member = Member::initial(format!("e{id}"), format!("m{id}"));
             (NodeId::new(id), member)
@@ -61,7 +62,8 @@ impl World {
     }
 
     fn schedule_plan(&mut self) {
-        let (seed, nodes) = (self.plan.seed, self.plan.options.nodes);
+        let seed = self.plan.seed;
+        let nodes = self.plan.options.nodes;
         for id in 1..=self.plan.machine_count() {
             let (identity, base) = self.new_disk_identity(NodeId::new(id));
             let mut host = Host::new(seed, identity, base, &self.plan.options);

@@ -31,7 +31,8 @@ fn search(scenario: &Scenario, jobs: usize) -> SearchResult {
 /// Checks that a search visits all states without a violation, and that one and two threads give
 /// the same result.
 fn assert_exhausts(scenario: &Scenario) -> SearchStats {
-    let (one, two) = (search(scenario, 1), search(scenario, 2));
+    let one = search(scenario, 1);
+    let two = search(scenario, 2);
     assert_eq!(one, two, "{scenario}: two searches differ");
     assert_eq!(one.end_reason, EndReason::Exhausted, "{scenario}: {:#?}", one.trace);
     assert!(one.stats.dead_ends > 0, "{scenario}: it never comes to rest");
@@ -42,8 +43,8 @@ fn assert_exhausts(scenario: &Scenario) -> SearchStats {
 /// Runs an exhaustive search. Returns the number of states, the number of transitions, and the
 /// depth of the search.
 fn search_counts(scenario: &Scenario) -> (usize, usize, usize) {
-    let progress = assert_exhausts(scenario);
-    (progress.states, progress.transitions, progress.depth)
+    let stats = assert_exhausts(scenario);
+    (stats.states, stats.transitions, stats.depth)
 }
 
 #[test]
@@ -61,8 +62,8 @@ fn small_searches_are_exhausted_without_violations() {
 fn eager_connects_reach_the_same_number_of_final_states() {
     for reduced in [scenario(0, 1, 0, 0), scenario(1, 0, 1, 0), scenario(0, 0, 1, 0)] {
         let orderings = ExtraOrderings { all_dials: true, ..NO_EXTRA_ORDERINGS };
-        let (reduced_stats, full_stats) =
-            (assert_exhausts(&reduced), assert_exhausts(&Scenario { orderings, ..reduced }));
+        let reduced_stats = assert_exhausts(&reduced);
+        let full_stats = assert_exhausts(&Scenario { orderings, ..reduced });
         assert!(
             reduced_stats.states < full_stats.states,
             "{reduced}: {reduced_stats}; {full_stats}"

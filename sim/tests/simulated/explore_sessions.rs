@@ -29,9 +29,9 @@ fn search(scenario: &Scenario, jobs: usize) -> SearchResult {
 /// Runs a search, which must visit all states without a violation. Returns the number of states,
 /// the number of transitions, and the depth.
 fn search_counts(scenario: &Scenario) -> (usize, usize, usize) {
-    let SearchResult { end_reason, stats: progress, trace } = search(scenario, 2);
+    let SearchResult { end_reason, stats, trace } = search(scenario, 2);
     assert_eq!(end_reason, EndReason::Exhausted, "{scenario}: {trace:#?}");
-    (progress.states, progress.transitions, progress.depth)
+    (stats.states, stats.transitions, stats.depth)
 }
 
 /// Returns the invariant that a planted bug violates, and a shortest trace.

@@ -166,7 +166,8 @@ fn config(cases: u32) -> ProptestConfig {
 
 #[test]
 fn any_schedule_keeps_unique_leaders_and_total_order() {
-    let (leaders, entries) = (RefCell::new(Vec::new()), RefCell::new(Vec::new()));
+    let leaders = RefCell::new(Vec::new());
+    let entries = RefCell::new(Vec::new());
     let result = TestRunner::new(config(100)).run(&schedules(), |(seed, steps)| {
         let observer = run_with_mutant(seed, &steps, None).map_err(TestCaseError::fail)?;
         leaders.borrow_mut().push(observer.leaders.len());
@@ -176,7 +177,8 @@ fn any_schedule_keeps_unique_leaders_and_total_order() {
     if let Err(failure) = result {
         panic!("{failure}");
     }
-    let (leaders, entries) = (leaders.into_inner(), entries.into_inner());
+    let leaders = leaders.into_inner();
+    let entries = entries.into_inner();
     println!("leaders: {leaders:?}\nentries: {entries:?}");
     let count_at_least =
         |counts: &[usize], min| counts.iter().filter(|count| **count >= min).count();
@@ -195,10 +197,10 @@ fn schedule_that_detects_a_mutant_shrinks_to_few_steps() {
             run_with_mutant(seed, &steps, Some("FailOnStepDown")).map_err(TestCaseError::fail)?;
             Ok(())
         });
-        let Err(TestError::Fail(why, (_, steps))) = result else {
+        let Err(TestError::Fail(error, (_, steps))) = result else {
             panic!("the planted bug is not found: {result:?}");
         };
-        println!("{} after {steps:?}", why.message());
+        println!("{} after {steps:?}", error.message());
         steps.len()
     });
     assert!(shrunk.any(|steps| steps <= 10), "more than 10 steps are left each time");

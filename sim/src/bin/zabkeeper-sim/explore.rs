@@ -123,7 +123,7 @@ impl SearchArgs {
     }
 
     /// Runs a search and prints its progress and result. Returns true if there is no violation.
-    #[expect(clippy::disallowed_methods, reason = "tells the rate of the search")]
+    #[expect(clippy::disallowed_methods, reason = "measures the rate of the search")]
     fn run_and_print(
         &self,
         title: &impl fmt::Display,
@@ -204,11 +204,11 @@ struct SessionArgs {
     #[arg(long, default_value_t = 1)]
     attaches: u8,
     /// Number of times that the leader hears nothing from the client until the session times out
-    #[arg(long, default_value_t = 1)]
-    silences: u8,
+    #[arg(long = "silences", value_name = "SILENCES", default_value_t = 1)]
+    session_timeouts: u8,
     /// Number of leader changes. Each can lose some or all of the uncommitted entries
-    #[arg(long, default_value_t = 1)]
-    reigns: u8,
+    #[arg(long = "reigns", value_name = "REIGNS", default_value_t = 1)]
+    leader_changes: u8,
     /// Number of times that a replica loads a snapshot, or restarts from its state store
     #[arg(long, default_value_t = 1)]
     loads: u8,
@@ -222,8 +222,8 @@ fn run_session_search(args: &SessionArgs) -> Result<bool, String> {
     let budget = sessions::Budget {
         command_copies: args.copies,
         attaches: args.attaches,
-        session_timeouts: args.silences,
-        leader_changes: args.reigns,
+        session_timeouts: args.session_timeouts,
+        leader_changes: args.leader_changes,
         snapshot_loads: args.loads,
     };
     let mutant = args.search.mutant()?;

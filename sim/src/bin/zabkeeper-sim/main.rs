@@ -24,7 +24,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     catch_panics();
-    let ok = match Cli::parse().command {
+    let succeeded = match Cli::parse().command {
         Command::Run { seed, trace, timeline, last, mutant, diagram } => {
             run_seed(seed, &OutputOptions { trace, timeline, last, diagram }, mutant)
         }
@@ -45,7 +45,7 @@ fn main() -> ExitCode {
                 let repro_args = format!("replay {}", path.display());
                 run_plan(&plan, &OutputOptions { trace, timeline, last, diagram }, &repro_args)
             }
-            Err(why) => print_error(&why),
+            Err(error) => print_error(&error),
         },
         Command::Shrink { seed, plan, mutant, budget, save } => {
             run_shrink(seed, plan.as_deref(), mutant, budget, save.as_deref())
@@ -56,12 +56,12 @@ fn main() -> ExitCode {
                     println!("{report}");
                     report.verdict.is_ok()
                 }
-                Err(why) => print_error(&why),
+                Err(error) => print_error(&error),
             }
         }
         Command::Explore(args) => match explore::run(&args) {
             Ok(clean) => clean,
-            Err(why) => print_error(&why),
+            Err(error) => print_error(&error),
         },
         Command::Hashes { file, jobs } => run_hashes(&file, jobs),
         Command::Bench { seeds, seconds } => {
@@ -72,9 +72,9 @@ fn main() -> ExitCode {
             let options = SweepOptions { first_seed: from, seeds: budget, jobs, max_failures: 1 };
             match read_known_seeds(known.as_deref()) {
                 Ok(known) => run_mutants(&options, only.as_deref(), &known, save.as_deref()),
-                Err(why) => print_error(&why),
+                Err(error) => print_error(&error),
             }
         }
     };
-    if ok { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if succeeded { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -1,10 +1,10 @@
 //! Prints the results of runs and sweeps.
 
 use zabkeeper_sim::report::RunReport;
-use zabkeeper_sim::run::sweep::SweepSummary;
+use zabkeeper_sim::run::sweep::{Peak, SweepSummary};
 
-pub(crate) fn print_error(why: &str) -> bool {
-    eprintln!("{why}");
+pub(crate) fn print_error(error: &str) -> bool {
+    eprintln!("{error}");
     false
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn print_summary(
             println!("{count:>12} {name}");
         }
         println!("the highest: the share of a bound, in percent, or what is named; the seed");
-        for (name, (value, seed)) in &summary.peaks {
+        for (name, Peak { value, seed }) in &summary.peaks {
             println!("{value:>12} {name} ({seed})");
         }
     }

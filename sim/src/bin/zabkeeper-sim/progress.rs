@@ -28,8 +28,9 @@ impl ProgressBar {
         }
     }
 
-    /// Shows that `done` of `total` seeds have run. Does nothing if the last update was too recent.
-    pub(crate) fn show(&self, done: u64, total: u64, failed: u64) {
+    /// Shows that `completed` of `total` seeds have run. Does nothing if the last update was too
+    /// recent.
+    pub(crate) fn show(&self, completed: u64, total: u64, failed: u64) {
         let interval = Duration::from_millis(if self.is_terminal { 100 } else { 10_000 });
         let Ok(mut last_shown_at) = self.last_shown_at.try_lock() else { return };
         let elapsed = last_shown_at.elapsed();
@@ -37,7 +38,7 @@ impl ProgressBar {
             return;
         }
         *last_shown_at += elapsed;
-        let line = format_line(done, total, failed, self.start.elapsed());
+        let line = format_line(completed, total, failed, self.start.elapsed());
         if self.is_terminal {
             eprint!("\r{line}  ");
             let _ = std::io::stderr().flush();
@@ -60,13 +61,13 @@ impl ProgressBar {
     }
 }
 
-fn format_line(done: u64, total: u64, failed: u64, elapsed: Duration) -> String {
-    let rate = done as f64 / elapsed.as_secs_f64().max(0.001);
-    let filled = (done * BAR_WIDTH_CHARS / total.max(1)).min(BAR_WIDTH_CHARS) as usize;
+fn format_line(completed: u64, total: u64, failed: u64, elapsed: Duration) -> String {
+    let rate = completed as f64 / elapsed.as_secs_f64().max(0.001);
+    let filled = (completed * BAR_WIDTH_CHARS / total.max(1)).min(BAR_WIDTH_CHARS) as usize;
     let bar = format!("{}{}", "#".repeat(filled), ".".repeat(BAR_WIDTH_CHARS as usize - filled));
-    let remaining_secs = total.saturating_sub(done) as f64 / rate.max(0.001);
+    let remaining_secs = total.saturating_sub(completed) as f64 / rate.max(0.001);
     format!(
-        "[{bar}] {done}/{total} seeds, {rate:.0}/s, {remaining_secs:.0} s left, {failed} failed"
+        "[{bar}] {completed}/{total} seeds, {rate:.0}/s, {remaining_secs:.0} s left, {failed} failed"
     )
 }
 

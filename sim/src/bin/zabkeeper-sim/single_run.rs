@@ -40,7 +40,7 @@ impl DiagramArgs {
         let window = TimeWindow::for_report(report, self.from.map(micros), self.to.map(micros));
         match std::fs::write(path, render_page(report, nodes, window)) {
             Ok(()) => true,
-            Err(why) => print_error(&format!("{}: {why}", path.display())),
+            Err(error) => print_error(&format!("{}: {error}", path.display())),
         }
     }
 }
@@ -72,8 +72,10 @@ pub(crate) fn run_plan(plan: &Plan, output: &OutputOptions, repro_args: &str) ->
 }
 
 pub(crate) fn read_plan(path: &Path) -> Result<Plan, String> {
-    let text = std::fs::read_to_string(path).map_err(|why| format!("{}: {why}", path.display()))?;
-    serde_json::from_str(&text).map_err(|why| format!("{} is not a plan: {why}", path.display()))
+    let text =
+        std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
+    serde_json::from_str(&text)
+        .map_err(|error| format!("{} is not a plan: {error}", path.display()))
 }
 
 /// Shrinks a failing plan, and prints or saves the result. Returns false if the plan does not fail
@@ -92,7 +94,7 @@ pub(crate) fn run_shrink(
     };
     let mut plan = match plan {
         Ok(plan) => plan,
-        Err(why) => return print_error(&why),
+        Err(error) => return print_error(&error),
     };
     plan.mutant = mutant.or(plan.mutant);
     let Some(shrunk) = shrink(&plan, budget) else {
@@ -102,11 +104,11 @@ pub(crate) fn run_shrink(
     println!("{} -> {} after {} tries", size(&plan), size(&shrunk.plan), shrunk.tries);
     let text = match serde_json::to_string_pretty(&shrunk.plan) {
         Ok(text) => text,
-        Err(why) => return print_error(&why.to_string()),
+        Err(error) => return print_error(&error.to_string()),
     };
     if let Some(path) = save {
-        if let Err(why) = std::fs::write(path, text + "\n") {
-            return print_error(&format!("{}: {why}", path.display()));
+        if let Err(error) = std::fs::write(path, text + "\n") {
+            return print_error(&format!("{}: {error}", path.display()));
         }
         println!("written to {}", path.display());
     } else {

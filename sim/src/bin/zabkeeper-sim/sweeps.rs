@@ -39,13 +39,13 @@ pub(crate) fn run_sweep(
 /// Runs the seeds in a file, and compares each trace hash with the recorded one. Returns true if
 /// all hashes match.
 pub(crate) fn run_hashes(file: &Path, jobs: usize) -> bool {
-    let text = std::fs::read_to_string(file).map_err(|why| why.to_string());
+    let text = std::fs::read_to_string(file).map_err(|error| error.to_string());
     match text.and_then(|text| hashes::verify(&text, jobs)) {
         Ok(seeds) => {
             println!("{seeds} seeds give the runs of {}", file.display());
             true
         }
-        Err(why) => print_error(&format!("{}: {why}", file.display())),
+        Err(error) => print_error(&format!("{}: {error}", file.display())),
     }
 }
 
@@ -54,8 +54,8 @@ type KnownSeeds = BTreeMap<String, u64>;
 
 pub(crate) fn read_known_seeds(file: Option<&Path>) -> Result<KnownSeeds, String> {
     let Some(file) = file else { return Ok(KnownSeeds::new()) };
-    let file_error = |why: &dyn std::fmt::Display| format!("{}: {why}", file.display());
-    let text = std::fs::read_to_string(file).map_err(|why| file_error(&why))?;
+    let file_error = |error: &dyn std::fmt::Display| format!("{}: {error}", file.display());
+    let text = std::fs::read_to_string(file).map_err(|error| file_error(&error))?;
     let seed = |line: &str| {
         let (name, seed) = line.split_once(' ')?;
         Some((name.to_owned(), seed.parse().ok()?))
@@ -77,9 +77,9 @@ pub(crate) fn run_mutants(
     let names = std::iter::once(mutants::CANARY_MUTANT.to_string()).chain(names);
     let mut survivors = Vec::new();
     for name in names.filter(|name| only.is_none_or(|only| only == name)) {
-        let first = known_seeds.get(&name).map(|seed| find_killing_seed(&name, *seed, 1, 1));
-        let first = first.filter(|result| result.detection.is_some());
-        let result = first.unwrap_or_else(|| {
+        let known_result = known_seeds.get(&name).map(|seed| find_killing_seed(&name, *seed, 1, 1));
+        let known_result = known_result.filter(|result| result.detection.is_some());
+        let result = known_result.unwrap_or_else(|| {
             find_killing_seed(&name, options.first_seed, options.seeds, options.jobs)
         });
         match &result.detection {
@@ -96,8 +96,12 @@ pub(crate) fn run_mutants(
             }
         }
     }
-    let saved = save.map_or(Ok(()), |file| std::fs::write(file, killing_seeds));
-    saved.map_err(|why| print_error(&why.to_string())).is_ok() && survivors.is_empty()
+    if let Some(file) = save
+        && let Err(error) = std::fs::write(file, killing_seeds)
+    {
+        return print_error(&error.to_string());
+    }
+    survivors.is_empty()
 }
 
 /// Measures and prints the speed of random runs, and of a run with ten requests per second and no

@@ -20,10 +20,10 @@ impl World {
         let mut replica = self.replica(node).clone();
         let proposal = self.log[replica.applied].clone();
         let entry = make_entry(replica.applied, &proposal);
-        let answer = replica.tree.apply(entry.position().meta(), &proposal.bytes);
+        let response = replica.tree.apply(entry.position().meta(), &proposal.bytes);
         let effects: Vec<Effect> = replica.tree.drain_effects().collect();
         let executed_at = replica.tree.original_revision().unwrap_or(entry.revision);
-        let outcome = ApplyOutcome { answer, executed_at, digest: replica.tree.digest() };
+        let outcome = ApplyOutcome { response, executed_at, digest: replica.tree.digest() };
         if let Some(first) = self.history.outcomes.get(replica.applied) {
             ensure!(
                 *first == outcome,
@@ -33,9 +33,10 @@ impl World {
                 node + 1
             );
         } else {
-            let answer = outcome.answer.clone();
+            let response = outcome.response.clone();
             let tree = &replica.tree;
-            let applied = AppliedEntry { entry: &entry, answer: &answer, effects: &effects, tree };
+            let applied =
+                AppliedEntry { entry: &entry, response: &response, effects: &effects, tree };
             Arc::make_mut(&mut self.history).record(&proposal, &applied, outcome)?;
         }
         replica.applied += 1;
@@ -46,12 +47,12 @@ impl World {
     pub(super) fn check_invariants(&self) -> CheckResult {
         self.replicas.iter().try_for_each(|replica| {
             check_ephemeral_keys(&replica.tree)?;
-            self.log.iter().try_for_each(|proposal| self.check_cached_answer(replica, proposal))
+            self.log.iter().try_for_each(|proposal| self.check_cached_response(replica, proposal))
         })
     }
 
     /// Checks that a replica that remembers a command returns the command's first answer.
-    fn check_cached_answer(&self, replica: &Replica, proposal: &Proposal) -> CheckResult {
+    fn check_cached_response(&self, replica: &Replica, proposal: &Proposal) -> CheckResult {
         let Command::Sequenced(seq, _) = &proposal.command else { return Ok(()) };
         let Some(result) = replica.tree.known_response(&proposal.bytes, |_| false) else {
             return Ok(());
@@ -88,7 +89,7 @@ fn check_ephemeral_keys(tree: &Store) -> CheckResult {
     }
     let mut executed = BTreeMap::new();
     if let Response::Sessions { sessions, .. } =
-        tree.query(&Query::Sessions { after: None, limit: 9 })
+        tree.query(&Query::Sessions { after: None, limit: u32::MAX })
     {
         let sessions = sessions.iter().filter(|info| info.last > 0);
         executed.extend(sessions.map(|info| (info.attachment.session, info.last)));

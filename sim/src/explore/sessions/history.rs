@@ -39,7 +39,7 @@ pub(super) struct History {
 /// Result of an entry.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct ApplyOutcome {
-    pub(super) answer: Response,
+    pub(super) response: Response,
     /// Revision of the entry that executed the command. This is an earlier entry if the command had
     /// already been executed.
     pub(super) executed_at: Revision,
@@ -66,7 +66,7 @@ impl History {
         applied: &AppliedEntry<'_>,
         outcome: ApplyOutcome,
     ) -> CheckResult {
-        match (&proposal.command, applied.answer) {
+        match (&proposal.command, applied.response) {
             (Command::Session(SessionCommand::End(attachment)), Response::Session(Ok(_))) => {
                 self.check_session_end(*attachment, applied.entry.revision)?;
             }
@@ -99,15 +99,16 @@ impl History {
     /// same answer.
     fn check_exactly_once(&mut self, seq: &SessionSeq, outcome: &ApplyOutcome) -> CheckResult {
         let key = (seq.attachment.session, seq.sequence);
-        let result = (outcome.executed_at, outcome.answer.clone());
+        let result = (outcome.executed_at, outcome.response.clone());
         let first = self.first_results.entry(key).or_insert_with(|| result.clone());
+        let (first_executed_at, _) = *first;
         ensure!(
-            first.0 == result.0,
+            first_executed_at == outcome.executed_at,
             "SessionExactlyOnce (24)",
             "command {} was done by entry {}, and again by entry {}",
             seq.sequence,
-            first.0,
-            result.0
+            first_executed_at,
+            outcome.executed_at
         );
         ensure!(
             *first == result,

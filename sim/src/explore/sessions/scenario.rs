@@ -12,7 +12,8 @@ pub struct Budget {
     pub command_copies: u8,
     /// Number of times that a client takes over the session.
     pub attaches: u8,
-    /// Number of times that the session times out because the leader hears nothing from the client.
+    /// Number of times that the session times out because the leader receives no keepalive from the
+    /// client.
     pub session_timeouts: u8,
     /// Number of leader changes.
     pub leader_changes: u8,

@@ -28,11 +28,10 @@ pub(super) enum Step {
     /// A client attaches the session again. The field is the latest attachment that the client has
     /// seen.
     Attach(u8),
-    /// The leader hears nothing from the client until the session times out.
+    /// The leader receives no keepalive from the client until the session times out.
     SessionTimeout,
-    /// This node becomes the leader. The second field is the number of uncommitted entries that the
-    /// new leader keeps.
-    ChangeLeader(u8, u8),
+    /// This node becomes the leader. It keeps `kept_entries` of the uncommitted entries.
+    ChangeLeader { node: u8, kept_entries: u8 },
     /// A replica loads the state of another replica, or its own state from its state store.
     LoadSnapshot { from: u8, to: u8 },
 }
@@ -108,7 +107,7 @@ impl World {
             let tail = (self.log.len() - self.committed) as u8;
             let others = nodes.clone().filter(|node| *node != self.leader);
             steps.extend(others.flat_map(|node| {
-                (0..=tail).map(move |kept_entries| Step::ChangeLeader(node, kept_entries))
+                (0..=tail).map(move |kept_entries| Step::ChangeLeader { node, kept_entries })
             }));
         }
         if self.budget.snapshot_loads > 0 {
@@ -139,9 +138,11 @@ impl World {
             Step::SessionTimeout => {
                 self.budget.session_timeouts -= 1;
                 let (commands, at) = expiry_commands(&self.replica(self.leader).tree);
-                commands.into_iter().for_each(|command| self.propose(command, at.as_micros()));
+                for command in commands {
+                    self.propose(command, at.as_micros());
+                }
             }
-            Step::ChangeLeader(node, kept_entries) => {
+            Step::ChangeLeader { node, kept_entries } => {
                 self.budget.leader_changes -= 1;
                 self.leader = node;
                 self.log.truncate(self.committed + usize::from(kept_entries));
@@ -189,10 +190,11 @@ fn has_session(tree: &Store) -> bool {
     matches!(all, Response::Sessions { sessions, .. } if !sessions.is_empty())
 }
 
-/// Returns the commands that a leader proposes if it hears nothing from any client, and the time of
-/// the proposal.
+/// Returns the commands that a leader proposes if it receives no keepalive from any client, and the
+/// time of the proposal.
 fn expiry_commands(tree: &Store) -> (Vec<Command>, Instant) {
-    let (mut expiry, mut keepalives) = (ExpiryState::default(), Keepalives::default());
+    let mut expiry = ExpiryState::default();
+    let mut keepalives = Keepalives::default();
     let grace = KeepaliveGrace { silence: Micros::millis(100), blind: Instant::default() };
     let mut at = Instant::default();
     for _ in 0..MAX_EXPIRY_SWEEPS {

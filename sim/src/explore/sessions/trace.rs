@@ -23,7 +23,8 @@ pub(super) fn describe_steps(world: World, steps: &[Step], mutant: &Option<Mutan
 
 impl World {
     fn describe_step(&self, step: Step) -> String {
-        let (next, leader) = (self.log.len() + 1, node_name(self.leader));
+        let next = self.log.len() + 1;
+        let leader = node_name(self.leader);
         match step {
             Step::Commit => format!("entry {} is committed", self.committed + 1),
             Step::Apply(node) => {
@@ -54,7 +55,7 @@ impl World {
                      it is after {seen}"
                 )
             }
-            Step::ChangeLeader(node, kept_entries) => {
+            Step::ChangeLeader { node, kept_entries } => {
                 let kept_entries = self.committed + usize::from(kept_entries);
                 format!("{} LEADS with the entries up to {kept_entries}", node_name(node))
             }

@@ -45,11 +45,11 @@ impl LogArchive {
             Record::Truncate(to) => {
                 while self.entries.pop_back_if(|entry| entry.txid > to.txid).is_some() {}
             }
-            Record::Install { base: pruned_upto, .. } => {
-                *self = Self { retention: self.retention, ..Self::new(pruned_upto.at) }
+            Record::Install { base, .. } => {
+                *self = Self { retention: self.retention, ..Self::new(base.at) }
             }
-            Record::Prune(pruned_upto) => {
-                self.pruned_upto = pruned_upto.at.txid;
+            Record::Prune(base) => {
+                self.pruned_upto = base.at.txid;
                 self.trim();
             }
             Record::Promise(_) | Record::Enter(_) | Record::Commit(_) | Record::Begin(_) => {}
@@ -89,12 +89,16 @@ impl LogArchive {
         let before = start_index.checked_sub(1).and_then(|last| self.entries.get(last));
         let from = before.map_or(self.start, Entry::position);
         let mut bytes = 0;
-        let selected = self.entries.range(start_index..).take_while(|entry| {
+        let mut selected = Vec::new();
+        for entry in self.entries.range(start_index..) {
             let fits = bytes == 0 || bytes + entry.size() <= max_bytes;
+            if !fits || entry.txid > upto {
+                break;
+            }
             bytes += entry.size();
-            fits && entry.txid <= upto
-        });
-        (Some(from), selected.cloned().collect())
+            selected.push(entry.clone());
+        }
+        (Some(from), selected)
     }
 }
 

@@ -12,7 +12,7 @@ pub mod space;
 use super::size;
 use archive::LogArchive;
 use op::DiskOp;
-use queue::{DiskFile, DiskQueue, QueuedOp};
+use queue::{DiskFile, DiskQueue, Flush, QueuedOp};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;
 use zabkeeper_core::replica::application::Application;
@@ -76,8 +76,14 @@ pub struct Disk {
     journal_queue: DiskQueue,
     store_queue: DiskQueue,
     last_op_seq: u64,
-    /// Number of durable parts of the staged snapshot, and their size in bytes.
-    durable_parts: (u64, u64),
+    durable_stage: StageProgress,
+}
+
+/// Amount of a staged snapshot.
+#[derive(Clone, Copy, Debug, Default)]
+struct StageProgress {
+    parts: u64,
+    bytes: u64,
 }
 
 /// Maximum number of bytes that one flush of the journal writes.
@@ -108,7 +114,7 @@ impl Disk {
             journal_queue: DiskQueue::default(),
             store_queue: DiskQueue::default(),
             last_op_seq: 0,
-            durable_parts: (0, 0),
+            durable_stage: StageProgress::default(),
         }
     }
 
@@ -166,7 +172,7 @@ impl Disk {
     pub fn durable_stage_bytes(&self) -> Option<u64> {
         let has_unflushed_parts =
             self.store_queue.iter().any(|queued| matches!(queued.op, DiskOp::Stage(..)));
-        has_unflushed_parts.then_some(self.durable_parts.1)
+        has_unflushed_parts.then_some(self.durable_stage.bytes)
     }
 
     /// End of the latest stall that affects a file. During a stall, its flushes do not complete.
@@ -177,11 +183,9 @@ impl Disk {
         }
     }
 
-    /// Begins a flush of up to `max_ops` operations of a file. Returns the number of bytes that the
-    /// flush writes, and the number of operations that it completes. Returns `None` if another
-    /// flush is in progress or no operation waits. Each simulated byte represents `scale` real
-    /// bytes.
-    pub fn begin_flush(&mut self, file: DiskFile, max_ops: u64, scale: u64) -> Option<(u64, u64)> {
+    /// Begins a flush of up to `max_ops` operations of a file. Returns `None` if another flush is
+    /// in progress or no operation waits. Each simulated byte represents `scale` real bytes.
+    pub fn begin_flush(&mut self, file: DiskFile, max_ops: u64, scale: u64) -> Option<Flush> {
         let max_bytes = match file {
             DiskFile::Journal => MAX_JOURNAL_FLUSH_BYTES,
             DiskFile::Store => MAX_STORE_FLUSH_BYTES,
@@ -200,13 +204,15 @@ impl Disk {
                 DiskOp::Checkpoint(checkpoint) => {
                     completions.push(FlushCompletion::Checkpointed(checkpoint.at.txid));
                 }
-                DiskOp::StageOpen(_) => self.durable_parts = (0, 0),
+                DiskOp::StageOpen(_) => self.durable_stage = StageProgress::default(),
                 DiskOp::Stage(stage, items) => {
                     let mut stream = Vec::new();
-                    items.iter().for_each(|item| stream::encode_item(item, &mut stream));
-                    self.durable_parts =
-                        (self.durable_parts.0 + 1, self.durable_parts.1 + stream.len() as u64);
-                    completions.push(FlushCompletion::Staged(*stage, self.durable_parts.0));
+                    for item in items {
+                        stream::encode_item(item, &mut stream);
+                    }
+                    self.durable_stage.parts += 1;
+                    self.durable_stage.bytes += stream.len() as u64;
+                    completions.push(FlushCompletion::Staged(*stage, self.durable_stage.parts));
                 }
                 DiskOp::Seal { stage, .. } => completions.push(FlushCompletion::Sealed(*stage)),
                 DiskOp::StageDrop(_) | DiskOp::SetRetention(_) => {}
@@ -231,7 +237,8 @@ impl Disk {
             self.apply(queued)?;
         }
         // A restart drops staged snapshots that the journal does not refer to.
-        (self.staging, self.sealed_snapshot) = (None, None);
+        self.staging = None;
+        self.sealed_snapshot = None;
         self.archive.retain_all();
         Ok(())
     }
@@ -269,7 +276,8 @@ impl Disk {
             }
             DiskOp::SetRetention(retention) => self.archive.set_retention(retention),
             DiskOp::StageOpen(stage) => {
-                (self.staging, self.sealed_snapshot) = (Some((stage, BTreeMap::new())), None);
+                self.staging = Some((stage, BTreeMap::new()));
+                self.sealed_snapshot = None;
             }
             DiskOp::Stage(stage, items) => match &mut self.staging {
                 Some((open, staged)) if *open == stage => {
@@ -312,7 +320,8 @@ impl Disk {
                 if (stored.at, stored.digest) != (base.at, *digest) {
                     return Err(format!("the snapshot installed at {} is another", base.at.txid));
                 }
-                (self.state, self.install_seq) = (stored, seq);
+                self.state = stored;
+                self.install_seq = seq;
             }
             Record::Prune(base) if base.at.txid > self.state.at.txid => {
                 return Err(format!(

@@ -36,8 +36,8 @@ pub enum DiskOp {
 /// Size of an operation that is written to a disk.
 pub fn disk_op_bytes(op: &DiskOp) -> u64 {
     let contents = match op {
-        DiskOp::Record(_, Record::Append { entries: list, .. }) => entries_bytes(list),
-        DiskOp::Stage(_, list) => items_bytes(list),
+        DiskOp::Record(_, Record::Append { entries, .. }) => entries_bytes(entries),
+        DiskOp::Stage(_, items) => items_bytes(items),
         DiskOp::Checkpoint(checkpoint) => changes_bytes(&checkpoint.changes),
         DiskOp::Seal { bytes, .. } => *bytes,
         DiskOp::SetRetention(_) => return 0,

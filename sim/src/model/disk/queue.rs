@@ -30,15 +30,21 @@ pub struct QueuedOp {
     pub op: DiskOp,
 }
 
+/// A flush either completes one or more operations, or writes a part of a large one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Flush {
+    /// Number of bytes that the flush writes.
+    pub bytes: u64,
+    /// Number of operations that are durable after the flush.
+    pub completed_ops: usize,
+}
+
 /// Queue of operations for one file, with the current flush.
 #[derive(Clone, Debug, Default)]
 pub struct DiskQueue {
     ops: VecDeque<QueuedOp>,
     bytes: u64,
-    /// Current flush. It either completes one or more operations, or writes a part of a large one.
-    /// The values are the number of completed operations, the size of the part in bytes, and the
-    /// size of the whole flush in bytes.
-    current_flush: Option<(usize, u64, u64)>,
+    current_flush: Option<Flush>,
     /// Number of bytes of the first waiting operation that are already written.
     front_bytes_written: u64,
     /// Number of flushes that have begun.
@@ -74,36 +80,33 @@ impl DiskQueue {
     }
 
     /// Begins a flush of at most `max_ops` operations and `max_bytes` bytes. An operation of more
-    /// than `max_bytes` bytes takes several flushes.
-    ///
-    /// Returns the number of bytes that the flush writes, and the number of operations that it
-    /// completes. Returns `None` if another flush is in progress or no operation waits.
-    pub fn begin_flush(&mut self, max_ops: u64, max_bytes: u64) -> Option<(u64, u64)> {
-        if self.current_flush.is_some() {
+    /// than `max_bytes` bytes takes several flushes. Returns `None` if another flush is in progress
+    /// or no operation waits.
+    pub fn begin_flush(&mut self, max_ops: u64, max_bytes: u64) -> Option<Flush> {
+        if self.current_flush.is_some() || self.ops.is_empty() {
             return None;
         }
-        let (mut count, mut bytes) = (0, 0);
+        let mut flush = Flush::default();
         for queued in self.ops.iter().take(max_ops as usize) {
-            let remaining =
-                if count == 0 { queued.bytes - self.front_bytes_written } else { queued.bytes };
-            if bytes + remaining > max_bytes {
+            let written = if flush.completed_ops == 0 { self.front_bytes_written } else { 0 };
+            let remaining = queued.bytes - written;
+            if flush.bytes + remaining > max_bytes {
                 break;
             }
-            (count, bytes) = (count + 1, bytes + remaining);
+            flush.completed_ops += 1;
+            flush.bytes += remaining;
         }
-        let part = match (count, self.ops.front()) {
-            (0, Some(_)) => max_bytes,
-            (0, None) => return None,
-            _ => 0,
-        };
-        self.current_flush = Some((count, part, bytes + part));
+        if flush.completed_ops == 0 {
+            flush.bytes = max_bytes;
+        }
+        self.current_flush = Some(flush);
         self.flush_count += 1;
-        Some((bytes + part, count as u64))
+        Some(flush)
     }
 
     /// Bytes that the current flush writes.
     pub fn flushing_bytes(&self) -> u64 {
-        self.current_flush.map_or(0, |(_, _, bytes)| bytes)
+        self.current_flush.map_or(0, |flush| flush.bytes)
     }
 
     /// True if the flush with this number is in progress.
@@ -113,14 +116,15 @@ impl DiskQueue {
 
     /// Ends the current flush. Returns the operations that it completed.
     pub fn end_flush(&mut self) -> Vec<QueuedOp> {
-        let (count, part, _) = self.current_flush.take().unwrap_or_default();
-        if count > 0 {
+        let flush = self.current_flush.take().unwrap_or_default();
+        if flush.completed_ops > 0 {
             self.front_bytes_written = 0;
+        } else {
+            self.front_bytes_written += flush.bytes;
         }
-        self.front_bytes_written += part;
-        let done: Vec<QueuedOp> = self.ops.drain(..count).collect();
-        self.bytes -= done.iter().map(|queued| queued.bytes).sum::<u64>();
-        done
+        let completed: Vec<QueuedOp> = self.ops.drain(..flush.completed_ops).collect();
+        self.bytes -= completed.iter().map(|queued| queued.bytes).sum::<u64>();
+        completed
     }
 
     /// Simulates a power loss. Returns the first `surviving_ops` operations, which survive, and
@@ -152,12 +156,16 @@ mod tests {
     #[test]
     fn short_operations_share_a_flush() {
         let mut queue = queue_with_sizes(&[236, 36, 36]);
-        assert_eq!(queue.begin_flush(10, 200), Some((200, 0)));
+        assert_eq!(queue.begin_flush(10, 200), Some(Flush { bytes: 200, completed_ops: 0 }));
         assert_eq!(queue.begin_flush(10, 200), None, "one is under way");
         assert!(queue.end_flush().is_empty());
-        assert_eq!(queue.begin_flush(10, 250), Some((200, 2)), "what is left, and the next");
+        assert_eq!(
+            queue.begin_flush(10, 250),
+            Some(Flush { bytes: 200, completed_ops: 2 }),
+            "what is left, and the next"
+        );
         assert_eq!(queue.end_flush().len(), 2);
         assert_eq!(queue.bytes(), 100);
-        assert_eq!(queue.begin_flush(10, 250), Some((100, 1)));
+        assert_eq!(queue.begin_flush(10, 250), Some(Flush { bytes: 100, completed_ops: 1 }));
     }
 }

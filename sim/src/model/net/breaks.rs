@@ -59,8 +59,9 @@ impl Network {
             let reader = &mut pipe.ends[end];
             let unread = reader.inbox.drain(..).map(|(_, packet)| packet);
             record_lost(&mut self.lost_seqs, unread);
-            (reader.bytes_in_flight, reader.last_arrival_at, reader.arrival_scheduled) =
-                (0, now, false);
+            reader.bytes_in_flight = 0;
+            reader.last_arrival_at = now;
+            reader.arrival_scheduled = false;
             self.enqueue(id, end, now, Packet::Fin, now, queue);
         }
     }
@@ -87,8 +88,7 @@ impl Network {
 
     /// Number of connections that have broken in the second of virtual time that contains `now`.
     pub fn breaks_at(&self, now: u64) -> u64 {
-        let (second, breaks) = self.breaks_this_second;
-        if second == now / 1_000_000 { breaks } else { 0 }
+        if self.last_break_second == now / 1_000_000 { self.breaks_in_that_second } else { 0 }
     }
 
     pub(super) fn break_pipe(
@@ -100,7 +100,8 @@ impl Network {
     ) {
         let Some(pipe) = self.pipes.get_mut(&id) else { return };
         pipe.broken = true;
-        self.breaks_this_second = (now / 1_000_000, self.breaks_at(now) + 1);
+        self.breaks_in_that_second = self.breaks_at(now) + 1;
+        self.last_break_second = now / 1_000_000;
         for end in 0..2 {
             self.drop_random_tail(id, end, rng);
             self.notify_break(id, end, rng, now, queue);

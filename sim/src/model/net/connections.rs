@@ -143,8 +143,11 @@ impl Network {
         if !pipe.ends[end].open {
             return false;
         }
-        let (from, to, broken) = (pipe.ends[end].node, pipe.ends[1 - end].node, pipe.broken);
-        let full = pipe.ends[1 - end].inbox.len() >= MAX_PACKETS_IN_FLIGHT;
+        let from = pipe.ends[end].node;
+        let to = pipe.ends[1 - end].node;
+        let broken = pipe.broken;
+        let busy_until = pipe.ends[end].busy_until;
+        let is_full = pipe.ends[1 - end].inbox.len() >= MAX_PACKETS_IN_FLIGHT;
         let mut rng = self.message_rng(TrafficKind::Connection, from, to);
         if broken {
             // In half of the cases, a reset informs the sender that the connection is broken.
@@ -154,7 +157,7 @@ impl Network {
             }
             return false;
         }
-        if full || self.fault_occurs(&mut rng, self.options.cut) {
+        if is_full || self.fault_occurs(&mut rng, self.options.cut) {
             self.count_fault("connections cut");
             self.break_pipe(id, &mut rng, now, queue);
             return false;
@@ -169,16 +172,15 @@ impl Network {
                 SOCKET_BUFFER_BYTES / self.link_speeds.scale(),
                 now,
             );
-            let wait_time =
-                end_busy_until(self.pipes.get(&id), end).saturating_sub(now).min(buffer_time);
+            let wait_time = busy_until.saturating_sub(now).min(buffer_time);
             let at = now + wait_time + duration + self.random_delay(&mut rng, false);
             self.enqueue_urgent(id, 1 - end, at, packet, queue);
             return true;
         }
-        let busy = self.pipes.get_mut(&id).map(|pipe| &mut pipe.ends[end].busy_until);
-        let starts_at = busy.as_deref().map_or(now, |busy| now.max(*busy));
+        let Some(pipe) = self.pipes.get_mut(&id) else { return false };
+        let starts_at = now.max(pipe.ends[end].busy_until);
         let ends_at = starts_at + duration;
-        busy.into_iter().for_each(|busy| *busy = ends_at);
+        pipe.ends[end].busy_until = ends_at;
         let delay = self.random_delay(&mut rng, false);
         self.enqueue(id, 1 - end, ends_at + delay, packet, now, queue);
         // A long message arrives in parts.
@@ -195,7 +197,8 @@ impl Network {
         let Some((id, end)) = self.by_conn.get(&conn).copied() else { return };
         let Some(pipe) = self.pipes.get_mut(&id) else { return };
         pipe.ends[end].open = false;
-        let (from, to) = (pipe.ends[end].node, pipe.ends[1 - end].node);
+        let from = pipe.ends[end].node;
+        let to = pipe.ends[1 - end].node;
         let mut rng = self.message_rng(TrafficKind::Connection, from, to);
         if rng.chance(300_000) {
             // A reset discards data that the peer has not read yet.
@@ -250,7 +253,8 @@ impl Network {
     /// connection id. Returns `None` if the connection is broken, closed or blocked.
     pub fn partial_receiver(&self, id: u64, end: usize) -> Option<(NodeId, u64, ConnId)> {
         let pipe = self.pipes.get(&id)?;
-        let (from, receiver) = (&pipe.ends[1 - end], &pipe.ends[end]);
+        let from = &pipe.ends[1 - end];
+        let receiver = &pipe.ends[end];
         let is_deliverable =
             receiver.open && !pipe.broken && !self.is_stream_cut(from.node, receiver.node);
         is_deliverable.then_some((receiver.node, receiver.boot, receiver.conn))
@@ -343,13 +347,14 @@ impl Network {
         };
         for (id, pipe) in &mut self.pipes {
             for end in 0..2 {
-                let (sender, receiver) = (pipe.ends[1 - end].node, pipe.ends[end].node);
+                let sender = pipe.ends[1 - end].node;
+                let receiver = pipe.ends[end].node;
                 if site_of(receiver) != Some(to) || site_of(sender) != Some(from) {
                     continue;
                 }
                 let blocked = &mut pipe.ends[end];
-                if let (false, Some((arrives_at, _))) =
-                    (blocked.arrival_scheduled, blocked.inbox.front())
+                if !blocked.arrival_scheduled
+                    && let Some((arrives_at, _)) = blocked.inbox.front()
                 {
                     blocked.arrival_scheduled = true;
                     queue
@@ -363,9 +368,4 @@ impl Network {
 /// True for urgent messages, which overtake long ones in production, too.
 fn is_urgent(packet: &Packet) -> bool {
     matches!(packet, Packet::Message(_, msg) if msg.is_urgent())
-}
-
-/// Time at which the link will have carried all bytes sent from one end of a connection.
-fn end_busy_until(pipe: Option<&Pipe>, end: usize) -> u64 {
-    pipe.map_or(0, |pipe| pipe.ends[end].busy_until)
 }

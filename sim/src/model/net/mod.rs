@@ -23,7 +23,7 @@ use zabkeeper_core::types::{ConnId, NodeId, Rng, RngExt};
 use zabkeeper_core::zab::Vote;
 
 /// Kinds of traffic. Each kind has its own stream of random numbers.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum TrafficKind {
     Datagram,
     Connection,
@@ -51,10 +51,12 @@ pub struct Network {
     client_sites: BTreeMap<NodeId, NodeId>,
     /// Bandwidth of the links.
     pub link_speeds: LinkSpeeds,
-    message_counts: BTreeMap<(u64, u32, u32), u64>,
+    /// Number of messages so far by kind, sender and receiver.
+    message_counts: BTreeMap<(TrafficKind, NodeId, NodeId), u64>,
     /// Recorded votes and `FollowerInfo` messages. Faults replay them or send forged copies.
     pub recorded: RecordedTraffic,
     pipes: BTreeMap<u64, Pipe>,
+    /// The pipe of each connection, and the index of its end.
     by_conn: BTreeMap<ConnId, (u64, usize)>,
     /// Connections from attackers that pretend to be nodes.
     fake_peer_conns: BTreeSet<ConnId>,
@@ -67,9 +69,9 @@ pub struct Network {
     pub lost_seqs: Option<Vec<u64>>,
     /// Number of occurrences of each network fault.
     pub fault_counts: BTreeMap<&'static str, u64>,
-    /// Second of virtual time in which a connection last broke, and the number of connections that
-    /// broke in that second.
-    breaks_this_second: (u64, u64),
+    /// Second of virtual time in which a connection last broke.
+    last_break_second: u64,
+    breaks_in_that_second: u64,
 }
 
 impl Network {
@@ -96,7 +98,8 @@ impl Network {
             last_seq: 0,
             lost_seqs: None,
             fault_counts: BTreeMap::new(),
-            breaks_this_second: (0, 0),
+            last_break_second: 0,
+            breaks_in_that_second: 0,
         }
     }
 
@@ -187,7 +190,8 @@ impl Network {
         queue: &mut EventQueue<WorldEvent>,
     ) {
         let link = self.link_index(from, to);
-        (self.cut_counts[link], self.stream_cut_counts[link]) = (0, 0);
+        self.cut_counts[link] = 0;
+        self.stream_cut_counts[link] = 0;
         self.resume_delivery(from, to, now, queue);
     }
 
@@ -251,8 +255,7 @@ impl Network {
     }
 
     fn message_rng(&mut self, kind: TrafficKind, from: NodeId, to: NodeId) -> Rng {
-        let key = (kind as u64, from.get(), to.get());
-        let counter = self.message_counts.entry(key).or_default();
+        let counter = self.message_counts.entry((kind, from, to)).or_default();
         *counter += 1;
         let link = (u64::from(from.get()) << 32) | u64::from(to.get());
         self.rng.split(kind as u64).split(link).split(*counter)

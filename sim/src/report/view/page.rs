@@ -1,20 +1,23 @@
 //! HTML page with the diagram of a run. It needs no network and opens in any browser.
 
 use super::record::Recording;
-use super::shapes::{Canvas, escape_html, format_time};
+use super::shapes::{Canvas, Label, escape_html};
 use super::window::TimeWindow;
 use crate::report::RunReport;
+use crate::report::describe::format_time;
 use crate::report::trace::{TraceEvent, TraceEventKind};
 
 /// Creates the HTML page for a run with `nodes` nodes. The report must contain the data for the
 /// diagram.
 pub fn render_page(report: &RunReport, nodes: u32, window: TimeWindow) -> String {
     let empty = Recording::default();
-    let recording = report.view.as_deref().unwrap_or(&empty);
+    let recording = report.diagram.as_deref().unwrap_or(&empty);
     let violation = report.violation.as_ref().map(ToString::to_string);
-    let marker = violation
-        .as_deref()
-        .map(|violation| (report.virtual_micros, violating_node(report, nodes), violation));
+    let marker = violation.clone().map(|text| Label {
+        at: report.virtual_micros,
+        node: violating_node(report, nodes),
+        text,
+    });
     let svg = Canvas::new(recording, nodes, window).draw(&fault_labels(&report.trace), marker);
     let verdict = match &violation {
         Some(violation) => format!("<b class=\"bad\">{}</b>", escape_html(violation)),
@@ -65,26 +68,30 @@ fn violating_node(report: &RunReport, nodes: u32) -> u32 {
     report.trace.iter().rev().find(at_node).map_or(1, |event| event.node)
 }
 
-/// Returns the time, node and text of each label beside the lifelines. The labels show crashes and
+/// Returns the labels beside the lifelines. The labels show crashes and
 /// other events of the machines. If a machine starts again soon after a crash, a single label shows
 /// both as a restart.
-fn fault_labels(events: &[TraceEvent]) -> Vec<(u64, u32, String)> {
-    let mut labels: Vec<(u64, u32, String)> = Vec::new();
+fn fault_labels(events: &[TraceEvent]) -> Vec<Label> {
+    let mut labels: Vec<Label> = Vec::new();
     for event in events {
         let (TraceEventKind::World(text), 1..) = (&event.kind, event.node) else { continue };
         if text.contains(" springs ") {
             continue;
         }
-        let last = labels.iter_mut().rev().find(|(_, node, _)| *node == event.node);
+        let last = labels.iter_mut().rev().find(|label| label.node == event.node);
         match last {
-            Some((at, _, crash))
+            Some(Label { at, text: crash, .. })
                 if crash == "crashes"
                     && text == "starts"
                     && event.at - *at < MAX_RESTART_MICROS =>
             {
                 *crash = "restarts".to_string();
             }
-            _ => labels.push((event.at, event.node, text.chars().take(28).collect())),
+            _ => labels.push(Label {
+                at: event.at,
+                node: event.node,
+                text: text.chars().take(28).collect(),
+            }),
         }
     }
     labels

@@ -11,8 +11,8 @@ use zabkeeper_core::zab::{RoleStatus, Status};
 /// Message that was sent on a connection or as a datagram.
 #[derive(Clone, Debug)]
 pub struct MessageRecord {
-    /// Sender and receiver.
-    pub from_to: (u32, u32),
+    pub from: u32,
+    pub to: u32,
     /// Time of sending in microseconds.
     pub sent_at: u64,
     /// Name of the message type.
@@ -99,12 +99,12 @@ impl Recording {
         text: String,
         in_flight: bool,
     ) {
-        let from_to = (from.get(), to.get());
         let kind = kind.to_string();
         self.messages.insert(
             id,
             MessageRecord {
-                from_to,
+                from: from.get(),
+                to: to.get(),
                 sent_at: at,
                 kind,
                 text,
@@ -131,7 +131,8 @@ impl Recording {
 
     /// Adds a journal record that a process has issued.
     pub fn on_write_issued(&mut self, at: u64, node: NodeId, id: WriteId, record: String) {
-        let (node, text) = (node.get(), format!("{id} {record}"));
+        let node = node.get();
+        let text = format!("{id} {record}");
         self.pending_writes.entry(node).or_default().insert(id, self.writes.len());
         self.writes.push(DiskWrite {
             node,
@@ -151,7 +152,8 @@ impl Recording {
                 return;
             }
             let write = &mut self.writes[index];
-            (write.completed_at, write.durable) = (Some(at), true);
+            write.completed_at = Some(at);
+            write.durable = true;
         }
     }
 
@@ -189,9 +191,15 @@ impl Recording {
     /// Records the request of a client.
     pub fn on_request_sent(&mut self, at: u64, request_index: usize, op: &PlannedOp) {
         let text = format!("#{request_index} client {} {:?} k/{}", op.client, op.kind, op.key);
-        let (arrived_at, replied_at, result) = (None, None, None);
-        let request =
-            RequestRecord { node: op.node, sent_at: at, arrived_at, replied_at, result, text };
+
+        let request = RequestRecord {
+            node: op.node,
+            sent_at: at,
+            arrived_at: None,
+            replied_at: None,
+            result: None,
+            text,
+        };
         self.requests.insert(request_index, request);
     }
 

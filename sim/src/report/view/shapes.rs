@@ -2,6 +2,7 @@
 
 use super::record::{MessageRecord, Recording, RequestRecord};
 use super::window::TimeWindow;
+use crate::report::describe::format_time;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use zabkeeper_core::zab::RoleStatus;
@@ -15,8 +16,15 @@ const LIFELINE_SPACING: f64 = 230.0;
 const TOP_MARGIN: f64 = 60.0;
 const BOTTOM_MARGIN: f64 = 40.0;
 
-/// Smallest and largest height of the diagram.
-const HEIGHT_RANGE: (f64, f64) = (900.0, 12_000.0);
+const MIN_HEIGHT: f64 = 900.0;
+const MAX_HEIGHT: f64 = 12_000.0;
+
+/// Text at a point of a node's lifeline.
+pub(super) struct Label {
+    pub(super) at: u64,
+    pub(super) node: u32,
+    pub(super) text: String,
+}
 
 /// Diagram that is being drawn.
 pub(super) struct Canvas<'a> {
@@ -31,11 +39,6 @@ pub(super) struct Canvas<'a> {
 pub(super) fn escape_html(text: &str) -> String {
     let text = text.replace('&', "&amp;").replace('<', "&lt;");
     text.replace('>', "&gt;").replace('"', "&quot;")
-}
-
-/// Formats a time as in the traces, for example `+0.112034s`.
-pub(super) fn format_time(at: u64) -> String {
-    format!("+{}.{:06}s", at / 1_000_000, at % 1_000_000)
 }
 
 /// CSS class of a message, used for its colour and for filters.
@@ -56,19 +59,14 @@ impl<'a> Canvas<'a> {
     pub(super) fn new(recording: &'a Recording, nodes: u32, window: TimeWindow) -> Self {
         let in_window = |message: &&MessageRecord| window.contains(message.sent_at);
         let message_count = recording.messages.values().filter(in_window).count() as f64;
-        let height = (message_count * 9.0).clamp(HEIGHT_RANGE.0, HEIGHT_RANGE.1);
+        let height = (message_count * 9.0).clamp(MIN_HEIGHT, MAX_HEIGHT);
         Self { recording, window, nodes, height, svg: String::new() }
     }
 
-    /// Draws the diagram. `violation` contains the time, node and text of the violation, which is
-    /// marked with a ring.
-    pub(super) fn draw(
-        mut self,
-        fault_labels: &[(u64, u32, String)],
-        violation: Option<(u64, u32, &str)>,
-    ) -> String {
-        let (width, height) =
-            (self.x(self.nodes + 1) + 150.0, TOP_MARGIN + self.height + BOTTOM_MARGIN);
+    /// Draws the diagram. The violation, if any, is marked with a circle.
+    pub(super) fn draw(mut self, fault_labels: &[Label], violation: Option<Label>) -> String {
+        let width = self.x(self.nodes + 1) + 150.0;
+        let height = TOP_MARGIN + self.height + BOTTOM_MARGIN;
         let _ = writeln!(
             self.svg,
             "<svg id=\"diagram\" xmlns=\"http://www.w3.org/2000/svg\" \
@@ -84,8 +82,8 @@ impl<'a> Canvas<'a> {
         self.draw_deliveries();
         self.svg.push_str(&labels);
         self.draw_fault_labels(fault_labels);
-        if let Some((at, node, description)) = violation {
-            self.draw_violation_marker(at, node, description);
+        if let Some(Label { at, node, text }) = violation {
+            self.draw_violation_marker(at, node, &text);
         }
         self.svg.push_str("</svg>\n");
         self.svg
@@ -98,7 +96,8 @@ impl<'a> Canvas<'a> {
     }
 
     fn y(&self, at: u64) -> f64 {
-        let (from, to) = (self.window.from, self.window.to.max(self.window.from + 1));
+        let from = self.window.from;
+        let to = self.window.to.max(self.window.from + 1);
         let fraction = (at.clamp(from, to) - from) as f64 / (to - from) as f64;
         TOP_MARGIN + fraction * self.height
     }
@@ -141,7 +140,8 @@ impl<'a> Canvas<'a> {
     fn draw_lifelines(&mut self) {
         let bottom = TOP_MARGIN + self.height;
         for node in 1..=self.nodes + 1 {
-            let (x, is_clients) = (self.x(node), node > self.nodes);
+            let x = self.x(node);
+            let is_clients = node > self.nodes;
             let name = if is_clients { "clients".to_string() } else { format!("n{node}") };
             let kind = if is_clients { "clients" } else { "lifeline" };
             let _ = writeln!(
@@ -166,7 +166,8 @@ impl<'a> Canvas<'a> {
                     continue;
                 }
                 let (role, label) = role_style(period.role, period.epoch);
-                let (x, y) = (self.x(node), self.y(period.started_at));
+                let x = self.x(node);
+                let y = self.y(period.started_at);
                 let height = self.y(until) - y;
                 let _ = writeln!(
                     self.svg,
@@ -198,8 +199,8 @@ impl<'a> Canvas<'a> {
             if write.issued_at > self.window.to || until < self.window.from {
                 continue;
             }
-            let (y, end) =
-                (self.y(write.issued_at), self.y(until).max(self.y(write.issued_at) + 1.5));
+            let y = self.y(write.issued_at);
+            let end = self.y(until).max(self.y(write.issued_at) + 1.5);
             let Some(lanes) = lanes.get_mut(write.node as usize) else { continue };
             let lane = lanes.iter().position(|last| *last <= y).unwrap_or(4);
             lanes[lane] = end + 0.5;
@@ -238,9 +239,10 @@ impl<'a> Canvas<'a> {
     }
 
     fn draw_message_arrow(&mut self, id: u64, message: &MessageRecord, arrived: Option<u64>) {
-        let (from, to) = message.from_to;
+        let MessageRecord { from, to, .. } = *message;
         let side = if to > from { 1.0 } else { -1.0 };
-        let (x1, y1) = (self.x(from) + side * 7.0, self.y(message.sent_at));
+        let x1 = self.x(from) + side * 7.0;
+        let y1 = self.y(message.sent_at);
         let (x2, y2) = match arrived {
             Some(at) => (self.x(to) - side * 7.0, self.y(at)),
             // The arrow of a lost message points towards its receiver. The further away the
@@ -267,8 +269,14 @@ impl<'a> Canvas<'a> {
                 let _ = write!(self.svg, " marker-end=\"url(#to-{kind})\"/>");
             }
             (None, true) => {
-                let (l, r, t, b) = (x2 - 4.0, x2 + 4.0, y2 - 4.0, y2 + 4.0);
-                let cross = format!("M{l:.1} {t:.1} L{r:.1} {b:.1} M{l:.1} {b:.1} L{r:.1} {t:.1}");
+                let left = x2 - 4.0;
+                let right = x2 + 4.0;
+                let top = y2 - 4.0;
+                let bottom = y2 + 4.0;
+                let cross = format!(
+                    "M{left:.1} {top:.1} L{right:.1} {bottom:.1} \
+                     M{left:.1} {bottom:.1} L{right:.1} {top:.1}"
+                );
                 let _ = write!(self.svg, "/><path class=\"cross\" d=\"{cross}\"/>");
             }
             (None, false) => self.svg.push_str("/>"),
@@ -279,7 +287,9 @@ impl<'a> Canvas<'a> {
     fn draw_requests(&mut self) {
         for request in self.recording.requests.values() {
             let answered = request.result.as_ref().map(|(at, _)| *at);
-            if let (true, Some(at)) = (self.window.contains(request.sent_at), request.arrived_at) {
+            if self.window.contains(request.sent_at)
+                && let Some(at) = request.arrived_at
+            {
                 self.draw_client_arrow(request, request.sent_at, at, true);
             }
             if let (Some(replied), Some(at)) = (request.replied_at, answered)
@@ -298,7 +308,8 @@ impl<'a> Canvas<'a> {
         until: u64,
         is_request: bool,
     ) {
-        let (node_x, clients_x) = (self.x(request.node) + 7.0, self.x(self.nodes + 1));
+        let node_x = self.x(request.node) + 7.0;
+        let clients_x = self.x(self.nodes + 1);
         let (x1, x2) = if is_request { (clients_x, node_x) } else { (node_x, clients_x) };
         let outcome =
             request.result.as_ref().map_or("never ended", |(_, outcome)| outcome.as_str());
@@ -334,13 +345,15 @@ impl<'a> Canvas<'a> {
         }
     }
 
-    fn draw_fault_labels(&mut self, notes: &[(u64, u32, String)]) {
+    fn draw_fault_labels(&mut self, labels: &[Label]) {
         let mut lowest = LowestLabelY::new();
-        for (at, node, text) in notes.iter().filter(|(at, _, _)| self.window.contains(*at)) {
+        for Label { at, node, text } in labels.iter().filter(|label| self.window.contains(label.at))
+        {
             let y = self.y(*at) + 4.0;
             let last = lowest.entry(*node).or_insert(f64::MIN);
             *last = y.max(*last + 13.0);
-            let (x, y) = (self.x(*node) - 34.0, *last);
+            let x = self.x(*node) - 34.0;
+            let y = *last;
             let _ = writeln!(
                 self.svg,
                 "<text class=\"fault n{node}\" x=\"{x:.1}\" y=\"{y:.1}\">{}</text>",
@@ -350,7 +363,8 @@ impl<'a> Canvas<'a> {
     }
 
     fn draw_violation_marker(&mut self, at: u64, node: u32, description: &str) {
-        let (x, y) = (self.x(node), self.y(at));
+        let x = self.x(node);
+        let y = self.y(at);
         let label = description.split(": ").next().unwrap_or(description);
         let _ = writeln!(
             self.svg,

@@ -37,7 +37,7 @@ fn check_well_formed(page: &str) {
 
 /// Checks that there is an arrow for each arrival, and for each message that never arrived.
 fn check_shapes(report: &RunReport, nodes: u32, page: &str) {
-    let recording = report.view.as_ref().expect("kept");
+    let recording = report.diagram.as_ref().expect("kept");
     let sent = recording.messages.values();
     let arrows: usize = sent.map(|sent| sent.arrival_times.len().max(1)).sum();
     assert!(arrows > 50, "only {arrows} messages");
@@ -71,7 +71,7 @@ fn page_marks_the_violation_caused_by_a_mutant() {
 #[test]
 fn messages_and_writes_take_some_time() {
     let (report, _, _) = run_and_render(3, None);
-    let recording = report.view.expect("kept");
+    let recording = report.diagram.expect("kept");
     let mut arrived = recording.messages.values().filter(|sent| !sent.arrival_times.is_empty());
     assert!(arrived.all(|sent| sent.arrival_times.iter().all(|at| *at > sent.sent_at)));
     let mut completed =
@@ -81,7 +81,7 @@ fn messages_and_writes_take_some_time() {
 
 #[test]
 fn untraced_run_has_no_diagram_data() {
-    assert!(run(&Plan::generate(1), false).view.is_none());
+    assert!(run(&Plan::generate(1), false).diagram.is_none());
 }
 
 #[test]

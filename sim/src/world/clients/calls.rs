@@ -20,7 +20,7 @@ impl World {
             let now = self.now;
             self.history.record_start(*call, now);
             let call_op = &self.history.calls[*call].op;
-            self.trace.record_diagram(|view| view.on_request_sent(now, *call, call_op));
+            self.trace.record_diagram(|diagram| diagram.on_request_sent(now, *call, call_op));
             self.queue.push(self.now + op.timeout, WorldEvent::CallTimeout { call: *call });
         }
         self.trace_event(0, || format!("client {} asks n{}: {calls:?} {op:?}", op.client, op.node));
@@ -75,8 +75,8 @@ impl World {
             self.trace.record_event(now, node.get(), || {
                 TraceEventKind::Reply(format!("#{call} {result:?}"))
             });
-            self.trace.record_diagram(|view| view.on_reply_sent(now, call));
-            client::check_answer(&self.history.calls[call], &result, &self.checks.log)?;
+            self.trace.record_diagram(|diagram| diagram.on_reply_sent(now, call));
+            client::check_response(&self.history.calls[call], &result, &self.checks.log)?;
         }
         if let (Some(accepted_at), RequestResult::Done { .. }) =
             (self.checks.read_rounds.finish_read(request_id, led_epoch), &result)
@@ -100,7 +100,9 @@ impl World {
         client::check_real_time_order(&self.history.calls[call], &result)?;
         self.count_event(match &result {
             RequestResult::Done { response: Response::Written(_), .. } => "client: written",
-            RequestResult::Done { response: Response::Txn(done), .. } if done.steps.is_err() => {
+            RequestResult::Done { response: Response::Txn(txn_result), .. }
+                if txn_result.steps.is_err() =>
+            {
                 "client: a transaction was undone"
             }
             RequestResult::Done { response: Response::Txn(_), .. } => "client: transacted",
@@ -112,8 +114,9 @@ impl World {
             RequestResult::Unknown => "client: unknown",
         });
         let now = self.now;
-        self.trace
-            .record_diagram(|view| view.on_request_completed(now, call, format!("{result:?}")));
+        self.trace.record_diagram(|diagram| {
+            diagram.on_request_completed(now, call, format!("{result:?}"))
+        });
         self.history.record_result(call, now, result);
         Ok(())
     }

@@ -17,7 +17,7 @@ use zabkeeper_core::types::{ConnId, Instant, Micros, NodeId, Revision, RngExt};
 
 /// Assumed maximum size in bytes of an answer without its values. To allow for the values, the
 /// simulation adds four times the size of the largest value.
-const MAX_ANSWER_BYTES: usize = 48 << 10;
+const MAX_REPLY_BYTES: usize = 48 << 10;
 
 /// Size in bytes up to which a request or reply needs no reservation in the memory budget.
 const UNRESERVED_BYTES: usize = 4 << 10;
@@ -28,8 +28,8 @@ const SWEEP_INTERVAL_MICROS: u64 = 20_000;
 impl World {
     /// Opens a client's connection to a node.
     pub(crate) fn accept_client(&mut self, node: NodeId, net_conn: ConnId, client: u32) {
-        let [_, _, c, d] = client.to_be_bytes();
-        let addr = IpAddr::V4(Ipv4Addr::new(10, 1, c, d));
+        let [_, _, high, low] = client.to_be_bytes();
+        let addr = IpAddr::V4(Ipv4Addr::new(10, 1, high, low));
         let _ = self.admit_connection(node, ClientKind::Regular(net_conn), addr);
     }
 
@@ -61,18 +61,21 @@ impl World {
         client: ClientKind,
         addr: IpAddr,
     ) -> Option<ConnId> {
-        let (now, stall_timeout) =
-            (self.now, self.plan.options.service.as_ref().map(|it| it.stall));
-        let max_answer = MAX_ANSWER_BYTES as u64 + 4 * self.max_value_bytes;
+        let now = self.now;
+        let stall_timeout = self.plan.options.service.as_ref().map(|it| it.stall);
+        let max_reply_bytes = MAX_REPLY_BYTES as u64 + 4 * self.max_value_bytes;
         let host = self.host_mut(node);
         let clock = host.clock(now).at;
         let read_rate = match &client {
             ClientKind::Hostile(hostile) => hostile.read_rate(),
             // Some clients are slow, but read every answer quickly enough that the service does not
             // drop them.
-            ClientKind::Regular(_) => stall_timeout
-                .filter(|_| host.rng.chance(300_000))
-                .map(|stall| host.rng.log_uniform(1, 50) * max_answer * 2_000_000 / stall),
+            ClientKind::Regular(_) => match stall_timeout {
+                Some(stall) if host.rng.chance(300_000) => {
+                    Some(host.rng.log_uniform(1, 50) * max_reply_bytes * 2_000_000 / stall)
+                }
+                _ => None,
+            },
         };
         let connections = &mut host.process.as_mut()?.connections;
         let (conn, has_slot) = connections.service.on_opened(clock, addr);
@@ -104,7 +107,8 @@ impl World {
     pub(crate) fn on_client_packet(&mut self, end: &PipeEnd, packet: Packet) -> CheckResult {
         let now = self.now;
         let host = self.host_mut(end.node);
-        let (clock, broken) = (host.clock(now).at, host.rng.chance(500_000));
+        let clock = host.clock(now).at;
+        let is_reset = host.rng.chance(500_000);
         let Some(process) = &mut host.process else { return Ok(()) };
         let Some(conn) = process.connections.by_net_conn.get(&end.conn).copied() else {
             return Ok(());
@@ -114,11 +118,11 @@ impl World {
             Packet::Request(request) => {
                 let call = request.id as usize;
                 connection.inbox.push_back(*request);
-                self.trace.record_diagram(|view| view.on_request_arrived(now, call));
+                self.trace.record_diagram(|diagram| diagram.on_request_arrived(now, call));
             }
             // At random, the process learns immediately that the connection is broken, or sees only
             // that the client has stopped sending.
-            Packet::Fin if broken => {
+            Packet::Fin if is_reset => {
                 self.close_client(end.node, conn);
                 self.schedule_iteration(end.node);
                 return Ok(());
@@ -157,27 +161,26 @@ impl World {
         self.schedule_iteration(node);
     }
 
-    /// Schedules a turn of a process, if its service has work to do.
+    /// Schedules a loop iteration of a process, if its service has work to do.
     pub(crate) fn schedule_iteration(&mut self, node: NodeId) {
-        let (now, load) = (self.now, self.service_load(node));
+        let now = self.now;
+        let backlog = self.node_backlog(node);
         let host = &mut self.hosts[host_index(node)];
         let boot = host.boot_count;
         let Some(process) = &mut host.process else { return };
         let connections = &mut process.connections;
-        let busy = connections.service.has_work(load)
+        let has_work = connections.service.has_work(backlog)
             || !connections.local_calls.is_empty()
             || connections.sweep_due;
-        if busy
-            && process.paused_inputs.is_none()
-            && !std::mem::replace(&mut connections.iteration_scheduled, true)
-        {
+        if has_work && process.paused_inputs.is_none() && !connections.iteration_scheduled {
+            connections.iteration_scheduled = true;
             let at = process.busy_until.max(now).max(connections.next_iteration_at);
             self.queue.push(at, WorldEvent::LoopIteration { node, boot });
         }
         self.schedule_sweep(node);
     }
 
-    /// Schedules a turn in which the process searches for clients that are too slow.
+    /// Schedules a loop iteration in which the process searches for clients that are too slow.
     pub(crate) fn on_sweep_timer(&mut self, node: NodeId, boot: u64) -> CheckResult {
         if self.is_running(node, boot)
             && let Some(connections) = self.connections_mut(node)
@@ -206,13 +209,13 @@ impl World {
         &mut self,
         node: NodeId,
         connection: &ClientConnection,
-        why: Option<ClientFault>,
+        fault: Option<ClientFault>,
     ) -> CheckResult {
-        if let Some(fault) = why {
+        if let Some(fault) = fault {
             self.count_event(&format!("client: dropped, {fault:?}"));
         }
         let ClientKind::Regular(net_conn) = connection.client else { return Ok(()) };
-        if let Some(fault) = why {
+        if let Some(fault) = fault {
             let unread_sizes: Vec<usize> =
                 connection.outbox.iter().map(|(_, bytes)| *bytes).collect();
             ensure!(
@@ -258,7 +261,7 @@ impl World {
         }
     }
 
-    /// Checks the invariants of the service between two turns.
+    /// Checks the invariants of the service between two loop iterations.
     pub(crate) fn check_service(&mut self, node: NodeId) -> CheckResult {
         let max_value = self.max_value_bytes as usize;
         let Some(connections) = self.connections_mut(node) else { return Ok(()) };
@@ -274,8 +277,8 @@ impl World {
                 "{node} has not read all of {conn}, and will not"
             );
         }
-        let (used, limits) =
-            (connections.service.used_bytes(), connections.service.limits().clone());
+        let used = connections.service.used_bytes();
+        let limits = connections.service.limits().clone();
         // Small requests and replies need no reservation, so each connection may use some memory
         // beyond the budget.
         let per_client = 5 * UNRESERVED_BYTES + 2 * max_value;
@@ -295,18 +298,21 @@ impl World {
     fn schedule_sweep(&mut self, node: NodeId) {
         let now = self.now;
         let host = &mut self.hosts[host_index(node)];
-        let (clock, boot) = (host.clock(now).at, host.boot_count);
-        let soon = clock.after(Micros::new(SWEEP_INTERVAL_MICROS));
-        let next_sweep =
-            host.process.as_ref().and_then(|it| it.connections.service.next_sweep_at(soon));
+        let clock = host.clock(now).at;
+        let boot = host.boot_count;
+        let next_interval = clock.after(Micros::new(SWEEP_INTERVAL_MICROS));
+        let next_sweep = host
+            .process
+            .as_ref()
+            .and_then(|it| it.connections.service.next_sweep_at(next_interval));
         let Some(at) = next_sweep.map(|at: Instant| host.to_sim_time(at).max(now + 1)) else {
             return;
         };
         let Some(process) = &mut host.process else { return };
         let scheduled_at = process.connections.sweep_at;
-        // Schedule no event if the next turn searches for slow clients anyway.
-        let idle = process.paused_inputs.is_none() && !process.connections.sweep_due;
-        if idle && scheduled_at.is_none_or(|scheduled_at| at < scheduled_at) {
+        // Schedule no event if the next loop iteration searches for slow clients anyway.
+        let needs_timer = process.paused_inputs.is_none() && !process.connections.sweep_due;
+        if needs_timer && scheduled_at.is_none_or(|scheduled_at| at < scheduled_at) {
             process.connections.sweep_at = Some(at);
             self.queue.push(at, WorldEvent::SweepClients { node, boot });
         }
@@ -314,7 +320,7 @@ impl World {
 
     /// Current load of a process. If the load is too high, the service accepts no more client
     /// requests.
-    pub(crate) fn service_load(&self, node: NodeId) -> NodeBacklog {
+    pub(crate) fn node_backlog(&self, node: NodeId) -> NodeBacklog {
         let host = self.host(node);
         let Some(process) = &host.process else { return NodeBacklog::default() };
         NodeBacklog {
@@ -338,7 +344,8 @@ impl World {
         &mut self,
         node: NodeId,
         kind: HostileKind,
-        (count, requests): (u32, u32),
+        count: u32,
+        requests: u32,
         distinct_addresses: bool,
     ) -> CheckResult {
         if self.quiet_period.is_some()
@@ -349,8 +356,8 @@ impl World {
         }
         self.count_event(&format!("guests: {kind:?}"));
         for n in 0..count {
-            let [_, _, c, d] = if distinct_addresses { n.to_be_bytes() } else { [0; 4] };
-            let addr = IpAddr::V4(Ipv4Addr::new(10, 9, c, d));
+            let [_, _, high, low] = if distinct_addresses { n.to_be_bytes() } else { [0; 4] };
+            let addr = IpAddr::V4(Ipv4Addr::new(10, 9, high, low));
             self.accept_hostile_client(node, HostileClient { kind, request_count: requests }, addr);
         }
         Ok(())

@@ -3,7 +3,7 @@
 
 use crate::check::client;
 use crate::clients::connections::INTERNAL_ID_OFFSET;
-use crate::clients::processes::{ClientLink, ClientMachine, ClientProcess};
+use crate::clients::processes::{ClientLink, ClientMachine};
 use crate::model::codec;
 use crate::model::event::WorldEvent;
 use crate::model::net::pipe::{Packet, PipeEnd, machine_of};
@@ -16,7 +16,7 @@ use zabkeeper_core::client::{
     Session as ClientSession, SessionState, WatchEvent,
 };
 use zabkeeper_core::types::{ConnId, Instant, Micros, NodeId, Operation, RequestId, RngExt};
-use zabkeeper_proto::client::ClientRequest;
+use zabkeeper_proto::client::{ClientReply, ClientRequest};
 
 /// Id of the first request on each connection, which asks for the node's status.
 const HANDSHAKE_REQUEST_ID: u64 = u64::MAX;
@@ -55,33 +55,34 @@ impl World {
     pub(crate) fn submit_calls(&mut self, calls: Vec<usize>) -> CheckResult {
         for call in calls {
             let now = self.now;
-            let (client, node) =
-                (self.history.calls[call].op.client, self.history.calls[call].op.node);
+            let client = self.history.calls[call].op.client;
+            let node = self.history.calls[call].op.node;
             self.ensure_client(client, node);
             self.history.record_start(call, now);
             let op = &self.history.calls[call].op;
-            self.trace.record_diagram(|view| view.on_request_sent(now, call, op));
+            self.trace.record_diagram(|diagram| diagram.on_request_sent(now, call, op));
             let deadline = now + op.timeout;
             self.trace_event(0, || format!("client {client} submits {call}"));
             self.queue.push(deadline + 1, WorldEvent::CallDeadline { call });
             let op = self.history.base_op(call);
-            let (id, deadline) = (RequestId::new(call as u64), Instant::from_micros(deadline));
+            let id = RequestId::new(call as u64);
+            let deadline = Instant::from_micros(deadline);
             self.drive_client(client, Event::Submit { id, op, deadline })?;
         }
         Ok(())
     }
 
-    fn ensure_client(&mut self, client: u32, first: u32) {
+    fn ensure_client(&mut self, client: u32, first_node: u32) {
         self.maybe_restart_client(client);
         if self.clients.by_client.contains_key(&client) {
             return;
         }
         let nodes = self.hosts.len() as u32;
-        let endpoints = (0..nodes).map(|n| NodeId::new((first - 1 + n) % nodes + 1));
+        let endpoints = (0..nodes).map(|n| NodeId::new((first_node - 1 + n) % nodes + 1));
         self.clients.open_client(client, endpoints.collect());
         let colocated = self.plan.options.clients.as_ref().is_some_and(|options| options.seated);
         if colocated && self.quiet_period.is_none() {
-            self.net.place_client(client, NodeId::new(first));
+            self.net.place_client(client, NodeId::new(first_node));
         }
     }
 
@@ -89,26 +90,23 @@ impl World {
     /// random, also removes an idle client whose session is open. The new client then resumes that
     /// session.
     fn maybe_restart_client(&mut self, client: u32) {
-        let is_finished = |process: &ClientProcess| {
-            let has_ended =
-                |session: &ClientSession| matches!(session.state(), SessionState::Ended(_));
-            process.machine.session().is_some_and(has_ended) && process.machine.pending_count() == 0
-        };
-        if let Some(process) = self.clients.by_client.get(&client)
-            && let Some(machine) = process.machine.session()
-            && let SessionState::Open(info, _) = machine.state()
-            && machine.pending_count() == 0
-            && self.clients.rng.chance(50_000)
-        {
-            // The client's process restarts and resumes its session. Requests that the old process
-            // had abandoned may still reach a node.
-            self.count_event("client: goes on with its session");
-            self.clients.sessions_to_resume.insert(client, info.attachment.session);
-        } else if self.clients.by_client.get(&client).is_none_or(|process| !is_finished(process)) {
+        let Some(process) = self.clients.by_client.get(&client) else { return };
+        let Some(session) = process.machine.session() else { return };
+        if session.pending_count() > 0 {
             return;
-        } else {
-            self.count_event("client: its session has ended");
-            self.history.forget_client(client);
+        }
+        match session.state() {
+            SessionState::Open(info, _) if self.clients.rng.chance(50_000) => {
+                // The client's process restarts and resumes its session. Requests that the old
+                // process had abandoned may still reach a node.
+                self.count_event("client: goes on with its session");
+                self.clients.sessions_to_resume.insert(client, info.attachment.session);
+            }
+            SessionState::Ended(_) => {
+                self.count_event("client: its session has ended");
+                self.history.forget_client(client);
+            }
+            _ => return,
         }
         let Some(process) = self.clients.by_client.remove(&client) else { return };
         for net_conn in process.conns.into_values().filter_map(|link| link.net_conn) {
@@ -173,6 +171,11 @@ impl World {
         for action in actions {
             self.execute_client_action(client, action)?;
         }
+        self.after_client_step(client)
+    }
+
+    /// Records the lease of a client's session, and sets the client's timer.
+    fn after_client_step(&mut self, client: u32) -> CheckResult {
         let Some(process) = self.clients.by_client.get_mut(&client) else { return Ok(()) };
         if let Some(machine) = process.machine.session()
             && let SessionState::Open(info, until) = machine.state()
@@ -225,7 +228,7 @@ impl World {
                 self.trace_event(0, || format!("client {client} closes {conn}"));
             }
             Action::Send { conn, id, op, timeout } => {
-                return self.send_request(client, conn, (id, op), timeout);
+                return self.send_request(client, conn, id, op, timeout);
             }
             Action::Done { id, result } => return self.finish_call(id, result),
         }
@@ -236,7 +239,8 @@ impl World {
         &mut self,
         client: u32,
         conn: ConnId,
-        (id, op): (RequestId, Op),
+        id: RequestId,
+        op: Op,
         timeout: Micros,
     ) -> CheckResult {
         let Some(process) = self.clients.by_client.get_mut(&client) else { return Ok(()) };
@@ -245,11 +249,14 @@ impl World {
         // session.
         let sessionless = process.machine.is_sessionless();
         let id = if sessionless { id } else { RequestId::new(INTERNAL_ID_OFFSET + id.get()) };
-        ensure!(
-            !op.is_write() || process.sent_writes.insert(id),
-            "one write a request",
-            "client {client} sends the write {id} again, though it may be done"
-        );
+        if op.is_write() {
+            let is_first = process.sent_writes.insert(id);
+            ensure!(
+                is_first,
+                "one write a request",
+                "client {client} sends the write {id} again, though it may be done"
+            );
+        }
         let timeout_ms = (timeout.get() / 1000) as u32;
         let link = process.conns.get_mut(&conn);
         let open = link.and_then(|link| Some((link.node, link.net_conn?, link.protocol.as_mut()?)));
@@ -261,7 +268,7 @@ impl World {
         protocol.register_request(id.get(), &op);
         let now = self.now;
         let call = call_id.map_or(usize::MAX, |call| call.get() as usize);
-        self.trace.record_diagram(|view| view.set_request_node(call, node));
+        self.trace.record_diagram(|diagram| diagram.set_request_node(call, node));
         self.trace_event(0, || format!("client {client} sends {call} to {node} on {conn}: {op:?}"));
         let request = ClientRequest { id: id.get(), timeout_ms, op };
         let request =
@@ -282,14 +289,15 @@ impl World {
         let Some(link) = process.and_then(|process| process.conns.get(&conn)) else {
             return Ok(());
         };
-        let (machine, node) = (machine_of(client), link.node);
+        let machine = machine_of(client);
+        let node = link.node;
         if self.net.is_stream_cut(machine, node) || self.net.is_stream_cut(node, machine) {
             return Ok(());
         }
         let boot = self.host(node).boot_count;
         let process = self.host(node).process.as_ref();
-        let closed = process.is_none_or(|process| process.connections.service.is_stopping());
-        if refused && self.quiet_period.is_none() || closed || self.host(node).is_twin {
+        let is_closed = process.is_none_or(|process| process.connections.service.is_stopping());
+        if refused && self.quiet_period.is_none() || is_closed || self.host(node).is_twin {
             self.queue.push(self.now + 100, WorldEvent::ClientConnectFailed { client, conn });
             return Ok(());
         }
@@ -334,52 +342,7 @@ impl World {
                 self.net.send_packet(end.conn, Packet::Request(request), self.now, &mut self.queue);
                 return Ok(());
             }
-            Packet::Reply(reply) => {
-                if let ClientMachine::Watcher(_, checker) = &process.machine {
-                    checker.check_watch_order(
-                        &mut link.has_watch,
-                        &reply.result,
-                        &self.checks.log,
-                    )?;
-                }
-                let action = link
-                    .protocol
-                    .as_mut()
-                    .and_then(|it| it.on_reply(reply.id, reply.result.clone()));
-                ensure!(
-                    action.is_some(),
-                    "answers come in the order of the requests",
-                    "client {client} is told {reply:?} by {}, and waits for another answer",
-                    link.node
-                );
-                match action {
-                    Some(ReplyAction::Open) => {
-                        let ensemble = link
-                            .protocol
-                            .as_ref()
-                            .map_or(NodeEnsemble::Unknown, ClientConnection::ensemble);
-                        return self.drive_client_with(client, Event::Connected(conn), ensemble);
-                    }
-                    Some(ReplyAction::Refused(_)) => {
-                        process.conns.remove(&conn);
-                        self.net.close(end.conn, self.now, &mut self.queue);
-                        return self.drive_client(client, Event::ConnectFailed(conn));
-                    }
-                    _ => {}
-                }
-                let answer_forgotten = Response::Session(Err(SessionError::Answered));
-                let is_forgotten = matches!(&reply.result, RequestResult::Done { response: answer, .. } if *answer == answer_forgotten);
-                let internal_id = RequestId::new(reply.id.saturating_sub(INTERNAL_ID_OFFSET));
-                ensure!(
-                    !is_forgotten || process.machine.call_of(internal_id).is_none(),
-                    "SessionExactlyOnce (24)",
-                    "client {client} asks again for an answer that it awaits, and it is forgotten"
-                );
-                if matches!(reply.result, RequestResult::Refused(_)) {
-                    process.sent_writes.remove(&RequestId::new(reply.id));
-                }
-                Event::Received { conn, result: reply.result }
-            }
+            Packet::Reply(reply) => return self.on_reply_to_client(client, conn, end.conn, *reply),
             Packet::Fin => {
                 let open = link.protocol.as_ref().is_some_and(ClientConnection::is_open);
                 process.conns.remove(&conn);
@@ -390,12 +353,63 @@ impl World {
         self.drive_client(client, event)
     }
 
+    fn on_reply_to_client(
+        &mut self,
+        client: u32,
+        conn: ConnId,
+        net_conn: ConnId,
+        reply: ClientReply,
+    ) -> CheckResult {
+        let Some(process) = self.clients.by_client.get_mut(&client) else { return Ok(()) };
+        let Some(link) = process.conns.get_mut(&conn) else { return Ok(()) };
+        if let ClientMachine::Watcher(_, checker) = &process.machine {
+            checker.check_watch_order(&mut link.has_watch, &reply.result, &self.checks.log)?;
+        }
+        let action =
+            link.protocol.as_mut().and_then(|it| it.on_reply(reply.id, reply.result.clone()));
+        ensure!(
+            action.is_some(),
+            "answers come in the order of the requests",
+            "client {client} is told {reply:?} by {}, and waits for another answer",
+            link.node
+        );
+        match action {
+            Some(ReplyAction::Open) => {
+                let ensemble = link
+                    .protocol
+                    .as_ref()
+                    .map_or(NodeEnsemble::Unknown, ClientConnection::ensemble);
+                return self.drive_client_with(client, Event::Connected(conn), ensemble);
+            }
+            Some(ReplyAction::Refused(_)) => {
+                process.conns.remove(&conn);
+                self.net.close(net_conn, self.now, &mut self.queue);
+                return self.drive_client(client, Event::ConnectFailed(conn));
+            }
+            _ => {}
+        }
+        let is_forgotten = matches!(
+            &reply.result,
+            RequestResult::Done { response: Response::Session(Err(SessionError::Answered)), .. }
+        );
+        let internal_id = RequestId::new(reply.id.saturating_sub(INTERNAL_ID_OFFSET));
+        ensure!(
+            !is_forgotten || process.machine.call_of(internal_id).is_none(),
+            "SessionExactlyOnce (24)",
+            "client {client} asks again for an answer that it awaits, and it is forgotten"
+        );
+        if matches!(reply.result, RequestResult::Refused(_)) {
+            process.sent_writes.remove(&RequestId::new(reply.id));
+        }
+        self.drive_client(client, Event::Received { conn, result: reply.result })
+    }
+
     /// Checks the result that a client reports to its caller.
     fn finish_call(&mut self, id: RequestId, result: RequestResult<Response>) -> CheckResult {
         let call = id.get() as usize;
         let record = &self.history.calls[call];
         client::check_ends_once(record, self.now)?;
-        client::check_answer(record, &result, &self.checks.log)?;
+        client::check_response(record, &result, &self.checks.log)?;
         self.trace.add_to_hash(&(self.now, call));
         self.on_call_result(call, result)
     }

@@ -1,5 +1,5 @@
-//! Client I/O of a simulated process. A *turn* corresponds to one iteration of the production event
-//! loop: it reads requests, passes them to the replica and writes replies.
+//! Client I/O of a simulated process. As in production, each iteration of the event loop
+//! reads requests, passes them to the replica and writes replies.
 
 use crate::clients::connections::{ClientConnections, ClientKind};
 use crate::clients::transport::{ConnChange, SimTransport};
@@ -20,12 +20,6 @@ use zabkeeper_core::types::{ConnId, EntryMeta, Instant, Micros, NodeId, Revision
 use zabkeeper_core::zab::Event;
 use zabkeeper_proto::client::ClientReply;
 
-/// Number of request bytes that count as one unit of work. The work of a turn is limited.
-const BYTES_PER_WORK_UNIT: usize = 512;
-/// Number of watch events by which a turn may exceed its limit, because it does not check the limit
-/// after every event.
-const EVENT_LIMIT_SLACK: usize = 64;
-
 impl World {
     /// Calls `action` with the service of a process and its connections, then carries out and
     /// checks the effects.
@@ -41,51 +35,29 @@ impl World {
         let rng = has_small_limits.then_some(&mut host.rng);
         let Some(Process { connections, replica, .. }) = &mut host.process else { return Ok(None) };
         let ClientConnections { service, by_id: connections, deepest_watch, .. } = connections;
-        let (changes, violation) = (Vec::new(), None);
-        let (work_taken, memory_budget) = ((0, 0), service.limits().memory_bytes);
         let mut transport = SimTransport {
             connections,
             replica,
             rng,
-            changes,
-            work_taken,
+            changes: Vec::new(),
+            total_work: 0,
+            largest_work: 0,
             deepest_watch,
-            memory_budget,
+            memory_budget: service.limits().memory_bytes,
             memory_was_short: false,
-            event_counts: (0, 0),
-            violation,
+            events_in_a_row: 0,
+            max_events_in_a_row: 0,
+            violation: None,
         };
         let result = action(service, clock, &mut transport);
-        let SimTransport { changes, work_taken, event_counts: (_, max_events), violation, .. } =
-            transport;
-        if let Some(detail) = violation {
-            return Err(Violation::new(
-                "changes are reported in time and within the budget",
-                detail,
-            ));
-        }
-        // A turn may exceed its limits, because it always completes the request or the watches that
-        // it has begun to handle.
-        let ((work_taken, largest), batch) = (work_taken, service.limits().work_per_iteration);
-        let is_evicted = |change: &&ConnChange| matches!(change, ConnChange::Closed(_, Some(_)));
-        let requests = 2 + 2 * changes.iter().filter(is_evicted).count();
-        let (work, limit) = (
-            work_taken / BYTES_PER_WORK_UNIT,
-            2 * batch + requests * (2 + largest / BYTES_PER_WORK_UNIT),
-        );
-        ensure!(work <= limit, "the work of a turn is limited", "{node} took {work}, not {limit}");
-        let limit = batch + EVENT_LIMIT_SLACK;
-        ensure!(
-            max_events <= limit,
-            "the work of a turn is limited",
-            "{node} sent {max_events} events at once"
-        );
-        for changes in changes {
-            match changes {
+        transport.check_limits(node, service.limits().work_per_iteration)?;
+        let changes = transport.changes;
+        for change in changes {
+            match change {
                 ConnChange::Reply(net_conn, reply) => self.send_reply(net_conn, reply),
                 ConnChange::SlowReader(conn) => self.schedule_slow_read(node, conn),
-                ConnChange::Closed(connection, why) => {
-                    self.on_client_closed(node, &connection, why)?
+                ConnChange::Closed(connection, fault) => {
+                    self.on_client_closed(node, &connection, fault)?
                 }
             }
         }
@@ -106,7 +78,8 @@ impl World {
             mutants::count_watch_searches(|| connections.service.on_applied(at, effects));
         // Each change needs at most one search for its key, one for each level down to the deepest
         // watch, and one for the root.
-        let (changes, levels) = (effects.len(), connections.deepest_watch);
+        let changes = effects.len();
+        let levels = connections.deepest_watch;
         ensure!(
             searches <= changes * (levels + 2),
             "the work of a turn is limited",
@@ -124,10 +97,12 @@ impl World {
         self.net.send_packet(net_conn, Packet::Reply(Box::new(reply)), self.now, &mut self.queue);
     }
 
-    /// Runs a turn of a node's client service: reads requests, passes them to the replica and
-    /// writes replies.
+    /// Runs a loop iteration of a node's client service: reads requests, passes them to the replica
+    /// and writes replies.
     pub(crate) fn serve_clients(&mut self, node: NodeId) -> CheckResult {
-        let (now, load, boot) = (self.now, self.service_load(node), self.host(node).boot_count);
+        let now = self.now;
+        let backlog = self.node_backlog(node);
+        let boot = self.host(node).boot_count;
         let host = &mut self.hosts[host_index(node)];
         let clock = host.clock(now).at;
         let Some(process) = &mut host.process else { return Ok(()) };
@@ -144,12 +119,12 @@ impl World {
                 bytes: 0,
                 op: Ok(self.history.op_with_revision(call)),
             };
-            self.trace.record_diagram(|view| view.on_request_arrived(now, call));
+            self.trace.record_diagram(|diagram| diagram.on_request_arrived(now, call));
             let Process { connections, replica, .. } = process;
             connections.service.submit_local(clock, request, || replica.status());
         }
         self.with_service(node, |service, now, transport| {
-            read_requests(service, now, load, transport)
+            read_requests(service, now, backlog, transport)
         })?
         .transpose()?;
         self.submit_requests(node)?;
@@ -169,14 +144,14 @@ impl World {
     fn submit_requests(&mut self, node: NodeId) -> CheckResult {
         let now = self.now;
         let host = self.host_mut(node);
-        let (boot, clock) = (host.boot_count, host.clock(now));
+        let boot = host.boot_count;
+        let clock = host.clock(now);
         let Some(process) = &mut host.process else { return Ok(()) };
         process.replica.keep_alive(clock, process.connections.service.take_keepalives());
         let cancelled = process.connections.service.take_cancelled();
         let mut requests = process.connections.service.take_requests();
-        let ClientConnections { service, large_deletions: deletions, .. } =
-            &mut process.connections;
-        deletions.on_requests_started(service, process.replica.app(), &requests)?;
+        let ClientConnections { service, large_deletions, .. } = &mut process.connections;
+        large_deletions.on_requests_started(service, process.replica.app(), &requests)?;
         if mutants::is_enabled(Mutant::JudgeAtArrival) {
             let next = process.replica.status().revision.next();
             evaluate_checks_early(process.replica.app(), next, &mut requests);
@@ -223,7 +198,8 @@ impl World {
 
     /// Schedules the end of a slow client's next read.
     fn schedule_slow_read(&mut self, node: NodeId, conn: ConnId) {
-        let (now, boot) = (self.now, self.host(node).boot_count);
+        let now = self.now;
+        let boot = self.host(node).boot_count;
         let Some(connection) =
             self.connections_mut(node).and_then(|connections| connections.by_id.get(&conn))
         else {
@@ -255,8 +231,8 @@ impl World {
         let chunk = next_chunk_bytes(*remaining, rate);
         *remaining -= chunk;
         let is_complete = *remaining == 0;
-        (connection.drained_bytes, connection.outbox_bytes) =
-            (connection.drained_bytes + chunk, connection.outbox_bytes - chunk);
+        connection.drained_bytes += chunk;
+        connection.outbox_bytes -= chunk;
         if is_complete
             && let Some((reply, _)) = connection.outbox.pop_front()
             && let ClientKind::Regular(net_conn) = connection.client
@@ -277,11 +253,11 @@ impl World {
 fn read_requests(
     service: &mut Service,
     now: Instant,
-    load: NodeBacklog,
+    backlog: NodeBacklog,
     transport: &mut SimTransport<'_>,
 ) -> CheckResult {
     let before = service.txn_steps_in_flight();
-    service.read_requests(now, load, transport);
+    service.read_requests(now, backlog, transport);
     let after = service.txn_steps_in_flight();
     // A closed connection makes room for others.
     let has_closed =
@@ -310,8 +286,9 @@ fn evaluate_checks_early(tree: &Store, revision: Revision, requests: &mut [Clien
     let resolve = |txn: Txn| {
         let checks = Txn { checks: txn.checks, ..Txn::default() };
         let meta = EntryMeta { revision, ..EntryMeta::default() };
-        let answer = tree.clone().apply(meta, &Command::Txn(checks).encode());
-        let checks_passed = matches!(answer, Response::Txn(TxnResult { checks_passed: true, .. }));
+        let response = tree.clone().apply(meta, &Command::Txn(checks).encode());
+        let checks_passed =
+            matches!(response, Response::Txn(TxnResult { checks_passed: true, .. }));
         let then = if checks_passed { txn.then } else { txn.otherwise };
         Command::Txn(Txn { then, ..Txn::default() })
     };

@@ -32,7 +32,8 @@ impl World {
             let after = rng.chance(700_000).then_some(Revision::ZERO);
             let endpoints: Vec<NodeId> = (1..=self.plan.machine_count()).map(NodeId::new).collect();
             let at = rng.below(self.plan.options.duration.max(1));
-            let (mut config, seed) = (options.config(endpoints.len()), rng.below(u64::MAX));
+            let mut config = options.config(endpoints.len());
+            let seed = rng.below(u64::MAX);
             // A client leaves a node that sends nothing for `6 * attempt_timeout`. A node without
             // changes to report sends a heartbeat every two seconds, so the client must wait longer
             // than that.

@@ -3,7 +3,7 @@
 
 use crate::model::event::WorldEvent;
 use crate::plan::fault::{FakeHandshake, FloodKind, ForgedClaim, ForgedStamp, VoteForgery};
-use crate::plan::op::{OpKind, PlannedOp};
+use crate::plan::op::{FIRST_TXN_KEY, OpKind, PlannedOp};
 use crate::report::describe;
 use crate::rng::{RngStream, stream_rng};
 use crate::violation::CheckResult;
@@ -17,8 +17,9 @@ use zabkeeper_core::zab::{Candidate, Event, Message, PeerState, Record, ReplaySt
 /// Lowest client id that a flood uses. All other clients have lower ids.
 const FIRST_FLOOD_CLIENT_ID: u32 = 5_000;
 
-/// Identifies the key that floods read or write. The linearizability search ignores this key.
-const FLOOD_KEY: u32 = 1_000;
+/// Key that floods read or write. Transactions use it too, so the linearizability search ignores
+/// it.
+const FLOOD_KEY: u32 = FIRST_TXN_KEY;
 
 impl World {
     /// Delivers a forged vote, and schedules the next one.
@@ -43,7 +44,8 @@ impl World {
         vote.stamp = match forgery.stamp {
             ForgedStamp::Guessed => {
                 let mut rng = stream_rng(self.plan.seed, RngStream::Network).split(self.now);
-                let (boot, seq) = (rng.next_u64(), rng.next_u64());
+                let boot = rng.next_u64();
+                let seq = rng.next_u64();
                 ReplayStamp { boot, seq, asks: rng.next_u64(), answers: rng.next_u64() }
             }
             ForgedStamp::Reused => vote.stamp,
@@ -57,7 +59,7 @@ impl World {
     }
 
     /// Changes a vote so that it contains a false claim.
-    fn falsify_vote(&self, vote: &mut Vote, to: NodeId, lie: ForgedClaim) {
+    fn falsify_vote(&self, vote: &mut Vote, to: NodeId, claim: ForgedClaim) {
         let from = vote.from;
         let history_of = |node: NodeId| {
             let issued = &self.host(node).issued_journal;
@@ -70,7 +72,7 @@ impl World {
         let round = self.host(to).round();
         vote.stance = PeerState::Looking;
         vote.round = round.max(self.host(from).round());
-        match lie {
+        match claim {
             ForgedClaim::SenderInflated => {
                 vote.own = inflated_candidate(from);
                 vote.candidate = vote.own;
@@ -81,8 +83,8 @@ impl World {
             }
             ForgedClaim::ReceiverInflated => vote.candidate = inflated_candidate(to),
             ForgedClaim::ThirdNodeInflated => {
-                let third = self.hosts.iter().map(|host| host.id);
-                let third = third.into_iter().find(|id| *id != from && *id != to);
+                let third =
+                    self.hosts.iter().map(|host| host.id).find(|id| *id != from && *id != to);
                 vote.candidate = inflated_candidate(third.unwrap_or(from));
             }
             ForgedClaim::FarRound => vote.round = Round::new(round.get().saturating_add(1 << 20)),
@@ -223,8 +225,8 @@ impl World {
             if reads_future_revision {
                 let call = &mut self.history.calls[*call];
                 // This read waits for a revision that will never exist.
-                (call.seen_revision, call.level) =
-                    (Revision::new(1 << 40), ReadLevel::Local(Revision::ZERO));
+                call.seen_revision = Revision::new(1 << 40);
+                call.level = ReadLevel::Local(Revision::ZERO);
             }
             self.queue.push(self.now + timeout, WorldEvent::CallTimeout { call: *call });
         }

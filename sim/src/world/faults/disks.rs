@@ -148,7 +148,8 @@ impl World {
         let host = self.host_mut(node);
         host.halt_reason = None;
         host.previous_journal = Some(host.disk.journal_state.clone());
-        (host.disk_replaced, host.has_foreign_disk) = (true, false);
+        host.disk_replaced = true;
+        host.has_foreign_disk = false;
         host.formation_is_durable = false;
         host.disk_copy = None;
         let is_sole_quorum =

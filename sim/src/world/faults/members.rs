@@ -51,8 +51,8 @@ impl World {
                 steps: self.change_steps(membership, change, choice),
             }),
         };
-        if let Err(why) = node.check_admin(&request) {
-            self.trace_event(leader.get(), || format!("refuses {request:?}: {why}"));
+        if let Err(reason) = node.check_admin(&request) {
+            self.trace_event(leader.get(), || format!("refuses {request:?}: {reason}"));
             self.count_event("change of the members refused");
             return Ok(());
         }
@@ -71,8 +71,8 @@ impl World {
                 membership.members().iter().filter(move |(_, member)| member.kind == kind);
             members.map(|(node, _)| *node).collect::<Vec<_>>()
         };
-        let (voters, learners) =
-            (nodes_of_kind(MemberKind::Voter), nodes_of_kind(MemberKind::Learner));
+        let voters = nodes_of_kind(MemberKind::Voter);
+        let learners = nodes_of_kind(MemberKind::Learner);
         let pick_one = |nodes: &[NodeId]| nodes.get(choice as usize % nodes.len().max(1)).copied();
         let set_role = |role| move |node| ChangeStep::SetRole { node, role };
         let add = |kind, count| self.add_spare_steps(membership, kind, count);
@@ -84,7 +84,8 @@ impl World {
                 pick_one(&all).map(set_role(TargetRole::Removed)).into_iter().collect()
             }
             MemberChange::Replace => {
-                let (old, mut new) = (pick_one(&voters), add(MemberKind::Voter, 1));
+                let old = pick_one(&voters);
+                let mut new = add(MemberKind::Voter, 1);
                 // If `choice` is even, the new node takes over the addresses of the old node.
                 if let (Some(old), Some(ChangeStep::Add { addresses, .. })) = (old, new.first_mut())
                     && choice.is_multiple_of(2)
@@ -137,7 +138,8 @@ impl World {
             membership.members().last_key_value().map_or(NodeId::new(0), |(node, _)| *node);
         let used = membership.changes().last_id.max(highest).get() as usize;
         let step = |host: &Host| {
-            let (id, now) = (host.id, self.now);
+            let id = host.id;
+            let now = self.now;
             let addresses =
                 Member::initial(format!("e{id}@{now}"), format!("m{id}@{now}")).addresses;
             let directory = Incarnation::new(u64::from(id.get()) << 48 | now);
@@ -157,7 +159,8 @@ impl World {
         for node in added.collect::<Vec<_>>() {
             self.trace_event(node.get(), || "is added to the ensemble".to_string());
             let membership = Arc::new(committed.to_initial());
-            let (now, healthy) = (self.now, self.quiet_period.as_ref().map(|quiet| &quiet.healthy));
+            let now = self.now;
+            let healthy = self.quiet_period.as_ref().map(|quiet| &quiet.healthy);
             let is_faulty = healthy.is_some_and(|healthy| !healthy.contains(&node));
             let host = self.host_mut(node);
             let incarnation = committed.members()[&node].incarnation.expect("a change names it");
@@ -166,7 +169,8 @@ impl World {
             host.issued_journal = host.disk.journal_state.clone();
             host.config.joined = JoinInfo::new(&committed);
             host.is_spare = false;
-            let (at, boot) = (now + host.rng.log_uniform(1_000, 2_000_000), host.boot_count);
+            let at = now + host.rng.log_uniform(1_000, 2_000_000);
+            let boot = host.boot_count;
             if !is_faulty {
                 self.queue.push(at, WorldEvent::StartProcess { node, boot });
             }

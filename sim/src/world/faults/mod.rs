@@ -10,6 +10,7 @@ mod twins;
 
 use super::World;
 use crate::model::event::WorldEvent;
+use crate::model::host::PlannedCrash;
 use crate::plan::fault::Fault;
 use crate::rng::{RngStream, stream_rng};
 use crate::violation::CheckResult;
@@ -55,7 +56,8 @@ impl World {
         self.count_event("fault: ambush");
         match fault {
             Fault::CrashInStep { node: 0, actions, downtime } => {
-                self.host_mut(node).planned_crash = Some((actions, downtime));
+                self.host_mut(node).planned_crash =
+                    Some(PlannedCrash { actions_left: actions, downtime });
             }
             fault => self
                 .queue
@@ -74,7 +76,7 @@ impl World {
             Fault::CrashInStep { node, actions, downtime } => {
                 let host = self.host_mut(target(node));
                 if host.process.is_some() {
-                    host.planned_crash = Some((actions, downtime));
+                    host.planned_crash = Some(PlannedCrash { actions_left: actions, downtime });
                 }
             }
             Fault::GracefulStop { node, drain, downtime } => {
@@ -84,23 +86,10 @@ impl World {
                 let to = (to > 0).then(|| NodeId::new(to));
                 self.deliver(target(node), Event::TransferLeadership(to))?;
             }
-            Fault::PowerCut { downtime } => {
-                let mut rng = stream_rng(self.plan.seed, RngStream::Faults).split(now);
-                for id in 1..=self.hosts.len() as u32 {
-                    let downtime = rng.between(1, downtime.max(1));
-                    self.lose_power(NodeId::new(id), downtime)?;
-                }
-            }
+            Fault::PowerCut { downtime } => self.cut_all_power(downtime)?,
             Fault::Pause { node, duration } => self.pause_process(target(node), duration),
             Fault::Isolate { node, inbound, outbound, duration } => {
-                let node = target(node);
-                let other_members = self.hosts.iter().map(|host| host.id).filter(|id| *id != node);
-                let links = other_members.flat_map(|other| {
-                    let inbound = inbound.then_some((other, node));
-                    inbound.into_iter().chain(outbound.then_some((node, other)))
-                });
-                let links = links.collect();
-                self.cut_links(links, duration);
+                self.isolate(target(node), inbound, outbound, duration)
             }
             Fault::CutLinks { links, duration } => {
                 self.cut_links(to_node_links(links), duration);
@@ -128,15 +117,12 @@ impl World {
                 self.restore_disk_copy(target(node), downtime)?
             }
             Fault::ReplayVotes { node, epochs_back, duration } => {
-                let (to, until) = (target(node), now + duration);
+                let to = target(node);
+                let until = now + duration;
                 self.queue.push(now, WorldEvent::ReplayVotes { to, epochs_back, until });
             }
             Fault::CutStreams { links, duration } => {
-                let links = to_node_links(links);
-                for (from, to) in &links {
-                    self.net.cut_streams(*from, *to);
-                }
-                self.queue.push(now + duration, WorldEvent::HealStreams(links));
+                self.cut_streams(to_node_links(links), duration)
             }
             Fault::SlowLinks { links, rate, duration } => {
                 let rate = rate * self.plan.options.scale();
@@ -145,13 +131,7 @@ impl World {
                 }
             }
             Fault::SlowDisk { node, latency, rate, duration } => {
-                // Convert the rate from simulated to real bytes per second. Use at least 2 MB per
-                // second, because nodes would consider a slower disk hung.
-                let rate = match self.plan.options.wide {
-                    Some(_) => (rate * self.plan.options.scale()).max(2_000_000),
-                    None => rate,
-                };
-                self.host_mut(target(node)).disk_speed.slow_down(now + duration, latency, rate);
+                self.slow_down_disk(target(node), latency, rate, now + duration)
             }
             Fault::FullDisk { node, reserve, duration } => {
                 self.fill_disk(target(node), reserve, duration);
@@ -161,18 +141,21 @@ impl World {
                 disk.store_stalled_until = disk.store_stalled_until.max(now + duration);
             }
             Fault::ForgeVotes { to, from, forgery } => {
-                let (to, from) = (NodeId::new(to), NodeId::new(from));
+                let to = NodeId::new(to);
+                let from = NodeId::new(from);
                 self.queue.push(now, WorldEvent::ForgedVote { to, from, forgery });
             }
             Fault::FakePeer { node, from, handshake } => {
-                let (node, from) = (target(node), NodeId::new(from));
+                let node = target(node);
+                let from = NodeId::new(from);
                 self.queue.push(now, WorldEvent::FakePeer { node, from, handshake });
             }
             Fault::HostileClients { node, kind, count, requests, distinct_addresses } => {
                 self.connect_hostile_clients(
                     target(node),
                     kind,
-                    (count, requests),
+                    count,
+                    requests,
                     distinct_addresses,
                 )?;
             }
@@ -180,13 +163,7 @@ impl World {
                 let node = target(node);
                 self.queue.push(now, WorldEvent::RequestFlood { node, kind, count, timeout });
             }
-            Fault::Suspend { node, duration } => {
-                let node = target(node);
-                if self.host(node).is_active() {
-                    self.host_mut(node).suspend(now);
-                    self.pause_process(node, duration);
-                }
-            }
+            Fault::Suspend { node, duration } => self.suspend_machine(target(node), duration),
             Fault::WallClockJump { node, millis } => {
                 self.host_mut(target(node)).wall_skew_millis += millis
             }
@@ -195,6 +172,53 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    fn cut_all_power(&mut self, max_downtime: u64) -> CheckResult {
+        let mut rng = stream_rng(self.plan.seed, RngStream::Faults).split(self.now);
+        for id in 1..=self.hosts.len() as u32 {
+            let downtime = rng.between(1, max_downtime.max(1));
+            self.lose_power(NodeId::new(id), downtime)?;
+        }
+        Ok(())
+    }
+
+    fn cut_streams(&mut self, links: Vec<(NodeId, NodeId)>, duration: u64) {
+        for (from, to) in &links {
+            self.net.cut_streams(*from, *to);
+        }
+        self.queue.push(self.now + duration, WorldEvent::HealStreams(links));
+    }
+
+    fn slow_down_disk(&mut self, node: NodeId, latency: u64, rate: u64, until: u64) {
+        // Convert the rate from simulated to real bytes per second. Use at least 2 MB per
+        // second, because nodes would consider a slower disk hung.
+        let rate = match self.plan.options.wide {
+            Some(_) => (rate * self.plan.options.scale()).max(2_000_000),
+            None => rate,
+        };
+        self.host_mut(node).disk_speed.slow_down(until, latency, rate);
+    }
+
+    fn suspend_machine(&mut self, node: NodeId, duration: u64) {
+        let now = self.now;
+        if self.host(node).is_active() {
+            self.host_mut(node).suspend(now);
+            self.pause_process(node, duration);
+        }
+    }
+
+    fn isolate(&mut self, node: NodeId, inbound: bool, outbound: bool, duration: u64) {
+        let mut links = Vec::new();
+        for other in self.hosts.iter().map(|host| host.id).filter(|id| *id != node) {
+            if inbound {
+                links.push((other, node));
+            }
+            if outbound {
+                links.push((node, other));
+            }
+        }
+        self.cut_links(links, duration);
     }
 
     fn cut_links(&mut self, links: Vec<(NodeId, NodeId)>, duration: u64) {

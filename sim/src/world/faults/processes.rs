@@ -73,7 +73,7 @@ impl World {
         let mut rng =
             stream_rng(seed, RngStream::Disk).split(u64::from(node.get())).split(host.boot_count);
         host.planned_crash = None;
-        self.trace.record_diagram(|view| view.on_process_exit(now, node));
+        self.trace.record_diagram(|diagram| diagram.on_process_exit(now, node));
         let host = self.host_mut(node);
         host.disk
             .crash(&mut rng)
@@ -89,9 +89,11 @@ impl World {
             }
         }
         let host = self.host(node);
-        let restarts = host.halt_reason.as_ref().is_some_and(|why| *why != HaltReason::NotMember);
+        let restarts =
+            host.halt_reason.as_ref().is_some_and(|reason| *reason != HaltReason::NotMember);
         if restarts && !host.disk_replaced {
-            let (boot, downtime) = (self.host(node).boot_count, rng.log_uniform(1_000, 4_000_000));
+            let boot = self.host(node).boot_count;
+            let downtime = rng.log_uniform(1_000, 4_000_000);
             self.queue.push(now + downtime, WorldEvent::StartProcess { node, boot });
         }
         self.checks.on_disk_changed(&self.hosts, &self.hosts[host_index(node)])

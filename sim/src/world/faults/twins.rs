@@ -26,8 +26,8 @@ impl World {
             let targets = process.replica.node().members_to_probe(&members);
             let targets: Vec<NodeId> = targets.into_iter().map(|(target, _)| target).collect();
             if !targets.is_empty() {
-                let probes = WorldEvent::ProbeReplies { node, boot: host.boot_count, targets };
-                self.queue.push(self.now + PROBE_LATENCY_MICROS, probes);
+                let replies = WorldEvent::ProbeReplies { node, boot: host.boot_count, targets };
+                self.queue.push(self.now + PROBE_LATENCY_MICROS, replies);
             }
         }
         self.deliver(node, Event::Redirected(members))

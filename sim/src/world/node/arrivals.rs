@@ -1,13 +1,39 @@
 //! Connections and messages that arrive at a machine.
 
+use crate::model::codec;
 use crate::model::event::WorldEvent;
 use crate::model::net::pipe::{Packet, client_of};
 use crate::violation::CheckResult;
 use crate::world::World;
 use zabkeeper_core::types::NodeId;
-use zabkeeper_core::zab::Event;
+use zabkeeper_core::zab::{Event, Vote};
 
 impl World {
+    pub(crate) fn on_damaged_datagram(
+        &mut self,
+        to: NodeId,
+        vote: &Vote,
+        seed: u64,
+        seq: u64,
+    ) -> CheckResult {
+        let Some(vote) = codec::damage_vote(vote, seed) else {
+            self.trace.record_diagram(|diagram| diagram.on_message_lost(seq));
+            return Ok(());
+        };
+        self.trace_arrival(to, seq);
+        self.deliver(to, Event::Notified(vote))
+    }
+
+    /// Delivers an event unless the process for which it is meant has ended.
+    pub(crate) fn deliver_if_running(
+        &mut self,
+        node: NodeId,
+        boot: u64,
+        event: Event,
+    ) -> CheckResult {
+        if self.is_running(node, boot) { self.deliver(node, event) } else { Ok(()) }
+    }
+
     pub(crate) fn on_connect_attempt(
         &mut self,
         from: NodeId,
@@ -44,7 +70,7 @@ impl World {
         }
         if !self.is_running(end.node, end.boot) {
             if let Packet::Message(seq, _) = packet {
-                self.trace.record_diagram(|view| view.on_message_lost(seq));
+                self.trace.record_diagram(|diagram| diagram.on_message_lost(seq));
             }
             return Ok(());
         }
@@ -82,9 +108,10 @@ impl World {
     /// Adds the arrival of a message to the run's diagram. If no process runs on the machine, the
     /// message is shown as lost.
     pub(crate) fn trace_arrival(&mut self, to: NodeId, seq: u64) {
-        let (now, alive) = (self.now, self.host(to).process.is_some());
-        self.trace.record_diagram(|view| {
-            if alive { view.on_message_arrived(seq, now) } else { view.on_message_lost(seq) }
+        let now = self.now;
+        let alive = self.host(to).process.is_some();
+        self.trace.record_diagram(|diagram| {
+            if alive { diagram.on_message_arrived(seq, now) } else { diagram.on_message_lost(seq) }
         });
     }
 }

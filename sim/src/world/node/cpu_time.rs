@@ -39,7 +39,7 @@ pub(crate) fn input_cost(input: &Input<Query>, scale: u64) -> u64 {
 
 /// Work to produce the output of a step, measured in bytes.
 pub(crate) fn output_cost(out: &Outputs<Store>, scale: u64) -> u64 {
-    let action = |action: &Action| match action {
+    let action_cost = |action: &Action| match action {
         Action::Send { to, msg } => {
             to.len() as u64 * size::OVERHEAD_BYTES
                 + size::unscaled(size::message_bytes(msg), 1, scale)
@@ -51,7 +51,7 @@ pub(crate) fn output_cost(out: &Outputs<Store>, scale: u64) -> u64 {
     };
     let replies =
         out.news.iter().filter(|output| matches!(output, ClientOutput::Reply(..))).count() as u64;
-    out.actions.iter().map(action).sum::<u64>() + replies * BASE_COST_BYTES
+    out.actions.iter().map(action_cost).sum::<u64>() + replies * BASE_COST_BYTES
 }
 
 impl World {
@@ -65,7 +65,8 @@ impl World {
         work: u64,
         applied: Txid,
     ) -> CheckResult {
-        let (scale, now) = (self.plan.options.scale(), self.now);
+        let scale = self.plan.options.scale();
+        let now = self.now;
         let Some(rate) = self.plan.options.wide.as_ref().map(|bandwidth| bandwidth.turn_rate)
         else {
             return Ok(());
@@ -73,10 +74,12 @@ impl World {
         if !self.is_running(node, boot) {
             return Ok(());
         }
-        let upto = self.host(node).process.as_ref().map(|process| process.status.applied);
-        let applied = self.checks.log.bytes_between(applied, upto.unwrap_or_default()) * scale;
+        let applied_now = self.host(node).process.as_ref().map(|process| process.status.applied);
+        let applied =
+            self.checks.log.bytes_between(applied, applied_now.unwrap_or_default()) * scale;
         let duration = transfer_micros(work + applied, rate);
-        let (bytes, limit) = ((work + applied) / scale, self.queue_limits.iteration_bytes);
+        let bytes = (work + applied) / scale;
+        let limit = self.queue_limits.iteration_bytes;
         self.record_peak("bytes worked off in a turn", bytes * 100 / limit);
         bounds::check_queue_size(node, "worked off in a turn", bytes, limit)?;
         self.record_peak("milliseconds a turn", duration / 1_000);

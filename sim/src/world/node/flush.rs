@@ -2,7 +2,7 @@
 //! durable.
 
 use crate::model::disk::FlushCompletion;
-use crate::model::disk::queue::DiskFile;
+use crate::model::disk::queue::{DiskFile, Flush};
 use crate::model::event::WorldEvent;
 use crate::model::host::host_index;
 use crate::model::size;
@@ -24,13 +24,16 @@ impl World {
     }
 
     fn begin_flush(&mut self, node: NodeId, file: DiskFile) {
-        let (now, options) = (self.now, &self.plan.options);
+        let now = self.now;
+        let options = &self.plan.options;
         let is_healed =
             self.quiet_period.as_ref().is_some_and(|quiet| quiet.healthy.contains(&node));
         let rng = stream_rng(self.plan.seed, RngStream::Disk).split(u64::from(node.get()));
         let scale = options.scale();
         let host = &mut self.hosts[host_index(node)];
-        let Some((bytes, ops)) = host.disk.begin_flush(file, options.disk.batch, scale) else {
+        let Some(Flush { bytes, completed_ops }) =
+            host.disk.begin_flush(file, options.disk.batch, scale)
+        else {
             return;
         };
         host.record_progress(file, now);
@@ -41,7 +44,11 @@ impl World {
         if !is_healed && rng.chance(options.disk.slow) {
             duration += rng.log_uniform(1_000, options.disk.slow_max.max(1_001));
         }
-        duration += host.disk_speed.flush_micros(file, size::unscaled(bytes, ops, scale), now);
+        duration += host.disk_speed.flush_micros(
+            file,
+            size::unscaled(bytes, completed_ops as u64, scale),
+            now,
+        );
         let at = (now + duration).max(host.disk.stalled_until(file));
         let boot = host.boot_count;
         self.queue.push(at, WorldEvent::FlushDone { node, boot, file, flush_seq });
@@ -93,7 +100,7 @@ impl World {
         }
         for completion in completions {
             if let FlushCompletion::Persisted(id) = completion {
-                self.trace.record_diagram(|view| view.on_writes_durable(now, node, id));
+                self.trace.record_diagram(|diagram| diagram.on_writes_durable(now, node, id));
             }
             if !self.is_running(node, boot) {
                 break;
@@ -112,7 +119,8 @@ impl World {
     /// Continues the current flushes after the end of a stall, or when a full disk has free space
     /// again.
     pub(crate) fn resume_flushes(&mut self, node: NodeId) {
-        let (now, host) = (self.now, self.host(node));
+        let now = self.now;
+        let host = self.host(node);
         let boot = host.boot_count;
         let flushes = DiskFile::ALL.map(|file| (file, host.disk.queue(file).flush_count));
         for (file, flush_seq) in flushes {

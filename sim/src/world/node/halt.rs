@@ -14,14 +14,15 @@ use zabkeeper_core::zab::{Action, HaltReason};
 
 impl World {
     /// Ends the process of a node that halts. Checks that the node had a reason to halt.
-    pub(crate) fn on_halt(&mut self, node: NodeId, why: HaltReason) -> CheckResult {
-        self.trace_event(node.get(), || format!("halts: {why}"));
-        self.count_event(&format!("halt: {}", describe::variant_name(&why)));
+    pub(crate) fn on_halt(&mut self, node: NodeId, reason: HaltReason) -> CheckResult {
+        self.trace_event(node.get(), || format!("halts: {reason}"));
+        self.count_event(&format!("halt: {}", describe::variant_name(&reason)));
         self.count_action(node, RateLimitedAction::Halt)?;
-        let (now, timeout) = (self.now, self.plan.options.timeouts.disk / 10 * 9);
+        let now = self.now;
+        let timeout = self.plan.options.timeouts.disk / 10 * 9;
         let removed = !self.checks.log.membership().members().contains_key(&node);
         let host = self.host_mut(node);
-        let is_justified = match why {
+        let is_justified = match reason {
             HaltReason::Storage => true,
             // A state store that makes progress is not hung, however slow it is.
             HaltReason::StateStoreStalled => host.stalled_for(DiskFile::Store, now) >= timeout,
@@ -32,15 +33,15 @@ impl World {
             _ => false,
         };
         if !is_justified {
-            let detail = format!("{node} halts without cause: {why}");
+            let detail = format!("{node} halts without cause: {reason}");
             return Err(Violation::new("no needless halt", detail));
         }
-        let is_not_member = why == HaltReason::NotMember;
+        let is_not_member = reason == HaltReason::NotMember;
         if is_not_member {
             members::check_vote_not_needed(&self.hosts, self.checks.log.memberships(), node)?;
         }
         let host = self.host_mut(node);
-        host.halt_reason = Some(why);
+        host.halt_reason = Some(reason);
         self.kill_process(node)?;
         if is_not_member {
             self.trigger_armed_fault(node, REMOVED_TRIGGER);

@@ -24,7 +24,8 @@ const BREAK_DURING_SNAPSHOT_READ_PPM: u32 = 500_000;
 impl World {
     /// Starts a read of log entries from a node's disk.
     pub(crate) fn begin_log_read(&mut self, node: NodeId, read: LogReadRequest) -> CheckResult {
-        let (now, options) = (self.now, &self.plan.options);
+        let now = self.now;
+        let options = &self.plan.options;
         let rng = stream_rng(self.plan.seed, RngStream::Disk)
             .split(u64::from(node.get()))
             .split(READ_RNG_STREAM);
@@ -81,7 +82,8 @@ impl World {
         if !self.is_running(node, boot) {
             return Ok(());
         }
-        let (now, host) = (self.now, self.host_mut(node));
+        let now = self.now;
+        let host = self.host_mut(node);
         let stalled_until = host.disk.stalled_until(DiskFile::Journal);
         if stalled_until > now {
             // The stall may end early, so check again soon.
@@ -110,14 +112,12 @@ impl World {
         from: Position,
         entries: &[Entry],
     ) -> CheckResult {
-        let mut end = from;
-        let starts_committed = self.checks.log.committed_position(from.txid) == Some(from);
-        let follows = entries.iter().all(|entry| {
-            let follows = entry.check_follows(end).is_ok();
-            end = entry.position();
-            follows && self.checks.log.committed_position(end.txid) == Some(end)
+        let is_committed = |at: Position| self.checks.log.committed_position(at.txid) == Some(at);
+        let predecessors = std::iter::once(from).chain(entries.iter().map(Entry::position));
+        let is_contiguous = entries.iter().zip(predecessors).all(|(entry, predecessor)| {
+            entry.check_follows(predecessor).is_ok() && is_committed(entry.position())
         });
-        if starts_committed && follows {
+        if is_committed(from) && is_contiguous {
             return Ok(());
         }
         let detail = format!("{node} reads after {from:?} what is not its log: {entries:?}");

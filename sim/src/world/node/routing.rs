@@ -21,7 +21,8 @@ impl World {
 
     /// Starts a connection attempt. At a wrong address, it is refused or gets no answer.
     pub(crate) fn connect(&mut self, from: NodeId, to: NodeId) {
-        let (now, boot) = (self.now, self.host(from).boot_count);
+        let now = self.now;
+        let boot = self.host(from).boot_count;
         let member = self.ensemble_of(from).and_then(|ensemble| ensemble.member(to));
         if member
             .is_some_and(|member| self.listens_on(to, Member::message_addr, member.message_addr()))

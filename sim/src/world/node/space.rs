@@ -18,7 +18,8 @@ impl World {
     pub(crate) fn fill_disk(&mut self, node: NodeId, reserve: u64, duration: u64) {
         let now = self.now;
         let space = &mut self.host_mut(node).free_space;
-        (space.reserve_bytes, space.full_until) = (reserve, space.full_until.max(now + duration));
+        space.reserve_bytes = reserve;
+        space.full_until = space.full_until.max(now + duration);
         self.queue.push(now, WorldEvent::CheckFreeSpace(node));
     }
 
@@ -27,7 +28,8 @@ impl World {
     pub(crate) fn poll_free_space(&mut self, node: NodeId) -> CheckResult {
         let now = self.now;
         let host = self.host_mut(node);
-        let (boot, is_running) = (host.boot_count, host.process.is_some());
+        let boot = host.boot_count;
+        let is_running = host.process.is_some();
         let full = now < host.free_space.full_until;
         let store_is_blocked = host.free_space.is_exhausted(now)
             && host.disk.queue(DiskFile::Store).flushing_bytes() > 0;

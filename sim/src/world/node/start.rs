@@ -6,7 +6,6 @@ use crate::model::host::{Process, host_index};
 use crate::rng::{RngStream, stream_rng};
 use crate::violation::{CheckResult, Violation};
 use crate::world::World;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use zabkeeper_core::replica::Replica;
 use zabkeeper_core::types::{BootToken, NodeId, Version, VersionRange};
 use zabkeeper_core::zab::{HaltReason, MIN_RECONFIG_LEVEL};
@@ -22,24 +21,7 @@ impl World {
             .split(boot)
             .next_u64();
         let limits = self.plan.options.service_limits();
-        // Until the ensemble has formed, a node restarts with the same software release. The first
-        // log entry records a feature level that all nodes support. A node that restarted with an
-        // older release might never be able to accept that entry.
-        let formed = self.hosts.iter().any(|host| host.formation_is_durable);
-        let release_boot = if formed { boot + 1 } else { 1 };
-        let release = self.plan.options.codec.then(|| match formed && self.has_spares() {
-            // The members can change only if all nodes support the feature level
-            // `MIN_RECONFIG_LEVEL`.
-            true => VersionRange::upto(MIN_RECONFIG_LEVEL),
-            false => codec::random_versions(self.plan.seed, node, release_boot),
-        });
-        // A node cannot take part if its release does not support the highest proposed feature
-        // level. In that case, the process starts with a release that supports it.
-        let levels = self.hosts.iter().map(|host| {
-            let log = &host.issued_journal.log;
-            log.membership_at(log.last().txid).level()
-        });
-        let level = levels.max().unwrap_or(Version::FIRST);
+        let versions = self.choose_versions(node, boot);
         let host = self.host_mut(node);
         let is_outside = host.is_spare || host.halt_reason == Some(HaltReason::NotMember);
         if host.process.is_some()
@@ -51,17 +33,15 @@ impl World {
         }
         host.boot_count += 1;
         host.free_space.forget_requests();
-        host.config.versions = match release {
-            Some(release) if release.contains(level) => release,
-            Some(_) => VersionRange::upto(level),
-            None => host.config.versions,
-        };
+        if let Some(versions) = versions {
+            host.config.versions = versions;
+        }
         host.resume(now);
         host.halt_reason = None;
         host.planned_crash = None;
         let boot_token = BootToken::new(seed);
-        let begin = host.disk.journal_state.boot_record(node, boot_token);
-        host.disk.journal_state.apply(&begin).map_err(|detail| {
+        let boot_record = host.disk.journal_state.boot_record(node, boot_token);
+        host.disk.journal_state.apply(&boot_record).map_err(|detail| {
             Violation::new("storage rules", format!("{node} cannot begin a life: {detail}"))
         })?;
         host.issued_journal = host.disk.journal_state.clone();
@@ -73,25 +53,36 @@ impl World {
             .map_err(|error| Violation::new("recovery", format!("{node} cannot start: {error}")))?;
         replica.share_step_limits();
         let status = replica.status();
-        host.process = Some(Process {
-            replica,
-            status: status.clone(),
-            paused_inputs: None,
-            tick_at: None,
-            busy_until: 0,
-            queued_inputs: VecDeque::new(),
-            tick_requeued: false,
-            saw_membership: false,
-            last_checkpoint: None,
-            checkpoint_parts: Vec::new(),
-            pending_log_reads: BTreeMap::new(),
-            unpromised_followers: BTreeMap::new(),
-            pending_requests: BTreeMap::new(),
-            cancelled_requests: BTreeSet::new(),
-            connections: ClientConnections::new(limits, node, boot),
-        });
+        host.process = Some(Process::new(replica, ClientConnections::new(limits, node, boot)));
         self.checks.on_start(&self.hosts[host_index(node)], &status)?;
         self.trace_event(node.get(), || "starts".to_string());
         self.after_step(node, out)
+    }
+
+    /// Protocol versions of the release that a new process runs, or `None` if the run does not vary
+    /// the releases.
+    fn choose_versions(&self, node: NodeId, boot: u64) -> Option<VersionRange> {
+        if !self.plan.options.codec {
+            return None;
+        }
+        // Until the ensemble has formed, a node restarts with the same software release. The first
+        // log entry records a feature level that all nodes support. A node that restarted with an
+        // older release might never be able to accept that entry.
+        let formed = self.hosts.iter().any(|host| host.formation_is_durable);
+        let release_boot = if formed { boot + 1 } else { 1 };
+        let release = if formed && self.has_spares() {
+            // The members can change only if all nodes support this feature level.
+            VersionRange::upto(MIN_RECONFIG_LEVEL)
+        } else {
+            codec::random_versions(self.plan.seed, node, release_boot)
+        };
+        // A node cannot take part if its release does not support the highest proposed feature
+        // level. In that case, the process starts with a release that supports it.
+        let levels = self.hosts.iter().map(|host| {
+            let log = &host.issued_journal.log;
+            log.membership_at(log.last().txid).level()
+        });
+        let level = levels.max().unwrap_or(Version::FIRST);
+        Some(if release.contains(level) { release } else { VersionRange::upto(level) })
     }
 }

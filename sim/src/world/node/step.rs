@@ -5,7 +5,7 @@ use super::cpu_time;
 use super::halt::check_only_halts;
 use crate::check::transfers::PreStepState;
 use crate::model::event::WorldEvent;
-use crate::model::host::host_index;
+use crate::model::host::{PlannedCrash, host_index};
 use crate::report::describe;
 use crate::report::trace::TraceEventKind;
 use crate::violation::CheckResult;
@@ -34,7 +34,8 @@ impl World {
         if process.busy_until > now || !process.queued_inputs.is_empty() {
             process.queued_inputs.push_back(input);
             if process.queued_inputs.len() == 1 {
-                let (at, boot) = (process.busy_until, host.boot_count);
+                let at = process.busy_until;
+                let boot = host.boot_count;
                 self.queue.push(at, WorldEvent::LoopIteration { node, boot });
             }
             return Ok(());
@@ -106,11 +107,12 @@ impl World {
             if !self.is_running(node, boot) {
                 return Ok(());
             }
-            if let Some((actions_left, downtime)) = self.host(node).planned_crash {
-                if actions_left == 0 {
+            if let Some(crash) = &mut self.host_mut(node).planned_crash {
+                if crash.actions_left == 0 {
+                    let downtime = crash.downtime;
                     return self.lose_power(node, downtime);
                 }
-                self.host_mut(node).planned_crash = Some((actions_left - 1, downtime));
+                crash.actions_left -= 1;
             }
             self.execute_action(node, action)?;
         }
@@ -141,7 +143,7 @@ impl World {
             }
         }
         if self.is_running(node, boot) {
-            if let Some((_, downtime)) = self.host(node).planned_crash {
+            if let Some(PlannedCrash { downtime, .. }) = self.host(node).planned_crash {
                 return self.lose_power(node, downtime);
             }
             self.begin_flushes(node);

@@ -1,6 +1,6 @@
 //! Passes the inputs and outputs of each step to the invariant checks.
 
-use crate::check::bounds::{self, RateLimitedAction};
+use crate::check::bounds::{self, QueueSize, RateLimitedAction};
 use crate::check::epochs::EpochChecker;
 use crate::model::host::{Process, host_index};
 use crate::plan::bandwidth::transfer_micros;
@@ -28,8 +28,7 @@ impl World {
                 let led_epoch = process.and_then(|process| process.replica.node().leader_epoch());
                 let Some(epoch) = led_epoch else { return };
                 let is_linearizable = |request: &&ClientRequest<Query>| {
-                    let level = ReadLevel::Linearizable;
-                    matches!(&request.request, Request::Read { level: read_level, .. } if *read_level == level)
+                    matches!(&request.request, Request::Read { level: ReadLevel::Linearizable, .. })
                 };
                 for request in requests.iter().filter(is_linearizable) {
                     self.checks.read_rounds.on_read_accepted(request.ticket, self.now, epoch);
@@ -39,21 +38,7 @@ impl World {
     }
 
     pub(super) fn check_step(&mut self, node: NodeId, out: &Outputs<Store>) -> CheckResult {
-        let votes = out.actions.iter().filter_map(|action| match action {
-            Action::Notify { vote, .. } => Some(vote),
-            _ => None,
-        });
-        if let Some(vote) = votes.clone().next()
-            && let Some(process) = &self.host(node).process
-        {
-            // Check only votes to all peers, because a reply to a single peer may name an older
-            // candidate. With two members, broadcasts and replies look the same, so nothing is
-            // checked.
-            let members = process.replica.node().ensemble().members().len();
-            if members > 2 && votes.count() + 1 >= members {
-                EpochChecker::check_vote_not_behind(vote, self.checks.log.memberships())?;
-            }
-        }
+        self.check_broadcast_vote(node, &out.actions)?;
         let mut halted = false;
         for action in &out.actions {
             if halted && !matches!(action, Action::Note(_)) {
@@ -62,29 +47,7 @@ impl World {
             }
             self.trace.add_to_hash(action);
             match action {
-                Action::Note(note) => {
-                    match note {
-                        Note::PeerFault { conn, .. } if self.net.is_fake_peer(*conn) => {
-                            self.count_event("a stranger is found out");
-                        }
-                        _ => self.checks.on_note(&self.hosts, node, note)?,
-                    }
-                    self.check_election_needed(node, note)?;
-                    if matches!(note, Note::Looking { .. }) {
-                        self.count_action(node, RateLimitedAction::Election)?;
-                    }
-                    let name = describe::coverage_label(note);
-                    if let (Note::MembershipCommitted(_), Some(process)) =
-                        (note, &mut self.hosts[host_index(node)].process)
-                    {
-                        process.saw_membership = true;
-                    }
-                    self.trigger_armed_fault(node, &name);
-                    self.count_event(&name);
-                    self.trace.record_event(self.now, node.get(), || {
-                        TraceEventKind::Note(describe::note(note))
-                    });
-                }
+                Action::Note(note) => self.on_note(node, note)?,
                 Action::Persist { record, .. } => {
                     self.checks.on_record_issued(
                         &self.hosts[host_index(node)],
@@ -113,7 +76,7 @@ impl World {
         let Some(Process { status, .. }) = &host.process else { return Ok(()) };
         self.trace.add_to_hash(&(status.committed, status.applied, status.digest));
         let now = self.now;
-        self.trace.record_diagram(|view| view.on_status(now, node, status));
+        self.trace.record_diagram(|diagram| diagram.on_status(now, node, status));
         self.checks.on_step(&self.hosts, host, status, self.now)?;
         self.start_new_members();
         let host = &self.hosts[host_index(node)];
@@ -123,17 +86,13 @@ impl World {
     }
 
     /// Checks the sizes of a machine's queues, and the number of bytes in transit to its peers.
-    fn check_queue_sizes(
-        &mut self,
-        node: NodeId,
-        queues: [(&'static str, u64, u64); 3],
-    ) -> CheckResult {
-        let peer = (
-            "bytes for a peer",
-            std::mem::take(&mut self.net.peak_bytes_in_flight),
-            self.queue_limits.peer_bytes,
-        );
-        for (name, bytes, limit) in queues.into_iter().chain([peer]) {
+    fn check_queue_sizes(&mut self, node: NodeId, queues: [QueueSize; 3]) -> CheckResult {
+        let peer = QueueSize {
+            name: "bytes for a peer",
+            bytes: std::mem::take(&mut self.net.peak_bytes_in_flight),
+            limit: self.queue_limits.peer_bytes,
+        };
+        for QueueSize { name, bytes, limit } in queues.into_iter().chain([peer]) {
             self.record_peak(name, bytes * 100 / limit);
             bounds::check_queue_size(node, name, bytes, limit)?;
         }
@@ -142,15 +101,15 @@ impl World {
 
     /// Counts an action whose rate is limited, and checks that the rate is within its limit.
     pub(crate) fn count_action(&mut self, node: NodeId, action: RateLimitedAction) -> CheckResult {
-        let hostile = self.action_rates.has_forgeries;
-        let mut limit = bounds::max_per_second(action, &self.options_with_spares, hostile);
+        let has_forgeries = self.action_rates.has_forgeries;
+        let mut limit = bounds::max_per_second(action, &self.options_with_spares, has_forgeries);
         if matches!(action, RateLimitedAction::Dial | RateLimitedAction::Election) {
             // Each broken connection may cause another election and another connection attempt.
             limit += self.net.breaks_at(self.now);
         }
         let count = self.action_rates.record(node, action, self.now);
         let name = match action {
-            RateLimitedAction::Datagram if hostile => "datagrams a second among false ones",
+            RateLimitedAction::Datagram if has_forgeries => "datagrams a second among false ones",
             RateLimitedAction::Datagram => "datagrams a second",
             RateLimitedAction::Dial => "dials a second",
             RateLimitedAction::Election => "elections a second",
@@ -162,10 +121,10 @@ impl World {
 
     /// Checks that no election takes place while slowness is the only fault.
     fn check_election_needed(&mut self, node: NodeId, note: &Note) -> CheckResult {
-        let bandwidth = self.plan.options.wide.clone();
-        let only_slow =
-            bandwidth.as_ref().is_some_and(|bandwidth| bandwidth.fair && self.now > bandwidth.from)
-                && self.checks.epochs.newest_leader().is_some();
+        let Some(bandwidth) = self.plan.options.wide.clone() else { return Ok(()) };
+        let only_slow = bandwidth.fair
+            && self.now > bandwidth.from
+            && self.checks.epochs.newest_leader().is_some();
         let changes_leader = matches!(
             note,
             Note::Established { .. } | Note::SteppedDown { .. } | Note::LeftLeader { .. }
@@ -174,17 +133,55 @@ impl World {
             self.count_event("needless election");
             // If the transfer of a full flow-control window takes longer than the nodes' timeout,
             // heartbeats behind it may arrive too late. An election is then allowed.
-            let (rate, window) = bandwidth.map_or((0, 0), |bandwidth| {
-                (
-                    bandwidth.link_rate,
-                    self.plan.options.limits.window_bytes as u64 * bandwidth.scale,
-                )
-            });
-            if transfer_micros(window, rate) > self.plan.options.timeouts.sync {
+            let window = self.plan.options.limits.window_bytes as u64 * bandwidth.scale;
+            if transfer_micros(window, bandwidth.link_rate) > self.plan.options.timeouts.sync {
                 return Ok(());
             }
             let detail = format!("nothing is worse than slow, but {node}: {note:?}");
             return Err(Violation::new("no needless election", detail));
+        }
+        Ok(())
+    }
+
+    /// Checks and counts a transition of a node, and triggers a fault that waits for it.
+    fn on_note(&mut self, node: NodeId, note: &Note) -> CheckResult {
+        match note {
+            Note::PeerFault { conn, .. } if self.net.is_fake_peer(*conn) => {
+                self.count_event("a stranger is found out");
+            }
+            _ => self.checks.on_note(&self.hosts, node, note)?,
+        }
+        self.check_election_needed(node, note)?;
+        if matches!(note, Note::Looking { .. }) {
+            self.count_action(node, RateLimitedAction::Election)?;
+        }
+        let name = describe::coverage_label(note);
+        if matches!(note, Note::MembershipCommitted(_))
+            && let Some(process) = &mut self.host_mut(node).process
+        {
+            process.saw_membership = true;
+        }
+        self.trigger_armed_fault(node, &name);
+        self.count_event(&name);
+        self.trace.record_event(self.now, node.get(), || TraceEventKind::Note(note.clone()));
+        Ok(())
+    }
+
+    fn check_broadcast_vote(&self, node: NodeId, actions: &[Action]) -> CheckResult {
+        let votes = actions.iter().filter_map(|action| match action {
+            Action::Notify { vote, .. } => Some(vote),
+            _ => None,
+        });
+        if let Some(vote) = votes.clone().next()
+            && let Some(process) = &self.host(node).process
+        {
+            // Check only votes to all peers, because a reply to a single peer may name an older
+            // candidate. With two members, broadcasts and replies look the same, so nothing is
+            // checked.
+            let members = process.replica.node().ensemble().members().len();
+            if members > 2 && votes.count() + 1 >= members {
+                EpochChecker::check_vote_not_behind(vote, self.checks.log.memberships())?;
+            }
         }
         Ok(())
     }

@@ -19,7 +19,7 @@ impl World {
             return Ok(());
         }
         let process = self.host_mut(node).process.as_mut();
-        let process = process.expect("a life has a process");
+        let process = process.expect("the node is running");
         if process.tick_at != Some(at) {
             return Ok(());
         }
@@ -54,13 +54,14 @@ impl World {
         let host = self.host_mut(node);
         host.resume(now);
         let tick_first = host.rng.chance(500_000);
-        let process = host.process.as_mut().expect("a life has a process");
+        let process = host.process.as_mut().expect("the node is running");
         let Some(backlog) = process.paused_inputs.take() else { return Ok(()) };
         self.trace_event(node.get(), || "goes on".to_string());
         let tick = Input::Event(Event::Tick);
-        let inputs = match tick_first {
-            true => [vec![tick], backlog].concat(),
-            false => [backlog, vec![tick]].concat(),
+        let inputs = if tick_first {
+            [vec![tick], backlog].concat()
+        } else {
+            [backlog, vec![tick]].concat()
         };
         self.queue.push(now, WorldEvent::LoopIteration { node, boot });
         for input in inputs {
@@ -75,29 +76,24 @@ impl World {
 
 impl World {
     pub(super) fn set_timer(&mut self, node: NodeId) {
-        let (now, max_lateness) = (self.now, self.plan.options.tick_late);
+        let now = self.now;
+        let max_lateness = self.plan.options.tick_late;
         let host = &mut self.hosts[host_index(node)];
         let Some(process) = &host.process else { return };
-        let deadline = process.replica.deadline().map(|at| host.to_sim_time(at).max(now + 1));
+        let Some(deadline) = process.replica.deadline() else { return };
+        let mut at = host.to_sim_time(deadline).max(now + 1);
         let Some(process) = &mut host.process else { return };
         // The timer is rescheduled only if it must fire earlier. A timer that fires too early is
         // harmless, and rescheduling at each step would cost more than the rest of the simulation.
-        let must_reschedule = match (deadline, process.tick_at) {
-            (Some(at), Some(scheduled_at)) => at < scheduled_at,
-            (Some(_), None) => true,
-            (None, _) => false,
-        };
-        if let (true, Some(at)) = (must_reschedule, deadline) {
-            // Timers for work that is due immediately have no random delay.
-            let at = at
-                + if max_lateness > 0 && at > now + 1 {
-                    host.rng.between(0, max_lateness)
-                } else {
-                    0
-                };
-            process.tick_at = Some(at);
-            let boot = host.boot_count;
-            self.queue.push(at, WorldEvent::Timer { node, boot, at });
+        if process.tick_at.is_some_and(|scheduled_at| scheduled_at <= at) {
+            return;
         }
+        // Timers for work that is due immediately have no random delay.
+        if max_lateness > 0 && at > now + 1 {
+            at += host.rng.between(0, max_lateness);
+        }
+        process.tick_at = Some(at);
+        let boot = host.boot_count;
+        self.queue.push(at, WorldEvent::Timer { node, boot, at });
     }
 }

@@ -4,6 +4,7 @@ use super::RECOVERY_POLL_MICROS;
 use crate::check::quorum::{active_memberships, is_quorum, voters};
 use crate::model::event::WorldEvent;
 use crate::model::host::Host;
+use crate::model::queue::FAR_FUTURE_MICROS;
 use crate::model::quiet_period::QuietPeriod;
 use crate::rng::{RngStream, stream_rng};
 use crate::violation::CheckResult;
@@ -28,9 +29,10 @@ impl World {
         rng: &mut Rng,
         committed_only: bool,
     ) -> BTreeSet<NodeId> {
-        let memberships = match committed_only {
-            true => vec![self.checks.log.membership().clone()],
-            false => self.relevant_memberships(),
+        let memberships = if committed_only {
+            vec![self.checks.log.membership().clone()]
+        } else {
+            self.relevant_memberships()
         };
         let is_member = |host: &&Host| {
             !host.disk_replaced
@@ -45,9 +47,10 @@ impl World {
         }
         let all = intact.iter().copied().collect();
         let quorum = voters(self.checks.log.membership()).count() / 2 + 1;
-        let size = match rng.chance(600_000) {
-            true => quorum,
-            false => rng.between(quorum as u64, intact.len() as u64) as usize,
+        let size = if rng.chance(600_000) {
+            quorum
+        } else {
+            rng.between(quorum as u64, intact.len() as u64) as usize
         };
         let mut healthy = BTreeSet::new();
         for node in intact {
@@ -112,7 +115,8 @@ impl World {
     pub(crate) fn heal_node(&mut self, node: NodeId, rng: &mut Rng) {
         let now = self.now;
         let host = self.host_mut(node);
-        (host.disk.stalled_until, host.disk.store_stalled_until) = (0, 0);
+        host.disk.stalled_until = 0;
+        host.disk.store_stalled_until = 0;
         host.disk_speed.end_slowdown();
         host.free_space.free();
         host.disk.fail_next_flush = false;
@@ -132,18 +136,22 @@ impl World {
     /// Injects a random, permanent fault into a node that need not recover.
     pub(crate) fn fail_node_permanently(&mut self, node: NodeId, rng: &mut Rng) -> CheckResult {
         let others: Vec<NodeId> =
-            self.hosts.iter().map(|h| h.id).filter(|id| *id != node).collect();
-        let (mut cut_inbound, mut cut_outbound) = (false, false);
+            self.hosts.iter().map(|host| host.id).filter(|id| *id != node).collect();
+        let mut cut_inbound = false;
+        let mut cut_outbound = false;
         if self.host(node).process.is_none() {
             return self.kill_permanently(node);
         }
         match rng.weighted_index(&[3, 1, 2, 2, 1, 1]) {
             0 => return self.kill_permanently(node),
-            1 => (cut_inbound, cut_outbound) = (true, true),
+            1 => {
+                cut_inbound = true;
+                cut_outbound = true;
+            }
             2 => cut_inbound = true,
             3 => cut_outbound = true,
-            4 => self.pause_process(node, u64::MAX / 4),
-            _ => self.host_mut(node).disk.stalled_until = u64::MAX / 4,
+            4 => self.pause_process(node, FAR_FUTURE_MICROS),
+            _ => self.host_mut(node).disk.stalled_until = FAR_FUTURE_MICROS,
         }
         for other in others {
             if cut_inbound {
@@ -163,7 +171,8 @@ impl World {
     }
 }
 
-/// Chance, in parts per million, that the core is chosen without regard to membership changes.
+/// Chance, in parts per million, that the healthy nodes are chosen without regard to membership
+/// changes.
 const COMMITTED_QUORUM_ONLY_PPM: u32 = 500_000;
 
 impl World {
@@ -213,9 +222,10 @@ impl World {
             }
         }
         for node in nodes {
-            match healthy.contains(&node) || self.host(node).is_twin {
-                true => self.heal_node(node, &mut rng),
-                false => self.fail_node_permanently(node, &mut rng)?,
+            if healthy.contains(&node) || self.host(node).is_twin {
+                self.heal_node(node, &mut rng)
+            } else {
+                self.fail_node_permanently(node, &mut rng)?
             }
         }
         if rng.chance(400_000) {

@@ -2,9 +2,9 @@
 
 use super::{PROBE_TIMEOUT_MICROS, RECOVERY_POLL_MICROS};
 use crate::model::event::WorldEvent;
-use crate::model::quiet_period::QuietPeriod;
+use crate::model::quiet_period::{QuietPeriod, Recovery};
 use crate::plan::options::SimOptions;
-use crate::violation::{CheckResult, Violation};
+use crate::violation::{CheckResult, fail};
 use crate::world::World;
 use std::sync::Arc;
 use zabkeeper_core::types::{Epoch, NodeId, Txid};
@@ -19,14 +19,15 @@ const MAX_DEADLINE_EXTENSIONS: usize = 4;
 
 /// Requests from before the quiet period can use up the txids of an epoch, or delay followers. The
 /// time limit is then restarted, until the total number of restarts reaches this value plus the
-/// number of nodes without faults.
+/// number of healthy nodes.
 const MAX_EXTRA_DEADLINE_RESETS: usize = 40;
 
 impl World {
     /// Removes former members from `QuietPeriod::healthy`, the set of nodes that must recover.
     /// Returns true if the membership has changed since the last complete recovery.
     fn drop_removed_members(&mut self) -> bool {
-        let (committed, all) = (self.checks.log.membership(), self.checks.log.memberships());
+        let committed = self.checks.log.membership();
+        let all = self.checks.log.memberships();
         let Some(quiet) = &mut self.quiet_period else { return false };
         // Only former members leave the set of nodes that must recover. A node that was never a
         // member may still join the ensemble.
@@ -37,7 +38,7 @@ impl World {
         quiet.recovered.is_some() && committed.version() != quiet.membership_version
     }
 
-    /// Checks whether the nodes without faults have recovered. The run succeeds if they then keep
+    /// Checks whether the healthy nodes have recovered. The run succeeds if they then keep
     /// their leader for a while.
     pub(crate) fn poll_recovery(&mut self) -> CheckResult {
         let result = self.check_recovery();
@@ -56,90 +57,109 @@ impl World {
             return self.reset_recovery_deadline();
         }
         let blocker = self.unrecovered_reason();
-        if let Some(quiet) = &mut self.quiet_period {
-            quiet.nodes_recovered |= blocker.is_none();
+        let Some(quiet) = &mut self.quiet_period else { return Ok(()) };
+        quiet.nodes_recovered |= blocker.is_none();
+        if let Some(recovery) = quiet.recovered {
+            return self.check_leader_is_stable(recovery);
         }
+        match blocker.or_else(|| self.unrecovered_clients_reason()) {
+            Some(blocker) => self.check_recovery_deadline(&blocker),
+            None => {
+                self.record_recovery();
+                self.schedule_recovery_check();
+                Ok(())
+            }
+        }
+    }
+
+    fn schedule_recovery_check(&mut self) {
+        self.queue.push(self.now + RECOVERY_POLL_MICROS, WorldEvent::CheckRecovery);
+    }
+
+    fn newest_epoch(&self) -> Epoch {
+        self.checks.epochs.newest_leader().map_or(Epoch::ZERO, |(epoch, _)| epoch)
+    }
+
+    fn is_leader_faulty(&self, quiet: &QuietPeriod) -> bool {
+        self.checks
+            .epochs
+            .newest_leader()
+            .is_some_and(|(_, leader)| !quiet.healthy.contains(&leader))
+    }
+
+    fn record_recovery(&mut self) {
+        let recovery = Recovery { at: self.now, epoch: self.newest_epoch() };
+        let has_faulty_leader =
+            self.quiet_period.as_ref().is_some_and(|quiet| self.is_leader_faulty(quiet));
+        let Some(quiet) = &mut self.quiet_period else { return };
+        quiet.membership_version = self.checks.log.membership().version();
+        quiet.recovered = Some(recovery);
+        quiet.has_faulty_leader = has_faulty_leader;
+        let took_millis = self.now.saturating_sub(quiet.started_at) / 1_000;
+        self.trace_event(0, || format!("recovered after {took_millis} ms"));
+        self.count_event(recovery_time_bucket(took_millis));
+    }
+
+    /// L2: after the recovery, the epoch must not change unless another election is needed, for
+    /// example because a voter has promised a later epoch. Ends the run once the leader has been
+    /// stable for long enough.
+    fn check_leader_is_stable(&mut self, recovery: Recovery) -> CheckResult {
         let Some(quiet) = &self.quiet_period else { return Ok(()) };
-        let (started_at, recovered) = (quiet.started_at, quiet.recovered);
-        let timeouts = &self.plan.options.timeouts;
+        if quiet.has_faulty_leader || self.is_leader_faulty(quiet) {
+            self.end_run();
+            return Ok(());
+        }
+        let epoch = self.newest_epoch();
+        let leaderless = self.leaderless_reason();
+        if epoch != recovery.epoch || leaderless.is_some() {
+            let election_needed = self.has_locked_out_node(recovery.epoch)
+                || self.is_epoch_exhausted(recovery.epoch)
+                || epoch == recovery.epoch && self.take_follower_dropped();
+            if election_needed {
+                return self.reset_recovery_deadline();
+            }
+            fail!(
+                "liveness (L2): stays settled",
+                "the core had recovered in {}, now it is {epoch}: {}",
+                recovery.epoch,
+                leaderless.unwrap_or_default()
+            );
+        }
+        if self.now > recovery.at + 3 * self.plan.options.timeouts.sync
+            && !self.awaits_expiry(recovery.at + self.recovery_limit())?
+        {
+            self.end_run();
+        } else {
+            self.schedule_recovery_check();
+        }
+        Ok(())
+    }
+
+    /// Checks that time is left for the recovery. `blocker` describes what has not recovered yet.
+    fn check_recovery_deadline(&mut self, blocker: &str) -> CheckResult {
+        let Some(quiet) = &self.quiet_period else { return Ok(()) };
+        let started_at = quiet.started_at;
         // After the nodes have recovered, clients get additional time, because they may still be
         // trying faulty nodes.
-        let (name, limit) = match quiet.nodes_recovered {
-            false => ("liveness (L1, L3, L4)", self.recovery_limit()),
-            true => (
-                "liveness (L7): clients get through",
-                self.recovery_limit() + CLIENT_FAILOVER_MICROS,
-            ),
+        let (invariant, extra_micros) = if quiet.nodes_recovered {
+            ("liveness (L7): clients get through", CLIENT_FAILOVER_MICROS)
+        } else {
+            ("liveness (L1, L3, L4)", 0)
         };
-        let blocker = blocker.or_else(|| self.unrecovered_clients_reason());
-        let epoch = self.checks.epochs.newest_leader().map_or(Epoch::ZERO, |(epoch, _)| epoch);
-        match (blocker, recovered) {
-            (None, None) => {
-                let took_millis = (self.now.saturating_sub(started_at)) / 1_000;
-                self.trace_event(0, || format!("recovered after {took_millis} ms"));
-                self.count_event(recovery_time_bucket(took_millis));
-                let leader = self.checks.epochs.newest_leader().map(|(_, leader)| leader);
-                let version = self.checks.log.membership().version();
-                if let Some(quiet) = &mut self.quiet_period {
-                    quiet.membership_version = version;
-                    quiet.recovered = Some((self.now, epoch));
-                    quiet.has_faulty_leader =
-                        leader.is_some_and(|leader| !quiet.healthy.contains(&leader));
-                }
-            }
-            // L2: after the recovery, the epoch must not change unless another election is needed,
-            // for example because a voter has promised a later epoch.
-            (_, Some((at, recovered_epoch))) => {
-                let leader = self.checks.epochs.newest_leader().map(|(_, leader)| leader);
-                let leader_is_faulty =
-                    leader.is_some_and(|leader| !quiet.healthy.contains(&leader));
-                if leader_is_faulty || quiet.has_faulty_leader {
-                    self.end_run();
-                    return Ok(());
-                }
-                let leaderless = self.leaderless_reason();
-                if epoch != recovered_epoch || leaderless.is_some() {
-                    let election_needed = self.has_locked_out_node(recovered_epoch)
-                        || self.is_epoch_exhausted(recovered_epoch)
-                        || epoch == recovered_epoch && self.take_follower_dropped();
-                    if election_needed {
-                        return self.reset_recovery_deadline();
-                    }
-                    let detail = format!(
-                        "the core had recovered in {recovered_epoch}, now it is {epoch}: {}",
-                        leaderless.unwrap_or_default()
-                    );
-                    return Err(Violation::new("liveness (L2): stays settled", detail));
-                }
-                if self.now > at + 3 * timeouts.sync
-                    && !self.awaits_expiry(at + self.recovery_limit())?
-                {
-                    self.end_run();
-                    return Ok(());
-                }
-            }
-            (Some(why), None) => {
-                if self.now > started_at + limit
-                    && self.leaderless_reason().is_some()
-                    && self.is_epoch_exhausted(epoch)
-                {
-                    return self.reset_recovery_deadline();
-                }
-                if self.now > started_at + limit && self.maybe_extend_deadline() {
-                    return Ok(());
-                }
-                if self.now > started_at + limit {
-                    let waited = (self.now - started_at) / 1_000;
-                    let memory = self.memory_of_clients();
-                    let detail =
-                        format!("after {waited} ms of quiet {why}. Memory of clients: {memory}");
-                    return Err(Violation::new(name, detail));
-                }
-                self.send_probe_calls();
-            }
+        if self.now <= started_at + self.recovery_limit() + extra_micros {
+            self.send_probe_calls();
+            self.schedule_recovery_check();
+            return Ok(());
         }
-        self.queue.push(self.now + RECOVERY_POLL_MICROS, WorldEvent::CheckRecovery);
-        Ok(())
+        if self.leaderless_reason().is_some() && self.is_epoch_exhausted(self.newest_epoch()) {
+            return self.reset_recovery_deadline();
+        }
+        if self.maybe_extend_deadline() {
+            return Ok(());
+        }
+        let waited_millis = (self.now - started_at) / 1_000;
+        let memory = self.memory_of_clients();
+        fail!(invariant, "after {waited_millis} ms of quiet {blocker}. Memory of clients: {memory}")
     }
 
     /// Describes the memory that each node uses for its clients.
@@ -182,7 +202,7 @@ impl World {
 
     /// True if a running node outside `QuietPeriod::healthy` has promised an epoch later than
     /// `epoch`, so that another election is needed. This excuse is accepted only while
-    /// `QuietPeriod::deadline_resets` is below the number of nodes in the core. After that, endless
+    /// `QuietPeriod::deadline_resets` is below the number of healthy nodes. After that, endless
     /// elections count as a violation.
     fn has_locked_out_node(&self, epoch: Epoch) -> bool {
         let resets_remain = |quiet: &&QuietPeriod| quiet.deadline_resets < quiet.healthy.len();
@@ -258,11 +278,13 @@ impl World {
         });
         self.count_event("recovered again after a needed election");
         if let Some(quiet) = &mut self.quiet_period {
-            (quiet.recovered, quiet.started_at, quiet.nodes_recovered) = (None, now, false);
+            quiet.recovered = None;
+            quiet.started_at = now;
+            quiet.nodes_recovered = false;
             quiet.deadline_resets += 1;
             quiet.probes.clear();
         }
-        self.queue.push(now + RECOVERY_POLL_MICROS, WorldEvent::CheckRecovery);
+        self.schedule_recovery_check();
         Ok(())
     }
 }

@@ -4,7 +4,7 @@ use super::PROBE_TIMEOUT_MICROS;
 use crate::check::quorum::voters;
 use crate::clients::processes::PROBE_CLIENT_ID;
 use crate::model::event::WorldEvent;
-use crate::model::quiet_period::QuietPeriod;
+use crate::model::quiet_period::{QuietPeriod, RecoveryProbe};
 use crate::plan::op::{OpKind, PlannedOp};
 use crate::world::World;
 use std::collections::BTreeSet;
@@ -14,10 +14,10 @@ use zabkeeper_core::zab::RoleStatus;
 
 /// Identifies the test write of the client that may use any node. Every other test request goes to
 /// one particular node.
-const ANY_NODE_PROBE: (NodeId, bool) = (NodeId::new(0), true);
+const ANY_NODE_PROBE: RecoveryProbe = RecoveryProbe { node: NodeId::new(0), is_write: true };
 
 impl World {
-    /// The nodes without faults that are members of the ensemble. Other nodes without faults may
+    /// The healthy nodes that are members of the ensemble. The others may
     /// still join it.
     fn healthy_members<'a>(
         &'a self,
@@ -27,7 +27,7 @@ impl World {
         quiet.healthy.iter().copied().filter(|node| members.contains_key(node))
     }
 
-    /// Reason why the nodes without faults do not all follow the same leader in the same epoch, or
+    /// Reason why the healthy nodes do not all follow the same leader in the same epoch, or
     /// `None` if they do.
     pub(super) fn leaderless_reason(&self) -> Option<String> {
         let quiet = self.quiet_period.as_ref()?;
@@ -48,7 +48,7 @@ impl World {
         (leaders.len() != 1).then(|| format!("the leaders are {leaders:?}"))
     }
 
-    /// Reason why the nodes without faults have not recovered yet, or `None` if they have.
+    /// Reason why the healthy nodes have not recovered yet, or `None` if they have.
     pub(crate) fn unrecovered_reason(&self) -> Option<String> {
         let quiet = self.quiet_period.as_ref()?;
         if let Some(leaderless) = self.leaderless_reason() {
@@ -78,10 +78,9 @@ impl World {
         if let Some(twin) = self.running_twin(&quiet.healthy) {
             return Some(twin);
         }
-        let mut untested =
-            self.healthy_members(quiet).flat_map(|node| [(node, true), (node, false)]);
+        let mut untested = self.healthy_members(quiet).flat_map(RecoveryProbe::write_and_read);
         let untested = untested.find(|probe| !self.probe_succeeded(*probe));
-        let (node, is_write) = untested?;
+        let RecoveryProbe { node, is_write } = untested?;
         let kind = if is_write { "write" } else { "read" };
         Some(format!("no new {kind} through {node} succeeded"))
     }
@@ -111,27 +110,27 @@ impl World {
         waiting.or_else(|| self.clients.unreported_changes(&self.checks.log))
     }
 
-    fn probe_succeeded(&self, probe: (NodeId, bool)) -> bool {
+    fn probe_succeeded(&self, probe: RecoveryProbe) -> bool {
         let quiet = self.quiet_period.as_ref();
         let call = quiet.and_then(|quiet| quiet.probes.get(&probe));
         call.and_then(|call| self.history.calls[*call].outcome.as_ref())
             .is_some_and(|(_, result)| matches!(result, RequestResult::Done { .. }))
     }
 
-    /// Sends a write and a read through each node without faults, and repeats them until they
+    /// Sends a write and a read through each healthy node, and repeats them until they
     /// succeed.
     pub(super) fn send_probe_calls(&mut self) {
         let Some(quiet) = &self.quiet_period else { return };
-        let per_node = self.healthy_members(quiet).flat_map(|node| [(node, true), (node, false)]);
+        let per_node = self.healthy_members(quiet).flat_map(RecoveryProbe::write_and_read);
         let any_node = self.plan.options.clients.as_ref().map(|_| ANY_NODE_PROBE);
-        let wanted: Vec<(NodeId, bool)> = per_node.chain(any_node).collect();
+        let wanted: Vec<RecoveryProbe> = per_node.chain(any_node).collect();
         for probe in wanted {
             let last = self.quiet_period.as_ref().and_then(|quiet| quiet.probes.get(&probe));
             let in_flight = last.is_some_and(|call| self.history.calls[*call].outcome.is_none());
             if in_flight || self.probe_succeeded(probe) {
                 continue;
             }
-            let (node, is_write) = probe;
+            let RecoveryProbe { node, is_write } = probe;
             let call = self.history.add(PlannedOp {
                 at: self.now,
                 client: PROBE_CLIENT_ID + node.get(),

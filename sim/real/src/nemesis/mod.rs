@@ -1,11 +1,13 @@
-//! Storms: periods with many faults. The seed determines which faults are injected, and in which
-//! order. Their effects depend on the machine.
+//! Fault phases: periods with many faults. The seed determines which faults are injected, and in
+//! which order. Their effects depend on the machine.
+
+mod faults;
 
 use crate::ensemble::{Ensemble, SMALL_DISK_NODE};
-use crate::flood::{self, Flood};
+use crate::flood::Flood;
 use crate::history::History;
-use crate::link_conditions::{CLIENTS_INDEX, LinkConditions, NODE_COUNT};
-use crate::resource_usage::ResourceUsage;
+use crate::link_conditions::{CLIENTS_INDEX, HEALTHY_LINK, LinkConditions, NODE_COUNT};
+use crate::resource_usage::{ResourceUsage, ServingQuorum};
 use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -75,7 +77,7 @@ pub(crate) struct Nemesis<'a> {
     pub(crate) fault_counts: BTreeMap<String, u64>,
     /// Log of all faults, with their times.
     pub(crate) fault_log: Vec<String>,
-    /// Longest time from the end of a storm until clients were served again.
+    /// Longest time from the end of a fault phase until clients were served again.
     pub(crate) max_recovery_time: Duration,
     /// Resources that the daemons used, and periods in which no client was served.
     pub(crate) resource_usage: ResourceUsage,
@@ -104,14 +106,7 @@ impl<'a> Nemesis<'a> {
             .map(|_| if rng.chance(750_000) { rng.between(1, 8) as u32 } else { 0 })
             .collect();
         weights[0] += 1;
-        let baseline_link = LinkConditions {
-            is_open: true,
-            loss_ppm: 0,
-            duplicate_ppm: 0,
-            max_delay_micros: 0,
-            bytes_per_second: 0,
-            cut_count: 0,
-        };
+
         Self {
             ensemble,
             fault_counts: BTreeMap::new(),
@@ -123,7 +118,7 @@ impl<'a> Nemesis<'a> {
             rng,
             weights,
             scheduled_heals: BTreeMap::new(),
-            baseline_link,
+            baseline_link: HEALTHY_LINK,
             prints_faults,
             disk_was_full: false,
         }
@@ -177,7 +172,8 @@ impl<'a> Nemesis<'a> {
             self.heal(HealAction::Resume(node))?;
             self.heal(HealAction::Start(node))?;
         }
-        let (start, answered_before) = (Instant::now(), self.history.counts().answered);
+        let start = Instant::now();
+        let answered_before = self.history.counts().answered;
         self.wait_until("every node serves, and clients are served, after a storm", |nemesis| {
             nemesis.are_all_serving() && nemesis.history.counts().answered >= answered_before + 20
         })?;
@@ -191,7 +187,7 @@ impl<'a> Nemesis<'a> {
     pub(crate) fn wait_for_agreement(&mut self) -> Result<(), String> {
         self.wait_until("all nodes serve and have the same state", |nemesis| {
             let statuses: Vec<_> =
-                (0..NODE_COUNT).filter_map(|n| nemesis.ensemble.status(n)).collect();
+                (0..NODE_COUNT).filter_map(|node| nemesis.ensemble.status(node)).collect();
             let is_same_state = |pair: &[Status]| {
                 (pair[0].applied, pair[0].digest) == (pair[1].applied, pair[1].digest)
             };
@@ -201,16 +197,28 @@ impl<'a> Nemesis<'a> {
         })
     }
 
-    /// Kills all nodes. Then copies their disks, or restores the copies if `restore` is true.
-    /// Restoring loses acknowledged writes, so the checks must then fail.
-    pub(crate) fn save_or_restore_disks(&mut self, restore: bool) -> Result<(), String> {
-        (0..NODE_COUNT).for_each(|node| self.ensemble.kill(node));
-        let copied = match restore {
-            false => self.ensemble.save_disks(),
-            true => self.ensemble.restore_disks(),
-        };
-        copied.map_err(|error| format!("the disks cannot be copied: {error}"))?;
-        self.log_event(if restore { "all disks put back" } else { "all disks copied" });
+    /// Kills all nodes, copies their disks, and starts the nodes again.
+    pub(crate) fn save_disks(&mut self) -> Result<(), String> {
+        self.while_all_are_down(Ensemble::save_disks, "all disks copied")
+    }
+
+    /// Restarts all nodes with the copies of their disks. This loses acknowledged writes, so the
+    /// checks must then fail.
+    pub(crate) fn restore_disks(&mut self) -> Result<(), String> {
+        self.while_all_are_down(Ensemble::restore_disks, "all disks put back")
+    }
+
+    fn while_all_are_down(
+        &mut self,
+        copy_disks: fn(&Ensemble) -> std::io::Result<()>,
+        description: &str,
+    ) -> Result<(), String> {
+        for node in 0..NODE_COUNT {
+            self.ensemble.kill(node);
+        }
+        copy_disks(self.ensemble)
+            .map_err(|error| format!("the disks cannot be copied: {error}"))?;
+        self.log_event(description);
         (0..NODE_COUNT).try_for_each(|node| self.start(node))
     }
 
@@ -243,7 +251,9 @@ impl<'a> Nemesis<'a> {
                     format!("in vain waited for {RECOVERY_TIMEOUT:?} until {description}");
                 for node in 0..NODE_COUNT {
                     let status = self.ensemble.status(node);
-                    let status = status.map(|s| (s.role, s.current, s.last, s.applied, s.digest));
+                    let status = status.map(|status| {
+                        (status.role, status.current, status.last, status.applied, status.digest)
+                    });
                     text.push_str(&format!("; n{}: {status:?}", node + 1));
                 }
                 return Err(text);
@@ -278,126 +288,15 @@ impl<'a> Nemesis<'a> {
             let delay = self.random_millis(50, 1000);
             self.schedule_heal(delay, HealAction::Start(node));
         }
-        let quorum = self
-            .ensemble
-            .quorum_fingerprint()
-            .map(|state| (state, self.ensemble.max_flush_delay()));
+        let quorum = self.ensemble.quorum_fingerprint().map(|fingerprint| ServingQuorum {
+            fingerprint,
+            flush_delay: self.ensemble.max_flush_delay(),
+        });
         self.resource_usage.track_outage(quorum, self.history.counts().answered, &self.fault_log);
         match self.history.first_violation() {
             Some(violation) => Err(violation),
             None => Ok(()),
         }
-    }
-
-    fn inject(&mut self, fault: Fault) -> Result<(), String> {
-        match fault {
-            Fault::Kill => {
-                let node = self.rng.below(NODE_COUNT as u64) as usize;
-                self.kill(node, 3000);
-            }
-            Fault::KillLeader => {
-                if let Some(node) = self.leader() {
-                    self.kill(node, 3000);
-                }
-            }
-            Fault::KillAll => {
-                (0..NODE_COUNT).for_each(|node| self.kill(node, 1500));
-                self.count_fault("kill all");
-            }
-            Fault::Pause => {
-                let node = self.rng.below(NODE_COUNT as u64) as usize;
-                self.pause(node);
-            }
-            Fault::PauseLeader => {
-                if let Some(node) = self.leader() {
-                    self.pause(node);
-                }
-            }
-            Fault::Partition => self.partition(),
-            Fault::CutOffClients => {
-                let node = self.rng.below(NODE_COUNT as u64) as usize;
-                let both_directions = self.rng.chance(500_000);
-                self.block_links("clients from", node, |from, to| {
-                    (from == node && to == CLIENTS_INDEX)
-                        || (both_directions && from == CLIENTS_INDEX && to == node)
-                });
-            }
-            Fault::CutConnections => {
-                let node = self.rng.below(NODE_COUNT as u64 + 1) as usize;
-                let affects_all = self.rng.chance(300_000);
-                self.count_fault("cut connections");
-                self.log_event(&format!(
-                    "cut connections of n{}{}",
-                    node + 1,
-                    if affects_all { ", and all others" } else { "" }
-                ));
-                let selects = |from, to| affects_all || from == node || to == node;
-                self.ensemble.network.update_links(selects, |link| link.cut_count += 1);
-            }
-            Fault::LossyLinks => {
-                let lossy = LinkConditions {
-                    loss_ppm: self.rng.between(200_000, 900_000) as u32,
-                    duplicate_ppm: self.rng.between(0, 500_000) as u32,
-                    max_delay_micros: self.rng.log_uniform(10_000, 600_000),
-                    ..self.baseline_link
-                };
-                self.count_fault("squall");
-                self.log_event(&format!("squall: {lossy:?}"));
-                self.set_peer_links(lossy);
-                let duration = self.random_millis(200, 3000);
-                self.schedule_heal(duration, HealAction::RestoreLinks);
-            }
-            Fault::SlowLinks => {
-                let rate = self.rng.log_uniform(30_000, 10_000_000);
-                self.count_fault("slow links");
-                self.log_event(&format!("slow links: {rate} bytes a second"));
-                self.set_peer_links(LinkConditions {
-                    bytes_per_second: rate,
-                    ..self.baseline_link
-                });
-                let duration = self.random_millis(500, 5000);
-                self.schedule_heal(duration, HealAction::RestoreLinks);
-            }
-            Fault::SlowDisk => {
-                if self.ensemble.has_slow_disks() {
-                    let delay = self.random_millis(5, 1000);
-                    let affects_all = self.rng.chance(300_000);
-                    let chosen = self.rng.below(NODE_COUNT as u64) as usize;
-                    self.count_fault("slow disk");
-                    self.log_event(&format!(
-                        "slow disk: {delay:?} a flush, n{}, all: {affects_all}",
-                        chosen + 1
-                    ));
-                    for node in (0..NODE_COUNT).filter(|node| affects_all || *node == chosen) {
-                        let result = self.ensemble.set_flush_delay(node, delay);
-                        result.map_err(|error| format!("slowing a disk: {error}"))?;
-                    }
-                    let duration = self.random_millis(500, 5000);
-                    self.schedule_heal(duration, HealAction::ClearFlushDelays);
-                }
-            }
-            Fault::Flood => {
-                let node = self.rng.below(NODE_COUNT as u64) as usize;
-                let kind = flood::FloodKind::random(&mut self.rng);
-                let clients = self.rng.log_uniform(20, 400) as usize;
-                self.count_fault("flood");
-                self.log_event(&format!("flood: {clients} {kind:?} at n{}", node + 1));
-                self.floods.push(self.ensemble.start_flood(node, kind, clients));
-                let duration = self.random_millis(500, 5000);
-                self.schedule_heal(duration, HealAction::EndFlood);
-            }
-            Fault::FullDisk => {
-                if self.ensemble.has_small_disk() && !self.ensemble.is_disk_full() {
-                    self.disk_was_full = true;
-                    self.count_fault("full disk");
-                    self.log_event(&format!("n{}: disk full", SMALL_DISK_NODE + 1));
-                    self.ensemble.fill_disk().map_err(|e| format!("filling a disk: {e}"))?;
-                    let duration = self.random_millis(500, 8000);
-                    self.schedule_heal(duration, HealAction::FreeDisk);
-                }
-            }
-        }
-        Ok(())
     }
 
     /// Records the memory usage of the nodes. Also records their other resources about once a
@@ -421,60 +320,6 @@ impl<'a> Nemesis<'a> {
         self.sample_usage(true);
     }
 
-    fn kill(&mut self, node: usize, max_downtime_ms: u64) {
-        if self.ensemble.is_running(node) {
-            self.count_fault("kill -9");
-            self.log_event(&format!("kill n{}", node + 1));
-            self.ensemble.kill(node);
-            let delay = self.random_millis(10, max_downtime_ms);
-            self.schedule_heal(delay, HealAction::Start(node));
-        }
-    }
-
-    fn pause(&mut self, node: usize) {
-        if self.ensemble.is_running(node) {
-            self.count_fault("stop and continue");
-            self.log_event(&format!("stop n{}", node + 1));
-            self.ensemble.pause(node);
-            let delay = self.random_millis(50, 4000);
-            self.schedule_heal(delay, HealAction::Resume(node));
-        }
-    }
-
-    fn partition(&mut self) {
-        let node = self.rng.below(NODE_COUNT as u64) as usize;
-        let other = (node + 1 + self.rng.below(NODE_COUNT as u64 - 1) as usize) % NODE_COUNT;
-        let is_peer_link = |from, to| from != CLIENTS_INDEX && to != CLIENTS_INDEX;
-        match self.rng.below(6) {
-            0 => self.block_links("all paths to and from", node, |from, to| {
-                is_peer_link(from, to) && (from == node || to == node)
-            }),
-            1 => self.block_links("all paths from", node, |from, to| {
-                is_peer_link(from, to) && from == node
-            }),
-            2 => self
-                .block_links("all paths to", node, |from, to| is_peer_link(from, to) && to == node),
-            3 => self.block_links("one path from", node, |from, to| from == node && to == other),
-            4 => self.block_links("both paths to another from", node, |from, to| {
-                (from == node && to == other) || (from == other && to == node)
-            }),
-            _ => self.block_links("everything, also", node, |from, to| from != to),
-        }
-    }
-
-    fn block_links(
-        &mut self,
-        description: &str,
-        node: usize,
-        selects: impl Fn(usize, usize) -> bool,
-    ) {
-        self.count_fault("partition");
-        self.log_event(&format!("closed: {description} n{}", node + 1));
-        self.ensemble.network.update_links(selects, |link| link.is_open = false);
-        let duration = self.random_millis(100, 4000);
-        self.schedule_heal(duration, HealAction::OpenLinks);
-    }
-
     fn heal(&mut self, action: HealAction) -> Result<(), String> {
         match action {
             HealAction::Start(node) if !self.ensemble.is_running(node) => {
@@ -488,7 +333,9 @@ impl<'a> Nemesis<'a> {
             }
             HealAction::RestoreLinks => self.set_peer_links(self.baseline_link),
             HealAction::ClearFlushDelays => self.ensemble.clear_flush_delays(),
-            HealAction::EndFlood => drop(self.floods.pop()),
+            HealAction::EndFlood => {
+                self.floods.pop();
+            }
             HealAction::FreeDisk => self.ensemble.free_disk(),
         }
         Ok(())
@@ -514,17 +361,11 @@ impl<'a> Nemesis<'a> {
             .map_err(|error| format!("n{} cannot be started: {error}", node + 1))
     }
 
-    fn leader(&self) -> Option<usize> {
-        (0..NODE_COUNT).find(|node| {
-            let role = self.ensemble.status(*node).map(|status| status.role);
-            matches!(role, Some(RoleStatus::Leading { .. }))
-        })
-    }
-
     fn random_millis(&mut self, low: u64, high: u64) -> Duration {
-        let millis = match self.rng.chance(500_000) {
-            true => self.rng.between(low, high),
-            false => self.rng.log_uniform(low, high),
+        let millis = if self.rng.chance(500_000) {
+            self.rng.between(low, high)
+        } else {
+            self.rng.log_uniform(low, high)
         };
         Duration::from_millis(millis)
     }
