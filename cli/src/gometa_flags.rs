@@ -1,7 +1,7 @@
 //! Alternative spellings of the command line for users of Couchbase's gometa, whose flags have a
 //! single dash, as is usual in Go.
 
-use super::args::{self, Cli};
+use super::command_line::{self as args, Cli};
 use clap::error::ErrorKind;
 use clap::{Arg, Command, CommandFactory, Error, Parser};
 use std::collections::BTreeSet;
@@ -179,7 +179,7 @@ fn collect_long_options(command: &Command, long_names: &mut BTreeSet<String>) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::args::Command;
+    use crate::command_line::Command;
     use super::*;
 
     fn parse_command(line: &str) -> Result<Command, Error> {

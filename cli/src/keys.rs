@@ -1,9 +1,7 @@
 //! Commands for keys: `get`, `set`, `add`, `delete` and `list`.
 
-use super::args::{
-    AddArgs, ConnectOptions, DeleteArgs, GetArgs, ListArgs, OutputFormat, SetArgs, WriteArgs,
-};
-use super::cas;
+use super::command_line::{AddArgs, ConnectOptions, DeleteArgs, GetArgs, ListArgs, OutputFormat, SetArgs, WriteArgs};
+use super::commands::kv::cas;
 use super::exit::{Failure, INCOMPATIBLE, NOT_EXECUTED, OUTCOME_UNKNOWN, REFUSED, USAGE_ERROR};
 use super::output::{self, printable};
 use super::value::{self, InputSource};

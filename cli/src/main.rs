@@ -3,44 +3,21 @@
 // `println!` and `eprintln!` panic if the stream is closed. Use the functions of `output` instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
-mod args;
-mod atomic_file;
-mod backup;
-mod bench;
-mod cas;
-mod completion;
-mod connect;
-mod dev;
-mod download;
+mod local_ensemble;
+mod commands;
+mod options;
+mod command_line;
 mod duration;
 mod env;
-mod exec;
 mod exit;
-mod export;
-mod generate;
 mod gometa_flags;
-mod import;
-mod input;
-mod inspect;
 mod keys;
-mod lock;
-mod member;
 mod nonblocking_writer;
 mod output;
-mod parse;
-mod recover;
-mod repl;
-mod server;
-mod session;
 mod signals;
-mod split;
-mod status;
-mod systemd;
-mod txn;
 mod value;
-mod watch;
 
-use args::Command;
+use command_line::Command;
 use exit::{Failure, USAGE_ERROR};
 use signals::StopSignals;
 use std::io::{self, Write};

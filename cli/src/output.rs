@@ -1,6 +1,6 @@
 //! Output formats: text for people, or one JSON object per line.
 
-use super::args::OutputFormat;
+use super::command_line::OutputFormat;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};

@@ -1,0 +1,217 @@
+//! Requests a backup from the admin port of a node.
+
+use crate::options::{DEFAULT_ENDPOINTS, DEFAULT_TIMEOUT, TIMEOUT_ENV_VAR};
+use crate::exit::{Failure, NOT_EXECUTED};
+use crate::output::excerpt;
+use crate::{duration, env};
+use clap::Args;
+use std::fs::File;
+use std::io::Read;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use ureq::http::{HeaderValue, StatusCode};
+use ureq::{Agent, BodyReader};
+use zabkeeper_runtime_mio::config::{AdminConfig, parse_listen_address};
+use zabkeeper_runtime_mio::text;
+
+/// The admin port of the first node of `zabkeeper dev`.
+const DEV_ADMIN_ADDR: &str = "127.0.0.1:4214";
+/// A busy node may need some time to catch up before it begins a backup.
+const DEFAULT_READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// Limit for the head of a response, for the text of an error, and for a token file.
+const MAX_TEXT_BYTES: usize = 16 << 10;
+
+/// The options that name the admin port.
+#[derive(Args, Debug)]
+pub(crate) struct BackupSourceArgs {
+    /// The admin port of any node (see AdminAddr): HOST:PORT, a URL, or a port of this machine. If
+    /// you list several, the first one that sends a backup is used [default: that of `zabkeeper
+    /// dev`]
+    #[arg(long, value_name = "HOST:PORT,...", value_parser = parse_address_list)]
+    admin: Option<AddressList>,
+    /// The configuration file of a node, from which AdminAddr and AdminTokenFile are read
+    #[arg(long, value_name = "FILE", conflicts_with = "admin")]
+    config: Option<PathBuf>,
+    /// The file with the token of the admin port
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// Give up on a node that is silent for this time. A whole backup may take longer [default: the
+    /// variable ZABKEEPER_TIMEOUT, or 10s to connect and 60s afterwards]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_timeout)]
+    timeout: Option<Duration>,
+}
+
+#[derive(Clone, Debug)]
+struct AddressList(Vec<String>);
+
+/// The admin ports from which a backup can be requested.
+pub(crate) struct BackupSource {
+    addresses: Vec<String>,
+    authorization: Option<HeaderValue>,
+    agent: Agent,
+}
+
+impl BackupSource {
+    pub(crate) fn new(args: &BackupSourceArgs) -> Result<Self, Failure> {
+        let mut token_file = args.token_file.clone();
+        let addresses = match (&args.admin, &args.config) {
+            (Some(list), _) => list.0.clone(),
+            (None, Some(file)) => {
+                let config = AdminConfig::load(file).map_err(Failure::usage)?.ok_or_else(|| {
+                    let remedy = "add it and restart the node, or name an admin port with --admin";
+                    Failure::usage(format_args!("{} has no AdminAddr: {remedy}", file.display()))
+                })?;
+                token_file = token_file.or(config.token_file);
+                vec![wildcard_to_loopback(config.addr)]
+            }
+            (None, None) => vec![default_address()?],
+        };
+        let timeout = match args.timeout {
+            Some(timeout) => Some(timeout),
+            None => {
+                env::parse_var(TIMEOUT_ENV_VAR, duration::parse_timeout).map_err(Failure::usage)?
+            }
+        };
+        let connect_timeout = Some(timeout.unwrap_or(DEFAULT_TIMEOUT));
+        let read_timeout = Some(timeout.unwrap_or(DEFAULT_READ_TIMEOUT));
+        let config = Agent::config_builder()
+            // The token and the data must go nowhere else, whatever `http_proxy` says.
+            .proxy(None)
+            .max_redirects(0)
+            .http_status_as_error(false)
+            .max_response_header_size(MAX_TEXT_BYTES)
+            .timeout_resolve(connect_timeout)
+            .timeout_connect(connect_timeout)
+            .timeout_send_request(read_timeout)
+            .timeout_recv_response(read_timeout)
+            .timeout_per_read(read_timeout)
+            .build();
+        let authorization = token_file.as_deref().map(read_auth_header).transpose()?;
+        Ok(Self { addresses, authorization, agent: config.into() })
+    }
+
+    /// Returns the backup of the first node that sends one.
+    pub(crate) fn open(&self) -> Result<BodyReader<'static>, Failure> {
+        let mut reasons = Vec::new();
+        for address in &self.addresses {
+            match self.request(address) {
+                Ok(body) => return Ok(body),
+                Err(reason) => reasons.push(format!("from {address}: {reason}")),
+            }
+        }
+        Err(Failure::new(
+            NOT_EXECUTED,
+            format_args!("cannot get a backup {}", reasons.join("; nor ")),
+        ))
+    }
+
+    fn request(&self, address: &str) -> Result<BodyReader<'static>, String> {
+        let mut request = self.agent.get(format!("http://{address}/v1/backup"));
+        if let Some(authorization) = &self.authorization {
+            request = request.header("Authorization", authorization);
+        }
+        let (head, body) = request.call().map_err(describe_http_error)?.into_parts();
+        if head.status == StatusCode::OK {
+            return Ok(body.into_reader());
+        }
+        let body = body.into_reader().take(MAX_TEXT_BYTES as u64);
+        let body: serde_json::Value = serde_json::from_reader(body).unwrap_or_default();
+        Err(match body["error"].as_str() {
+            Some(reason) => reason.to_owned(),
+            None => format!("it answered {}; is this the admin port of a node?", head.status),
+        })
+    }
+}
+
+fn describe_http_error(error: ureq::Error) -> String {
+    const REMEDY: &str = "--admin must name the admin port of a node, which AdminAddr enables";
+    match error {
+        ureq::Error::Timeout(_) => "no answer in time (see --timeout)".to_owned(),
+        ureq::Error::Protocol(_) | ureq::Error::LargeResponseHeader(..) => {
+            format!("the answer is not HTTP; {REMEDY}")
+        }
+        ureq::Error::Io(error) => format!("{error}; {REMEDY}"),
+        error => format!("{error}; {REMEDY}"),
+    }
+}
+
+fn parse_address_list(text: &str) -> Result<AddressList, String> {
+    let mut addresses = Vec::new();
+    for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
+        if item.starts_with("https://") {
+            return Err("the admin port does not support TLS; use http://".to_owned());
+        }
+        let host_port = item.strip_prefix("http://").unwrap_or(item);
+        let host_port = host_port.trim_end_matches("/v1/backup").trim_end_matches('/');
+        // In a URL, these characters would change which host gets the request.
+        if host_port.contains(['@', '?', '#']) {
+            return Err("write it as host:port".to_owned());
+        }
+        addresses.push(wildcard_to_loopback(parse_listen_address(host_port)?));
+    }
+    match addresses.is_empty() {
+        true => Err("it is empty; write it as host:port".to_owned()),
+        false => Ok(AddressList(addresses)),
+    }
+}
+
+/// Replaces a wildcard address by the loopback address, at which a backup needs no token.
+fn wildcard_to_loopback(address: String) -> String {
+    match address.parse::<SocketAddr>() {
+        Ok(wildcard) if wildcard.ip().is_unspecified() => match wildcard {
+            SocketAddr::V4(_) => format!("{}:{}", Ipv4Addr::LOCALHOST, wildcard.port()),
+            SocketAddr::V6(_) => format!("[{}]:{}", Ipv6Addr::LOCALHOST, wildcard.port()),
+        },
+        _ => address,
+    }
+}
+
+/// The admin port of `zabkeeper dev`, unless `ZABKEEPER_ENDPOINTS` names another ensemble.
+fn default_address() -> Result<String, Failure> {
+    let endpoints = env::read_var("ZABKEEPER_ENDPOINTS").map_err(Failure::usage)?;
+    let is_dev = endpoints.is_none_or(|endpoints| {
+        let endpoints = endpoints.replace("localhost", "127.0.0.1");
+        let mut endpoints = endpoints.split(',').map(str::trim);
+        endpoints.any(|endpoint| DEFAULT_ENDPOINTS.split(',').any(|default| default == endpoint))
+    });
+    match is_dev {
+        true => Ok(DEV_ADMIN_ADDR.to_owned()),
+        false => Err(Failure::usage(
+            "name the admin port of a node, such as --admin 10.0.0.1:5004, or its file with --config",
+        )),
+    }
+}
+
+/// Reads a token file, and returns the value of the `Authorization` header.
+fn read_auth_header(file: &Path) -> Result<HeaderValue, Failure> {
+    let invalid = |reason: String| {
+        let name = excerpt(&file.to_string_lossy());
+        Failure::usage(format_args!("the token file {name}: {reason}"))
+    };
+    let mut bytes = Vec::new();
+    File::open(file)
+        .and_then(|file| file.take(MAX_TEXT_BYTES as u64).read_to_end(&mut bytes))
+        .map_err(|error| invalid(error.to_string()))?;
+    let token = text::decode(&bytes).map_err(|error| invalid(error.to_string()))?;
+    HeaderValue::from_bytes(format!("Bearer {}", token.trim()).as_bytes())
+        .map_err(|_| invalid("the token must be a single line of text".to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_admin_port_is_accepted_in_the_forms_that_nodes_use() {
+        for text in ["5004", "127.0.0.1:5004", "http://127.0.0.1:5004/", "0.0.0.0:5004", " :5004,"]
+        {
+            assert_eq!(parse_address_list(text).unwrap().0, ["127.0.0.1:5004"], "{text}");
+        }
+        let list = parse_address_list("a:1, http://b:2/v1/backup,[::]:3").unwrap();
+        assert_eq!(list.0, ["a:1", "b:2", "[::1]:3"]);
+        for text in ["", "host", "a:0", "https://a:1", "http://a:1/x", "a@b:1", "a:1 b:2"] {
+            assert!(parse_address_list(text).is_err(), "{text}");
+        }
+    }
+}

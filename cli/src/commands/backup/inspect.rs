@@ -1,0 +1,88 @@
+//! `inspect`: prints the contents of a backup, or of the data directory of a stopped node.
+
+use crate::command_line::OutputFormat;
+use super::{open_backup, unreadable_file_error};
+use crate::exit::{Failure, OTHER_FAILURE, USAGE_ERROR};
+use crate::output::{self, printable};
+use clap::Args;
+use serde_json::{Value, json};
+use std::io::{self, BufWriter, Write};
+use std::path::{Path, PathBuf};
+use zabkeeper_core::api::KeyValue;
+use zabkeeper_runtime_mio::backup::{BackupHeader, StoppedNode, StoppedNodeError, read_keys};
+use zabkeeper_runtime_mio::storage::OpenError;
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  zabkeeper inspect today.zkb
+  zabkeeper inspect /var/lib/zabkeeper --values --output json
+
+Nothing is changed. The directory of a node has its whole log, also writes that may not have been
+acknowledged.")]
+pub(crate) struct InspectArgs {
+    /// A backup, or the data directory of a stopped node
+    #[arg(value_name = "FILE|DIR")]
+    file: PathBuf,
+    /// Also print all keys and values
+    #[arg(long)]
+    values: bool,
+    /// The output format
+    #[arg(long, short, value_enum, default_value_t = OutputFormat::Text)]
+    output: OutputFormat,
+}
+
+pub(crate) fn run(args: &InspectArgs) -> Result<(), Failure> {
+    let (head, entries) = match args.file.is_dir() {
+        true => read_data_dir(&args.file)?,
+        false => read_backup(&args.file)?,
+    };
+    let keys = entries.iter().filter(|entry| !entry.path.is_root()).count();
+    let mut out = BufWriter::new(io::stdout().lock());
+    match args.output {
+        OutputFormat::Text => {
+            writeln!(out, "revision {}, {}", head.revision, output::pluralize(keys, "key"))?;
+            writeln!(out, "saved by {} of {}", head.node, head.cluster.as_deref().unwrap_or("-"))?;
+            for (node, addresses) in &head.members {
+                let addresses =
+                    addresses.iter().map(|(purpose, address)| format!("{purpose} {address}"));
+                writeln!(out, "{node}: {}", addresses.collect::<Vec<_>>().join(", "))?;
+            }
+        }
+        OutputFormat::Json if !args.values => {
+            writeln!(out, "{}", json!({"head": head, "keys": keys}))?
+        }
+        OutputFormat::Json => {}
+    }
+    for entry in entries.iter().filter(|_| args.values) {
+        match args.output {
+            OutputFormat::Json => writeln!(out, "{}", Value::Object(output::key_json(entry)))?,
+            OutputFormat::Text => {
+                let value = printable(entry.value.as_deref().unwrap_or_default());
+                writeln!(out, "{}\t{value}", printable(entry.path.to_string().as_bytes()))?;
+            }
+        }
+    }
+    Ok(out.flush()?)
+}
+
+fn read_backup(file: &Path) -> Result<(BackupHeader, Vec<KeyValue>), Failure> {
+    let mut reader = open_backup(file).map_err(|error| unreadable_file_error(file, error))?;
+    let entries = read_keys(&mut reader).map_err(|error| unreadable_file_error(file, error))?;
+    Ok((reader.header().clone(), entries))
+}
+
+fn read_data_dir(dir: &Path) -> Result<(BackupHeader, Vec<KeyValue>), Failure> {
+    let node = StoppedNode::open(dir).map_err(stopped_node_failure)?;
+    let stored = node.read_keys().map_err(stopped_node_failure)?;
+    Ok((BackupHeader::for_stopped_node(&node, stored.digest), stored.keys))
+}
+
+/// The message and the exit code for a data directory that cannot be read.
+pub(crate) fn stopped_node_failure(error: StoppedNodeError) -> Failure {
+    let code = match &error {
+        StoppedNodeError::Open(_, OpenError::InUse { .. } | OpenError::Io { .. }) => OTHER_FAILURE,
+        _ => USAGE_ERROR,
+    };
+    Failure::new(code, error)
+}

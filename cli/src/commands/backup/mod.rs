@@ -1,0 +1,250 @@
+//! The commands `zabkeeper backup` and `zabkeeper restore`.
+
+pub(crate) mod recover;
+pub(crate) mod inspect;
+pub(crate) mod download;
+pub(crate) mod atomic_file;
+
+use atomic_file::AtomicFile;
+use download::{BackupSource, BackupSourceArgs};
+use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE, OUTPUT_FAILED};
+use crate::output::{self, pluralize};
+use clap::Args;
+use std::cell::Cell;
+use std::fs::{self, File};
+use std::io::{self, BufReader, ErrorKind, IsTerminal, Read, Write};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use zabkeeper_runtime_mio::backup::{
+    BackupError, BackupReader, RestoreFailure, RestoredEnsemble, restore,
+};
+use zabkeeper_runtime_mio::config::JoinConfig;
+
+/// Interval between progress reports.
+pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  zabkeeper backup today.zkb
+  zabkeeper backup today.zkb --admin 5004                # on the machine of the node
+  zabkeeper backup today.zkb --config zabkeeper.json     # the same, with the node's configuration
+  zabkeeper backup - --admin 10.0.0.1:5004 --token-file token | gzip > today.zkb.gz
+
+You need the token if the node has an AdminTokenFile. Without this file, the node sends backups only
+to its own machine, at a loopback address. A node sends one backup at a time.
+
+To restore a compressed backup, run `gunzip today.zkb.gz` first.")]
+pub(crate) struct BackupArgs {
+    /// The file to write; - for stdout
+    file: PathBuf,
+    #[command(flatten)]
+    source: BackupSourceArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  zabkeeper restore today.zkb --config zabkeeper.json
+
+First stop all nodes of the old ensemble, and move their data directories away. The restored node
+becomes the only member of a new ensemble. Start it with the same --config and --data-dir, and let
+the other nodes join it, with empty data directories.")]
+pub(crate) struct RestoreArgs {
+    /// The backup
+    file: PathBuf,
+    /// The configuration file of the node that receives the data
+    #[arg(long, value_name = "FILE")]
+    config: PathBuf,
+    /// The directory for the node's data. Overrides DataDir in the file
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+}
+
+/// A reader that copies everything it reads to a writer.
+struct TeeReader<'a, R, W> {
+    reader: R,
+    writer: W,
+    at_eof: &'a Cell<bool>,
+    /// The error of the writer. It is kept separately, so that it is not mistaken for an error of
+    /// the reader.
+    write_error: &'a Cell<Option<io::Error>>,
+}
+
+impl<R: Read, W: Write> Read for TeeReader<'_, R, W> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = match self.reader.read(buffer) {
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => 0,
+            read => read?,
+        };
+        self.at_eof.set(count == 0);
+        self.writer.write_all(buffer.get(..count).unwrap_or_default()).map_err(|error| {
+            self.write_error.set(Some(error));
+            ErrorKind::Other
+        })?;
+        Ok(count)
+    }
+}
+
+pub(crate) fn run_backup(args: &BackupArgs) -> Result<(), Failure> {
+    let source = BackupSource::new(&args.source)?;
+    let to_failure = |error: io::Error| {
+        Failure::new(OTHER_FAILURE, format_args!("cannot write {}: {error}", args.file.display()))
+    };
+    let summary = if args.file == Path::new("-") {
+        // Unlike in other commands, a closed pipe is an error, because the backup is incomplete.
+        let to_failure = |error: io::Error| {
+            Failure::new(OUTPUT_FAILED, format_args!("cannot write the result: {error}"))
+        };
+        refuse_terminal(&io::stdout())?;
+        copy_and_verify(source.open()?, &mut io::stdout().lock(), to_failure)?
+    } else if is_stream(&args.file) {
+        // Open a named pipe before the request. Otherwise, if the request failed, the program that
+        // reads the pipe would wait forever.
+        let mut stream = File::options().write(true).open(&args.file).map_err(to_failure)?;
+        refuse_terminal(&stream)?;
+        let summary = copy_and_verify(source.open()?, &mut stream, to_failure)?;
+        // Only devices that store data can be flushed. Pipes return one of these errors.
+        let ignored_errors = [ErrorKind::InvalidInput, ErrorKind::Unsupported];
+        match stream.sync_all() {
+            Err(error) if !ignored_errors.contains(&error.kind()) => return Err(to_failure(error)),
+            _ => summary,
+        }
+    } else {
+        // An interrupted backup must neither look complete nor replace an older one.
+        let file = resolve_symlinks(&args.file).and_then(AtomicFile::create).map_err(to_failure)?;
+        let summary = copy_and_verify(source.open()?, &mut file.file(), to_failure)?;
+        file.commit().map_err(to_failure)?;
+        summary
+    };
+    output::print_stderr(format_args!("zabkeeper: saved {summary}"));
+    Ok(())
+}
+
+fn refuse_terminal(stream: &impl IsTerminal) -> Result<(), Failure> {
+    match stream.is_terminal() {
+        true => Err(Failure::usage(
+            "the output is a terminal, which would damage the backup; name a file, or redirect the \
+             output. With ssh or docker, leave out the option -t",
+        )),
+        false => Ok(()),
+    }
+}
+
+/// True for devices and named pipes, which can neither be replaced nor read twice.
+fn is_stream(file: &Path) -> bool {
+    fs::metadata(file).is_ok_and(|metadata| !metadata.is_file() && !metadata.is_dir())
+}
+
+/// Follows symbolic links, and returns the path of their target. The target need not exist yet.
+fn resolve_symlinks(file: &Path) -> io::Result<PathBuf> {
+    // Links that form a loop cause an error here. The code below would follow them forever.
+    if let Err(error) = fs::metadata(file)
+        && error.kind() != ErrorKind::NotFound
+    {
+        return Err(error);
+    }
+    let mut file = file.to_owned();
+    while let Ok(target) = fs::read_link(&file) {
+        // Resolve a relative target from the directory of the link.
+        file.pop();
+        file.push(target);
+    }
+    Ok(file)
+}
+
+/// Copies a backup to `writer`, and checks it at the same time. Returns a description of what was
+/// saved. `to_failure` converts errors that occur while writing to `writer`.
+fn copy_and_verify(
+    input: impl Read,
+    writer: &mut impl Write,
+    to_failure: impl Fn(io::Error) -> Failure,
+) -> Result<String, Failure> {
+    let (at_eof, write_error) = (Cell::new(false), Cell::new(None::<io::Error>));
+    let transfer_failure = |error: BackupError| match (write_error.take(), error) {
+        (Some(error), _) => to_failure(error),
+        _ if at_eof.get() => {
+            Failure::new(NOT_EXECUTED, "the node ended the transfer early; try again")
+        }
+        (None, BackupError::Io(error)) => Failure::new(
+            NOT_EXECUTED,
+            format_args!("the backup was interrupted: {error}; try again"),
+        ),
+        (None, error) => {
+            Failure::new(NOT_EXECUTED, format_args!("the backup was interrupted: {error}"))
+        }
+    };
+    let (mut last_report_at, mut keys) = (Instant::now(), 0);
+    let tee = TeeReader {
+        reader: input,
+        writer: &mut *writer,
+        at_eof: &at_eof,
+        write_error: &write_error,
+    };
+    let mut reader = BackupReader::new(tee).map_err(transfer_failure)?;
+    while let Some(items) = reader.next_part().map_err(transfer_failure)? {
+        // Count all keys except the root, as `list` does. In a backup, the element of a key begins
+        // with the byte 1 and the key's path, which is empty for the root. Other elements, such as
+        // sessions, begin with other bytes.
+        keys += items.iter().filter(|item| matches!(item.key.as_slice(), [1, _, ..])).count();
+        if last_report_at.elapsed() >= PROGRESS_INTERVAL {
+            last_report_at = Instant::now();
+            let megabytes = reader.offset() / 1_000_000;
+            output::print_stderr(format_args!(
+                "zabkeeper: {}, {megabytes} MB",
+                pluralize(keys, "key")
+            ));
+        }
+    }
+    let (revision, bytes) = (reader.header().revision, reader.offset());
+    writer.flush().map_err(to_failure)?;
+    Ok(format!("revision {revision}: {}, {bytes} bytes", pluralize(keys, "key")))
+}
+
+pub(crate) fn open_backup(file: &Path) -> Result<BackupReader<BufReader<File>>, BackupError> {
+    BackupReader::new(BufReader::new(File::open(file).map_err(BackupError::Io)?))
+}
+
+pub(crate) fn run_restore(args: &RestoreArgs) -> Result<(), Failure> {
+    let config =
+        JoinConfig::load(&args.config, args.data_dir.as_deref()).map_err(Failure::usage)?;
+    let config = config.server;
+    if is_stream(&args.file) {
+        return Err(Failure::usage(format_args!(
+            "{} is not a regular file, but a backup is read twice: save it to a file first",
+            args.file.display()
+        )));
+    }
+    let restored = restore(|| open_backup(&args.file), &config).map_err(|error| match error {
+        RestoreFailure::Used(_) => Failure::usage(error),
+        RestoreFailure::Open(_) | RestoreFailure::Write(_) => Failure::new(OTHER_FAILURE, error),
+        error => unreadable_file_error(&args.file, error),
+    })?;
+    report_ensemble_created(&restored, &config.data_dir, &args.config, args.data_dir.as_deref());
+    Ok(())
+}
+
+/// Reports that a new ensemble was created, and tells the user how to continue. `data_dir_arg` is
+/// the data directory from the command line. The user must also pass it to the node.
+pub(crate) fn report_ensemble_created(
+    restored: &RestoredEnsemble,
+    data_dir: &Path,
+    config: &Path,
+    data_dir_arg: Option<&Path>,
+) {
+    let option = data_dir_arg.map_or(String::new(), |dir| format!(" --data-dir {}", dir.display()));
+    // Exclude the root from the number of keys, as `list` does.
+    let keys = pluralize(restored.keys.saturating_sub(1), "key");
+    output::print_stderr(format_args!(
+        "zabkeeper: {} has {keys}, and is the only member of the new ensemble {}. Start it \
+         with `zabkeeper server --config {}{option}`, and let other nodes join it with empty \
+         data directories. Do not restore the data on them too",
+        data_dir.display(),
+        restored.cluster,
+        config.display()
+    ));
+}
+
+pub(crate) fn unreadable_file_error(file: &Path, error: impl std::fmt::Display) -> Failure {
+    Failure::usage(format_args!("{}: {error}", file.display()))
+}

@@ -1,0 +1,179 @@
+//! `recover`: creates a new ensemble from the remaining nodes after a majority was lost for good.
+
+use crate::command_line::OutputFormat;
+use super::report_ensemble_created;
+use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE, USAGE_ERROR, ignore_broken_pipe};
+use super::inspect;
+use clap::Args;
+use jiff::Timestamp;
+use serde_json::json;
+use std::io::{self, IsTerminal, Write};
+use std::path::PathBuf;
+use zabkeeper_runtime_mio::backup::{EnsembleRecovery, RecoveryError, RestoreFailure, StoppedNode};
+use zabkeeper_runtime_mio::config::JoinConfig;
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Use this only if a majority of the nodes will never come back, since writes may be lost. Stop the
+remaining nodes, copy their data directories to one machine, and compare them:
+
+  zabkeeper recover --data-dir /var/lib/zabkeeper /tmp/from-n2
+
+This changes nothing. To create a new ensemble from the newest of them, move the old directory away,
+and add the configuration of the node that will have the data:
+
+  mv /var/lib/zabkeeper /var/lib/zabkeeper.old
+  zabkeeper recover --data-dir /var/lib/zabkeeper.old /tmp/from-n2 --config zabkeeper.json
+
+Then start this node, and let the others join it, with empty data directories. Nodes of the old
+ensemble are refused.
+
+If all nodes have moved to new addresses at once, nothing is lost, but they cannot find each other.
+Create a new ensemble from all their directories in the same way:
+
+  zabkeeper recover --data-dir /tmp/from-n1 /tmp/from-n2 /tmp/from-n3 --config zabkeeper.json \\
+      --new-addresses")]
+pub(crate) struct RecoverArgs {
+    /// The data directories of all remaining nodes
+    #[arg(long, value_name = "DIR", required = true, num_args = 1..)]
+    data_dir: Vec<PathBuf>,
+    /// Create a new ensemble in the DataDir of this configuration file
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Create a new ensemble even if a majority of the nodes remains. Use this only if all nodes
+    /// have new addresses
+    #[arg(long, requires = "config")]
+    new_addresses: bool,
+    /// Do not ask for a confirmation
+    #[arg(long, requires = "config")]
+    yes: bool,
+    /// The output format
+    #[arg(long, short, value_enum, default_value_t = OutputFormat::Text)]
+    output: OutputFormat,
+}
+
+pub(crate) fn run(args: &RecoverArgs) -> Result<(), Failure> {
+    let mut recovery = EnsembleRecovery::from_dirs(&args.data_dir).map_err(recovery_failure)?;
+    if args.new_addresses {
+        recovery = recovery.allow_majority();
+    }
+    ignore_broken_pipe(print_comparison(&recovery, args))?;
+    let Some(file) = &args.config else { return Ok(()) };
+    let config = JoinConfig::load(file, None).map_err(Failure::usage)?.server;
+    recovery.check_preconditions(&config).map_err(recovery_failure)?;
+    if !args.yes {
+        confirm()?;
+    }
+    let created = recovery.create_data_dir(&config).map_err(recovery_failure)?;
+    report_ensemble_created(&created, &config.data_dir, file, None);
+    Ok(())
+}
+
+fn recovery_failure(error: RecoveryError) -> Failure {
+    let code = match error {
+        RecoveryError::Node(error) => return inspect::stopped_node_failure(error),
+        RecoveryError::Create(RestoreFailure::Used(dir)) => {
+            let dir = dir.display();
+            return Failure::usage(format_args!(
+                "{dir} contains the data of a node: move it away, or set another DataDir"
+            ));
+        }
+        RecoveryError::Create(_) => OTHER_FAILURE,
+        RecoveryError::Majority(_) => NOT_EXECUTED,
+        _ => USAGE_ERROR,
+    };
+    Failure::new(code, error)
+}
+
+/// Prints the state of the remaining nodes, and which writes may be lost.
+fn print_comparison(recovery: &EnsembleRecovery, args: &RecoverArgs) -> Result<(), Failure> {
+    let mut out = io::stdout().lock();
+    let (last, committed) = (recovery.newest_node().last_position(), recovery.committed_revision());
+    let missing: Vec<String> = recovery.missing_nodes().iter().map(ToString::to_string).collect();
+    let (is_majority, may_lack_writes) = (recovery.is_majority(), recovery.may_lack_writes());
+    if args.output == OutputFormat::Json {
+        let node_json = |node_json: &StoppedNode| {
+            json!({
+                "node": node_json.node().to_string(),
+                "dir": node_json.dir().display().to_string(),
+                "revision": node_json.last_position().revision.get(),
+                "time_ms": node_json.last_position().time.as_millis(),
+            })
+        };
+        let report = json!({
+            "nodes": recovery.nodes().map(node_json).collect::<Vec<_>>(),
+            "missing": missing,
+            "committed": committed.get(),
+            "majority": is_majority,
+            "may_lack_writes": may_lack_writes,
+        });
+        writeln!(out, "{report}")?;
+        return Ok(());
+    }
+    for node in recovery.nodes() {
+        let (last_entry, dir) = (node.last_position(), node.dir().display());
+        let time = i64::try_from(last_entry.time.as_millis()).ok();
+        let time = time.and_then(|time| Timestamp::from_millisecond(time).ok());
+        let time = time.map_or(String::new(), |time| format!(", written at {time}"));
+        writeln!(
+            out,
+            "{} in {dir}: the last revision is {}{time}",
+            node.node(),
+            last_entry.revision
+        )?;
+    }
+    if !missing.is_empty() {
+        writeln!(out, "missing nodes: {}", missing.join(", "))?;
+    }
+    if is_majority && args.new_addresses {
+        writeln!(out, "\nThese nodes are a majority, and nothing is lost.")?;
+        return Ok(());
+    }
+    if is_majority {
+        writeln!(out, "\nThese nodes are a majority, and nothing is lost: start them.")?;
+        if !missing.is_empty() {
+            writeln!(out, "Then replace the missing ones with `zabkeeper member replace`.")?;
+        }
+        return Ok(());
+    }
+    writeln!(out, "\nRevisions up to {committed} are certainly complete.")?;
+    if committed < last.revision {
+        writeln!(
+            out,
+            "Later writes in this log, up to {}, are kept too, acknowledged or not.",
+            last.revision
+        )?;
+    }
+    match may_lack_writes {
+        // A later leader may have used the revisions of uncommitted entries for other writes.
+        true => {
+            writeln!(out, "Writes after {committed} may be lost, even if they were acknowledged.")?
+        }
+        false => writeln!(out, "No acknowledged write is lost.")?,
+    }
+    Ok(())
+}
+
+/// Asks whether to create a new ensemble.
+fn confirm() -> Result<(), Failure> {
+    if !io::stdin().is_terminal() {
+        return Err(Failure::usage("add --yes to create a new ensemble"));
+    }
+    // A closed pipe is an error here: if the question cannot be printed, the user cannot confirm,
+    // and no ensemble is created.
+    let prompt_failure = |error: io::Error| {
+        Failure::new(
+            NOT_EXECUTED,
+            format_args!("cannot ask for a confirmation: {error}; add --yes"),
+        )
+    };
+    let question =
+        "Create a new ensemble with this state? The old one must never start again. [y/N] ";
+    io::stderr().write_all(question.as_bytes()).map_err(prompt_failure)?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).map_err(prompt_failure)?;
+    match answer.trim().to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Failure::new(NOT_EXECUTED, "nothing was changed")),
+    }
+}

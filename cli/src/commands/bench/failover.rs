@@ -1,0 +1,249 @@
+//! `zabkeeper bench failover`: measures how long writes wait after a failure of the leader.
+
+use super::args::{FailoverArgs, FailureMode, LoadKind};
+use super::driver::ZabkeeperDriver;
+use super::local::LocalEnsemble;
+use super::report;
+use super::request_encoder::CachingEncoder;
+use crate::command_line::OutputFormat;
+use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE};
+use crate::output::print_stderr;
+use rand::RngExt;
+use rustix::process::{Pid, Signal, kill_process};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::{Duration, Instant};
+use zabkeeper_core::types::Revision;
+use zabkeeper_core::zab::{RoleStatus, Status};
+use zabkeeper_load::{Engine, LoadPlan};
+use zabkeeper_runtime_mio::client::{Client, ClientOptions, Operations};
+
+/// The number of keys, and the size of their values in bytes.
+const KEY_COUNT: u32 = 1000;
+const VALUE_BYTES: u32 = 256;
+/// Timeout of each request. If no reply arrives in time, the connection moves to the next node.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
+/// Minimum time of undisturbed writes before the leader fails. A random delay is added, so that the
+/// failures occur at different times between two heartbeats.
+const MIN_STEADY_TIME: Duration = Duration::from_millis(250);
+/// Time for which writes are measured after a leader was asked to stop.
+const SHUTDOWN_WINDOW: Duration = Duration::from_secs(1);
+/// Interval at which the nodes are asked for their status.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The measured times of one round, in which the leader fails once.
+#[derive(Debug)]
+pub(super) struct FailoverRound {
+    /// The leader that failed.
+    pub(super) leader: String,
+    /// Time from the failure until the first acknowledgement of a write that was sent after the
+    /// failure. If the leader stops cleanly, this is the longest time that a write took while the
+    /// leader was stopping.
+    pub(super) write_gap: Duration,
+    /// Time from the restart or resumption of the failed leader until all nodes serve clients
+    /// again.
+    pub(super) recovery_time: Duration,
+}
+
+pub(super) fn run(args: &FailoverArgs, stop: &Arc<AtomicBool>) -> Result<(), Failure> {
+    print_stderr(format_args!("Starting {} nodes ...", args.local));
+    if args.down >= (args.local - 1) / 2 {
+        let text =
+            format_args!("--down {}: a majority of {} nodes must run", args.down, args.local);
+        return Err(Failure::usage(text));
+    }
+    let mut ensemble = LocalEnsemble::start(args.local, args.data_dir.as_deref(), &args.set, stop)?;
+    ensemble.kill_nodes(args.down.into());
+    let mut bench = FailoverBench { args, engine: create_engine(args, &ensemble, stop)?, ensemble };
+    bench.engine.create_keys()?;
+    bench.engine.start(None);
+    let mut rounds = Vec::new();
+    while rounds.len() < usize::try_from(args.times).unwrap_or(usize::MAX) {
+        let Some(round) = bench.run_round()? else {
+            break;
+        };
+        rounds.push(round);
+        report_progress(args, &rounds);
+    }
+    let out = &mut io::stdout().lock();
+    match args.output {
+        OutputFormat::Text => report::print_failover_table(out, args, &rounds)?,
+        OutputFormat::Json => report::print_failover_json(out, args, &rounds)?,
+    }
+    match rounds.is_empty() {
+        true => Err(Failure::new(OTHER_FAILURE, "stopped before the first round ended")),
+        false => Ok(()),
+    }
+}
+
+fn create_engine(
+    args: &FailoverArgs,
+    ensemble: &LocalEnsemble,
+    stop: &Arc<AtomicBool>,
+) -> Result<Engine<ZabkeeperDriver>, Failure> {
+    let timeout_ms = u32::try_from(REQUEST_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
+    let mut endpoints: Vec<SocketAddr> = Vec::new();
+    for endpoint in ensemble.endpoints() {
+        endpoints.push(endpoint.parse().map_err(|error| Failure::new(OTHER_FAILURE, error))?);
+    }
+    let plan = LoadPlan {
+        endpoints,
+        connections: args.connections,
+        max_in_flight: 1,
+        keys: KEY_COUNT,
+        write_share: 1.0,
+        // A working node may use the whole timeout of a request before it replies. Wait slightly
+        // longer, so that the reply can still arrive.
+        request_timeout: REQUEST_TIMEOUT + Duration::from_millis(50),
+        stop_flag: Arc::clone(stop),
+    };
+    let encoder =
+        CachingEncoder::new(LoadKind::Write, KEY_COUNT, VALUE_BYTES, Revision::ZERO, timeout_ms);
+    Ok(Engine::new(plan, ZabkeeperDriver::new(encoder))?)
+}
+
+struct FailoverBench<'a> {
+    args: &'a FailoverArgs,
+    engine: Engine<ZabkeeperDriver>,
+    ensemble: LocalEnsemble,
+}
+
+impl FailoverBench<'_> {
+    /// Makes the leader fail once, and brings it back. Returns `None` if the user has stopped the
+    /// command.
+    fn run_round(&mut self) -> Result<Option<FailoverRound>, Failure> {
+        self.wait_until_all_serve()?;
+        self.engine.run_for(MIN_STEADY_TIME + MIN_STEADY_TIME.mul_f64(rand::rng().random()))?;
+        let index = stable_leader(&self.fetch_statuses());
+        if self.engine.is_stopped() {
+            return Ok(None);
+        }
+        let index = index.ok_or_else(|| {
+            Failure::new(NOT_EXECUTED, "the ensemble lost a node or its leader by itself")
+        })?;
+        let Self { args, engine, ensemble } = self;
+        let mut write_gap =
+            engine.measure_write_outage(args.timeout, || fail_node(args.how, ensemble, index));
+        let deadline = Instant::now() + SHUTDOWN_WINDOW;
+        while args.how == FailureMode::Stop
+            && matches!(write_gap, Ok(Some(_)))
+            && Instant::now() < deadline
+        {
+            // The first write may be fast, because a leader that is asked to stop still serves
+            // clients for a moment. Continue to measure, and use the slowest write.
+            let next = engine.measure_write_outage(args.timeout, || Ok::<_, Failure>(()));
+            write_gap = next.and_then(|next| {
+                Ok(next.zip(write_gap?).map(|(next, write_gap)| next.max(write_gap)))
+            });
+        }
+        let restarted_at = Instant::now();
+        self.restore_node(index)?;
+        let write_gap = write_gap?;
+        if self.engine.is_stopped() {
+            return Ok(None);
+        }
+        let Some(write_gap) = write_gap else {
+            return Err(Failure::new(
+                NOT_EXECUTED,
+                format_args!(
+                    "{} was taken away and no write was acknowledged for {:?}",
+                    self.node_name(index),
+                    self.args.timeout
+                ),
+            ));
+        };
+        self.wait_until_all_serve()?;
+        Ok(Some(FailoverRound {
+            leader: self.node_name(index),
+            write_gap,
+            recovery_time: restarted_at.elapsed(),
+        }))
+    }
+
+    fn restore_node(&mut self, index: usize) -> Result<(), Failure> {
+        match (self.args.how, self.ensemble.nodes.get(index)) {
+            (FailureMode::Kill | FailureMode::Stop, _) => self.ensemble.restart(index),
+            (FailureMode::Pause, Some(node)) => signal(node.pid, Signal::CONT),
+            (FailureMode::Pause, None) => Ok(()),
+        }
+    }
+
+    /// Keeps writing until all nodes serve clients under one leader.
+    fn wait_until_all_serve(&mut self) -> Result<(), Failure> {
+        let started_at = Instant::now();
+        while !self.engine.is_stopped() {
+            if stable_leader(&self.fetch_statuses()).is_some() {
+                return Ok(());
+            }
+            if started_at.elapsed() > self.args.timeout {
+                let text = format_args!("not all nodes served after {:?}", self.args.timeout);
+                return Err(Failure::new(NOT_EXECUTED, text));
+            }
+            self.ensemble.check_nodes_running()?;
+            self.engine.run_for(POLL_INTERVAL)?;
+        }
+        Ok(())
+    }
+
+    /// The status of each node, or `None` if it does not reply.
+    fn fetch_statuses(&self) -> Vec<Option<Status>> {
+        let fetch_status = |endpoint: String| {
+            let mut options = ClientOptions::new(vec![endpoint]);
+            options.timeout = REQUEST_TIMEOUT;
+            options.fail_fast = true;
+            Client::connect(options).and_then(|mut client| client.status()).ok()
+        };
+        self.ensemble.endpoints().into_iter().map(fetch_status).collect()
+    }
+
+    fn node_name(&self, index: usize) -> String {
+        self.ensemble.nodes.get(index).map_or_else(String::new, |node| node.spec.name.clone())
+    }
+}
+
+fn fail_node(mode: FailureMode, ensemble: &mut LocalEnsemble, index: usize) -> Result<(), Failure> {
+    match (mode, ensemble.nodes.get_mut(index)) {
+        (FailureMode::Kill, Some(node)) => node.kill(),
+        (FailureMode::Pause, Some(node)) => signal(node.pid, Signal::STOP)?,
+        (FailureMode::Stop, Some(node)) => signal(node.pid, Signal::TERM)?,
+        (_, None) => {}
+    }
+    Ok(())
+}
+
+/// Returns the index of the leader if all other nodes follow it in the same epoch. A paused node
+/// may still claim to lead an earlier epoch.
+fn stable_leader(statuses: &[Option<Status>]) -> Option<usize> {
+    let is_leading = |status: &Status| status.role == RoleStatus::Leading { established: true };
+    let is_following =
+        |status: &Status| matches!(status.role, RoleStatus::Following { serving: true, .. });
+    let index = statuses.iter().position(|status| status.as_ref().is_some_and(is_leading))?;
+    let epoch = statuses.get(index)?.as_ref()?.current;
+    let is_stable = statuses.iter().enumerate().all(|(other, status)| {
+        let status = status.as_ref();
+        status.is_some_and(|s| s.current == epoch && (other == index || is_following(s)))
+    });
+    is_stable.then_some(index)
+}
+
+fn signal(pid: u32, signal: Signal) -> Result<(), Failure> {
+    let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
+    let sent = pid.map_or(Err(rustix::io::Errno::SRCH), |pid| kill_process(pid, signal));
+    sent.map_err(|error| Failure::new(OTHER_FAILURE, format_args!("cannot signal a node: {error}")))
+}
+
+/// Reports the latest round on stderr.
+fn report_progress(args: &FailoverArgs, rounds: &[FailoverRound]) {
+    if let Some(round) = rounds.last() {
+        print_stderr(format_args!(
+            "{:>3} of {}   {} gone, next write after {:.1} ms; all serve again after {:.1} s",
+            rounds.len(),
+            args.times,
+            round.leader,
+            round.write_gap.as_secs_f64() * 1e3,
+            round.recovery_time.as_secs_f64(),
+        ));
+    }
+}

@@ -1,0 +1,120 @@
+//! Temporary ensemble for a measurement, with the same processes as in `zabkeeper dev`.
+
+use crate::local_ensemble::child::{NodeProcess, ProcessEvent, describe_exit};
+use crate::local_ensemble::layout::EnsembleLayout;
+use crate::local_ensemble::setting::Setting;
+use crate::commands::dev::{SupervisorEvent, probe_until_writable};
+use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// Time limit for the first successful write.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
+/// While the nodes start: interval at which this process checks whether the user has asked to stop,
+/// or a node has ended.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The processes of the nodes. They end when this value is dropped or this process dies.
+#[derive(Debug)]
+pub(super) struct LocalEnsemble {
+    // Fields are dropped in order: the processes must end before their directory is removed.
+    pub(super) nodes: Vec<NodeProcess>,
+    layout: EnsembleLayout,
+}
+
+impl LocalEnsemble {
+    /// Starts the nodes, and waits until a write succeeds.
+    pub(super) fn start(
+        nodes: u8,
+        data_dir: Option<&Path>,
+        settings: &[Setting],
+        stop: &Arc<AtomicBool>,
+    ) -> Result<Self, Failure> {
+        let layout = EnsembleLayout::prepare(Some(nodes), data_dir, None, settings)?;
+        let mut ensemble = Self { nodes: Vec::new(), layout };
+        for spec in ensemble.layout.specs.clone() {
+            let name = spec.name.clone();
+            let node = NodeProcess::start(spec, |_: ProcessEvent| {}).map_err(|error| {
+                Failure::new(OTHER_FAILURE, format_args!("cannot start {name}: {error}"))
+            })?;
+            ensemble.nodes.push(node);
+        }
+        ensemble.wait_for_first_write(stop)?;
+        Ok(ensemble)
+    }
+
+    /// The client addresses of the running nodes.
+    pub(super) fn endpoints(&self) -> Vec<String> {
+        let running = self.layout.specs.iter().take(self.nodes.len());
+        running.map(|spec| spec.endpoint.clone()).collect()
+    }
+
+    /// Kills `count` nodes, which stay down for the rest of the measurement.
+    pub(super) fn kill_nodes(&mut self, count: usize) {
+        for mut node in self.nodes.drain(self.nodes.len().saturating_sub(count)..) {
+            node.kill();
+            node.wait();
+        }
+    }
+
+    /// Waits until a killed or stopping node has ended, and starts it again.
+    pub(super) fn restart(&mut self, index: usize) -> Result<(), Failure> {
+        if let Some(node) = self.nodes.get_mut(index) {
+            let spec = node.spec.clone();
+            let name = spec.name.clone();
+            node.wait();
+            *node = NodeProcess::start(spec, |_: ProcessEvent| {}).map_err(|error| {
+                Failure::new(OTHER_FAILURE, format_args!("cannot start {name} again: {error}"))
+            })?;
+        }
+        Ok(())
+    }
+
+    fn wait_for_first_write(&mut self, stop: &Arc<AtomicBool>) -> Result<(), Failure> {
+        let (sender, events) = mpsc::channel();
+        let endpoints = self.endpoints();
+        thread::Builder::new()
+            .name("probe".to_owned())
+            .spawn(move || probe_until_writable(endpoints, &sender))
+            .map_err(|error| {
+                Failure::new(OTHER_FAILURE, format_args!("cannot start a thread: {error}"))
+            })?;
+        let started_at = Instant::now();
+        let mut last_error = "no node answers".to_owned();
+        while started_at.elapsed() < STARTUP_TIMEOUT {
+            match events.recv_timeout(POLL_INTERVAL) {
+                Ok(SupervisorEvent::WriteSucceeded(_)) => return Ok(()),
+                Ok(SupervisorEvent::WriteFailed(reason)) => last_error = reason,
+                Ok(_) | Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => break,
+            }
+            if stop.load(Ordering::Relaxed) {
+                return Err(Failure::new(OTHER_FAILURE, "stopped before the ensemble was formed"));
+            }
+            self.check_nodes_running()?;
+        }
+        Err(Failure::new(NOT_EXECUTED, format_args!("the ensemble took no write: {last_error}")))
+    }
+
+    /// Returns an error if a node has ended unexpectedly.
+    pub(super) fn check_nodes_running(&mut self) -> Result<(), Failure> {
+        for node in &mut self.nodes {
+            if let Some(status) = node.try_wait() {
+                let tail = node.log_tail().join("\n  | ");
+                return Err(Failure::new(
+                    OTHER_FAILURE,
+                    format_args!(
+                        "{} ended: {}. The end of its log:\n  | {tail}",
+                        node.spec.name,
+                        describe_exit(status)
+                    ),
+                ));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,265 @@
+//! `zabkeeper bench`: measures throughput and latency.
+
+pub(crate) mod args;
+mod driver;
+mod failover;
+mod local;
+mod plot;
+mod report;
+mod request_encoder;
+mod target;
+
+use crate::command_line::{ConnectOptions, OutputFormat};
+use crate::exit::{Failure, INCOMPATIBLE, NOT_EXECUTED, OTHER_FAILURE, OUTCOME_UNKNOWN};
+use crate::output::{pluralize, print_stderr};
+use crate::signals::StopSignals;
+use args::{BenchArgs, BenchCommand, EnsembleArgs, LoadArgs, TargetNodes};
+use local::LocalEnsemble;
+use std::io::{self, Write};
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use target::{BenchTarget, LoadLevel};
+use zabkeeper_core::api::Path;
+use zabkeeper_core::types::{ReadLevel, Revision};
+use zabkeeper_load::{Error, ErrorCounts, Measurement};
+use zabkeeper_runtime_mio::client::{Client, ClientOptions, Operations};
+
+/// The rates to measure for a plot if the user gives only one rate, in percent of that rate.
+const PLOT_RATE_PERCENTAGES: [u32; 6] = [10, 25, 50, 75, 90, 100];
+
+pub(crate) fn run(args: &BenchArgs) -> Result<(), Failure> {
+    let stop = install_stop_flag()?;
+    if let Some(BenchCommand::Failover(args)) = &args.command {
+        return failover::run(args, &stop);
+    }
+    // Create the file of the plot before the measurement, so that an error is reported early.
+    write_plot(&args.load, &[])?;
+    let local = match args.ensemble.local {
+        Some(nodes) => {
+            print_stderr(format_args!("Starting {} ...", pluralize(nodes, "node")));
+            let EnsembleArgs { data_dir, set: handler_flag, .. } = &args.ensemble;
+            Some(LocalEnsemble::start(nodes, data_dir.as_deref(), handler_flag, &stop)?)
+        }
+        None => None,
+    };
+    let endpoints = match &local {
+        Some(local) => local.endpoints(),
+        None => args.connect.endpoints()?,
+    };
+    let load = &args.load;
+    let target = BenchTarget {
+        addrs: target_addrs(load, &args.connect, endpoints.clone())?,
+        local: local.as_ref(),
+        timeout: args.connect.timeout,
+        stop: Arc::clone(&stop),
+    };
+    target.create_keys(load)?;
+    let min_revision = current_revision(&args.connect, endpoints)?;
+    let mut outcomes = Vec::new();
+    for level in load_levels(load) {
+        let outcome = target.measure(load, level, min_revision)?;
+        if args.connect.output == OutputFormat::Json {
+            writeln!(io::stdout().lock(), "{}", report::outcome_json(load, &outcome))?;
+        }
+        outcomes.push(outcome);
+        write_plot(load, &outcomes)?;
+        if stop.load(Ordering::Relaxed) {
+            break;
+        }
+    }
+    if args.connect.output == OutputFormat::Text {
+        report::print_outcomes(&mut io::stdout().lock(), load, &outcomes)?;
+    }
+    check_outcomes(&outcomes)
+}
+
+/// Returns a revision at which all writes so far are visible.
+fn current_revision(connect: &ConnectOptions, endpoints: Vec<String>) -> Result<Revision, Failure> {
+    let mut options = ClientOptions::new(endpoints);
+    options.timeout = connect.timeout;
+    Ok(Client::connect(options)?.get(&Path::root(), ReadLevel::Linearizable)?.revision)
+}
+
+/// Returns a flag that is set when the user asks to stop.
+fn install_stop_flag() -> Result<Arc<AtomicBool>, Failure> {
+    let flag = Arc::new(AtomicBool::new(false));
+    let handler_flag = Arc::clone(&flag);
+    StopSignals::install()
+        .spawn_handler(false, move |_| handler_flag.store(true, Ordering::Relaxed))
+        .map_err(|error| {
+            Failure::new(OTHER_FAILURE, format_args!("cannot watch for signals: {error}"))
+        })?;
+    Ok(flag)
+}
+
+/// The measurements that the arguments request, in the order in which they run.
+fn load_levels(load: &LoadArgs) -> Vec<LoadLevel> {
+    let has_plot = load.plot.is_some();
+    let rates = match load.rate.as_slice() {
+        [] => vec![None],
+        [one] if has_plot => {
+            PLOT_RATE_PERCENTAGES.iter().map(|percent| Some((one * percent / 100).max(1))).collect()
+        }
+        rates => rates.iter().copied().map(Some).collect(),
+    };
+    let connections = match load.connections.as_slice() {
+        [one] if has_plot && load.rate.is_empty() => {
+            let smaller = (0..).map(|power| 1 << power).take_while(|count| count < one);
+            smaller.chain([*one]).collect()
+        }
+        connections => connections.to_vec(),
+    };
+    let levels_for = |connections| {
+        let to_level = move |&rate| LoadLevel { connections, rate };
+        rates.iter().map(to_level).collect::<Vec<_>>()
+    };
+    connections.into_iter().flat_map(levels_for).collect()
+}
+
+/// Plots all results so far, if a plot was requested.
+fn write_plot(load: &LoadArgs, outcomes: &[Measurement]) -> Result<(), Failure> {
+    let Some(file) = &load.plot else {
+        return Ok(());
+    };
+    std::fs::write(file, plot::render_svg(load, outcomes)).map_err(|error| {
+        Failure::usage(format_args!("cannot write the plot to {}: {error}", file.display()))
+    })
+}
+
+/// The addresses of the measured nodes.
+fn target_addrs(
+    load: &LoadArgs,
+    connect: &ConnectOptions,
+    endpoints: Vec<String>,
+) -> Result<Vec<SocketAddr>, Failure> {
+    let mut options = ClientOptions::new(endpoints);
+    options.timeout = connect.timeout;
+    let endpoints = match load.target {
+        TargetNodes::Spread => options.endpoints.clone(),
+        TargetNodes::Leader => {
+            let leader = Client::connect(options.clone())?.status()?.leader_addr;
+            if leader.is_empty() {
+                return Err(Failure::new(
+                    NOT_EXECUTED,
+                    "there is no leader; see `zabkeeper status`",
+                ));
+            }
+            vec![leader]
+        }
+    };
+    let resolve = |endpoint: String| {
+        let addrs = endpoint.to_socket_addrs().map(Iterator::collect::<Vec<_>>);
+        let addrs = addrs.map_err(|error| Failure::usage(format_args!("{endpoint}: {error}")))?;
+        let probe_timeout = connect.timeout / u32::try_from(addrs.len()).unwrap_or(u32::MAX).max(1);
+        choose_address(&addrs, |addr| node_responds(addr, probe_timeout))
+            .ok_or_else(|| Failure::usage(format_args!("{endpoint}: the name has no address")))
+    };
+    endpoints.into_iter().map(resolve).collect()
+}
+
+/// Chooses one of the addresses of a host name: the first one that replies, or the first one if
+/// none replies.
+fn choose_address(
+    addrs: &[SocketAddr],
+    responds: impl Fn(SocketAddr) -> bool,
+) -> Option<SocketAddr> {
+    match addrs {
+        [] | [_] => addrs.first().copied(),
+        [first, ..] => Some(addrs.iter().copied().find(|addr| responds(*addr)).unwrap_or(*first)),
+    }
+}
+
+fn node_responds(addr: SocketAddr, timeout: Duration) -> bool {
+    let mut options = ClientOptions::new(vec![addr.to_string()]);
+    options.timeout = timeout;
+    options.fail_fast = true;
+    Client::connect(options).and_then(|mut client| client.status()).is_ok()
+}
+
+/// Returns an error with the matching exit code if any request failed, or if none was answered.
+fn check_outcomes(outcomes: &[Measurement]) -> Result<(), Failure> {
+    let mut errors = ErrorCounts::default();
+    for outcome in outcomes {
+        errors.merge(outcome.stats.errors);
+    }
+    if errors.total() > 0 {
+        let text = format_args!("not all requests were answered well: {}", errors.summary());
+        return Err(Failure::new(exit_code(&errors), text));
+    }
+    if outcomes.iter().all(|outcome| outcome.stats.success_count() == 0) {
+        return Err(Failure::new(NOT_EXECUTED, "no request was answered in the time measured"));
+    }
+    Ok(())
+}
+
+/// The exit code for the most serious error among `errors`.
+fn exit_code(errors: &ErrorCounts) -> u8 {
+    if errors.rejected + errors.missing + errors.invalid > 0 {
+        OTHER_FAILURE
+    } else if errors.unknown + errors.lost > 0 {
+        OUTCOME_UNKNOWN
+    } else {
+        NOT_EXECUTED
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Poll(_) | Error::Stopped => Self::new(OTHER_FAILURE, error),
+            Error::ProtocolViolation(_) => Self::new(INCOMPATIBLE, error),
+            Error::NoProgress(..) => {
+                Self::new(NOT_EXECUTED, format_args!("{error}; see `zabkeeper status`"))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_name_resolves_to_the_address_that_responds() {
+        let addrs = [1, 2, 3].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        assert_eq!(choose_address(&addrs, |addr| addr.port() > 1), Some(addrs[1]));
+        assert_eq!(choose_address(&addrs, |_| false), Some(addrs[0]), "which reports the error");
+        assert_eq!(choose_address(&addrs[..1], |_| panic!("there is no choice")), Some(addrs[0]));
+        assert_eq!(choose_address(&[], |_| true), None);
+    }
+    use crate::command_line::{Cli, Command};
+    use clap::Parser;
+
+    /// The number of connections and the rate of each measurement that a command line requests.
+    fn levels_of(line: &str) -> Vec<(u32, Option<u32>)> {
+        let cli = Cli::try_parse_from(line.split(' ')).unwrap();
+        let Command::Bench(args) = cli.command else {
+            panic!("{line} is no bench");
+        };
+        load_levels(&args.load).iter().map(|level| (level.connections, level.rate)).collect()
+    }
+
+    #[test]
+    fn plot_of_a_single_load_adds_lower_load_levels() {
+        let closed_loop = |counts: &[u32]| counts.iter().map(|&c| (c, None)).collect::<Vec<_>>();
+        assert_eq!(levels_of("zabkeeper bench"), closed_loop(&[16]));
+        assert_eq!(levels_of("zabkeeper bench --plot f"), closed_loop(&[1, 2, 4, 8, 16]));
+        assert_eq!(levels_of("zabkeeper bench -c 5 --plot f"), closed_loop(&[1, 2, 4, 5]));
+        assert_eq!(levels_of("zabkeeper bench -c 1,64 --plot f"), closed_loop(&[1, 64]));
+        let open_loop = |rates: &[u32]| rates.iter().map(|&r| (16, Some(r))).collect::<Vec<_>>();
+        assert_eq!(levels_of("zabkeeper bench --rate 5,10"), open_loop(&[5, 10]));
+        let shares = open_loop(&[100, 250, 500, 750, 900, 1000]);
+        assert_eq!(levels_of("zabkeeper bench --rate 1000 --plot f"), shares);
+    }
+    #[test]
+    fn the_worst_error_decides_the_exit_code() {
+        let mut errors = ErrorCounts { refused: 7, ..ErrorCounts::default() };
+        assert_eq!(exit_code(&errors), NOT_EXECUTED);
+        errors.lost = 1;
+        assert_eq!(exit_code(&errors), OUTCOME_UNKNOWN);
+        errors.missing = 1;
+        assert_eq!(exit_code(&errors), OTHER_FAILURE);
+    }
+}

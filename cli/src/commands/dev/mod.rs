@@ -1,0 +1,280 @@
+//! `zabkeeper dev`: an ensemble of real node processes on this machine.
+
+mod output;
+
+use crate::command_line::DevArgs;
+use crate::exit::{Failure, OTHER_FAILURE};
+use crate::signals::StopSignals;
+use crate::local_ensemble::child::{NodeProcess, ProcessEvent};
+use crate::local_ensemble::layout::{EnsembleLayout, NodeSpec};
+use output::DevOutput;
+use rustix::process::{Pid, Signal, kill_process};
+use std::ops::ControlFlow;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::thread;
+use std::time::{Duration, Instant};
+use zabkeeper_core::api::{Path, RejectReason};
+use zabkeeper_runtime_mio::client::{Client, ClientError, ClientOptions, Operations};
+use zabkeeper_runtime_mio::exit_code::forbids_restart;
+use zabkeeper_runtime_mio::storage::lock_holder_pid;
+
+/// Nodes that do not stop within this time are killed.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Polling interval while `dev` waits for the end of a node that the user has restarted by hand.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval at which `dev` checks whether any node is still running. The check is necessary because
+/// `dev` receives no events from nodes that the user has restarted by hand.
+const LIVENESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Signals within this time are treated as one request to stop, because some senders signal both a
+/// process and its process group.
+const SIGNAL_DEBOUNCE_TIME: Duration = Duration::from_secs(1);
+/// Time limit of an attempt to write while the ensemble starts. After each failed attempt, `dev`
+/// reports the reason.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// An event for the main loop of `dev`.
+#[derive(Debug)]
+pub(crate) enum SupervisorEvent {
+    /// A request to stop, with its reason.
+    Stop(String),
+    /// An event of the node with this index.
+    Process(usize, ProcessEvent),
+    /// A write has succeeded. Contains the leader's client address, if it is known.
+    WriteSucceeded(String),
+    /// The reason why writes do not succeed yet.
+    WriteFailed(String),
+}
+
+/// Runs the ensemble until a request to stop.
+pub(crate) fn run(args: &DevArgs, signals: StopSignals) -> Result<(), Failure> {
+    let (sender, events) = mpsc::channel();
+    let stop_sender = sender.clone();
+    signals
+        .spawn_handler(args.watch_stdin, move |why| {
+            // An error means that the main loop has already ended.
+            let _ = stop_sender.send(SupervisorEvent::Stop(why.to_owned()));
+        })
+        .map_err(|error| {
+            Failure::new(OTHER_FAILURE, format_args!("cannot watch for signals: {error}"))
+        })?;
+    let dir = args.data_dir.as_deref();
+    let layout = EnsembleLayout::prepare(args.nodes, dir, args.base_port, &args.set)?;
+
+    let mut supervisor = Supervisor {
+        output: DevOutput::new(args.output).map_err(|error| {
+            Failure::new(OTHER_FAILURE, format_args!("cannot start a thread: {error}"))
+        })?,
+        nodes: Vec::new(),
+        events,
+        sender,
+        has_written: false,
+        has_formed: layout.has_formed,
+    };
+    let result = supervisor.start(&layout).and_then(|()| supervisor.supervise(&layout));
+    supervisor.stop();
+    drop(supervisor.nodes);
+    layout.specs.iter().for_each(|spec| stop_restarted_node(spec, &supervisor.output));
+    match &layout.temp_dir {
+        Some(_) => supervisor.output.print_text(&format!("Removing {}.", layout.dir.display())),
+        None => supervisor
+            .output
+            .print_text(&format!("Data, configuration and logs stay in {}.", layout.dir.display())),
+    }
+    result
+}
+
+struct Supervisor {
+    output: DevOutput,
+    nodes: Vec<NodeProcess>,
+    events: Receiver<SupervisorEvent>,
+    sender: Sender<SupervisorEvent>,
+    has_written: bool,
+    /// True once the ensemble has formed. After that, a majority of the nodes is enough to serve
+    /// clients.
+    has_formed: bool,
+}
+
+impl Supervisor {
+    fn start(&mut self, layout: &EnsembleLayout) -> Result<(), Failure> {
+        for (index, spec) in layout.specs.iter().enumerate() {
+            let sender = self.sender.clone();
+            let node = NodeProcess::start(spec.clone(), move |event| {
+                let _ = sender.send(SupervisorEvent::Process(index, event));
+            })
+            .map_err(|error| {
+                Failure::new(OTHER_FAILURE, format_args!("cannot start {}: {error}", spec.name))
+            })?;
+            self.nodes.push(node);
+        }
+        self.output.report_started(layout, &self.nodes);
+        let sender = self.sender.clone();
+        let endpoints = layout.specs.iter().map(|p| p.endpoint.clone()).collect();
+        thread::Builder::new()
+            .name("probe".to_owned())
+            .spawn(move || probe_until_writable(endpoints, &sender))
+            .map_err(|error| {
+                Failure::new(OTHER_FAILURE, format_args!("cannot start a thread: {error}"))
+            })?;
+        Ok(())
+    }
+
+    fn supervise(&mut self, layout: &EnsembleLayout) -> Result<(), Failure> {
+        let started_at = Instant::now();
+        loop {
+            let event = match self.events.recv_timeout(LIVENESS_CHECK_INTERVAL) {
+                Ok(event) => event,
+                Err(RecvTimeoutError::Disconnected) => return Ok(()),
+                // Nodes that the user has restarted by hand send no events, so check whether any of
+                // them is still running.
+                Err(RecvTimeoutError::Timeout) if self.nodes.iter().any(is_node_running) => {
+                    continue;
+                }
+                Err(RecvTimeoutError::Timeout) => {
+                    return Err(Failure::new(OTHER_FAILURE, "all nodes have ended"));
+                }
+            };
+            match event {
+                SupervisorEvent::Stop(why) => {
+                    self.output.print_text(&format!("Stopping all nodes: {why}."));
+                    return Ok(());
+                }
+                SupervisorEvent::Process(_, ProcessEvent::Ready) => {}
+                SupervisorEvent::Process(index, ProcessEvent::Exited) => {
+                    if let ControlFlow::Break(failure) = self.on_node_exit(index) {
+                        return Err(failure);
+                    }
+                }
+                SupervisorEvent::WriteFailed(why) if !self.has_written => {
+                    let waited = started_at.elapsed().as_secs();
+                    self.output
+                        .print_text(&format!("Still waiting for a leader after {waited} s: {why}"));
+                }
+                SupervisorEvent::WriteFailed(_) => {}
+                SupervisorEvent::WriteSucceeded(leader) => {
+                    self.has_written = true;
+                    if !std::mem::replace(&mut self.has_formed, true) {
+                        layout.record_formed();
+                    }
+                    self.output.report_ready(layout, &self.nodes, &leader, started_at.elapsed());
+                }
+            }
+        }
+    }
+
+    /// Reports a node that ended unexpectedly. If the ensemble has not formed yet, `dev` ends, too,
+    /// because an ensemble needs all its nodes to form.
+    fn on_node_exit(&mut self, index: usize) -> ControlFlow<Failure> {
+        let Some(node) = self.nodes.get_mut(index) else {
+            return ControlFlow::Continue(());
+        };
+        let Some(status) = node.wait() else {
+            return ControlFlow::Continue(());
+        };
+        let code = status.as_ref().ok().and_then(|status| u8::try_from(status.code()?).ok());
+        let description = child::describe_exit(status);
+        self.output.report_exited(node, &description, !code.is_some_and(forbids_restart));
+        let name = &node.spec.name;
+        if !self.has_formed {
+            return ControlFlow::Break(Failure::new(
+                OTHER_FAILURE,
+                format_args!(
+                    "{name} ended before the ensemble was formed ({description}); an ensemble needs all \
+                     its nodes once, when it starts for the first time"
+                ),
+            ));
+        }
+        if self.nodes.iter().any(is_node_running) {
+            return ControlFlow::Continue(());
+        }
+        ControlFlow::Break(Failure::new(OTHER_FAILURE, "all nodes have ended"))
+    }
+
+    /// Stops all nodes and waits for them. Kills nodes that take too long. A second request to stop
+    /// kills all nodes.
+    fn stop(&mut self) {
+        for node in &mut self.nodes {
+            node.request_stop();
+        }
+        let started_at = Instant::now();
+        let deadline = started_at + STOP_TIMEOUT;
+        while self.nodes.iter().any(NodeProcess::is_running) {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            match self.events.recv_timeout(remaining) {
+                Ok(SupervisorEvent::Process(index, ProcessEvent::Exited)) => {
+                    if let Some(node) = self.nodes.get_mut(index)
+                        && let Some(status) = node.wait()
+                    {
+                        self.output.report_stopped(node, &child::describe_exit(status));
+                    }
+                }
+                Ok(SupervisorEvent::Stop(_)) if started_at.elapsed() < SIGNAL_DEBOUNCE_TIME => {}
+                Ok(SupervisorEvent::Stop(_)) | Err(RecvTimeoutError::Timeout) => {
+                    for node in self.nodes.iter_mut().filter(|node| node.is_running()) {
+                        self.output.print_text(&format!(
+                            "Killing {}, which did not stop.",
+                            node.spec.name
+                        ));
+                        node.kill();
+                        node.wait();
+                    }
+                }
+                Ok(_) => {}
+                Err(RecvTimeoutError::Disconnected) => return,
+            }
+        }
+    }
+}
+
+/// True if the node's process is running, whether `dev` or the user has started it.
+fn is_node_running(node: &NodeProcess) -> bool {
+    node.is_running() || lock_holder_pid(&node.spec.data_dir).is_some()
+}
+
+/// Stops a node that the user has restarted by hand. [`DevOutput::report_exited`] prints the
+/// command for such a restart.
+fn stop_restarted_node(spec: &NodeSpec, output: &DevOutput) {
+    let find_pid =
+        || lock_holder_pid(&spec.data_dir).and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
+    let Some(pid) = find_pid() else { return };
+    let name = &spec.name;
+    // An error means that the process has just ended, or belongs to another user.
+    let _ = kill_process(pid, Signal::TERM);
+    let deadline = Instant::now() + STOP_TIMEOUT;
+    while find_pid() == Some(pid) {
+        if Instant::now() > deadline {
+            return output.print_text(&format!("{name} still runs as process {pid}."));
+        }
+        thread::sleep(EXIT_POLL_INTERVAL);
+    }
+    output.print_text(&format!("{name}, which was started again, has stopped."));
+}
+
+/// Repeats a write until it succeeds, and reports each result.
+pub(crate) fn probe_until_writable(endpoints: Vec<String>, sender: &Sender<SupervisorEvent>) {
+    let mut options = ClientOptions::new(endpoints);
+    options.timeout = PROBE_TIMEOUT;
+    loop {
+        let result = Client::connect(options.clone()).and_then(|mut client| {
+            try_write(&mut client)?;
+            Ok(client.status().map(|status| status.leader_addr))
+        });
+        let event = match result {
+            Ok(leader) => SupervisorEvent::WriteSucceeded(leader.unwrap_or_default()),
+            Err(error) => SupervisorEvent::WriteFailed(error.to_string()),
+        };
+        let done = matches!(event, SupervisorEvent::WriteSucceeded(_));
+        if sender.send(event).is_err() || done {
+            return;
+        }
+    }
+}
+
+/// Checks whether the ensemble can commit a write, without changing any key. The write is a request
+/// to delete the root. It is committed like any other write, but has no effect, because the root
+/// cannot be deleted.
+fn try_write(client: &mut Client) -> Result<(), ClientError> {
+    match client.delete(&Path::root(), false) {
+        Ok(_) | Err(ClientError::Rejected(RejectReason::Root)) => Ok(()),
+        Err(error) => Err(error),
+    }
+}

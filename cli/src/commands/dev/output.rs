@@ -1,0 +1,195 @@
+//! Output of `zabkeeper dev`: text for people, or one JSON object per line.
+
+use crate::local_ensemble::child::NodeProcess;
+use crate::local_ensemble::layout::EnsembleLayout;
+use crate::command_line::OutputFormat;
+use crate::nonblocking_writer::NonblockingWriter;
+use serde_json::{Value, json};
+use std::borrow::Cow;
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+/// Time limit for writing the remaining output before the process ends.
+const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Example address for an additional node. On most machines, no other program uses it.
+const EXAMPLE_NODE_ADDR: &str = "127.0.0.4:5003";
+
+/// Writes events to stdout. Never blocks, even if nobody reads the output.
+#[derive(Debug)]
+pub(super) struct DevOutput {
+    format: OutputFormat,
+    stdout: NonblockingWriter,
+}
+
+impl DevOutput {
+    pub(super) fn new(format: OutputFormat) -> io::Result<Self> {
+        Ok(Self { format, stdout: NonblockingWriter::new("voice", io::stdout())? })
+    }
+
+    /// Prints `text`, but only in the text format.
+    pub(super) fn print_text(&self, text: &str) {
+        if self.format == OutputFormat::Text {
+            self.write_line(text);
+        }
+    }
+
+    fn print_json(&self, event: &Value) {
+        if self.format == OutputFormat::Json {
+            self.write_line(&event.to_string());
+        }
+    }
+
+    fn write_line(&self, text: &str) {
+        self.stdout.write_lines(format!("{text}\n").as_bytes());
+    }
+
+    /// Reports that all processes were started.
+    pub(super) fn report_started(&self, layout: &EnsembleLayout, nodes: &[NodeProcess]) {
+        let retention = match layout.temp_dir {
+            Some(_) => "removed at the end; keep it with --data-dir DIR",
+            None => "kept",
+        };
+        self.print_text(&format!(
+            "Zabkeeper: {} on this machine.\nData, configuration and logs: {} ({retention})\n",
+            node_count_text(nodes.len()),
+            layout.dir.display()
+        ));
+        for node in nodes {
+            self.print_text(&format!(
+                "  {}  pid {:<8} clients {:<16} log {}",
+                node.spec.name,
+                node.pid,
+                node.spec.endpoint,
+                node.spec.log_file.display()
+            ));
+        }
+        self.print_text("\nWaiting for the first write to be on the disks of a majority ...");
+    }
+
+    /// Reports the first successful write.
+    pub(super) fn report_ready(
+        &self,
+        layout: &EnsembleLayout,
+        nodes: &[NodeProcess],
+        leader: &str,
+        elapsed: Duration,
+    ) {
+        let leader_name = nodes.iter().find(|node| node.spec.endpoint == leader);
+        let leader_name = leader_name.map(|node| node.spec.name.as_str());
+        let list: Vec<_> = nodes
+            .iter()
+            .map(|node| {
+                json!({
+                    "node": node.spec.name,
+                    "pid": node.pid,
+                    "endpoint": node.spec.endpoint,
+                    "admin": format!("http://{}/", node.spec.admin_addr),
+                    "config": path_text(&node.spec.config_file),
+                    "log": path_text(&node.spec.log_file),
+                })
+            })
+            .collect();
+        self.print_json(&json!({
+            "event": "ready",
+            "endpoints": layout.endpoints(),
+            "data_dir": path_text(&layout.dir),
+            "leader": leader_name,
+            "nodes": list,
+        }));
+        self.print_text(&format!(
+            "A write works after {:.1} s{}.\n\nTry in another terminal:",
+            elapsed.as_secs_f64(),
+            leader_name.map(|name| format!("; {name} leads")).unwrap_or_default()
+        ));
+        let program = program_name();
+        let endpoints = layout.endpoints();
+        let options = format!("--endpoints {endpoints}");
+        for command in ["set answer 42", "get answer", "status", "client"] {
+            self.print_text(&format!("  {program} {command} {options}"));
+        }
+        if !layout.uses_default_ports() {
+            self.print_text(&format!(
+                "\nThese nodes do not use the default ports. For commands without --endpoints, first \
+                 run:\n  export ZABKEEPER_ENDPOINTS={endpoints}"
+            ));
+        }
+        self.print_text(&format!(
+            "\nAdd another node:\n  {program} server --join {0} --address {EXAMPLE_NODE_ADDR} --data-dir new-node\n  \
+             {program} member add {EXAMPLE_NODE_ADDR} {options}",
+            layout.endpoints()
+        ));
+        if let Some(node) = nodes.first() {
+            self.print_text(&format!(
+                "\nSee all nodes in a browser: http://{}/",
+                node.spec.admin_addr
+            ));
+        }
+        self.print_text("\nCtrl-C stops all nodes.");
+    }
+
+    /// Reports a node that ended. If `can_restart` is true, also prints the command that starts it
+    /// again.
+    pub(super) fn report_exited(&self, node: &NodeProcess, description: &str, can_restart: bool) {
+        let spec = &node.spec;
+        let tail = node.log_tail();
+        self.print_json(
+            &json!({"event": "ended", "node": spec.name, "how": description, "log_tail": tail}),
+        );
+        self.print_text(&format!(
+            "{} (pid {}) ended: {description}. The end of {}:",
+            spec.name,
+            node.pid,
+            spec.log_file.display()
+        ));
+        for line in tail {
+            self.print_text(&format!("  | {line}"));
+        }
+        if !can_restart {
+            return;
+        }
+        self.print_text(&format!(
+            "Start it again with:\n  {} server --config {} --data-dir {} --admin-addr {}",
+            program_name(),
+            shell_quote(&path_text(&spec.config_file)),
+            shell_quote(&path_text(&spec.data_dir)),
+            spec.admin_addr
+        ));
+    }
+
+    /// Reports a node that stopped because it was asked to.
+    pub(super) fn report_stopped(&self, node: &NodeProcess, description: &str) {
+        let name = &node.spec.name;
+        self.print_json(&json!({"event": "stopped", "node": name, "how": description}));
+        self.print_text(&format!("{name} stopped: {description}."));
+    }
+}
+
+/// Converts a path to text. Bytes that are not UTF-8 are replaced.
+fn path_text(path: &Path) -> Cow<'_, str> {
+    path.to_string_lossy()
+}
+
+fn node_count_text(nodes: usize) -> String {
+    match nodes {
+        1 => "1 node".to_owned(),
+        nodes => format!("{nodes} nodes"),
+    }
+}
+
+/// The name with which this program was called, for commands that users can copy.
+fn program_name() -> String {
+    let name = std::env::args_os().next().filter(|name| !name.is_empty());
+    shell_quote(&name.unwrap_or_else(|| "zabkeeper".into()).to_string_lossy())
+}
+
+fn shell_quote(word: &str) -> String {
+    shlex::try_quote(word).map_or_else(|_| word.to_owned(), Into::into)
+}
+
+impl Drop for DevOutput {
+    fn drop(&mut self) {
+        self.stdout.flush(FINAL_FLUSH_TIMEOUT);
+    }
+}

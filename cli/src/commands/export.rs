@@ -1,0 +1,72 @@
+//! `export`: prints keys and values as lines of JSON.
+
+use crate::options::ConnectOptions;
+use crate::exit::Failure;
+use crate::{keys, output};
+use clap::Args;
+use serde_json::{Map, Value, json};
+use std::io::{self, BufWriter, Write};
+use zabkeeper_core::api::{KeyValue, Owner};
+use zabkeeper_core::types::ReadLevel;
+use zabkeeper_runtime_mio::client::{Listing, Operations};
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  zabkeeper export > keys.json
+  zabkeeper export app/config --endpoints 10.0.0.1:5003
+
+Ephemeral keys are left out, since their sessions cannot be moved. For the keys of a single moment,
+use `zabkeeper inspect BACKUP --values --output json`.")]
+pub(crate) struct ExportArgs {
+    /// Export only this key and the keys below it
+    #[arg(default_value = "/")]
+    key: String,
+    #[command(flatten)]
+    connect: ConnectOptions,
+}
+
+pub(crate) fn run(args: &ExportArgs) -> Result<(), Failure> {
+    let mut listing = Listing::below(keys::parse_list_path(&args.key)?);
+    (listing.recursive, listing.values, listing.limit) = (true, true, u32::MAX);
+    let mut client = args.connect.client()?;
+    let mut out = BufWriter::new(io::stdout().lock());
+    let mut ephemeral_count = 0_u64;
+    let mut print = |entry: &KeyValue| {
+        let owner = match entry.stat.owner {
+            Owner::Session(_) => {
+                ephemeral_count += 1;
+                return Ok(());
+            }
+            Owner::None => None,
+            Owner::Container { .. } => Some(json!({"container": true})),
+            Owner::TimeToLive(millis) => Some(json!({"time_to_live_ms": millis})),
+        };
+        let mut fields = Map::from_iter([("key".to_owned(), entry.path.to_string().into())]);
+        output::insert_value(&mut fields, entry.value.as_deref().unwrap_or_default());
+        fields.extend(owner.map(|owner| ("owner".to_owned(), owner)));
+        writeln!(out, "{}", Value::Object(fields))
+    };
+    // A listing contains only the keys below its path.
+    let top = client.get(&listing.path, ReadLevel::Linearizable)?.answer;
+    if let Some(top) = top.filter(|top| !is_implied(top)) {
+        print(&top)?;
+    }
+    let revisions = keys::for_each_key(&mut client, listing, ReadLevel::Linearizable, print)?;
+    out.flush()?;
+    revisions.warn_if_inconsistent();
+    if ephemeral_count > 0 {
+        output::print_stderr(format_args!(
+            "zabkeeper: left out {}",
+            output::pluralize(ephemeral_count, "ephemeral key")
+        ));
+    }
+    Ok(())
+}
+
+/// True if the top key of an export needs no line, because an import creates it anyway. A line
+/// would erase the value that the key may have in the other ensemble.
+fn is_implied(top: &KeyValue) -> bool {
+    let is_empty = top.value.as_ref().is_none_or(|value| value.is_empty());
+    is_empty && top.stat.owner == Owner::None && (top.path.is_root() || top.stat.children > 0)
+}

@@ -1,0 +1,321 @@
+//! `import`: sets keys from lines of JSON.
+
+use crate::command_line::OutputFormat;
+use super::backup::{PROGRESS_INTERVAL, unreadable_file_error};
+use crate::options::ConnectOptions;
+use crate::exit::{Failure, REFUSED};
+use crate::keys;
+use crate::output::{self, excerpt, pluralize};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use clap::Args;
+use serde::Deserialize;
+use serde_json::json;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use zabkeeper_core::api::{
+    CreateMode, MAX_PATH_BYTES, Owner, ParentPolicy, RejectReason, Step, StepResult, Txn,
+};
+use zabkeeper_core::store::MAX_VALUE_BYTES;
+use zabkeeper_core::types::{Payload, RefuseReason};
+use zabkeeper_runtime_mio::backup::FILE_MAGIC;
+use zabkeeper_runtime_mio::client::{Client, ClientError, Operations};
+use zabkeeper_runtime_mio::text;
+
+/// The largest key and value fit with their metadata, even if each byte is written like `\u0000`.
+const MAX_LINE_BYTES: usize = 6 * (MAX_PATH_BYTES + MAX_VALUE_BYTES) + 4096;
+/// Maximum size of an `run` transaction: the number of keys, and the approximate number of
+/// bytes.
+const MAX_BATCH_KEYS_AND_BYTES: (usize, usize) = (100, 256 << 10);
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  zabkeeper export > keys.json
+  zabkeeper import keys.json --endpoints 10.0.0.1:5003
+
+Each line is a JSON object with \"key\", and \"value\" or \"value_base64\". Existing keys get the
+new value. Keys with a time to live keep it, and containers remain containers.")]
+pub(crate) struct ImportArgs {
+    /// The file with the keys; - for stdin
+    file: PathBuf,
+    #[command(flatten)]
+    connect: ConnectOptions,
+}
+
+/// A line of the input of `run`.
+#[derive(Deserialize)]
+struct ImportLine {
+    key: String,
+    value: Option<String>,
+    value_base64: Option<String>,
+    owner: Option<LineOwner>,
+}
+
+/// The field `owner` of a line, which determines when the key is deleted.
+#[derive(Clone, Copy, Deserialize)]
+struct LineOwner {
+    session: Option<u64>,
+    time_to_live_ms: Option<u64>,
+    container: Option<bool>,
+}
+
+impl ImportLine {
+    /// Parses a line, of which at most one byte more than [`MAX_LINE_BYTES`] was read. Returns
+    /// `None` if it is blank.
+    fn parse(bytes: &[u8]) -> Result<Option<Self>, String> {
+        const FORMAT_HINT: &str = "write one JSON object per line";
+        if bytes == FILE_MAGIC {
+            return Err(
+                "this is a backup: use `zabkeeper restore`, or convert it with `zabkeeper \
+                        inspect FILE --values --output json`"
+                    .to_owned(),
+            );
+        }
+        if bytes.trim_ascii_start().starts_with(b"[") {
+            return Err(format!("this is a JSON array; {FORMAT_HINT}, as `jq -c '.[]'` does"));
+        }
+        if bytes.len() > MAX_LINE_BYTES {
+            return Err(format!("the line is longer than any key with its value; {FORMAT_HINT}"));
+        }
+        let line = std::str::from_utf8(bytes)
+            .map_err(|_| "the line is not UTF-8; save the file as uncompressed UTF-8 text")?
+            .trim_end();
+        if line.is_empty() {
+            return Ok(None);
+        }
+        serde_json::from_str(line).map(Some).map_err(|error| {
+            if error.is_eof() {
+                return format!(
+                    "the object does not end in this line; {FORMAT_HINT}, as `jq -c .` does"
+                );
+            }
+            // The parser counts the lines of its own input, so it always names line 1.
+            let reason = error.to_string().replace(" at line 1 column ", " at column ");
+            let hint = text::json_confusable_hint(line, error.line(), error.column());
+            let example = r#"{"key": "a", "value": "1"}"#;
+            format!("{}{hint}; {FORMAT_HINT}, such as {example}", excerpt(&reason))
+        })
+    }
+
+    fn into_step(self) -> Result<Step, String> {
+        let path = keys::parse_key(&self.key)
+            .map_err(|error| format!("the key '{}': {error}", excerpt(&self.key)))?;
+        let value = match (self.value, self.value_base64) {
+            (Some(text), None) => text.into_bytes(),
+            (None, Some(text)) => {
+                STANDARD.decode(text).map_err(|error| format!("value_base64: {error}"))?
+            }
+            (None, None) => {
+                return Err("\"value\" is missing; list the keys with --values".to_owned());
+            }
+            (Some(_), Some(_)) => {
+                return Err("there is both \"value\" and \"value_base64\"; remove one".to_owned());
+            }
+        };
+        Ok(Step::Set { path, value: Payload::from(value), parents: ParentPolicy::Make })
+    }
+}
+
+pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
+    let input: Box<dyn Read> = match args.file == Path::new("-") {
+        true => Box::new(io::stdin().lock()),
+        false => Box::new(
+            File::open(&args.file).map_err(|error| unreadable_file_error(&args.file, error))?,
+        ),
+    };
+    let mut batch = BatchWriter::new(Client::connect(args.connect.client_options()?)?);
+    let mut input = BufReader::new(text::Utf8Reader::new(input));
+    let (mut last_report_at, mut ephemeral_count) = (Instant::now(), 0_u64);
+    let mut line = Vec::new();
+    for number in 1_u64.. {
+        let line_error = |why: String| {
+            let file = args.file.display();
+            batch.with_progress(Failure::usage(format_args!("{file}, line {number}: {why}")))
+        };
+        line.clear();
+        let read = input.by_ref().take(MAX_LINE_BYTES as u64 + 1).read_until(b'\n', &mut line);
+        if read.map_err(|error| line_error(error.to_string()))? == 0 {
+            break;
+        }
+        let Some(parsed) = ImportLine::parse(&line).map_err(line_error)? else { continue };
+        let owner = parsed.owner;
+        let step = parsed.into_step().map_err(line_error)?;
+        match owner {
+            // Skip ephemeral keys. Their sessions exist only in the exported ensemble, so nothing
+            // would ever delete the imported keys.
+            Some(LineOwner { session: Some(_), .. }) => ephemeral_count += 1,
+            Some(LineOwner { time_to_live_ms: Some(millis), .. }) => {
+                batch.add_expiring(step, Duration::from_millis(millis))?;
+            }
+            Some(LineOwner { container: Some(true), .. }) => batch.add_container(step)?,
+            _ => batch.add(step, line.len())?,
+        }
+        if last_report_at.elapsed() >= PROGRESS_INTERVAL {
+            last_report_at = Instant::now();
+            output::print_stderr(format_args!(
+                "zabkeeper: {}",
+                pluralize(batch.written_keys, "key")
+            ));
+        }
+    }
+    batch.flush()?;
+    if ephemeral_count > 0 {
+        output::print_stderr(format_args!(
+            "zabkeeper: left out {}",
+            pluralize(ephemeral_count, "ephemeral key")
+        ));
+    }
+    if batch.ttl_not_set > 0 {
+        let keys = pluralize(batch.ttl_not_set, "existing key");
+        output::print_stderr(format_args!(
+            "zabkeeper: {keys} with children did not get a time to live"
+        ));
+    }
+    if batch.lifetime_kept > 0 {
+        let keys = pluralize(batch.lifetime_kept, "existing key");
+        let remedy = "to make a key permanent, delete it before the import";
+        output::print_stderr(format_args!("zabkeeper: {keys} kept a limited lifetime; {remedy}"));
+    }
+    let written_keys = batch.written_keys;
+    match args.connect.output {
+        OutputFormat::Text => output::print_stderr(format_args!(
+            "zabkeeper: imported {}",
+            pluralize(written_keys, "key")
+        )),
+        OutputFormat::Json => writeln!(io::stdout().lock(), "{}", json!({"keys": written_keys}))?,
+    }
+    Ok(())
+}
+
+/// Collects keys, and writes them in transactions.
+struct BatchWriter {
+    client: Client,
+    steps: Vec<Step>,
+    bytes: usize,
+    written_keys: usize,
+    /// Number of keys whose time to live could not be set.
+    ttl_not_set: usize,
+    /// Number of keys that are permanent in the file, but already exist in the ensemble with a
+    /// limited lifetime.
+    lifetime_kept: usize,
+}
+
+impl BatchWriter {
+    const fn new(client: Client) -> Self {
+        Self {
+            client,
+            steps: Vec::new(),
+            bytes: 0,
+            written_keys: 0,
+            ttl_not_set: 0,
+            lifetime_kept: 0,
+        }
+    }
+
+    /// Adds a key to the batch. `bytes` is the length of the key's line. If the batch is full,
+    /// first writes the collected keys.
+    fn add(&mut self, step: Step, bytes: usize) -> Result<(), Failure> {
+        if self.steps.len() >= MAX_BATCH_KEYS_AND_BYTES.0
+            || self.bytes + bytes > MAX_BATCH_KEYS_AND_BYTES.1
+        {
+            self.flush()?;
+        }
+        self.bytes += bytes;
+        self.steps.push(step);
+        Ok(())
+    }
+
+    /// Writes the collected keys first. Then writes the key of `step`, with a time to live if
+    /// possible.
+    fn add_expiring(&mut self, step: Step, time_to_live: Duration) -> Result<(), Failure> {
+        self.flush()?;
+        if let Step::Set { path, value, .. } = step {
+            let written = self.client.set_with_ttl(&path, value.clone(), time_to_live);
+            let written = match written {
+                // Only a new key can get a time to live. This key has children, so it cannot be
+                // deleted and created again: only set its value.
+                Err(ClientError::Rejected(RejectReason::HasChildren)) => {
+                    self.ttl_not_set += 1;
+                    self.client.set(&path, value)
+                }
+                written => written,
+            };
+            written.map_err(|error| self.with_progress(keys::key_failure(&path, error)))?;
+            self.written_keys += 1;
+        }
+        Ok(())
+    }
+
+    /// Writes the collected keys first. Then creates the key of `step` as a container. If this key
+    /// already exists, only sets its value.
+    fn add_container(&mut self, step: Step) -> Result<(), Failure> {
+        self.flush()?;
+        if let Step::Set { path, value, .. } = step {
+            let written =
+                match self.client.create_with_mode(&path, value.clone(), CreateMode::Container) {
+                    Err(ClientError::Rejected(RejectReason::Exists)) => {
+                        self.client.set(&path, value)
+                    }
+                    written => written,
+                };
+            written.map_err(|error| self.with_progress(keys::key_failure(&path, error)))?;
+            self.written_keys += 1;
+        }
+        Ok(())
+    }
+
+    /// Adds the number of imported keys to an error.
+    fn with_progress(&self, Failure { code, message: text }: Failure) -> Failure {
+        let code = keys::partial_failure_code(self.written_keys, code);
+        let verb = if self.written_keys == 1 { "was" } else { "were" };
+        Failure::new(
+            code,
+            format_args!("{text}; {} {verb} imported", pluralize(self.written_keys, "key")),
+        )
+    }
+
+    fn flush(&mut self) -> Result<(), Failure> {
+        let steps = std::mem::take(&mut self.steps);
+        self.bytes = 0;
+        // If the batch exceeds the ensemble's limit for a transaction, write each key in its own
+        // transaction.
+        if !steps.is_empty() && !self.transact(&steps)? {
+            for step in steps.chunks(1) {
+                self.transact(step)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes these keys in one transaction. Returns false if the transaction is too large, and can
+    /// be split.
+    fn transact(&mut self, steps: &[Step]) -> Result<bool, Failure> {
+        let txn = Txn { checks: Vec::new(), then: steps.to_vec(), otherwise: Vec::new() };
+        let failure = match self.client.run_txn(txn).map(|(_, results)| results.steps) {
+            Ok(Ok(results)) => {
+                self.written_keys += steps.len();
+                let has_owner = |step: &&StepResult| matches!(step, StepResult::Written(stat) if stat.owner != Owner::None);
+                self.lifetime_kept += results.iter().filter(has_owner).count();
+                return Ok(true);
+            }
+            Ok(Err(failed)) => {
+                let step = steps.get(failed.index as usize).map(|step| step.path().to_string());
+                let key = step.unwrap_or_default();
+                Failure::new(REFUSED, format_args!("{key}: {}", failed.error))
+            }
+            Err(ClientError::TooLarge { .. } | ClientError::Refused(RefuseReason::TooLarge))
+                if steps.len() > 1 =>
+            {
+                return Ok(false);
+            }
+            Err(error) => match steps {
+                [step] => keys::failure_with_key(step.path(), error),
+                _ => error.into(),
+            },
+        };
+        Err(self.with_progress(failure))
+    }
+}

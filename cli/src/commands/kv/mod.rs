@@ -1,0 +1,4 @@
+//! Commands that read and write keys.
+
+pub(crate) mod cas;
+

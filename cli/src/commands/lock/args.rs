@@ -1,0 +1,80 @@
+//! Command line of `zabkeeper lock`, `elect` and `register`.
+
+use crate::command_line::ConnectOptions;
+use crate::duration;
+use clap::Args;
+use std::ffi::OsString;
+use std::time::Duration;
+
+/// Arguments of `lock` and `elect`
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  zabkeeper lock jobs/report -- ./report.sh             # waits for its turn
+  zabkeeper lock jobs/report --wait 0 -- ./report.sh    # or gives up at once: exit code 1
+  zabkeeper elect leaders/scheduler -- ./scheduler      # on every machine; one of them runs it
+  zabkeeper get leaders/scheduler                       # the elected process, as machine:process
+
+The key exists while the command runs. The command gets ZABKEEPER_KEY, and ZABKEEPER_TOKEN: a number
+that is higher than that of all earlier holders. Services that refuse lower numbers than the highest
+one they have seen are safe from late work. A transaction can check the number, too:
+  if jobs/report revision 17
+  then set jobs/result done
+
+If this machine loses the ensemble, the command gets SIGTERM and then SIGKILL, before anybody else
+can have the key. After a suspension, it gets SIGKILL at once if somebody else may have the key.
+`lock` then ends with exit code 4, and `elect` tries again. Otherwise the exit code is that of the
+command.
+
+The key is released when all processes of the command have ended. Background processes that outlive
+the command are stopped. If zabkeeper itself is killed, so is the command.")]
+pub(crate) struct LockArgs {
+    /// The key: names joined by /
+    pub(crate) key: String,
+    /// Give up if the key is not free within this time; 0 to try once [default: wait as long as it
+    /// takes]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_timeout_or_zero)]
+    pub(crate) wait: Option<Duration>,
+    /// The value of the key, for others to read [default: machine:process]
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    pub(crate) value: Option<OsString>,
+    #[command(flatten)]
+    pub(crate) program: ProgramArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  zabkeeper register services/web/1 10.0.0.5:80 -- ./web --port 80
+  zabkeeper list services/web --values                  # which ones run, and where
+
+The key disappears when the command ends, or when this machine is silent for the time of --session.
+The command starts and keeps running even if the ensemble cannot be reached, or if another process
+has the key. The key is then created as soon as possible.
+
+Background processes that outlive the command are stopped. If zabkeeper itself is killed, so is the
+command.")]
+pub(crate) struct RegisterArgs {
+    /// The key: names joined by /
+    pub(crate) key: String,
+    /// The value, such as an address
+    pub(crate) value: OsString,
+    #[command(flatten)]
+    pub(crate) program: ProgramArgs,
+}
+
+/// The program to run while the key exists, and the options of the session that owns the key.
+#[derive(Args, Debug)]
+pub(crate) struct ProgramArgs {
+    /// Delete the key if this machine loses contact with the ensemble for TIME (1s to 1d)
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration::parse_session_timeout)]
+    pub(crate) session: Duration,
+    /// When the command exits, let its background processes continue without the key
+    #[arg(long)]
+    pub(crate) keep_background: bool,
+    #[command(flatten)]
+    pub(crate) connect: ConnectOptions,
+    /// The command and its arguments
+    #[arg(trailing_var_arg = true, required = true, value_name = "COMMAND")]
+    pub(crate) command: Vec<OsString>,
+}

@@ -1,0 +1,199 @@
+//! The options of `member`, `leader` and `upgrade`.
+
+use crate::command_line::OutputFormat;
+use crate::options::ConnectOptions;
+use clap::{Args, Subcommand};
+use zabkeeper_runtime_mio::config::ServerConfig;
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  zabkeeper member list
+  zabkeeper member add 10.0.0.4:5003       # a node that was started with --join
+  zabkeeper member replace n3 10.0.0.4:5003
+  zabkeeper member remove n2 --dry-run     # what would change, and what could still fail
+
+A change takes effect once all new voters have the data, and can be reached. Do not switch off removed
+nodes before the command is done: they exit by themselves, with code 8.")]
+pub(crate) struct MemberArgs {
+    #[command(subcommand)]
+    pub(crate) command: MemberCommand,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum MemberCommand {
+    /// Show the members, their roles and addresses
+    List {
+        #[command(flatten)]
+        connect: ConnectOptions,
+    },
+    /// Add nodes that were started with --join, or with Join in their configuration file
+    Add {
+        /// Client addresses of the new nodes
+        #[arg(required = true, value_name = "HOST:PORT", value_parser = parse_address)]
+        nodes: Vec<String>,
+        /// Add them as learners, which serve reads but do not vote
+        #[arg(long)]
+        learner: bool,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+    /// Remove nodes from the ensemble
+    Remove {
+        /// The nodes, such as n2
+        #[arg(required = true, value_name = "NODE", value_parser = parse_node_id)]
+        nodes: Vec<u32>,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+    /// Replace a running or failed node with a new one
+    Replace {
+        /// The node to replace, such as n3
+        #[arg(value_name = "NODE", value_parser = parse_node_id)]
+        node: u32,
+        /// Client address of the new node
+        #[arg(value_name = "HOST:PORT", value_parser = parse_address)]
+        by: String,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+    /// Make a learner a voter
+    #[command(after_help = "Example:\n  zabkeeper member promote n4")]
+    Promote {
+        /// The node, such as n4
+        #[arg(value_name = "NODE", value_parser = parse_node_id)]
+        node: u32,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+    /// Make a voter a learner
+    #[command(after_help = "Example:\n  zabkeeper member demote n4")]
+    Demote {
+        /// The node, such as n4
+        #[arg(value_name = "NODE", value_parser = parse_node_id)]
+        node: u32,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+    /// Tell the ensemble that a node has moved to other addresses
+    #[command(after_help = "\
+Example:
+  zabkeeper member set-address n2 --election 10.0.0.9:5001 --message 10.0.0.9:5002")]
+    SetAddress {
+        /// The node, such as n2
+        #[arg(value_name = "NODE", value_parser = parse_node_id)]
+        node: u32,
+        /// Its new address for votes (UDP)
+        #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
+        election: Option<String>,
+        /// Its new address for connections from other nodes
+        #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
+        message: Option<String>,
+        /// Its new address for clients
+        #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
+        request: Option<String>,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+    /// Show whether a change is complete
+    #[command(after_help = "Example:\n  zabkeeper member change-status 8151623")]
+    ChangeStatus {
+        /// The number of the change, as printed when it began [default: the running change]
+        id: Option<u64>,
+        #[command(flatten)]
+        connect: ConnectOptions,
+    },
+    /// Cancel a change that waits for a new node
+    #[command(after_help = "Example:\n  zabkeeper member cancel-change 8151623")]
+    CancelChange {
+        /// The number of the change, as printed when it began [default: the running change]
+        id: Option<u64>,
+        #[command(flatten)]
+        connect: ConnectOptions,
+    },
+}
+
+/// The options of all commands that change the members. After the time of `--timeout`, the command
+/// ends, but the change continues.
+#[derive(Args, Debug)]
+pub(crate) struct ChangeArgs {
+    /// Only show the effect of the change
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// A number that identifies the change. If you repeat the command with the same number, the
+    /// change is made only once [default: a random number]
+    #[arg(long, value_name = "ID")]
+    pub(crate) change_id: Option<u64>,
+    #[command(flatten)]
+    pub(crate) connect: ConnectOptions,
+}
+
+impl ChangeArgs {
+    pub(super) fn output(&self) -> OutputFormat {
+        self.connect.output
+    }
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct LeaderArgs {
+    #[command(subcommand)]
+    pub(crate) command: LeaderCommand,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum LeaderCommand {
+    /// Transfer the leadership without an election
+    #[command(after_help = "Example:\n  zabkeeper leader move n2")]
+    Move {
+        /// The new leader, such as n2 [default: any voter that is up to date]
+        #[arg(value_name = "NODE", value_parser = parse_node_id)]
+        to: Option<u32>,
+        #[command(flatten)]
+        connect: ConnectOptions,
+    },
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Upgrade a running ensemble one node at a time: install the new release, and restart the node. When
+all nodes run it, raise the feature level:
+  zabkeeper upgrade            # the present level, and the newest that all nodes support
+  zabkeeper upgrade --raise
+
+Before that, you can go back to the older release at any time. Afterwards it refuses the data.")]
+pub(crate) struct UpgradeArgs {
+    /// Raise the feature level to the highest one that all nodes support
+    #[arg(long)]
+    pub(crate) raise: bool,
+    /// Raise the level even if some members are absent. They must run the new release when they
+    /// return
+    #[arg(long, requires = "raise")]
+    pub(crate) allow_absent: bool,
+    #[command(flatten)]
+    pub(crate) connect: ConnectOptions,
+}
+
+/// Parses the name of a node (`n2`) or its number (`2`).
+fn parse_node_id(text: &str) -> Result<u32, String> {
+    let number = text.strip_prefix(['n', 'N']).unwrap_or(text);
+    match number.parse() {
+        Ok(id @ 1..) => Ok(id),
+        _ => Err("a node is named n1, n2, ...: see `zabkeeper member list`".to_owned()),
+    }
+}
+
+/// Parses the address of a node, with the rules for configuration files.
+fn parse_address(text: &str) -> Result<String, String> {
+    ServerConfig::normalize_node_address(text)
+        .map_err(|why| format!("{why}; write it like 10.0.0.9:5001"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_are_normalised_as_in_configuration_files() {
+        assert_eq!(parse_address(" Host-B:05001").as_deref(), Ok("host-b:5001"));
+    }
+}

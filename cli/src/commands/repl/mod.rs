@@ -1,0 +1,547 @@
+//! `zabkeeper client`: commands from a terminal or a pipe.
+
+pub(crate) mod completion;
+pub(crate) mod split;
+pub(crate) mod input;
+
+use crate::command_line::{Cli, ClientArgs, ConnectOptions, OutputFormat};
+use completion::{self, ReplHelper};
+use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE, USAGE_ERROR, ignore_broken_pipe};
+use input::{InputLine, LineReader};
+use crate::output::{self, print_stderr, printable};
+use crate::{gometa_flags, keys};
+use split;
+use super::status;
+use clap::CommandFactory;
+use signal_hook::consts::SIGINT;
+use std::ffi::OsString;
+use std::io::{self, IsTerminal, Write};
+use std::os::unix::process::CommandExt;
+use std::process::{self, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use zabkeeper_core::api::Path;
+use zabkeeper_core::types::{Payload, ReadLevel};
+use zabkeeper_runtime_mio::client::{
+    Client, ClientError, ClientOptions, Listing, Operations, Written,
+};
+use zabkeeper_runtime_mio::cluster_status::ClusterStatus;
+
+const PROMPT: &str = "zabkeeper> ";
+
+const HELP: &str = "\
+Add [KEY VALUE [REPETITION]]   create a key; refused if it exists
+Set [KEY VALUE [REPETITION]]   set a key, creating it if needed
+Delete [KEY [REPETITION]]      delete a key; refused if it has children
+Get [KEY [REPETITION]]         print a value
+List [KEY]                     list the keys below a key, or below the root
+Status                         show all nodes
+help                           show this, and the other commands
+quit                           leave; so does Ctrl-D
+
+A command without arguments asks for them. A repetition of N uses KEY-0 ... KEY-(N-1), and for
+Add and Set also VALUE-0 ... VALUE-(N-1). Put words with spaces between \" or '. No other characters
+are special.";
+
+/// Maximum number of repetitions that a command at a terminal may have without a confirmation. A
+/// larger number is often the last word of a value that lacks its quotes.
+const MAX_UNCONFIRMED_REPETITIONS: u32 = 3;
+
+/// A function that sets, creates or deletes a key, such as [`Client::set`]. A deletion ignores the
+/// value.
+type WriteFn = fn(&mut Client, &Path, Payload) -> Result<Written, ClientError>;
+
+/// Whether the client reads another command.
+enum ReplAction {
+    Continue,
+    Quit,
+}
+
+/// Runs the commands until the end of the input.
+pub(crate) fn run(args: &ClientArgs) -> Result<(), Failure> {
+    let mut options = args.connect.client_options()?;
+    let mut reader = LineReader::new();
+    let first_line = choose_host(&mut reader, &mut options)?;
+    reader.set_helper(|| ReplHelper::new(options.clone()));
+    if reader.is_terminal() {
+        writeln!(
+            io::stdout().lock(),
+            "Type help for the commands. Tab completes commands and keys."
+        )?;
+    }
+    let mut repl = Repl {
+        client: Client::connect(options.clone())?,
+        options,
+        prompts_for_args: reader.is_terminal() || args.prompts,
+        connect: args.connect.clone(),
+        reader,
+        interruptible: Arc::new(AtomicBool::new(true)),
+    };
+    if repl.reader.is_terminal() {
+        // While `interruptible` is true, Ctrl-C keeps its default action, which ends this process.
+        let interruptible = Arc::clone(&repl.interruptible);
+        signal_hook::flag::register_conditional_default(SIGINT, interruptible)?;
+    }
+    let mut first_error_code = None;
+    let mut line = first_line;
+    loop {
+        let line = line.take().unwrap_or_else(|| repl.reader.read_command(PROMPT));
+        let result = match line {
+            InputLine::Text(text) => repl.execute_line(&text),
+            InputLine::TooLong => Err(Failure::usage("the line is longer than any command")),
+            InputLine::Cancelled => continue,
+            InputLine::Eof => break,
+            InputLine::Failed(why) => {
+                first_error_code
+                    .get_or_insert(repl.with_line_number(Failure::usage(why)).report_code());
+                break;
+            }
+        };
+        match result {
+            Ok(ReplAction::Continue) => {}
+            Ok(ReplAction::Quit) => break,
+            // The output pipe is closed, but the remaining commands must still be executed.
+            Err(failure) if failure.code == 0 => {}
+            Err(failure) => {
+                first_error_code.get_or_insert(repl.with_line_number(failure).report_code());
+                // The remaining pasted commands may depend on the failed one, so do not execute
+                // them.
+                if repl.reader.drop_pasted() {
+                    print_stderr(format_args!("The remaining pasted lines were not executed."));
+                }
+            }
+        }
+    }
+    match first_error_code {
+        // At a terminal, the exit code is 0, because the user has already seen the errors.
+        Some(code) if !repl.reader.is_terminal() => Err(Failure::new(code, "")),
+        _ => Ok(()),
+    }
+}
+
+/// Lets the user choose one of several hosts. If a script begins with a command instead of a
+/// choice, returns this command, and leaves all hosts available.
+fn choose_host(
+    reader: &mut LineReader,
+    options: &mut ClientOptions,
+) -> Result<Option<InputLine>, Failure> {
+    let hosts = options.endpoints.clone();
+    if hosts.len() < 2 {
+        return Ok(None);
+    }
+    if reader.is_terminal() {
+        let mut out = io::stdout().lock();
+        for (index, host) in hosts.iter().enumerate() {
+            writeln!(out, "\t{index} - {}", printable(host.as_bytes()))?;
+        }
+    }
+    loop {
+        let line = reader.next_line("Select host (number; Enter for any): ");
+        let typed = match &line {
+            InputLine::Text(text) => std::str::from_utf8(text).map(str::trim),
+            InputLine::Cancelled => return Ok(Some(InputLine::Eof)),
+            InputLine::TooLong | InputLine::Eof | InputLine::Failed(_) => return Ok(Some(line)),
+        };
+        let chosen = typed.map(|text| (text, text.parse::<usize>()));
+        let message = match chosen {
+            Ok(("", _)) => return Ok(None),
+            Ok((text, Ok(index))) => match hosts.get(index) {
+                Some(host) => {
+                    options.endpoints = vec![host.clone()];
+                    return Ok(None);
+                }
+                None => format!("'{text}' is not a number from 0 to {}", hosts.len() - 1),
+            },
+            Ok(_) | Err(_) if !reader.is_terminal() => return Ok(Some(line)),
+            Ok((text, _)) => format!("'{text}' is not a number from 0 to {}", hosts.len() - 1),
+            Err(_) => "that is not a number".to_owned(),
+        };
+        if !reader.is_terminal() {
+            return Err(Failure::usage(message));
+        }
+        print_stderr(format_args!("{}", output::escape_controls(&message)));
+    }
+}
+
+struct Repl {
+    client: Client,
+    options: ClientOptions,
+    connect: ConnectOptions,
+    reader: LineReader,
+    /// True if a command without arguments prompts for them, as in Couchbase's gometa.
+    prompts_for_args: bool,
+    /// True while Ctrl-C may end this client. False while a subcommand runs, because Ctrl-C should
+    /// then end only the subcommand.
+    interruptible: Arc<AtomicBool>,
+}
+
+/// The arguments of a command, including those for which the user was prompted.
+struct RepeatedRequest {
+    key: String,
+    value: String,
+    repetitions: u32,
+    /// True if the user entered the number of repetitions at a prompt. Such a number needs no
+    /// confirmation.
+    count_was_prompted: bool,
+}
+
+impl Repl {
+    fn execute_line(&mut self, line: &[u8]) -> Result<ReplAction, Failure> {
+        let line = decode_utf8(line.to_vec())?;
+        self.execute(&line).map_err(|failure| failure.with_hint(&line))
+    }
+
+    fn execute(&mut self, line: &str) -> Result<ReplAction, Failure> {
+        let mut words = split::split_words(line).map_err(Failure::usage)?.into_iter();
+        let Some(name) = words.next() else {
+            return Ok(ReplAction::Continue);
+        };
+        let words: Vec<_> = words.collect();
+        match name.to_ascii_lowercase().as_str() {
+            "add" | "create" => self.write("creates", words, Client::add)?,
+            "set" | "put" => self.write("sets", words, Client::set)?,
+            "delete" | "del" | "rm" => self.delete(words)?,
+            "get" => self.get(words)?,
+            "list" | "ls" => self.list(words)?,
+            "status" if !words.is_empty() => self.run_subcommand("status", &words)?,
+            "status" => {
+                let status = ClusterStatus::query(&self.options)?;
+                status::print(&status, self.connect.output, &mut io::stdout().lock())?;
+                if status.leader().is_none() {
+                    return Err(Failure::new(NOT_EXECUTED, status.no_leader_reason()));
+                }
+            }
+            "help" | "?" => {
+                let others: Vec<_> = completion::external_commands().collect();
+                let mut out = io::stdout().lock();
+                writeln!(out, "{HELP}\n\nThe commands of the command line work too, such as")?;
+                writeln!(out, "  cas --help\n  watch app\nThese are: {}", others.join(", "))?;
+            }
+            "quit" | "exit" => return Ok(ReplAction::Quit),
+            other if completion::external_commands().any(|name| name == other) => {
+                self.run_subcommand(other, &words)?;
+            }
+            _ => {
+                let name = output::excerpt(&name);
+                let text = format!("there is no command '{name}'; type help to list the commands");
+                return Err(Failure::usage(text));
+            }
+        }
+        Ok(ReplAction::Continue)
+    }
+
+    /// Runs a subcommand of `zabkeeper` as a separate process, with the same endpoints, time limit
+    /// and output format.
+    fn run_subcommand(&self, name: &str, words: &[String]) -> Result<(), Failure> {
+        let spawn_failure =
+            |error| Failure::new(OTHER_FAILURE, format_args!("cannot run {name}: {error}"));
+        // `-` stands for stdin, except after `--value`, where it is the value itself.
+        let before = std::iter::once("").chain(words.iter().map(String::as_str));
+        let mut pairs = before.zip(words);
+        let reads_stdin = pairs.any(|(before, word)| word == "-" && before != "--value");
+        if reads_stdin && matches!(name, "cas" | "import") && !self.reader.is_terminal() {
+            let text = "in a script, stdin contains the commands, so `-` cannot stand for it";
+            return Err(Failure::usage(text));
+        }
+        // If an update has deleted the file of this program, run the program through
+        // `/proc/self/exe`.
+        let program = std::env::current_exe().map_err(spawn_failure)?;
+        let program = if program.exists() { program } else { "/proc/self/exe".into() };
+        let mut command = process::Command::new(program);
+        command.arg0("zabkeeper").arg(name);
+        match self.connect.output {
+            OutputFormat::Text => command.args(words),
+            OutputFormat::Json => command.args(with_json_output(name, words)),
+        };
+        command.env("ZABKEEPER_ENDPOINTS", self.options.endpoints.join(","));
+        command.env("ZABKEEPER_TIMEOUT", format!("{}ms", self.connect.timeout.as_millis()));
+        // In a script, stdin contains the next commands, which the subcommand must not read.
+        if !self.reader.is_terminal() {
+            command.stdin(Stdio::null());
+        }
+        // Ctrl-C ends the subcommand, but not this client.
+        self.interruptible.store(false, Ordering::Relaxed);
+        let result = command.status();
+        self.interruptible.store(true, Ordering::Relaxed);
+        match result.map_err(spawn_failure)?.code() {
+            Some(0) => Ok(()),
+            // The subcommand has already reported why it failed, so the error has no message.
+            code => Err(Failure::new(
+                code.and_then(|code| code.try_into().ok()).unwrap_or(OTHER_FAILURE),
+                "",
+            )),
+        }
+    }
+
+    /// Adds the line number to an error in a script.
+    fn with_line_number(&self, failure: Failure) -> Failure {
+        match self.reader.is_terminal() || failure.message.is_empty() {
+            true => failure,
+            false => {
+                let Failure { code, message: text } = failure;
+                Failure::new(code, format_args!("line {}: {text}", self.reader.line_number()))
+            }
+        }
+    }
+
+    fn write(&mut self, verb: &str, words: Vec<String>, send: WriteFn) -> Result<(), Failure> {
+        let request = self.read_request(words, true)?;
+        self.confirm(verb, &request)?;
+        self.send_repeated(&request, send)
+    }
+
+    fn delete(&mut self, words: Vec<String>) -> Result<(), Failure> {
+        let request = self.read_request(words, false)?;
+        self.confirm("deletes", &request)?;
+        self.send_repeated(&request, |client, path, _| client.delete(path, false))
+    }
+
+    /// Sends a write for each key of the request, and prints the results.
+    fn send_repeated(&mut self, request: &RepeatedRequest, send: WriteFn) -> Result<(), Failure> {
+        let mut last = None;
+        for (completed, (key, value)) in request.pairs().enumerate() {
+            let path = keys::parse_path(&key)
+                .map_err(|failure| request.with_progress(completed, failure))?;
+            let written = send(&mut self.client, &path, value.into_bytes().into());
+            let Written { revision, stat } = written.map_err(|error| match completed {
+                0 => keys::key_failure(&path, error),
+                _ => request.with_progress(completed, keys::failure_with_key(&path, error)),
+            })?;
+            let print_result =
+                output::print_write_result(self.connect.output, &path, revision, &stat);
+            ignore_broken_pipe(print_result.map_err(Failure::from))
+                .map_err(|failure| request.with_progress(completed + 1, failure))?;
+            last = Some(revision);
+        }
+        self.print_summary(request.repetitions, last)
+    }
+
+    fn get(&mut self, words: Vec<String>) -> Result<(), Failure> {
+        let request = self.read_request(words, false)?;
+        for (key, _) in request.pairs() {
+            let path = keys::parse_path_or_root(&key)?;
+            let read = self.client.get(&path, ReadLevel::Linearizable)?;
+            keys::print_read(read, &path, None, self.connect.output, true)?;
+        }
+        Ok(())
+    }
+
+    fn list(&mut self, words: Vec<String>) -> Result<(), Failure> {
+        let mut words = words.into_iter();
+        let path = match words.next() {
+            None => Path::root(),
+            Some(key) => keys::parse_list_path(&key)?,
+        };
+        if words.next().is_some() {
+            return Err(too_many_words());
+        }
+        let listing = Listing::below(path);
+        let output = self.connect.output;
+        keys::print_listing(&mut self.client, listing, None, ReadLevel::Linearizable, output)
+    }
+
+    fn print_summary(
+        &self,
+        count: u32,
+        last: Option<zabkeeper_core::types::Revision>,
+    ) -> Result<(), Failure> {
+        if let (OutputFormat::Text, Some(revision)) = (self.connect.output, last) {
+            let summary = match count {
+                1 => "Done".to_owned(),
+                count => format!("Done {count} times, last"),
+            };
+            writeln!(io::stdout().lock(), "{summary} at revision {revision}.")?;
+        }
+        Ok(())
+    }
+
+    /// Asks for a confirmation if the number of repetitions is above
+    /// [`MAX_UNCONFIRMED_REPETITIONS`], unless the user entered it at a prompt. Scripts need no
+    /// confirmation.
+    fn confirm(&mut self, verb: &str, request: &RepeatedRequest) -> Result<(), Failure> {
+        let RepeatedRequest { key, repetitions, count_was_prompted, .. } = request;
+        if *repetitions <= MAX_UNCONFIRMED_REPETITIONS
+            || *count_was_prompted
+            || !io::stdin().is_terminal()
+        {
+            return Ok(());
+        }
+        let (key, last) = (printable(key.as_bytes()), repetitions - 1);
+        // The line editor shows the question as its prompt. Without the editor, the message must
+        // contain the question.
+        let question = "Go on? (y/n): ";
+        let inline_question = if self.reader.is_terminal() { "" } else { question };
+        print_stderr(format_args!(
+            "This {verb} {repetitions} keys, {key}-0 to {key}-{last}: a number at the end repeats the \
+             command. {inline_question}"
+        ));
+        let answer = into_answer(self.reader.read_unpasted_line(question))?;
+        match answer.trim().to_ascii_lowercase().as_str() {
+            "y" | "yes" => Ok(()),
+            _ => Err(Failure::usage("nothing was done; a value with spaces needs quotes")),
+        }
+    }
+
+    /// Parses the arguments of a command. If it has none and `self.prompts_for_args` is true,
+    /// prompts for them.
+    fn read_request(
+        &mut self,
+        words: Vec<String>,
+        needs_value: bool,
+    ) -> Result<RepeatedRequest, Failure> {
+        let should_prompt = self.prompts_for_args && words.is_empty();
+        let mut words = words.into_iter();
+        let key = match words.next() {
+            Some(key) => key,
+            None if should_prompt && needs_value => {
+                self.prompt_for("Enter starting key: ")?.trim().to_owned()
+            }
+            None if should_prompt => self.prompt_for("Enter key: ")?.trim().to_owned(),
+            None => return Err(Failure::usage("the key is missing")),
+        };
+        let value = match if needs_value { words.next() } else { Some(String::new()) } {
+            Some(value) => value,
+            None if should_prompt => self.prompt_for("Enter starting value: ")?,
+            None => return Err(Failure::usage("the value is missing; an empty one is \"\"")),
+        };
+        // As in gometa, only Add and Set prompt for the number of repetitions.
+        let count_was_prompted = should_prompt && needs_value;
+        let repetitions = match words.next() {
+            Some(word) => word,
+            None if count_was_prompted => self.prompt_for("Enter repetition: ")?,
+            None => String::new(),
+        };
+        if words.next().is_some() {
+            return Err(too_many_words());
+        }
+        Ok(RepeatedRequest {
+            key,
+            value,
+            repetitions: parse_repetitions(&repetitions)?,
+            count_was_prompted,
+        })
+    }
+
+    fn prompt_for(&mut self, prompt: &str) -> Result<String, Failure> {
+        into_answer(self.reader.next_line(prompt))
+    }
+}
+
+/// Returns the text that was read after a prompt, or an error if there is none.
+fn into_answer(line: InputLine) -> Result<String, Failure> {
+    match line {
+        InputLine::Text(line) => decode_utf8(line),
+        InputLine::TooLong => Err(Failure::usage("the line is longer than any value")),
+        InputLine::Cancelled => Err(Failure::usage("cancelled")),
+        InputLine::Failed(why) => Err(Failure::usage(why)),
+        InputLine::Eof => {
+            Err(Failure::new(USAGE_ERROR, "the input ended in the middle of a command"))
+        }
+    }
+}
+
+/// Adds `--output json` to the arguments of a subcommand, if it accepts this option and the user
+/// has not typed it.
+fn with_json_output(name: &str, words: &[String]) -> Vec<String> {
+    let cli = Cli::command();
+    // The option belongs to the innermost command, such as `list` in `member list`.
+    let inner = words.first().and_then(|word| cli.find_subcommand(name)?.find_subcommand(word));
+    let (commands, rest) = words.split_at(usize::from(inner.is_some()));
+    let option = ["--output", "json"].map(str::to_owned);
+    let all: Vec<String> = [commands, &option, rest].concat();
+    let line = ["zabkeeper", name].into_iter().chain(all.iter().map(String::as_str));
+    match gometa_flags::parse(line.map(OsString::from)) {
+        Ok(_) => all,
+        Err(_) => words.to_vec(),
+    }
+}
+
+fn decode_utf8(line: Vec<u8>) -> Result<String, Failure> {
+    let message = "the line is not UTF-8; other bytes can be stored by `zabkeeper set KEY -`";
+    String::from_utf8(line).map_err(|_| Failure::usage(message))
+}
+
+/// Parses the number of repetitions, which is 1 by default.
+fn parse_repetitions(word: &str) -> Result<u32, Failure> {
+    match word.trim() {
+        "" => Ok(1),
+        word => match word.parse() {
+            Ok(times @ 1..) => Ok(times),
+            _ => {
+                let shown = printable(word.as_bytes());
+                let summary = "is not a number of repetitions; put a value with spaces in quotes";
+                Err(Failure::usage(format_args!("'{shown}' {summary}")))
+            }
+        },
+    }
+}
+
+impl RepeatedRequest {
+    /// The pairs of keys and values. If the command is repeated, a number is appended to each key
+    /// and value.
+    fn pairs(&self) -> impl Iterator<Item = (String, String)> + '_ {
+        let nth_pair = |index: u32| match self.repetitions {
+            1 => (self.key.clone(), self.value.clone()),
+            _ => (format!("{}-{index}", self.key), format!("{}-{index}", self.value)),
+        };
+        (0..self.repetitions).map(nth_pair)
+    }
+
+    /// Adds the number of completed repetitions to an error.
+    fn with_progress(&self, completed: usize, failure: Failure) -> Failure {
+        if completed == 0 {
+            return failure;
+        }
+        let Failure { code, message: text } = failure;
+        let (code, all) = (keys::partial_failure_code(completed, code), self.repetitions);
+        Failure::new(code, format_args!("{text}; {completed} of {all} were done"))
+    }
+}
+
+fn too_many_words() -> Failure {
+    Failure::usage("too many words; put a value with spaces in quotes")
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::exit::{NOT_EXECUTED, OUTCOME_UNKNOWN};
+    use super::*;
+
+    fn pairs(repetitions: u32) -> Vec<(String, String)> {
+        let request = RepeatedRequest {
+            key: "k".to_owned(),
+            value: "v".to_owned(),
+            repetitions,
+            count_was_prompted: false,
+        };
+        request.pairs().collect()
+    }
+
+    #[test]
+    fn a_repetition_numbers_keys_and_values() {
+        let pair = |k: &str, v: &str| (k.to_owned(), v.to_owned());
+        assert_eq!(pairs(1), [pair("k", "v")]);
+        assert_eq!(pairs(2), [pair("k-0", "v-0"), pair("k-1", "v-1")]);
+    }
+
+    #[test]
+    fn an_error_after_a_success_does_not_claim_that_nothing_was_done() {
+        let (key, value) = ("k".to_owned(), "v".to_owned());
+        let request = RepeatedRequest { key, value, repetitions: 9, count_was_prompted: false };
+        let outcome = |completed| {
+            let Failure { code, message: text } =
+                request.with_progress(completed, Failure::new(NOT_EXECUTED, "no leader"));
+            (code, text)
+        };
+        assert_eq!(outcome(0), (NOT_EXECUTED, "no leader".to_owned()));
+        assert_eq!(outcome(5), (OUTCOME_UNKNOWN, "no leader; 5 of 9 were done".to_owned()));
+    }
+
+    #[test]
+    fn repetition_count_must_be_a_positive_integer() {
+        assert_eq!((parse_repetitions("").unwrap(), parse_repetitions(" 3 ").unwrap()), (1, 3));
+        for invalid in ["0", "-1", "x", "1.5", "99999999999"] {
+            assert_eq!(parse_repetitions(invalid).unwrap_err().code, USAGE_ERROR, "{invalid}");
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! `session`: lists the sessions of clients, and ends them.
+
+use crate::command_line::{ConnectOptions, OutputFormat, SessionArgs, SessionCommand as Command};
+use crate::exit::{Failure, OUTCOME_UNKNOWN, REFUSED};
+use crate::keys::printable_path;
+use crate::output;
+use serde_json::{Value, json};
+use std::io::{self, Write};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use zabkeeper_core::api::{
+    Command as StoreCommand, Op, Owner, Path, Response, SessionCommand, SessionError, SessionInfo,
+};
+use zabkeeper_core::types::{ReadLevel, SessionId};
+use zabkeeper_runtime_mio::client::{Client, ClientError, Listing, Operations};
+
+/// Maximum number of attempts to end a session. An attempt fails if another client takes over the
+/// session at the same time.
+const MAX_KILL_ATTEMPTS: u32 = 5;
+
+pub(crate) fn run(args: &SessionArgs) -> Result<(), Failure> {
+    match &args.command {
+        Command::List { connect } => list(connect),
+        Command::Show { id, connect } => show(connect, *id),
+        Command::Kill { id, connect } => kill(connect, *id),
+    }
+}
+
+fn list(connect: &ConnectOptions) -> Result<(), Failure> {
+    let mut client = connect.client()?;
+    let mut rows = Vec::new();
+    let mut after = None;
+    loop {
+        let (sessions, more) = client.sessions(after)?;
+        after = sessions.last().map(|info| info.attachment.session);
+        match connect.output {
+            OutputFormat::Text => rows.extend(sessions.iter().map(table_row)),
+            OutputFormat::Json => {
+                let mut out = io::stdout().lock();
+                sessions.iter().try_for_each(|info| writeln!(out, "{}", session_json(info)))?;
+            }
+        }
+        if !more {
+            break;
+        }
+    }
+    if !rows.is_empty() {
+        rows.insert(0, ["id", "timeout", "keys", "commands", "age"].map(str::to_owned).to_vec());
+        output::print_table(&mut io::stdout().lock(), &rows)?;
+    }
+    Ok(())
+}
+
+fn table_row(info: &SessionInfo) -> Vec<String> {
+    // The age of a session is approximate, because the ensemble's clock and this machine's clock
+    // may differ.
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let age = now.saturating_sub(Duration::from_millis(info.opened_at.as_millis()));
+    vec![
+        info.attachment.session.get().to_string(),
+        format!("{:?}", Duration::from_millis(info.timeout)),
+        info.keys.to_string(),
+        info.last.to_string(),
+        format!("{:?}", Duration::from_secs(age.as_secs())),
+    ]
+}
+
+fn session_json(info: &SessionInfo) -> Value {
+    json!({
+        "session": info.attachment.session.get(),
+        "attached": info.attachment.since.get(),
+        "opened_at_ms": info.opened_at.as_millis(),
+        "timeout_ms": info.timeout,
+        "keys": info.keys,
+        "commands": info.last,
+    })
+}
+
+fn find_session(client: &mut Client, id: u64) -> Result<Option<SessionInfo>, Failure> {
+    let before = SessionId::new(id.saturating_sub(1));
+    let (sessions, _) = client.sessions((id > 1).then_some(before))?;
+    Ok(sessions.into_iter().find(|info| info.attachment.session.get() == id))
+}
+
+fn no_such_session(id: u64) -> Failure {
+    Failure::new(REFUSED, format_args!("there is no session {id}"))
+}
+
+fn show(connect: &ConnectOptions, id: u64) -> Result<(), Failure> {
+    let mut client = connect.client()?;
+    let info = find_session(&mut client, id)?.ok_or_else(|| no_such_session(id))?;
+    let keys = ephemeral_keys(&mut client, info.attachment.session)?;
+    let mut out = io::stdout().lock();
+    if connect.output == OutputFormat::Json {
+        let mut fields = session_json(&info);
+        fields["owned"] = keys.iter().map(|path| Value::from(path.to_string())).collect();
+        return Ok(writeln!(out, "{fields}")?);
+    }
+    let header = ["id", "timeout", "keys", "commands", "age"].map(str::to_owned).to_vec();
+    output::print_table(&mut out, &[header, table_row(&info)])?;
+    keys.iter().try_for_each(|path| writeln!(out, "{}", printable_path(path)))?;
+    Ok(())
+}
+
+/// The keys that are deleted when a session ends.
+fn ephemeral_keys(client: &mut Client, session: SessionId) -> Result<Vec<Path>, Failure> {
+    let listing = Listing { recursive: true, ..Listing::below(Path::root()) };
+    let mut keys = Vec::new();
+    for entry in client.list_iter(listing, ReadLevel::Linearizable) {
+        let entry = entry?;
+        if entry.stat.owner == Owner::Session(session) {
+            keys.push(entry.path);
+        }
+    }
+    Ok(keys)
+}
+
+/// Ends a session. Tries again if another client takes over the session at the same time.
+fn kill(connect: &ConnectOptions, id: u64) -> Result<(), Failure> {
+    let mut client = connect.client()?;
+    let mut info = find_session(&mut client, id)?.ok_or_else(|| no_such_session(id))?;
+    for _ in 0..MAX_KILL_ATTEMPTS {
+        let end = StoreCommand::Session(SessionCommand::End(info.attachment));
+        let answer = client.execute(Op::Write(end)).map(|done| done.response);
+        match answer {
+            // `Gone` also means success: if a reply is lost, the client library repeats the
+            // command, and the first execution may have ended the session.
+            Ok(Response::Session(Ok(_) | Err(SessionError::Gone))) => return Ok(()),
+            Ok(Response::Session(Err(SessionError::Moved))) => {}
+            Ok(Response::Session(Err(why))) => {
+                return Err(Failure::new(REFUSED, format_args!("session {id}: {why}")));
+            }
+            Ok(_) | Err(ClientError::Unknown) => {
+                let message = "no answer came, so the session may have ended, or may end later";
+                let remedy = "check with `zabkeeper session show`, or repeat the command";
+                return Err(Failure::new(
+                    OUTCOME_UNKNOWN,
+                    format_args!("unknown: {message}; {remedy}"),
+                ));
+            }
+            Err(error) => return Err(error.into()),
+        }
+        match find_session(&mut client, id)? {
+            Some(attached) => info = attached,
+            None => return Ok(()),
+        }
+    }
+    let message = "its client keeps reconnecting to it; stop the client first";
+    Err(Failure::new(REFUSED, format_args!("session {id} has not ended: {message}")))
+}

@@ -1,0 +1,131 @@
+//! `status`: shows all nodes in a table.
+
+use crate::command_line::{OutputFormat, StatusArgs};
+use crate::exit::{Failure, NOT_EXECUTED, ignore_broken_pipe};
+use crate::output;
+use std::io::{self, Write};
+use zabkeeper_core::types::Micros;
+use zabkeeper_runtime_mio::cluster_status::{self, ClusterStatus, NO_ADDRESS_ERROR};
+
+/// `status` reports an event loop that was blocked for at least this time.
+const LOOP_STALL_THRESHOLD: Micros = Micros::millis(1_000);
+
+pub(crate) fn run(args: &StatusArgs) -> Result<(), Failure> {
+    let options = args.connect.client_options()?;
+    let cluster = ClusterStatus::query(&options)?;
+    let print_result = print(&cluster, args.connect.output, &mut io::stdout().lock());
+    ignore_broken_pipe(print_result.map_err(Failure::from))?;
+    if let Some(problem) = cluster.split_brain_warning() {
+        return Err(Failure::new(NOT_EXECUTED, problem));
+    }
+    match cluster.leader() {
+        Some(_) => Ok(()),
+        None => Err(Failure::new(NOT_EXECUTED, cluster.no_leader_reason())),
+    }
+}
+
+/// Prints the status as a table or as a JSON object.
+pub(crate) fn print(
+    cluster: &ClusterStatus,
+    output: OutputFormat,
+    out: &mut impl Write,
+) -> io::Result<()> {
+    match output {
+        OutputFormat::Text => print_table(cluster, out),
+        OutputFormat::Json => writeln!(out, "{}", cluster.to_json()),
+    }
+}
+
+fn print_table(cluster: &ClusterStatus, out: &mut impl Write) -> io::Result<()> {
+    const TABLE_HEADER: [&str; 13] = [
+        "node",
+        "address",
+        "role",
+        "epoch",
+        "last",
+        "committed",
+        "applied",
+        "revision",
+        "round",
+        "lag",
+        "same",
+        "reached",
+        "release",
+    ];
+    let mut rows = vec![TABLE_HEADER.map(str::to_owned).to_vec()];
+    let unreachable_row = |node: &str, addr: &str, why: &str| {
+        let mut row = vec!["-".to_owned(); TABLE_HEADER.len() - 2];
+        row.splice(..2, [node.to_owned(), addr.to_owned()]);
+        row.push(format!("no: {why}"));
+        row
+    };
+    for probe in cluster.reports() {
+        rows.push(match &probe.said {
+            Err(why) => {
+                let node = cluster.node_at(&probe.addr).map_or("-".to_owned(), |n| n.to_string());
+                unreachable_row(&node, &probe.addr, why)
+            }
+            Ok(status) => vec![
+                status.node.to_string(),
+                probe.addr.clone(),
+                cluster_status::role_name(status).to_owned(),
+                status.current.to_string(),
+                status.last.to_string(),
+                status.committed.to_string(),
+                status.applied.to_string(),
+                status.revision.to_string(),
+                status.round.to_string(),
+                cluster.lag(status).map_or("-".to_owned(), |lag| lag.to_string()),
+                match cluster.has_matching_digest(status) {
+                    None => "-",
+                    Some(true) => "yes",
+                    Some(false) => "NO",
+                }
+                .to_owned(),
+                "yes".to_owned(),
+                cluster.release(status).unwrap_or("-").to_owned(),
+            ],
+        });
+    }
+    for node in cluster.missing_members() {
+        rows.push(unreachable_row(&node.to_string(), "-", NO_ADDRESS_ERROR));
+    }
+    output::print_table(out, &rows)?;
+    if let Some(leader) = cluster.leader() {
+        super::member::print_running_change(&leader.membership, out)?;
+    }
+    if let Some(problem) = cluster.lost_data_warning() {
+        writeln!(out, "{problem}")?;
+    }
+    for status in cluster.statuses() {
+        if let Some(problem) = cluster.outdated_release_warning(status) {
+            writeln!(out, "{}: {problem}", status.node)?;
+        }
+        for issue in &status.obstacles {
+            writeln!(
+                out,
+                "{}: {}",
+                status.node,
+                cluster_status::describe_issue(issue, &status.membership)
+            )?;
+        }
+        if status.longest_turn >= LOOP_STALL_THRESHOLD {
+            let seconds = status.longest_turn.get() as f64 / 1e6;
+            writeln!(
+                out,
+                "{}: its event loop was blocked for {seconds:.1} s recently; see its log",
+                status.node
+            )?;
+        }
+        for misaddressed in &status.strays {
+            let from = output::printable(misaddressed.from.as_bytes());
+            writeln!(
+                out,
+                "{}: {} votes of {} came from elsewhere, the last from {from}: they are forged, \
+                 its addresses are translated, or its name has moved",
+                status.node, misaddressed.votes, misaddressed.node
+            )?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,99 @@
+//! `txn`: executes several changes atomically.
+
+pub(crate) mod parse;
+
+use crate::command_line::{OutputFormat, TxnArgs};
+use crate::exit::{Failure, REFUSED, ignore_broken_pipe};
+use crate::keys::printable_path;
+use crate::output::{self, printable};
+use parse;
+use crate::value::{self, InputSource};
+use serde_json::{Value, json};
+use std::io::{self, Write};
+use zabkeeper_core::api::{Step, StepResult, TxnFailure, TxnResult};
+use zabkeeper_core::store::MAX_VALUE_BYTES;
+use zabkeeper_core::types::Revision;
+use zabkeeper_runtime_mio::client::Operations;
+use zabkeeper_runtime_mio::text;
+
+/// Maximum size of the steps in bytes. It is enough for several values of maximum size.
+const MAX_INPUT_BYTES: usize = 8 * MAX_VALUE_BYTES;
+
+pub(crate) fn run(args: &TxnArgs) -> Result<(), Failure> {
+    let source = match args.file.as_os_str() == "-" {
+        true => InputSource::Stdin,
+        false => InputSource::File(args.file.clone()),
+    };
+    let bytes = value::read_input(source, args.connect.timeout, MAX_INPUT_BYTES)?;
+    let text = text::decode(&bytes);
+    let text = text.map_err(|error| Failure::usage(format_args!("the steps: {error}")))?;
+    let txn = parse::parse(&text)?;
+    let (revision, result) = args.connect.client()?.run_txn(txn.clone())?;
+    let steps = if result.checks_passed { &txn.then } else { &txn.otherwise };
+    ignore_broken_pipe(print_result(args.connect.output, revision, &result, steps))?;
+    match &result.steps {
+        Err(TxnFailure { index, error: why }) => {
+            let step = steps.get(*index as usize).map(|step| printable_path(step.path()));
+            let (step, number) = (step.unwrap_or_default(), index + 1);
+            let message = format!("nothing was done: step {number}, {step}: {why}");
+            Err(Failure::new(REFUSED, format_args!("{message}")))
+        }
+        Ok(_) if !result.checks_passed && txn.otherwise.is_empty() => {
+            Err(Failure::new(REFUSED, "a condition does not hold: nothing was done"))
+        }
+        Ok(_) if !result.checks_passed => {
+            Err(Failure::new(REFUSED, "a condition does not hold: the `else` steps were executed"))
+        }
+        Ok(_) => Ok(()),
+    }
+}
+
+/// Prints the result of a transaction. The text format shows only the values that were read, and
+/// the names of the keys that `next` steps have created. The JSON object contains the complete
+/// result.
+fn print_result(
+    output: OutputFormat,
+    revision: Revision,
+    result: &TxnResult,
+    steps: &[Step],
+) -> Result<(), Failure> {
+    let mut out = io::stdout().lock();
+    if output == OutputFormat::Json {
+        let step_json = |step_result: &StepResult| match step_result {
+            StepResult::CheckPassed => json!({"held": true}),
+            StepResult::Read(None) => Value::Null,
+            StepResult::Read(Some(entry)) => Value::Object(output::key_json(entry)),
+            StepResult::Written(stat) => Value::Object(output::stat_json(stat)),
+            StepResult::CreatedSequential(path, stat) => {
+                let mut fields = output::stat_json(stat);
+                fields.insert("key".to_owned(), path.to_string().into());
+                Value::Object(fields)
+            }
+            _ => Value::Null,
+        };
+        let (steps, failed) = match &result.steps {
+            Ok(steps) => (steps.iter().map(step_json).collect::<Vec<_>>(), Value::Null),
+            Err(failed) => {
+                (Vec::new(), json!({"index": failed.index, "error": failed.error.to_string()}))
+            }
+        };
+        let fields = json!({
+            "revision": revision.get(),
+            "held": result.checks_passed,
+            "steps": steps,
+            "failed": failed,
+        });
+        return Ok(writeln!(out, "{fields}")?);
+    }
+    for (step, step_result) in steps.iter().zip(result.steps.iter().flatten()) {
+        if let StepResult::CreatedSequential(path, _) = step_result {
+            writeln!(out, "{}", printable_path(path))?;
+        }
+        if let StepResult::Read(entry) = step_result {
+            let value = entry.as_ref().map(|entry| entry.value.as_deref().unwrap_or_default());
+            let value = value.map_or("(it does not exist)".to_owned(), printable);
+            writeln!(out, "{}\t{value}", printable_path(step.path()))?;
+        }
+    }
+    Ok(())
+}

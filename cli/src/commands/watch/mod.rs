@@ -1,0 +1,310 @@
+//! `watch`: prints changes, or runs a command for each change.
+
+pub(crate) mod exec;
+
+use crate::command_line::{OutputFormat, WatchArgs};
+use exec::CommandRunner;
+use crate::exit::{Failure, OTHER_FAILURE};
+use crate::keys::{parse_path, parse_path_or_root, printable_path};
+use crate::output;
+use serde_json::{Map, Value, json};
+use std::io::{self, Write};
+use std::time::{Duration, Instant};
+use zabkeeper_core::api::{Effect, KeyValue, RevisionChanges, Watch, WatchScope};
+use zabkeeper_core::client::{Position, WatchEvent};
+use zabkeeper_core::types::{ReadLevel, Revision};
+use zabkeeper_runtime_mio::client::{Operations, WatchStream};
+
+/// If no message arrives for this time, the command checks whether the watch still works, and
+/// reports any problem.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A change as it is printed or passed to a command.
+struct ChangeRecord {
+    revision: Revision,
+    event: &'static str,
+    key: String,
+    version: Option<u64>,
+    value: Option<Vec<u8>>,
+    /// The position from which another watch can continue without missing a change.
+    resume_at: Position,
+}
+
+pub(crate) fn run(args: &WatchArgs) -> Result<(), Failure> {
+    let path = parse_path_or_root(args.key.as_deref().unwrap_or("/"))?;
+    let scope = match (args.only, args.children) {
+        (true, _) => WatchScope::Node,
+        (_, true) => WatchScope::Children,
+        _ => WatchScope::Subtree,
+    };
+    let watch = Watch { path: path.clone(), reach: scope, values: true };
+    let options = args.connect.client_options()?;
+    let mut stream = match args.from {
+        Some(position) => WatchStream::resume(options, watch, position)?,
+        None => WatchStream::new(options, watch, None)?,
+    };
+    let mut handler = WatchHandler::new(args)?;
+    let (mut is_established, mut has_warned) = (false, false);
+    let started_at = Instant::now();
+    while !handler.is_done() {
+        let event = stream.next_within(IDLE_CHECK_INTERVAL)?;
+        if (event.is_some() || stream.is_live()) && !std::mem::replace(&mut is_established, true) {
+            output::print_stderr(format_args!("zabkeeper: watching {}", printable_path(&path)));
+        }
+        let Some(event) = event else {
+            match stream.failure() {
+                Some(why) if !is_established && started_at.elapsed() >= args.connect.timeout => {
+                    return Err(args
+                        .from
+                        .and_then(|from| future_revision_error(from, args))
+                        .unwrap_or(why.into()));
+                }
+                Some(why) if !std::mem::replace(&mut has_warned, true) => {
+                    let why = why.to_string();
+                    output::print_stderr(format_args!(
+                        "zabkeeper: still trying: {}",
+                        output::escape_controls(&why)
+                    ));
+                }
+                _ => {}
+            }
+            continue;
+        };
+        has_warned = false;
+        let start = Position::new(Revision::ZERO, stream.ensemble());
+        handler.on_event(event, start)?;
+    }
+    handler.finish()
+}
+
+/// Returns an error if the watch starts at a revision that does not exist yet. Such a watch would
+/// wait without receiving any message.
+fn future_revision_error(from: Position, args: &WatchArgs) -> Option<Failure> {
+    let root = parse_path("/").ok()?;
+    let current = args.connect.client().ok()?.get(&root, ReadLevel::Linearizable).ok()?.revision;
+    let message = "there is no such revision yet: the ensemble is at";
+    let remedy = "If it was set up again since then, leave out --from";
+    (from.revision() > current)
+        .then(|| Failure::usage(format_args!("--from {from}: {message} {current}. {remedy}")))
+}
+
+/// Prints the messages of a watch, or runs a command for each change.
+///
+/// If the watch has missed changes, it receives the current state instead: all watched keys with
+/// their values.
+struct WatchHandler<'a> {
+    args: &'a WatchArgs,
+    exec: Option<(&'a str, CommandRunner)>,
+    emitted: u64,
+    failed_commands: u64,
+    /// The revision of the last printed line.
+    last_revision: Option<Revision>,
+    /// With `--exec`: the latest line of the current state, whose command has not run yet. Only the
+    /// command for the last line gets the position from which another watch can continue. So each
+    /// command waits until it is known whether another line follows.
+    deferred: Option<ChangeRecord>,
+    /// While the watch receives the current state: the position from which it continues afterwards.
+    /// Otherwise `None`.
+    resync_position: Option<Position>,
+}
+
+impl<'a> WatchHandler<'a> {
+    fn new(args: &'a WatchArgs) -> Result<Self, Failure> {
+        let exec = match &args.exec {
+            Some(command) => Some((command.as_str(), CommandRunner::start()?)),
+            None => None,
+        };
+        Ok(Self {
+            args,
+            exec,
+            emitted: 0,
+            failed_commands: 0,
+            last_revision: None,
+            deferred: None,
+            resync_position: None,
+        })
+    }
+
+    /// Returns true once the requested number of changes has arrived, except while the watch
+    /// receives the current state: another watch could not resume in the middle of that state.
+    fn is_done(&self) -> bool {
+        self.args.count.is_some_and(|count| self.emitted >= count) && self.resync_position.is_none()
+    }
+
+    /// Prints a message of the watch, or runs the command for its changes. `start` is the position
+    /// at revision 0, from which a watch receives the whole state.
+    fn on_event(&mut self, event: WatchEvent, start: Position) -> Result<(), Failure> {
+        let position_at = |revision| Position::new(revision, start.ensemble());
+        match event {
+            WatchEvent::Changes(RevisionChanges { revision, effects }) => {
+                let is_resyncing = self.resync_position.is_some();
+                for (index, effect) in effects.iter().enumerate() {
+                    let is_last = index + 1 == effects.len();
+                    let resume_at = match is_last {
+                        // The current state has not arrived completely, so a watch that resumes
+                        // here must read it again.
+                        _ if is_resyncing => start,
+                        true => position_at(revision),
+                        false => start.before(revision),
+                    };
+                    self.emit_or_defer(record_from_effect(revision, effect, resume_at))?;
+                }
+                self.resync_position = self.resync_position.map(|_| position_at(revision));
+            }
+            WatchEvent::State(nodes) => {
+                // If the watch is interrupted here, the next watch must read the whole state again.
+                // So print the start position with every key.
+                nodes
+                    .into_iter()
+                    .try_for_each(|entry| self.emit_or_defer(record_from_state(entry, start)))?;
+            }
+            WatchEvent::Lost(revision) => {
+                // A line that is still held back belongs to a state that will not arrive
+                // completely. So its command gets the start position, from which another watch
+                // reads the whole state again.
+                if let Some(record) = self.deferred.take() {
+                    self.emit(&record)?;
+                }
+                self.resync_position = Some(position_at(revision));
+                match self.args.connect.output {
+                    OutputFormat::Text => output::print_stderr(format_args!(
+                        "zabkeeper: changes are missing here; the present keys and values follow:"
+                    )),
+                    OutputFormat::Json => print_marker(&json!({"event": "lost"}))?,
+                }
+            }
+            WatchEvent::Whole => {
+                let position = self.resync_position.take().unwrap_or(start);
+                if let Some(record) = self.deferred.take() {
+                    self.emit(&ChangeRecord { resume_at: position, ..record })?;
+                }
+                let revision = position.revision();
+                match self.args.connect.output {
+                    OutputFormat::Json => {
+                        print_marker(&json!({"event": "whole", "position": position.to_string()}))?;
+                    }
+                    OutputFormat::Text
+                        if self.exec.is_none() && self.last_revision != Some(revision) =>
+                    {
+                        output::print_stderr(format_args!(
+                            "zabkeeper: to continue from here later, use --from {revision}"
+                        ));
+                    }
+                    OutputFormat::Text => {}
+                }
+            }
+            WatchEvent::Upto(revision) => {
+                if self.args.connect.output == OutputFormat::Json {
+                    let position =
+                        if self.resync_position.is_some() { start } else { position_at(revision) };
+                    let (position, revision) = (position.to_string(), revision.get());
+                    print_marker(
+                        &json!({"event": "upto", "revision": revision, "position": position}),
+                    )?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Prints a line, or runs the command for it. While the watch receives the current state, runs
+    /// the command for the previous line, and holds back the new one.
+    fn emit_or_defer(&mut self, line: ChangeRecord) -> Result<(), Failure> {
+        let next = match self.exec.is_some() && self.resync_position.is_some() {
+            true => self.deferred.replace(line),
+            false => Some(line),
+        };
+        next.map_or(Ok(()), |record| self.emit(&record))
+    }
+
+    fn emit(&mut self, record: &ChangeRecord) -> Result<(), Failure> {
+        self.emitted += 1;
+        let Some((command, runner)) = &self.exec else {
+            self.last_revision = Some(record.revision);
+            return print_record(record, self.args.connect.output);
+        };
+        let version = record.version.map(|version| version.to_string()).unwrap_or_default();
+        let variables = [
+            ("ZABKEEPER_EVENT", record.event.to_owned()),
+            ("ZABKEEPER_KEY", record.key.clone()),
+            ("ZABKEEPER_REVISION", record.resume_at.revision().to_string()),
+            ("ZABKEEPER_POSITION", record.resume_at.to_string()),
+            ("ZABKEEPER_VERSION", version),
+        ];
+        let status =
+            runner.run(command, &variables, record.value.as_deref().unwrap_or_default())?;
+        if !status.success() {
+            self.failed_commands += 1;
+            let key = output::escape_controls(&record.key);
+            output::print_stderr(format_args!("zabkeeper: the command for {key} failed: {status}"));
+        }
+        Ok(())
+    }
+
+    fn finish(self) -> Result<(), Failure> {
+        let Self { emitted, failed_commands, .. } = self;
+        match failed_commands {
+            0 => Ok(()),
+            _ => Err(Failure::new(
+                OTHER_FAILURE,
+                format_args!(
+                    "{failed_commands} of {} failed",
+                    output::pluralize(emitted, "command")
+                ),
+            )),
+        }
+    }
+}
+
+fn record_from_effect(revision: Revision, effect: &Effect, resume_at: Position) -> ChangeRecord {
+    let event = match (effect.before, effect.after) {
+        (None, _) => "created",
+        (_, None) => "deleted",
+        _ => "set",
+    };
+    let value = effect.value.as_ref().map(|value| value.to_vec());
+    let key = effect.path().to_string();
+    ChangeRecord { revision, event, key, version: effect.after, value, resume_at }
+}
+
+fn record_from_state(entry: KeyValue, resume_at: Position) -> ChangeRecord {
+    ChangeRecord {
+        revision: entry.stat.modified,
+        event: "present",
+        key: entry.path.to_string(),
+        version: Some(entry.stat.version),
+        value: entry.value.map(|value| value.to_vec()),
+        resume_at,
+    }
+}
+
+fn print_marker(fields: &Value) -> Result<(), Failure> {
+    Ok(writeln!(io::stdout().lock(), "{fields}")?)
+}
+
+fn print_record(record: &ChangeRecord, format: OutputFormat) -> Result<(), Failure> {
+    let mut out = io::stdout().lock();
+    let ChangeRecord { revision, event, key, version, value, resume_at } = record;
+    match format {
+        OutputFormat::Text => {
+            write!(out, "{revision} {event} {}", output::printable(key.as_bytes()))?;
+            if let Some(value) = value.as_ref().filter(|value| !value.is_empty()) {
+                write!(out, " {}", output::printable(value))?;
+            }
+            writeln!(out)?;
+        }
+        OutputFormat::Json => {
+            let mut fields = Map::new();
+            fields.insert("revision".to_owned(), revision.get().into());
+            fields.insert("event".to_owned(), (*event).into());
+            fields.insert("key".to_owned(), key.clone().into());
+            fields.insert("version".to_owned(), json!(version));
+            if let Some(value) = value {
+                output::insert_value(&mut fields, value);
+            }
+            fields.insert("position".to_owned(), resume_at.to_string().into());
+            writeln!(out, "{}", Value::Object(fields))?;
+        }
+    }
+    Ok(out.flush()?)
+}

@@ -1,0 +1,397 @@
+//! Ports, directories and configuration files of a local ensemble.
+
+use crate::exit::{Failure, OTHER_FAILURE};
+use super::setting::{self, Setting};
+use std::fs::{self, File, TryLockError};
+use std::io::{self, Write};
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use tempfile::TempDir;
+use zabkeeper_runtime_mio::config::ServerConfig;
+use zabkeeper_runtime_mio::text;
+
+/// Number of ports that are reserved for an ensemble, including unused ones. The first one,
+/// `base_port`, serves as a lock. Node i uses the four ports that follow base + 10 (i - 1).
+const PORTS_PER_ENSEMBLE: u16 = 100;
+/// Upper limit of the search for free ports. It is below the ports that the system assigns
+/// automatically.
+const MAX_BASE_PORT: u16 = 31_000;
+/// The base port that is tried first. An ensemble at this port uses the client's default endpoints.
+const DEFAULT_BASE_PORT: u16 = 4210;
+
+/// The files and the client address of a node.
+#[derive(Clone, Debug)]
+pub(crate) struct NodeSpec {
+    pub(crate) name: String,
+    pub(crate) endpoint: String,
+    pub(crate) admin_addr: String,
+    pub(crate) config_file: PathBuf,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) log_file: PathBuf,
+}
+
+/// The files and addresses of all nodes. Their ports and directory are reserved while this value
+/// exists.
+#[derive(Debug)]
+pub(crate) struct EnsembleLayout {
+    pub(crate) dir: PathBuf,
+    pub(crate) specs: Vec<NodeSpec>,
+    /// True if the ensemble has formed in an earlier run.
+    pub(crate) has_formed: bool,
+    base_port: u16,
+    /// A temporary directory, which is removed when this value is dropped.
+    pub(crate) temp_dir: Option<TempDir>,
+    /// Listens on the base port, so that no second `dev` can use the same ports.
+    _port_lock: TcpListener,
+    /// The locked directory, so that no second `dev` can write to it.
+    _dir_lock: File,
+}
+
+impl EnsembleLayout {
+    /// Finds or creates the files of the nodes. Fails if there are `settings` for an existing
+    /// ensemble.
+    pub(crate) fn prepare(
+        nodes: Option<u8>,
+        data_dir: Option<&Path>,
+        base_port: Option<u16>,
+        settings: &[Setting],
+    ) -> Result<Self, Failure> {
+        let (dir, temp_dir) = create_dir(data_dir)?;
+        let dir_lock = lock_dir(&dir)?;
+        let stored = load_metadata(&dir)?;
+        let (base, nodes, port_lock) = match stored {
+            Some((base, stored_nodes, _)) => {
+                if nodes.is_some_and(|nodes| nodes != stored_nodes)
+                    || base_port.is_some_and(|port| port != base)
+                {
+                    return Err(Failure::usage(format_args!(
+                        "{} holds an ensemble of {stored_nodes} nodes at base port {base}; \
+                         leave out --nodes and --base-port, or choose another --data-dir",
+                        dir.display()
+                    )));
+                }
+                if !settings.is_empty() {
+                    return Err(Failure::usage(format_args!(
+                        "{} holds an ensemble already, whose settings stand in n1.json and so on; \
+                         leave out --set, or choose another --data-dir",
+                        dir.display()
+                    )));
+                }
+                (base, stored_nodes, reserve_ports(base, stored_nodes, "--data-dir")?)
+            }
+            None => {
+                let nodes = nodes.unwrap_or(3);
+                let (base, port_lock) = match base_port {
+                    Some(base) => (base, reserve_ports(base, nodes, "--base-port")?),
+                    None => find_free_ports(nodes)?,
+                };
+                (base, nodes, port_lock)
+            }
+        };
+        let specs: Vec<_> = (1..=nodes).map(|node| node_spec(&dir, base, node)).collect();
+        if stored.is_none() {
+            let texts = render_configs(base, nodes, settings);
+            // Check all configurations before the first file is written, so that an invalid setting
+            // leaves no incomplete ensemble.
+            for (spec, text) in specs.iter().zip(&texts) {
+                let file = format!("{}.json", spec.name);
+                ServerConfig::parse(&file, text).map_err(Failure::usage)?;
+            }
+            let write_error = |error| {
+                io_failure(&format!("write the configuration to {}", dir.display()), &error)
+            };
+            // Do not overwrite files that somebody else has written. Files with the same content
+            // come from an interrupted first start, and can be replaced.
+            for (spec, text) in specs.iter().zip(&texts) {
+                if fs::read(&spec.config_file).is_ok_and(|existing| existing != text.as_bytes()) {
+                    return Err(Failure::usage(format_args!(
+                        "{} exists already; delete it if it is not needed, or choose another \
+                         --data-dir",
+                        spec.config_file.display()
+                    )));
+                }
+            }
+            for (spec, text) in specs.iter().zip(texts) {
+                fs::write(&spec.config_file, text).map_err(write_error)?;
+            }
+            store_metadata(&dir, base, nodes, false).map_err(write_error)?;
+        }
+        Ok(Self {
+            dir,
+            specs,
+            has_formed: stored.is_some_and(|(_, _, has_formed)| has_formed),
+            base_port: base,
+            temp_dir,
+            _port_lock: port_lock,
+            _dir_lock: dir_lock,
+        })
+    }
+
+    /// Records that the ensemble has formed. Errors are ignored: their only consequence is that the
+    /// next start needs all nodes, as for a new ensemble.
+    pub(crate) fn record_formed(&self) {
+        let nodes = u8::try_from(self.specs.len()).unwrap_or(u8::MAX);
+        let _ = store_metadata(&self.dir, self.base_port, nodes, true);
+    }
+
+    /// True if commands without `--endpoints` use these nodes.
+    pub(crate) fn uses_default_ports(&self) -> bool {
+        self.specs.first().is_some_and(|first| {
+            first.endpoint == node_spec(&self.dir, DEFAULT_BASE_PORT, 1).endpoint
+        })
+    }
+
+    /// The client addresses of all nodes, in the format of `--endpoints`.
+    pub(crate) fn endpoints(&self) -> String {
+        let all: Vec<_> = self.specs.iter().map(|p| p.endpoint.as_str()).collect();
+        all.join(",")
+    }
+}
+
+fn create_dir(data_dir: Option<&Path>) -> Result<(PathBuf, Option<TempDir>), Failure> {
+    let Some(dir) = data_dir else {
+        let created = tempfile::Builder::new().prefix("zabkeeper-dev-").tempdir();
+        let temp_dir = created.map_err(|error| io_failure("make a temporary directory", &error))?;
+        return Ok((temp_dir.path().to_owned(), Some(temp_dir)));
+    };
+    let mut builder = fs::DirBuilder::new();
+    let created = builder.recursive(true).mode(0o700).create(dir);
+    let created = created.and_then(|()| fs::canonicalize(dir));
+    let dir = created.map_err(|error| io_failure(&format!("make {}", dir.display()), &error))?;
+    Ok((dir, None))
+}
+
+/// Locks the directory until the returned file is closed. On file systems without locks, the
+/// directory remains unlocked.
+fn lock_dir(dir: &Path) -> Result<File, Failure> {
+    let file =
+        File::open(dir).map_err(|error| io_failure(&format!("open {}", dir.display()), &error))?;
+    match file.try_lock() {
+        Err(TryLockError::WouldBlock) => Err(Failure::new(
+            OTHER_FAILURE,
+            format_args!(
+                "another `zabkeeper dev` uses {}; stop it, or choose another --data-dir",
+                dir.display()
+            ),
+        )),
+        Ok(()) | Err(TryLockError::Error(_)) => Ok(file),
+    }
+}
+
+/// The file with the base port, the number of nodes, and whether the ensemble has formed.
+fn metadata_path(dir: &Path) -> PathBuf {
+    dir.join("dev.json")
+}
+
+/// Returns the base port, the number of nodes, and whether the ensemble has formed.
+fn load_metadata(dir: &Path) -> Result<Option<(u16, u8, bool)>, Failure> {
+    let file = metadata_path(dir);
+    let bytes = match fs::read(&file) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(io_failure(&format!("read {}", file.display()), &error)),
+    };
+    let parsed: Option<(u16, u8, bool)> = text::decode(&bytes)
+        .ok()
+        .and_then(|text| serde_json::from_str(&text).ok())
+        .and_then(|json: serde_json::Value| {
+            let base = json.get("base_port")?.as_u64()?.try_into().ok()?;
+            let nodes = json.get("nodes")?.as_u64()?.try_into().ok()?;
+            // Earlier releases did not record this, so assume that the ensemble has formed.
+            let has_formed =
+                json.get("formed").and_then(serde_json::Value::as_bool).unwrap_or(true);
+            Some((base, nodes, has_formed))
+        })
+        .filter(|(base, nodes, _)| (1..=65_400).contains(base) && (1..=7).contains(nodes));
+    match parsed {
+        Some(found) => Ok(Some(found)),
+        None => Err(Failure::usage(format_args!(
+            "{} cannot be understood; it should be like {{\"base_port\": 4210, \"nodes\": 3}}",
+            file.display()
+        ))),
+    }
+}
+
+/// Reserves the block of ports that begins at `base`. If a port is in use, the error contains its
+/// number, and tells the user to choose another value for `option`.
+fn reserve_ports(base: u16, nodes: u8, option: &str) -> Result<TcpListener, Failure> {
+    try_reserve_ports(base, nodes).map_err(|(port, error)| {
+        Failure::new(
+            OTHER_FAILURE,
+            format_args!(
+                "port {port} on 127.0.0.1 cannot be used: {error}. If another `zabkeeper dev` \
+                 runs here, stop it; or choose another {option}"
+            ),
+        )
+    })
+}
+
+/// Finds a block of free ports, and reserves it.
+fn find_free_ports(nodes: u8) -> Result<(u16, TcpListener), Failure> {
+    for base in (DEFAULT_BASE_PORT..MAX_BASE_PORT).step_by(usize::from(PORTS_PER_ENSEMBLE)) {
+        if let Ok(lock) = try_reserve_ports(base, nodes) {
+            return Ok((base, lock));
+        }
+    }
+    Err(Failure::new(OTHER_FAILURE, "no free ports were found on 127.0.0.1; choose a --base-port"))
+}
+
+/// Checks that the ports of all nodes are free. Returns a listener on the base port, which reserves
+/// the block.
+fn try_reserve_ports(base: u16, nodes: u8) -> Result<TcpListener, (u16, io::Error)> {
+    let local = Ipv4Addr::LOCALHOST;
+    let lock = TcpListener::bind((local, base)).map_err(|error| (base, error))?;
+    for node in 1..=nodes {
+        let [election, others @ ..] = node_ports(base, node);
+        UdpSocket::bind((local, election)).map_err(|error| (election, error))?;
+        for port in others {
+            TcpListener::bind((local, port)).map_err(|error| (port, error))?;
+        }
+    }
+    Ok(lock)
+}
+
+/// The ports of a node for elections, messages, requests and administration.
+fn node_ports(base: u16, node: u8) -> [u16; 4] {
+    let first = base + 10 * u16::from(node - 1);
+    [first + 1, first + 2, first + 3, first + 4]
+}
+
+fn node_spec(dir: &Path, base: u16, node: u8) -> NodeSpec {
+    let name = format!("n{node}");
+    let [_, _, request, admin] = node_ports(base, node);
+    NodeSpec {
+        endpoint: format!("127.0.0.1:{request}"),
+        admin_addr: format!("127.0.0.1:{admin}"),
+        config_file: dir.join(format!("{name}.json")),
+        data_dir: dir.join(&name),
+        log_file: dir.join(format!("{name}.log")),
+        name,
+    }
+}
+
+/// The configuration files of all nodes. They omit the path of the data directory, so that the
+/// directory can be moved.
+fn render_configs(base: u16, nodes: u8, settings: &[Setting]) -> Vec<String> {
+    let address = |node: u8| {
+        let [election, message, request, _] = node_ports(base, node);
+        serde_json::json!({
+            "Id": node,
+            "ElectionAddr": format!("127.0.0.1:{election}"),
+            "MessageAddr": format!("127.0.0.1:{message}"),
+            "RequestAddr": format!("127.0.0.1:{request}"),
+        })
+    };
+    let render = |node: u8| {
+        let peers: Vec<_> = (1..=nodes).filter(|&n| n != node).map(address).collect();
+        let mut config = serde_json::json!({
+            "Host": address(node),
+            "Peer": peers,
+        });
+        if let Some(config) = config.as_object_mut() {
+            setting::apply_settings(settings, config);
+        }
+        format!("{config:#}\n")
+    };
+    (1..=nodes).map(render).collect()
+}
+
+/// Writes the file that [`load`] reads. Its existence marks the configuration files as complete.
+fn store_metadata(dir: &Path, base: u16, nodes: u8, has_formed: bool) -> io::Result<()> {
+    let json = serde_json::json!({"base_port": base, "nodes": nodes, "formed": has_formed});
+    // Replace the file in one step, so that it is complete even after a crash.
+    let new = metadata_path(dir).with_extension("new");
+    let mut file = File::create(&new)?;
+    writeln!(file, "{json}")?;
+    file.sync_all()?;
+    fs::rename(new, metadata_path(dir))
+}
+
+fn io_failure(what: &str, error: &io::Error) -> Failure {
+    Failure::new(OTHER_FAILURE, format_args!("cannot {what}: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_base_port_yields_the_default_client_endpoints() {
+        let specs: Vec<_> = (1..=3)
+            .map(|node| node_spec(Path::new("/d"), DEFAULT_BASE_PORT, node).endpoint)
+            .collect();
+        assert_eq!(specs.join(","), crate::options::DEFAULT_ENDPOINTS);
+    }
+
+    #[test]
+    fn ensembles_get_different_ports_and_keep_them() {
+        let dir = tempfile::tempdir().unwrap();
+        let first = EnsembleLayout::prepare(Some(2), Some(dir.path()), None, &[]).unwrap();
+        let other = EnsembleLayout::prepare(None, None, None, &[]).unwrap();
+        assert_eq!(other.specs.len(), 3);
+        assert_ne!(first.endpoints(), other.endpoints());
+        let configs: Vec<_> =
+            other.specs.iter().map(|spec| ServerConfig::load(&spec.config_file).unwrap()).collect();
+        assert!(configs.iter().all(|c| c.membership == configs[0].membership));
+        let text = fs::read_to_string(&other.specs[0].config_file).unwrap();
+        let dir_of_other = other.dir.to_str().unwrap();
+        assert!(!text.contains(dir_of_other), "a place that is remembered: {text}");
+
+        let busy = EnsembleLayout::prepare(None, Some(dir.path()), None, &[]).unwrap_err();
+        assert!(busy.message.contains("another `zabkeeper dev`"), "{}", busy.message);
+        let endpoints = first.endpoints();
+        drop(first);
+        let error = EnsembleLayout::prepare(Some(3), Some(dir.path()), None, &[]).unwrap_err();
+        assert!(error.message.contains("an ensemble of 2 nodes"), "{}", error.message);
+        let reopened = EnsembleLayout::prepare(None, Some(dir.path()), None, &[]).unwrap();
+        assert_eq!(reopened.endpoints(), endpoints);
+    }
+
+    #[test]
+    fn settings_are_validated_and_apply_only_to_new_ensembles() {
+        let dir = tempfile::tempdir().unwrap();
+        let prepare = |text: &str| {
+            let settings = [setting::parse_setting(text).unwrap()];
+            EnsembleLayout::prepare(Some(1), Some(dir.path()), None, &settings)
+        };
+        let error = prepare("Timeouts.PingMs=700").unwrap_err();
+        assert!(error.message.contains("at most half of SyncMs"), "{}", error.message);
+        let unknown = prepare("Limits.Retain=1").unwrap_err();
+        assert!(unknown.message.contains("Retain"), "{}", unknown.message);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "what was refused left something");
+        let layout = prepare("Timeouts.PingMs=70").unwrap();
+        let config = ServerConfig::load(&layout.specs[0].config_file).unwrap();
+        assert_eq!(config.core.timeouts.ping.get(), 70_000);
+        drop(layout);
+        let error = prepare("Timeouts.PingMs=70").unwrap_err();
+        assert!(error.message.contains("leave out --set"), "{}", error.message);
+    }
+
+    #[test]
+    fn existing_config_files_are_not_overwritten() {
+        let dir = tempfile::tempdir().unwrap();
+        let user_file = dir.path().join("n2.json");
+        fs::write(&user_file, "{}").unwrap();
+        let prepare = || EnsembleLayout::prepare(None, Some(dir.path()), None, &[]);
+        let refused = prepare().unwrap_err();
+        assert!(refused.message.contains("n2.json exists already"), "{}", refused.message);
+        assert_eq!(fs::read_to_string(&user_file).unwrap(), "{}");
+        fs::remove_file(&user_file).unwrap();
+        assert!(!prepare().unwrap().has_formed);
+        let reopened = prepare().unwrap();
+        assert!(!reopened.has_formed, "no write has succeeded yet");
+        reopened.record_formed();
+        drop(reopened);
+        assert!(prepare().unwrap().has_formed);
+    }
+
+    #[test]
+    fn a_temporary_directory_is_removed_with_the_layout() {
+        let layout = EnsembleLayout::prepare(Some(1), None, None, &[]).unwrap();
+        let dir = layout.dir.clone();
+        assert!(dir.join("n1.json").exists());
+        drop(layout);
+        assert!(!dir.exists());
+    }
+}

@@ -1,0 +1,139 @@
+//! Options that all client commands share: endpoints, timeout and output format.
+
+use super::command_line::OutputFormat;
+use super::exit::Failure;
+use super::{duration, env, output};
+use clap::error::ErrorKind;
+use clap::{ArgMatches, Args, Command, Error, FromArgMatches};
+use std::io::{self, IsTerminal};
+use std::path::PathBuf;
+use std::time::Duration;
+use zabkeeper_runtime_mio::client::{Client, ClientOptions, SlowCallNotice, endpoint_list};
+use zabkeeper_runtime_mio::config::ClientConfig;
+
+const ENDPOINTS_ENV_VAR: &str = "ZABKEEPER_ENDPOINTS";
+pub(crate) const TIMEOUT_ENV_VAR: &str = "ZABKEEPER_TIMEOUT";
+pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The client addresses of the three nodes that `zabkeeper dev` starts by default.
+pub(crate) const DEFAULT_ENDPOINTS: &str = "127.0.0.1:4213,127.0.0.1:4223,127.0.0.1:4233";
+
+/// The values of the options that all client commands share.
+#[derive(Debug, Clone)]
+pub(crate) struct ConnectOptions {
+    pub(crate) endpoints: Option<Endpoints>,
+    pub(crate) config: Option<PathBuf>,
+    /// The time limit for each request: from the command line, the environment variable or the
+    /// default, in this order.
+    pub(crate) timeout: Duration,
+    pub(crate) output: OutputFormat,
+}
+
+/// The options as they are typed on the command line.
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Connection")]
+struct ConnectArgs {
+    /// Client addresses of nodes, separated by commas. If one fails, the next one is used
+    /// [default: the variable ZABKEEPER_ENDPOINTS, or the nodes of `zabkeeper dev`]
+    #[arg(long, value_name = "HOST:PORT,...", value_parser = parse_endpoints, conflicts_with = "config")]
+    endpoints: Option<Endpoints>,
+    /// A JSON file with the endpoints: {"Peer": [{"RequestAddr": "host:port"}, ...]}, or the
+    /// configuration file of a node
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Time limit for each request, such as 500ms, 10s or 5m
+    /// [default: the variable ZABKEEPER_TIMEOUT, or 10s]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_timeout)]
+    timeout: Option<Duration>,
+    /// The format of results
+    #[arg(long, short, value_enum, default_value_t = OutputFormat::Text)]
+    output: OutputFormat,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Endpoints(pub(crate) Vec<String>);
+
+fn parse_endpoints(text: &str) -> Result<Endpoints, String> {
+    endpoint_list(text).map(Endpoints).map_err(|error| error.to_string())
+}
+
+impl FromArgMatches for ConnectOptions {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
+        let ConnectArgs { endpoints, config, timeout, output } =
+            ConnectArgs::from_arg_matches(matches)?;
+        // Clap must not parse the environment variable: if its value were invalid, the error
+        // message would name the option, not the variable.
+        let timeout = match timeout {
+            Some(timeout) => timeout,
+            None => env::parse_var(TIMEOUT_ENV_VAR, duration::parse_timeout)
+                .map_err(|why| Error::raw(ErrorKind::ValueValidation, why))?
+                .unwrap_or(DEFAULT_TIMEOUT),
+        };
+        Ok(Self { endpoints, config, timeout, output })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl Args for ConnectOptions {
+    fn augment_args(command: Command) -> Command {
+        ConnectArgs::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        ConnectArgs::augment_args_for_update(command)
+    }
+}
+
+impl ConnectOptions {
+    /// The client addresses of the nodes: from the command line, the configuration file, the
+    /// environment variable, or the default.
+    pub(super) fn endpoints(&self) -> Result<Vec<String>, Failure> {
+        if let Some(endpoints) = &self.endpoints {
+            return Ok(endpoints.0.clone());
+        }
+        if let Some(file) = &self.config {
+            let config = ClientConfig::load(file).map_err(Failure::usage)?;
+            if config.silent > 0 && io::stderr().is_terminal() {
+                let known = config.endpoints.join(",");
+                let file = file.display();
+                let others = output::pluralize(config.silent, "other node");
+                let message = format!("{file} lacks the client address of {others}; using {known}");
+                output::print_stderr(format_args!(
+                    "zabkeeper: {}",
+                    output::escape_controls(&message)
+                ));
+            }
+            return Ok(config.endpoints);
+        }
+        let list = env::read_var(ENDPOINTS_ENV_VAR).map_err(Failure::usage)?;
+        // An empty variable is an error. Falling back to the default could reach the wrong
+        // ensemble.
+        let list = list.unwrap_or_else(|| DEFAULT_ENDPOINTS.to_owned());
+        endpoint_list(&list)
+            .map_err(|error| Failure::usage(env::var_error(ENDPOINTS_ENV_VAR, &error.to_string())))
+    }
+
+    /// The options of the client library, from the command line and the environment.
+    pub(super) fn client_options(&self) -> Result<ClientOptions, Failure> {
+        let mut options = ClientOptions::new(self.endpoints()?);
+        // The order of the endpoints is kept, because the user may have put the preferred one
+        // first.
+        options.shuffle = false;
+        options.timeout = self.timeout;
+        options.notice =
+            Some(SlowCallNotice { after: Duration::from_secs(1), tell: report_waiting });
+        Ok(options)
+    }
+
+    pub(super) fn client(&self) -> Result<Client, Failure> {
+        Ok(Client::connect(self.client_options()?)?)
+    }
+}
+
+fn report_waiting(message: &str) {
+    output::print_stderr(format_args!("zabkeeper: {}", output::escape_controls(message)));
+}
