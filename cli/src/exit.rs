@@ -1,6 +1,7 @@
 //! Error messages and exit codes of commands.
 
-use super::output;
+use crate::output;
+use std::path::Path;
 use std::process::ExitCode;
 use std::{fmt, io};
 use zabkeeper_core::types::RefuseReason;
@@ -97,4 +98,8 @@ impl From<io::Error> for Failure {
             _ => Self::new(OUTPUT_FAILED, format_args!("cannot write the result: {error}")),
         }
     }
+}
+
+pub(crate) fn unreadable_file_error(file: &Path, error: impl fmt::Display) -> Failure {
+    Failure::usage(format_args!("{}: {error}", file.display()))
 }

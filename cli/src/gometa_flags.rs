@@ -1,7 +1,7 @@
 //! Alternative spellings of the command line for users of Couchbase's gometa, whose flags have a
 //! single dash, as is usual in Go.
 
-use super::command_line::{self as args, Cli};
+use crate::command_line::{self, Cli};
 use clap::error::ErrorKind;
 use clap::{Arg, Command, CommandFactory, Error, Parser};
 use std::collections::BTreeSet;
@@ -38,8 +38,10 @@ pub(super) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Err
 /// missing key or value, as in `lock $UNSET -- nice job`.
 fn check_separator(cli: Cli, words: &[OsString]) -> Result<Cli, Error> {
     let (program, expected) = match &cli.command {
-        args::Command::Lock(lock) | args::Command::Elect(lock) => (&lock.program, "the key"),
-        args::Command::Register(register) => (&register.program, "the key and the value"),
+        command_line::Command::Lock(lock) | command_line::Command::Elect(lock) => {
+            (&lock.program, "the key")
+        }
+        command_line::Command::Register(register) => (&register.program, "the key and the value"),
         _ => return Ok(cli),
     };
     let own_args = &words[..words.len().saturating_sub(program.command.len())];
@@ -179,8 +181,9 @@ fn collect_long_options(command: &Command, long_names: &mut BTreeSet<String>) {
 
 #[cfg(test)]
 mod tests {
-    use crate::command_line::Command;
     use super::*;
+    use crate::command_line::Command;
+    use crate::output::OutputFormat;
 
     fn parse_command(line: &str) -> Result<Command, Error> {
         parse(line.split_whitespace().map(OsString::from)).map(|cli| cli.command)
@@ -251,7 +254,7 @@ mod tests {
         else {
             panic!()
         };
-        assert!(args.recursive && args.connect.output == args::OutputFormat::Json);
+        assert!(args.recursive && args.connect.output == OutputFormat::Json);
     }
 
     #[test]

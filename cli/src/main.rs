@@ -3,21 +3,27 @@
 // `println!` and `eprintln!` panic if the stream is closed. Use the functions of `output` instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
-mod local_ensemble;
-mod commands;
-mod options;
 mod command_line;
+mod commands;
 mod duration;
 mod env;
 mod exit;
 mod gometa_flags;
 mod keys;
+mod local_ensemble;
 mod nonblocking_writer;
+mod options;
 mod output;
 mod signals;
 mod value;
 
-use command_line::Command;
+use clap::CommandFactory;
+use command_line::{Cli, Command};
+use commands::repl::ProgramSyntax;
+use commands::{
+    backup, bench, dev, export, generate, import, kv, leader, lock, member, repl, server, session,
+    status, txn, upgrade, watch,
+};
 use exit::{Failure, USAGE_ERROR};
 use signals::StopSignals;
 use std::io::{self, Write};
@@ -40,38 +46,42 @@ fn main() -> ExitCode {
     let result = match cli.command {
         Command::Server(args) => return server::run(&args, signals()),
         Command::Dev(args) => dev::run(&args, signals()),
-        Command::Client(args) => repl::run(&args),
-        Command::Get(args) => keys::get(&args),
-        Command::Set(args) => keys::set(&args),
-        Command::Add(args) => keys::add(&args),
-        Command::Cas(args) => cas::run(&args),
+        Command::Client(args) => repl::run(&args, program_syntax()),
+        Command::Get(args) => kv::get::run(&args),
+        Command::Set(args) => kv::set::run(&args),
+        Command::Add(args) => kv::add::run(&args),
+        Command::Cas(args) => kv::cas::run(&args),
         Command::Txn(args) => txn::run(&args),
-        Command::Delete(args) => keys::delete(&args),
-        Command::List(args) => keys::list(&args),
+        Command::Delete(args) => kv::delete::run(&args),
+        Command::List(args) => kv::list::run(&args),
         Command::Bench(args) => bench::run(&args),
         Command::Watch(args) => watch::run(&args),
         Command::Lock(args) => lock::run_lock(&args),
         Command::Elect(args) => lock::run_elect(&args),
-        Command::Register(args) => lock::run_register(&args),
+        Command::Register(args) => lock::register::run(&args),
         Command::Session(args) => session::run(&args),
         Command::Status(args) => status::run(&args),
         Command::Member(args) => member::run(&args),
-        Command::Leader(args) => member::run_leader(&args),
-        Command::Upgrade(args) => member::run_upgrade(&args),
-        Command::Backup(args) => backup::run_backup(&args),
-        Command::Restore(args) => backup::run_restore(&args),
-        Command::Recover(args) => recover::run(&args),
-        Command::Inspect(args) => inspect::run(&args),
+        Command::Leader(args) => leader::run(&args),
+        Command::Upgrade(args) => upgrade::run(&args),
+        Command::Backup(args) => backup::run(&args),
+        Command::Restore(args) => backup::restore::run(&args),
+        Command::Recover(args) => backup::recover::run(&args),
+        Command::Inspect(args) => backup::inspect::run(&args),
         Command::Export(args) => export::run(&args),
         Command::Import(args) => import::run(&args),
-        Command::Completions(args) => generate::print_completions(&args),
-        Command::ManPages(args) => generate::write_man_pages(&args),
+        Command::Completions(args) => generate::print_completions(&args, Cli::command()),
+        Command::ManPages(args) => generate::write_man_pages(&args, Cli::command()),
     };
     // Flush the output here, so that an error is reported, for example if the disk is full.
     match result.and_then(|()| Ok(io::stdout().flush()?)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),
     }
+}
+
+fn program_syntax() -> ProgramSyntax {
+    ProgramSyntax { command: Cli::command(), is_valid: |line| gometa_flags::parse(line).is_ok() }
 }
 
 /// Prints the help text or an error in the command line, and returns the exit code.

@@ -2,10 +2,9 @@
 //! full, it drops new lines, and later reports their number.
 
 use std::io::{self, Write};
-use std::mem;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{mem, thread};
 use zabkeeper_runtime_mio::metrics::Metrics;
 
 const BUFFER_BYTES: usize = 1 << 20;

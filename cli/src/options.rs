@@ -1,20 +1,20 @@
 //! Options that all client commands share: endpoints, timeout and output format.
 
-use super::command_line::OutputFormat;
-use super::exit::Failure;
-use super::{duration, env, output};
+use crate::exit::Failure;
+use crate::output::{self, OutputFormat};
+use crate::{duration, env};
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Args, Command, Error, FromArgMatches};
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::time::Duration;
+use zabkeeper_core::types::{Micros, ReadLevel, Revision};
 use zabkeeper_runtime_mio::client::{Client, ClientOptions, SlowCallNotice, endpoint_list};
 use zabkeeper_runtime_mio::config::ClientConfig;
 
 const ENDPOINTS_ENV_VAR: &str = "ZABKEEPER_ENDPOINTS";
 pub(crate) const TIMEOUT_ENV_VAR: &str = "ZABKEEPER_TIMEOUT";
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
-
 /// The client addresses of the three nodes that `zabkeeper dev` starts by default.
 pub(crate) const DEFAULT_ENDPOINTS: &str = "127.0.0.1:4213,127.0.0.1:4223,127.0.0.1:4233";
 
@@ -136,4 +136,17 @@ impl ConnectOptions {
 
 fn report_waiting(message: &str) {
     output::print_stderr(format_args!("zabkeeper: {}", output::escape_controls(message)));
+}
+
+/// Converts the options `--local` and `--max-age` to the consistency level of a read.
+pub(crate) fn read_level(local: bool, max_age: Option<Duration>) -> ReadLevel {
+    let min_revision = Revision::ZERO;
+    match max_age {
+        Some(age) => {
+            let within = u64::try_from(age.as_micros()).unwrap_or(u64::MAX);
+            ReadLevel::Recent { within: Micros::new(within), seen: min_revision }
+        }
+        None if local => ReadLevel::Local(min_revision),
+        None => ReadLevel::Linearizable,
+    }
 }

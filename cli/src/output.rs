@@ -1,13 +1,25 @@
 //! Output formats: text for people, or one JSON object per line.
 
-use super::command_line::OutputFormat;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use clap::ValueEnum;
 use serde_json::{Map, Value, json};
 use std::fmt;
 use std::io::{self, Write};
+use std::time::Duration;
 use zabkeeper_core::api::{KeyValue, Owner, Stat};
 use zabkeeper_core::types::Revision;
+
+/// Interval between progress reports.
+pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum OutputFormat {
+    /// Human-readable text
+    Text,
+    /// One JSON object per line, with stable fields
+    Json,
+}
 
 /// The JSON fields of a key: its name, its metadata, and `value` or `value_base64`.
 pub(crate) fn key_json(found: &KeyValue) -> Map<String, Value> {

@@ -3,13 +3,15 @@
 
 use log::info;
 use signal_hook::consts::{
-    SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU, SIGUSR1, SIGUSR2,
+    SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU, SIGUSR1, SIGUSR2,
 };
 use signal_hook::iterator::exfiltrator::WithRawSiginfo;
 use signal_hook::iterator::{Signals, SignalsInfo};
+use signal_hook::low_level::emulate_default_handler;
 use std::fs::File;
 use std::io::{self, Read};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::thread;
 
 /// Signals that ask the process to stop. They are held back until [`StopSignals::spawn_handler`]
@@ -131,6 +133,23 @@ fn wait_for_line(input: &mut impl Read) -> &'static str {
             Err(_) => return "the loss of stdin",
         }
     }
+}
+
+/// Installs a handler for SIGCHLD. If this process ignored the signal, the system would discard the
+/// exit statuses of commands.
+pub(crate) fn install_sigchld_handler() -> io::Result<()> {
+    signal_hook::flag::register(SIGCHLD, Arc::new(AtomicBool::new(false)))?;
+    Ok(())
+}
+
+/// Ends this process by the signal's default action, so that the parent process sees the reason.
+pub(crate) fn exit_by_signal(signal: i32) -> ! {
+    // In a container, this process may have the id 1. The kernel then ignores default actions, and
+    // `emulate_default_handler` would abort the process.
+    if std::process::id() != 1 {
+        let _ = emulate_default_handler(signal);
+    }
+    std::process::exit(128 + signal)
 }
 
 #[cfg(test)]

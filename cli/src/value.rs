@@ -1,6 +1,6 @@
 //! Reads values and transactions from stdin and files, with a size limit and a time limit.
 
-use super::exit::{Failure, NOT_EXECUTED};
+use crate::exit::{Failure, NOT_EXECUTED};
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::path::{Path, PathBuf};

@@ -1,7 +1,8 @@
 //! `export`: prints keys and values as lines of JSON.
 
-use crate::options::ConnectOptions;
+use super::kv::list;
 use crate::exit::Failure;
+use crate::options::ConnectOptions;
 use crate::{keys, output};
 use clap::Args;
 use serde_json::{Map, Value, json};
@@ -52,7 +53,7 @@ pub(crate) fn run(args: &ExportArgs) -> Result<(), Failure> {
     if let Some(top) = top.filter(|top| !is_implied(top)) {
         print(&top)?;
     }
-    let revisions = keys::for_each_key(&mut client, listing, ReadLevel::Linearizable, print)?;
+    let revisions = list::for_each_key(&mut client, listing, ReadLevel::Linearizable, print)?;
     out.flush()?;
     revisions.warn_if_inconsistent();
     if ephemeral_count > 0 {

@@ -1,22 +1,46 @@
 //! Creates shell completions and man pages from the command definitions.
 
-use crate::command_line::{Cli, CompletionsArgs, ManPagesArgs};
 use crate::exit::Failure;
-use clap::{Command, CommandFactory};
+use clap::{Args, Command};
 use clap_mangen::Man;
 use std::fs;
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-pub(crate) fn print_completions(args: &CompletionsArgs) -> Result<(), Failure> {
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  zabkeeper completions bash > ~/.local/share/bash-completion/completions/zabkeeper
+  zabkeeper completions fish > ~/.config/fish/completions/zabkeeper.fish
+  zabkeeper completions zsh > ~/.zfunc/_zabkeeper    # a directory in $fpath
+
+Start a new shell to use the script.")]
+pub(crate) struct CompletionsArgs {
+    /// The shell
+    pub(crate) shell: clap_complete::Shell,
+}
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  zabkeeper man-pages ~/.local/share/man/man1    # then: man zabkeeper-get")]
+pub(crate) struct ManPagesArgs {
+    /// The directory for the pages; created if it does not exist
+    pub(crate) dir: PathBuf,
+}
+
+pub(crate) fn print_completions(
+    args: &CompletionsArgs,
+    mut program: Command,
+) -> Result<(), Failure> {
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut Cli::command(), "zabkeeper", &mut script);
+    clap_complete::generate(args.shell, &mut program, "zabkeeper", &mut script);
     Ok(io::stdout().write_all(&script)?)
 }
 
-pub(crate) fn write_man_pages(args: &ManPagesArgs) -> Result<(), Failure> {
+pub(crate) fn write_man_pages(args: &ManPagesArgs, program: Command) -> Result<(), Failure> {
     let dir = &args.dir;
-    let mut program = Cli::command().disable_help_subcommand(true);
+    let mut program = program.disable_help_subcommand(true);
     program.build();
     fs::create_dir_all(dir).and_then(|()| write_pages(&program, dir)).map_err(|error| {
         let dir = dir.display();

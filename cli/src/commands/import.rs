@@ -1,11 +1,9 @@
 //! `import`: sets keys from lines of JSON.
 
-use crate::command_line::OutputFormat;
-use super::backup::{PROGRESS_INTERVAL, unreadable_file_error};
-use crate::options::ConnectOptions;
-use crate::exit::{Failure, REFUSED};
+use crate::exit::{Failure, REFUSED, unreadable_file_error};
 use crate::keys;
-use crate::output::{self, excerpt, pluralize};
+use crate::options::ConnectOptions;
+use crate::output::{self, OutputFormat, PROGRESS_INTERVAL, excerpt, pluralize};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;

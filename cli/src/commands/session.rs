@@ -1,14 +1,15 @@
 //! `session`: lists the sessions of clients, and ends them.
 
-use crate::command_line::{ConnectOptions, OutputFormat, SessionArgs, SessionCommand as Command};
 use crate::exit::{Failure, OUTCOME_UNKNOWN, REFUSED};
 use crate::keys::printable_path;
-use crate::output;
+use crate::options::ConnectOptions;
+use crate::output::{self, OutputFormat};
+use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use std::io::{self, Write};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use zabkeeper_core::api::{
-    Command as StoreCommand, Op, Owner, Path, Response, SessionCommand, SessionError, SessionInfo,
+    Command, Op, Owner, Path, Response, SessionCommand, SessionError, SessionInfo,
 };
 use zabkeeper_core::types::{ReadLevel, SessionId};
 use zabkeeper_runtime_mio::client::{Client, ClientError, Listing, Operations};
@@ -17,11 +18,46 @@ use zabkeeper_runtime_mio::client::{Client, ClientError, Listing, Operations};
 /// session at the same time.
 const MAX_KILL_ATTEMPTS: u32 = 5;
 
+/// The arguments of `session`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  zabkeeper session list
+  zabkeeper session show 17                # including its temporary keys
+  zabkeeper session kill 17                # the next request of its client fails")]
+pub(crate) struct SessionArgs {
+    #[command(subcommand)]
+    pub(crate) command: SessionSubcommand,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum SessionSubcommand {
+    /// List all sessions, the oldest first
+    List {
+        #[command(flatten)]
+        connect: ConnectOptions,
+    },
+    /// Show a session and its temporary keys
+    Show {
+        /// The number of the session: the revision at which it was opened
+        id: u64,
+        #[command(flatten)]
+        connect: ConnectOptions,
+    },
+    /// End a session, and delete its temporary keys
+    Kill {
+        /// The number of the session: the revision at which it was opened
+        id: u64,
+        #[command(flatten)]
+        connect: ConnectOptions,
+    },
+}
+
 pub(crate) fn run(args: &SessionArgs) -> Result<(), Failure> {
     match &args.command {
-        Command::List { connect } => list(connect),
-        Command::Show { id, connect } => show(connect, *id),
-        Command::Kill { id, connect } => kill(connect, *id),
+        SessionSubcommand::List { connect } => list(connect),
+        SessionSubcommand::Show { id, connect } => show(connect, *id),
+        SessionSubcommand::Kill { id, connect } => kill(connect, *id),
     }
 }
 
@@ -119,7 +155,7 @@ fn kill(connect: &ConnectOptions, id: u64) -> Result<(), Failure> {
     let mut client = connect.client()?;
     let mut info = find_session(&mut client, id)?.ok_or_else(|| no_such_session(id))?;
     for _ in 0..MAX_KILL_ATTEMPTS {
-        let end = StoreCommand::Session(SessionCommand::End(info.attachment));
+        let end = Command::Session(SessionCommand::End(info.attachment));
         let answer = client.execute(Op::Write(end)).map(|done| done.response);
         match answer {
             // `Gone` also means success: if a reply is lost, the client library repeats the

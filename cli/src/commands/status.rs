@@ -1,14 +1,34 @@
 //! `status`: shows all nodes in a table.
 
-use crate::command_line::{OutputFormat, StatusArgs};
+use super::member::show::print_running_change;
 use crate::exit::{Failure, NOT_EXECUTED, ignore_broken_pipe};
-use crate::output;
+use crate::options::ConnectOptions;
+use crate::output::{self, OutputFormat};
+use clap::Args;
 use std::io::{self, Write};
 use zabkeeper_core::types::Micros;
 use zabkeeper_runtime_mio::cluster_status::{self, ClusterStatus, NO_ADDRESS_ERROR};
 
 /// `status` reports an event loop that was blocked for at least this time.
 const LOOP_STALL_THRESHOLD: Micros = Micros::millis(1_000);
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  zabkeeper status
+  zabkeeper status --output json           # one object with all nodes
+
+Asks all endpoints, and the members that the leader names. The exit code is 0 if there is a leader
+with a majority, and 3 otherwise.
+
+Columns: epoch  the epoch whose history the node holds     last       the end of its log
+         round  the election round                         committed  known to be committed
+         lag    entries that the node still lacks          applied    visible to local reads
+         same   yes if its data equals that of the others at the same entry")]
+pub(crate) struct StatusArgs {
+    #[command(flatten)]
+    pub(crate) connect: ConnectOptions,
+}
 
 pub(crate) fn run(args: &StatusArgs) -> Result<(), Failure> {
     let options = args.connect.client_options()?;
@@ -92,7 +112,7 @@ fn print_table(cluster: &ClusterStatus, out: &mut impl Write) -> io::Result<()> 
     }
     output::print_table(out, &rows)?;
     if let Some(leader) = cluster.leader() {
-        super::member::print_running_change(&leader.membership, out)?;
+        print_running_change(&leader.membership, out)?;
     }
     if let Some(problem) = cluster.lost_data_warning() {
         writeln!(out, "{problem}")?;

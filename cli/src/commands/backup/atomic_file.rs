@@ -1,7 +1,6 @@
 //! A file that gets its name only when it is complete.
 
-use crate::commands::watch::exec::exit_by_signal;
-use crate::signals::stop_signals;
+use crate::signals::{exit_by_signal, stop_signals};
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat};
 use signal_hook::iterator::Signals;
 use std::fs::{self, File};

@@ -1,7 +1,7 @@
 //! Requests a backup from the admin port of a node.
 
-use crate::options::{DEFAULT_ENDPOINTS, DEFAULT_TIMEOUT, TIMEOUT_ENV_VAR};
 use crate::exit::{Failure, NOT_EXECUTED};
+use crate::options::{DEFAULT_ENDPOINTS, DEFAULT_TIMEOUT, TIMEOUT_ENV_VAR};
 use crate::output::excerpt;
 use crate::{duration, env};
 use clap::Args;

@@ -1,9 +1,8 @@
 //! `inspect`: prints the contents of a backup, or of the data directory of a stopped node.
 
-use crate::command_line::OutputFormat;
-use super::{open_backup, unreadable_file_error};
-use crate::exit::{Failure, OTHER_FAILURE, USAGE_ERROR};
-use crate::output::{self, printable};
+use super::files::open_backup;
+use crate::exit::{Failure, OTHER_FAILURE, USAGE_ERROR, unreadable_file_error};
+use crate::output::{self, OutputFormat, printable};
 use clap::Args;
 use serde_json::{Value, json};
 use std::io::{self, BufWriter, Write};

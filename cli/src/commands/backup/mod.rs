@@ -1,27 +1,25 @@
-//! The commands `zabkeeper backup` and `zabkeeper restore`.
+//! `backup`: saves the state of a running ensemble. The submodules contain the commands that read
+//! saved state: `restore`, `inspect` and `recover`.
 
-pub(crate) mod recover;
+mod atomic_file;
+mod download;
+mod files;
 pub(crate) mod inspect;
-pub(crate) mod download;
-pub(crate) mod atomic_file;
+pub(crate) mod recover;
+pub(crate) mod restore;
 
-use atomic_file::AtomicFile;
-use download::{BackupSource, BackupSourceArgs};
 use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE, OUTPUT_FAILED};
-use crate::output::{self, pluralize};
+use crate::output::{self, PROGRESS_INTERVAL, pluralize};
+use atomic_file::AtomicFile;
 use clap::Args;
+use download::{BackupSource, BackupSourceArgs};
+use files::{is_stream, resolve_symlinks};
 use std::cell::Cell;
-use std::fs::{self, File};
-use std::io::{self, BufReader, ErrorKind, IsTerminal, Read, Write};
+use std::fs::File;
+use std::io::{self, ErrorKind, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
-use zabkeeper_runtime_mio::backup::{
-    BackupError, BackupReader, RestoreFailure, RestoredEnsemble, restore,
-};
-use zabkeeper_runtime_mio::config::JoinConfig;
-
-/// Interval between progress reports.
-pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+use std::time::Instant;
+use zabkeeper_runtime_mio::backup::{BackupError, BackupReader};
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -40,25 +38,6 @@ pub(crate) struct BackupArgs {
     file: PathBuf,
     #[command(flatten)]
     source: BackupSourceArgs,
-}
-
-#[derive(Args, Debug)]
-#[command(after_help = "\
-Example:
-  zabkeeper restore today.zkb --config zabkeeper.json
-
-First stop all nodes of the old ensemble, and move their data directories away. The restored node
-becomes the only member of a new ensemble. Start it with the same --config and --data-dir, and let
-the other nodes join it, with empty data directories.")]
-pub(crate) struct RestoreArgs {
-    /// The backup
-    file: PathBuf,
-    /// The configuration file of the node that receives the data
-    #[arg(long, value_name = "FILE")]
-    config: PathBuf,
-    /// The directory for the node's data. Overrides DataDir in the file
-    #[arg(long, value_name = "DIR")]
-    data_dir: Option<PathBuf>,
 }
 
 /// A reader that copies everything it reads to a writer.
@@ -86,7 +65,7 @@ impl<R: Read, W: Write> Read for TeeReader<'_, R, W> {
     }
 }
 
-pub(crate) fn run_backup(args: &BackupArgs) -> Result<(), Failure> {
+pub(crate) fn run(args: &BackupArgs) -> Result<(), Failure> {
     let source = BackupSource::new(&args.source)?;
     let to_failure = |error: io::Error| {
         Failure::new(OTHER_FAILURE, format_args!("cannot write {}: {error}", args.file.display()))
@@ -129,28 +108,6 @@ fn refuse_terminal(stream: &impl IsTerminal) -> Result<(), Failure> {
         )),
         false => Ok(()),
     }
-}
-
-/// True for devices and named pipes, which can neither be replaced nor read twice.
-fn is_stream(file: &Path) -> bool {
-    fs::metadata(file).is_ok_and(|metadata| !metadata.is_file() && !metadata.is_dir())
-}
-
-/// Follows symbolic links, and returns the path of their target. The target need not exist yet.
-fn resolve_symlinks(file: &Path) -> io::Result<PathBuf> {
-    // Links that form a loop cause an error here. The code below would follow them forever.
-    if let Err(error) = fs::metadata(file)
-        && error.kind() != ErrorKind::NotFound
-    {
-        return Err(error);
-    }
-    let mut file = file.to_owned();
-    while let Ok(target) = fs::read_link(&file) {
-        // Resolve a relative target from the directory of the link.
-        file.pop();
-        file.push(target);
-    }
-    Ok(file)
 }
 
 /// Copies a backup to `writer`, and checks it at the same time. Returns a description of what was
@@ -199,52 +156,4 @@ fn copy_and_verify(
     let (revision, bytes) = (reader.header().revision, reader.offset());
     writer.flush().map_err(to_failure)?;
     Ok(format!("revision {revision}: {}, {bytes} bytes", pluralize(keys, "key")))
-}
-
-pub(crate) fn open_backup(file: &Path) -> Result<BackupReader<BufReader<File>>, BackupError> {
-    BackupReader::new(BufReader::new(File::open(file).map_err(BackupError::Io)?))
-}
-
-pub(crate) fn run_restore(args: &RestoreArgs) -> Result<(), Failure> {
-    let config =
-        JoinConfig::load(&args.config, args.data_dir.as_deref()).map_err(Failure::usage)?;
-    let config = config.server;
-    if is_stream(&args.file) {
-        return Err(Failure::usage(format_args!(
-            "{} is not a regular file, but a backup is read twice: save it to a file first",
-            args.file.display()
-        )));
-    }
-    let restored = restore(|| open_backup(&args.file), &config).map_err(|error| match error {
-        RestoreFailure::Used(_) => Failure::usage(error),
-        RestoreFailure::Open(_) | RestoreFailure::Write(_) => Failure::new(OTHER_FAILURE, error),
-        error => unreadable_file_error(&args.file, error),
-    })?;
-    report_ensemble_created(&restored, &config.data_dir, &args.config, args.data_dir.as_deref());
-    Ok(())
-}
-
-/// Reports that a new ensemble was created, and tells the user how to continue. `data_dir_arg` is
-/// the data directory from the command line. The user must also pass it to the node.
-pub(crate) fn report_ensemble_created(
-    restored: &RestoredEnsemble,
-    data_dir: &Path,
-    config: &Path,
-    data_dir_arg: Option<&Path>,
-) {
-    let option = data_dir_arg.map_or(String::new(), |dir| format!(" --data-dir {}", dir.display()));
-    // Exclude the root from the number of keys, as `list` does.
-    let keys = pluralize(restored.keys.saturating_sub(1), "key");
-    output::print_stderr(format_args!(
-        "zabkeeper: {} has {keys}, and is the only member of the new ensemble {}. Start it \
-         with `zabkeeper server --config {}{option}`, and let other nodes join it with empty \
-         data directories. Do not restore the data on them too",
-        data_dir.display(),
-        restored.cluster,
-        config.display()
-    ));
-}
-
-pub(crate) fn unreadable_file_error(file: &Path, error: impl std::fmt::Display) -> Failure {
-    Failure::usage(format_args!("{}: {error}", file.display()))
 }

@@ -1,9 +1,9 @@
 //! `recover`: creates a new ensemble from the remaining nodes after a majority was lost for good.
 
-use crate::command_line::OutputFormat;
-use super::report_ensemble_created;
-use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE, USAGE_ERROR, ignore_broken_pipe};
 use super::inspect;
+use super::restore::report_ensemble_created;
+use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE, USAGE_ERROR, ignore_broken_pipe};
+use crate::output::OutputFormat;
 use clap::Args;
 use jiff::Timestamp;
 use serde_json::json;

@@ -1,8 +1,9 @@
 //! Command line of `zabkeeper bench`.
 
-use crate::command_line::{ConnectOptions, OutputFormat};
-use crate::local_ensemble::setting::{Setting, parse_setting};
 use crate::duration;
+use crate::local_ensemble::setting::{Setting, parse_setting};
+use crate::options::ConnectOptions;
+use crate::output::OutputFormat;
 use clap::{Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use std::time::Duration;

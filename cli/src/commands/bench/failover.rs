@@ -2,12 +2,11 @@
 
 use super::args::{FailoverArgs, FailureMode, LoadKind};
 use super::driver::ZabkeeperDriver;
+use super::failover_report::{self, FailoverRound};
 use super::local::LocalEnsemble;
-use super::report;
 use super::request_encoder::CachingEncoder;
-use crate::command_line::OutputFormat;
 use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE};
-use crate::output::print_stderr;
+use crate::output::{OutputFormat, print_stderr};
 use rand::RngExt;
 use rustix::process::{Pid, Signal, kill_process};
 use std::io;
@@ -33,20 +32,6 @@ const SHUTDOWN_WINDOW: Duration = Duration::from_secs(1);
 /// Interval at which the nodes are asked for their status.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The measured times of one round, in which the leader fails once.
-#[derive(Debug)]
-pub(super) struct FailoverRound {
-    /// The leader that failed.
-    pub(super) leader: String,
-    /// Time from the failure until the first acknowledgement of a write that was sent after the
-    /// failure. If the leader stops cleanly, this is the longest time that a write took while the
-    /// leader was stopping.
-    pub(super) write_gap: Duration,
-    /// Time from the restart or resumption of the failed leader until all nodes serve clients
-    /// again.
-    pub(super) recovery_time: Duration,
-}
-
 pub(super) fn run(args: &FailoverArgs, stop: &Arc<AtomicBool>) -> Result<(), Failure> {
     print_stderr(format_args!("Starting {} nodes ...", args.local));
     if args.down >= (args.local - 1) / 2 {
@@ -69,8 +54,8 @@ pub(super) fn run(args: &FailoverArgs, stop: &Arc<AtomicBool>) -> Result<(), Fai
     }
     let out = &mut io::stdout().lock();
     match args.output {
-        OutputFormat::Text => report::print_failover_table(out, args, &rounds)?,
-        OutputFormat::Json => report::print_failover_json(out, args, &rounds)?,
+        OutputFormat::Text => failover_report::print_failover_table(out, args, &rounds)?,
+        OutputFormat::Json => failover_report::print_failover_json(out, args, &rounds)?,
     }
     match rounds.is_empty() {
         true => Err(Failure::new(OTHER_FAILURE, "stopped before the first round ended")),

@@ -1,15 +1,14 @@
 //! Temporary ensemble for a measurement, with the same processes as in `zabkeeper dev`.
 
+use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE};
 use crate::local_ensemble::child::{NodeProcess, ProcessEvent, describe_exit};
 use crate::local_ensemble::layout::EnsembleLayout;
+use crate::local_ensemble::probe::{ProbeResult, spawn_write_probe};
 use crate::local_ensemble::setting::Setting;
-use crate::commands::dev::{SupervisorEvent, probe_until_writable};
-use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::thread;
 use std::time::{Duration, Instant};
 
 /// Time limit for the first successful write.
@@ -76,20 +75,14 @@ impl LocalEnsemble {
 
     fn wait_for_first_write(&mut self, stop: &Arc<AtomicBool>) -> Result<(), Failure> {
         let (sender, events) = mpsc::channel();
-        let endpoints = self.endpoints();
-        thread::Builder::new()
-            .name("probe".to_owned())
-            .spawn(move || probe_until_writable(endpoints, &sender))
-            .map_err(|error| {
-                Failure::new(OTHER_FAILURE, format_args!("cannot start a thread: {error}"))
-            })?;
+        spawn_write_probe(self.endpoints(), move |result| sender.send(result).is_ok())?;
         let started_at = Instant::now();
         let mut last_error = "no node answers".to_owned();
         while started_at.elapsed() < STARTUP_TIMEOUT {
             match events.recv_timeout(POLL_INTERVAL) {
-                Ok(SupervisorEvent::WriteSucceeded(_)) => return Ok(()),
-                Ok(SupervisorEvent::WriteFailed(reason)) => last_error = reason,
-                Ok(_) | Err(RecvTimeoutError::Timeout) => {}
+                Ok(ProbeResult::Succeeded { .. }) => return Ok(()),
+                Ok(ProbeResult::Failed(reason)) => last_error = reason,
+                Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }
             if stop.load(Ordering::Relaxed) {

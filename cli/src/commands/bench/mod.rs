@@ -3,15 +3,16 @@
 pub(crate) mod args;
 mod driver;
 mod failover;
+mod failover_report;
 mod local;
 mod plot;
 mod report;
 mod request_encoder;
 mod target;
 
-use crate::command_line::{ConnectOptions, OutputFormat};
 use crate::exit::{Failure, INCOMPATIBLE, NOT_EXECUTED, OTHER_FAILURE, OUTCOME_UNKNOWN};
-use crate::output::{pluralize, print_stderr};
+use crate::options::ConnectOptions;
+use crate::output::{OutputFormat, pluralize, print_stderr};
 use crate::signals::StopSignals;
 use args::{BenchArgs, BenchCommand, EnsembleArgs, LoadArgs, TargetNodes};
 use local::LocalEnsemble;
@@ -220,6 +221,8 @@ impl From<Error> for Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command_line::{Cli, Command};
+    use clap::Parser;
 
     #[test]
     fn host_name_resolves_to_the_address_that_responds() {
@@ -229,8 +232,6 @@ mod tests {
         assert_eq!(choose_address(&addrs[..1], |_| panic!("there is no choice")), Some(addrs[0]));
         assert_eq!(choose_address(&[], |_| true), None);
     }
-    use crate::command_line::{Cli, Command};
-    use clap::Parser;
 
     /// The number of connections and the rate of each measurement that a command line requests.
     fn levels_of(line: &str) -> Vec<(u32, Option<u32>)> {

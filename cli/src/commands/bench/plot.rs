@@ -10,7 +10,6 @@ const PLOT_LEFT: f64 = 80.0;
 const PLOT_RIGHT: f64 = 680.0;
 const PLOT_TOP: f64 = 60.0;
 const PLOT_BOTTOM: f64 = 430.0;
-
 /// The percentiles in the plot, with their names and colours.
 const SERIES: [(f64, &str, &str); 3] =
     [(50.0, "p50", "#0072b2"), (99.0, "p99", "#d55e00"), (99.9, "p99.9", "#7f3c8d")];

@@ -2,19 +2,21 @@
 
 mod output;
 
-use crate::command_line::DevArgs;
 use crate::exit::{Failure, OTHER_FAILURE};
-use crate::signals::StopSignals;
-use crate::local_ensemble::child::{NodeProcess, ProcessEvent};
+use crate::local_ensemble::child::{NodeProcess, ProcessEvent, describe_exit};
 use crate::local_ensemble::layout::{EnsembleLayout, NodeSpec};
+use crate::local_ensemble::probe::{ProbeResult, spawn_write_probe};
+use crate::local_ensemble::setting::{Setting, parse_setting};
+use crate::output::OutputFormat;
+use crate::signals::StopSignals;
+use clap::Args;
 use output::DevOutput;
 use rustix::process::{Pid, Signal, kill_process};
 use std::ops::ControlFlow;
+use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
-use zabkeeper_core::api::{Path, RejectReason};
-use zabkeeper_runtime_mio::client::{Client, ClientError, ClientOptions, Operations};
 use zabkeeper_runtime_mio::exit_code::forbids_restart;
 use zabkeeper_runtime_mio::storage::lock_holder_pid;
 
@@ -28,21 +30,47 @@ const LIVENESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Signals within this time are treated as one request to stop, because some senders signal both a
 /// process and its process group.
 const SIGNAL_DEBOUNCE_TIME: Duration = Duration::from_secs(1);
-/// Time limit of an attempt to write while the ensemble starts. After each failed attempt, `dev`
-/// reports the reason.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  zabkeeper dev                            # three nodes; their data is removed at the end
+  zabkeeper dev --nodes 5
+  zabkeeper dev --data-dir ./ensemble      # keep data and ports; start again where it stopped
+
+Each node is a separate process with its own files. To try a failure, kill one with kill -9 PID:
+the others continue, and `dev` prints the command that restarts it.")]
+pub(crate) struct DevArgs {
+    /// Number of nodes, 1 to 7 [default: the number stored in the data directory, or 3]
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=7))]
+    pub(crate) nodes: Option<u8>,
+    /// Keep configuration, data and logs here [default: a temporary directory, removed at the end]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data_dir: Option<PathBuf>,
+    /// Base port. Node i uses the four ports that follow PORT + 10 (i - 1); PORT itself serves as a
+    /// lock [default: 4210; if ports are in use, 4310, 4410 and so on]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65_400))]
+    pub(crate) base_port: Option<u16>,
+    /// A setting for all nodes, named as in the configuration file, such as Timeouts.PingMs=50. May
+    /// be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_setting)]
+    pub(crate) set: Vec<Setting>,
+    /// Stop when stdin ends or receives a line
+    #[arg(long)]
+    pub(crate) watch_stdin: bool,
+    /// How to print events
+    #[arg(long, short, value_enum, default_value_t = OutputFormat::Text)]
+    pub(crate) output: OutputFormat,
+}
 
 /// An event for the main loop of `dev`.
 #[derive(Debug)]
-pub(crate) enum SupervisorEvent {
+enum SupervisorEvent {
     /// A request to stop, with its reason.
     Stop(String),
     /// An event of the node with this index.
     Process(usize, ProcessEvent),
-    /// A write has succeeded. Contains the leader's client address, if it is known.
-    WriteSucceeded(String),
-    /// The reason why writes do not succeed yet.
-    WriteFailed(String),
+    Probe(ProbeResult),
 }
 
 /// Runs the ensemble until a request to stop.
@@ -109,13 +137,9 @@ impl Supervisor {
         self.output.report_started(layout, &self.nodes);
         let sender = self.sender.clone();
         let endpoints = layout.specs.iter().map(|p| p.endpoint.clone()).collect();
-        thread::Builder::new()
-            .name("probe".to_owned())
-            .spawn(move || probe_until_writable(endpoints, &sender))
-            .map_err(|error| {
-                Failure::new(OTHER_FAILURE, format_args!("cannot start a thread: {error}"))
-            })?;
-        Ok(())
+        spawn_write_probe(endpoints, move |result| {
+            sender.send(SupervisorEvent::Probe(result)).is_ok()
+        })
     }
 
     fn supervise(&mut self, layout: &EnsembleLayout) -> Result<(), Failure> {
@@ -144,18 +168,23 @@ impl Supervisor {
                         return Err(failure);
                     }
                 }
-                SupervisorEvent::WriteFailed(why) if !self.has_written => {
+                SupervisorEvent::Probe(ProbeResult::Failed(why)) if !self.has_written => {
                     let waited = started_at.elapsed().as_secs();
                     self.output
                         .print_text(&format!("Still waiting for a leader after {waited} s: {why}"));
                 }
-                SupervisorEvent::WriteFailed(_) => {}
-                SupervisorEvent::WriteSucceeded(leader) => {
+                SupervisorEvent::Probe(ProbeResult::Failed(_)) => {}
+                SupervisorEvent::Probe(ProbeResult::Succeeded { leader_addr }) => {
                     self.has_written = true;
                     if !std::mem::replace(&mut self.has_formed, true) {
                         layout.record_formed();
                     }
-                    self.output.report_ready(layout, &self.nodes, &leader, started_at.elapsed());
+                    self.output.report_ready(
+                        layout,
+                        &self.nodes,
+                        &leader_addr,
+                        started_at.elapsed(),
+                    );
                 }
             }
         }
@@ -171,7 +200,7 @@ impl Supervisor {
             return ControlFlow::Continue(());
         };
         let code = status.as_ref().ok().and_then(|status| u8::try_from(status.code()?).ok());
-        let description = child::describe_exit(status);
+        let description = describe_exit(status);
         self.output.report_exited(node, &description, !code.is_some_and(forbids_restart));
         let name = &node.spec.name;
         if !self.has_formed {
@@ -204,7 +233,7 @@ impl Supervisor {
                     if let Some(node) = self.nodes.get_mut(index)
                         && let Some(status) = node.wait()
                     {
-                        self.output.report_stopped(node, &child::describe_exit(status));
+                        self.output.report_stopped(node, &describe_exit(status));
                     }
                 }
                 Ok(SupervisorEvent::Stop(_)) if started_at.elapsed() < SIGNAL_DEBOUNCE_TIME => {}
@@ -247,34 +276,4 @@ fn stop_restarted_node(spec: &NodeSpec, output: &DevOutput) {
         thread::sleep(EXIT_POLL_INTERVAL);
     }
     output.print_text(&format!("{name}, which was started again, has stopped."));
-}
-
-/// Repeats a write until it succeeds, and reports each result.
-pub(crate) fn probe_until_writable(endpoints: Vec<String>, sender: &Sender<SupervisorEvent>) {
-    let mut options = ClientOptions::new(endpoints);
-    options.timeout = PROBE_TIMEOUT;
-    loop {
-        let result = Client::connect(options.clone()).and_then(|mut client| {
-            try_write(&mut client)?;
-            Ok(client.status().map(|status| status.leader_addr))
-        });
-        let event = match result {
-            Ok(leader) => SupervisorEvent::WriteSucceeded(leader.unwrap_or_default()),
-            Err(error) => SupervisorEvent::WriteFailed(error.to_string()),
-        };
-        let done = matches!(event, SupervisorEvent::WriteSucceeded(_));
-        if sender.send(event).is_err() || done {
-            return;
-        }
-    }
-}
-
-/// Checks whether the ensemble can commit a write, without changing any key. The write is a request
-/// to delete the root. It is committed like any other write, but has no effect, because the root
-/// cannot be deleted.
-fn try_write(client: &mut Client) -> Result<(), ClientError> {
-    match client.delete(&Path::root(), false) {
-        Ok(_) | Err(ClientError::Rejected(RejectReason::Root)) => Ok(()),
-        Err(error) => Err(error),
-    }
 }

@@ -2,8 +2,8 @@
 
 use crate::local_ensemble::child::NodeProcess;
 use crate::local_ensemble::layout::EnsembleLayout;
-use crate::command_line::OutputFormat;
 use crate::nonblocking_writer::NonblockingWriter;
+use crate::output::OutputFormat;
 use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::io;
@@ -12,7 +12,6 @@ use std::time::Duration;
 
 /// Time limit for writing the remaining output before the process ends.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// Example address for an additional node. On most machines, no other program uses it.
 const EXAMPLE_NODE_ADDR: &str = "127.0.0.4:5003";
 

@@ -1,19 +1,65 @@
 //! `cas`: compare and set.
 
-use crate::command_line::{CasArgs, ConnectOptions, ExpectedArgs, OutputFormat};
+use crate::duration;
 use crate::exit::{Failure, REFUSED, ignore_broken_pipe};
 use crate::keys::{self, printable_path};
-use crate::output::{self, printable};
+use crate::options::ConnectOptions;
+use crate::output::{self, OutputFormat, printable};
 use crate::value::{self, InputSource};
+use clap::Args;
 use serde_json::{Value, json};
 use std::cmp::Ordering;
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::io::{self, Write};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::time::Duration;
 use zabkeeper_core::api::{ExpectedState, KeyValue, Path};
 use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_core::types::Revision;
 use zabkeeper_runtime_mio::client::{CasResult, ClientError, Operations};
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  zabkeeper cas leader me --absent         # succeeds for only one process
+  zabkeeper cas app/config new --version 3
+  zabkeeper cas counter 43 --value 42
+  zabkeeper cas lock me --absent --ttl 30s   # a lock that expires ...
+  zabkeeper cas lock me --value me --ttl 30s # ... unless its owner renews it
+
+If the key is different, nothing changes. The exit code is 1, and the current state is printed.")]
+pub(crate) struct CasArgs {
+    /// The key: names joined by /
+    pub(crate) key: String,
+    /// The new value; - reads it from stdin
+    #[arg(allow_negative_numbers = true)]
+    pub(crate) new: OsString,
+    #[command(flatten)]
+    pub(crate) expected: ExpectedArgs,
+    /// Delete the key if its value is not set again within TIME; see `set --ttl`
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_lifetime)]
+    pub(crate) ttl: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) connect: ConnectOptions,
+}
+
+/// The expected state of a key.
+#[derive(Args, Debug)]
+#[group(required = true, multiple = false)]
+pub(crate) struct ExpectedArgs {
+    /// The key's value was set N times since the key was created: `version` in `get --output json`
+    #[arg(long, value_name = "N")]
+    pub(crate) version: Option<u64>,
+    /// The key's value was last set at revision N: `modified` in `get --output json`
+    #[arg(long, value_name = "N")]
+    pub(crate) revision: Option<u64>,
+    /// The key has the value OLD
+    #[arg(long, value_name = "OLD", allow_hyphen_values = true)]
+    pub(crate) value: Option<OsString>,
+    /// The key does not exist
+    #[arg(long)]
+    pub(crate) absent: bool,
+}
 
 pub(crate) fn run(args: &CasArgs) -> Result<(), Failure> {
     let path = keys::parse_path(&args.key)?;

@@ -1,4 +1,9 @@
 //! Commands that read and write keys.
 
+pub(crate) mod add;
 pub(crate) mod cas;
-
+pub(crate) mod delete;
+pub(crate) mod get;
+pub(crate) mod list;
+pub(crate) mod set;
+mod write_args;

@@ -1,7 +1,7 @@
-//! Command line of `zabkeeper lock`, `elect` and `register`.
+//! Command line of `zabkeeper lock` and `elect`, and the part that `register` shares.
 
-use crate::command_line::ConnectOptions;
 use crate::duration;
+use crate::options::ConnectOptions;
 use clap::Args;
 use std::ffi::OsString;
 use std::time::Duration;
@@ -38,27 +38,6 @@ pub(crate) struct LockArgs {
     /// The value of the key, for others to read [default: machine:process]
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     pub(crate) value: Option<OsString>,
-    #[command(flatten)]
-    pub(crate) program: ProgramArgs,
-}
-
-#[derive(Args, Debug)]
-#[command(after_help = "\
-Examples:
-  zabkeeper register services/web/1 10.0.0.5:80 -- ./web --port 80
-  zabkeeper list services/web --values                  # which ones run, and where
-
-The key disappears when the command ends, or when this machine is silent for the time of --session.
-The command starts and keeps running even if the ensemble cannot be reached, or if another process
-has the key. The key is then created as soon as possible.
-
-Background processes that outlive the command are stopped. If zabkeeper itself is killed, so is the
-command.")]
-pub(crate) struct RegisterArgs {
-    /// The key: names joined by /
-    pub(crate) key: String,
-    /// The value, such as an address
-    pub(crate) value: OsString,
     #[command(flatten)]
     pub(crate) program: ProgramArgs,
 }

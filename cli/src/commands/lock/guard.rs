@@ -27,7 +27,6 @@ use std::{fs, thread};
 pub(crate) const PROCESS_NAME: &str = "job-guard";
 /// This path leads to the running release, even after an update has replaced its file.
 const SELF_EXE_PATH: &str = "/proc/self/exe";
-
 /// The timeout of a socket stands still while the machine is suspended, so the guard reads the
 /// clock at least this often.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_millis(50);

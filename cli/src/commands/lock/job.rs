@@ -5,11 +5,11 @@
 
 use super::args::ProgramArgs;
 use super::guard::{Guard, GuardReport};
+use super::lease::lease_end;
 use super::process::{Process, current_group, descendants, is_proc_usable};
-use super::{Lock, lease_end};
-use crate::commands::watch::exec::{exit_by_signal, install_sigchld_handler};
 use crate::exit::{Failure, OTHER_FAILURE};
-use crate::{output, signals};
+use crate::output;
+use crate::signals::{self, exit_by_signal, install_sigchld_handler};
 use rustix::io::Errno;
 use rustix::process::{
     Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, set_child_subreaper,
@@ -24,6 +24,7 @@ use std::process::ExitStatus;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use zabkeeper_core::api::Path;
+use zabkeeper_runtime_mio::client::Lock;
 
 /// Maximum time that a command needs to stop after a signal. If it runs longer, it has not taken
 /// the signal as a request to stop.

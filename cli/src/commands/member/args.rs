@@ -1,7 +1,8 @@
-//! The options of `member`, `leader` and `upgrade`.
+//! Command line of `zabkeeper member`.
 
-use crate::command_line::OutputFormat;
+use crate::commands::admin::parse_node_id;
 use crate::options::ConnectOptions;
+use crate::output::OutputFormat;
 use clap::{Args, Subcommand};
 use zabkeeper_runtime_mio::config::ServerConfig;
 
@@ -131,54 +132,6 @@ pub(crate) struct ChangeArgs {
 impl ChangeArgs {
     pub(super) fn output(&self) -> OutputFormat {
         self.connect.output
-    }
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct LeaderArgs {
-    #[command(subcommand)]
-    pub(crate) command: LeaderCommand,
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum LeaderCommand {
-    /// Transfer the leadership without an election
-    #[command(after_help = "Example:\n  zabkeeper leader move n2")]
-    Move {
-        /// The new leader, such as n2 [default: any voter that is up to date]
-        #[arg(value_name = "NODE", value_parser = parse_node_id)]
-        to: Option<u32>,
-        #[command(flatten)]
-        connect: ConnectOptions,
-    },
-}
-
-#[derive(Args, Debug)]
-#[command(after_help = "\
-Upgrade a running ensemble one node at a time: install the new release, and restart the node. When
-all nodes run it, raise the feature level:
-  zabkeeper upgrade            # the present level, and the newest that all nodes support
-  zabkeeper upgrade --raise
-
-Before that, you can go back to the older release at any time. Afterwards it refuses the data.")]
-pub(crate) struct UpgradeArgs {
-    /// Raise the feature level to the highest one that all nodes support
-    #[arg(long)]
-    pub(crate) raise: bool,
-    /// Raise the level even if some members are absent. They must run the new release when they
-    /// return
-    #[arg(long, requires = "raise")]
-    pub(crate) allow_absent: bool,
-    #[command(flatten)]
-    pub(crate) connect: ConnectOptions,
-}
-
-/// Parses the name of a node (`n2`) or its number (`2`).
-fn parse_node_id(text: &str) -> Result<u32, String> {
-    let number = text.strip_prefix(['n', 'N']).unwrap_or(text);
-    match number.parse() {
-        Ok(id @ 1..) => Ok(id),
-        _ => Err("a node is named n1, n2, ...: see `zabkeeper member list`".to_owned()),
     }
 }
 

@@ -1,7 +1,6 @@
 //! Prints the members of an ensemble, and the effect of membership changes.
 
-use crate::command_line::OutputFormat;
-use crate::output;
+use crate::output::{self, OutputFormat};
 use serde_json::json;
 use std::io::{self, Write};
 use zabkeeper_core::types::{ChangeId, NodeId};

@@ -1,8 +1,7 @@
 //! Completion and hints for the interactive client.
 
-use crate::command_line::Cli;
 use super::split;
-use clap::CommandFactory;
+use clap::Command;
 use rustyline::completion::{Completer, Pair};
 use rustyline::highlight::Highlighter;
 use rustyline::hint::Hinter;
@@ -18,7 +17,6 @@ use zabkeeper_runtime_mio::client::{Client, ClientOptions, Listing, Operations};
 const MAX_CANDIDATES: u32 = 200;
 /// Time limit for a node to list keys. It is short, because the user waits at the prompt.
 const COMPLETION_TIMEOUT: Duration = Duration::from_millis(500);
-
 /// The commands that the interactive client executes by itself, and their arguments. All other
 /// commands run as subcommands of `zabkeeper`.
 const BUILTIN_COMMANDS: [(&str, &str); 8] = [
@@ -40,10 +38,10 @@ pub(crate) struct ReplHelper {
 }
 
 impl ReplHelper {
-    pub(crate) fn new(options: ClientOptions) -> Self {
+    pub(crate) fn new(options: ClientOptions, program: &Command) -> Self {
         let options = ClientOptions { timeout: COMPLETION_TIMEOUT, ..options };
         let builtin = BUILTIN_COMMANDS.iter().map(|(name, _)| (*name).to_owned());
-        let mut commands: Vec<String> = builtin.chain(external_commands()).collect();
+        let mut commands: Vec<String> = builtin.chain(external_commands(program)).collect();
         commands.sort_unstable();
         commands.dedup();
         Self { client: RefCell::new(Client::connect(options).ok()), commands }
@@ -88,13 +86,11 @@ fn needs_no_quotes(text: &str) -> bool {
 }
 
 /// Names of the subcommands of `zabkeeper` that the interactive client runs as separate processes.
-pub(crate) fn external_commands() -> impl Iterator<Item = String> {
+pub(crate) fn external_commands(program: &Command) -> Vec<String> {
     let excluded = ["client", "dev", "server", "completions", "man-pages", "help"];
-    let commands = Cli::command();
-    let names: Vec<String> =
-        commands.get_subcommands().map(|it| it.get_name().to_owned()).collect();
+    let names = program.get_subcommands().map(Command::get_name);
     let is_builtin = |name: &str| BUILTIN_COMMANDS.iter().any(|(builtin, _)| *builtin == name);
-    names.into_iter().filter(move |name| !excluded.contains(&name.as_str()) && !is_builtin(name))
+    names.filter(|name| !excluded.contains(name) && !is_builtin(name)).map(str::to_owned).collect()
 }
 
 impl Completer for ReplHelper {
@@ -149,11 +145,14 @@ impl Helper for ReplHelper {}
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command_line::Cli;
+    use clap::CommandFactory;
     use rustyline::history::DefaultHistory;
 
     #[test]
     fn commands_are_completed_and_their_arguments_shown() {
-        let helper = ReplHelper::new(ClientOptions::new(vec!["127.0.0.1:1".to_owned()]));
+        let helper =
+            ReplHelper::new(ClientOptions::new(vec!["127.0.0.1:1".to_owned()]), &Cli::command());
         let history = DefaultHistory::new();
         let context = Context::new(&history);
         let candidates = |line: &str| -> Vec<String> {

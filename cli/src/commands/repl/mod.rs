@@ -1,18 +1,20 @@
 //! `zabkeeper client`: commands from a terminal or a pipe.
 
-pub(crate) mod completion;
+mod completion;
+mod input;
+mod request;
 pub(crate) mod split;
-pub(crate) mod input;
 
-use crate::command_line::{Cli, ClientArgs, ConnectOptions, OutputFormat};
-use completion::{self, ReplHelper};
-use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE, USAGE_ERROR, ignore_broken_pipe};
-use input::{InputLine, LineReader};
-use crate::output::{self, print_stderr, printable};
-use crate::{gometa_flags, keys};
-use split;
+use super::kv::{get, list};
 use super::status;
-use clap::CommandFactory;
+use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE, USAGE_ERROR, ignore_broken_pipe};
+use crate::keys;
+use crate::options::ConnectOptions;
+use crate::output::{self, OutputFormat, print_stderr, printable};
+use clap::Args;
+use completion::ReplHelper;
+use input::{InputLine, LineReader};
+use request::{RepeatedRequest, parse_repetitions};
 use signal_hook::consts::SIGINT;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
@@ -28,7 +30,6 @@ use zabkeeper_runtime_mio::client::{
 use zabkeeper_runtime_mio::cluster_status::ClusterStatus;
 
 const PROMPT: &str = "zabkeeper> ";
-
 const HELP: &str = "\
 Add [KEY VALUE [REPETITION]]   create a key; refused if it exists
 Set [KEY VALUE [REPETITION]]   set a key, creating it if needed
@@ -42,10 +43,33 @@ quit                           leave; so does Ctrl-D
 A command without arguments asks for them. A repetition of N uses KEY-0 ... KEY-(N-1), and for
 Add and Set also VALUE-0 ... VALUE-(N-1). Put words with spaces between \" or '. No other characters
 are special.";
-
 /// Maximum number of repetitions that a command at a terminal may have without a confirmation. A
 /// larger number is often the last word of a value that lacks its quotes.
 const MAX_UNCONFIRMED_REPETITIONS: u32 = 3;
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+At a terminal, type a whole command, or only its name to be asked for the rest:
+  Add answer 42            create a key
+  Set answer 43            set a key
+  Set key value 1000       set key-0 ... key-999 to value-0 ... value-999
+  Get answer               print a value
+  Delete answer            delete a key
+  List                     list the keys below the root
+  Status                   show all nodes
+  help, quit
+
+Put words with spaces between \" or '. No other characters are special.
+
+Commands can also come from a pipe. The exit code is that of the first command that failed:
+  printf 'Set answer 42\\nGet answer\\n' | zabkeeper client")]
+pub(crate) struct ClientArgs {
+    /// Ask for missing arguments, even if stdin is not a terminal
+    #[arg(long, hide = true)]
+    pub(crate) prompts: bool,
+    #[command(flatten)]
+    pub(crate) connect: ConnectOptions,
+}
 
 /// A function that sets, creates or deletes a key, such as [`Client::set`]. A deletion ignores the
 /// value.
@@ -57,12 +81,19 @@ enum ReplAction {
     Quit,
 }
 
+/// The command line of the whole program, whose subcommands the user can type, too.
+pub(crate) struct ProgramSyntax {
+    pub(crate) command: clap::Command,
+    /// Returns true for a valid command line, which begins with the program's name.
+    pub(crate) is_valid: fn(Vec<OsString>) -> bool,
+}
+
 /// Runs the commands until the end of the input.
-pub(crate) fn run(args: &ClientArgs) -> Result<(), Failure> {
+pub(crate) fn run(args: &ClientArgs, syntax: ProgramSyntax) -> Result<(), Failure> {
     let mut options = args.connect.client_options()?;
     let mut reader = LineReader::new();
     let first_line = choose_host(&mut reader, &mut options)?;
-    reader.set_helper(|| ReplHelper::new(options.clone()));
+    reader.set_helper(|| ReplHelper::new(options.clone(), &syntax.command));
     if reader.is_terminal() {
         writeln!(
             io::stdout().lock(),
@@ -75,6 +106,7 @@ pub(crate) fn run(args: &ClientArgs) -> Result<(), Failure> {
         prompts_for_args: reader.is_terminal() || args.prompts,
         connect: args.connect.clone(),
         reader,
+        syntax,
         interruptible: Arc::new(AtomicBool::new(true)),
     };
     if repl.reader.is_terminal() {
@@ -168,21 +200,12 @@ struct Repl {
     options: ClientOptions,
     connect: ConnectOptions,
     reader: LineReader,
+    syntax: ProgramSyntax,
     /// True if a command without arguments prompts for them, as in Couchbase's gometa.
     prompts_for_args: bool,
     /// True while Ctrl-C may end this client. False while a subcommand runs, because Ctrl-C should
     /// then end only the subcommand.
     interruptible: Arc<AtomicBool>,
-}
-
-/// The arguments of a command, including those for which the user was prompted.
-struct RepeatedRequest {
-    key: String,
-    value: String,
-    repetitions: u32,
-    /// True if the user entered the number of repetitions at a prompt. Such a number needs no
-    /// confirmation.
-    count_was_prompted: bool,
 }
 
 impl Repl {
@@ -212,13 +235,13 @@ impl Repl {
                 }
             }
             "help" | "?" => {
-                let others: Vec<_> = completion::external_commands().collect();
+                let others = self.external_commands();
                 let mut out = io::stdout().lock();
                 writeln!(out, "{HELP}\n\nThe commands of the command line work too, such as")?;
                 writeln!(out, "  cas --help\n  watch app\nThese are: {}", others.join(", "))?;
             }
             "quit" | "exit" => return Ok(ReplAction::Quit),
-            other if completion::external_commands().any(|name| name == other) => {
+            other if self.external_commands().iter().any(|name| name == other) => {
                 self.run_subcommand(other, &words)?;
             }
             _ => {
@@ -228,6 +251,10 @@ impl Repl {
             }
         }
         Ok(ReplAction::Continue)
+    }
+
+    fn external_commands(&self) -> Vec<String> {
+        completion::external_commands(&self.syntax.command)
     }
 
     /// Runs a subcommand of `zabkeeper` as a separate process, with the same endpoints, time limit
@@ -251,7 +278,7 @@ impl Repl {
         command.arg0("zabkeeper").arg(name);
         match self.connect.output {
             OutputFormat::Text => command.args(words),
-            OutputFormat::Json => command.args(with_json_output(name, words)),
+            OutputFormat::Json => command.args(with_json_output(&self.syntax, name, words)),
         };
         command.env("ZABKEEPER_ENDPOINTS", self.options.endpoints.join(","));
         command.env("ZABKEEPER_TIMEOUT", format!("{}ms", self.connect.timeout.as_millis()));
@@ -321,7 +348,7 @@ impl Repl {
         for (key, _) in request.pairs() {
             let path = keys::parse_path_or_root(&key)?;
             let read = self.client.get(&path, ReadLevel::Linearizable)?;
-            keys::print_read(read, &path, None, self.connect.output, true)?;
+            get::print_read(read, &path, None, self.connect.output, true)?;
         }
         Ok(())
     }
@@ -337,7 +364,7 @@ impl Repl {
         }
         let listing = Listing::below(path);
         let output = self.connect.output;
-        keys::print_listing(&mut self.client, listing, None, ReadLevel::Linearizable, output)
+        list::print_listing(&mut self.client, listing, None, ReadLevel::Linearizable, output)
     }
 
     fn print_summary(
@@ -442,18 +469,15 @@ fn into_answer(line: InputLine) -> Result<String, Failure> {
 
 /// Adds `--output json` to the arguments of a subcommand, if it accepts this option and the user
 /// has not typed it.
-fn with_json_output(name: &str, words: &[String]) -> Vec<String> {
-    let cli = Cli::command();
+fn with_json_output(syntax: &ProgramSyntax, name: &str, words: &[String]) -> Vec<String> {
     // The option belongs to the innermost command, such as `list` in `member list`.
-    let inner = words.first().and_then(|word| cli.find_subcommand(name)?.find_subcommand(word));
+    let inner =
+        words.first().and_then(|word| syntax.command.find_subcommand(name)?.find_subcommand(word));
     let (commands, rest) = words.split_at(usize::from(inner.is_some()));
     let option = ["--output", "json"].map(str::to_owned);
     let all: Vec<String> = [commands, &option, rest].concat();
     let line = ["zabkeeper", name].into_iter().chain(all.iter().map(String::as_str));
-    match gometa_flags::parse(line.map(OsString::from)) {
-        Ok(_) => all,
-        Err(_) => words.to_vec(),
-    }
+    if (syntax.is_valid)(line.map(OsString::from).collect()) { all } else { words.to_vec() }
 }
 
 fn decode_utf8(line: Vec<u8>) -> Result<String, Failure> {
@@ -461,87 +485,6 @@ fn decode_utf8(line: Vec<u8>) -> Result<String, Failure> {
     String::from_utf8(line).map_err(|_| Failure::usage(message))
 }
 
-/// Parses the number of repetitions, which is 1 by default.
-fn parse_repetitions(word: &str) -> Result<u32, Failure> {
-    match word.trim() {
-        "" => Ok(1),
-        word => match word.parse() {
-            Ok(times @ 1..) => Ok(times),
-            _ => {
-                let shown = printable(word.as_bytes());
-                let summary = "is not a number of repetitions; put a value with spaces in quotes";
-                Err(Failure::usage(format_args!("'{shown}' {summary}")))
-            }
-        },
-    }
-}
-
-impl RepeatedRequest {
-    /// The pairs of keys and values. If the command is repeated, a number is appended to each key
-    /// and value.
-    fn pairs(&self) -> impl Iterator<Item = (String, String)> + '_ {
-        let nth_pair = |index: u32| match self.repetitions {
-            1 => (self.key.clone(), self.value.clone()),
-            _ => (format!("{}-{index}", self.key), format!("{}-{index}", self.value)),
-        };
-        (0..self.repetitions).map(nth_pair)
-    }
-
-    /// Adds the number of completed repetitions to an error.
-    fn with_progress(&self, completed: usize, failure: Failure) -> Failure {
-        if completed == 0 {
-            return failure;
-        }
-        let Failure { code, message: text } = failure;
-        let (code, all) = (keys::partial_failure_code(completed, code), self.repetitions);
-        Failure::new(code, format_args!("{text}; {completed} of {all} were done"))
-    }
-}
-
 fn too_many_words() -> Failure {
     Failure::usage("too many words; put a value with spaces in quotes")
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::exit::{NOT_EXECUTED, OUTCOME_UNKNOWN};
-    use super::*;
-
-    fn pairs(repetitions: u32) -> Vec<(String, String)> {
-        let request = RepeatedRequest {
-            key: "k".to_owned(),
-            value: "v".to_owned(),
-            repetitions,
-            count_was_prompted: false,
-        };
-        request.pairs().collect()
-    }
-
-    #[test]
-    fn a_repetition_numbers_keys_and_values() {
-        let pair = |k: &str, v: &str| (k.to_owned(), v.to_owned());
-        assert_eq!(pairs(1), [pair("k", "v")]);
-        assert_eq!(pairs(2), [pair("k-0", "v-0"), pair("k-1", "v-1")]);
-    }
-
-    #[test]
-    fn an_error_after_a_success_does_not_claim_that_nothing_was_done() {
-        let (key, value) = ("k".to_owned(), "v".to_owned());
-        let request = RepeatedRequest { key, value, repetitions: 9, count_was_prompted: false };
-        let outcome = |completed| {
-            let Failure { code, message: text } =
-                request.with_progress(completed, Failure::new(NOT_EXECUTED, "no leader"));
-            (code, text)
-        };
-        assert_eq!(outcome(0), (NOT_EXECUTED, "no leader".to_owned()));
-        assert_eq!(outcome(5), (OUTCOME_UNKNOWN, "no leader; 5 of 9 were done".to_owned()));
-    }
-
-    #[test]
-    fn repetition_count_must_be_a_positive_integer() {
-        assert_eq!((parse_repetitions("").unwrap(), parse_repetitions(" 3 ").unwrap()), (1, 3));
-        for invalid in ["0", "-1", "x", "1.5", "99999999999"] {
-            assert_eq!(parse_repetitions(invalid).unwrap_err().code, USAGE_ERROR, "{invalid}");
-        }
-    }
 }

@@ -1,6 +1,7 @@
 //! `zabkeeper server --check`: checks a configuration without starting the node.
 
-use super::{ServerArgs, admin_config, load_config};
+use super::args::ServerArgs;
+use super::{admin_config, load_config};
 use rustix::fs::{Access, access};
 use std::ffi::OsStr;
 use std::io;

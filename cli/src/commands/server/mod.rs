@@ -1,25 +1,24 @@
 //! `zabkeeper server`: runs a node in the foreground, usually under a supervisor such as systemd.
 
-pub(crate) mod systemd;
+pub(crate) mod args;
 mod check;
+mod systemd;
 
-use crate::command_line::ServerArgs;
 use crate::env;
 use crate::exit::{OTHER_FAILURE, USAGE_ERROR};
 use crate::nonblocking_writer::NonblockingWriter;
 use crate::signals::StopSignals;
-use systemd::{notify, start_watchdog};
+use args::ServerArgs;
 use log::{error, info, warn};
 use std::backtrace::{Backtrace, BacktraceStatus};
-use std::fmt;
-use std::fs;
 use std::io::{self, IsTerminal};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::path::Path;
 use std::process::{self, ExitCode};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fmt, fs, thread};
+use systemd::{notify, start_watchdog};
 use zabkeeper_core::zab::Addresses;
 use zabkeeper_runtime_mio::admin_port::AdminPort;
 use zabkeeper_runtime_mio::client::endpoint_list;
@@ -170,7 +169,10 @@ fn start_admin_port(
     }
 }
 
-fn admin_config(args: &ServerArgs, server: &ServerConfig) -> Result<Option<AdminConfig>, String> {
+pub(crate) fn admin_config(
+    args: &ServerArgs,
+    server: &ServerConfig,
+) -> Result<Option<AdminConfig>, String> {
     let mut config = match &args.config {
         Some(file) => AdminConfig::load_with_default_addr(file, args.admin_addr.as_deref())
             .map_err(|error| error.to_string())?,
@@ -294,7 +296,7 @@ fn validate_log_filter(text: &str) -> Result<String, String> {
 
 /// Loads the configuration. `timeout` is the maximum time to find this machine's address, if the
 /// command line does not contain it.
-fn load_config(args: &ServerArgs, timeout: Duration) -> Result<JoinConfig, ExitError> {
+pub(crate) fn load_config(args: &ServerArgs, timeout: Duration) -> Result<JoinConfig, ExitError> {
     let dir = args.data_dir.as_deref();
     if let Some(file) = &args.config {
         let config = match args.learner {

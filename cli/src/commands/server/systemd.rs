@@ -1,13 +1,11 @@
 //! Messages to systemd, for units with `Type=notify`.
 
-use std::env;
 use std::ffi::OsString;
-use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
-use std::{process, thread};
+use std::{env, io, process, thread};
 
 /// Several keepalives per timeout, so that a late one does not end the process.
 const KEEPALIVES_PER_TIMEOUT: u32 = 4;

@@ -1,15 +1,16 @@
 //! `txn`: executes several changes atomically.
 
-pub(crate) mod parse;
+mod parse;
 
-use crate::command_line::{OutputFormat, TxnArgs};
 use crate::exit::{Failure, REFUSED, ignore_broken_pipe};
 use crate::keys::printable_path;
-use crate::output::{self, printable};
-use parse;
+use crate::options::ConnectOptions;
+use crate::output::{self, OutputFormat, printable};
 use crate::value::{self, InputSource};
+use clap::Args;
 use serde_json::{Value, json};
 use std::io::{self, Write};
+use std::path::PathBuf;
 use zabkeeper_core::api::{Step, StepResult, TxnFailure, TxnResult};
 use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_core::types::Revision;
@@ -18,6 +19,39 @@ use zabkeeper_runtime_mio::text;
 
 /// Maximum size of the steps in bytes. It is enough for several values of maximum size.
 const MAX_INPUT_BYTES: usize = 8 * MAX_VALUE_BYTES;
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Each line is a condition or a step. If all conditions (`if`) hold, the `then` steps are executed,
+otherwise the `else` steps. Each step sees the effects of earlier ones. If one fails, none has an
+effect.
+
+  # move a job from one list to the other
+  if jobs/new/17 present
+  if jobs/taken/17 absent
+  then delete jobs/new/17
+  then add jobs/taken/17 \"by worker 3\"
+  else get jobs/taken/17
+
+Conditions: absent, present, version N, revision N, value TEXT, children N.
+Steps: get KEY, add KEY VALUE, set KEY VALUE, delete KEY, check KEY CONDITION, and
+  next KEY PREFIX VALUE            adds the next key below KEY: PREFIX and a number
+  add KEY VALUE container          deletes the key together with its last child
+  add KEY VALUE ttl TIME           deletes it when its value was not set for this time, such as 12h
+Put words with spaces between \" or '. Write binary values in base64: set KEY /wA= base64
+
+The same as JSON, with binary values as in the output of `list --output json`:
+  {\"if\": [[\"a\", \"version\", 3]], \"then\": [[\"set\", \"a\", \"x\"]], \"else\": [[\"get\", \"a\"]]}
+  {\"then\": [[\"set\", \"a\", -1.5], [\"set\", \"b\", {\"value_base64\": \"/wA=\"}]]}
+
+The exit code is 0 if the `then` steps were executed, and 1 otherwise.")]
+pub(crate) struct TxnArgs {
+    /// The file with the steps; - reads them from stdin
+    #[arg(default_value = "-")]
+    pub(crate) file: PathBuf,
+    #[command(flatten)]
+    pub(crate) connect: ConnectOptions,
+}
 
 pub(crate) fn run(args: &TxnArgs) -> Result<(), Failure> {
     let source = match args.file.as_os_str() == "-" {

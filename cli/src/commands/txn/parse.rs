@@ -1,9 +1,9 @@
 //! Parser for transactions: one step per line, or JSON with the same words.
 
+use crate::commands::repl::split;
 use crate::exit::Failure;
 use crate::output::excerpt;
 use crate::{duration, keys};
-use crate::commands::repl::split;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;

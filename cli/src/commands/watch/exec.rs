@@ -2,19 +2,17 @@
 //! so that it does not outlive the watch.
 
 use crate::exit::{Failure, OTHER_FAILURE};
-use crate::signals::spawn_forwarder;
+use crate::signals::{exit_by_signal, install_sigchld_handler, spawn_forwarder};
 use rustix::io::Errno;
 use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, WaitOptions, kill_process, kill_process_group,
     test_kill_process_group, wait, waitid,
 };
 use signal_hook::consts::SIGCHLD;
-use signal_hook::low_level::emulate_default_handler;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitStatus, Stdio};
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -110,13 +108,6 @@ fn reap_orphans(state: &RunnerState) {
     }
 }
 
-/// Installs a handler for SIGCHLD. If this process ignored the signal, the system would discard the
-/// exit statuses of commands.
-pub(crate) fn install_sigchld_handler() -> io::Result<()> {
-    signal_hook::flag::register(SIGCHLD, Arc::new(AtomicBool::new(false)))?;
-    Ok(())
-}
-
 /// Forwards a signal to the running command. If none is running, the signal ends this process.
 fn forward_signal(state: &Mutex<RunnerState>, own_group: bool, number: i32, from_terminal: bool) {
     // Keep the state locked until the signal is forwarded or this process ends, so that no command
@@ -151,16 +142,6 @@ fn await_or_kill_group(group: Pid, deadline: Instant) {
         }
         thread::sleep(Duration::from_millis(10));
     }
-}
-
-/// Ends this process by the signal's default action, so that the parent process sees the reason.
-pub(crate) fn exit_by_signal(signal: i32) -> ! {
-    // In a container, this process may have the id 1. The kernel then ignores default actions, and
-    // `emulate_default_handler` would abort the process.
-    if std::process::id() != 1 {
-        let _ = emulate_default_handler(signal);
-    }
-    std::process::exit(128 + signal)
 }
 
 fn lock(state: &Mutex<RunnerState>) -> MutexGuard<'_, RunnerState> {

@@ -1,12 +1,13 @@
 //! `watch`: prints changes, or runs a command for each change.
 
-pub(crate) mod exec;
+mod exec;
 
-use crate::command_line::{OutputFormat, WatchArgs};
-use exec::CommandRunner;
 use crate::exit::{Failure, OTHER_FAILURE};
 use crate::keys::{parse_path, parse_path_or_root, printable_path};
-use crate::output;
+use crate::options::ConnectOptions;
+use crate::output::{self, OutputFormat};
+use clap::Args;
+use exec::CommandRunner;
 use serde_json::{Map, Value, json};
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
@@ -18,6 +19,44 @@ use zabkeeper_runtime_mio::client::{Operations, WatchStream};
 /// If no message arrives for this time, the command checks whether the watch still works, and
 /// reports any problem.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  zabkeeper watch app                      # app and all keys below it
+  zabkeeper watch app --from 17            # begins with the changes after revision 17
+  zabkeeper watch leader --only --exec 'echo \"$ZABKEEPER_KEY is now: $(cat)\"'
+
+Each line has the revision, the kind of change (created, set or deleted), the key and its value. No
+change is omitted, even if nodes or connections fail. If the changes since --from are no longer
+known, the watch first prints the current keys as `present`.
+
+The command of --exec gets the value on stdin, and the variables ZABKEEPER_EVENT, ZABKEEPER_KEY and
+ZABKEEPER_VERSION. To continue later without missing a change, save ZABKEEPER_REVISION for --from.
+ZABKEEPER_POSITION also reveals if the ensemble was set up again meanwhile. The command receives a
+signal that ends the watch. If a command failed, the watch ends with exit code 1 after --count.")]
+pub(crate) struct WatchArgs {
+    /// The key: names joined by / [default: all keys]
+    pub(crate) key: Option<String>,
+    /// Watch only the key itself, not the keys below it
+    #[arg(long, conflicts_with = "children")]
+    pub(crate) only: bool,
+    /// Watch only the children of the key
+    #[arg(long)]
+    pub(crate) children: bool,
+    /// Begin after this revision, or after a position from ZABKEEPER_POSITION or the JSON field
+    /// `position`. With 0, the watch also reports the keys that already exist
+    #[arg(long, value_name = "REVISION")]
+    pub(crate) from: Option<Position>,
+    /// Run this shell command for each change, instead of printing the change
+    #[arg(long, value_name = "COMMAND")]
+    pub(crate) exec: Option<String>,
+    /// Stop after N changes, but only at the end of a transaction
+    #[arg(long, value_name = "N")]
+    pub(crate) count: Option<u64>,
+    #[command(flatten)]
+    pub(crate) connect: ConnectOptions,
+}
 
 /// A change as it is printed or passed to a command.
 struct ChangeRecord {

@@ -1,0 +1,68 @@
+//! `restore`: creates a new ensemble from a backup.
+
+use super::files::{is_stream, open_backup};
+use crate::exit::{Failure, OTHER_FAILURE, unreadable_file_error};
+use crate::output::{self, pluralize};
+use clap::Args;
+use std::path::{Path, PathBuf};
+use zabkeeper_runtime_mio::backup::{RestoreFailure, RestoredEnsemble, restore};
+use zabkeeper_runtime_mio::config::JoinConfig;
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  zabkeeper restore today.zkb --config zabkeeper.json
+
+First stop all nodes of the old ensemble, and move their data directories away. The restored node
+becomes the only member of a new ensemble. Start it with the same --config and --data-dir, and let
+the other nodes join it, with empty data directories.")]
+pub(crate) struct RestoreArgs {
+    /// The backup
+    file: PathBuf,
+    /// The configuration file of the node that receives the data
+    #[arg(long, value_name = "FILE")]
+    config: PathBuf,
+    /// The directory for the node's data. Overrides DataDir in the file
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+}
+
+pub(crate) fn run(args: &RestoreArgs) -> Result<(), Failure> {
+    let config =
+        JoinConfig::load(&args.config, args.data_dir.as_deref()).map_err(Failure::usage)?;
+    let config = config.server;
+    if is_stream(&args.file) {
+        return Err(Failure::usage(format_args!(
+            "{} is not a regular file, but a backup is read twice: save it to a file first",
+            args.file.display()
+        )));
+    }
+    let restored = restore(|| open_backup(&args.file), &config).map_err(|error| match error {
+        RestoreFailure::Used(_) => Failure::usage(error),
+        RestoreFailure::Open(_) | RestoreFailure::Write(_) => Failure::new(OTHER_FAILURE, error),
+        error => unreadable_file_error(&args.file, error),
+    })?;
+    report_ensemble_created(&restored, &config.data_dir, &args.config, args.data_dir.as_deref());
+    Ok(())
+}
+
+/// Reports that a new ensemble was created, and tells the user how to continue. `data_dir_arg` is
+/// the data directory from the command line. The user must also pass it to the node.
+pub(crate) fn report_ensemble_created(
+    restored: &RestoredEnsemble,
+    data_dir: &Path,
+    config: &Path,
+    data_dir_arg: Option<&Path>,
+) {
+    let option = data_dir_arg.map_or(String::new(), |dir| format!(" --data-dir {}", dir.display()));
+    // Exclude the root from the number of keys, as `list` does.
+    let keys = pluralize(restored.keys.saturating_sub(1), "key");
+    output::print_stderr(format_args!(
+        "zabkeeper: {} has {keys}, and is the only member of the new ensemble {}. Start it \
+         with `zabkeeper server --config {}{option}`, and let other nodes join it with empty \
+         data directories. Do not restore the data on them too",
+        data_dir.display(),
+        restored.cluster,
+        config.display()
+    ));
+}

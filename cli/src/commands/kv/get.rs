@@ -1,0 +1,85 @@
+//! `get`: prints the value of a key.
+
+use crate::duration;
+use crate::exit::Failure;
+use crate::keys::{not_found, parse_path_or_root};
+use crate::options::{ConnectOptions, read_level};
+use crate::output::{self, OutputFormat};
+use clap::Args;
+use std::io::{self, IsTerminal, Write};
+use std::time::Duration;
+use zabkeeper_core::api::{KeyValue, Path};
+use zabkeeper_core::types::Micros;
+use zabkeeper_runtime_mio::client::{Operations, Read};
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  zabkeeper get app/config
+  zabkeeper get app/config > file          # the value, followed by a newline
+  zabkeeper get app/config --local         # from one node, without asking a majority
+  zabkeeper get app/config --max-age 2s    # the same, if it is at most two seconds old
+  zabkeeper get app/config --output json")]
+pub(crate) struct GetArgs {
+    /// The key: names joined by /
+    pub(crate) key: String,
+    /// Read from one node: fast, and works without a leader, but the result may be old
+    #[arg(long)]
+    pub(crate) local: bool,
+    /// Read from one node if its data is known to be at most TIME old; otherwise ask a majority
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_lifetime, conflicts_with = "local")]
+    pub(crate) max_age: Option<Duration>,
+    /// Print the value without a newline after it
+    #[arg(long, short)]
+    pub(crate) no_newline: bool,
+    #[command(flatten)]
+    pub(crate) connect: ConnectOptions,
+}
+
+pub(crate) fn run(args: &GetArgs) -> Result<(), Failure> {
+    let path = parse_path_or_root(&args.key)?;
+    let mut client = args.connect.client()?;
+    let read = client.get(&path, read_level(args.local, args.max_age))?;
+    let output = args.connect.output;
+    let age = match args.local && output == OutputFormat::Json {
+        true => client.status()?.led,
+        false => None,
+    };
+    print_read(read, &path, age, output, !args.no_newline)
+}
+
+/// Prints the result of a read: only the value, or a JSON object that also contains the metadata
+/// and, if known, the age of the data.
+pub(crate) fn print_read(
+    read: Read<KeyValue>,
+    path: &Path,
+    age: Option<Micros>,
+    output: OutputFormat,
+    newline: bool,
+) -> Result<(), Failure> {
+    let Some(node) = read.answer else {
+        return Err(not_found(path));
+    };
+    let mut out = io::stdout().lock();
+    match output {
+        OutputFormat::Json => {
+            let mut fields = output::key_json(&node);
+            fields.insert("revision".to_owned(), read.revision.get().into());
+            if let Some(age) = age {
+                fields.insert("age_ms".to_owned(), (age.get() / 1000).into());
+            }
+            writeln!(out, "{}", serde_json::Value::Object(fields))?;
+        }
+        OutputFormat::Text => {
+            let value = node.value.as_deref().unwrap_or_default();
+            match out.is_terminal() {
+                true => out.write_all(output::escape_for_terminal(value).as_bytes())?,
+                false => out.write_all(value)?,
+            }
+            if newline {
+                out.write_all(b"\n")?;
+            }
+        }
+    }
+    Ok(out.flush()?)
+}

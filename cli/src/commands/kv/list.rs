@@ -1,0 +1,154 @@
+//! `list`: prints the keys below a key.
+
+use crate::duration;
+use crate::exit::Failure;
+use crate::keys::{not_found, parse_list_path, printable_path};
+use crate::options::{ConnectOptions, read_level};
+use crate::output::{self, OutputFormat, printable};
+use clap::Args;
+use std::io::{self, BufWriter, Write};
+use std::time::Duration;
+use zabkeeper_core::api::KeyValue;
+use zabkeeper_core::types::{ReadLevel, Revision};
+use zabkeeper_runtime_mio::client::{Client, Listing, Operations};
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  zabkeeper list                           # the keys below the root
+  zabkeeper list app --recursive --values
+  zabkeeper list --recursive --output json | jq -r .key
+
+A long listing is read in pages. Each page is consistent, but later pages may contain newer
+writes.")]
+pub(crate) struct ListArgs {
+    /// The key whose children are listed
+    #[arg(default_value = "/")]
+    pub(crate) key: String,
+    /// List all keys below the key, not only its children
+    #[arg(long, short)]
+    pub(crate) recursive: bool,
+    /// Print the values too
+    #[arg(long)]
+    pub(crate) values: bool,
+    /// List N keys at most
+    #[arg(long, value_name = "N")]
+    pub(crate) limit: Option<u64>,
+    /// Print only the number of keys
+    #[arg(long, conflicts_with_all = ["values", "limit"])]
+    pub(crate) count: bool,
+    /// Read from one node: fast, and works without a leader, but the result may be old
+    #[arg(long)]
+    pub(crate) local: bool,
+    /// Read from one node if its data is known to be at most TIME old; otherwise ask a majority
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_lifetime, conflicts_with = "local")]
+    pub(crate) max_age: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) connect: ConnectOptions,
+}
+
+pub(crate) fn run(args: &ListArgs) -> Result<(), Failure> {
+    let mut listing = Listing::below(parse_list_path(&args.key)?);
+    listing.recursive = args.recursive;
+    listing.values = args.values;
+    let mut client = args.connect.client()?;
+    let (output, level) = (args.connect.output, read_level(args.local, args.max_age));
+    if args.count {
+        return print_count(&mut client, listing, level, output);
+    }
+    print_listing(&mut client, listing, args.limit, level, output)
+}
+
+/// Prints the number of keys in a listing.
+fn print_count(
+    client: &mut Client,
+    listing: Listing,
+    level: ReadLevel,
+    output: OutputFormat,
+) -> Result<(), Failure> {
+    let mut count = 0_u64;
+    let path = listing.path.clone();
+    if listing.recursive {
+        let revisions = for_each_key(client, listing, level, |_| {
+            count += 1;
+            Ok(())
+        })?;
+        revisions.warn_if_inconsistent();
+    } else {
+        let entry = client.get(&path, level)?.answer;
+        count = entry.ok_or_else(|| not_found(&path))?.stat.children;
+    }
+    let mut out = io::stdout().lock();
+    match output {
+        OutputFormat::Text => writeln!(out, "{count}")?,
+        OutputFormat::Json => writeln!(out, "{}", serde_json::json!({"count": count}))?,
+    }
+    Ok(())
+}
+
+/// Prints each page of a listing when it arrives.
+pub(crate) fn print_listing(
+    client: &mut Client,
+    mut listing: Listing,
+    limit: Option<u64>,
+    level: ReadLevel,
+    output: OutputFormat,
+) -> Result<(), Failure> {
+    listing.limit = limit.and_then(|limit| u32::try_from(limit).ok()).unwrap_or(u32::MAX);
+    let mut out = BufWriter::new(io::stdout().lock());
+    let revisions =
+        for_each_key(client, listing, level, |node| print_list_entry(&mut out, node, output))?;
+    out.flush()?;
+    revisions.warn_if_inconsistent();
+    Ok(())
+}
+
+/// The revisions at which the first and the last page of a listing were read.
+pub(crate) struct RevisionRange(Revision, Revision);
+
+impl RevisionRange {
+    /// Warns if the pages of a large listing were read at different revisions.
+    pub(crate) fn warn_if_inconsistent(&self) {
+        let Self(first, last) = self;
+        if first < last {
+            output::print_stderr(format_args!(
+                "zabkeeper: the keys were read in pages, from revision {first} to {last}; changes \
+                 between these revisions may be missing"
+            ));
+        }
+    }
+}
+
+/// Calls `visit` for each key of a listing.
+pub(crate) fn for_each_key(
+    client: &mut Client,
+    listing: Listing,
+    level: ReadLevel,
+    mut visit: impl FnMut(&KeyValue) -> io::Result<()>,
+) -> Result<RevisionRange, Failure> {
+    let path = listing.path.clone();
+    let mut iter = client.list_iter(listing, level);
+    for entry in &mut iter {
+        visit(&entry?)?;
+    }
+    match iter.revisions() {
+        Some((first, last)) if !iter.is_missing() => Ok(RevisionRange(first, last)),
+        _ => Err(not_found(&path)),
+    }
+}
+
+fn print_list_entry(out: &mut impl Write, node: &KeyValue, output: OutputFormat) -> io::Result<()> {
+    match output {
+        OutputFormat::Json => {
+            let fields = output::key_json(node);
+            writeln!(out, "{}", serde_json::Value::Object(fields))
+        }
+        OutputFormat::Text => {
+            let key = printable_path(&node.path);
+            match &node.value {
+                None => writeln!(out, "{key}"),
+                Some(value) => writeln!(out, "{key}\t{}", printable(value)),
+            }
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Tells the user why a key cannot be acquired yet.
+
+use crate::keys::printable_path;
+use crate::output;
+use std::time::{Duration, Instant};
+use zabkeeper_core::api::{KeyValue, Owner, Path};
+use zabkeeper_runtime_mio::client::BlockReason;
+
+/// The message for a key that is never deleted automatically.
+pub(super) const PERSISTENT_KEY_MESSAGE: &str =
+    "is an ordinary key, which nobody releases; choose another one, or delete it";
+
+/// Reports after a second, and only once, why this client does not own the key yet.
+pub(super) struct BlockedNotice {
+    key: String,
+    prefix: &'static str,
+    report_at: Option<Instant>,
+}
+
+impl BlockedNotice {
+    pub(super) fn new(path: &Path, prefix: &'static str) -> Self {
+        Self {
+            key: printable_path(path),
+            prefix,
+            report_at: Some(Instant::now() + Duration::from_secs(1)),
+        }
+    }
+
+    pub(super) const fn is_reported(&self) -> bool {
+        self.report_at.is_none()
+    }
+
+    /// Like `maybe_report`, but reports at once. Used if the command has already ended, because
+    /// this is the last opportunity to report the reason.
+    pub(super) fn report_now(&mut self, blocked: &BlockReason) {
+        self.report_at = self.report_at.map(|_| Instant::now());
+        self.maybe_report(blocked);
+    }
+
+    pub(super) fn maybe_report(&mut self, blocked: &BlockReason) {
+        if self.report_at.take_if(|at| *at <= Instant::now()).is_none() {
+            return;
+        }
+        let (key, prefix) = (&self.key, self.prefix);
+        match blocked {
+            BlockReason::Held(entry) if entry.stat.owner == Owner::None => {
+                output::print_stderr(format_args!(
+                    "zabkeeper: {prefix}: {key} {PERSISTENT_KEY_MESSAGE}"
+                ));
+            }
+            BlockReason::Held(entry) => {
+                output::print_stderr(format_args!(
+                    "zabkeeper: {prefix}: {key} is held by {}",
+                    printable_value(entry)
+                ));
+            }
+            BlockReason::Failed(error) => {
+                let why = error.to_string();
+                output::print_stderr(format_args!(
+                    "zabkeeper: {prefix}: {key}: {}",
+                    output::escape_controls(&why)
+                ));
+            }
+            _ => {}
+        }
+    }
+}
+
+/// The value of a key that another client holds.
+pub(super) fn printable_value(entry: &KeyValue) -> String {
+    output::printable(entry.value.as_deref().unwrap_or_default())
+}

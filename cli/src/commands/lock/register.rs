@@ -1,0 +1,132 @@
+//! `register`: keeps a key for as long as a service runs.
+
+use super::args::ProgramArgs;
+use super::job::Job;
+use super::notice::BlockedNotice;
+use super::owner::{
+    KeyOwner, POLL_INTERVAL, propagate_exit_status, release_in_background, with_session,
+};
+use crate::exit::Failure;
+use crate::keys::{key_failure, parse_path, printable_path};
+use crate::output;
+use clap::Args;
+use rustix::process::Signal;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+use std::time::{Duration, Instant};
+use zabkeeper_runtime_mio::client::{BlockReason, MemberCache};
+
+/// The pause after a failed attempt to register a service again.
+const REGISTER_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// Time limit for each attempt to reach the ensemble before a service is registered. It is short,
+/// because `register` only checks between two requests whether the service has ended.
+const REGISTER_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  zabkeeper register services/web/1 10.0.0.5:80 -- ./web --port 80
+  zabkeeper list services/web --values                  # which ones run, and where
+
+The key disappears when the command ends, or when this machine is silent for the time of --session.
+The command starts and keeps running even if the ensemble cannot be reached, or if another process
+has the key. The key is then created as soon as possible.
+
+Background processes that outlive the command are stopped. If zabkeeper itself is killed, so is the
+command.")]
+pub(crate) struct RegisterArgs {
+    /// The key: names joined by /
+    pub(crate) key: String,
+    /// The value, such as an address
+    pub(crate) value: OsString,
+    #[command(flatten)]
+    pub(crate) program: ProgramArgs,
+}
+
+pub(crate) fn run(args: &RegisterArgs) -> Result<(), Failure> {
+    let options = with_session(args.program.connect.client_options()?, args.program.session);
+    let owner = KeyOwner {
+        path: parse_path(&args.key)?,
+        value: args.value.as_bytes().to_vec().into(),
+        probe_timeout: options.timeout.min(REGISTER_PROBE_TIMEOUT),
+        options,
+        member_cache: MemberCache::new(),
+        session_timeout: args.program.session,
+        release_timeout: args.program.connect.timeout,
+    };
+    let job = Job::new(&args.program)?;
+    // Try once before the service starts, so that it usually finds its key. The loop below repeats
+    // a failed attempt, and reports the reason.
+    let mut first_attempt = owner.acquire_while(|_| false).ok().flatten();
+    if let Err(failure) = job.start(&owner.endpoints(), &owner.path, None) {
+        return match first_attempt {
+            Some(lock) => owner.release_after_failure(lock, failure),
+            None => Err(failure),
+        };
+    }
+    let mut was_registered = false;
+    loop {
+        let mut notice = BlockedNotice::new(&owner.path, "not registered yet");
+        let keep_waiting = |blocked: &BlockReason| {
+            let is_running = job.poll_exit().is_none();
+            match is_running {
+                true => notice.maybe_report(blocked),
+                false => notice.report_now(blocked),
+            }
+            is_running
+        };
+        let lock = match first_attempt.take() {
+            Some(lock) => Ok(Some(lock)),
+            None => owner.acquire_while(keep_waiting),
+        };
+        let mut lock = match lock.map_err(|error| key_failure(&owner.path, error)) {
+            Ok(lock) => lock,
+            Err(failure) => {
+                if let Some(status) = job.poll_exit() {
+                    if !notice.is_reported() {
+                        failure.report_code();
+                    }
+                    return propagate_exit_status(status);
+                }
+                if was_registered {
+                    // Clients may already use the service, so keep it running, and try again later.
+                    let text = output::escape_controls(&failure.message);
+                    output::print_stderr(format_args!(
+                        "zabkeeper: cannot register again yet: {text}"
+                    ));
+                    let retry_at = Instant::now() + REGISTER_RETRY_DELAY;
+                    while Instant::now() < retry_at {
+                        if let Some(status) = job.poll_exit() {
+                            return propagate_exit_status(status);
+                        }
+                        std::thread::sleep(POLL_INTERVAL);
+                    }
+                    continue;
+                }
+                // The service cannot be registered, and another attempt would fail for the same
+                // reason. So stop the service.
+                job.stop(Signal::TERM);
+                while job.poll_exit().is_none() {
+                    std::thread::sleep(POLL_INTERVAL);
+                }
+                return Err(failure);
+            }
+        };
+        was_registered |= lock.is_some();
+        // If the key is lost, the service keeps running and is registered again.
+        while job.poll_exit().is_none() {
+            if !lock.as_mut().is_some_and(|lock| lock.is_held(POLL_INTERVAL)) {
+                break;
+            }
+        }
+        match (job.poll_exit(), lock) {
+            (Some(status), Some(lock)) => return owner.release_and_exit(lock, status),
+            (Some(status), None) => return propagate_exit_status(status),
+            (None, lock) => {
+                lock.into_iter().for_each(release_in_background);
+                let key = printable_path(&owner.path);
+                output::print_stderr(format_args!("zabkeeper: {key} is gone; registering again"));
+            }
+        }
+    }
+}

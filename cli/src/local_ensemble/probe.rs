@@ -1,0 +1,67 @@
+//! Finds out when a starting ensemble accepts writes.
+
+use crate::exit::{Failure, OTHER_FAILURE};
+use std::thread;
+use std::time::Duration;
+use zabkeeper_core::api::{Path, RejectReason};
+use zabkeeper_runtime_mio::client::{Client, ClientError, ClientOptions, Operations};
+
+/// Time limit of an attempt to write while the ensemble starts. After each failed attempt, `dev`
+/// reports the reason.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The result of an attempt to write.
+#[derive(Debug)]
+pub(crate) enum ProbeResult {
+    Succeeded {
+        /// The leader's client address. Empty if it is not known.
+        leader_addr: String,
+    },
+    Failed(String),
+}
+
+/// Starts a thread that repeats a write until it succeeds, or until `report` returns false.
+pub(crate) fn spawn_write_probe(
+    endpoints: Vec<String>,
+    report: impl Fn(ProbeResult) -> bool + Send + 'static,
+) -> Result<(), Failure> {
+    let probe = move || probe_until_writable(endpoints, report);
+    match thread::Builder::new().name("probe".to_owned()).spawn(probe) {
+        Ok(_) => Ok(()),
+        Err(error) => {
+            Err(Failure::new(OTHER_FAILURE, format_args!("cannot start a thread: {error}")))
+        }
+    }
+}
+
+fn probe_until_writable(endpoints: Vec<String>, report: impl Fn(ProbeResult) -> bool) {
+    let mut options = ClientOptions::new(endpoints);
+    options.timeout = PROBE_TIMEOUT;
+    loop {
+        let result = Client::connect(options.clone()).and_then(|mut client| {
+            try_write(&mut client)?;
+            Ok(client.status().map(|status| status.leader_addr))
+        });
+        match result {
+            Ok(leader_addr) => {
+                report(ProbeResult::Succeeded { leader_addr: leader_addr.unwrap_or_default() });
+                return;
+            }
+            Err(error) => {
+                if !report(ProbeResult::Failed(error.to_string())) {
+                    return;
+                }
+            }
+        }
+    }
+}
+
+/// Checks whether the ensemble can commit a write, without changing any key. The write is a request
+/// to delete the root. It is committed like any other write, but has no effect, because the root
+/// cannot be deleted.
+fn try_write(client: &mut Client) -> Result<(), ClientError> {
+    match client.delete(&Path::root(), false) {
+        Ok(_) | Err(ClientError::Rejected(RejectReason::Root)) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
