@@ -8,7 +8,12 @@
 //! Replies that are not encoded yet are counted separately, since they usually share the memory of
 //! their values with the replicated state.
 
-/// Size in bytes up to which requests and replies need no reservation, even while memory is short.
+use crate::api::{RequestResult, Response};
+
+/// Approximate memory of a path with its metadata, or of any small message.
+pub(super) const MESSAGE_OVERHEAD_BYTES: usize = 256;
+
+/// Size in bytes up to which requests and replies need no reservation, even under memory pressure.
 pub(super) const MAX_UNRESERVED_BYTES: usize = 4 << 10;
 
 /// A reservation that overtakes others gets at most `1 / OVERTAKING_DIVISOR` of the remaining
@@ -76,6 +81,11 @@ impl MemoryBudget {
             / OVERTAKING_DIVISOR
     }
 
+    /// Size in bytes of the changes that a watch may report in one message.
+    pub(super) fn max_report_bytes(&self) -> usize {
+        self.free_bytes().max(self.max_overtaking_bytes()).max(MAX_UNRESERVED_BYTES)
+    }
+
     /// True if there is enough free memory to encode a reply of this size. For a very large reply,
     /// it is enough that a third of the budget is free: otherwise the reply might never be sent.
     pub(super) fn has_space_for_reply(&self, bytes: usize) -> bool {
@@ -89,8 +99,9 @@ impl MemoryBudget {
     /// unread replies occupy more than half of the budget: their memory becomes free when the
     /// clients read them or are disconnected.
     pub(super) fn may_reserve(&self, bytes: usize) -> bool {
-        bytes <= self.free_bytes()
-            || self.total.reserved_bytes == 0 && self.total.unsent_bytes <= self.limit_bytes / 2
+        let is_only_reservation = self.total.reserved_bytes == 0;
+        let has_few_unsent_bytes = self.total.unsent_bytes <= self.limit_bytes / 2;
+        bytes <= self.free_bytes() || (is_only_reservation && has_few_unsent_bytes)
     }
 
     /// True if a watch of this size fits into the quarter of the budget that watches may use.
@@ -105,7 +116,7 @@ impl MemoryBudget {
     }
 
     /// Size at which a connection's buffer counts as full, in bytes: `max_bytes`, or only
-    /// [`MAX_UNRESERVED_BYTES`] while memory is short.
+    /// [`MAX_UNRESERVED_BYTES`] under memory pressure.
     pub(super) const fn buffer_limit(&self, max_bytes: usize) -> usize {
         if self.is_under_pressure() { MAX_UNRESERVED_BYTES } else { max_bytes }
     }
@@ -120,6 +131,15 @@ impl MemoryBudget {
     pub(super) const fn used_bytes(&self) -> usize {
         self.total.used_bytes + self.unreported_change_bytes
     }
+}
+
+/// Approximate memory of a reply that is not encoded yet.
+pub(super) fn reply_memory_bytes(result: &RequestResult<Response>) -> usize {
+    let response_bytes = match result {
+        RequestResult::Done { response, .. } => response.memory_bytes(MESSAGE_OVERHEAD_BYTES),
+        _ => 0,
+    };
+    MESSAGE_OVERHEAD_BYTES + response_bytes
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ pub struct Limits {
     pub max_unsent_bytes: usize,
     /// Interval over which the node measures how fast a client reads its replies, to compare it
     /// with `min_read_bytes_per_second`. A status-only connection may be idle for half of this
-    /// time. While memory is short, a connection that uses much of it may stall for a tenth of this
+    /// time. Under memory pressure, a connection that uses much of it may stall for a tenth of this
     /// time.
     pub stall_timeout: Micros,
     /// Lowest rate, in bytes per second, at which a client must read its replies.
@@ -35,7 +35,7 @@ pub struct Limits {
     pub receive_timeout: Micros,
     /// Idle timeout of a connection.
     pub idle_timeout: Micros,
-    /// Approximate amount of work for clients in one turn of the event loop, measured in small
+    /// Approximate amount of work for clients in one iteration of the event loop, measured in small
     /// requests. A lower value reduces the latency of other work, such as replication. Large
     /// transactions wait while more than twice this number of checks and steps are in progress. The
     /// same applies to the keys that recursive deletes touch.
@@ -68,6 +68,18 @@ impl Limits {
     /// Size of the largest request, in bytes, that needs no memory reservation.
     pub const fn large_request_bytes(&self) -> usize {
         self.max_unsent_bytes / 16
+    }
+
+    /// The work that one connection gets in a loop iteration, if `queued_count` are queued.
+    pub(super) fn fair_share(&self, queued_count: usize) -> usize {
+        let min_share = self.work_per_iteration / 256 + 1;
+        (self.work_per_iteration / queued_count.max(1)).max(min_share)
+    }
+
+    /// Number of checks and steps that large transactions in progress may have before further ones
+    /// must wait.
+    pub(super) const fn max_txn_steps(&self) -> usize {
+        2 * self.work_per_iteration
     }
 
     /// Number of keys that costly writes in progress may touch before further ones must wait.

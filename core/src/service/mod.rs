@@ -6,34 +6,38 @@
 //! 1. A node serves up to [`Limits::max_clients`] connections, and a limited number for each IP
 //!    address. It also accepts a few status-only connections, on which clients can only ask for the
 //!    node's status.
-//! 2. In each turn of the event loop, every connection gets a limited share of the work. Watches
-//!    with a backlog of changes come last.
+//! 2. In each iteration of the event loop, every connection gets a limited share of the work.
+//!    Watches with a backlog of changes come last.
 //! 3. The node stops reading a connection that has too many unanswered requests, too many unsent
 //!    replies, or a write that waits for the disk or for other large or costly writes.
 //! 4. All connections share one memory budget. Large requests and pages of listings must reserve
 //!    memory in advance. Small reservations overtake large ones.
 //! 5. Replies are sent in the order of the requests, but watches report changes immediately. If
 //!    there is no memory for the changes, the watch ends, and its client must set it again.
-//! 6. A connection is closed if it is idle, or if its client is too slow. While memory is short,
+//! 6. A connection is closed if it is idle, or if its client is too slow. Under memory pressure,
 //!    connections that use much memory are closed earlier.
 //!
-//! The [`Service`] makes the decisions, and a [`Transport`] moves the bytes. In each turn of its
-//! event loop, the runtime must do the following:
+//! The [`Service`] makes the decisions, and a [`Transport`] moves the bytes. In each iteration of
+//! its event loop, the runtime must do the following:
 //!
 //! 1. Call [`Service::on_readable`], [`Service::on_read_closed`] and [`Service::on_writable`] for
 //!    the events of the sockets.
 //! 2. Call [`Service::read_requests`].
 //! 3. Pass the results of [`Service::take_keepalives`], [`Service::take_cancelled`] and
 //!    [`Service::take_requests`] to the replica. Pass the replica's results to
-//!    [`Service::on_result`], [`Service::applied_revision`] and [`Service::on_snapshot_installed`].
+//!    [`Service::on_result`], [`Service::on_applied`] and [`Service::on_snapshot_installed`].
 //! 4. Call [`Service::write_replies`], and [`Service::sweep`] when it is due.
 
+mod admission;
 mod budget;
 mod closing;
 mod conn;
 mod costly_writes;
 mod limits;
+mod local;
+mod outbox;
 mod reading;
+mod reservations;
 mod slots;
 #[cfg(any(test, feature = "mutants"))]
 mod testing;
@@ -55,25 +59,22 @@ use crate::store::WatchFanout;
 use crate::types::{ConnId, ConnTable, Instant, RequestId, Revision, SessionId, slot_index};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
-use budget::{MemoryBudget, ResourceCharge};
-use conn::{BlockedOn, Conn};
-use core::mem;
+use budget::MemoryBudget;
+use conn::{BlockedOn, Conn, ServiceLevel};
 use core::net::IpAddr;
+use outbox::ReplicaOutbox;
 use slots::ClientSlots;
 use throttle::WriteThrottle;
 
 #[doc(hidden)]
 pub use crate::v0_1::aliases::service::*;
 
-/// Number of low bits of a ticket that contain the connection's index in the connection table. The
-/// other bits are a counter.
-const SLOT_BITS: u32 = 21;
-/// Marks the tickets of requests that this process itself has created. Such a ticket contains this
-/// number in place of a connection index.
-const LOCAL_SLOT: usize = (1 << SLOT_BITS) - 1;
-
-/// Identifies a watch: its connection, and the id that the client gave it.
-type WatcherId = (ConnId, u64);
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct WatcherId {
+    conn_id: ConnId,
+    /// The id that the client gave the watch.
+    wire_id: u64,
+}
 
 /// All client connections of a node. The [module](self) describes the policy.
 #[derive(Clone, Debug, Default)]
@@ -118,30 +119,26 @@ pub struct Service {
     /// Amount of work since the last call of [`Service::take_requests`], measured in small
     /// requests.
     work_done: usize,
-    replica_requests: Vec<ClientRequest<Query>>,
-    last_request_id: RequestId,
-    cancelled: Vec<RequestId>,
-    keepalives: Vec<SessionId>,
-    /// Unanswered requests from this process itself, by ticket, with the ids that the caller gave
-    /// them.
+    outbox: ReplicaOutbox,
+    /// Unanswered requests from this process itself, by request id, with the ids that the caller
+    /// gave them.
     local_requests: BTreeMap<RequestId, u64>,
     /// Replies to requests from this process itself, until [`Service::next_local_reply`] returns
     /// them.
     local_replies: VecDeque<(u64, RequestResult<Response>)>,
-    /// Encoding buffer, reused to save allocations.
-    scratch: Vec<u8>,
+
     is_stopping: bool,
 }
 
 impl Service {
-    /// Creates a service without connections. `last_request_id` is the last ticket that an earlier
-    /// service used: all new tickets are greater.
+    /// Creates a service without connections. `last_request_id` is the last request id that an
+    /// earlier service used: all new ids are greater.
     pub fn new(limits: Limits, last_request_id: RequestId) -> Self {
         let slots = ClientSlots::new(limits.max_clients, limits.max_clients_per_addr);
         Self {
             slots,
             budget: MemoryBudget::new(limits.memory_bytes),
-            last_request_id,
+            outbox: ReplicaOutbox::new(last_request_id),
             limits,
             ..Self::default()
         }
@@ -154,33 +151,40 @@ impl Service {
         if self.conns.is_empty() {
             self.next_idle_check_at = now.after(self.limits.idle_timeout);
         }
-        let conn_id = self.conns.insert(Conn::new(addr, !has_slot, now));
-        self.status_only.extend((!has_slot).then_some(conn_id));
-        self.update_charge(conn_id, None);
+        let level = if has_slot { ServiceLevel::Full } else { ServiceLevel::StatusOnly };
+        let conn_id = self.conns.insert(Conn::new(addr, level, now));
+        if !has_slot {
+            self.status_only.push_back(conn_id);
+        }
+        self.update_charge(conn_id);
         (conn_id, has_slot)
     }
 
     /// Removes a connection that the transport has closed, and cancels its unanswered requests.
     pub fn on_closed(&mut self, conn_id: ConnId) {
         let Some(conn) = self.conns.remove(conn_id) else { return };
-        mutant!(KeepCharge, self.budget.replace_charge(conn.charge, ResourceCharge::default()) => ());
-        self.status_only.retain(|other| *other != conn_id);
-        self.throttle.on_abandoned(conn.charge.costly_keys, self.now);
-        if let Some(addr) = conn.addr.filter(|_| !conn.status_only) {
-            mutant!(KeepPlace, self.slots.release(addr) => ());
+        match conn.level {
+            ServiceLevel::Full => self.release_slot(conn.client_ip),
+            ServiceLevel::StatusOnly => self.status_only.retain(|other| *other != conn_id),
         }
-        conn.watches
-            .iter()
-            .for_each(|(id, watch)| self.fanout.remove(watch.topic_id, (conn_id, *id)));
-        let unanswered = conn.requests.iter().filter(|unanswered| unanswered.result.is_none());
-        self.cancelled.extend(unanswered.map(|request| request.request_id));
-        if let BlockedOn::FreshState(request_id) = conn.blocked_on {
-            self.cancelled.push(request_id);
+        for (wire_id, watch) in conn.watches.iter() {
+            self.fanout.remove(watch.topic_id(), WatcherId { conn_id, wire_id });
         }
-        // Drops the connection's requests that the replica has not received yet.
-        self.replica_requests
-            .retain(|request| request.ticket.get() as usize & LOCAL_SLOT != slot_index(conn_id));
+        for request in conn.pipeline.unanswered() {
+            self.outbox.cancel(request.request_id);
+        }
+        if let Some(BlockedOn::FreshState(request_id)) = conn.input.blocked_on() {
+            self.outbox.cancel(request_id);
+        }
+        self.outbox.discard_requests_of(slot_index(conn_id));
+        self.throttle.on_abandoned(conn.memory.charge().costly_keys, self.now);
+        conn.memory.release(&mut self.budget);
         self.grant_reservations();
+    }
+
+    fn release_slot(&mut self, client_ip: IpAddr) {
+        mutant!(KeepPlace => return);
+        self.slots.release(client_ip);
     }
 
     /// Closes a connection, unless it is already closed.
@@ -208,8 +212,9 @@ impl Service {
 
     /// True if every request is answered and every reply is sent.
     pub fn is_drained(&self) -> bool {
-        let local_count = self.local_requests.len() + self.local_replies.len();
-        local_count == 0 && self.conns.iter().all(|(_, conn)| conn.is_idle())
+        self.local_requests.is_empty()
+            && self.local_replies.is_empty()
+            && self.conns.iter().all(|(_, conn)| conn.is_drained())
     }
 
     /// True if no client is connected.
@@ -217,39 +222,38 @@ impl Service {
         self.conns.is_empty()
     }
 
-    /// True if the next turn of the event loop has work to do even without a new event. `backlog`
-    /// is the current backlog.
+    /// True if the next iteration of the event loop has work to do even without a new event.
     pub fn has_work(&self, backlog: NodeBacklog) -> bool {
-        let can_resume = !self.disk_waiters.is_empty() && self.admits_all_writes(backlog)
-            || !self.throttle.waiters.is_empty() && self.admits_costly_writes();
-        let has_requests =
-            self.replica_requests.len() + self.cancelled.len() + self.local_replies.len() > 0;
-        let has_queued_conns =
-            self.read_queue.len() + self.write_queue.len() + self.lagging_queue.len() > 0;
-        let has_changes = self.fanout.has_pending();
-        can_resume
-            || has_requests
+        let can_resume_writes = !self.disk_waiters.is_empty() && self.admits_all_writes(backlog);
+        let can_resume_costly_writes =
+            !self.throttle.waiters.is_empty() && self.admits_costly_writes();
+        let has_queued_conns = !self.read_queue.is_empty()
+            || !self.write_queue.is_empty()
+            || !self.lagging_queue.is_empty();
+        can_resume_writes
+            || can_resume_costly_writes
             || has_queued_conns
-            || has_changes
+            || self.outbox.has_work()
+            || !self.local_replies.is_empty()
+            || self.fanout.has_pending()
             || self.status_only.len() > self.limits.status_only
     }
 
     /// Takes the requests for the replica, in order.
     pub fn take_requests(&mut self) -> Vec<ClientRequest<Query>> {
         self.work_done = 0;
-        // Keep the buffer, so that it need not grow again in the next turn.
-        self.replica_requests.split_off(0)
+        self.outbox.take_requests()
     }
 
-    /// Takes the tickets of cancelled requests.
+    /// Takes the ids of cancelled requests.
     pub fn take_cancelled(&mut self) -> Vec<RequestId> {
-        mem::take(&mut self.cancelled)
+        self.outbox.take_cancelled()
     }
 
     /// Takes the sessions whose clients have sent data since the last call. Any data counts as a
     /// keepalive, even before the node reads it.
     pub fn take_keepalives(&mut self) -> Vec<SessionId> {
-        mem::take(&mut self.keepalives)
+        self.outbox.take_keepalives()
     }
 
     /// Number of connections that wait to be read, and the time at which the first of them began to
@@ -271,63 +275,5 @@ impl Service {
     /// Memory that all connections use, in bytes. Replies that are not encoded yet do not count.
     pub const fn used_bytes(&self) -> usize {
         self.budget.used_bytes()
-    }
-
-    /// Grants memory to the connections that wait for it: in order as long as there is enough
-    /// memory, and then to those that may overtake the others.
-    pub(super) fn grant_reservations(&mut self) {
-        let mut queue = mem::take(&mut self.memory_waiters);
-        let mut is_first = true;
-        queue.retain(|conn_id| {
-            let Some(waiter) = self.conns.get(*conn_id) else { return false };
-            let (bytes, missing) = waiter.wanted_memory();
-            // A reply of any size may be sent once a third of the budget is free. Otherwise, a very
-            // large reply might never be sent.
-            let fits = waiter.reply_awaits_memory && self.budget.has_space_for_reply(missing)
-                || self.budget.may_reserve(missing);
-            let may_overtake = missing <= self.budget.max_overtaking_bytes();
-            mutant!(ReserveStrictlyInOrder: may_overtake = false);
-            if is_first && fits {
-                self.memory_pressure_since = None;
-                self.grant_memory(*conn_id, bytes, false);
-            } else if may_overtake {
-                self.grant_memory(*conn_id, bytes, true);
-            } else {
-                is_first = false;
-                return true;
-            }
-            false
-        });
-        self.memory_waiters = queue;
-    }
-
-    fn grant_memory(&mut self, conn_id: ConnId, bytes: usize, overtakes: bool) {
-        let Some(waiter) = self.conns.get_mut(conn_id).filter(|_| bytes > 0) else { return };
-        waiter.has_overtaken = overtakes;
-        if mem::take(&mut waiter.reply_awaits_memory) {
-            waiter.reply_reservation = bytes;
-            self.queue_for_writing(conn_id);
-        } else {
-            if waiter.next_request.is_some() {
-                waiter.reply_reservation = bytes.max(waiter.reply_reservation);
-            } else {
-                waiter.request_reservation = bytes;
-            }
-            // The time limit for receiving the request starts at this point, so it does not include
-            // the wait for memory.
-            waiter.partial_request_since = None;
-            waiter.last_progress_at = self.now;
-            self.unblock_conn(conn_id);
-        }
-        self.update_charge(conn_id, None);
-    }
-
-    /// Updates the amount of memory that counts as used by a connection. `buffer_bytes` is the new
-    /// size of its buffers in bytes, or `None` if their size has not changed.
-    pub(super) fn update_charge(&mut self, conn_id: ConnId, buffer_bytes: Option<usize>) {
-        let Some(conn) = self.conns.get_mut(conn_id) else { return };
-        conn.buffer_bytes = buffer_bytes.unwrap_or(conn.buffer_bytes);
-        let charge = conn.compute_charge(&self.limits);
-        self.budget.replace_charge(mem::replace(&mut conn.charge, charge), charge);
     }
 }

@@ -4,7 +4,7 @@
 use alloc::collections::BTreeMap;
 use core::net::IpAddr;
 
-/// By default, a single IP address can hold all but `1 / SHARE` of the slots.
+/// By default, a single IP address can hold all but `1 / RESERVED_SLOTS_DIVISOR` of the slots.
 const RESERVED_SLOTS_DIVISOR: usize = 16;
 
 /// Connection slots of a node, and the number of slots that each address holds.
@@ -17,8 +17,7 @@ pub(super) struct ClientSlots {
 }
 
 impl ClientSlots {
-    /// Creates `capacity` slots. A single IP address can hold up to `max_per_addr` of them. If
-    /// `max_per_addr` is `None`, an address can hold all but `1 / SHARE` of the slots.
+    /// Creates `capacity` slots. A single IP address can hold up to `max_per_addr` of them.
     pub(super) fn new(capacity: usize, max_per_addr: Option<usize>) -> Self {
         let capacity = capacity.max(1);
         let max_per_addr =

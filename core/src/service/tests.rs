@@ -9,6 +9,7 @@ use crate::replica::Request;
 use crate::types::{Micros, ReadLevel};
 use alloc::collections::BTreeMap;
 use alloc::vec;
+use core::mem;
 use core::net::Ipv4Addr;
 
 mod deadlines;
@@ -42,8 +43,13 @@ fn get() -> Op {
 }
 
 fn list_at(level: ReadLevel) -> Op {
-    let (path, after) = (path("a"), None);
-    let query = Query::List { path, recursive: false, after, limit: 10, with_values: true };
+    let query = Query::List {
+        path: path("a"),
+        recursive: false,
+        after: None,
+        limit: 10,
+        with_values: true,
+    };
     Op::Read { query, level }
 }
 
@@ -51,8 +57,8 @@ fn list() -> Op {
     list_at(ReadLevel::Local(Revision::ZERO))
 }
 
-fn ok_reply(answer: Response) -> RequestResult<Response> {
-    RequestResult::Done { revision: Revision::ZERO, response: answer }
+fn ok_reply(response: Response) -> RequestResult<Response> {
+    RequestResult::Done { revision: Revision::ZERO, response }
 }
 
 fn write_reply() -> RequestResult<Response> {
@@ -88,7 +94,20 @@ struct FakeClient {
     /// Number of bytes that the client's socket accepts in each write. `None` means no limit.
     bytes_per_write: Option<usize>,
     unsent_bytes: usize,
-    replies: Vec<(u64, RequestResult<Response>, bool)>,
+    replies: Vec<SentReply>,
+}
+
+impl FakeClient {
+    fn has_complete_upload(&self) -> bool {
+        self.partial_bytes > 0 && self.partial_read == self.partial_bytes
+    }
+}
+
+#[derive(Debug)]
+struct SentReply {
+    id: u64,
+    result: RequestResult<Response>,
+    is_event: bool,
 }
 
 /// A transport in memory, with all clients.
@@ -98,7 +117,7 @@ struct FakeTransport {
     closed: Vec<(ConnId, Option<ClientFault>)>,
     /// Largest total size of all buffers so far, in bytes.
     peak_bytes: usize,
-    /// True if a turn has time for only one connection of each queue.
+    /// True if a loop iteration has time for only one connection of each queue.
     is_slow: bool,
     /// Size of every page in bytes. `None` stands for full pages.
     page_bytes: Option<usize>,
@@ -112,22 +131,23 @@ impl FakeTransport {
 }
 
 impl Transport for FakeTransport {
-    fn read(&mut self, conn: ConnId, max: usize, _: usize) -> Option<SocketReadResult> {
+    fn read(&mut self, conn: ConnId, max_bytes: usize, _: usize) -> Option<SocketReadResult> {
         let client = self.clients.get_mut(&conn)?;
         let mut bytes = 0;
-        while bytes < max
+        while bytes < max_bytes
             && let Some(request) = client.in_socket.pop_front()
         {
             bytes += request.bytes;
             client.received.push_back(request);
         }
         if client.in_socket.is_empty() {
-            let rest = (client.partial_bytes - client.partial_read).min(max.saturating_sub(bytes));
+            let rest =
+                (client.partial_bytes - client.partial_read).min(max_bytes.saturating_sub(bytes));
             client.partial_read += rest;
             bytes += rest;
         }
-        let more = !client.in_socket.is_empty() || client.partial_read < client.partial_bytes;
-        Some(SocketReadResult { bytes, has_more: more, is_eof: client.is_read_closed })
+        let has_more = !client.in_socket.is_empty() || client.partial_read < client.partial_bytes;
+        Some(SocketReadResult { bytes, has_more, is_eof: client.is_read_closed })
     }
 
     fn next_request(&mut self, conn: ConnId) -> NextRequest {
@@ -141,8 +161,12 @@ impl Transport for FakeTransport {
 
     fn reply(&mut self, conn: ConnId, reply: Reply<'_>) -> usize {
         let Some(client) = self.clients.get_mut(&conn) else { return 0 };
-        client.unsent_bytes += conn::reply_memory_bytes(reply.result);
-        client.replies.push((reply.id, reply.result.clone(), reply.is_event));
+        client.unsent_bytes += budget::reply_memory_bytes(reply.result);
+        client.replies.push(SentReply {
+            id: reply.id,
+            result: reply.result.clone(),
+            is_event: reply.is_event,
+        });
         client.unsent_bytes
     }
 
@@ -203,8 +227,8 @@ impl ServiceHarness {
             now_millis: 0,
             backlog: NO_BACKLOG,
         };
-        // The first call of `write` schedules the next heartbeat to watches, which is due in two
-        // seconds.
+        // The first call of `write_replies` schedules the next heartbeat to watches, which is due
+        // in two seconds.
         harness.service.write_replies(at_millis(0), &mut harness.transport);
         harness
     }
@@ -241,7 +265,7 @@ impl ServiceHarness {
         self.service.on_readable(at_millis(self.now_millis), conn);
     }
 
-    /// Reads requests as in one turn of the event loop. Returns the requests for the replica.
+    /// Reads requests as in one iteration of the event loop. Returns the requests for the replica.
     fn read(&mut self) -> Vec<ClientRequest<Query>> {
         self.service.read_requests(at_millis(self.now_millis), self.backlog, &mut self.transport);
         self.service.check_invariants();
@@ -274,9 +298,27 @@ impl ServiceHarness {
         self.service.check_invariants();
         let clients = self.transport.clients.iter_mut();
         let replies = clients.flat_map(|(conn, client)| {
-            client.replies.drain(..).map(|(id, ..)| (*conn, id)).collect::<Vec<_>>()
+            client.replies.drain(..).map(|reply| (*conn, reply.id)).collect::<Vec<_>>()
         });
         replies.collect()
+    }
+
+    fn conns_with_complete_upload(&self) -> Vec<ConnId> {
+        let clients = self.transport.clients.iter();
+        clients.filter(|(_, client)| client.has_complete_upload()).map(|(conn, _)| *conn).collect()
+    }
+
+    /// Answers each request with `result`.
+    fn answer_all(&mut self, requests: &[ClientRequest<Query>], result: &RequestResult<Response>) {
+        for request in requests {
+            self.answer(request, result.clone());
+        }
+    }
+
+    /// Reads all requests, and answers each with `result`.
+    fn read_and_answer_all(&mut self, result: &RequestResult<Response>) {
+        let requests = self.read_all();
+        self.answer_all(&requests, result);
     }
 
     /// Number of connections that are queued for writing.
@@ -351,7 +393,9 @@ fn each_client_gets_a_share_of_a_loop_iteration() {
     let mut harness = ServiceHarness::new(|limits| limits.work_per_iteration = 6);
     let conns = [harness.connect(), harness.connect()];
     for conn in conns {
-        (0..9).for_each(|id| harness.send(conn, id, get()));
+        for id in 0..9 {
+            harness.send(conn, id, get());
+        }
     }
     assert_eq!(harness.read().len(), 6);
     assert!(harness.service.has_work(NO_BACKLOG));
@@ -365,7 +409,9 @@ fn each_client_gets_a_share_of_a_loop_iteration() {
 fn each_client_gets_a_share_of_the_replies() {
     let mut harness = ServiceHarness::new(|limits| limits.work_per_iteration = 6);
     let conns = [harness.connect(), harness.connect()];
-    (0..9).for_each(|id| harness.send(conns[0], id, get()));
+    for id in 0..9 {
+        harness.send(conns[0], id, get());
+    }
     harness.send(conns[1], 9, get());
     for request in harness.read_all() {
         harness.answer(&request, ok_reply(Response::KeyValue(None)));
@@ -396,10 +442,12 @@ fn large_request_uses_more_of_the_work_budget() {
 fn a_client_with_too_many_requests_is_read_again_after_replies() {
     let mut harness = ServiceHarness::new(|limits| limits.max_pending_requests = 2);
     let conn = harness.connect();
-    (1..5).for_each(|id| harness.send(conn, id, get()));
+    for id in 1..5 {
+        harness.send(conn, id, get());
+    }
     let requests = harness.read_all();
     assert_eq!(requests.len(), 2);
-    requests.iter().for_each(|request| harness.answer(request, ok_reply(Response::KeyValue(None))));
+    harness.answer_all(&requests, &ok_reply(Response::KeyValue(None)));
     harness.write();
     assert_eq!(harness.read_all().len(), 2);
 }
@@ -433,7 +481,9 @@ fn writes_wait_for_the_disk_while_others_read() {
 fn listings_without_a_leader_are_refused_together() {
     let mut harness = ServiceHarness::new(|_| ());
     let conn = harness.connect();
-    (1..5).for_each(|id| harness.send(conn, id, list_at(ReadLevel::Linearizable)));
+    for id in 1..5 {
+        harness.send(conn, id, list_at(ReadLevel::Linearizable));
+    }
     harness.backlog = NodeBacklog { is_leaderless: true, ..NO_BACKLOG };
     let requests = harness.read_all();
     assert!(requests.len() == 1 && !is_page_request(&requests[0]), "it first asks for the state");
@@ -450,9 +500,8 @@ fn listing_waits_until_the_state_is_fresh() {
     harness.send(conn, 2, get());
     let requests = harness.read_all();
     assert_eq!(requests.len(), 1, "the next request waits behind it");
-    let answer = Response::Sessions { sessions: Vec::new(), has_more: false };
-    harness
-        .answer(&requests[0], RequestResult::Done { revision: Revision::new(7), response: answer });
+    let response = Response::Sessions { sessions: Vec::new(), has_more: false };
+    harness.answer(&requests[0], RequestResult::Done { revision: Revision::new(7), response });
     let requests = harness.read_all();
     let Request::Read { level, .. } = &requests[0].request else { unreachable!() };
     assert_eq!((requests.len(), *level), (2, ReadLevel::Local(Revision::new(7))));
@@ -460,14 +509,16 @@ fn listing_waits_until_the_state_is_fresh() {
 
 #[test]
 fn clients_without_a_slot_only_get_the_status() {
-    let mut harness =
-        ServiceHarness::new(|limits| (limits.max_clients, limits.status_only) = (1, 1));
+    let mut harness = ServiceHarness::new(|limits| {
+        limits.max_clients = 1;
+        limits.status_only = 1;
+    });
     harness.connect();
     let late = harness.connect();
     harness.send(late, 1, get());
     assert_eq!(harness.read(), []);
     harness.service.write_replies(at_millis(0), &mut harness.transport);
-    assert_eq!(harness.client(late).replies[0].1, RequestResult::Refused(Refusal::Full));
+    assert_eq!(harness.client(late).replies[0].result, RequestResult::Refused(Refusal::Full));
     let later = harness.connect();
     harness.read();
     assert_eq!(harness.transport.closed, [(late, Some(ClientFault::TooManyStatusOnly))]);

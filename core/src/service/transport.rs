@@ -2,9 +2,12 @@
 //! runtime and the simulator implement it.
 
 use crate::api::{Command, Op, OperatorRequest, Query, Refusal, RequestResult, Response};
-use crate::types::{ConnId, Micros};
+use crate::types::{ConnId, Instant, Micros};
 use crate::zab::Status;
 use alloc::boxed::Box;
+
+/// Longest timeout that a client may set for a request.
+const MAX_REQUEST_TIMEOUT: Micros = Micros::millis(3_600_000);
 
 /// Reads and writes the client connections of a node. The [`Service`](super::Service) makes all
 /// decisions.
@@ -29,9 +32,9 @@ pub trait Transport {
     /// broken.
     fn write(&mut self, conn: ConnId) -> Option<SocketWriteResult>;
 
-    /// Memory that the buffers of a connection occupy, in bytes. If `trim` is true, unused buffers
-    /// are freed first.
-    fn buffer_bytes(&mut self, conn: ConnId, trim: bool) -> usize;
+    /// Memory that the buffers of a connection occupy, in bytes. If `should_trim` is true, unused
+    /// buffers are freed first.
+    fn buffer_bytes(&mut self, conn: ConnId, should_trim: bool) -> usize;
 
     /// Closes a connection. `fault` is `None` if the client closed the connection, or if it is
     /// broken.
@@ -40,7 +43,8 @@ pub trait Transport {
     /// Status of this node.
     fn status(&mut self) -> Status;
 
-    /// Starts an operator's request. If it is not accepted, returns the result for the operator.
+    /// Starts an operator's request. If it is accepted, the reply is the node's status. Otherwise,
+    /// returns the result for the operator.
     fn execute_operator_request(
         &mut self,
         _request: OperatorRequest,
@@ -58,8 +62,8 @@ pub trait Transport {
         0
     }
 
-    /// True if the current turn of the event loop has used up its time for clients. Returning true
-    /// restarts the timer, so that the next queue of connections gets time too.
+    /// True if the current iteration of the event loop has used up its time for clients. Returning
+    /// true restarts the timer, so that the next queue of connections gets time too.
     fn is_out_of_time(&mut self) -> bool;
 }
 
@@ -98,6 +102,17 @@ pub struct InboundRequest {
     pub bytes: usize,
     /// The operation, or an error reply if the request cannot be executed.
     pub op: Result<Op, Box<RequestResult<Response>>>,
+}
+
+impl InboundRequest {
+    pub(super) fn deadline(&self, received_at: Instant) -> Instant {
+        received_at.after(self.timeout.min(MAX_REQUEST_TIMEOUT))
+    }
+}
+
+/// The result of a status request, and of an operator's request that was accepted.
+pub(super) fn status_result(status: Status) -> RequestResult<Response> {
+    RequestResult::Done { revision: status.revision, response: Response::Status(Box::new(status)) }
 }
 
 /// A reply to a client.

@@ -6,7 +6,9 @@ use crate::api::Attachment;
 /// Connects clients that have begun to upload requests of this size.
 fn begin_uploads(harness: &mut ServiceHarness, count: usize, bytes: usize) -> Vec<ConnId> {
     let conns: Vec<ConnId> = (0..count).map(|_| harness.connect()).collect();
-    conns.iter().for_each(|conn| harness.begin_upload(*conn, bytes));
+    for conn in &conns {
+        harness.begin_upload(*conn, bytes);
+    }
     harness.read_all();
     conns
 }
@@ -53,7 +55,7 @@ fn overtaking_requests_do_not_starve_a_large_one() {
     for conn in conns.iter().cycle().take(3 * conns.len()) {
         if is_upload_received(&mut harness, *conn) {
             harness.complete_upload(*conn, set());
-            harness.read_all().iter().for_each(|request| harness.answer(request, write_reply()));
+            harness.read_and_answer_all(&write_reply());
             harness.write();
             harness.begin_upload(*conn, 200 << 10);
             harness.read_all();
@@ -84,7 +86,7 @@ fn steady_readers_are_kept_while_others_wait_for_memory() {
         harness.client(*conn).bytes_per_write = Some(5 << 10);
         harness.send(*conn, 1, get());
     }
-    harness.read_all().iter().for_each(|request| harness.answer(request, value_reply(1 << 20)));
+    harness.read_and_answer_all(&value_reply(1 << 20));
     harness.write();
     assert!(!harness.service.memory_waiters.is_empty());
     // The sockets never report free space.
@@ -102,7 +104,7 @@ fn a_trickling_reader_is_closed_if_nobody_gets_memory_for_long() {
         harness.client(conn).bytes_per_write = Some(200);
         harness.send(conn, 1, get());
     }
-    harness.read_all().iter().for_each(|request| harness.answer(request, value_reply(1 << 20)));
+    harness.read_and_answer_all(&value_reply(1 << 20));
     harness.write();
     let closed: Vec<_> = (0..310).flat_map(|_| harness.advance_and_sweep(100)).collect();
     assert!(matches!(closed[..], [(_, Some(ClientFault::MemoryPressure))]), "{closed:?}");
@@ -119,8 +121,10 @@ fn unread_requests_of_a_frozen_reader_are_no_keepalive() {
         0,
         Op::Read { query: Query::Session(attachment), level: ReadLevel::Linearizable },
     );
-    (1..9).for_each(|id| harness.send(conn, id, get()));
-    harness.read_all().iter().for_each(|request| harness.answer(request, value_reply(1 << 20)));
+    for id in 1..9 {
+        harness.send(conn, id, get());
+    }
+    harness.read_and_answer_all(&value_reply(1 << 20));
     harness.write();
     harness.send(conn, 9, get());
     harness.read_all();
@@ -137,7 +141,7 @@ fn unread_requests_of_a_frozen_reader_are_no_keepalive() {
     assert_eq!(harness.service.take_keepalives(), [attachment.session], "the client reads again");
 }
 
-/// Deletes a subtree with this number of keys, see [`Net::implicit_key_count`].
+/// Deletes a subtree with this number of keys, see [`FakeTransport::implicit_key_count`].
 fn delete(keys: usize) -> Op {
     Op::Write(Command::Delete { path: path(&alloc::format!("{keys}")), recursive: true })
 }
@@ -146,7 +150,9 @@ fn delete(keys: usize) -> Op {
 fn costly_writes_run_round_robin() {
     let mut harness = ServiceHarness::new(|_| ());
     let conns = [harness.connect(), harness.connect(), harness.connect()];
-    conns.repeat(3).into_iter().for_each(|conn| harness.send(conn, 1, delete(90_000)));
+    for conn in conns.repeat(3) {
+        harness.send(conn, 1, delete(90_000));
+    }
     let mut order = Vec::new();
     for _ in 0..9 {
         let requests = harness.read_all();
@@ -170,7 +176,9 @@ fn small_deletes_overtake_costly_ones_under_memory_pressure() {
     assert_eq!(harness.read_all().len(), 1);
     let small = harness.connect();
     harness.send(small, 1, set());
-    (2..8).for_each(|id| harness.send(small, id, delete(300)));
+    for id in 2..8 {
+        harness.send(small, id, delete(300));
+    }
     assert_eq!(harness.read_all().len(), 1 + 3, "1,024 keys may always be in progress");
 }
 
@@ -179,7 +187,9 @@ fn an_abandoned_costly_write_still_counts() {
     for closes in [false, true] {
         let mut harness = ServiceHarness::new(|_| ());
         let conns = [harness.connect(), harness.connect()];
-        conns.into_iter().for_each(|conn| harness.send(conn, 1, delete(90_000)));
+        for conn in conns {
+            harness.send(conn, 1, delete(90_000));
+        }
         let first = harness.read_all().remove(0);
         if closes {
             harness.service.on_closed(conns[0]);
@@ -198,7 +208,9 @@ fn an_abandoned_costly_write_still_counts() {
 fn a_costly_write_is_followed_by_a_pause_of_the_same_length() {
     let mut harness = ServiceHarness::new(|_| ());
     let conn = harness.connect();
-    (1..3).for_each(|id| harness.send(conn, id, delete(90_000)));
+    for id in 1..3 {
+        harness.send(conn, id, delete(90_000));
+    }
     let first = harness.read_all().remove(0);
     harness.answer(&first, write_reply());
     harness.now_millis += 200;
@@ -211,9 +223,9 @@ fn a_costly_write_is_followed_by_a_pause_of_the_same_length() {
 
 #[test]
 fn partly_sent_buffers_count_as_unsent_with_their_whole_size() {
-    let mut conn = Conn::new(addr(1), false, at_millis(0));
-    conn.buffer_bytes = 1 << 20;
+    let mut conn = Conn::new(addr(1), ServiceLevel::Full, at_millis(0));
+    conn.memory.set_buffer_bytes(1 << 20);
     assert_eq!(conn.compute_charge(&Limits::default()).unsent_bytes, 0);
-    conn.unsent_bytes = 100;
+    conn.output.on_encoded(100);
     assert_eq!(conn.compute_charge(&Limits::default()).unsent_bytes, 1 << 20);
 }

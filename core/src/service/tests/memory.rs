@@ -5,7 +5,8 @@ use super::*;
 #[test]
 fn large_requests_reserve_their_memory_in_order() {
     let mut harness = ServiceHarness::new(|limits| {
-        (limits.memory_bytes, limits.max_unsent_bytes) = (100_000, 1_600)
+        limits.memory_bytes = 100_000;
+        limits.max_unsent_bytes = 1_600;
     });
     let conns: Vec<ConnId> = (0..5).map(|_| harness.connect()).collect();
     for (conn, bytes) in conns.iter().zip([20_000, 20_000, 20_000, 40_000, 10_000]) {
@@ -40,16 +41,7 @@ fn one_large_request_continues_although_memory_is_used_up() {
     let mut count = 0;
     while count < conns.len() {
         harness.read_all();
-        let is_complete = |client: &FakeClient| {
-            client.partial_bytes > 0 && client.partial_read == client.partial_bytes
-        };
-        let complete: Vec<ConnId> = harness
-            .transport
-            .clients
-            .iter()
-            .filter(|(_, it)| is_complete(it))
-            .map(|(conn, _)| *conn)
-            .collect();
+        let complete = harness.conns_with_complete_upload();
         assert!(!complete.is_empty(), "nobody makes progress after {count}");
         for conn in complete {
             harness.complete_upload(conn, set());
@@ -68,25 +60,21 @@ fn one_large_request_continues_although_memory_is_used_up() {
 fn a_waiting_listing_does_not_stop_large_requests() {
     let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 8 << 20);
     let conns: Vec<ConnId> = (0..600).map(|_| harness.connect()).collect();
-    conns.iter().for_each(|conn| harness.begin_upload(*conn, 1 << 20));
+    for conn in &conns {
+        harness.begin_upload(*conn, 1 << 20);
+    }
     harness.read_all();
     let lister = harness.connect();
     harness.send(lister, 1, list());
-    let (mut count, mut listed) = (0, false);
+    let mut count = 0;
+    let mut listed = false;
     while count < conns.len() || !listed {
         harness.read_all();
-        let is_complete = |client: &FakeClient| {
-            client.partial_bytes > 0 && client.partial_read == client.partial_bytes
-        };
-        let complete: Vec<ConnId> = harness
-            .transport
-            .clients
-            .iter()
-            .filter(|(_, it)| is_complete(it))
-            .map(|(conn, _)| *conn)
-            .collect();
+        let complete = harness.conns_with_complete_upload();
         count += complete.len();
-        complete.iter().for_each(|conn| harness.complete_upload(*conn, set()));
+        for conn in &complete {
+            harness.complete_upload(*conn, set());
+        }
         let requests = harness.read_all();
         assert!(!requests.is_empty(), "nobody makes progress after {count}");
         for request in requests {
@@ -103,7 +91,8 @@ fn a_waiting_listing_does_not_stop_large_requests() {
 fn clients_with_read_and_partial_write() -> (ServiceHarness, [ConnId; 2], Vec<ClientRequest<Query>>)
 {
     let mut harness = ServiceHarness::new(|limits| {
-        (limits.memory_bytes, limits.max_unsent_bytes) = (100_000, 1_600)
+        limits.memory_bytes = 100_000;
+        limits.max_unsent_bytes = 1_600;
     });
     let conns = [harness.connect(), harness.connect()];
     for conn in conns {
@@ -117,9 +106,11 @@ fn clients_with_read_and_partial_write() -> (ServiceHarness, [ConnId; 2], Vec<Cl
 #[test]
 fn a_request_with_reserved_memory_does_not_wait_for_replies_that_need_memory() {
     let (mut harness, conns, requests) = clients_with_read_and_partial_write();
-    requests.iter().for_each(|request| harness.answer(request, value_reply(30_000)));
+    harness.answer_all(&requests, &value_reply(30_000));
     assert_eq!(harness.write(), [], "the requests have reserved the memory");
-    conns.iter().for_each(|conn| harness.complete_upload(*conn, set()));
+    for conn in &conns {
+        harness.complete_upload(*conn, set());
+    }
     assert_eq!(harness.read_all().len(), 2);
     assert_eq!(harness.write(), conns.map(|conn| (conn, 1)));
 }
@@ -128,9 +119,11 @@ fn a_request_with_reserved_memory_does_not_wait_for_replies_that_need_memory() {
 fn a_write_that_waited_for_the_disk_does_not_wait_for_replies_that_need_memory() {
     let (mut harness, conns, requests) = clients_with_read_and_partial_write();
     harness.backlog = DISK_BACKLOG;
-    conns.iter().for_each(|conn| harness.complete_upload(*conn, set()));
+    for conn in &conns {
+        harness.complete_upload(*conn, set());
+    }
     assert_eq!(harness.read_all().len(), 0);
-    requests.iter().for_each(|request| harness.answer(request, value_reply(30_000)));
+    harness.answer_all(&requests, &value_reply(30_000));
     assert_eq!(harness.write(), []);
     harness.backlog = NO_BACKLOG;
     assert_eq!(harness.read_all().len(), 2);
@@ -164,14 +157,18 @@ fn a_client_gets_one_page_at_a_time_with_reserved_memory() {
     let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 8 << 20);
     let conns: Vec<ConnId> = (0..20).map(|_| harness.connect()).collect();
     for conn in &conns {
-        (0..3).for_each(|id| harness.send(*conn, id, list()));
+        for id in 0..3 {
+            harness.send(*conn, id, list());
+        }
     }
-    let (mut started, mut max_concurrent) = (0, 0);
+    let mut started = 0;
+    let mut max_concurrent = 0;
     while started < 60 {
         let requests = harness.read_all();
         assert!(!requests.is_empty(), "no listing starts after {started}");
-        (started, max_concurrent) = (started + requests.len(), max_concurrent.max(requests.len()));
-        requests.iter().for_each(|request| harness.answer(request, page_reply(1 << 20)));
+        started += requests.len();
+        max_concurrent = max_concurrent.max(requests.len());
+        harness.answer_all(&requests, &page_reply(1 << 20));
         harness.write();
     }
     assert_eq!(max_concurrent, 5);
@@ -184,7 +181,11 @@ fn a_reply_that_exceeds_the_budget_does_not_stop_listings() {
     let conns: Vec<ConnId> = (0..20).map(|_| harness.connect()).collect();
     let [large, listing @ ..] = conns.as_slice() else { unreachable!() };
     harness.send(*large, 1, get());
-    listing.iter().for_each(|conn| (0..3).for_each(|id| harness.send(*conn, id, list())));
+    for conn in listing {
+        for id in 0..3 {
+            harness.send(*conn, id, list());
+        }
+    }
     let mut replies = Vec::new();
     while replies.len() < 1 + 3 * listing.len() {
         let requests = harness.read_all();
@@ -203,11 +204,13 @@ fn a_reply_that_exceeds_the_budget_does_not_stop_listings() {
 fn a_refused_listing_returns_the_memory_of_its_page() {
     let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 8 << 20);
     let conns: Vec<ConnId> = (0..20).map(|_| harness.connect()).collect();
-    conns.iter().for_each(|conn| harness.send(*conn, 1, list()));
+    for conn in &conns {
+        harness.send(*conn, 1, list());
+    }
     let requests = harness.read_all();
     assert!(requests.len() < 20, "some wait for memory");
     harness.service.begin_shutdown();
-    requests.iter().for_each(|request| harness.answer(request, page_reply(1 << 20)));
+    harness.answer_all(&requests, &page_reply(1 << 20));
     let mut replies = harness.write().len();
     while replies < 20 {
         assert!(harness.read_all().is_empty(), "a stopping node starts no listing");
@@ -220,7 +223,9 @@ fn a_refused_listing_returns_the_memory_of_its_page() {
 fn a_listing_that_times_out_returns_its_memory_before_older_requests_are_answered() {
     let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 8 << 20);
     let others: Vec<ConnId> = (0..5).map(|_| harness.connect()).collect();
-    others.iter().for_each(|conn| harness.send(*conn, 1, list()));
+    for conn in &others {
+        harness.send(*conn, 1, list());
+    }
     let pages = harness.read_all();
     assert_eq!(pages.len(), 5);
     let conn = harness.connect();
@@ -228,7 +233,7 @@ fn a_listing_that_times_out_returns_its_memory_before_older_requests_are_answere
     harness.send(conn, 2, list());
     let requests = harness.read_all();
     assert_eq!(requests.len(), 1, "the listing waits for memory");
-    pages.iter().for_each(|request| harness.answer(request, page_reply(1 << 20)));
+    harness.answer_all(&pages, &page_reply(1 << 20));
     harness.write();
     assert_eq!(harness.advance_and_sweep(5_000), []);
     assert!(harness.read_all().is_empty(), "the listing has timed out");
@@ -244,7 +249,7 @@ fn stalled_clients_are_disconnected_when_others_need_memory() {
         harness.client(*conn).bytes_per_write = Some(0);
         harness.send(*conn, 1, list());
     }
-    harness.read_all().iter().for_each(|request| harness.answer(request, page_reply(1 << 20)));
+    harness.read_and_answer_all(&page_reply(1 << 20));
     harness.write();
     assert_eq!(harness.advance_and_sweep(900), []);
     let closed = harness.advance_and_sweep(200);
@@ -258,7 +263,8 @@ fn stalled_clients_are_disconnected_when_others_need_memory() {
 #[test]
 fn waiting_for_memory_does_not_count_as_stalling() {
     let mut harness = ServiceHarness::new(|limits| {
-        (limits.memory_bytes, limits.max_unsent_bytes) = (100_000, 1_600)
+        limits.memory_bytes = 100_000;
+        limits.max_unsent_bytes = 1_600;
     });
     let conns: Vec<ConnId> = (0..5).map(|_| harness.connect()).collect();
     for conn in &conns {
@@ -284,12 +290,12 @@ fn a_reply_that_waits_for_memory_is_sent_although_a_later_request_times_out() {
         harness.client(*conn).bytes_per_write = Some(0);
         harness.send(*conn, 1, get());
     }
-    harness.read_all().iter().for_each(|request| harness.answer(request, value_reply(1 << 20)));
+    harness.read_and_answer_all(&value_reply(1 << 20));
     while !harness.write().is_empty() {}
     let last = conns[11];
     harness.send(last, 1, get());
     harness.send(last, 2, list());
-    harness.read_all().iter().for_each(|request| harness.answer(request, value_reply(1 << 20)));
+    harness.read_and_answer_all(&value_reply(1 << 20));
     assert_eq!(harness.write(), [], "there is no memory for the reply");
     let mut replies = Vec::new();
     for millis in [5_000, 1_000, 1_000, 1_000] {

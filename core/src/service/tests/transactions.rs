@@ -25,7 +25,9 @@ fn sender(harness: &ServiceHarness, request: &ClientRequest<Query>) -> Option<Co
 fn large_transactions_run_round_robin() {
     let mut harness = ServiceHarness::new(|_| ());
     let conns = [harness.connect(), harness.connect(), harness.connect()];
-    conns.repeat(3).into_iter().for_each(|conn| send_txn(&mut harness, conn, 16_000));
+    for conn in conns.repeat(3) {
+        send_txn(&mut harness, conn, 16_000);
+    }
     let mut order = Vec::new();
     for _ in 0..9 {
         let requests = harness.read_all();
@@ -42,14 +44,18 @@ fn large_transactions_run_round_robin() {
 fn small_writes_overtake_large_transactions() {
     let mut harness = ServiceHarness::new(|_| ());
     let large: Vec<ConnId> = (0..20).map(|_| harness.connect()).collect();
-    large.iter().for_each(|conn| send_txn(&mut harness, *conn, 10_000));
+    for conn in &large {
+        send_txn(&mut harness, *conn, 10_000);
+    }
     let first = harness.read_all().remove(0);
     harness.answer(&first, write_reply());
     harness.write();
     assert_eq!(harness.read().len(), 1);
     let (plain, small) = (harness.connect(), harness.connect());
     harness.send(plain, 1, set());
-    (0..30).for_each(|_| send_txn(&mut harness, small, 3));
+    for _ in 0..30 {
+        send_txn(&mut harness, small, 3);
+    }
     assert_eq!(harness.read().len(), 1 + 21, "64 steps may always be in progress");
 }
 
@@ -57,7 +63,9 @@ fn small_writes_overtake_large_transactions() {
 fn closed_connection_does_not_block_transactions() {
     let mut harness = ServiceHarness::new(|_| ());
     let conns = [harness.connect(), harness.connect()];
-    conns.into_iter().for_each(|conn| send_txn(&mut harness, conn, 10_000));
+    for conn in conns {
+        send_txn(&mut harness, conn, 10_000);
+    }
     assert_eq!(harness.read_all().len(), 1);
     harness.service.on_closed(conns[0]);
     assert!(harness.service.has_work(NO_BACKLOG));

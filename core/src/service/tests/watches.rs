@@ -19,17 +19,19 @@ fn change(text: &str, bytes: usize) -> Vec<Effect> {
 /// Opens a connection, and starts `count` watches on it, all for the same key.
 fn connect_watcher(harness: &mut ServiceHarness, text: &str, count: u64) -> ConnId {
     let conn = harness.connect();
-    (0..count).for_each(|id| harness.send(conn, id, watch_at(text, WatchScope::Subtree)));
+    for id in 0..count {
+        harness.send(conn, id, watch_at(text, WatchScope::Subtree));
+    }
     let mut started = 0;
     while started < count {
-        harness.read_all().iter().for_each(|request| harness.answer(request, live_reply()));
+        harness.read_and_answer_all(&live_reply());
         started += harness.write().len() as u64;
     }
     conn
 }
 
-fn revisions_and_status(reply: &(u64, RequestResult<Response>, bool)) -> (Vec<u64>, WatchStatus) {
-    let RequestResult::Done { response: Response::Changes(report), .. } = &reply.1 else {
+fn revisions_and_status(reply: &SentReply) -> (Vec<u64>, WatchStatus) {
+    let RequestResult::Done { response: Response::Changes(report), .. } = &reply.result else {
         panic!("{reply:?} reports no changes");
     };
     let revision = |entry: &RevisionChanges| entry.revision.get();
@@ -41,7 +43,9 @@ fn a_change_precedes_every_reply_that_can_show_it() {
     let mut harness = ServiceHarness::new(|_| ());
     let conn = harness.connect();
     let ops = [set(), watch_at("a", WatchScope::Node), get(), get()];
-    (1..).zip(ops).for_each(|(id, op)| harness.send(conn, id, op));
+    for (id, op) in (1..).zip(ops) {
+        harness.send(conn, id, op);
+    }
     let requests = harness.read_all();
     harness.answer(&requests[1], live_reply());
     harness.service.on_applied(Revision::new(5), &change("a", 1));
@@ -72,7 +76,7 @@ fn many_watches_of_a_key_report_it_in_parts() {
     let requests = harness.read_all();
     let result =
         RequestResult::Done { revision: Revision::new(50), response: Response::KeyValue(None) };
-    requests.iter().for_each(|request| harness.answer(request, result.clone()));
+    harness.answer_all(&requests, &result);
     harness.service.write_replies(at_millis(0), &mut harness.transport);
     let count = |harness: &mut ServiceHarness, conn| harness.client(conn).replies.len();
     assert_eq!(count(&mut harness, other), 1, "other clients do not wait for notifications");
@@ -86,13 +90,13 @@ fn many_watches_of_a_key_report_it_in_parts() {
         let replies = mem::take(&mut harness.client(conn).replies);
         let all: Vec<u64> = (1..=50).collect();
         let events: Vec<_> =
-            replies.iter().filter(|reply| reply.2).map(revisions_and_status).collect();
+            replies.iter().filter(|reply| reply.is_event).map(revisions_and_status).collect();
         assert_eq!(events.len(), 100, "one message has several changes");
         assert!(
             events.iter().all(|event| *event == (all.clone(), WatchStatus::Live)),
             "all are reported"
         );
-        assert!(replies.last().is_some_and(|reply| reply.2 || reply.0 == 1_000));
+        assert!(replies.last().is_some_and(|reply| reply.is_event || reply.id == 1_000));
     }
     assert_eq!(harness.service.fanout.bytes(), 0);
 }
@@ -100,7 +104,9 @@ fn many_watches_of_a_key_report_it_in_parts() {
 #[test]
 fn a_key_with_many_watches_does_not_delay_other_keys() {
     let mut harness = ServiceHarness::new(|limits| limits.work_per_iteration = 200);
-    (0..10).for_each(|_| _ = connect_watcher(&mut harness, "a", 100));
+    for _ in 0..10 {
+        connect_watcher(&mut harness, "a", 100);
+    }
     let other = connect_watcher(&mut harness, "b", 1);
     harness.service.on_applied(Revision::new(1), &change("a", 10));
     harness.service.on_applied(Revision::new(2), &change("b", 10));
@@ -118,14 +124,13 @@ fn replies_do_not_wait_behind_watches_with_a_backlog() {
     let lagging: Vec<ConnId> = (0..10).map(|_| connect_watcher(&mut harness, "a", 20)).collect();
     let other = harness.connect();
     harness.service.on_applied(Revision::new(1), &change("a", 60_000));
-    (0..2).for_each(|_| harness.service.write_replies(at_millis(0), &mut harness.transport));
+    for _ in 0..2 {
+        harness.service.write_replies(at_millis(0), &mut harness.transport);
+    }
     assert_eq!(harness.service.lagging_queue.len(), 10);
     harness.transport.is_slow = true;
     harness.send(other, 1, get());
-    harness
-        .read_all()
-        .iter()
-        .for_each(|request| harness.answer(request, ok_reply(Response::KeyValue(None))));
+    harness.read_and_answer_all(&ok_reply(Response::KeyValue(None)));
     harness.service.write_replies(at_millis(0), &mut harness.transport);
     assert_eq!(harness.client(other).replies.len(), 1);
     while harness.service.has_work(NO_BACKLOG) {
@@ -180,7 +185,9 @@ fn stalled_watches_of_many_keys_stay_within_the_budget() {
     let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 8 << 20);
     let small = connect_watcher(&mut harness, "small", 1);
     let keys: Vec<_> = (0..100).map(|key| alloc::format!("large/{key}")).collect();
-    keys.iter().for_each(|key| _ = connect_watcher(&mut harness, key, 1));
+    for key in &keys {
+        connect_watcher(&mut harness, key, 1);
+    }
     harness.service.on_applied(Revision::new(1), &change("small", 10));
     for (revision, key) in (2..).zip(&keys) {
         harness.service.on_applied(Revision::new(revision), &change(key, 500 << 10));
@@ -217,7 +224,7 @@ fn nested_watches_of_a_deep_key_cost_limited_work() {
     assert_eq!(
         last(&mut harness, nested[0]),
         Some((vec![], WatchStatus::MustResume)),
-        "too much for one turn"
+        "too much for one loop iteration"
     );
     apply(&mut harness, 1_000..1_001, "b");
     assert_eq!(last(&mut harness, other), Some((vec![1_000], WatchStatus::Live)));
@@ -240,12 +247,16 @@ fn a_change_too_large_to_report_ends_only_its_watches() {
 fn the_number_and_the_memory_of_watches_are_limited() {
     let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 100_000);
     let conn = harness.connect();
-    (0..200).for_each(|id| harness.send(conn, id, watch_at("a", WatchScope::Node)));
+    for id in 0..200 {
+        harness.send(conn, id, watch_at("a", WatchScope::Node));
+    }
     let accepted = harness.read_all().len();
     assert!((60..110).contains(&accepted), "{accepted}: the others are refused");
     harness.service.on_closed(conn);
     let again = harness.connect();
-    (0..60).for_each(|id| harness.send(again, id, watch_at("a", WatchScope::Node)));
+    for id in 0..60 {
+        harness.send(again, id, watch_at("a", WatchScope::Node));
+    }
     assert_eq!(harness.read_all().len(), 60, "there is memory again");
 }
 
@@ -272,11 +283,15 @@ fn idle_watches_get_heartbeats_while_there_is_a_leader() {
 fn a_sweep_closes_a_limited_number_of_connections_and_watches() {
     let mut harness = ServiceHarness::new(|_| ());
     let stalled: Vec<ConnId> = (0..3).map(|_| connect_watcher(&mut harness, "a", 1_000)).collect();
-    stalled.iter().for_each(|conn| harness.client(*conn).bytes_per_write = Some(0));
+    for conn in &stalled {
+        harness.client(*conn).bytes_per_write = Some(0);
+    }
     harness.service.on_applied(Revision::new(1), &change("a", 1));
     harness.write();
     assert_eq!([11_000, 0, 0].map(|millis| harness.advance_and_sweep(millis).len()), [2, 1, 0]);
-    (0..2_500).for_each(|_| _ = harness.connect());
+    for _ in 0..2_500 {
+        harness.connect();
+    }
     assert_eq!(harness.advance_and_sweep(3_700_000).len(), 2_000);
     let soon = at_millis(harness.now_millis + 100);
     assert!(harness.service.next_sweep_at(soon).is_some_and(|next| next <= soon));

@@ -1,0 +1,296 @@
+//! Decides whether a request is refused, must wait, or starts, and passes it on.
+
+use super::Service;
+use super::WatcherId;
+use super::budget::MAX_UNRESERVED_BYTES;
+use super::conn::{
+    BlockedOn, Conn, GrantOrder, MAX_EXEMPT_TXN_STEPS, PendingRequest, ReceivedRequest,
+    ServiceLevel,
+};
+use super::limits::NodeBacklog;
+use super::transport::{Transport, status_result};
+use crate::api::{Command, Op, Query, Refusal, RequestResult};
+use crate::types::{ConnId, Instant, Operation, ReadLevel, slot_index};
+use alloc::boxed::Box;
+
+/// Work of measuring a page, in small requests. It also limits the pages per loop iteration that
+/// could outgrow their reservations before the replica reads them.
+const PAGE_MEASUREMENT_WORK: usize = 16;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum StartOutcome {
+    /// The request is in its connection's pipeline, possibly with a refusal as its result.
+    Started,
+    Blocked,
+}
+
+/// What a write costs when it is applied, beyond its size.
+#[derive(Clone, Copy, Debug, Default)]
+struct WriteCost {
+    txn_steps: usize,
+    implicit_keys: usize,
+}
+
+impl Service {
+    /// Starts a request, or blocks its connection if the request must wait.
+    pub(super) fn start_request(
+        &mut self,
+        conn_id: ConnId,
+        mut request: ReceivedRequest,
+        transport: &mut impl Transport,
+    ) -> StartOutcome {
+        let op = request.inbound.op.as_ref().ok();
+        if !op.is_some_and(Op::is_about_node) {
+            self.try_upgrade_status_only(conn_id);
+        }
+        let Some(conn) = self.conns.get_mut(conn_id) else { return StartOutcome::Blocked };
+        let session = op.and_then(Op::session);
+        if session.is_some() {
+            conn.session = session;
+            conn.last_keepalive = self.now;
+        }
+        if let Some(op) = op
+            && let Some(conn) = self.conns.get(conn_id)
+            && let Some(refusal) = self.conn_refusal(conn, op).or_else(|| self.node_refusal(op))
+        {
+            request.inbound.op = Err(Box::new(RequestResult::Refused(refusal)));
+        }
+        let cost = match self.admit(conn_id, &request, transport) {
+            Ok(cost) => cost,
+            Err(reason) => {
+                self.block_conn(conn_id, reason, Some(request));
+                return StartOutcome::Blocked;
+            }
+        };
+        // This sends the connection to the end of the queue, so that costly clients alternate.
+        self.work_done += cost.implicit_keys;
+
+        let mut pending = PendingRequest {
+            wire_id: request.inbound.id,
+            request_id: self.outbox.last_request_id(),
+            session,
+            bytes: request.inbound.bytes,
+            txn_steps: cost.txn_steps,
+            implicit_keys: cost.implicit_keys,
+            ..PendingRequest::default()
+        };
+        self.dispatch(conn_id, request, &mut pending, transport);
+        if pending.result.is_some() {
+            self.queue_for_writing(conn_id);
+        }
+        if let Some(conn) = self.conns.get_mut(conn_id) {
+            conn.add_request(pending);
+        }
+        if cost.implicit_keys > 0 {
+            self.update_charge(conn_id);
+        }
+        StartOutcome::Started
+    }
+
+    /// Gives a status-only connection a client slot, if one is free. So its client need not
+    /// reconnect to send other requests.
+    fn try_upgrade_status_only(&mut self, conn_id: ConnId) {
+        let Some(conn) = self.conns.get_mut(conn_id) else { return };
+        if !conn.is_status_only() {
+            return;
+        }
+        if self.slots.try_acquire(conn.client_ip) {
+            conn.level = ServiceLevel::Full;
+            self.status_only.retain(|other| *other != conn_id);
+        }
+    }
+
+    /// The reason to refuse a request on this connection, if there is one.
+    fn conn_refusal(&self, conn: &Conn, op: &Op) -> Option<Refusal> {
+        if conn.is_status_only() && !op.is_about_node() {
+            return Some(Refusal::Full);
+        }
+        if conn.input.has_timed_out_without_leader()
+            && self.backlog.is_leaderless
+            && let Op::Read { query, level } = op
+            && query.is_paged()
+            && !self.is_fresh_enough(query.effective_level(*level))
+        {
+            return Some(Refusal::NoLeader);
+        }
+        None
+    }
+
+    /// The reason to refuse a request regardless of its origin, if there is one.
+    pub(super) fn node_refusal(&self, op: &Op) -> Option<Refusal> {
+        match op {
+            Op::Status | Op::Operator(_) => None,
+            _ if self.is_stopping => Some(Refusal::Stopping),
+            Op::Write(command) if command.max_value_bytes() > self.limits.max_value_bytes => {
+                Some(Refusal::TooLarge)
+            }
+            Op::Write(_) | Op::Read { .. } => None,
+        }
+    }
+
+    /// Returns the cost of a request that may start now, or what the request must wait for.
+    fn admit(
+        &mut self,
+        conn_id: ConnId,
+        request: &ReceivedRequest,
+        transport: &mut impl Transport,
+    ) -> Result<WriteCost, BlockedOn> {
+        match &request.inbound.op {
+            Ok(Op::Write(command)) => self.admit_write(conn_id, command, transport),
+            Ok(Op::Read { query, level }) if query.is_paged() => {
+                // Reserve memory last, so that none is occupied during the wait for a leader.
+                self.require_fresh_state(conn_id, query.effective_level(*level), request.deadline)?;
+                self.reserve_page(conn_id, query, transport)?;
+                Ok(WriteCost::default())
+            }
+            _ => Ok(WriteCost::default()),
+        }
+    }
+
+    fn admit_write(
+        &mut self,
+        conn_id: ConnId,
+        command: &Command,
+        transport: &mut impl Transport,
+    ) -> Result<WriteCost, BlockedOn> {
+        if self.limits.is_backlog_too_large(self.backlog) {
+            return Err(BlockedOn::Disk);
+        }
+        let txn_steps = command.txn_element_count();
+        let pending_steps =
+            self.conns.get(conn_id).map_or(0, |conn| conn.pipeline.unanswered_txn_steps());
+        let is_large_txn = txn_steps > 0 && pending_steps + txn_steps > MAX_EXEMPT_TXN_STEPS;
+        mutant!(AdmitAllSteps: is_large_txn = false);
+        if is_large_txn && !self.admits_all_writes(self.backlog) {
+            return Err(BlockedOn::Disk);
+        }
+        let implicit_keys = self.admit_write_keys(conn_id, command, transport)?;
+        Ok(WriteCost { txn_steps, implicit_keys })
+    }
+
+    /// True if no write must wait. Every node applies writes in the order of the log, so each
+    /// transaction in progress delays the writes of all other clients.
+    ///
+    /// Under memory pressure, transactions do not wait for each other: a waiting transaction is
+    /// decoded, and needs many times the memory of one that has started.
+    pub(super) const fn admits_all_writes(&self, backlog: NodeBacklog) -> bool {
+        if self.limits.is_backlog_too_large(backlog) {
+            return false;
+        }
+        self.budget.total.txn_steps <= self.limits.max_txn_steps()
+            || self.budget.is_under_pressure()
+    }
+
+    /// True if the state of this node is fresh enough for a read at this level.
+    fn is_fresh_enough(&self, level: ReadLevel) -> bool {
+        matches!(level, ReadLevel::Local(seen) if seen <= self.applied_revision)
+    }
+
+    /// If the state is too old for `level`, sends the replica a read that returns nothing, to learn
+    /// when the state is fresh.
+    fn require_fresh_state(
+        &mut self,
+        conn_id: ConnId,
+        level: ReadLevel,
+        deadline: Instant,
+    ) -> Result<(), BlockedOn> {
+        if self.is_fresh_enough(level) {
+            return Ok(());
+        }
+        let empty_query = Query::Sessions { after: None, limit: 0 };
+        let request_id = self.outbox.submit_read(slot_index(conn_id), deadline, empty_query, level);
+        Err(BlockedOn::FreshState(request_id))
+    }
+
+    fn reserve_page(
+        &mut self,
+        conn_id: ConnId,
+        query: &Query,
+        transport: &mut impl Transport,
+    ) -> Result<(), BlockedOn> {
+        let Some(conn) = self.conns.get_mut(conn_id) else { return Ok(()) };
+        if conn.pipeline.has_pending_page() {
+            // A connection can have only one listing in progress.
+            return Err(BlockedOn::UnsentReplies);
+        }
+        let full_page_bytes = self.limits.page_reservation_bytes();
+        if conn.memory.reply_reservation() >= full_page_bytes {
+            conn.memory.shrink_reply_reservation(full_page_bytes);
+            return Ok(());
+        }
+        if self.memory_waiters.is_empty() && self.budget.may_reserve(full_page_bytes) {
+            conn.memory.reserve_for_reply(full_page_bytes, GrantOrder::InOrder);
+            return Ok(());
+        }
+        // Most pages are far smaller than a full one, and need not wait behind large requests.
+        self.work_done += PAGE_MEASUREMENT_WORK;
+        let page_bytes = transport.page_bytes(query).max(MAX_UNRESERVED_BYTES).min(full_page_bytes);
+        if conn.memory.reply_reservation() >= page_bytes {
+            return Ok(());
+        }
+        // An earlier reservation is too small if the page has grown. Keeping it while waiting for
+        // a larger one could cause a deadlock.
+        if !conn.pipeline.has_ready_reply() {
+            conn.memory.cancel_reply_reservation();
+        }
+        Err(BlockedOn::Memory(page_bytes))
+    }
+
+    /// Stops reading a connection. `request` is the request that must wait, if it has arrived
+    /// completely.
+    pub(super) fn block_conn(
+        &mut self,
+        conn_id: ConnId,
+        reason: BlockedOn,
+        request: Option<ReceivedRequest>,
+    ) {
+        let Some(conn) = self.conns.get_mut(conn_id) else { return };
+        conn.input.block(reason, request);
+        match reason {
+            BlockedOn::Disk => self.disk_waiters.push(conn_id),
+            BlockedOn::CostlyWrites => self.throttle.waiters.push(conn_id),
+            BlockedOn::Memory(_) => self.memory_waiters.push_back(conn_id),
+            BlockedOn::UnsentReplies | BlockedOn::FreshState(_) => {}
+        }
+    }
+
+    /// Passes an admitted request to the replica, or answers it. Records either in `pending`.
+    fn dispatch(
+        &mut self,
+        conn_id: ConnId,
+        request: ReceivedRequest,
+        pending: &mut PendingRequest,
+        transport: &mut impl Transport,
+    ) {
+        let slot = slot_index(conn_id);
+        match request.inbound.op {
+            Ok(Op::Write(command)) => {
+                // The size of a write does not count towards the connection's memory usage, since
+                // the total size of pending writes has a limit of its own.
+                pending.bytes = 0;
+                pending.request_id = self.outbox.submit_write(slot, request.deadline, &command);
+            }
+            Ok(Op::Read { query, level }) => {
+                pending.is_page = query.is_paged();
+                if let Query::Watch { watch, .. } = &query {
+                    pending.starts_watch = true;
+                    let watcher = WatcherId { conn_id, wire_id: pending.wire_id };
+                    pending.result = self.register_watch(watcher, watch);
+                }
+                if pending.result.is_none() {
+                    pending.request_id =
+                        self.outbox.submit_read(slot, request.deadline, query, level);
+                }
+            }
+            Ok(Op::Status) => pending.result = Some(status_result(transport.status())),
+            Ok(Op::Operator(operator_request)) => {
+                pending.result =
+                    Some(match transport.execute_operator_request(*operator_request) {
+                        Ok(()) => status_result(transport.status()),
+                        Err(rejection) => *rejection,
+                    });
+            }
+            Err(result) => pending.result = Some(*result),
+        }
+    }
+}

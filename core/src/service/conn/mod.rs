@@ -1,0 +1,261 @@
+//! The state of one connection. Each part keeps its own fields consistent. [`Conn`] has the rules
+//! that depend on several parts.
+
+mod input;
+mod memory;
+mod output;
+mod pipeline;
+mod watches;
+
+pub(super) use input::{BlockedOn, ReadState, ReceivedRequest};
+pub(super) use memory::GrantOrder;
+pub(super) use pipeline::PendingRequest;
+pub(super) use watches::ActiveWatch;
+
+use super::budget::{MAX_UNRESERVED_BYTES, ResourceCharge};
+use super::limits::Limits;
+use super::transport::{ClientFault, SocketWriteResult};
+use crate::types::{Instant, Micros, SessionId};
+use core::net::IpAddr;
+use input::ConnInput;
+use memory::ConnMemory;
+use output::ConnOutput;
+use pipeline::Pipeline;
+use watches::ConnWatches;
+
+/// Number of requests that a connection may have in progress even if their replies are expected to
+/// be large.
+const MIN_PIPELINE_DEPTH: usize = 4;
+/// While a connection's unanswered transactions have at most this number of checks and steps, they
+/// count as ordinary writes: they neither wait for large transactions nor delay them.
+pub(super) const MAX_EXEMPT_TXN_STEPS: usize = 64;
+
+/// The requests that a connection may send.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum ServiceLevel {
+    /// The connection has one of the client slots.
+    Full,
+    /// The client can only ask for the node's status, and send the requests of operators.
+    StatusOnly,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Conn {
+    pub(super) client_ip: IpAddr,
+    pub(super) level: ServiceLevel,
+    /// The session that last used the connection.
+    pub(super) session: Option<SessionId>,
+    /// Last time at which the node decided whether the connection's data counts as a keepalive.
+    pub(super) last_keepalive: Instant,
+    /// Time at which the connection last made progress, for example by receiving or sending data.
+    pub(super) last_progress_at: Instant,
+    pub(super) input: ConnInput,
+    pub(super) pipeline: Pipeline,
+    pub(super) watches: ConnWatches,
+    pub(super) output: ConnOutput,
+    pub(super) memory: ConnMemory,
+}
+
+/// The reservation for which a connection waits.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WantedMemory {
+    pub(super) total_bytes: usize,
+    /// The part that the connection's buffers do not occupy yet.
+    pub(super) missing_bytes: usize,
+}
+
+impl Conn {
+    pub(super) fn new(client_ip: IpAddr, level: ServiceLevel, now: Instant) -> Self {
+        Self {
+            client_ip,
+            level,
+            session: None,
+            last_keepalive: Instant::default(),
+            last_progress_at: now,
+            input: ConnInput::default(),
+            pipeline: Pipeline::new(),
+            watches: ConnWatches::default(),
+            output: ConnOutput::default(),
+            memory: ConnMemory::default(),
+        }
+    }
+
+    pub(super) fn is_status_only(&self) -> bool {
+        self.level == ServiceLevel::StatusOnly
+    }
+
+    pub(super) fn add_request(&mut self, request: PendingRequest) {
+        self.pipeline.push(request);
+        // A refused listing needs no memory for its page.
+        if !self.needs_reply_reservation() {
+            self.memory.cancel_reply_reservation();
+        }
+    }
+
+    /// True if the connection may still need the memory that is reserved for a large reply.
+    pub(super) fn needs_reply_reservation(&self) -> bool {
+        self.pipeline.has_pending_page()
+            || self.input.has_waiting_request()
+            || self.pipeline.has_ready_reply()
+    }
+
+    /// True if the connection may start one more request. This depends on the number of its pending
+    /// requests, the expected size of their replies, and the free memory. A connection without
+    /// pending requests or unsent replies may always start one.
+    pub(super) fn may_start_request(&self, limits: &Limits, is_under_pressure: bool) -> bool {
+        if self.pipeline.is_empty() && !self.output.has_unsent_bytes() {
+            return true;
+        }
+        if self.pipeline.len() >= limits.max_pending_requests {
+            return false;
+        }
+        if is_under_pressure && self.memory.total_bytes() > MAX_UNRESERVED_BYTES {
+            return false;
+        }
+        let expected_unsent = self.output.unsent_bytes() + self.pipeline.expected_reply_bytes();
+        expected_unsent < limits.max_unsent_bytes || self.pipeline.len() < MIN_PIPELINE_DEPTH
+    }
+
+    /// True if the next request must wait until replies are sent. A request that already occupies
+    /// memory does not wait: the replies may need this memory before they can be sent, so waiting
+    /// could cause a deadlock.
+    pub(super) fn must_pause(&self, limits: &Limits, is_under_pressure: bool) -> bool {
+        let occupies_memory =
+            self.memory.request_reservation() > 0 || self.input.has_waiting_request();
+        !occupies_memory && !self.may_start_request(limits, is_under_pressure)
+    }
+
+    /// True if all requests of this connection are answered, and all replies are sent.
+    pub(super) fn is_drained(&self) -> bool {
+        self.pipeline.is_empty()
+            && !self.output.has_unsent_bytes()
+            && !self.input.has_waiting_request()
+    }
+
+    /// True if the connection can be closed: the client sends nothing more, and has received all
+    /// replies.
+    pub(super) fn is_finished(&self) -> bool {
+        self.input.has_reached_eof()
+            && self.input.state() == ReadState::AwaitingData
+            && self.is_drained()
+    }
+
+    pub(super) fn compute_charge(&self, limits: &Limits) -> ResourceCharge {
+        let mut charge = ResourceCharge {
+            used_bytes: self.memory.buffered_or_reserved_bytes()
+                + self.input.waiting_request_bytes()
+                + self.pipeline.unanswered_request_bytes()
+                + self.watches.memory_bytes(),
+            reserved_bytes: self.memory.reserved_in_order_bytes(),
+            watch_bytes: self.watches.memory_bytes(),
+            unencoded_reply_bytes: self.pipeline.unencoded_reply_bytes(),
+            ..ResourceCharge::default()
+        };
+        // If such a request counted as reserved, it could block the requests on which it depends,
+        // and cause a deadlock.
+        let may_depend_on_memory = matches!(
+            self.input.blocked_on(),
+            Some(BlockedOn::Memory(_) | BlockedOn::FreshState(_) | BlockedOn::UnsentReplies)
+        );
+        if !may_depend_on_memory {
+            charge.reserved_bytes += self.input.waiting_request_bytes();
+        }
+        if self.output.has_unsent_bytes() {
+            // A send buffer keeps its size until the client has read all of it.
+            charge.unsent_bytes = self.memory.buffer_bytes().max(self.output.unsent_bytes());
+        }
+        if self.pipeline.unanswered_txn_steps() > MAX_EXEMPT_TXN_STEPS {
+            charge.txn_steps = self.pipeline.unanswered_txn_steps();
+        }
+        if self.pipeline.unanswered_implicit_keys() > limits.max_exempt_keys() {
+            charge.costly_keys = self.pipeline.unanswered_implicit_keys();
+        }
+        charge
+    }
+
+    /// Both sizes are 0 if the connection waits for no memory. If a reply and a request both wait,
+    /// the reply comes first.
+    pub(super) fn wanted_memory(&self) -> WantedMemory {
+        if self.memory.is_reply_waiting()
+            && let Some((request, _)) = self.pipeline.ready_reply()
+        {
+            return WantedMemory { total_bytes: request.bytes, missing_bytes: request.bytes };
+        }
+        let Some(BlockedOn::Memory(total_bytes)) = self.input.blocked_on() else {
+            return WantedMemory { total_bytes: 0, missing_bytes: 0 };
+        };
+        let missing_bytes = if self.input.has_waiting_request() {
+            total_bytes
+        } else {
+            total_bytes.saturating_sub(self.memory.buffer_bytes())
+        };
+        WantedMemory { total_bytes, missing_bytes }
+    }
+
+    /// Reserves the memory for which a connection in [`BlockedOn::Memory`] waits.
+    pub(super) fn grant_to_request(&mut self, bytes: usize, order: GrantOrder, now: Instant) {
+        if self.input.has_waiting_request() {
+            self.memory.reserve_for_reply(bytes.max(self.memory.reply_reservation()), order);
+        } else {
+            self.memory.reserve_for_request(bytes, order);
+        }
+        // The time limit for receiving the request does not include the wait for memory.
+        self.input.stop_receive_timer();
+        self.last_progress_at = now;
+    }
+
+    pub(super) const fn on_written(&mut self, written: SocketWriteResult, now: Instant) {
+        if written.bytes > 0 {
+            self.last_progress_at = now;
+        }
+        self.output.on_written(written, now);
+    }
+
+    /// Returns the reason to close the connection, if there is one. The next call may not report
+    /// the same fault again.
+    pub(super) fn detect_fault(&mut self, now: Instant, limits: &Limits) -> Option<ClientFault> {
+        if self.is_idle_for_too_long(now, limits) {
+            Some(ClientFault::Idle)
+        } else if self.input.check_receive_timeout(now, limits.receive_timeout) {
+            Some(ClientFault::IncompleteRequest)
+        } else if self.output.check_slow_reader(now, limits) {
+            Some(ClientFault::SlowReader)
+        } else {
+            None
+        }
+    }
+
+    fn is_idle_for_too_long(&self, now: Instant, limits: &Limits) -> bool {
+        let idle_time = now.since(self.last_progress_at);
+        if self.is_status_only() && idle_time.get() > limits.stall_timeout.get() / 2 {
+            return true;
+        }
+        let is_idle =
+            self.is_drained() && self.watches.is_empty() && self.input.state() != ReadState::Queued;
+        is_idle && idle_time > limits.idle_timeout
+    }
+
+    /// True if the node does not read the connection because its client has not read any replies
+    /// after the time `since`.
+    pub(super) fn is_blocked_by_client(&self, since: Instant) -> bool {
+        self.input.blocked_on() == Some(BlockedOn::UnsentReplies)
+            && self.output.has_unsent_bytes()
+            && !self.output.is_queued()
+            && self.last_progress_at <= since
+    }
+
+    /// True if the connection uses much memory, and has made no progress for `min_stall` because it
+    /// waits for its client.
+    pub(super) fn is_stalled_with_memory(
+        &self,
+        now: Instant,
+        min_stall: Micros,
+        limits: &Limits,
+    ) -> bool {
+        let waits_for_client =
+            self.output.waits_for_client() || self.input.awaits_rest_of_request();
+        waits_for_client
+            && self.memory.total_bytes() > limits.large_request_bytes()
+            && now.since(self.last_progress_at) >= min_stall
+    }
+}

@@ -1,0 +1,155 @@
+//! The requests of a connection that have started, and whose replies are not encoded yet.
+
+use crate::api::{RequestResult, Response};
+use crate::service::budget::{MESSAGE_OVERHEAD_BYTES, reply_memory_bytes};
+use crate::types::{RequestId, SessionId};
+use alloc::collections::VecDeque;
+
+/// Expected size of the first reply on a connection.
+const INITIAL_REPLY_ESTIMATE_BYTES: usize = 16 << 10;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PendingRequest {
+    /// The id that the client gave the request.
+    pub(crate) wire_id: u64,
+    /// The id by which the replica knows the request. A request that the service answers itself
+    /// repeats the last id, so that the pipeline stays sorted.
+    pub(crate) request_id: RequestId,
+    pub(crate) session: Option<SessionId>,
+    pub(crate) starts_watch: bool,
+    /// True if the reply is a page of a listing, or of the changes that a watch has missed.
+    pub(crate) is_page: bool,
+    /// `None` until the request is answered.
+    pub(crate) result: Option<RequestResult<Response>>,
+    /// Memory of the reply, or of the request while it is unanswered.
+    pub(crate) bytes: usize,
+    /// Number of checks and steps, if the request is a transaction.
+    pub(crate) txn_steps: usize,
+    /// Number of keys that a write touches beyond those that it names.
+    pub(crate) implicit_keys: usize,
+}
+
+/// Pending requests, oldest first, and running totals over them.
+#[derive(Clone, Debug)]
+pub(crate) struct Pipeline {
+    requests: VecDeque<PendingRequest>,
+    unanswered_request_bytes: usize,
+    unanswered_txn_steps: usize,
+    unanswered_implicit_keys: usize,
+    unencoded_reply_bytes: usize,
+    /// Moving average of a reply's size.
+    average_reply_bytes: usize,
+    has_pending_page: bool,
+}
+
+impl Pipeline {
+    pub(crate) const fn new() -> Self {
+        Self {
+            requests: VecDeque::new(),
+            unanswered_request_bytes: 0,
+            unanswered_txn_steps: 0,
+            unanswered_implicit_keys: 0,
+            unencoded_reply_bytes: 0,
+            average_reply_bytes: INITIAL_REPLY_ESTIMATE_BYTES,
+            has_pending_page: false,
+        }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.requests.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.requests.is_empty()
+    }
+
+    /// Adds a request, which may already have a result.
+    pub(crate) fn push(&mut self, mut request: PendingRequest) {
+        if let Some(result) = &request.result {
+            request.bytes = reply_memory_bytes(result);
+            self.unencoded_reply_bytes += request.bytes;
+        } else {
+            request.bytes += MESSAGE_OVERHEAD_BYTES;
+            self.unanswered_request_bytes += request.bytes;
+        }
+        if request.is_page {
+            self.has_pending_page = true;
+        }
+        self.unanswered_txn_steps += request.txn_steps;
+        self.unanswered_implicit_keys += request.implicit_keys;
+        self.requests.push_back(request);
+    }
+
+    pub(crate) fn unanswered(&self) -> impl Iterator<Item = &PendingRequest> {
+        self.requests.iter().filter(|request| request.result.is_none())
+    }
+
+    pub(crate) fn find_unanswered(&self, request_id: RequestId) -> Option<&PendingRequest> {
+        self.requests.get(self.unanswered_index(request_id)?)
+    }
+
+    fn unanswered_index(&self, request_id: RequestId) -> Option<usize> {
+        let index = self.requests.partition_point(|request| request.request_id < request_id);
+        let request = self.requests.get(index)?;
+        (request.request_id == request_id && request.result.is_none()).then_some(index)
+    }
+
+    pub(crate) fn set_result(&mut self, request_id: RequestId, result: RequestResult<Response>) {
+        let Some(index) = self.unanswered_index(request_id) else { return };
+        let Some(request) = self.requests.get_mut(index) else { return };
+        self.unanswered_request_bytes -= request.bytes;
+        self.unanswered_txn_steps -= request.txn_steps;
+        self.unanswered_implicit_keys -= request.implicit_keys;
+
+        request.bytes = reply_memory_bytes(&result);
+        request.result = Some(result);
+        self.unencoded_reply_bytes += request.bytes;
+        self.average_reply_bytes -= self.average_reply_bytes / 8;
+        self.average_reply_bytes += request.bytes / 8;
+        mutant!(AnswerAsReady => self.requests.make_contiguous().sort_by_key(|it| it.result.is_none()));
+    }
+
+    /// The oldest request and its result, if it is answered.
+    pub(crate) fn ready_reply(&self) -> Option<(&PendingRequest, &RequestResult<Response>)> {
+        let request = self.requests.front()?;
+        Some((request, request.result.as_ref()?))
+    }
+
+    pub(crate) fn has_ready_reply(&self) -> bool {
+        self.ready_reply().is_some()
+    }
+
+    /// Removes the request of [`Self::ready_reply`], once its reply is in the send buffer.
+    pub(crate) fn remove_ready_reply(&mut self) {
+        let Some(request) = self.requests.pop_front() else { return };
+        self.unencoded_reply_bytes -= request.bytes;
+        if request.is_page {
+            self.has_pending_page = false;
+        }
+    }
+
+    pub(crate) const fn has_pending_page(&self) -> bool {
+        self.has_pending_page
+    }
+
+    pub(crate) const fn unanswered_request_bytes(&self) -> usize {
+        self.unanswered_request_bytes
+    }
+
+    pub(crate) const fn unanswered_txn_steps(&self) -> usize {
+        self.unanswered_txn_steps
+    }
+
+    pub(crate) const fn unanswered_implicit_keys(&self) -> usize {
+        self.unanswered_implicit_keys
+    }
+
+    pub(crate) const fn unencoded_reply_bytes(&self) -> usize {
+        self.unencoded_reply_bytes
+    }
+
+    /// A generous estimate of the memory that the replies to all pending requests will need.
+    pub(crate) fn expected_reply_bytes(&self) -> usize {
+        self.unencoded_reply_bytes + self.len() * self.average_reply_bytes
+    }
+}

@@ -1,0 +1,73 @@
+//! Grants memory to the connections that wait for it, and keeps their charges up to date. The rules
+//! are in `budget.rs`.
+
+use super::Service;
+use super::conn::{Conn, GrantOrder};
+use super::transport::Transport;
+use crate::types::ConnId;
+
+impl Service {
+    /// Grants memory in order as long as there is enough, and then to the connections that may
+    /// overtake the others.
+    pub(super) fn grant_reservations(&mut self) {
+        let mut is_first_in_line = true;
+        for _ in 0..self.memory_waiters.len() {
+            let Some(conn_id) = self.memory_waiters.pop_front() else { break };
+            let Some(waiter) = self.conns.get(conn_id) else { continue };
+            if let Some(order) = self.grantable_order(waiter, is_first_in_line) {
+                self.grant_memory(conn_id, order);
+            } else {
+                is_first_in_line = false;
+                self.memory_waiters.push_back(conn_id);
+            }
+        }
+    }
+
+    /// How a connection can get its memory now. `None` if it must continue to wait.
+    fn grantable_order(&self, waiter: &Conn, is_first_in_line: bool) -> Option<GrantOrder> {
+        let missing_bytes = waiter.wanted_memory().missing_bytes;
+        let reply_fits =
+            waiter.memory.is_reply_waiting() && self.budget.has_space_for_reply(missing_bytes);
+        if is_first_in_line && (reply_fits || self.budget.may_reserve(missing_bytes)) {
+            return Some(GrantOrder::InOrder);
+        }
+        let may_overtake = missing_bytes <= self.budget.max_overtaking_bytes();
+        mutant!(ReserveStrictlyInOrder: may_overtake = false);
+        may_overtake.then_some(GrantOrder::Overtaking)
+    }
+
+    fn grant_memory(&mut self, conn_id: ConnId, order: GrantOrder) {
+        if order == GrantOrder::InOrder {
+            self.memory_pressure_since = None;
+        }
+        let Some(waiter) = self.conns.get_mut(conn_id) else { return };
+        let bytes = waiter.wanted_memory().total_bytes;
+        if bytes == 0 {
+            // The wait has ended in another way, for example with a timeout.
+            return;
+        }
+        if waiter.memory.is_reply_waiting() {
+            waiter.memory.reserve_for_reply(bytes, order);
+            self.queue_for_writing(conn_id);
+        } else {
+            waiter.grant_to_request(bytes, order, self.now);
+            self.queue_for_reading(conn_id);
+        }
+        self.update_charge(conn_id);
+    }
+
+    /// Updates the amount of memory that the budget counts for a connection.
+    pub(super) fn update_charge(&mut self, conn_id: ConnId) {
+        let Some(conn) = self.conns.get_mut(conn_id) else { return };
+        let charge = conn.compute_charge(&self.limits);
+        conn.memory.set_charge(charge, &mut self.budget);
+    }
+
+    /// Like [`Self::update_charge`], but first measures the connection's buffers.
+    pub(super) fn update_buffer_charge(&mut self, conn_id: ConnId, transport: &mut impl Transport) {
+        let Some(conn) = self.conns.get_mut(conn_id) else { return };
+        let should_trim = self.budget.is_under_pressure();
+        conn.memory.set_buffer_bytes(transport.buffer_bytes(conn_id, should_trim));
+        self.update_charge(conn_id);
+    }
+}
