@@ -2,12 +2,15 @@
 
 use super::*;
 use crate::api::{
-    Command, Effect, KeyValue, Op, Page, Path, Refusal, RevisionChanges, Stat, Watch, WatchReport,
-    WatchScope, WatchStatus,
+    Command, Effect, KeyValue, Op, OperatorRequest, Page, Path, Refusal, RevisionChanges, Stat,
+    Watch, WatchReport, WatchScope, WatchStatus,
 };
 use crate::replica::Request;
-use crate::types::{Micros, ReadLevel};
+use crate::types::{Incarnation, Micros, NodeId, ReadLevel};
+use crate::zab::{Membership, Status};
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
 use alloc::vec;
 use core::mem;
 use core::net::Ipv4Addr;
@@ -15,6 +18,7 @@ use core::net::Ipv4Addr;
 mod deadlines;
 mod fairness;
 mod memory;
+mod operators;
 mod transactions;
 mod watches;
 
@@ -79,6 +83,11 @@ fn page_reply(bytes: usize) -> RequestResult<Response> {
     ok_reply(Response::List(Some(Page { nodes: vec![node], more: false })))
 }
 
+fn node_status() -> Status {
+    let members = Arc::new(Membership::initial(BTreeMap::new()));
+    Status::initial(NodeId::new(1), Incarnation::new(1), members)
+}
+
 /// A client, with the data in transit in both directions.
 #[derive(Debug, Default)]
 struct FakeClient {
@@ -121,6 +130,9 @@ struct FakeTransport {
     is_slow: bool,
     /// Size of every page in bytes. `None` stands for full pages.
     page_bytes: Option<usize>,
+    operator_requests: Vec<OperatorRequest>,
+    /// The reason to refuse all requests of operators. `None` accepts them.
+    operator_refusal: Option<Refusal>,
 }
 
 impl FakeTransport {
@@ -188,8 +200,19 @@ impl Transport for FakeTransport {
         self.closed.push((conn, fault));
     }
 
-    fn status(&mut self) -> crate::zab::Status {
-        unreachable!("nobody asks for the status")
+    fn status(&mut self) -> Status {
+        node_status()
+    }
+
+    fn execute_operator_request(
+        &mut self,
+        request: OperatorRequest,
+    ) -> Result<(), Box<RequestResult<Response>>> {
+        if let Some(refusal) = self.operator_refusal {
+            return Err(Box::new(RequestResult::Refused(refusal)));
+        }
+        self.operator_requests.push(request);
+        Ok(())
     }
 
     fn page_bytes(&mut self, _: &Query) -> usize {
@@ -540,18 +563,18 @@ fn a_client_without_a_slot_gets_the_next_free_one() {
 fn requests_of_this_process_are_answered_separately() {
     let mut harness = ServiceHarness::new(|_| ());
     let inbound = |id, op| InboundRequest { id, timeout: Micros::millis(10), bytes: 0, op: Ok(op) };
-    let status = || unreachable!("nobody asks for the status");
-    harness.service.submit_local(at_millis(0), inbound(5, get()), status);
+
+    harness.service.submit_local(at_millis(0), inbound(5, get()), node_status);
     let request = harness.service.take_requests().remove(0);
     assert_eq!(request.deadline, at_millis(10));
     harness.answer(&request, ok_reply(Response::KeyValue(None)));
     assert_eq!(harness.service.next_local_reply(), Some((5, ok_reply(Response::KeyValue(None)))));
-    harness.service.submit_local(at_millis(0), inbound(6, get()), status);
+    harness.service.submit_local(at_millis(0), inbound(6, get()), node_status);
     let request = harness.service.take_requests().remove(0);
     harness.service.cancel_local(request.ticket);
     assert_eq!(harness.service.take_cancelled(), [request.ticket]);
     harness.service.begin_shutdown();
-    harness.service.submit_local(at_millis(0), inbound(7, get()), status);
+    harness.service.submit_local(at_millis(0), inbound(7, get()), node_status);
     assert_eq!(
         harness.service.next_local_reply(),
         Some((7, RequestResult::Refused(Refusal::Stopping)))
