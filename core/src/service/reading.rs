@@ -150,16 +150,12 @@ impl Service {
             if self.work_done >= work_limit {
                 return ReadStop::ShareUsed;
             }
-            let (request, is_new) = match conn.input.take_waiting_request() {
-                Some(mut request) => {
-                    if request.deadline == self.now {
-                        request.deadline = request.inbound.deadline(self.now);
-                    }
-                    (request, false)
-                }
+            let is_new = !conn.input.has_waiting_request();
+            let request = match conn.input.take_waiting_request() {
+                Some(request) => request,
                 None => match transport.next_request(conn_id) {
                     NextRequest::Request(inbound) => {
-                        (ReceivedRequest { deadline: inbound.deadline(self.now), inbound }, true)
+                        ReceivedRequest { deadline: inbound.deadline(self.now), inbound }
                     }
                     NextRequest::Partial(total_bytes) => {
                         let flow =

@@ -82,3 +82,15 @@ fn clients_that_the_node_does_not_read_keep_their_sessions() {
         assert!(harness.service.take_keepalives().contains(&attachment.session));
     }
 }
+
+#[test]
+fn write_that_resumes_exactly_at_its_deadline_keeps_that_deadline() {
+    let mut harness = ServiceHarness::new(|_| ());
+    let conn = harness.connect();
+    harness.send(conn, 1, set());
+    harness.backlog = DISK_BACKLOG;
+    assert_eq!(harness.read(), []);
+    harness.now_millis = 5_000;
+    harness.backlog = NO_BACKLOG;
+    assert_eq!(harness.read()[0].deadline, at_millis(5_000));
+}
