@@ -15,7 +15,6 @@
 mod address_change;
 mod backup;
 mod client;
-mod codec;
 mod context;
 mod diagnostics;
 mod disk;
@@ -29,6 +28,7 @@ mod monitoring;
 mod peer;
 mod port_handler;
 mod ports;
+mod protocol_error;
 mod resources;
 mod shared;
 mod sockets;

@@ -1,8 +1,10 @@
-//! The request port, to which clients connect. The service in the core decides which clients are
-//! served and when, see [`zabkeeper_core::service`]. The sockets are in [`ClientSockets`].
+//! Connects the event loop to the service in the core, which decides which clients are served and
+//! when. See [`zabkeeper_core::service`].
 
 use super::local_requests::LocalRequests;
+use super::native_codec::NativeCodec;
 use super::sockets::ClientSockets;
+use super::transport::ClientTransport;
 use crate::metrics::Counter;
 use crate::server::context::Context;
 use crate::server::port_handler::PortHandler;
@@ -35,7 +37,8 @@ impl PortHandler for ClientHandler {
         }
         cx.telemetry.metrics().increment(Counter::ClientAccepted);
         let (id, has_slot) = self.service.on_opened(cx.now.at, from.ip());
-        if let Err(error) = self.sockets.open(cx, id, stream, from) {
+        let codec = Box::new(NativeCodec::new(cx.shared.max_command_bytes));
+        if let Err(error) = self.sockets.open(cx, id, stream, from, codec) {
             self.service.on_closed(id);
             let text = format!("cannot accept the connection of the client {from}: {error}");
             cx.telemetry.log_and_count(Counter::ClientBroken, Level::Warn, cx.now, &text);
@@ -50,9 +53,8 @@ impl PortHandler for ClientHandler {
     }
 
     fn on_ready(&mut self, cx: &mut Context, id: ConnId, event: &PollEvent) {
-        if !self.sockets.on_ready(id, event) {
-            return;
-        }
+        let Some(socket) = self.sockets.get_mut(id) else { return };
+        socket.conn.on_event(event);
         if event.is_writable() {
             self.service.on_writable(id);
         }
@@ -69,13 +71,13 @@ impl PortHandler for ClientHandler {
 
     fn read(&mut self, cx: &mut Context) -> bool {
         let (now, load) = (cx.now.at, cx.load);
-        self.service.read_requests(now, load, &mut self.sockets.transport(cx));
+        self.service.read_requests(now, load, &mut ClientTransport::new(&mut self.sockets, cx));
         false
     }
 
     fn write(&mut self, cx: &mut Context) {
         let now = cx.now.at;
-        self.service.write_replies(now, &mut self.sockets.transport(cx));
+        self.service.write_replies(now, &mut ClientTransport::new(&mut self.sockets, cx));
         self.sockets.announce_members(cx);
     }
 
@@ -85,7 +87,7 @@ impl PortHandler for ClientHandler {
 
     fn sweep_timeouts(&mut self, cx: &mut Context) {
         let now = cx.now.at;
-        self.service.sweep(now, &mut self.sockets.transport(cx));
+        self.service.sweep(now, &mut ClientTransport::new(&mut self.sockets, cx));
         self.report_overload(cx);
     }
 
@@ -192,7 +194,8 @@ impl ClientHandler {
     /// Frees a file descriptor by disconnecting the client that has made no progress for the
     /// longest time. Returns false if there is no client to disconnect.
     pub(crate) fn evict_one(&mut self, cx: &mut Context) -> bool {
-        let has_closed = self.service.close_stalest(&mut self.sockets.transport(cx));
+        let has_closed =
+            self.service.close_stalest(&mut ClientTransport::new(&mut self.sockets, cx));
         if has_closed {
             let text = "disconnected a client: there are no file descriptors left";
             cx.telemetry.log_and_count(Counter::ClientShed, Level::Warn, cx.now, text);

@@ -8,7 +8,7 @@ use zabkeeper_core::types::Instant;
 /// The start times of the requests that wait for an answer, oldest first. The oldest entry is
 /// stored outside the queue, so that a client with one request at a time causes no allocation.
 #[derive(Debug, Default)]
-pub(crate) struct LatencyTracker {
+pub(super) struct LatencyTracker {
     oldest: Option<RequestBatch>,
     newer: VecDeque<RequestBatch>,
 }
@@ -21,7 +21,7 @@ struct RequestBatch {
 }
 
 /// The counter for requests of kind `timer` with the result `result`.
-pub(crate) const fn result_counter<T>(timer: Timer, result: &RequestResult<T>) -> Counter {
+pub(super) const fn result_counter<T>(timer: Timer, result: &RequestResult<T>) -> Counter {
     match (timer, result) {
         (Timer::ClientWrite, RequestResult::Done { .. }) => Counter::RequestWriteDone,
         (Timer::ClientWrite, RequestResult::Refused(_)) => Counter::RequestWriteRefused,
@@ -35,7 +35,7 @@ pub(crate) const fn result_counter<T>(timer: Timer, result: &RequestResult<T>) -
 }
 
 /// The kind of an operation, for the metrics.
-pub(crate) const fn timer_for(op: &Op) -> Timer {
+pub(super) const fn timer_for(op: &Op) -> Timer {
     match op {
         Op::Write(_) => Timer::ClientWrite,
         _ => Timer::ClientRead,
@@ -44,7 +44,7 @@ pub(crate) const fn timer_for(op: &Op) -> Timer {
 
 impl LatencyTracker {
     /// Records a new request.
-    pub(crate) fn on_request(&mut self, now: Instant, timer: Timer) {
+    pub(super) fn on_request(&mut self, now: Instant, timer: Timer) {
         let batch = RequestBatch { received_at: now, timer, request_count: 1 };
         match self.newer.back_mut().or(self.oldest.as_mut()) {
             Some(last) if last.received_at == now && last.timer == timer => last.request_count += 1,
@@ -54,7 +54,7 @@ impl LatencyTracker {
     }
 
     /// Records the answer to the oldest request.
-    pub(crate) fn on_reply<T>(
+    pub(super) fn on_reply<T>(
         &mut self,
         now: Instant,
         result: &RequestResult<T>,

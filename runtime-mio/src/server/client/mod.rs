@@ -1,6 +1,14 @@
 //! The request port, to which clients connect.
+//!
+//! `handler` owns the one `Service`, which decides when each client is served, and the sockets. The
+//! service reaches the sockets through `transport`. Each socket has its own instance of a `codec`,
+//! so clients with different protocols can share the service, its limits and its memory budget.
 
-pub(crate) mod handler;
-pub(crate) mod latency;
-pub(crate) mod local_requests;
-pub(crate) mod sockets;
+mod codec;
+pub(super) mod handler;
+mod latency;
+mod local_requests;
+mod native_codec;
+mod operator;
+mod sockets;
+mod transport;

@@ -5,7 +5,6 @@ use super::prober::ProbeTarget;
 use crate::event_log;
 use crate::metrics::Counter;
 use crate::net::canonical_addr;
-use crate::server::codec;
 use crate::server::context::Context;
 use crate::server::port_handler::PortHandler;
 use log::Level;
@@ -18,7 +17,7 @@ use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use zabkeeper_core::types::{ConnId, Instant, NodeId};
 use zabkeeper_core::zab::{Event, Member, Membership, ProbeOrigin, Rejection, Vote};
-use zabkeeper_proto::{Datagram, decode_datagram, encode_datagram};
+use zabkeeper_proto::{Datagram, DecodeError, decode_datagram, encode_datagram};
 
 /// Size of the receive buffer in bytes. It is larger than every valid datagram, so that oversized
 /// datagrams are detected.
@@ -78,7 +77,7 @@ impl PortHandler for ElectionHandler {
             Err(error) => {
                 let text = format!("ignored a datagram from {from}: {error}");
                 cx.telemetry.log_and_count(
-                    codec::datagram_counter(&error),
+                    datagram_error_counter(&error),
                     Level::Warn,
                     cx.now,
                     &text,
@@ -173,6 +172,17 @@ impl ElectionHandler {
             // Ignore errors. If this datagram is lost, the sender's next vote is answered again.
             let _ = self.socket.send_to(&encode_datagram(&datagram), sender);
         }
+    }
+}
+
+fn datagram_error_counter(error: &DecodeError) -> Counter {
+    match error {
+        DecodeError::BadMagic => Counter::ElectionForeign,
+        DecodeError::Version { .. } => Counter::ElectionVersion,
+        DecodeError::Checksum => Counter::ElectionChecksum,
+        DecodeError::TooLong { .. } => Counter::ElectionTooLong,
+        DecodeError::TooShort(_) => Counter::ElectionShort,
+        _ => Counter::ElectionMalformed,
     }
 }
 

@@ -8,22 +8,22 @@ use zabkeeper_proto::fragments::Reassembler;
 
 /// A connection to another node. A node that has connected, but has not identified itself yet, is
 /// called a stranger.
-pub(crate) struct PeerConn {
-    pub(crate) conn: Conn,
+pub(super) struct PeerConn {
+    pub(super) conn: Conn,
     send_queue: SendQueue,
     /// The pieces of a long message that have arrived so far.
-    pub(crate) reassembler: Reassembler,
+    pub(super) reassembler: Reassembler,
     /// The protocol version for messages to the node at the other end of the connection.
-    pub(crate) version: Version,
-    pub(crate) stage: PeerStage,
+    pub(super) version: Version,
+    pub(super) stage: PeerStage,
     /// True if the connection is in the list of connections with data to write.
-    pub(crate) is_dirty: bool,
+    pub(super) is_dirty: bool,
     opened_at: Instant,
 }
 
 /// The progress in setting up a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum PeerStage {
+pub(super) enum PeerStage {
     /// This node is trying to connect.
     Connecting(NodeId),
     /// The other side has connected, but has not sent a message yet.
@@ -32,35 +32,35 @@ pub(crate) enum PeerStage {
 }
 
 impl PeerConn {
-    pub(crate) fn new(conn: Conn, stage: PeerStage, opened_at: Instant) -> Self {
+    pub(super) fn new(conn: Conn, stage: PeerStage, opened_at: Instant) -> Self {
         let (send_queue, reassembler) = (SendQueue::default(), Reassembler::default());
         let version = Version::FIRST;
         Self { conn, send_queue, reassembler, version, stage, is_dirty: false, opened_at }
     }
 
     /// Sets the options that only a connected socket accepts.
-    pub(crate) fn set_socket_options(&self) -> io::Result<()> {
+    pub(super) fn set_socket_options(&self) -> io::Result<()> {
         self.conn.set_socket_options()?;
         self.conn.limit_kernel_backlog(MAX_SOCKET_BACKLOG_BYTES)
     }
 
     /// Number of bytes that wait to be written to the socket.
-    pub(crate) fn backlog(&self) -> usize {
+    pub(super) fn backlog(&self) -> usize {
         self.conn.unsent_len() + self.send_queue.len()
     }
 
     /// Queues a frame, ahead of others if `is_urgent` is true.
-    pub(crate) fn enqueue(&mut self, frame: &[u8], is_urgent: bool) {
+    pub(super) fn enqueue(&mut self, frame: &[u8], is_urgent: bool) {
         self.send_queue.push(&mut self.conn, frame, is_urgent);
     }
 
     /// Writes as much as the socket accepts.
-    pub(crate) fn write(&mut self) -> io::Result<()> {
+    pub(super) fn write(&mut self) -> io::Result<()> {
         self.send_queue.write(&mut self.conn)
     }
 
     /// True if the connection has not reached [`PeerStage::Open`] within `timeout`.
-    pub(crate) fn is_overdue(&self, now: Instant, timeout: Micros) -> bool {
+    pub(super) fn is_overdue(&self, now: Instant, timeout: Micros) -> bool {
         self.stage != PeerStage::Open && now.since(self.opened_at) > timeout
     }
 }

@@ -1,11 +1,11 @@
 //! The message port: connections between nodes, in both directions. Connection ids are never
 //! reused, so that data of a closed connection cannot be attributed to a new one.
 
+use super::codec::{self, PeerFrame};
 use super::conn::{PeerConn, PeerStage};
 use crate::event_log;
 use crate::metrics::Counter;
 use crate::net::{Conn, ReadStatus};
-use crate::server::codec;
 use crate::server::context::Context;
 use crate::server::port_handler::PortHandler;
 use crate::server::ports::Port;
@@ -222,7 +222,7 @@ impl PeerHandler {
             // Encode once for all peers with the same version.
             if encoded_version != Some(peer.version) {
                 bytes.clear();
-                codec::encode_peer_message(msg, peer.version, &mut bytes);
+                zabkeeper_proto::peer::encode(msg, peer.version, &mut bytes);
                 encoded_version = Some(peer.version);
             }
             if peer.backlog() + bytes.len() <= self.max_backlog_bytes {
@@ -279,11 +279,11 @@ impl PeerHandler {
             } else {
                 MAX_PEER_BODY
             };
-            match codec::decode_peer_message(peer.conn.unread(), limit, &mut peer.reassembler) {
+            match codec::decode_frame(peer.conn.unread(), limit, &mut peer.reassembler) {
                 Ok(None) => break,
-                Ok(Some((msg, size))) => {
-                    peer.conn.consume(size);
-                    let Some(msg) = msg else { continue };
+                Ok(Some(PeerFrame { message, encoded_len })) => {
+                    peer.conn.consume(encoded_len);
+                    let Some(msg) = message else { continue };
                     peer.stage = PeerStage::Open;
                     current_read.has_completed_message = true;
                     cx.telemetry.metrics().increment(Counter::PeerReceived);
@@ -463,10 +463,12 @@ mod tests {
             client_addr: format!("{}:65535", "h".repeat(253)),
         };
         let (handshake, mut bytes) = (Message::FollowerInfo(info), Vec::new());
-        codec::encode_peer_message(&handshake, Version::FIRST, &mut bytes);
-        let read =
-            codec::decode_peer_message(&bytes, MAX_HANDSHAKE_BYTES, &mut Reassembler::default());
-        assert_eq!(read.ok().flatten(), Some((Some(handshake), bytes.len())));
+        zabkeeper_proto::peer::encode(&handshake, Version::FIRST, &mut bytes);
+        let read = codec::decode_frame(&bytes, MAX_HANDSHAKE_BYTES, &mut Reassembler::default());
+        assert_eq!(
+            read.ok().flatten(),
+            Some(PeerFrame { message: Some(handshake), encoded_len: bytes.len() })
+        );
     }
 
     #[test]

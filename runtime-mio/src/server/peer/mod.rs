@@ -1,5 +1,6 @@
 //! The message port, which connects the nodes with each other.
 
-pub(crate) mod conn;
-pub(crate) mod handler;
-pub(crate) mod send_queue;
+mod codec;
+mod conn;
+pub(super) mod handler;
+mod send_queue;

@@ -8,25 +8,25 @@ use zabkeeper_proto::fragments;
 
 /// Approximate maximum number of unsent bytes in the socket's buffer. No message can overtake these
 /// bytes.
-pub(crate) const MAX_SOCKET_BACKLOG_BYTES: usize = 64 << 10;
+pub(super) const MAX_SOCKET_BACKLOG_BYTES: usize = 64 << 10;
 /// Capacity in bytes above which an empty buffer is freed.
 const MAX_IDLE_CAPACITY_BYTES: usize = 1 << 20;
 
 /// Complete frames that wait to be sent.
 #[derive(Debug, Default)]
-pub(crate) struct SendQueue {
+pub(super) struct SendQueue {
     frames: Vec<u8>,
     sent_offset: usize,
 }
 
 impl SendQueue {
     /// Number of bytes that wait to be sent.
-    pub(crate) fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.frames.len() - self.sent_offset
     }
 
     /// Queues a frame.
-    pub(crate) fn push(&mut self, conn: &mut Conn, frame: &[u8], is_urgent: bool) {
+    pub(super) fn push(&mut self, conn: &mut Conn, frame: &[u8], is_urgent: bool) {
         let can_bypass_queue = self.len() == 0
             && conn.unsent_len() < MAX_SOCKET_BACKLOG_BYTES
             && frame.len() <= fragments::MAX_UNFRAGMENTED_BYTES;
@@ -38,7 +38,7 @@ impl SendQueue {
     }
 
     /// Writes as much as the socket accepts.
-    pub(crate) fn write(&mut self, conn: &mut Conn) -> io::Result<()> {
+    pub(super) fn write(&mut self, conn: &mut Conn) -> io::Result<()> {
         loop {
             while conn.unsent_len() < MAX_SOCKET_BACKLOG_BYTES && self.len() > 0 {
                 let unsent = self.frames.get(self.sent_offset..).unwrap_or_default();
@@ -72,7 +72,7 @@ impl SendQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::codec;
+    use crate::server::peer::codec;
     use mio::net::TcpStream;
     use mio::{Poll, Token};
     use std::io::Read;
@@ -123,17 +123,18 @@ mod tests {
         drop(conn);
         let received = reader.join().unwrap();
         let mut reassembler = fragments::Reassembler::default();
-        let (mut unread, mut order) = (received.as_slice(), Vec::<&str>::new());
+        let mut unread = received.as_slice();
+        let mut order: Vec<&str> = Vec::new();
         while !unread.is_empty() {
-            let found = codec::decode_peer_message(unread, 5_000_000, &mut reassembler).unwrap();
-            let (message, size) = found.unwrap();
-            unread = unread.split_at(size).1;
-            order.extend(message.map(|message| match message {
+            let frame = codec::decode_frame(unread, 5_000_000, &mut reassembler).unwrap().unwrap();
+            unread = &unread[frame.encoded_len..];
+            let Some(message) = frame.message else { continue };
+            order.push(match message {
                 Message::SnapshotChunk { .. } => "value",
                 Message::Pong { .. } => "heartbeat",
                 Message::Report { .. } => "report",
                 _ => "read",
-            }));
+            });
         }
         assert_eq!(order.iter().filter(|kind| **kind == "value").count(), 8);
         assert!(order.windows(2).any(|pair| pair == ["heartbeat", "report"]), "{order:?}");

@@ -1,0 +1,263 @@
+//! The codec for Zabkeeper's own client protocol.
+
+use super::codec::{ClientCodec, Decoded, EncodingCache, InvalidInput, RequestProgress};
+use crate::build_info;
+use crate::server::protocol_error::ProtocolError;
+use zabkeeper_core::api::{Op, Refusal, RequestResult, Response};
+use zabkeeper_core::service::{InboundRequest, Reply};
+use zabkeeper_core::store::request_cost;
+use zabkeeper_core::types::Micros;
+use zabkeeper_proto::client::{self, ClientRequest};
+use zabkeeper_proto::frame::{self, Frame};
+use zabkeeper_proto::{DecodeError, FrameError, encode_status};
+
+/// Maximum size in bytes of everything in a request except the command, such as the frame header
+/// and the request's id and timeout. It is added to the maximum size of a command, which already
+/// allows for the command's path.
+const REQUEST_OVERHEAD_BYTES: usize = 8 << 10;
+/// Maximum length in bytes of an oversized request that is answered with an error. If a request
+/// claims to be longer, the connection is closed.
+const MAX_SKIPPABLE_REQUEST_BYTES: usize = 1 << 30;
+/// Number of bytes at the start of a request's body that are enough to read the request's id.
+const REQUEST_ID_PREFIX_BYTES: usize = 11;
+/// Size in bytes up to which a request is accepted without counting its checks and steps, because
+/// it cannot contain many.
+const SHORT_REQUEST_BYTES: usize = 1 << 10;
+
+pub(super) struct NativeCodec {
+    /// The limit for a request's size in bytes, and for its [`request_cost`].
+    max_request_bytes: usize,
+    /// The rest of an oversized request, which is discarded as it arrives.
+    bytes_to_skip: usize,
+    /// The id for notifications, if the client has subscribed to the membership.
+    members_subscription_id: Option<u64>,
+}
+
+impl ClientCodec for NativeCodec {
+    fn decode_request(&mut self, input: &[u8]) -> Result<Decoded, InvalidInput> {
+        let (skipped, input) = input.split_at(self.bytes_to_skip.min(input.len()));
+        self.bytes_to_skip -= skipped.len();
+        let mut decoded = if self.bytes_to_skip > 0 {
+            // The client must send the rest in time, but no memory is needed for it.
+            partial_request(1)
+        } else {
+            self.decode_first_frame(input).map_err(invalid_input)?
+        };
+        decoded.consumed_bytes += skipped.len();
+        Ok(decoded)
+    }
+
+    fn encode_reply(&mut self, reply: Reply<'_>, cache: &mut EncodingCache, output: &mut Vec<u8>) {
+        match reply.result {
+            RequestResult::Done { response: Response::Status(status), .. } => {
+                encode_status(reply.id, status, build_info::VERSION, output);
+            }
+            result => cache.native.encode_result(reply.id, result, output),
+        }
+    }
+
+    fn encode_members_change(
+        &mut self,
+        status: &RequestResult<Response>,
+        cache: &mut EncodingCache,
+        output: &mut Vec<u8>,
+    ) {
+        if let Some(id) = self.members_subscription_id {
+            cache.native.encode_result(id, status, output);
+        }
+    }
+}
+
+impl NativeCodec {
+    pub(super) const fn new(max_command_bytes: usize) -> Self {
+        Self {
+            max_request_bytes: max_command_bytes + REQUEST_OVERHEAD_BYTES,
+            bytes_to_skip: 0,
+            members_subscription_id: None,
+        }
+    }
+
+    fn decode_first_frame(&mut self, input: &[u8]) -> Result<Decoded, ProtocolError> {
+        if input.is_empty() {
+            return Ok(partial_request(0));
+        }
+        match frame::parse(input, frame::Kind::Request, self.max_request_bytes) {
+            Ok(Some(frame)) => Ok(Decoded {
+                consumed_bytes: frame.encoded_len(),
+                progress: RequestProgress::Complete(self.decode_body(&frame)?),
+            }),
+            Ok(None) => Ok(self.incomplete_frame(input)),
+            Err(FrameError::TooLong { len, .. }) if len <= MAX_SKIPPABLE_REQUEST_BYTES => {
+                Ok(self.refuse_oversized(input, len))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn incomplete_frame(&self, input: &[u8]) -> Decoded {
+        let missing_bytes =
+            frame::missing_bytes(input, frame::Kind::Request, self.max_request_bytes);
+        partial_request(input.len() + missing_bytes.unwrap_or_default())
+    }
+
+    /// Refuses a request whose body of `body_len` bytes is too long, as soon as its id has arrived.
+    fn refuse_oversized(&mut self, input: &[u8], body_len: usize) -> Decoded {
+        let consumed_bytes = frame::HEADER_BYTES + REQUEST_ID_PREFIX_BYTES;
+        let Some(body_prefix) = input.get(frame::HEADER_BYTES..consumed_bytes) else {
+            return self.incomplete_frame(input);
+        };
+        self.bytes_to_skip = body_len - body_prefix.len();
+        let id = client::peek_request_id(body_prefix);
+        let request = rejected_request(id, RequestResult::Refused(Refusal::TooLarge));
+        Decoded { consumed_bytes, progress: RequestProgress::Complete(request) }
+    }
+
+    /// Returns an error only if the request cannot even be answered.
+    fn decode_body(&mut self, frame: &Frame<'_>) -> Result<InboundRequest, ProtocolError> {
+        let cost = self.cost_of(frame);
+        if cost > self.max_request_bytes {
+            let id = client::peek_request_id(frame.body());
+            let refused = rejected_request(id, RequestResult::Refused(Refusal::TooLarge));
+            return Ok(InboundRequest { bytes: self.max_request_bytes, ..refused });
+        }
+        match client::decode_request(frame) {
+            Ok(ClientRequest { id, timeout_ms, op }) => {
+                if matches!(op, Op::Status)
+                    && let Some(subscription_id) = client::subscription_id(frame)
+                {
+                    self.members_subscription_id = Some(subscription_id);
+                }
+                let timeout = Micros::millis(u64::from(timeout_ms));
+                Ok(InboundRequest { id, timeout, bytes: cost, op: Ok(op) })
+            }
+            Err(error @ (DecodeError::Version { .. } | DecodeError::VersionRejected(_))) => {
+                Err(error.into())
+            }
+            Err(error) => match client::request_id(frame) {
+                Some(id) => Ok(rejected_request(id, RequestResult::Invalid(error.to_string()))),
+                None => Err(error.into()),
+            },
+        }
+    }
+
+    /// Counts a request's checks and steps before they are decoded, because decoding them needs
+    /// many times their size.
+    fn cost_of(&self, frame: &Frame<'_>) -> usize {
+        if frame.encoded_len() <= SHORT_REQUEST_BYTES {
+            return request_cost(frame.encoded_len(), 0);
+        }
+        let element_limit = self.max_request_bytes / request_cost(0, 1) + 1;
+        request_cost(frame.encoded_len(), client::count_txn_elements_up_to(frame, element_limit))
+    }
+}
+
+const fn partial_request(min_bytes: usize) -> Decoded {
+    Decoded { consumed_bytes: 0, progress: RequestProgress::Partial { min_bytes } }
+}
+
+/// A request that is not executed, but answered with `result`.
+fn rejected_request(id: u64, result: RequestResult<Response>) -> InboundRequest {
+    InboundRequest { id, timeout: Micros::new(0), bytes: 0, op: Err(Box::new(result)) }
+}
+
+/// A client with an unsupported protocol version gets a reply that lists the supported ones.
+#[cold]
+fn invalid_input(error: ProtocolError) -> InvalidInput {
+    let mut final_reply = Vec::new();
+    if let ProtocolError::Body(DecodeError::Version { supported, .. }) = error {
+        frame::write_supported_versions(supported, frame::Kind::Reply, &mut final_reply);
+    }
+    InvalidInput { counter: error.client_counter(), reason: error.to_string(), final_reply }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use zabkeeper_core::api::{Check, Command, ExpectedState, Path, Step, Txn};
+
+    const REQUEST_ID: u64 = 7;
+    /// With this limit for commands, a request may cost 64 KiB, which is 1,024 checks and steps.
+    const MAX_COMMAND_BYTES: usize = (64 << 10) - REQUEST_OVERHEAD_BYTES;
+
+    fn txn_of_tiny_elements(checks: usize, then: usize, otherwise: usize) -> Command {
+        let path = Path::parse("a").unwrap();
+        Command::Txn(Txn {
+            checks: vec![Check { path: path.clone(), expected: ExpectedState::Absent }; checks],
+            then: vec![Step::Get(path.clone()); then],
+            otherwise: vec![Step::Get(path); otherwise],
+        })
+    }
+
+    fn encode(op: Op) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        client::encode_request(
+            &ClientRequest { id: REQUEST_ID, timeout_ms: 1_000, op },
+            &mut bytes,
+        );
+        bytes
+    }
+
+    /// Sends a command through the codec. Returns what the node makes of it, and its encoded size.
+    fn round_trip(command: Command) -> (InboundRequest, usize) {
+        let bytes = encode(Op::Write(command));
+        let mut codec = NativeCodec::new(MAX_COMMAND_BYTES);
+        let decoded = codec.decode_request(&bytes).unwrap();
+        assert_eq!((decoded.consumed_bytes, codec.bytes_to_skip), (bytes.len(), 0));
+        let RequestProgress::Complete(inbound) = decoded.progress else { panic!("{decoded:?}") };
+        (inbound, bytes.len())
+    }
+
+    #[test]
+    fn request_after_an_oversized_one_is_decoded_however_the_input_is_split() {
+        let value = vec![0; 100 << 10].into();
+        let mut stream = encode(Op::Write(Command::Set { path: Path::root(), value }));
+        stream.extend(encode(Op::Status));
+        for chunk_bytes in [1, 7, 4_096, stream.len()] {
+            let mut codec = NativeCodec::new(MAX_COMMAND_BYTES);
+            let mut buffer = Vec::new();
+            let mut ops = Vec::new();
+            for chunk in stream.chunks(chunk_bytes) {
+                buffer.extend(chunk);
+                loop {
+                    let decoded = codec.decode_request(&buffer).unwrap();
+                    buffer.drain(..decoded.consumed_bytes);
+                    let RequestProgress::Complete(inbound) = decoded.progress else { break };
+                    assert_eq!(inbound.id, REQUEST_ID);
+                    ops.push(inbound.op);
+                }
+                assert!(buffer.len() < 100, "the oversized request is not kept");
+            }
+            let refused = Box::new(RequestResult::Refused(Refusal::TooLarge));
+            assert_eq!(ops, [Err(refused), Ok(Op::Status)]);
+            let progress = codec.decode_request(&buffer).unwrap().progress;
+            assert_eq!(progress, RequestProgress::Partial { min_bytes: 0 });
+        }
+    }
+
+    #[test]
+    fn each_check_and_step_costs_64_bytes() {
+        let command = txn_of_tiny_elements(1_000, 20, 4);
+        let (inbound, _) = round_trip(command.clone());
+        assert_eq!(inbound.bytes, 1_024 * 64);
+        assert_eq!(inbound.op, Ok(Op::Write(command)));
+    }
+
+    #[test]
+    fn short_transaction_with_too_many_elements_is_refused() {
+        for (checks, then, otherwise) in [(1_025, 0, 0), (0, 1_025, 0), (0, 0, 1_025)] {
+            let (inbound, consumed) = round_trip(txn_of_tiny_elements(checks, then, otherwise));
+            assert!(consumed < MAX_COMMAND_BYTES);
+            let refused = Box::new(RequestResult::Refused(Refusal::TooLarge));
+            assert_eq!((inbound.id, inbound.op), (REQUEST_ID, Err(refused)));
+            assert_eq!(inbound.bytes, 1_024 * 64, "counting the elements is work too");
+        }
+    }
+
+    #[test]
+    fn a_transaction_with_large_elements_costs_its_size() {
+        let expected = ExpectedState::Value(vec![0; 1_000].into());
+        let checks = vec![Check { path: Path::root(), expected }; 10];
+        let (inbound, consumed) = round_trip(Command::Txn(Txn { checks, ..Txn::default() }));
+        assert_eq!(inbound.bytes, consumed);
+    }
+}

@@ -1,0 +1,185 @@
+//! Lets the service read and write the clients' sockets, and counts what passes through them.
+
+use super::codec::{InvalidInput, RequestProgress};
+use super::sockets::{ClientSocket, ClientSockets};
+use super::{latency, operator};
+use crate::metrics::{Counter, Timer};
+use crate::net::ReadStatus;
+use crate::server::context::Context;
+use log::Level;
+use std::time::Duration;
+use zabkeeper_client::parts::Clock;
+use zabkeeper_core::api::{Command, OperatorRequest, Query, RequestResult, Response};
+use zabkeeper_core::service::{
+    ClientFault, NextRequest, Reply, SocketReadResult, SocketWriteResult, Transport,
+};
+use zabkeeper_core::types::ConnId;
+use zabkeeper_core::zab::Status;
+
+/// Approximate maximum time per turn of the event loop for reading from clients. The same limit
+/// applies separately to writing to clients. If writing uses it up, watches with a backlog get the
+/// same time again. A write needs several turns, so a longer time multiplies the latency.
+const CLIENT_IO_TIME_BUDGET: Duration = Duration::from_millis(5);
+
+/// Access to the sockets during one phase of a loop iteration, for a limited time.
+pub(super) struct ClientTransport<'a> {
+    sockets: &'a mut ClientSockets,
+    cx: &'a mut Context,
+    /// The time from which [`CLIENT_IO_TIME_BUDGET`] is measured, from [`Clock::coarse_now`].
+    /// `is_out_of_time` sets it, and clears it when the limit is reached.
+    budget_started_at: Option<Duration>,
+}
+
+impl<'a> ClientTransport<'a> {
+    pub(super) const fn new(sockets: &'a mut ClientSockets, cx: &'a mut Context) -> Self {
+        Self { sockets, cx, budget_started_at: None }
+    }
+}
+
+impl Transport for ClientTransport<'_> {
+    fn read(
+        &mut self,
+        id: ConnId,
+        max_bytes: usize,
+        expected_bytes: usize,
+    ) -> Option<SocketReadResult> {
+        let conn = &mut self.sockets.get_mut(id)?.conn;
+        if expected_bytes > 0 {
+            conn.expect_message(expected_bytes);
+        }
+        let unread_before = conn.unread().len();
+        let status = conn.read(max_bytes).ok()?;
+        let bytes = conn.unread().len() - unread_before;
+        self.cx.telemetry.metrics().add(Counter::ClientBytesReceived, bytes as u64);
+        Some(SocketReadResult {
+            bytes,
+            has_more: status == ReadStatus::MaybeMore,
+            is_eof: status == ReadStatus::Eof,
+        })
+    }
+
+    fn next_request(&mut self, id: ConnId) -> NextRequest {
+        let Some(socket) = self.sockets.get_mut(id) else { return NextRequest::Invalid };
+        let request = match socket.decode_request() {
+            Ok(RequestProgress::Complete(request)) => request,
+            Ok(RequestProgress::Partial { min_bytes }) => return NextRequest::Partial(min_bytes),
+            Err(invalid) => {
+                reject_input(self.cx, socket, &invalid);
+                return NextRequest::Invalid;
+            }
+        };
+        let metrics = self.cx.telemetry.metrics();
+        metrics.increment(Counter::ClientRequests);
+        if let Err(result) = &request.op
+            && matches!(**result, RequestResult::Invalid(_))
+        {
+            metrics.increment(Counter::ClientInvalid);
+        }
+        let timer = request.op.as_ref().map_or(Timer::ClientRead, latency::timer_for);
+        socket.latency.on_request(self.cx.now.at, timer);
+        NextRequest::Request(request)
+    }
+
+    fn reply(&mut self, id: ConnId, reply: Reply<'_>) -> usize {
+        let Some(socket) = self.sockets.encode_reply(id, reply) else { return 0 };
+        let metrics = self.cx.telemetry.metrics();
+        if !reply.is_event {
+            socket.latency.on_reply(self.cx.now.at, reply.result, metrics);
+        }
+        if matches!(reply.result, RequestResult::Refused(_)) {
+            metrics.increment(Counter::ClientRefused);
+        }
+        socket.conn.unsent_len()
+    }
+
+    fn execute_operator_request(
+        &mut self,
+        request: OperatorRequest,
+    ) -> Result<(), Box<RequestResult<Response>>> {
+        operator::execute(self.cx, request)
+    }
+
+    fn write(&mut self, id: ConnId) -> Option<SocketWriteResult> {
+        let conn = &mut self.sockets.get_mut(id)?.conn;
+        let written_before = conn.total_written();
+        conn.write().ok()?;
+        let bytes = conn.total_written() - written_before;
+        self.cx.telemetry.metrics().add(Counter::ClientBytesSent, bytes);
+        let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+        Some(SocketWriteResult { bytes, unsent: conn.unsent_len() })
+    }
+
+    fn buffer_bytes(&mut self, id: ConnId, should_trim: bool) -> usize {
+        let Some(socket) = self.sockets.get_mut(id) else { return 0 };
+        if should_trim {
+            socket.conn.free_empty_buffers();
+        }
+        socket.conn.memory_bytes()
+    }
+
+    fn close(&mut self, id: ConnId, fault: Option<ClientFault>) {
+        let Some(mut socket) = self.sockets.remove(id) else { return };
+        socket.conn.deregister(self.cx.registry());
+        if let Some(fault) = fault {
+            log_disconnect(self.cx, &socket, fault);
+        } else if !socket.conn.unread().is_empty() {
+            self.cx.telemetry.metrics().increment(Counter::ClientTruncated);
+        }
+    }
+
+    fn status(&mut self) -> Status {
+        self.cx.status()
+    }
+
+    fn page_bytes(&mut self, query: &Query) -> usize {
+        self.cx.replica.app().page_bytes(query)
+    }
+
+    fn implicit_key_count(&mut self, command: &Command, limit: usize) -> usize {
+        self.cx.replica.app().implicit_key_count(command, limit)
+    }
+
+    fn is_out_of_time(&mut self) -> bool {
+        let now = Clock::coarse_now();
+        let started_at = *self.budget_started_at.get_or_insert(now);
+        if now.saturating_sub(started_at) < CLIENT_IO_TIME_BUDGET {
+            return false;
+        }
+        self.budget_started_at = None;
+        true
+    }
+}
+
+/// Prepares a connection for being closed because of invalid input.
+fn reject_input(cx: &mut Context, socket: &mut ClientSocket, invalid: &InvalidInput) {
+    socket.conn.output().extend_from_slice(&invalid.final_reply);
+    // The reply is lost if the socket does not accept it now.
+    let _ = socket.conn.write();
+    // Discard the input, so that it does not also count as a truncated request.
+    socket.conn.consume(usize::MAX);
+    let client_addr = socket.conn.peer();
+    let text = format!("closed the connection of the client {client_addr}: {}", invalid.reason);
+    cx.telemetry.log_and_count(invalid.counter, Level::Warn, cx.now, &text);
+}
+
+fn log_disconnect(cx: &mut Context, socket: &ClientSocket, fault: ClientFault) {
+    let (counter, level, reason) = match fault {
+        ClientFault::SlowReader => {
+            (Counter::ClientStuck, Level::Warn, "it does not read its replies")
+        }
+        ClientFault::IncompleteRequest => {
+            (Counter::ClientUnfinished, Level::Warn, "it did not complete its request")
+        }
+        ClientFault::Idle => (Counter::ClientIdle, Level::Info, "idle for too long"),
+        ClientFault::MemoryPressure => {
+            (Counter::ClientGreedy, Level::Warn, "it uses memory that others wait for")
+        }
+        // Log nothing, because the node already warned about too many clients when this client
+        // connected.
+        ClientFault::TooManyStatusOnly => return,
+    };
+    let client_addr = socket.conn.peer();
+    let bytes = socket.conn.memory_bytes();
+    let text = format!("disconnected the client {client_addr}, which used {bytes} bytes: {reason}");
+    cx.telemetry.log_and_count(counter, level, cx.now, &text);
+}
