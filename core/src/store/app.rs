@@ -2,24 +2,21 @@
 
 use super::codec::command::{self, CommandRef, KeyOp};
 use super::codec::txn::StepOp;
-use super::expiry::earlier_timeouts::EarlierTimeouts;
+
 use super::expiry::keepalives::{ExpiryState, Keepalives};
-use super::snapshot::checkpoint::{CheckpointCursor, DirtyKeys};
+use super::snapshot::checkpoint::CheckpointCursor;
 use super::snapshot::format::ElementKind;
 use super::snapshot::frozen::FrozenSnapshot;
-use super::tree::indexes::DerivedIndexes;
-use super::tree::node::Node;
-use super::tree::node_map::NodeMap;
-use super::tree::{Store, element_bytes};
-use super::watch::history::{History, MAX_SCANNED_PER_ANSWER};
-use crate::api::{Attachment, Command, Effect, Key, Query, Response, SessionCommand, Stat};
+use super::tree::Store;
+use super::watch::history::MAX_SCANNED_PER_ANSWER;
+use crate::api::{Attachment, Command, Effect, Key, Query, Response, SessionCommand};
 use crate::replica::application::Application;
 use crate::replica::{LoadError, Request};
 use crate::types::{
     ConnId, Digest, EntryMeta, Instant, Now, Payload, Revision, SessionId, Version,
 };
 use crate::zab::{ItemChange, KeepaliveGrace, SnapshotItem};
-use alloc::collections::BTreeMap;
+
 use alloc::vec::Vec;
 
 /// Ending a session with at least this many ephemeral keys counts as a long operation: see
@@ -39,28 +36,7 @@ impl Application for Store {
     type CommandId = (Attachment, u64);
 
     fn empty() -> Self {
-        let root = Node::new("", b"", Stat::default());
-        Self {
-            memory_bytes: element_bytes(&Key::from(""), &root),
-            nodes: NodeMap::from_sorted(alloc::vec![(Key::from(""), root)]),
-            digest: Digest::ZERO,
-            feature_level: Version::FIRST,
-            apply_cost: 0,
-            skipped_names: 0,
-            current_command: None,
-            effects: Vec::new(),
-            history: History::default(),
-            original_revision: None,
-            indexes: DerivedIndexes::default(),
-            undo_log: None,
-            dirty_keys: DirtyKeys::default(),
-            checkpoint: None,
-            loaded_elements: Vec::new(),
-            checkpoint_revision: Revision::ZERO,
-            last_revision: Revision::ZERO,
-            frozen_snapshots: BTreeMap::new(),
-            earlier_timeouts: EarlierTimeouts::default(),
-        }
+        Self::default()
     }
 
     fn set_feature_level(&mut self, level: Version) {
@@ -73,7 +49,7 @@ impl Application for Store {
 
     fn prefetch<'a>(&self, commands: impl Iterator<Item = &'a Payload>) {
         let paths = commands.filter_map(|command| command::peek_set_path(command));
-        self.nodes.prefetch(paths.map(Key::from_path));
+        self.prefetch_nodes(paths.map(Key::from_path));
     }
 
     fn apply(&mut self, meta: EntryMeta, command: &Payload) -> Response {
@@ -86,8 +62,8 @@ impl Application for Store {
     fn query(&self, query: &Query) -> Response {
         match query {
             Query::Get { path } => Response::KeyValue(self.get(path)),
-            Query::List { path, recursive, after, limit, with_values: values } => {
-                Response::List(self.list(path, *recursive, after.as_ref(), *limit, *values))
+            Query::List { path, recursive, after, limit, with_values } => {
+                Response::List(self.list(path, *recursive, after.as_ref(), *limit, *with_values))
             }
             Query::Watch { watch, after } => Response::Changes(self.changes_since(watch, *after)),
             Query::Session(attachment) => self.query_session(*attachment),
@@ -157,7 +133,7 @@ impl Application for Store {
     }
 
     fn update_timers(&self, keepalives: &mut Keepalives, now: Now) {
-        keepalives.key_timers.update(&self.indexes, &self.nodes, now);
+        keepalives.key_timers.update(&self.indexes, self.all_elements(), now);
         keepalives.earlier_leases.update(&self.earlier_timeouts, now.at);
     }
 
@@ -199,9 +175,8 @@ impl Application for Store {
         if !command::may_delete_many_keys(command) {
             return false;
         }
-        let has_children = |path| {
-            self.nodes.get(&Key::from_path(path)).is_some_and(|node| node.stat().children > 0)
-        };
+        let has_children =
+            |path| self.node(&Key::from_path(path)).is_some_and(|node| node.stat().children > 0);
         let deletes_subtree =
             |(path, step)| matches!(step, StepOp::Delete { recursive: true }) && has_children(path);
         match command::decode_trusted(command) {
@@ -221,7 +196,7 @@ impl Application for Store {
     }
 
     fn element_count(&self) -> usize {
-        self.nodes.len()
+        self.total_element_count()
     }
 
     fn may_grow(&self, command: &[u8]) -> bool {
@@ -231,7 +206,7 @@ impl Application for Store {
         };
         match decoded {
             Ok(CommandRef::Key(path, KeyOp::Set(value))) => {
-                let node = self.nodes.get(&Key::from_path(path));
+                let node = self.node(&Key::from_path(path));
                 node.is_none_or(|node| node.value().len() < value.len())
             }
             Ok(CommandRef::Key(_, op)) => matches!(op, KeyOp::Add(_)),
@@ -259,7 +234,7 @@ impl Application for Store {
     }
 
     fn begin_checkpoint(&mut self) {
-        assert!(self.checkpoint.is_none(), "the changes before were not read to their end");
+        assert!(self.checkpoint.is_none(), "the previous checkpoint was not read to its end");
         let dirty_keys = core::mem::take(&mut self.dirty_keys);
         self.checkpoint =
             Some(CheckpointCursor::new(dirty_keys, self.checkpoint_revision, self.last_revision));
@@ -268,8 +243,9 @@ impl Application for Store {
     }
 
     fn read_checkpoint(&mut self, max: usize) -> (Vec<ItemChange>, bool) {
-        let Some(cursor) = &mut self.checkpoint else { return (Vec::new(), true) };
-        let (mut changes, is_last) = cursor.read(&self.nodes, max);
+        let Some(mut cursor) = self.checkpoint.take() else { return (Vec::new(), true) };
+        let (mut changes, is_last) = cursor.read(self.all_elements(), max);
+        self.checkpoint = Some(cursor);
         if !is_last {
             return (changes, false);
         }
@@ -293,13 +269,12 @@ impl Application for Store {
     }
 
     fn read_snapshot(&mut self, id: ConnId, max_bytes: usize) -> (Vec<SnapshotItem>, bool) {
-        let Some(snapshot) = self.frozen_snapshots.get_mut(&id) else {
+        let Some(mut snapshot) = self.frozen_snapshots.remove(&id) else {
             return (Vec::new(), true);
         };
-        let (items, is_last) = snapshot.read(&self.nodes, max_bytes);
-        if is_last {
-            // The whole snapshot was read, so the old versions of nodes are not needed any more.
-            self.frozen_snapshots.remove(&id);
+        let (items, is_last) = snapshot.read(self.all_elements(), max_bytes);
+        if !is_last {
+            self.frozen_snapshots.insert(id, snapshot);
         }
         (items, is_last)
     }

@@ -6,8 +6,8 @@
 //!
 //! In this module, "node" means a node of the tree, and "replica" means a member of the ensemble.
 //!
-//! Commands change nodes only through a few functions in `tree/mod.rs`. These functions also update
-//! everything that depends on the nodes, such as the digest.
+//! Commands change nodes only through a few functions in `tree/write.rs`. These functions also
+//! update everything that depends on the nodes, such as the digest.
 
 mod app;
 mod codec;

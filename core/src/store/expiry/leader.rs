@@ -325,7 +325,7 @@ impl Store {
         now: Instant,
     ) -> Vec<Command> {
         let expired = keepalives.key_timers.expired_keys(
-            &self.nodes,
+            self.all_elements(),
             now,
             MAX_EXPIRED_KEYS,
             MAX_EXPIRED_KEY_BYTES,

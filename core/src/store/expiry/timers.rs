@@ -8,7 +8,7 @@ use crate::api::{Key, Owner, Stat};
 use crate::store::tree::apply_limits::UNUSED_CONTAINER_TTL_MILLIS;
 use crate::store::tree::indexes::DerivedIndexes;
 use crate::store::tree::node::Node;
-use crate::store::tree::node_map::NodeMap;
+use crate::store::tree::view::ElementView;
 use crate::types::{Instant, Micros, Now, Revision, WallTime};
 use alloc::collections::btree_map::Entry;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -76,7 +76,7 @@ pub(crate) struct ExpiryTimers {
 impl ExpiryTimers {
     /// Updates the timers for changes that were applied since the last call, and removes outdated
     /// timers.
-    pub(crate) fn update(&mut self, indexes: &DerivedIndexes, nodes: &NodeMap, now: Now) {
+    pub(crate) fn update(&mut self, indexes: &DerivedIndexes, nodes: ElementView<'_>, now: Now) {
         if indexes.expiring_key_count() == 0 && self.by_key.is_empty() {
             self.is_caught_up = true;
             return;
@@ -105,7 +105,7 @@ impl ExpiryTimers {
     }
 
     /// Removes some of the outdated timers.
-    fn remove_outdated(&mut self, indexes: &DerivedIndexes, nodes: &NodeMap) {
+    fn remove_outdated(&mut self, indexes: &DerivedIndexes, nodes: ElementView<'_>) {
         // Most of the outdated timers belong to expired keys that the leader has deleted. These
         // timers have the earliest expiry times, so they are found first.
         for _ in 0..MAX_TIMERS_PER_UPDATE {
@@ -131,7 +131,7 @@ impl ExpiryTimers {
 
     /// Returns the stat of a key with a timer. If the timer is outdated, removes it and returns
     /// `None`: the key may have been deleted, and perhaps created again, since the timer began.
-    fn validate_timer(&mut self, key: &Key, nodes: &NodeMap) -> Option<Stat> {
+    fn validate_timer(&mut self, key: &Key, nodes: ElementView<'_>) -> Option<Stat> {
         let Entry::Occupied(timer) = self.by_key.entry(key.clone()) else { return None };
         let stat = nodes.get(key).map(Node::stat);
         let stat = stat.filter(|stat| {
@@ -191,7 +191,7 @@ impl ExpiryTimers {
     /// next call can examine further timers.
     pub(crate) fn expired_keys(
         &mut self,
-        nodes: &NodeMap,
+        nodes: ElementView<'_>,
         now: Instant,
         max_keys: usize,
         mut max_bytes: usize,

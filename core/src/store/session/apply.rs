@@ -131,7 +131,7 @@ impl Store {
 
     /// The stored result of a command, with the revision at which the command was applied.
     fn stored_result(&self, id: SessionId, sequence: u64) -> Option<(Revision, Response)> {
-        let stored = self.nodes.get(&result_key(id, sequence));
+        let stored = self.internal_element(&result_key(id, sequence));
         mutant!(ForgetAnswers: stored = stored.filter(|it| it.stat().created > self.history.start_revision()));
         let stored = stored?;
         results::decode(stored.value()).ok().map(|answer| (stored.stat().created, answer))
@@ -181,7 +181,7 @@ impl Store {
     ) {
         while session.stored_result_bytes > 0 && session.first_unacked < first_unacked {
             let key = result_key(id, session.first_unacked);
-            let bytes = self.nodes.get(&key).map_or(0, stored_node_cost);
+            let bytes = self.internal_element(&key).map_or(0, stored_node_cost);
             session.stored_result_bytes = session.stored_result_bytes.saturating_sub(bytes);
             self.remove_element(&key);
             session.first_unacked += 1;
@@ -209,7 +209,7 @@ impl Store {
         self.remove_nodes(meta, &keys);
         let result_keys = result_key(id, 0)..=result_key(id, u64::MAX);
         let result_keys: Vec<Key> =
-            self.nodes.range(result_keys).map(|(key, _)| key.clone()).collect();
+            self.internal_elements(result_keys).map(|(key, _)| key.clone()).collect();
         result_keys.iter().for_each(|key| self.remove_element(key));
         self.remove_element(&session_key(id));
         self.indexes.detach_session(session.attached_at);
@@ -228,7 +228,7 @@ impl Store {
     }
 
     pub(crate) fn get_session(&self, id: SessionId) -> Option<SessionState> {
-        let node = self.nodes.get(&session_key(id))?;
+        let node = self.internal_element(&session_key(id))?;
         Some(
             SessionState::decode(node.value())
                 .expect("a session was written, or checked when loaded"),
@@ -240,7 +240,7 @@ impl Store {
     }
 
     fn session_info(&self, id: SessionId, session: &SessionState) -> SessionInfo {
-        let opened_at = self.nodes.get(&session_key(id)).map(|it| it.stat().created_at);
+        let opened_at = self.internal_element(&session_key(id)).map(|it| it.stat().created_at);
         SessionInfo {
             attachment: Attachment { session: id, since: session.attached_at },
             opened_at: opened_at.unwrap_or_default(),
@@ -267,7 +267,7 @@ impl Store {
             let session = SessionState::decode(node.value()).ok()?;
             Some(self.session_info(parse_session_key(key)?.0, &session))
         };
-        let all = self.nodes.range(session_key_range(first));
+        let all = self.internal_elements(session_key_range(first));
         let mut sessions: Vec<SessionInfo> =
             all.filter_map(to_info).take(limit.saturating_add(1)).collect();
         let has_more = sessions.len() > limit;

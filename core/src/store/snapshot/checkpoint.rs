@@ -10,7 +10,7 @@
 use super::format::element_name;
 use crate::api::{Key, Stat};
 use crate::store::tree::node::Node;
-use crate::store::tree::node_map::NodeMap;
+use crate::store::tree::view::ElementView;
 use crate::types::Revision;
 use crate::zab::ItemChange;
 use alloc::collections::{BTreeMap, BinaryHeap};
@@ -40,9 +40,10 @@ pub(crate) struct CheckpointCursor {
     heads: BinaryHeap<Reverse<(Key, usize)>>,
     /// The last key that was read.
     last_read_key: Option<Key>,
-    /// The checkpoint contains the tree nodes whose last change came after the first of these
-    /// revisions, but not after the second.
-    revision_range: (Revision, Revision),
+    /// The checkpoint contains the tree nodes whose last change came after `previous_revision`, but
+    /// not after `revision`.
+    previous_revision: Revision,
+    revision: Revision,
     /// Old versions of tree nodes that changed after the checkpoint began, but before it read them.
     old_versions: BTreeMap<Key, Node>,
 }
@@ -78,7 +79,8 @@ impl CheckpointCursor {
             runs: dirty_keys.runs,
             heads: BinaryHeap::new(),
             last_read_key: None,
-            revision_range: (from, to),
+            previous_revision: from,
+            revision: to,
             old_versions: BTreeMap::new(),
         };
         for run in 0..cursor.runs.len() {
@@ -93,21 +95,25 @@ impl CheckpointCursor {
     /// This function is called for every change while a checkpoint is read, so it must be fast.
     pub(crate) fn needs_old_version(&self, key: &Key, before: Option<&Stat>) -> bool {
         let is_in_range = |changed_at: Revision| {
-            self.revision_range.0 < changed_at && changed_at <= self.revision_range.1
+            self.previous_revision < changed_at && changed_at <= self.revision
         };
         self.last_read_key.as_ref().is_none_or(|last_read_key| key > last_read_key)
             && before.is_some_and(|before| is_in_range(before.last_change()))
     }
 
-    /// Keeps the old version of a changed tree node that the checkpoint [wants](Taking::wants).
-    pub(crate) fn save_old_version(&mut self, key: &Key, old: Option<Node>) {
-        self.old_versions.extend(old.map(|old| (key.clone(), old)));
+    /// Keeps the old version of a changed tree node for which [`Self::needs_old_version`] is true.
+    pub(crate) fn save_old_version(&mut self, key: &Key, old: Node) {
+        self.old_versions.insert(key.clone(), old);
     }
 
     /// Reads up to `max` of the next changes, in the order of their keys. If `max` is 0, it counts
     /// as 1. Returns true if these are the last changes.
-    pub(crate) fn read(&mut self, nodes: &NodeMap, max: usize) -> (Vec<ItemChange>, bool) {
-        let last_revision = self.revision_range.1;
+    pub(crate) fn read(
+        &mut self,
+        elements: ElementView<'_>,
+        max: usize,
+    ) -> (Vec<ItemChange>, bool) {
+        let last_revision = self.revision;
         let (mut changes, mut scratch) = (Vec::new(), Vec::new());
         while changes.len() < max.max(1)
             && let Some(key) = self.next_key()
@@ -117,7 +123,7 @@ impl CheckpointCursor {
             // the node did not exist when the checkpoint began. The checkpoint then records its
             // deletion.
             let unchanged_node =
-                || nodes.get(&key).filter(|it| it.stat().last_change() <= last_revision);
+                || elements.get(&key).filter(|it| it.stat().last_change() <= last_revision);
             let value = old_version
                 .as_ref()
                 .or_else(unchanged_node)

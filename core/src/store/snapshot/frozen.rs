@@ -6,7 +6,7 @@
 use super::format::to_item;
 use crate::api::{Key, Stat};
 use crate::store::tree::node::Node;
-use crate::store::tree::node_map::NodeMap;
+use crate::store::tree::view::ElementView;
 use crate::types::Revision;
 use crate::zab::SnapshotItem;
 use alloc::collections::BTreeMap;
@@ -53,8 +53,12 @@ impl FrozenSnapshot {
     /// Reads the next elements in the order of their keys: about `max_bytes` in total. Returns true
     /// if these are the last elements. If many keys were created after the state was frozen, the
     /// list can be empty although more elements follow.
-    pub(crate) fn read(&mut self, nodes: &NodeMap, max_bytes: usize) -> (Vec<SnapshotItem>, bool) {
-        let mut elements = self.unread_elements(nodes).peekable();
+    pub(crate) fn read(
+        &mut self,
+        state: ElementView<'_>,
+        max_bytes: usize,
+    ) -> (Vec<SnapshotItem>, bool) {
+        let mut elements = self.unread_elements(state).peekable();
         let mut items = Vec::new();
         let (mut bytes, mut skipped) = (0, 0);
         let mut cursor = None;
@@ -90,12 +94,12 @@ impl FrozenSnapshot {
     /// created after the state was frozen.
     fn unread_elements<'a>(
         &'a self,
-        nodes: &'a NodeMap,
+        state: ElementView<'a>,
     ) -> impl Iterator<Item = (&'a Key, Option<&'a Node>)> {
         let cursor = self.cursor.as_ref();
         let start = cursor.map_or(Bound::Unbounded, |cursor| Bound::Excluded(cursor.as_bytes()));
         let bounds = (start, Bound::Unbounded);
-        let mut current = nodes.range::<[u8], _>(bounds).peekable();
+        let mut current = state.iter_from(start).peekable();
         let mut old_versions = self.old_versions.range::<[u8], _>(bounds).peekable();
         core::iter::from_fn(move || {
             let order = match (current.peek(), old_versions.peek()) {

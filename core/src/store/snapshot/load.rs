@@ -6,8 +6,8 @@ use crate::replica::LoadError;
 use crate::store::session::apply::check_stored_results;
 use crate::store::session::record::SessionState;
 use crate::store::tree::node::Node;
-use crate::store::tree::node_map::NodeMap;
-use crate::store::tree::{Store, element_bytes};
+
+use crate::store::tree::Store;
 use crate::types::{Revision, SessionId};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -48,9 +48,7 @@ impl Store {
             return Err(LoadError::Inconsistent("an ephemeral node has children"));
         }
         self.mark_loaded(stat.last_change());
-        self.digest = self.digest.plus(node.digest());
-        self.memory_bytes += element_bytes(&key, &node);
-        self.update_indexes(&key, None, Some(&stat));
+        self.account_added(&key, &node);
         self.loaded_elements.push((key, node));
         Ok(())
     }
@@ -62,13 +60,7 @@ impl Store {
         loaded.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         self.check_sessions(&loaded)?;
         check_tree_structure(loaded.iter().filter(|(key, _)| !is_internal_key(key)))?;
-        let initial = core::mem::replace(&mut self.nodes, NodeMap::from_sorted(loaded));
-        for (key, node) in initial.iter() {
-            match self.nodes.contains_key(key) {
-                true => self.memory_bytes -= element_bytes(key, node),
-                false => drop(self.nodes.insert(key.clone(), node.clone())),
-            }
-        }
+        self.install_elements(loaded);
         Ok(())
     }
 
@@ -97,12 +89,12 @@ impl Store {
         }
         let has_orphans = !results.is_empty()
             || self.indexes.sessions_with_ephemeral_keys().any(|id| !sessions.contains_key(&id));
-        match has_orphans || self.indexes.session_count() != sessions.len() {
-            true => {
-                Err(LoadError::Inconsistent("something belongs to a session that is not there"))
-            }
-            false => Ok(()),
+        if has_orphans || self.indexes.session_count() != sessions.len() {
+            return Err(LoadError::Inconsistent(
+                "something belongs to a session that is not there",
+            ));
         }
+        Ok(())
     }
 }
 

@@ -54,7 +54,7 @@ proptest! {
                     None => drop(versions.remove(&path)),
                 }
             }
-            let all = trees.tree.nodes.iter().map(|(key, node)| {
+            let all = trees.tree.all_elements().iter_from(core::ops::Bound::Unbounded).map(|(key, node)| {
                 (crate::api::Path::from_key(key), node.stat().version)
             });
             prop_assert_eq!(&versions, &all.collect());

@@ -205,7 +205,7 @@ fn transaction_result_size_is_limited() {
         let failure = result.steps.unwrap_err();
         assert!(failure.index >= min_index && failure.index <= min_index + 1000, "{failure:?}");
     }
-    assert!(tree.nodes.contains_key(&path("a").to_key()), "what was deleted first is back");
+    assert!(tree.get(&path("a")).is_some(), "what was deleted first is back");
 }
 
 #[test]

@@ -5,29 +5,32 @@ pub(crate) mod cost;
 pub(crate) mod indexes;
 pub(crate) mod list;
 pub(crate) mod node;
-pub(crate) mod node_map;
-pub(crate) mod sequential;
-pub(crate) mod txn;
+mod node_map;
+mod read;
+mod sequential;
+mod txn;
+pub(crate) mod view;
+mod write;
 
 use super::codec::command::{self, CommandRef, KeyOp};
 use super::expiry::earlier_timeouts::EarlierTimeouts;
 use super::session::record::IssuingSession;
 use super::snapshot::checkpoint::{CheckpointCursor, DirtyKeys};
-use super::snapshot::format::is_internal_key;
+
 use super::snapshot::frozen::FrozenSnapshot;
-use super::watch::history::{History, MAX_EVENTS_PER_ENTRY};
+use super::watch::history::History;
 use crate::api::{
-    CommandError, Effect, Key, KeyValue, Owner, Path, Response, Stat, WriteResult, end_of_subtree,
-    is_below, parent_key,
+    CommandError, Effect, Key, Owner, Response, Stat, WriteResult, end_of_subtree, is_below,
+    parent_key,
 };
-use crate::replica::application::Application;
+
 use crate::types::{ConnId, Digest, EntryMeta, Payload, Revision, Version};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use apply_limits::{MAX_CREATED_PARENTS, MAX_KEYS_PER_DELETE};
 use core::ops::Bound;
 use indexes::{DerivedIndexes, wall_clock_expiry};
-use node::Node;
+use node::{Node, element_bytes};
 use node_map::NodeMap;
 
 /// Number of nodes that can be examined in the time it takes to change one node.
@@ -36,7 +39,8 @@ const SCANS_PER_CHANGE: usize = 8;
 /// The metadata tree. The root always exists.
 #[derive(Clone, Debug)]
 pub struct Store {
-    pub(super) nodes: NodeMap,
+    /// All elements. `read.rs` and `write.rs` are the way to them for code outside this folder.
+    nodes: NodeMap,
     /// Sum of the digests of all elements.
     pub(super) digest: Digest,
     /// Feature level of the ensemble.
@@ -49,10 +53,10 @@ pub struct Store {
     pub(super) apply_cost: usize,
     /// To generate a name with the next number, a command searches the existing names for the
     /// highest number. This field counts the examined names that have no suitable number.
-    pub(super) skipped_names: usize,
+    skipped_names: usize,
     /// The command that is being applied.
     pub(super) current_command: Option<Payload>,
-    /// Changes made by the last command. If there are more than [`MAX_EVENTS_PER_ENTRY`] changes,
+    /// Changes made by the last command. If there are more than `MAX_EVENTS_PER_ENTRY` changes,
     /// the last element stands for all further changes.
     pub(super) effects: Vec<Effect>,
     /// Recent changes, from which interrupted watches can resume.
@@ -61,12 +65,12 @@ pub struct Store {
     pub(super) original_revision: Option<Revision>,
     pub(super) indexes: DerivedIndexes,
     /// `None` outside of transactions.
-    pub(super) undo_log: Option<UndoLog>,
-    /// Keys changed since the last [`Application::begin_checkpoint`], possibly with duplicates.
+    undo_log: Option<UndoLog>,
+    /// Keys changed since the last checkpoint began, possibly with duplicates.
     pub(super) dirty_keys: DirtyKeys,
     /// Changes that are being read for a checkpoint.
     pub(super) checkpoint: Option<CheckpointCursor>,
-    /// Changes up to this revision belong to earlier checkpoints. `changed` contains the keys of
+    /// Changes up to this revision belong to earlier checkpoints. `dirty_keys` contains the keys of
     /// all later changes.
     pub(super) checkpoint_revision: Revision,
     /// Revision of the last command applied, or of the loaded state.
@@ -78,11 +82,11 @@ pub struct Store {
 
 /// Data to roll back the current transaction.
 #[derive(Clone, Debug, Default)]
-pub(super) struct UndoLog {
+struct UndoLog {
     /// Versions of the changed nodes from before the transaction. `None` if a node was created.
-    pub(super) old_nodes: Vec<(Key, Option<Node>)>,
+    old_nodes: Vec<(Key, Option<Node>)>,
     /// Number of changes, including repeated changes of the same node.
-    pub(super) change_count: usize,
+    change_count: usize,
 }
 
 impl Store {
@@ -118,17 +122,19 @@ impl Store {
     }
 
     /// Applies a committed command, and returns its result. `meta` is the revision and time of the
-    /// command's log entry. This release must [support](App::knows) the command.
+    /// command's log entry. This release must [support](crate::replica::application::Application::supports) the command.
     pub fn apply_command(&mut self, meta: EntryMeta, command: &[u8]) -> Response {
         debug_assert!(meta.revision > self.last_revision, "entries are applied in their order");
-        (self.last_revision, self.history.last_entry_time) = (meta.revision, meta.time);
-        (self.apply_cost, self.skipped_names) = (1, 0);
+        self.last_revision = meta.revision;
+        self.history.last_entry_time = meta.time;
+        self.apply_cost = 1;
+        self.skipped_names = 0;
         self.original_revision = None;
         self.effects.clear();
         match command::decode_trusted(command) {
             Ok((None, decoded)) => self.dispatch(meta, decoded, None),
             Ok((Some(seq), decoded)) => self.apply_sequenced(meta, seq, decoded),
-            // A replica never logs a command that its release does not support: see `zab::Knows`.
+            // A replica never logs a command that its release does not support: see `zab::CommandFilter`.
             Err(_) => unreachable!("a command was committed that this release does not know"),
         }
     }
@@ -162,7 +168,7 @@ impl Store {
     }
 
     /// Refuses changes to reserved keys, and the deletion of the root.
-    pub(super) fn check_writable(&self, path: &str, is_delete: bool) -> Result<(), CommandError> {
+    fn check_writable(&self, path: &str, is_delete: bool) -> Result<(), CommandError> {
         match path {
             "" if is_delete => Err(CommandError::RootNotDeletable),
             path if is_reserved(path) => Err(CommandError::Reserved),
@@ -171,21 +177,15 @@ impl Store {
     }
 
     /// Creates a node. Fails if the node exists.
-    pub(super) fn add_node(
-        &mut self,
-        meta: EntryMeta,
-        key: &Key,
-        value: &[u8],
-        owner: Owner,
-    ) -> WriteResult {
-        match self.nodes.contains_key(key) {
-            true => Err(CommandError::Exists),
-            false => self.create_with_parents(meta, key, value, owner),
+    fn add_node(&mut self, meta: EntryMeta, key: &Key, value: &[u8], owner: Owner) -> WriteResult {
+        if self.node(key).is_some() {
+            return Err(CommandError::Exists);
         }
+        self.create_with_parents(meta, key, value, owner)
     }
 
     /// Sets the value of a node. Creates the node if it does not exist.
-    pub(super) fn put_node(&mut self, meta: EntryMeta, key: &Key, value: &[u8]) -> WriteResult {
+    fn put_node(&mut self, meta: EntryMeta, key: &Key, value: &[u8]) -> WriteResult {
         match self.set_value(meta, key, value) {
             Some(stat) => Ok(stat),
             None => self.create_with_parents(meta, key, value, Owner::None),
@@ -207,7 +207,7 @@ impl Store {
             // is limited.
             return Err(CommandError::TooManyKeys);
         }
-        let mut missing = Vec::new();
+        let mut missing_parents = Vec::new();
         let mut child: &str = key;
         while let Some(parent) = parent_key(child) {
             // Fails if the closest existing ancestor is ephemeral. The command has not changed the
@@ -215,14 +215,14 @@ impl Store {
             if self.update_child_count(meta, parent, |children| children.saturating_add(1))? {
                 break;
             }
-            missing.push(parent);
-            if missing.len() > MAX_CREATED_PARENTS {
+            missing_parents.push(parent);
+            if missing_parents.len() > MAX_CREATED_PARENTS {
                 return Err(CommandError::NoParent);
             }
             child = parent;
         }
         let stat = Stat::for_new_node(meta);
-        for parent in missing.into_iter().rev() {
+        for parent in missing_parents.into_iter().rev() {
             let stat = stat.with_child_count(meta.revision, 1);
             self.insert_element(parent.into(), b"", stat);
         }
@@ -233,7 +233,7 @@ impl Store {
 
     /// Deletes an expired node, if it was created at the revision `created`.
     fn delete_if_expired(&mut self, meta: EntryMeta, key: &Key, created: Revision) -> WriteResult {
-        let stat = self.nodes.get(key).map(Node::stat).ok_or(CommandError::NotFound)?;
+        let stat = self.node(key).map(Node::stat).ok_or(CommandError::NotFound)?;
         let is_expired = wall_clock_expiry(&stat).is_some_and(|expires_at| expires_at <= meta.time);
         if stat.created != created || !is_expired {
             return Err(CommandError::CheckFailed);
@@ -243,13 +243,8 @@ impl Store {
 
     /// Deletes a node and all nodes below it. Fails if there are more than `max_keys` nodes below
     /// it. With `None`, the node must have no children.
-    pub(super) fn delete_node(
-        &mut self,
-        meta: EntryMeta,
-        key: &Key,
-        max_keys: Option<usize>,
-    ) -> WriteResult {
-        let stat = match self.nodes.get(key) {
+    fn delete_node(&mut self, meta: EntryMeta, key: &Key, max_keys: Option<usize>) -> WriteResult {
+        let stat = match self.node(key) {
             Some(node) => node.stat(),
             None => return Err(CommandError::NotFound),
         };
@@ -278,7 +273,7 @@ impl Store {
     /// Deletes the last nodes of a subtree: at most `max_keys`, but at least one. Children sort
     /// after their parent, so no remaining node loses its parent.
     fn clear_subtree(&mut self, meta: EntryMeta, key: &Key, max_keys: usize) -> WriteResult {
-        let Some(stat) = self.nodes.get(key).map(Node::stat) else {
+        let Some(stat) = self.node(key).map(Node::stat) else {
             return Err(CommandError::NotFound);
         };
         let end = end_of_subtree(key);
@@ -286,7 +281,7 @@ impl Store {
         let tail_keys = self.nodes.range::<[u8], _>(bounds).rev().map(|(key, _)| key.clone());
         let tail_keys: Vec<Key> = tail_keys.take(max_keys.max(1)).collect();
         self.remove_nodes(meta, &tail_keys);
-        if self.nodes.contains_key(key) { Err(CommandError::PartiallyDeleted) } else { Ok(stat) }
+        if self.node(key).is_some() { Err(CommandError::PartiallyDeleted) } else { Ok(stat) }
     }
 
     /// Removes the nodes with the keys `keys`. If one of these nodes has children, `keys` must also
@@ -301,7 +296,7 @@ impl Store {
         let parents = keys.iter().map(|key| parent_key(key)).collect::<Vec<_>>();
         for siblings in parents.chunk_by(|a, b| a == b) {
             if let Some(Some(parent)) = siblings.first()
-                && self.nodes.get_by_str(parent).is_some()
+                && self.node_by_str(parent).is_some()
             {
                 *removed_by_parent.entry(parent).or_default() += siblings.len() as u64;
             }
@@ -320,203 +315,12 @@ impl Store {
             assert!(updated == Ok(true), "a node had no parent");
         }
     }
-
-    // Commands change nodes only through the functions below. These functions also update all data
-    // that depends on the nodes, such as the digest.
-
-    /// Sets the value of a node, and returns its new stat. `None` if the node does not exist.
-    fn set_value(&mut self, meta: EntryMeta, key: &Key, value: &[u8]) -> Option<Stat> {
-        let node = self.nodes.get_mut(key)?;
-        node.prefetch();
-        let before = node.stat();
-        let old = (needs_undo_copy(self.undo_log.as_ref(), self.last_revision, Some(&before))
-            || needs_frozen_copy(&self.frozen_snapshots, self.checkpoint.as_ref(), key, &before))
-        .then(|| node.clone());
-        let after = before.after_set(meta);
-        self.digest = self.digest.minus(node.digest());
-        self.memory_bytes = self.memory_bytes.saturating_sub(node.heap_bytes());
-        node.set(key.as_bytes(), value, after);
-        self.memory_bytes += node.heap_bytes();
-        self.digest = self.digest.plus(node.digest());
-        self.update_indexes(key, Some(&before), Some(&after));
-        self.record_change(key, Some(&before), old);
-        let versions = (Some(before.version), Some(after.version));
-        self.record_effect(key, versions, (&after, Some(value)));
-        Some(after)
-    }
-
-    /// Replaces a node's number of children with the result of `update`, which receives the current
-    /// number. Returns false if the node does not exist.
-    ///
-    /// Fails without a change if an ephemeral node would get a child.
-    fn update_child_count(
-        &mut self,
-        meta: EntryMeta,
-        key: &str,
-        update: impl FnOnce(u64) -> u64,
-    ) -> Result<bool, CommandError> {
-        let key = &Key::from(key);
-        let Some(node) = self.nodes.get(key) else { return Ok(false) };
-        let before = node.stat();
-        let after = before.with_child_count(meta.revision, update(before.children));
-        if matches!(before.owner, Owner::Session(_)) && after.children > 0 {
-            return Err(CommandError::EphemeralParent);
-        }
-        self.set_stat(key, after);
-        Ok(true)
-    }
-
-    /// Replaces the stat of an existing node.
-    pub(super) fn set_stat(&mut self, key: &Key, after: Stat) {
-        let Some(node) = self.nodes.get_mut(key) else { return };
-        let before = node.stat();
-        let old = (needs_undo_copy(self.undo_log.as_ref(), self.last_revision, Some(&before))
-            || needs_frozen_copy(&self.frozen_snapshots, self.checkpoint.as_ref(), key, &before))
-        .then(|| node.clone());
-        self.digest = self.digest.minus(node.digest());
-        self.memory_bytes = self.memory_bytes.saturating_sub(node.heap_bytes());
-        node.set_stat(key.as_bytes(), after);
-        self.memory_bytes += node.heap_bytes();
-        self.digest = self.digest.plus(node.digest());
-        self.update_indexes(key, Some(&before), Some(&after));
-        self.record_change(key, Some(&before), old);
-    }
-
-    /// Writes an element that is not a node, such as a session. Watches do not report this change.
-    pub(super) fn put_internal(&mut self, meta: EntryMeta, key: &Key, value: &[u8]) {
-        if self.set_value(meta, key, value).is_none() {
-            self.insert_element(key.clone(), value, Stat::for_new_node(meta));
-        }
-    }
-
-    fn insert_element(&mut self, key: Key, value: &[u8], stat: Stat) {
-        let node = Node::new(&key, value, stat);
-        self.digest = self.digest.plus(node.digest());
-        self.memory_bytes += element_bytes(&key, &node);
-        self.record_change(&key, None, None);
-        self.update_indexes(&key, None, Some(&stat));
-        self.record_effect(&key, (None, Some(stat.version)), (&stat, Some(value)));
-        let old = self.nodes.insert(key, node);
-        assert!(old.is_none(), "a node was made that existed");
-    }
-
-    pub(super) fn remove_element(&mut self, key: &Key) {
-        let Some(old) = self.nodes.remove(key) else { return };
-        self.digest = self.digest.minus(old.digest());
-        self.memory_bytes = self.memory_bytes.saturating_sub(element_bytes(key, &old));
-        let stat = old.stat();
-        self.update_indexes(key, Some(&stat), None);
-        self.record_effect(key, (Some(stat.version), None), (&stat, None));
-        self.record_change(key, Some(&stat), Some(old));
-    }
-
-    /// Updates the derived indexes after an element was added, changed or removed.
-    pub(super) fn update_indexes(
-        &mut self,
-        key: &Key,
-        before: Option<&Stat>,
-        after: Option<&Stat>,
-    ) {
-        let has_owner = |stat: &Option<&Stat>| stat.is_some_and(|stat| stat.owner != Owner::None);
-        if has_owner(&before) || has_owner(&after) {
-            before.into_iter().for_each(|stat| self.indexes.remove_key(key, stat));
-            after.into_iter().for_each(|stat| self.indexes.add_key(key, stat));
-        }
-        if before.is_some() != after.is_some() && is_internal_key(key) {
-            let count = self.indexes.internal_key_count;
-            self.indexes.internal_key_count = if after.is_some() { count + 1 } else { count - 1 };
-        }
-    }
-
-    fn record_effect(
-        &mut self,
-        key: &Key,
-        (before, after): (Option<u64>, Option<u64>),
-        (stat, value): (&Stat, Option<&[u8]>),
-    ) {
-        if is_internal_key(key) {
-            return;
-        }
-        if self.effects.len() > MAX_EVENTS_PER_ENTRY {
-            // There are too many changes to report one by one. So the last element of `effects` is
-            // extended to a subtree that contains all further changes.
-            return self.effects.last_mut().map_or((), |last| last.widen_to_cover(key));
-        }
-        // Most values are part of the command, which the log keeps in memory anyway. Sharing this
-        // memory avoids a copy.
-        let shared_slice =
-            |value| self.current_command.as_ref().and_then(|command| command.subslice(value));
-        let value = value.map(|value| shared_slice(value).unwrap_or_else(|| value.into()));
-        let acl_id = stat.access.list;
-        self.effects.push(Effect { key: key.clone(), before, after, access: acl_id, value });
-    }
-
-    /// Records a change for the next checkpoint. Keeps the node's old version for a rollback, and
-    /// for snapshots and checkpoints that are being read.
-    fn record_change(&mut self, key: &Key, before: Option<&Stat>, mut old: Option<Node>) {
-        self.apply_cost += 1;
-        if let (Some(before), Some(old)) = (before, &old) {
-            self.frozen_snapshots
-                .values_mut()
-                .for_each(|snapshot| snapshot.save_old_version(key, before, old));
-        }
-        let needs_undo = needs_undo_copy(self.undo_log.as_ref(), self.last_revision, before);
-        if let Some(checkpoint) =
-            self.checkpoint.as_mut().filter(|it| it.needs_old_version(key, before))
-        {
-            checkpoint.save_old_version(key, if needs_undo { old.clone() } else { old.take() });
-        }
-        // The changes of a transaction are added to the next checkpoint only after the transaction
-        // has succeeded.
-        let Some(undo_log) = &mut self.undo_log else { return self.mark_dirty(key, before) };
-        undo_log.change_count += 1;
-        undo_log.old_nodes.extend(needs_undo.then(|| (key.clone(), old)));
-    }
-
-    /// Adds a changed key to the next checkpoint, unless the checkpoint already includes the key.
-    pub(super) fn mark_dirty(&mut self, key: &Key, before: Option<&Stat>) {
-        if before.is_none_or(|before| before.last_change() <= self.checkpoint_revision) {
-            self.dirty_keys.push(key.clone());
-        }
-    }
-
-    pub(super) fn get(&self, path: &Path) -> Option<KeyValue> {
-        self.nodes.get(&path.to_key()).map(|node| KeyValue {
-            path: path.clone(),
-            value: Some(node.payload()),
-            stat: node.stat(),
-        })
-    }
 }
 
 /// True if the key is reserved. `/zookeeper` and all keys below it are reserved, because ZooKeeper
 /// clients expect the system nodes of a ZooKeeper server there.
 fn is_reserved(path: &str) -> bool {
     path.strip_prefix("zookeeper").is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-}
-
-/// True if a rollback needs the node's current version. Only the first change of a node in the
-/// transaction at the revision `revision` saves it, although a parent changes with each new child.
-fn needs_undo_copy(undo_log: Option<&UndoLog>, revision: Revision, before: Option<&Stat>) -> bool {
-    undo_log.is_some() && before.is_none_or(|before| before.last_change() < revision)
-}
-
-/// True if the node's current version must be kept for a snapshot or checkpoint.
-fn needs_frozen_copy(
-    snapshots: &BTreeMap<ConnId, FrozenSnapshot>,
-    checkpoint: Option<&CheckpointCursor>,
-    key: &Key,
-    before: &Stat,
-) -> bool {
-    snapshots.values().any(|snapshot| snapshot.needs_old_version(key, before))
-        || checkpoint.is_some_and(|checkpoint| checkpoint.needs_old_version(key, Some(before)))
-}
-
-/// Approximate memory usage of a node in bytes: its entry in the map, and its data on the heap.
-pub(super) fn element_bytes(key: &Key, node: &Node) -> usize {
-    /// Size of a map entry in bytes, including unused space in the map's B-tree nodes.
-    const MAP_ENTRY_BYTES: usize = 64;
-    MAP_ENTRY_BYTES + key.heap_bytes() + node.heap_bytes()
 }
 
 /// Two trees are equal if they have the same nodes and frozen states, and if the same changes
@@ -539,6 +343,27 @@ impl Eq for Store {}
 
 impl Default for Store {
     fn default() -> Self {
-        Self::empty()
+        let root = Node::new("", b"", Stat::default());
+        Self {
+            memory_bytes: element_bytes(&Key::from(""), &root),
+            nodes: NodeMap::from_sorted(alloc::vec![(Key::from(""), root)]),
+            digest: Digest::ZERO,
+            feature_level: Version::FIRST,
+            apply_cost: 0,
+            skipped_names: 0,
+            current_command: None,
+            effects: Vec::new(),
+            history: History::default(),
+            original_revision: None,
+            indexes: DerivedIndexes::default(),
+            undo_log: None,
+            dirty_keys: DirtyKeys::default(),
+            checkpoint: None,
+            loaded_elements: Vec::new(),
+            checkpoint_revision: Revision::ZERO,
+            last_revision: Revision::ZERO,
+            frozen_snapshots: BTreeMap::new(),
+            earlier_timeouts: EarlierTimeouts::default(),
+        }
     }
 }

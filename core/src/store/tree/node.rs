@@ -1,7 +1,7 @@
 //! A node of the tree: its representation in memory, its digest, and its encoding in snapshots and
 //! checkpoints.
 
-use crate::api::{AclRef, Owner, Stat};
+use crate::api::{AclRef, Key, Owner, Stat};
 use crate::store::codec::primitives::{DecodeError, MAX_VALUE_BYTES, Reader, put_varint};
 use crate::types::{Digest, Digester, EntryMeta, Payload, Revision, SessionId, WallTime};
 use alloc::boxed::Box;
@@ -290,6 +290,13 @@ impl Node {
         }
         Ok(Self::new(key, reader.0, stat))
     }
+}
+
+/// Approximate memory usage of a node in bytes: its entry in the map, and its data on the heap.
+pub(crate) fn element_bytes(key: &Key, node: &Node) -> usize {
+    /// Size of a map entry in bytes, including unused space in the map's B-tree nodes.
+    const MAP_ENTRY_BYTES: usize = 64;
+    MAP_ENTRY_BYTES + key.heap_bytes() + node.heap_bytes()
 }
 
 /// Encodes a stat: flags, then numbers.

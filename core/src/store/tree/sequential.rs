@@ -30,7 +30,7 @@ fn children_ever_created(stat: &Stat) -> u64 {
 }
 
 impl Store {
-    /// Path of the next numbered child.
+    /// Path of the next sequential child.
     pub(crate) fn next_sequential_path(
         &mut self,
         meta: EntryMeta,
@@ -38,7 +38,7 @@ impl Store {
         prefix: &str,
     ) -> Result<Path, CommandError> {
         let parent = parent_path.to_key();
-        let stat = self.nodes.get(&parent).map(|node| node.stat()).unwrap_or_default();
+        let stat = self.node(&parent).map(|node| node.stat()).unwrap_or_default();
         assert!(
             stat.has_consistent_child_count(),
             "children were added or deleted and not counted"
@@ -91,9 +91,9 @@ impl Store {
         loop {
             let bounds = (Bound::Included(start.as_bytes()), Bound::Excluded(end.as_bytes()));
             let (last, _) = self.nodes.range::<[u8], _>(bounds).next_back()?;
-            let child =
+            let child_end =
                 last.get(name_start..)?.find('\0').map_or(last.len(), |length| name_start + length);
-            let child = last.get(..child)?;
+            let child = last.get(..child_end)?;
             let suffix = child.get(suffix_start..)?;
             if SUFFIX_DIGIT_RANGE.contains(&suffix.len())
                 && suffix.bytes().all(|it| it.is_ascii_digit())

@@ -4,7 +4,7 @@ use super::apply_limits::{
     self, MAX_CHANGES_PER_TXN, MAX_KEYS_PER_DELETE, MAX_TXN_RESULT_BYTES, STEP_OVERHEAD_BYTES,
 };
 use super::node::Node;
-use super::{Store, UndoLog, element_bytes};
+use super::{Store, UndoLog};
 use crate::api::{
     CommandError, CreateMode, ExpectedState, Key, Owner, ParentPolicy, Path, StepResult,
     TxnFailure, TxnResult, parent_key,
@@ -99,10 +99,10 @@ impl Store {
 
     fn is_satisfied(&mut self, key: &Key, expected: &ExpectedState) -> bool {
         self.apply_cost += 1;
-        let node = self.nodes.get(key);
-        let Some((stat, node)) = node.map(|node| (node.stat(), node)) else {
+        let Some(node) = self.node(key) else {
             return *expected == ExpectedState::Absent;
         };
+        let stat = node.stat();
         match expected {
             ExpectedState::Absent => false,
             ExpectedState::Present => true,
@@ -121,90 +121,75 @@ impl Store {
         budget: &mut TxnBudget,
     ) -> Result<StepResult, CommandError> {
         let key = Key::from_path(path);
-        match op {
+        let stat = match op {
             StepOp::Check(expected) => {
                 budget.charge_result(0)?;
-                return match self.is_satisfied(&key, expected) {
-                    true => Ok(StepResult::CheckPassed),
-                    false => Err(CommandError::CheckFailed),
-                };
+                if !self.is_satisfied(&key, expected) {
+                    return Err(CommandError::CheckFailed);
+                }
+                return Ok(StepResult::CheckPassed);
             }
             StepOp::Get => {
                 self.apply_cost += 1;
                 let key_value = self.get(&Path::from_validated(path));
-                let value = key_value.iter().filter_map(|key_value| key_value.value.as_ref());
-                budget.charge_result(path.len() + value.map(|value| value.len()).sum::<usize>())?;
+                let value = key_value.as_ref().and_then(|key_value| key_value.value.as_ref());
+                budget.charge_result(path.len() + value.map_or(0, |value| value.len()))?;
                 return Ok(StepResult::Read(key_value));
             }
-            StepOp::AddSequential { parents: ParentPolicy::Need, .. }
-                if !self.nodes.contains_key(&key) =>
-            {
-                return Err(CommandError::NoParent);
-            }
-            StepOp::Add { parents, .. } | StepOp::Set { parents, .. } => {
-                let is_parent_missing =
-                    || parent_key(&key).is_some_and(|it| self.nodes.get_by_str(it).is_none());
-                if *parents == ParentPolicy::Need && is_parent_missing() {
-                    return Err(CommandError::NoParent);
-                }
-            }
-            StepOp::Delete { .. } | StepOp::AddSequential { .. } => {}
-        }
-        budget.charge_result(0)?;
-        self.check_writable(path, matches!(op, StepOp::Delete { .. }))?;
-        let stat = match op {
-            StepOp::Add { value, mode, .. } => {
+            StepOp::Add { value, parents, mode } => {
+                self.check_parent(*parents, || parent_key(&key))?;
+                self.admit_write(path, false, budget)?;
                 self.add_node(meta, &key, value, mode.to_owner(budget.issuer)?)?
             }
-            StepOp::AddSequential { prefix, value, mode, .. } => {
+            StepOp::AddSequential { prefix, value, parents, mode } => {
+                self.check_parent(*parents, || Some(&key))?;
+                self.admit_write(path, false, budget)?;
                 let path = self.next_sequential_path(meta, &Path::from_validated(path), prefix)?;
                 budget.charge_result(path.as_str().len())?;
                 let stat =
                     self.add_node(meta, &path.to_key(), value, mode.to_owner(budget.issuer)?)?;
                 return Ok(StepResult::CreatedSequential(path, stat));
             }
-            StepOp::Set { value, .. } => self.put_node(meta, &key, value)?,
+            StepOp::Set { value, parents } => {
+                self.check_parent(*parents, || parent_key(&key))?;
+                self.admit_write(path, false, budget)?;
+                self.put_node(meta, &key, value)?
+            }
             StepOp::Delete { recursive } => {
-                let len_before = self.nodes.len();
+                self.admit_write(path, true, budget)?;
+                let count_before = self.total_element_count();
                 let stat =
                     self.delete_node(meta, &key, recursive.then_some(budget.deletes_left))?;
-                budget.deletes_left =
-                    budget.deletes_left.saturating_sub(len_before - self.nodes.len() - 1);
+                let deleted_descendants = count_before - self.total_element_count() - 1;
+                budget.deletes_left = budget.deletes_left.saturating_sub(deleted_descendants);
                 stat
             }
-            StepOp::Check(_) | StepOp::Get => return Ok(StepResult::CheckPassed),
         };
         Ok(StepResult::Written(stat))
     }
 
-    /// Undoes all changes of the transaction. Frozen states need no correction, since they already
-    /// contain the versions that this function restores.
-    fn roll_back(&mut self) {
-        self.effects.clear();
-        mutant!(UndoPart => drop(self.undo_log.as_mut().map(|undo| undo.old_nodes.pop())));
-        for (key, old) in self.undo_log.take().unwrap_or_default().old_nodes.into_iter().rev() {
-            let undone = match old {
-                Some(old) => self.nodes.insert(key.clone(), old),
-                None => self.nodes.remove(&key),
-            };
-            if let Some(undone) = undone {
-                self.account_removed(&key, &undone);
-            }
-            if let Some(old) = self.nodes.get(&key).cloned() {
-                self.account_added(&key, &old);
-            }
+    /// Fails if the policy requires an existing parent, and the key that `parent` returns is missing.
+    fn check_parent<'k>(
+        &self,
+        policy: ParentPolicy,
+        parent: impl FnOnce() -> Option<&'k str>,
+    ) -> Result<(), CommandError> {
+        if policy == ParentPolicy::Need
+            && parent().is_some_and(|key| self.node_by_str(key).is_none())
+        {
+            return Err(CommandError::NoParent);
         }
+        Ok(())
     }
 
-    fn account_added(&mut self, key: &Key, node: &Node) {
-        self.digest = self.digest.plus(node.digest());
-        self.memory_bytes += element_bytes(key, node);
-        self.update_indexes(key, None, Some(&node.stat()));
-    }
-
-    fn account_removed(&mut self, key: &Key, node: &Node) {
-        self.digest = self.digest.minus(node.digest());
-        self.memory_bytes = self.memory_bytes.saturating_sub(element_bytes(key, node));
-        self.update_indexes(key, Some(&node.stat()), None);
+    /// Reserves space for the result of a step that changes `path`, and checks that it may do so.
+    fn admit_write(
+        &self,
+        path: &str,
+        is_delete: bool,
+        budget: &mut TxnBudget,
+    ) -> Result<(), CommandError> {
+        budget.charge_result(0)?;
+        self.check_writable(path, is_delete)
     }
 }

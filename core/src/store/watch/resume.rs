@@ -5,12 +5,11 @@
 //! value was last set, and at which a child was last added or deleted.
 
 use super::history::MAX_SCANNED_PER_ANSWER;
-use crate::api::{Watch, WatchReport, WatchScope, WatchStatus, is_below, parent_key};
-use crate::store::snapshot::format::FIRST_CHILD_KEY;
+use crate::api::{Watch, WatchReport, WatchScope, WatchStatus, parent_key};
+
 use crate::store::tree::Store;
 use crate::types::Revision;
 use alloc::vec::Vec;
-use core::ops::Bound;
 
 impl Store {
     /// Returns the changes that a watch must report to a client that has received all changes up to
@@ -32,36 +31,28 @@ impl Store {
     fn is_unchanged(&self, watch: &Watch, after: Revision) -> bool {
         mutant!(ResumeAfterUnknownChange => return true);
         let watched_key = watch.path.to_key();
-        let Some(node) = self.nodes.get(&watched_key) else {
+        let Some(node) = self.node(&watched_key) else {
             return self.is_absent_since(&watched_key, after);
         };
         let stat = node.stat();
         let has_same_children = stat.created <= after && stat.children_changed <= after;
-        let is_root_unchanged = match watch.reach {
+        let is_top_unchanged = match watch.reach {
             WatchScope::Node => return stat.modified <= after,
             WatchScope::Children => has_same_children,
             WatchScope::Subtree => has_same_children && stat.modified <= after,
         };
-        // Skips sessions, which sort between the root and its first child.
-        let first = match watched_key.is_empty() {
-            true => Bound::Included(FIRST_CHILD_KEY),
-            false => Bound::Excluded(watched_key.as_bytes()),
-        };
-        let descendants = (first, Bound::Unbounded);
-        let descendants = self
-            .nodes
-            .range::<[u8], _>(descendants)
-            .take_while(|(key, _)| is_below(key, &watched_key));
-        let mut scan_budget = MAX_SCANNED_PER_ANSWER;
-        is_root_unchanged
-            && descendants.into_iter().all(|(key, node)| {
-                let stat = node.stat();
-                scan_budget = scan_budget.saturating_sub(1);
-                let is_covered =
-                    watch.reach == WatchScope::Subtree || parent_key(key) == Some(&*watched_key);
-                scan_budget > 0
-                    && (!is_covered || stat.modified <= after && stat.children_changed <= after)
-            })
+        if !is_top_unchanged {
+            return false;
+        }
+        for (examined, (key, node)) in (1..).zip(self.descendants(&watched_key, None, true)) {
+            let is_covered =
+                watch.reach == WatchScope::Subtree || parent_key(key) == Some(&*watched_key);
+            if examined >= MAX_SCANNED_PER_ANSWER || is_covered && node.stat().last_change() > after
+            {
+                return false;
+            }
+        }
+        true
     }
 
     /// Takes a key that does not exist. Returns true if the key certainly did not exist at the
@@ -70,7 +61,7 @@ impl Store {
     fn is_absent_since(&self, key: &str, after: Revision) -> bool {
         let mut ancestor = parent_key(key);
         while let Some(parent) = ancestor {
-            if let Some(node) = self.nodes.get_by_str(parent) {
+            if let Some(node) = self.node_by_str(parent) {
                 let stat = node.stat();
                 return stat.created <= after && stat.children_changed <= after;
             }

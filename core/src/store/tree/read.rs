@@ -1,0 +1,103 @@
+//! The functions through which code outside `tree/` reads the map of elements.
+//!
+//! A request reads one node or a subtree. Sessions and stored results have functions of their own,
+//! so that a rule for the nodes that a client may read need not cover them.
+
+use super::Store;
+use super::node::Node;
+use super::view::ElementView;
+use crate::api::{Key, KeyValue, Path, end_of_subtree, is_below};
+use crate::store::snapshot::format::{FIRST_CHILD_KEY, is_internal_key};
+use core::ops::{Bound, RangeInclusive};
+
+impl Store {
+    pub(crate) fn node(&self, key: &Key) -> Option<&Node> {
+        debug_assert!(!is_internal_key(key));
+        self.nodes.get(key)
+    }
+
+    /// Like [`Store::node`], for callers that would have to allocate a [`Key`].
+    pub(crate) fn node_by_str(&self, key: &str) -> Option<&Node> {
+        self.nodes.get_by_str(key)
+    }
+
+    pub(crate) fn get(&self, path: &Path) -> Option<KeyValue> {
+        self.node(&path.to_key()).map(|node| KeyValue {
+            path: path.clone(),
+            value: Some(node.payload()),
+            stat: node.stat(),
+        })
+    }
+
+    /// Nodes below `parent` and after `after`, in order. Without `recursive`, only the children of
+    /// `parent`.
+    pub(crate) fn descendants<'a>(
+        &'a self,
+        parent: &'a str,
+        after: Option<&Path>,
+        recursive: bool,
+    ) -> impl Iterator<Item = (&'a Key, &'a Node)> + use<'a> {
+        let iter_from = |start: Bound<&[u8]>| self.nodes.iter_from(start);
+        let after = after.map(Path::to_key);
+        // Skips sessions and other elements that are not nodes. They sort between the root and its
+        // first child.
+        let mut nodes = match after.as_deref().map_or(parent, |after| after.max(parent)) {
+            "" => iter_from(Bound::Included(FIRST_CHILD_KEY)),
+            start => iter_from(Bound::Excluded(start.as_bytes())),
+        };
+        core::iter::from_fn(move || {
+            loop {
+                let (key, node) = nodes.next().filter(|(key, _)| is_below(key, parent))?;
+                if recursive {
+                    return Some((key, node));
+                }
+                let child = child_towards(parent, key);
+                if child.len() < key.len() || node.stat().children > 0 {
+                    let end = end_of_subtree(child);
+                    nodes = iter_from(Bound::Included(end.as_bytes()));
+                }
+                if child.len() == key.len() {
+                    return Some((key, node));
+                }
+            }
+        })
+    }
+
+    /// A session or a stored result.
+    pub(crate) fn internal_element(&self, key: &Key) -> Option<&Node> {
+        debug_assert!(is_internal_key(key));
+        self.nodes.get(key)
+    }
+
+    /// The sessions or stored results with these keys, in order.
+    pub(crate) fn internal_elements(
+        &self,
+        keys: RangeInclusive<Key>,
+    ) -> impl Iterator<Item = (&Key, &Node)> {
+        debug_assert!(is_internal_key(keys.start()) && is_internal_key(keys.end()));
+        self.nodes.range(keys)
+    }
+
+    pub(crate) const fn all_elements(&self) -> ElementView<'_> {
+        ElementView(&self.nodes)
+    }
+
+    /// Number of nodes, sessions and stored results.
+    pub(crate) fn total_element_count(&self) -> usize {
+        self.nodes.len()
+    }
+
+    /// Loads the nodes with these keys into the processor's cache.
+    pub(crate) fn prefetch_nodes(&self, keys: impl Iterator<Item = Key>) {
+        self.nodes.prefetch(keys);
+    }
+}
+
+/// The child of `parent` whose subtree contains `key`. `key` must be below `parent`.
+fn child_towards<'a>(parent: &str, key: &'a str) -> &'a str {
+    let name_start = if parent.is_empty() { 0 } else { parent.len() + 1 };
+    match key.get(name_start..).and_then(|rest| rest.find('\0')) {
+        Some(end) => key.get(..name_start + end).unwrap_or(key),
+        None => key,
+    }
+}
