@@ -7,4 +7,6 @@ mod app;
 mod methods;
 mod requests;
 mod responses;
+#[cfg(test)]
+mod tests;
 mod tree;

@@ -13,7 +13,7 @@ use crate::types::{
 use crate::zab::{ItemChange, KeepaliveGrace, SnapshotItem};
 use alloc::vec::Vec;
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Tree(Store);
 
 impl Tree {
