@@ -1,51 +1,35 @@
 //! Example of an application: a counter that is replicated by an ensemble of one node. It shows
-//! what an `Application` has to implement. See `core/src/store/` for a larger application.
+//! what a `StateMachine` has to implement. See `core/src/store/` for a larger application, which
+//! implements `Application` itself.
 //!
 //! Run it with `cargo run -p zabkeeper-core --example counter`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
 use std::sync::Arc;
-use zabkeeper_core::replica::application::Application;
+
 use zabkeeper_core::replica::{ClientOutput, ClientRequest, LoadError, Request};
 use zabkeeper_core::types::{
-    ConnId, Digest, Digester, EntryMeta, Incarnation, Instant, NodeId, Now, Payload, ReadLevel,
-    ReplicaResult, RequestId, Revision,
+    EntryMeta, Incarnation, Instant, NodeId, Now, ReadLevel, ReplicaResult, RequestId,
 };
-use zabkeeper_core::zab::{Identity, ItemChange, Member, Membership, RecoveredState, SnapshotItem};
-use zabkeeper_core::{Action, Config, Event, Input, Outputs, Replica};
+use zabkeeper_core::zab::{Identity, Member, Membership, RecoveredState};
+use zabkeeper_core::{
+    Action, Config, Event, Input, Outputs, Replica, StateMachine, StateMachineApp,
+};
 
 /// A counter. Each command contains a number to add, as eight bytes.
 #[derive(Clone, PartialEq, Debug, Default)]
 struct Counter {
     count: u64,
-    /// The count that the checkpoint in progress must contain. `None` once `read_checkpoint` has
-    /// returned it.
-    checkpoint_count: Option<u64>,
-    /// The count in each snapshot that is being sent. The key is the connection to the receiver.
-    snapshots: BTreeMap<ConnId, u64>,
 }
 
-impl Application for Counter {
+impl StateMachine for Counter {
     type Query = ();
     /// The count, or `None` if the command was invalid.
     type Response = Option<u64>;
-    /// This application does not support watches.
-    type Effect = ();
-    type LeaderState = ();
-    type Keepalives = ();
-    type CommandId = ();
 
-    fn empty() -> Self {
-        Self::default()
-    }
-
-    fn supports(command: &[u8]) -> bool {
-        command.len() == size_of::<u64>()
-    }
-
-    fn apply(&mut self, _: EntryMeta, command: &Payload) -> Option<u64> {
-        let increment = u64::from_be_bytes(command.as_slice().try_into().ok()?);
+    fn apply(&mut self, _: EntryMeta, command: &[u8]) -> Option<u64> {
+        let increment = u64::from_be_bytes(command.try_into().ok()?);
         self.count = self.count.wrapping_add(increment);
         Some(self.count)
     }
@@ -54,62 +38,20 @@ impl Application for Counter {
         Some(self.count)
     }
 
-    fn response_cost(_: &Option<u64>) -> usize {
-        1
+    fn snapshot(&self) -> Vec<u8> {
+        self.count.to_be_bytes().to_vec()
     }
 
-    fn digest(&self) -> Digest {
-        Digester::after(Digest::ZERO).number(self.count).finish()
-    }
-
-    // The whole state is a single element, so every checkpoint writes all of it.
-
-    fn begin_checkpoint(&mut self) {
-        self.checkpoint_count = Some(self.count);
-    }
-
-    fn read_checkpoint(&mut self, _: usize) -> (Vec<ItemChange>, bool) {
-        let change = |count: u64| ItemChange {
-            key: b"count".as_slice().into(),
-            value: Some(count.to_be_bytes().as_slice().into()),
-        };
-        (self.checkpoint_count.take().map(change).into_iter().collect(), true)
-    }
-
-    fn open_snapshot(&mut self, id: ConnId) {
-        self.snapshots.insert(id, self.count);
-    }
-
-    fn read_snapshot(&mut self, id: ConnId, _: usize) -> (Vec<SnapshotItem>, bool) {
-        let item = |count: u64| SnapshotItem {
-            key: b"count".as_slice().into(),
-            value: count.to_be_bytes().as_slice().into(),
-        };
-        (self.snapshots.remove(&id).map(item).into_iter().collect(), true)
-    }
-
-    fn close_snapshot(&mut self, id: ConnId) {
-        self.snapshots.remove(&id);
-    }
-
-    fn load(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
-        let count = value.try_into().map_err(|_| LoadError::Malformed("the count"))?;
-        if key != b"count" {
-            return Err(LoadError::Malformed("a key"));
-        }
-        self.count = u64::from_be_bytes(count);
-        Ok(())
-    }
-
-    fn finish_load(&mut self, _: Revision) -> Result<(), LoadError> {
-        Ok(())
+    fn restore(snapshot: &[u8]) -> Result<Self, LoadError> {
+        let bytes = snapshot.try_into().map_err(|_| LoadError::Malformed("the count"))?;
+        Ok(Self { count: u64::from_be_bytes(bytes) })
     }
 }
 
 /// A single node with a disk that completes writes immediately.
 struct SingleNode {
-    replica: Replica<Counter>,
-    out: Outputs<Counter>,
+    replica: Replica<StateMachineApp<Counter>>,
+    out: Outputs<StateMachineApp<Counter>>,
     last_request_id: u64,
 }
 
@@ -122,7 +64,8 @@ impl SingleNode {
         let identity =
             Identity { list: membership.list_digest(), node, incarnation: Incarnation::new(7) };
         let recovered = RecoveredState::fresh(identity, membership);
-        let (config, app) = (Config::new(node), Counter::empty());
+        let config = Config::new(node);
+        let app = StateMachineApp::default();
         let (replica, out) = Replica::restore(config, recovered, app, 1, Now::default())?;
         Ok(Self { replica, out, last_request_id: 0 })
     }
@@ -156,10 +99,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut node = SingleNode::start()?;
     for increment in [40_u64, 2] {
         let result = node.execute(Request::Write(increment.to_be_bytes().as_slice().into()));
-        let Some(ReplicaResult::Done { revision, answer }) = result else {
+        let Some(ReplicaResult::Done { revision, answer: count }) = result else {
             return Err(format!("not written: {result:?}").into());
         };
-        println!("{increment} added at revision {revision}: {answer:?}");
+        println!("{increment} added at revision {revision}: {count:?}");
     }
     let result = node.execute(Request::Read { query: (), level: ReadLevel::Linearizable });
     println!("read: {result:?}");

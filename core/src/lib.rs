@@ -15,14 +15,20 @@
 //!   disk completed    ─┤    └──────┬───────┘    │
 //!   Tick              ─┤           │ upcalls    │
 //!   client requests   ─┘    ┌──────▼───────┐    │
-//!                           │     App      │────┴─► replies to clients
+//!                           │ Application  │────┴─► replies to clients
 //!                           └──────────────┘
 //! ```
 //!
 //! # Where to begin
 //!
-//! A runtime drives a [`Replica`], and an application implements [`Application`]. [`store::Store`]
-//! is the application that Zabkeeper replicates.
+//! A runtime drives a [`Replica`], which replicates one of these:
+//!
+//! * [`store::Store`], the metadata tree of Zabkeeper. Its commands, queries and responses are in
+//!   [`api`].
+//! * A [`StateMachine`] of your own, with four methods, if its state is small. See
+//!   `examples/counter.rs`.
+//! * An [`Application`](replica::application::Application) of your own, for a large state with
+//!   incremental checkpoints, watches or sessions.
 //!
 //! The crate consists of layers. Each depends only on those above it in this table:
 //!
@@ -31,7 +37,8 @@
 //! | [`types`] | basic types: ids, time, digests, bytes |
 //! | [`zab`] | the consensus protocol: [`zab::Node`], its events, actions, messages and records |
 //! | [`replica`] | a node together with its application |
-//! | [`store`] | the metadata tree: commands, queries, snapshots |
+//! | [`api`] | the requests, responses and errors of the metadata tree |
+//! | [`store`] | the metadata tree: execution of commands, sessions, watches, snapshots |
 //! | [`service`] | the client connections of a node: order of replies, limits, memory |
 //! | [`client`] | a client: fail-over, sessions, watches |
 //!
@@ -90,11 +97,11 @@
 //!     let Some(input) = inputs.pop_front() else { break };
 //!     replica.handle(now, input, &mut out);
 //! }
-//! let ReplicaResult::Done { revision, answer: Response::Written(outcome) } = &replies[0].1 else {
+//! let ReplicaResult::Done { revision, answer: Response::Written(result) } = &replies[0].1 else {
 //!     panic!("{replies:?}")
 //! };
 //! assert_eq!(revision.get(), 2); // Revision 1 is the membership.
-//! assert_eq!(outcome.unwrap().version, 0);
+//! assert_eq!(result.unwrap().version, 0);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
@@ -119,7 +126,7 @@ pub mod types;
 mod v0_1;
 pub mod zab;
 
-pub use replica::{Input, Outputs, Replica};
+pub use replica::{Input, Outputs, Replica, StateMachine, StateMachineApp};
 pub use zab::{Action, Config, Event};
 
 #[doc(hidden)]

@@ -26,8 +26,8 @@ pub enum CommandError {
     TooManyKeys = 6,
     /// Only a part of the subtree was deleted. The client must repeat the command.
     PartiallyDeleted = 7,
-    /// A [`Step::Check`](crate::store::Step::Check) failed because its condition does not hold, or
-    /// a [`Reap`](crate::store::Command::DeleteExpired) failed because the key has not expired or
+    /// A [`Step::Check`](super::Step::Check) failed because its condition does not hold, or
+    /// a [`DeleteExpired`](super::Command::DeleteExpired) failed because the key has not expired or
     /// was created again.
     CheckFailed = 8,
     /// The parent of a new key does not exist, and was not created. Either the transaction requires

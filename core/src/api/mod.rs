@@ -20,15 +20,10 @@ mod watch;
 
 pub use effects::{Effect, common_ancestor, total_effect_bytes};
 pub use error::{CommandError, WriteResult};
-pub(crate) use key::Key;
-pub(crate) use key::SEPARATOR;
+pub(crate) use key::{Key, SEPARATOR};
 pub use operator::{DiagnosticRequest, DiagnosticTarget, OperatorRequest};
-pub(crate) use path::check_key;
-pub(crate) use path::common_ancestor_key;
-pub(crate) use path::end_of_subtree;
-pub(crate) use path::is_below;
-pub(crate) use path::parent_key;
 pub use path::{MAX_PATH_BYTES, Path, PathError};
+pub(crate) use path::{check_key, common_ancestor_key, end_of_subtree, is_below, parent_key};
 pub use reject_reason::RejectReason;
 pub use request::{Command, Op, Query};
 pub use response::{Page, Response};

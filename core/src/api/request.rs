@@ -31,7 +31,7 @@ pub enum Command {
     /// after their parent, so no remaining key loses its parent.
     ///
     /// The client must repeat the command as long as its result is
-    /// [`CommandError::PartiallyDeleted`](crate::store::CommandError::PartiallyDeleted).
+    /// [`CommandError::PartiallyDeleted`](super::CommandError::PartiallyDeleted).
     Clear {
         /// Path of the subtree's topmost key, which is deleted last.
         path: Path,

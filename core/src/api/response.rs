@@ -10,7 +10,7 @@ use crate::zab::Status;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-/// Response to an [`Op`].
+/// Response to an [`Op`](super::Op).
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Response {
@@ -19,9 +19,9 @@ pub enum Response {
     Written(WriteResult),
     /// Result of a transaction.
     Txn(TxnResult),
-    /// Response to [`Query::Get`]. `None` if the key does not exist.
+    /// Response to [`Query::Get`](super::Query::Get). `None` if the key does not exist.
     KeyValue(Option<KeyValue>),
-    /// Response to [`Query::List`]. `None` if the parent does not exist.
+    /// Response to [`Query::List`](super::Query::List). `None` if the parent does not exist.
     List(Option<Page>),
     /// Status of the replica that received the request.
     Status(Box<Status>),
@@ -39,7 +39,7 @@ pub enum Response {
     },
     /// Response to a watch. The replica sends the first answer without waiting for a change, and
     /// further answers when keys change. After each answer, the client has received all changes up
-    /// to the answer's revision, unless [`Changes::then`] says that some changes are lost.
+    /// to the answer's revision, unless [`WatchReport::status`] says that some changes are lost.
     Changes(WatchReport),
 }
 
@@ -60,14 +60,14 @@ impl Response {
         let node_bytes = |key_value: &KeyValue| {
             element_bytes + key_value.value.as_ref().map_or(0, |value| value.len())
         };
-        let step = |step: &StepResult| match step {
+        let step_bytes = |step: &StepResult| match step {
             StepResult::Read(Some(key_value)) => node_bytes(key_value),
             _ => element_bytes,
         };
         match self {
             Self::KeyValue(Some(key_value)) => node_bytes(key_value),
             Self::List(Some(page)) => page.nodes.iter().map(node_bytes).sum(),
-            Self::Txn(result) => result.steps.iter().flatten().map(step).sum(),
+            Self::Txn(result) => result.steps.iter().flatten().map(step_bytes).sum(),
             Self::Changes(report) => {
                 report.changes.iter().map(|entry| total_effect_bytes(&entry.effects)).sum()
             }

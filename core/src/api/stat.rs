@@ -46,7 +46,7 @@ pub struct Stat {
     /// Number of times that the value was set since the key was created. 0 for a new key.
     pub version: u64,
     /// Number of additions and deletions of children. If
-    /// [`Step::AddSequential`](crate::store::Step::AddSequential) skips numbers when it generates a
+    /// [`Step::AddSequential`](super::Step::AddSequential) skips numbers when it generates a
     /// name, each skipped number counts as one addition and one deletion.
     pub children_version: u64,
     /// Revision of the last addition or deletion of a child. [`Revision::ZERO`] if there was none.

@@ -11,11 +11,15 @@ mod inputs;
 #[cfg(feature = "mutants")]
 mod mutant;
 mod outputs;
+mod state_machine;
+#[cfg(test)]
+mod tests;
 mod upcalls;
 
 pub use application::LoadError;
 pub use inputs::{ClientRequest, Input, Request};
 pub use outputs::{ClientOutput, Outputs};
+pub use state_machine::{StateMachine, StateMachineApp};
 
 use crate::types::{
     ConnId, Digest, Instant, Micros, NodeId, Now, QueueMap, ReadLevel, RefuseReason, RequestId,
@@ -437,26 +441,4 @@ fn is_age_within(since: Now, now: Now, max_age: Micros) -> bool {
     let wall = now.wall.as_millis().checked_sub(since.wall.as_millis());
     let by_wall = wall.is_some_and(|millis| Micros::millis(millis) <= max_age);
     now.at <= since.at.after(max_age) && mutant!(TrustOneClock, by_wall => true)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::types::WallTime;
-
-    #[test]
-    fn time_has_passed_if_either_clock_shows_it() {
-        let now = |at: u64, wall| Now {
-            at: Instant::from_micros(at * 1000),
-            wall: WallTime::from_millis(wall),
-        };
-        let max_age = Micros::millis(10);
-        assert!(is_age_within(now(5, 100), now(15, 110), max_age));
-        assert!(!is_age_within(now(5, 100), now(16, 110), max_age), "the monotonic clock went on");
-        assert!(
-            !is_age_within(now(5, 100), now(6, 111), max_age),
-            "the monotonic clock stood still"
-        );
-        assert!(!is_age_within(now(5, 100), now(6, 99), max_age), "the wall clock was set back");
-    }
 }

@@ -1,0 +1,264 @@
+//! Three replicas in memory, whose network and disks have no delay.
+
+use crate::replica::application::Application;
+use crate::replica::{ClientOutput, ClientRequest, Input, Outputs, Replica, Request};
+use crate::types::{
+    BootToken, ConnId, Incarnation, Instant, Micros, NodeId, Now, Payload, ReplicaResult,
+    RequestId, WallTime,
+};
+use crate::zab::{
+    Action, Config, Event, Identity, ItemChange, JournalState, Member, Membership, Position,
+    Record, RecoveredState, RoleStatus, SnapshotItem,
+};
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use alloc::{format, vec};
+use core::mem;
+
+pub(super) const NODES: [NodeId; 3] = [NodeId::new(1), NodeId::new(2), NodeId::new(3)];
+
+/// Number of log entries after which a node writes a checkpoint. It keeps no more than these.
+pub(super) const CHECKPOINT_ENTRIES: usize = 4;
+
+pub(super) struct Disk {
+    identity: Identity,
+    journal: JournalState,
+    /// The state store, and the position of its state.
+    pub(super) elements: BTreeMap<Payload, Payload>,
+    pub(super) position: Position,
+    checkpoint_parts: Vec<ItemChange>,
+    staged_items: Vec<SnapshotItem>,
+    staged_part_count: u64,
+    pub(super) installed_snapshot_count: usize,
+}
+
+pub(super) struct Ensemble<A: Application> {
+    pub(super) replicas: BTreeMap<NodeId, Replica<A>>,
+    pub(super) disks: BTreeMap<NodeId, Disk>,
+    /// The two ends of each connection.
+    conns: BTreeMap<ConnId, [NodeId; 2]>,
+    inputs: VecDeque<(NodeId, Input<A::Query>)>,
+    results: Vec<ReplicaResult<A::Response>>,
+    time: Instant,
+    last_id: u64,
+}
+
+impl<A: Application> Ensemble<A> {
+    pub(super) fn new() -> Self {
+        let member = |node| (node, Member::initial(format!("n{node}:1"), format!("n{node}:2")));
+        let membership = Arc::new(Membership::initial(NODES.map(member).into()));
+        let empty_disk = |node: NodeId| {
+            let incarnation = Incarnation::new(node.get().into());
+            let identity = Identity { list: membership.list_digest(), node, incarnation };
+            let disk = Disk {
+                identity,
+                journal: JournalState::new(
+                    RecoveredState::fresh(identity, membership.clone()).base,
+                ),
+                elements: BTreeMap::new(),
+                position: Position::ZERO,
+                checkpoint_parts: Vec::new(),
+                staged_items: Vec::new(),
+                staged_part_count: 0,
+                installed_snapshot_count: 0,
+            };
+            (node, disk)
+        };
+        let mut ensemble = Self {
+            replicas: BTreeMap::new(),
+            disks: NODES.map(empty_disk).into(),
+            conns: BTreeMap::new(),
+            inputs: VecDeque::new(),
+            results: Vec::new(),
+            time: Instant::from_micros(1),
+            last_id: 0,
+        };
+        for node in NODES {
+            ensemble.start(node);
+        }
+        ensemble
+    }
+
+    fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    fn now(&self) -> Now {
+        Now { at: self.time, wall: WallTime::from_millis(1 + self.time.as_micros() / 1000) }
+    }
+
+    /// Starts a node from its disk.
+    pub(super) fn start(&mut self, node: NodeId) {
+        let seed = self.next_id();
+        let disk = self.disks.get_mut(&node).unwrap();
+        let boot_record = disk.journal.boot_record(node, BootToken::new(seed));
+        disk.journal.apply(&boot_record).unwrap();
+        let mut app = A::empty();
+        for (key, value) in &disk.elements {
+            app.load(key, value).unwrap();
+        }
+        app.finish_load(disk.position.revision).unwrap();
+        let recovered = disk.journal.clone().into_recovered(disk.identity, disk.position);
+        let mut config = Config::new(node);
+        config.limits.checkpoint_entries = CHECKPOINT_ENTRIES;
+        config.limits.retain_entries = CHECKPOINT_ENTRIES;
+        config.limits.checkpoint_part = 1;
+        let (replica, out) = Replica::restore(config, recovered, app, seed, self.now()).unwrap();
+        self.replicas.insert(node, replica);
+        self.handle_outputs(node, out);
+    }
+
+    pub(super) fn crash(&mut self, node: NodeId) {
+        self.replicas.remove(&node);
+        self.disks.get_mut(&node).unwrap().checkpoint_parts.clear();
+        let conns = self.conns.iter().filter(|(_, ends)| ends.contains(&node));
+        for conn in conns.map(|(conn, _)| *conn).collect::<Vec<_>>() {
+            self.close(node, conn);
+        }
+    }
+
+    /// Runs until all running nodes serve clients and have applied the same entries. Returns the
+    /// leader.
+    pub(super) fn run_until_in_sync(&mut self) -> NodeId {
+        for _ in 0..10_000 {
+            self.time = self.time.after(Micros::millis(10));
+            for node in NODES {
+                self.queue(node, Event::Tick);
+            }
+            self.handle_inputs();
+            let is_leader = |(_, replica): &(&NodeId, &Replica<A>)| {
+                replica.node().status().role == RoleStatus::Leading { established: true }
+            };
+            let Some((id, leader)) = self.replicas.iter().find(is_leader) else { continue };
+            let is_in_sync = |replica: &Replica<A>| {
+                replica.node().is_serving()
+                    && replica.applied == leader.applied
+                    && replica.active_checkpoint.is_none()
+            };
+            if self.replicas.values().all(is_in_sync) {
+                return *id;
+            }
+        }
+        panic!("the nodes are not in sync");
+    }
+
+    /// Sends a request to the leader, and returns the response.
+    pub(super) fn execute(&mut self, request: Request<A::Query>) -> A::Response {
+        let leader = self.run_until_in_sync();
+        let deadline = Instant::from_micros(u64::MAX);
+        let request = ClientRequest { ticket: RequestId::new(self.next_id()), deadline, request };
+        self.inputs.push_back((leader, Input::Requests(vec![request])));
+        self.run_until_in_sync();
+        match self.results.pop() {
+            Some(ReplicaResult::Done { answer, .. }) => answer,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn queue(&mut self, node: NodeId, event: Event) {
+        self.inputs.push_back((node, Input::Event(event)));
+    }
+
+    fn handle_inputs(&mut self) {
+        while let Some((node, input)) = self.inputs.pop_front() {
+            let now = self.now();
+            let Some(replica) = self.replicas.get_mut(&node) else { continue };
+            let mut out = Outputs::new();
+            replica.handle(now, input, &mut out);
+            self.handle_outputs(node, out);
+        }
+    }
+
+    fn peer(&self, node: NodeId, conn: ConnId) -> Option<NodeId> {
+        self.conns.get(&conn)?.iter().copied().find(|end| *end != node)
+    }
+
+    fn close(&mut self, node: NodeId, conn: ConnId) {
+        if let Some(peer) = self.peer(node, conn) {
+            self.conns.remove(&conn);
+            self.queue(peer, Event::Closed(conn));
+        }
+    }
+
+    fn handle_outputs(&mut self, node: NodeId, out: Outputs<A>) {
+        let replies = out.news.into_iter().filter_map(ClientOutput::into_reply);
+        self.results.extend(replies.map(|(_, result)| result));
+        for action in out.actions {
+            match action {
+                Action::Notify { to, vote } => self.queue(to, Event::Notified(vote)),
+                Action::Connect(to) if self.replicas.contains_key(&to) => {
+                    let conn = ConnId::new(self.next_id());
+                    self.conns.insert(conn, [node, to]);
+                    self.queue(to, Event::Accepted(conn));
+                    self.queue(node, Event::Connected { conn, to });
+                }
+                Action::Connect(to) => self.queue(node, Event::ConnectFailed(to)),
+                Action::Send { to, msg } => {
+                    for conn in to {
+                        if let Some(peer) = self.peer(node, conn) {
+                            self.queue(peer, Event::Received { conn, msg: msg.clone() });
+                        }
+                    }
+                }
+                Action::Close { conn, .. } => self.close(node, conn),
+                Action::Halt(reason) => panic!("node {node} has halted: {reason:?}"),
+                action => {
+                    if let Some(event) = self.disks.get_mut(&node).unwrap().perform(action) {
+                        self.queue(node, event);
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl Disk {
+    /// Returns the event that reports the completion of the action, if there is one.
+    fn perform(&mut self, action: Action) -> Option<Event> {
+        match action {
+            Action::Persist { id, record } => {
+                self.journal.apply(&record).unwrap();
+                if let Record::Install { base, .. } = record {
+                    self.elements =
+                        self.staged_items.drain(..).map(|item| (item.key, item.value)).collect();
+                    self.position = base.at;
+                    self.installed_snapshot_count += 1;
+                }
+                Some(Event::Persisted(id))
+            }
+            Action::ReadLog { conn, .. } => {
+                Some(Event::LogRead { conn, from: None, entries: Vec::new() })
+            }
+            Action::StageOpen(_) => {
+                self.staged_items.clear();
+                self.staged_part_count = 0;
+                None
+            }
+            Action::Stage { stage, items } => {
+                self.staged_items.extend(items);
+                self.staged_part_count += 1;
+                Some(Event::Staged { stage, parts: self.staged_part_count })
+            }
+            Action::Seal { stage, .. } => Some(Event::Sealed(stage)),
+            Action::CheckpointPart { changes, .. } => {
+                self.checkpoint_parts.extend(changes);
+                None
+            }
+            Action::Checkpoint(checkpoint) => {
+                for change in
+                    mem::take(&mut self.checkpoint_parts).into_iter().chain(checkpoint.changes)
+                {
+                    match change.value {
+                        Some(value) => self.elements.insert(change.key, value),
+                        None => self.elements.remove(&change.key),
+                    };
+                }
+                self.position = checkpoint.at;
+                Some(Event::Checkpointed(checkpoint.at.txid))
+            }
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,20 @@
+//! Tests of replicas with an application other than the store, and of their clocks.
+
+mod ensemble;
+mod state_machine;
+
+use super::is_age_within;
+use crate::types::{Instant, Micros, Now, WallTime};
+
+#[test]
+fn time_has_passed_if_either_clock_shows_it() {
+    let now = |at: u64, wall| Now {
+        at: Instant::from_micros(at * 1000),
+        wall: WallTime::from_millis(wall),
+    };
+    let max_age = Micros::millis(10);
+    assert!(is_age_within(now(5, 100), now(15, 110), max_age));
+    assert!(!is_age_within(now(5, 100), now(16, 110), max_age), "the monotonic clock went on");
+    assert!(!is_age_within(now(5, 100), now(6, 111), max_age), "the monotonic clock stood still");
+    assert!(!is_age_within(now(5, 100), now(6, 99), max_age), "the wall clock was set back");
+}
