@@ -258,6 +258,27 @@ pub enum StorageFailure {
     Damaged(Corruption),
 }
 
+impl StorageFailure {
+    pub(crate) fn from_open_error(error: OpenError) -> Self {
+        match error {
+            OpenError::Damaged(corruption) => Self::Damaged(corruption),
+            other => Self::Refused(other.to_string()),
+        }
+    }
+
+    pub(crate) fn from_io(error: io::Error) -> Self {
+        Self::Refused(error.to_string())
+    }
+
+    /// The cause, without advice. For functions that were released with a text as their error.
+    pub(crate) fn into_message(self) -> String {
+        match self {
+            Self::Refused(reason) => reason,
+            Self::Damaged(corruption) => corruption.to_string(),
+        }
+    }
+}
+
 impl From<String> for StorageFailure {
     fn from(reason: String) -> Self {
         Self::Refused(reason)

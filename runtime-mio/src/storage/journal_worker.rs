@@ -8,6 +8,7 @@ use super::journal::prealloc::Preallocator;
 use super::journal::writer::Journal;
 use super::shared::StorageShared;
 use super::state_worker::StateJob;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
@@ -55,22 +56,22 @@ impl<F: JournalFs> JournalWorker<F> {
         Self { journal, preallocator, state_jobs, shared, max_batch_bytes: MAX_BATCH_BYTES }
     }
 
-    pub(super) fn run(mut self, jobs: &Receiver<JournalJob>) -> Result<(), String> {
+    pub(super) fn run(mut self, jobs: &Receiver<JournalJob>) -> io::Result<()> {
         while let Some(first) = self.next_job(jobs)? {
             self.write_batch(first, jobs)?;
         }
-        self.journal.close().map_err(|error| error.to_string())
+        self.journal.close()
     }
 
     /// Waits for the next job. If none arrives within [`FLUSH_CONFIRM_DELAY`], writes a `Mark`
     /// record that confirms the last flush.
-    fn next_job(&mut self, jobs: &Receiver<JournalJob>) -> Result<Option<JournalJob>, String> {
+    fn next_job(&mut self, jobs: &Receiver<JournalJob>) -> io::Result<Option<JournalJob>> {
         if self.journal.has_unconfirmed_flush() {
             match jobs.recv_timeout(FLUSH_CONFIRM_DELAY) {
                 Ok(job) => return Ok(Some(job)),
                 Err(RecvTimeoutError::Disconnected) => return Ok(None),
                 Err(RecvTimeoutError::Timeout) => {
-                    self.journal.confirm_flush().map_err(|error| error.to_string())?;
+                    self.journal.confirm_flush()?;
                 }
             }
         }
@@ -78,12 +79,7 @@ impl<F: JournalFs> JournalWorker<F> {
     }
 
     /// Writes all waiting records, flushes them together, and reports that they are durable.
-    fn write_batch(
-        &mut self,
-        first: JournalJob,
-        jobs: &Receiver<JournalJob>,
-    ) -> Result<(), String> {
-        let to_message = |error: std::io::Error| error.to_string();
+    fn write_batch(&mut self, first: JournalJob, jobs: &Receiver<JournalJob>) -> io::Result<()> {
         let mut batch_bytes = 0;
         let mut installed_generation = None;
         let mut last_write_id = None;
@@ -103,7 +99,7 @@ impl<F: JournalFs> JournalWorker<F> {
                     last_write_id
                 }
                 JournalJob::Persist { id, record, bytes } => {
-                    self.journal.append(&record).map_err(to_message)?;
+                    self.journal.append(&record)?;
                     batch_bytes += bytes;
                     if let Record::Install { stage: generation, .. } = record {
                         installed_generation = Some(generation);
@@ -117,7 +113,7 @@ impl<F: JournalFs> JournalWorker<F> {
             };
         }
         let started_at = Instant::now();
-        self.journal.flush().map_err(to_message)?;
+        self.journal.flush()?;
         self.max_batch_bytes = if started_at.elapsed() > SLOW_FLUSH_THRESHOLD {
             MAX_SLOW_BATCH_BYTES
         } else {
@@ -132,7 +128,7 @@ impl<F: JournalFs> JournalWorker<F> {
             // ignore the error.
             let _ = self.state_jobs.send(StateJob::RemoveOlderThan(generation));
         }
-        self.journal.archive_old_segments().map_err(to_message)
+        self.journal.archive_old_segments()
     }
 
     /// Prepares the next segment before the current one is full.

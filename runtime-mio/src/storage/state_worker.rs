@@ -66,7 +66,7 @@ fn run_state_job(
     generations: &mut Generations,
     job: StateJob,
     shared: &StorageShared,
-) -> Result<(), String> {
+) -> Result<(), StorageFailure> {
     match job {
         // The snapshot was discarded after this job was submitted, so there is nothing to begin.
         StateJob::BeginSnapshot(snapshot_id) if !shared.wants_snapshot(snapshot_id) => {}
@@ -95,11 +95,11 @@ fn run_state_job(
         StateJob::AdoptSnapshot(snapshot_id) => _ = generations.adopt_snapshot(snapshot_id)?,
         StateJob::RemoveOlderThan(generation) => generations.remove_older_than(generation),
         StateJob::CheckpointPart(at, changes, bytes) => {
-            generations.checkpoint_part(at, &changes)?;
+            generations.write_checkpoint_part(at, &changes)?;
             shared.on_checkpoint_part_stored(bytes);
         }
         StateJob::Checkpoint(checkpoint, bytes) => {
-            generations.checkpoint(&checkpoint)?;
+            generations.write_checkpoint(&checkpoint)?;
             shared.on_stored(bytes);
             shared.push_completion(StorageCompletion::Checkpointed(checkpoint.at.txid));
         }
@@ -115,7 +115,7 @@ fn seal_snapshot(
     at: Position,
     digest: Digest,
     shared: &StorageShared,
-) -> Result<(), String> {
+) -> Result<(), StorageFailure> {
     let mut last_report_at = Instant::now();
     let mut should_continue = |parts| {
         if last_report_at.elapsed() >= PROGRESS_INTERVAL {

@@ -89,7 +89,7 @@ impl StorageThread {
         let purge_jobs = journal_jobs.clone();
         let threads = vec![
             spawn_worker(WorkerKind::Journal, &shared, move |_| {
-                Ok(journal_worker.run(&journal_receiver)?)
+                journal_worker.run(&journal_receiver).map_err(StorageFailure::from_io)
             })?,
             spawn_worker(WorkerKind::State, &shared, move |shared| {
                 run_state_worker(generations, &state_receiver, shared)
@@ -294,10 +294,10 @@ fn run_space_monitor(
             let _ = journal_jobs.send(JournalJob::PurgeArchive(purge));
         }
     };
-    if let Err(reason) = monitor.run(stop, || shared.is_dir_lost(), report_shortage, purge_archive)
+    if let Err(failure) = monitor.run(stop, || shared.is_dir_lost(), report_shortage, purge_archive)
     {
         // Report the failure here, because `spawn_worker` would add the name of the thread to the
         // message.
-        shared.push_completion(StorageCompletion::Failed(StorageFailure::Refused(reason)));
+        shared.push_completion(StorageCompletion::Failed(failure));
     }
 }

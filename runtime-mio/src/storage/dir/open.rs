@@ -310,7 +310,7 @@ fn initialise<F: JournalFs>(
     state.seal(dir, meta, TableSeries::default()).map_err(|error| OpenError::Io {
         what: "write the state store in",
         path: dir.to_path_buf(),
-        source: io::Error::other(error),
+        source: io::Error::other(error.into_message()),
     })?;
     drop(state);
     let head = HeadRecord {

@@ -5,6 +5,7 @@
 
 use super::free_space::{FreeSpace, query_free_space};
 use super::reserve;
+use crate::storage::error::StorageFailure;
 use crate::storage::journal::archive::ArchivePurge;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -45,15 +46,16 @@ impl SpaceMonitor {
         is_dir_lost: impl Fn() -> bool,
         report_shortage: impl Fn(bool),
         purge_archive: impl Fn(ArchivePurge),
-    ) -> Result<(), String> {
+    ) -> Result<(), StorageFailure> {
         let mut was_lost = false;
         loop {
             let lost = is_dir_lost();
             if lost && was_lost {
                 let dir = self.dir.display();
-                return Err(format!(
+                let reason = format!(
                     "the data directory {dir} was deleted or replaced while the node was running"
-                ));
+                );
+                return Err(StorageFailure::Refused(reason));
             }
             was_lost = lost;
             // Skip the check if the free space is unknown. Also skip it if the data directory is
@@ -188,7 +190,7 @@ mod tests {
         let checks = Mutex::new([true, false, true, true].into_iter());
         let is_dir_lost = || checks.lock().unwrap().next().unwrap();
         let result = SpaceMonitor::new(dir.path(), 0).run(&stopped, is_dir_lost, |_| {}, |_| {});
-        assert!(result.unwrap_err().contains("was deleted or replaced"));
+        assert!(result.unwrap_err().to_string().contains("was deleted or replaced"));
         assert_eq!(checks.lock().unwrap().len(), 0);
     }
 }

@@ -11,7 +11,7 @@ use super::merge_iter::MergeIter;
 use super::table::{TableMeta, TableReader, TableWriter, table_name};
 use crate::storage::dir::files::sync_dir;
 use crate::storage::dir::retry::retry_with_reserve;
-use crate::storage::error::{Corruption, OpenError};
+use crate::storage::error::{OpenError, StorageFailure};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -126,10 +126,8 @@ fn step_bytes(bytes: u64, table_count: usize, checkpoint_bytes: u64) -> u64 {
 pub(crate) enum CompactionError {
     /// A system call failed, for example because the disk is full. The merge can be retried later.
     Retryable(String),
-    /// The content of a table differs from what was written.
-    Corrupt(Corruption),
-    /// A table could not be read, or the catalogue, which lists the tables, could not be replaced.
-    Fatal(String),
+    /// A table is corrupt or cannot be read, or the manifest cannot be replaced.
+    Fatal(StorageFailure),
 }
 
 impl From<io::Error> for CompactionError {
@@ -141,9 +139,10 @@ impl From<io::Error> for CompactionError {
 impl From<OpenError> for CompactionError {
     fn from(error: OpenError) -> Self {
         match error {
-            OpenError::Damaged(corruption) => Self::Corrupt(corruption),
-            // The disk has probably failed, so a later merge would fail, too.
-            error @ OpenError::Io { what: "read", .. } => Self::Fatal(error.to_string()),
+            // After a failed read, the disk has probably failed, so a retry would fail, too.
+            OpenError::Damaged(_) | OpenError::Io { what: "read", .. } => {
+                Self::Fatal(StorageFailure::from_open_error(error))
+            }
             other => Self::Retryable(other.to_string()),
         }
     }

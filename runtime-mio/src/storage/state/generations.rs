@@ -28,7 +28,8 @@ pub struct Generations {
     min_free_bytes: u64,
 }
 
-/// A snapshot that is being received.
+/// A snapshot that is being received. Its errors are plain texts, even for corruption: the next start
+/// removes the snapshot, so they must not forbid a restart.
 struct IncomingSnapshot {
     snapshot_id: u64,
     store: StateStore,
@@ -72,7 +73,7 @@ impl Generations {
     ///
     /// # Errors
     /// After an error, do not use this `Generations` any more.
-    pub(crate) fn free_space_for_snapshot(&mut self) -> Result<(), String> {
+    pub(crate) fn free_space_for_snapshot(&mut self) -> Result<(), StorageFailure> {
         self.discard_snapshot_if(|_| true);
         self.live.last_mut().map_or(Ok(()), StateStore::free_space_for_snapshot)
     }
@@ -202,6 +203,14 @@ impl Generations {
     /// # Errors
     /// After an error, do not use this `Generations` any more.
     pub fn checkpoint(&mut self, checkpoint: &Checkpoint) -> Result<(), String> {
+        self.write_checkpoint(checkpoint).map_err(StorageFailure::into_message)
+    }
+
+    /// Like [`Self::checkpoint`], but distinguishes corruption from a failed disk.
+    pub(crate) fn write_checkpoint(
+        &mut self,
+        checkpoint: &Checkpoint,
+    ) -> Result<(), StorageFailure> {
         self.store_for_checkpoint(checkpoint.at.txid)?.checkpoint(checkpoint)
     }
 
@@ -211,14 +220,23 @@ impl Generations {
     /// # Errors
     /// After an error, do not use this `Generations` any more.
     pub fn checkpoint_part(&mut self, at: Txid, changes: &[ItemChange]) -> Result<(), String> {
+        self.write_checkpoint_part(at, changes).map_err(StorageFailure::into_message)
+    }
+
+    /// Like [`Self::checkpoint_part`], but distinguishes corruption from a failed disk.
+    pub(crate) fn write_checkpoint_part(
+        &mut self,
+        at: Txid,
+        changes: &[ItemChange],
+    ) -> Result<(), StorageFailure> {
         self.store_for_checkpoint(at)?.checkpoint_part(at, changes)
     }
 
     /// Finds the stored state to which a checkpoint at the log position `at` applies.
-    fn store_for_checkpoint(&mut self, at: Txid) -> Result<&mut StateStore, String> {
+    fn store_for_checkpoint(&mut self, at: Txid) -> Result<&mut StateStore, StorageFailure> {
         let is_not_ahead = |s: &&mut StateStore| s.meta().applied.txid <= at;
         let store = self.live.iter_mut().rev().find(is_not_ahead);
-        store.ok_or_else(|| format!("a checkpoint at {at} behind the stored state"))
+        store.ok_or_else(|| format!("a checkpoint at {at} behind the stored state").into())
     }
 
     /// Runs the next step of merging tables. Returns true if another step should follow. Does
@@ -277,7 +295,9 @@ impl IncomingSnapshot {
         self.write_buffered()?;
         let generation = self.store.meta().generation;
         let meta = StateMeta { generation, applied: at, digest };
-        self.store.seal(dir, meta, std::mem::take(&mut self.tables))?;
+        self.store
+            .seal(dir, meta, std::mem::take(&mut self.tables))
+            .map_err(StorageFailure::into_message)?;
         let part_count = self.part_count;
         let totals = self
             .store
@@ -300,7 +320,7 @@ impl IncomingSnapshot {
         // fails, because it finds fewer elements than were received.
         items.dedup_by(|a, b| a.key == b.key);
         let elements = items.iter().map(|item| (&item.key, Some(&item.value)));
-        self.store.write_elements(&mut self.tables, elements)
+        self.store.write_elements(&mut self.tables, elements).map_err(StorageFailure::into_message)
     }
 }
 

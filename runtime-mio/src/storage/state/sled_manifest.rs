@@ -11,7 +11,7 @@
 use super::sled_fsync;
 use crate::storage::dir::files::sync_dir;
 use crate::storage::dir::retry::{retry_on_disk_full, retry_on_fd_limit};
-use crate::storage::error::{Corruption, OpenError};
+use crate::storage::error::{Corruption, OpenError, StorageFailure};
 use std::fs::{self, File};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -56,19 +56,19 @@ impl SledManifest {
     }
 
     /// Replaces the value atomically and durably.
-    pub(crate) fn write(&mut self, value: &[u8]) -> Result<(), String> {
+    pub(crate) fn write(&mut self, value: &[u8]) -> Result<(), StorageFailure> {
         if value.len() > MAX_VALUE_BYTES {
-            return Err(format!(
+            return Err(StorageFailure::Refused(format!(
                 "the list of the tables in {} would take {} bytes, of {MAX_VALUE_BYTES} at most: there are \
                  too many tables, because merging them failed or did not keep up. What was stored \
                  before is whole, and the next start merges them",
                 self.dir.display(),
                 value.len()
-            ));
+            )));
         }
         self.update_and_flush(MANIFEST_KEY, |_| value.to_vec())
-            .map_err(|error| error.to_string())?;
-        check_no_blobs(&self.dir).map_err(|corruption| corruption.to_string())
+            .and_then(|()| check_no_blobs(&self.dir))
+            .map_err(StorageFailure::from_open_error)
     }
 
     /// Checks that sled's flushes reach the disk: writes a changed value, and checks that sled has
@@ -205,21 +205,31 @@ fn remove_incomplete_snapshots(dir: &Path) -> io::Result<()> {
 }
 
 /// Checks that there are no values in separate files, because sled never flushes those.
-fn check_no_blobs(dir: &Path) -> Result<(), Corruption> {
-    let mut blobs = retry_on_fd_limit(|| fs::read_dir(dir.join("blobs"))).into_iter().flatten();
-    match blobs.next() {
-        None => Ok(()),
-        Some(_) => {
-            let name = dir.file_name().unwrap_or_default().to_string_lossy();
-            let description = "a value is kept outside of the store, where it is not flushed";
-            Err(Corruption::new(description, format!("{name}/blobs")))
-        }
+fn check_no_blobs(dir: &Path) -> Result<(), OpenError> {
+    let blobs_dir = dir.join("blobs");
+    let mut blobs = match retry_on_fd_limit(|| fs::read_dir(&blobs_dir)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        blobs => blobs.map_err(OpenError::io("list", &blobs_dir))?,
+    };
+    if blobs.next().is_none() {
+        return Ok(());
     }
+    let name = dir.file_name().unwrap_or_default().to_string_lossy();
+    let description = "a value is kept outside of the store, where it is not flushed";
+    Err(Corruption::new(description, format!("{name}/blobs")).into())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unreadable_blob_directory_is_an_error() {
+        let dir = tempfile::tempdir().unwrap();
+        check_no_blobs(dir.path()).unwrap();
+        fs::write(dir.path().join("blobs"), "").unwrap();
+        assert!(matches!(check_no_blobs(dir.path()), Err(OpenError::Io { .. })));
+    }
 
     #[test]
     fn oversized_values_are_rejected() {
@@ -232,7 +242,7 @@ mod tests {
             for n in 0..40 {
                 store.write(&largest(round + n)).unwrap();
             }
-            let error = store.write(&vec![0xff; MAX_VALUE_BYTES + 1]).unwrap_err();
+            let error = store.write(&vec![0xff; MAX_VALUE_BYTES + 1]).unwrap_err().into_message();
             assert!(error.contains("too many tables"), "{error}");
             assert_eq!(store.read().unwrap(), Some(largest(round + 39)));
             drop(store);

@@ -196,7 +196,7 @@ impl StateStore {
         &mut self,
         series: &mut TableSeries,
         elements: impl IntoIterator<Item = (&'a Payload, Option<&'a Payload>)>,
-    ) -> Result<(), String> {
+    ) -> Result<(), StorageFailure> {
         // The first tables of a state become its base, which is split into parts.
         let is_base = self.manifest.tables.is_empty();
         let mut elements = elements.into_iter().peekable();
@@ -229,17 +229,17 @@ impl StateStore {
         Ok(())
     }
 
-    fn begin_table(&mut self) -> Result<TableWriter, String> {
+    fn begin_table(&mut self) -> Result<TableWriter, StorageFailure> {
         let number = self.next_table_number;
         self.next_table_number += 1;
         let (dir, pacer) = (self.dir.clone(), self.pacer.clone());
         self.retry_with_compaction(|| TableWriter::create(&dir, number, &pacer))
     }
 
-    fn finish_table(&mut self, series: &mut TableSeries) -> Result<(), String> {
+    fn finish_table(&mut self, series: &mut TableSeries) -> Result<(), StorageFailure> {
         if let Some((mut writer, _)) = series.current.take() {
             self.retry_with_compaction(|| writer.write())?;
-            series.finished.push(writer.finish().map_err(|error| self.error_message(error))?);
+            series.finished.push(writer.finish().map_err(|error| self.io_failure(error))?);
         }
         Ok(())
     }
@@ -249,7 +249,7 @@ impl StateStore {
     fn retry_with_compaction<T>(
         &mut self,
         mut write: impl FnMut() -> io::Result<T>,
-    ) -> Result<T, String> {
+    ) -> Result<T, StorageFailure> {
         let mut result = write();
         if result.as_ref().is_err_and(is_disk_full) {
             // The write may belong to a checkpoint that removes elements. These removals are in
@@ -263,12 +263,12 @@ impl StateStore {
             );
             result = retry_on_disk_full(write);
         }
-        result.map_err(|error| self.error_message(error))
+        result.map_err(|error| self.io_failure(error))
     }
 
     /// Finishes a series of tables and returns them. Their contents are durable. Their names become
     /// durable with the next flush of the directory.
-    fn finish_series(&mut self, mut series: TableSeries) -> Result<Vec<TableMeta>, String> {
+    fn finish_series(&mut self, mut series: TableSeries) -> Result<Vec<TableMeta>, StorageFailure> {
         self.finish_table(&mut series)?;
         Ok(series.finished)
     }
@@ -280,7 +280,7 @@ impl StateStore {
         parent: &Path,
         meta: StateMeta,
         series: TableSeries,
-    ) -> Result<(), String> {
+    ) -> Result<(), StorageFailure> {
         let tables = self.finish_series(series)?;
         self.base_len = tables.len();
         self.write_manifest(Manifest { meta, tables })?;
@@ -288,7 +288,7 @@ impl StateStore {
             self.manifest_store.sync_files()?;
             sync_dir(parent)
         };
-        sync().map_err(|error| self.error_message(error))
+        sync().map_err(|error| self.io_failure(error))
     }
 
     /// Writes some of the next checkpoint's changes. They take effect only with
@@ -297,11 +297,12 @@ impl StateStore {
         &mut self,
         at: Txid,
         changes: &[ItemChange],
-    ) -> Result<(), String> {
+    ) -> Result<(), StorageFailure> {
         let (pending_at, mut series) =
             self.partial_checkpoint.take().unwrap_or_else(|| (at, TableSeries::default()));
         if pending_at != at {
-            return Err(format!("{}: a checkpoint at {at} amid one at {pending_at}", self.name));
+            let reason = format!("{}: a checkpoint at {at} amid one at {pending_at}", self.name);
+            return Err(StorageFailure::Refused(reason));
         }
         if changes.iter().any(|change| change.value.is_none()) {
             (self.has_deletions, self.is_compaction_stuck) = (true, false);
@@ -319,7 +320,7 @@ impl StateStore {
     }
 
     /// Advances the state to the log position of `checkpoint`, atomically and durably.
-    pub(crate) fn checkpoint(&mut self, checkpoint: &Checkpoint) -> Result<(), String> {
+    pub(crate) fn checkpoint(&mut self, checkpoint: &Checkpoint) -> Result<(), StorageFailure> {
         let meta = StateMeta {
             generation: self.manifest.meta.generation,
             applied: checkpoint.at,
@@ -329,12 +330,14 @@ impl StateStore {
         let (_, series) = self.partial_checkpoint.take().unwrap_or_default();
         let new_tables = self.finish_series(series)?;
         if !new_tables.is_empty() {
-            sync_dir(&self.dir).map_err(|error| self.error_message(error))?;
+            sync_dir(&self.dir).map_err(|error| self.io_failure(error))?;
         }
         self.last_checkpoint_bytes = new_tables.iter().map(|table| table.file_bytes).sum();
         if self.manifest.tables.is_empty() {
+            // The new tables are not in the manifest yet, so corruption in them does not prevent
+            // the next start.
             self.base_len = compaction::count_base_tables(&self.dir, &new_tables)
-                .map_err(|error| error.to_string())?;
+                .map_err(|error| StorageFailure::Refused(error.to_string()))?;
         }
         let tables = [self.manifest.tables.as_slice(), &new_tables].concat();
         self.write_manifest(Manifest { meta, tables })
@@ -359,8 +362,7 @@ impl StateStore {
                 self.postpone_compaction(&reason);
                 Ok(false)
             }
-            Err(CompactionError::Corrupt(corruption)) => Err(StorageFailure::Damaged(corruption)),
-            Err(CompactionError::Fatal(reason)) => Err(StorageFailure::Refused(reason)),
+            Err(CompactionError::Fatal(failure)) => Err(failure),
         }
     }
 
@@ -457,7 +459,7 @@ impl StateStore {
 
     /// If the file system has too little space for a second copy of the state, merges all tables,
     /// provided that this can free space.
-    pub(crate) fn free_space_for_snapshot(&mut self) -> Result<(), String> {
+    pub(crate) fn free_space_for_snapshot(&mut self) -> Result<(), StorageFailure> {
         let bytes: u64 = self.manifest.tables.iter().map(|table| table.file_bytes).sum();
         match self.free_space() {
             Some(space)
@@ -473,7 +475,7 @@ impl StateStore {
     /// Frees space by merging tables immediately: first the tables that
     /// [`Self::pick_small_newer_tables`] selects, then all tables. If a system call fails, further
     /// merges are postponed.
-    fn compact_all(&mut self) -> Result<(), String> {
+    fn compact_all(&mut self) -> Result<(), StorageFailure> {
         if let Some(newer) = self.pick_small_newer_tables() {
             self.compact_range(newer)?;
         }
@@ -483,7 +485,7 @@ impl StateStore {
         Ok(())
     }
 
-    fn compact_range(&mut self, range: Range<usize>) -> Result<(), String> {
+    fn compact_range(&mut self, range: Range<usize>) -> Result<(), StorageFailure> {
         self.compaction = None;
         if range.len() < 2 {
             return Ok(());
@@ -504,15 +506,14 @@ impl StateStore {
         };
         match compact() {
             Err(CompactionError::Retryable(reason)) => self.postpone_compaction(&reason),
-            Err(CompactionError::Fatal(reason)) => return Err(reason),
-            Err(CompactionError::Corrupt(corruption)) => return Err(corruption.to_string()),
+            Err(CompactionError::Fatal(failure)) => return Err(failure),
             Ok(()) => self.has_deletions &= !is_full_compaction,
         }
         Ok(())
     }
 
     /// Adds the new tables of a merge to the state, and removes the old tables that they replace.
-    fn apply_edit(&mut self, edit: compaction::ManifestEdit) -> Result<(), String> {
+    fn apply_edit(&mut self, edit: compaction::ManifestEdit) -> Result<(), StorageFailure> {
         if edit.added.is_empty() && edit.removed.is_empty() {
             // The list of tables is unchanged, so skip the write. sled would not flush an unchanged
             // value, and the missing flush would be treated as an error.
@@ -520,14 +521,16 @@ impl StateStore {
         }
         let mut tables = self.manifest.tables.clone();
         let insert_index = tables.iter().position(|table| table.number == edit.insert_after);
-        let insert_index =
-            insert_index.ok_or("a merge of tables that are no part of the state")? + 1;
+        let Some(insert_index) = insert_index.map(|index| index + 1) else {
+            let reason = "a merge of tables that are no part of the state";
+            return Err(StorageFailure::Refused(reason.into()));
+        };
         tables.splice(insert_index..insert_index, edit.added);
         tables.retain(|table| !edit.removed.contains(table));
         self.write_manifest(Manifest { meta: self.manifest.meta, tables })?;
         for table in edit.removed {
             let path = self.dir.join(table_name(table.number));
-            fs::remove_file(path).map_err(|error| self.error_message(error))?;
+            fs::remove_file(path).map_err(|error| self.io_failure(error))?;
         }
         refill_reserve();
         Ok(())
@@ -587,7 +590,7 @@ impl StateStore {
 
     /// Replaces the catalogue. All tables in the new catalogue must be durable, unless the
     /// generation is not in use yet.
-    fn write_manifest(&mut self, manifest: Manifest) -> Result<(), String> {
+    fn write_manifest(&mut self, manifest: Manifest) -> Result<(), StorageFailure> {
         self.manifest_store.write(&manifest.encode())?;
         self.pacer.report_progress(0);
         self.manifest = manifest;
@@ -613,8 +616,8 @@ impl StateStore {
         Ok(())
     }
 
-    fn error_message(&self, error: io::Error) -> String {
-        with_path(&self.dir)(error).to_string()
+    fn io_failure(&self, error: io::Error) -> StorageFailure {
+        StorageFailure::from_io(with_path(&self.dir)(error))
     }
 }
 
