@@ -1,11 +1,12 @@
-//! Runs Zabkeeper nodes, with mio for sockets, and a journal and sled for storage. Use
-//! [`server::Server`] to embed a node in a program.
+//! Runs Zabkeeper nodes, with mio for sockets. Use [`server::Server`] to embed a node in a
+//! program. A node stores its log in a journal, and its tree in sorted tables. The database sled
+//! holds only the manifest, which lists these tables.
 //!
 //! # Linking
 //!
 //! This crate defines the C function `sync_file_range`, because sled's flush would otherwise not
 //! survive a power cut. Calls of other code are passed on to the C library, unless they wait for
-//! the write of a file whose name begins with `db`: these become `fdatasync`.
+//! the write of a file named `db`, as sled does: these become `fdatasync`.
 //!
 //! In a shared library, such as an extension for Python or Java, sled's call may bind to the C
 //! library instead. A node then refuses to start, with [`storage::OpenError::NoFlush`]. Link such a

@@ -8,11 +8,9 @@ use crate::storage::journal::recovery;
 use crate::storage::state::flush_size::FlushPacer;
 use crate::storage::state::items::StateIter;
 use crate::storage::state::manifest::StateMeta;
+use crate::storage::state::sled_manifest::copy_for_reading;
 use crate::storage::state::store::{StateStore, generation_name};
-use crate::storage::state::table::parse_table_name;
-use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 use zabkeeper_core::zab::{Identity, JournalState};
 
 /// The data directory of a stopped node. The node cannot start while this value exists.
@@ -45,9 +43,7 @@ impl OfflineDir {
         Ok(Self { dir: dir.to_path_buf(), identity, journal_state: scan.state, _lock: lock })
     }
 
-    /// Opens the application's state. sled changes the catalogue's files when it opens them, so
-    /// this function opens a copy. The tables are large and never change, so the copy only contains
-    /// links to them.
+    /// Opens the application's state, by way of a copy of its manifest.
     pub(crate) fn open_state(&self) -> Result<StoredState, OpenError> {
         let generation = self.journal_state.installed.unwrap_or(0);
         let from = self.dir.join(generation_name(generation));
@@ -55,9 +51,10 @@ impl OfflineDir {
         let temp_dir =
             temp_dir.map_err(OpenError::io("create a directory in", std::env::temp_dir()))?;
         let to = temp_dir.path().join(generation_name(generation));
-        copy_manifest(&from, &to).map_err(OpenError::io("copy the catalogue of", &from))?;
+        copy_for_reading(&from, &to).map_err(OpenError::io("copy the catalogue of", &from))?;
         let store = StateStore::open(temp_dir.path(), generation, FlushPacer::default())?;
-        let (meta, items) = (store.meta(), store.items()?);
+        let meta = store.meta();
+        let items = store.items()?;
         if self.journal_state.log.position_at(meta.applied.txid) != Some(meta.applied) {
             let description =
                 format!("the state stands at {}, which is not in the log", meta.applied.txid);
@@ -65,20 +62,4 @@ impl OfflineDir {
         }
         Ok(StoredState { meta, items })
     }
-}
-
-fn copy_manifest(from: &Path, to: &Path) -> io::Result<()> {
-    fs::create_dir(to)?;
-    for entry in fs::read_dir(fs::canonicalize(from)?)? {
-        let entry = entry?;
-        let to = to.join(entry.file_name());
-        if entry.file_name().to_str().and_then(parse_table_name).is_some() {
-            symlink(entry.path(), to)?;
-        } else if entry.file_type()?.is_dir() {
-            copy_manifest(&entry.path(), &to)?;
-        } else {
-            fs::copy(entry.path(), to)?;
-        }
-    }
-    Ok(())
 }

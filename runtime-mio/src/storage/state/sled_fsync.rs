@@ -78,8 +78,9 @@ fn may_be_sled_call(fd: c_int, flags: c_uint) -> bool {
         return false;
     }
     let Ok(path) = fs::read_link(format!("/proc/self/fd/{fd}")) else { return true };
-    // The kernel appends a remark to the name of a deleted file.
-    path.file_name().is_none_or(|name| name.as_bytes().starts_with(SLED_FILE_NAME))
+    let Some(name) = path.file_name().map(OsStrExt::as_bytes) else { return true };
+    // The kernel appends this remark to the name of a deleted file.
+    name.strip_suffix(b" (deleted)").unwrap_or(name) == SLED_FILE_NAME
 }
 
 fn fdatasync_counted(fd: c_int) -> c_int {
@@ -88,10 +89,10 @@ fn fdatasync_counted(fd: c_int) -> c_int {
         // SAFETY: the call takes a number and accesses no memory of this process. An invalid
         // descriptor causes an error.
         let result = unsafe { libc::fdatasync(fd) };
-        // A signal may interrupt the call. That is not a disk error, so retry.
         if result == 0 {
             return result;
         }
+        // A signal may interrupt the call. That is not a disk error, so retry.
         if std::io::Error::last_os_error().kind() != std::io::ErrorKind::Interrupted {
             FAILED_FLUSH_COUNT.fetch_add(1, Ordering::SeqCst);
             return result;
@@ -109,11 +110,13 @@ mod tests {
     fn non_sled_calls_are_forwarded_to_libc() {
         let dir = tempfile::tempdir().unwrap();
         let [sled, other] =
-            ["db", "other"].map(|name| File::create(dir.path().join(name)).unwrap());
+            ["db", "db-of-another-engine"].map(|name| File::create(dir.path().join(name)).unwrap());
         // The system refuses a negative offset, but a full flush ignores it.
         let is_flushed = |file: &File, flags| sync_file_range(file.as_raw_fd(), -1, 0, flags) == 0;
         assert!(is_flushed(&sled, SLED_FLAGS));
         assert!(!is_flushed(&sled, libc::SYNC_FILE_RANGE_WRITE));
         assert!(!is_flushed(&other, SLED_FLAGS));
+        fs::remove_file(dir.path().join("db")).unwrap();
+        assert!(is_flushed(&sled, SLED_FLAGS));
     }
 }

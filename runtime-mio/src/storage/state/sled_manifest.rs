@@ -1,5 +1,5 @@
 //! Stores a single value in sled 0.34.7: the catalogue, which lists the tables of a state. Each
-//! write replaces the value atomically.
+//! write replaces the value atomically. No other module uses sled or knows its files.
 //!
 //! sled alone is not reliable enough, so this module takes precautions:
 //!
@@ -9,11 +9,13 @@
 //! - Panics of sled on damaged data are caught.
 
 use super::sled_fsync;
+use super::table::parse_table_name;
 use crate::storage::dir::files::sync_dir;
 use crate::storage::dir::retry::{retry_on_disk_full, retry_on_fd_limit};
 use crate::storage::error::{Corruption, OpenError, StorageFailure};
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::symlink;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -29,7 +31,7 @@ const MAX_VALUE_BYTES: usize = SLED_SEGMENT_BYTES / 4 - (1 << 10);
 const SLED_CACHE_BYTES: u64 = 1 << 20;
 
 /// A store for one value. It must not be used after an error.
-pub(crate) struct SledManifest {
+pub(crate) struct ManifestStore {
     dir: PathBuf,
     name: String,
     /// The open sled database. `None` after a failed operation, so that the next attempt opens the
@@ -37,9 +39,22 @@ pub(crate) struct SledManifest {
     db: Option<sled::Db>,
 }
 
-impl SledManifest {
-    /// Opens the store in `dir`, or creates an empty one. Error messages call it `name`.
+impl ManifestStore {
+    /// Opens the existing store in `dir`. Error messages call it `name`.
     pub(crate) fn open(dir: &Path, name: &str) -> Result<Self, OpenError> {
+        // sled would create missing files, and turn a lost state into an empty one.
+        for file in ["conf", "db"] {
+            if !dir.join(file).is_file() {
+                return Err(
+                    Corruption::new("this file is missing", format!("{name}/{file}")).into()
+                );
+            }
+        }
+        Self::open_or_create(dir, name)
+    }
+
+    /// Like [`Self::open`], but creates an empty store if there is none.
+    pub(crate) fn open_or_create(dir: &Path, name: &str) -> Result<Self, OpenError> {
         let mut store = Self { dir: dir.to_path_buf(), name: name.to_owned(), db: None };
         store.retry_with_reopen(|_| Ok(()))?;
         Ok(store)
@@ -118,9 +133,12 @@ impl SledManifest {
         };
         let mut attempt = || {
             let failures_before = sled_fsync::failed_flush_count();
-            attempt().map_err(|error| match sled_fsync::failed_flush_count() > failures_before {
-                true => io::Error::other(format!("the disk failed to flush data: {error}")),
-                false => error,
+            attempt().map_err(|error| {
+                if sled_fsync::failed_flush_count() > failures_before {
+                    io::Error::other(format!("the disk failed to flush data: {error}"))
+                } else {
+                    error
+                }
             })
         };
         let result = retry_on_disk_full(|| retry_on_fd_limit(&mut attempt));
@@ -136,6 +154,25 @@ impl SledManifest {
         }
         sync_dir(&self.dir)
     }
+}
+
+/// Copies the store in `from` to the new directory `to`. sled changes its files when it opens them,
+/// so a reader that must change nothing opens a copy. The tables beside the store are large and never
+/// change, so the copy only contains links to them.
+pub(crate) fn copy_for_reading(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir(to)?;
+    for entry in fs::read_dir(fs::canonicalize(from)?)? {
+        let entry = entry?;
+        let to = to.join(entry.file_name());
+        if entry.file_name().to_str().and_then(parse_table_name).is_some() {
+            symlink(entry.path(), to)?;
+        } else if entry.file_type()?.is_dir() {
+            copy_for_reading(&entry.path(), &to)?;
+        } else {
+            fs::copy(entry.path(), to)?;
+        }
+    }
+    Ok(())
 }
 
 /// Runs an operation on sled, and turns its panics into errors.
@@ -219,6 +256,10 @@ fn check_no_blobs(dir: &Path) -> Result<(), OpenError> {
     Err(Corruption::new(description, format!("{name}/blobs")).into())
 }
 
+/// Number of flushes of manifests that have failed in this process.
+pub(crate) fn failed_flush_count() -> u64 {
+    sled_fsync::failed_flush_count()
+}
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -236,7 +277,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let largest = |n: u8| vec![n; MAX_VALUE_BYTES];
         for round in 0..3 {
-            let mut store = SledManifest::open(dir.path(), "state").unwrap();
+            let mut store = ManifestStore::open_or_create(dir.path(), "state").unwrap();
             store.verify_flush().unwrap();
             // Write often enough that sled also consolidates the page that contains the value.
             for n in 0..40 {
@@ -246,7 +287,7 @@ mod tests {
             assert!(error.contains("too many tables"), "{error}");
             assert_eq!(store.read().unwrap(), Some(largest(round + 39)));
             drop(store);
-            let store = SledManifest::open(dir.path(), "state").unwrap();
+            let store = ManifestStore::open(dir.path(), "state").unwrap();
             assert_eq!(store.read().unwrap(), Some(largest(round + 39)));
         }
     }

@@ -6,7 +6,7 @@
 //!
 //! A generation consists of tables and a catalogue. A checkpoint writes the changes since the
 //! previous checkpoint into new tables and flushes them. Then it adds these tables to the
-//! catalogue, which is a single value in sled. Only this atomic write makes the changes a part of
+//! catalogue. Only this atomic write makes the changes a part of
 //! the state.
 //!
 //! Merging reduces the number of tables. The new tables replace the old ones, again through an
@@ -17,7 +17,7 @@ use super::flush_size::FlushPacer;
 use super::items::{self, StateIter};
 use super::manifest::{Manifest, StateMeta};
 use super::merge_iter::MergeIter;
-use super::sled_manifest::SledManifest;
+use super::sled_manifest::ManifestStore;
 use super::table::{TableMeta, TableWriter, parse_table_name, table_name};
 use crate::storage::dir::files::{create_private_dir, sync_dir};
 use crate::storage::dir::free_space::{FreeSpace, query_free_space};
@@ -43,7 +43,7 @@ const URGENT_TABLE_COUNT: usize = 500;
 pub(crate) struct StateStore {
     dir: PathBuf,
     name: String,
-    manifest_store: SledManifest,
+    manifest_store: ManifestStore,
     pacer: FlushPacer,
     manifest: Manifest,
     /// Number of tables that form the base (see the `fold` module). The catalogue lists these
@@ -94,7 +94,7 @@ impl StateStore {
             fs::remove_dir_all(&dir).map_err(OpenError::io("remove", &dir))?;
         }
         create_private_dir(&dir).map_err(OpenError::io("create", &dir))?;
-        let manifest_store = SledManifest::open(&dir, &name)?;
+        let manifest_store = ManifestStore::open_or_create(&dir, &name)?;
         let meta = StateMeta { generation, applied: Position::ZERO, digest: Digest::ZERO };
         let manifest = Manifest { meta, tables: Vec::new() };
         Ok(Self::new(dir, name, manifest_store, pacer, manifest, 0))
@@ -108,16 +108,7 @@ impl StateStore {
     ) -> Result<Self, OpenError> {
         let name = generation_name(generation);
         let dir = parent.join(&name);
-        for file in ["conf", "db"] {
-            // Check the files first. sled would create missing ones, and turn a lost state into an
-            // empty one.
-            if !dir.join(file).is_file() {
-                return Err(
-                    Corruption::new("this file is missing", format!("{name}/{file}")).into()
-                );
-            }
-        }
-        let manifest_store = SledManifest::open(&dir, &name)?;
+        let manifest_store = ManifestStore::open(&dir, &name)?;
         let manifest = manifest_store.read()?;
         let manifest =
             manifest.ok_or_else(|| Corruption::new("the state's position is missing", &name))?;
@@ -140,7 +131,7 @@ impl StateStore {
     fn new(
         dir: PathBuf,
         name: String,
-        manifest_store: SledManifest,
+        manifest_store: ManifestStore,
         pacer: FlushPacer,
         manifest: Manifest,
         base_len: usize,
@@ -515,7 +506,7 @@ impl StateStore {
     /// Adds the new tables of a merge to the state, and removes the old tables that they replace.
     fn apply_edit(&mut self, edit: compaction::ManifestEdit) -> Result<(), StorageFailure> {
         if edit.added.is_empty() && edit.removed.is_empty() {
-            // The list of tables is unchanged, so skip the write. sled would not flush an unchanged
+            // The list of tables is unchanged, so skip the write. The store would not flush an unchanged
             // value, and the missing flush would be treated as an error.
             return Ok(());
         }
