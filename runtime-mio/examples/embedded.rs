@@ -11,7 +11,7 @@ use std::time::Duration;
 use zabkeeper_core::api::{Command, Op, Path, Query, RequestResult, Response};
 use zabkeeper_core::types::{NodeId, ReadLevel};
 use zabkeeper_core::zab::{Member, Membership};
-use zabkeeper_runtime_mio::config::ServerConfig;
+use zabkeeper_runtime_mio::config::ServerOptions;
 use zabkeeper_runtime_mio::server::{ExitReason, Server, Sockets};
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -42,7 +42,7 @@ pub(crate) fn run(dir: &DirPath) -> Result<String, Box<dyn Error>> {
     let read = Op::Read { query: Query::Get { path: key }, level: ReadLevel::Linearizable };
     let text = match servers[2].handle().execute(read, timeout) {
         RequestResult::Done { response: Response::KeyValue(Some(entry)), .. } => {
-            let value = entry.value.ok_or("the answer has no value")?;
+            let value = entry.value.ok_or("the response has no value")?;
             String::from_utf8(value.to_vec())?
         }
         other => return Err(format!("the read ended as {other:?}").into()),
@@ -78,8 +78,8 @@ fn start_ensemble(dir: &DirPath, count: u32) -> Result<Vec<Server>, Box<dyn Erro
     for (id, node_sockets) in sockets {
         let request_addr = node_sockets.request_addr()?.to_string();
         let data_dir = dir.join(id.to_string());
-        let config = ServerConfig::new(id, Arc::clone(&membership), request_addr, data_dir);
-        servers.push(Server::start_with_sockets(config, node_sockets)?);
+        let options = ServerOptions::new(id, Arc::clone(&membership), request_addr, data_dir);
+        servers.push(Server::start_bound(options, node_sockets)?);
     }
     Ok(servers)
 }

@@ -54,7 +54,7 @@ fn split_host_port(text: &str) -> Result<(&str, u16), &'static str> {
     {
         return Err("others cannot reach it; name a real address here, and use Host.ListenIp");
     }
-    if host.contains(|c: char| c.is_whitespace() || c == '/') {
+    if host.contains(char::is_whitespace) {
         return Err("the host contains a character that no host name has");
     }
     Ok((host, port))
@@ -86,7 +86,8 @@ pub(super) fn client_addresses(
 /// Parses an address in the list `Join`.
 pub(super) fn parse_join_endpoint(
     file: &str,
-    (index, json): (usize, JsonValue),
+    index: usize,
+    json: JsonValue,
 ) -> Result<String, ConfigError> {
     let json_path = format!("Join[{index}]");
     let JsonValue::Text(text) = json else {

@@ -1,8 +1,7 @@
 //! The fields `AdminAddr` and `AdminTokenFile` of a server's configuration file.
 
 use super::error::{ConfigError, ConfigErrorKind};
-use super::fields::ROOT_FIELDS;
-use super::file::{parse_json, read_config, resolve_relative_to};
+use super::file::{parse_root, read_config, resolve_path_field};
 use super::json::{JsonValue, ObjectFields};
 use crate::text;
 use std::fs::File;
@@ -41,17 +40,18 @@ impl AdminConfig {
         addr: Option<&str>,
     ) -> Result<Option<Self>, ConfigError> {
         let file = path.display().to_string();
-        let mut config = Self::parse_with_default_addr(&file, &read_config(path)?, addr)?;
-        if let Some(token) = config.as_mut().and_then(|config| config.token_file.as_mut()) {
-            *token = resolve_relative_to(path, token).map_err(|why| {
-                ConfigError::new(
-                    &file,
-                    "AdminTokenFile",
-                    ConfigErrorKind::Contradiction(why.to_owned()),
-                )
-            })?;
+        let mut config = Self::from_fields(&mut parse_root(&file, &read_config(path)?)?, addr)?;
+        if let Some(config) = &mut config {
+            config.resolve_token_file(path)?;
         }
         Ok(config)
+    }
+
+    pub(super) fn resolve_token_file(&mut self, config_file: &Path) -> Result<(), ConfigError> {
+        if let Some(token_file) = &mut self.token_file {
+            *token_file = resolve_path_field(config_file, "AdminTokenFile", token_file)?;
+        }
+        Ok(())
     }
 
     /// Reads the token from [`Self::token_file`]. Fails if there is no such file, or if it does not
@@ -68,18 +68,16 @@ impl AdminConfig {
 
     /// Parses the text of a server's configuration file. `file` is its name in error messages.
     pub fn parse(file: &str, text: &str) -> Result<Option<Self>, ConfigError> {
-        Self::parse_with_default_addr(file, text, None)
+        Self::from_fields(&mut parse_root(file, text)?, None)
     }
 
-    fn parse_with_default_addr(
-        file: &str,
-        text: &str,
-        addr: Option<&str>,
+    pub(super) fn from_fields(
+        root: &mut ObjectFields<'_>,
+        default_addr: Option<&str>,
     ) -> Result<Option<Self>, ConfigError> {
-        let mut root = ObjectFields::new(file, "", parse_json(file, text)?, &ROOT_FIELDS)?;
         let token_file = root.take_string("AdminTokenFile")?.map(PathBuf::from);
         let addr = match root.take("AdminAddr") {
-            None => addr.map(str::to_owned),
+            None => default_addr.map(str::to_owned),
             Some(JsonValue::Text(addr)) => Some(addr),
             Some(JsonValue::Number(Some(port))) => Some(port.to_string()),
             Some(other) => {

@@ -2,8 +2,8 @@
 
 use super::address::take_address;
 use super::error::{ConfigError, ConfigErrorKind};
-use super::fields::{HOST_FIELDS, ROOT_FIELDS};
-use super::file::{parse_json, read_config};
+use super::fields::HOST_FIELDS;
+use super::file::{parse_root, read_config};
 use super::json::ObjectFields;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -28,7 +28,7 @@ impl ClientConfig {
     /// Parses the text of a client's configuration file. `file` is its name in error messages. A
     /// server's configuration is accepted, too, even if some of its nodes have no client address.
     pub fn parse(file: &str, text: &str) -> Result<Self, ConfigError> {
-        let mut root = ObjectFields::new(file, "", parse_json(file, text)?, &ROOT_FIELDS)?;
+        let mut root = parse_root(file, text)?;
         let host = root.take("Host");
         let is_server_file = host.is_some();
         let peers = root.take_list("Peer")?.unwrap_or_default();

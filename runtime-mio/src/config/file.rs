@@ -1,7 +1,8 @@
 //! Reads configuration files, and resolves the paths in them.
 
 use super::error::{ConfigError, ConfigErrorKind};
-use super::json::JsonValue;
+use super::fields::ROOT_FIELDS;
+use super::json::{JsonValue, ObjectFields};
 use super::syntax;
 use crate::text;
 use std::collections::BTreeMap;
@@ -16,7 +17,18 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Resolves a path in a configuration file. Relative paths are resolved from the file's directory,
 /// not from the working directory.
-pub(super) fn resolve_relative_to(file: &Path, path: &Path) -> Result<PathBuf, &'static str> {
+pub(super) fn resolve_path_field(
+    file: &Path,
+    field: &str,
+    path: &Path,
+) -> Result<PathBuf, ConfigError> {
+    resolve_relative_to(file, path).map_err(|reason| {
+        let kind = ConfigErrorKind::Contradiction(reason.to_owned());
+        ConfigError::new(&file.display().to_string(), field, kind)
+    })
+}
+
+fn resolve_relative_to(file: &Path, path: &Path) -> Result<PathBuf, &'static str> {
     if path.is_absolute() {
         return Ok(path.to_path_buf());
     }
@@ -30,8 +42,8 @@ pub(super) fn resolve_relative_to(file: &Path, path: &Path) -> Result<PathBuf, &
     resolve().ok_or("it must be absolute here: the working directory cannot be told")
 }
 
-/// Reads a configuration file. Caches the text of a pipe, because several functions parse the same
-/// configuration, but a pipe can be read only once.
+/// Reads a configuration file. Caches the text of a pipe, because a program may load the same
+/// configuration with several functions, but a pipe can be read only once.
 pub(super) fn read_config(path: &Path) -> Result<String, ConfigError> {
     static PIPE_CACHE: Mutex<BTreeMap<PathBuf, String>> = Mutex::new(BTreeMap::new());
     if path.metadata().is_ok_and(|metadata| metadata.is_file()) {
@@ -62,7 +74,12 @@ fn read_uncached(path: &Path) -> Result<String, ConfigError> {
     }
 }
 
-pub(super) fn parse_json(file: &str, text: &str) -> Result<JsonValue, ConfigError> {
+/// Parses a file, and returns its top-level fields.
+pub(super) fn parse_root<'a>(file: &'a str, text: &str) -> Result<ObjectFields<'a>, ConfigError> {
+    ObjectFields::new(file, "", parse_json(file, text)?, &ROOT_FIELDS)
+}
+
+fn parse_json(file: &str, text: &str) -> Result<JsonValue, ConfigError> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     serde_json::from_str(text).map_err(|error| {
         ConfigError::new(

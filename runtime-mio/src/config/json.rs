@@ -115,6 +115,14 @@ impl<'a> ObjectFields<'a> {
         Ok(Self { file, json_path: json_path.to_owned(), fields })
     }
 
+    pub(super) const fn file(&self) -> &'a str {
+        self.file
+    }
+
+    pub(super) fn contradiction(&self, name: &str, message: &str) -> ConfigError {
+        self.error(name, ConfigErrorKind::Contradiction(message.to_owned()))
+    }
+
     pub(super) fn error(&self, name: &str, problem: ConfigErrorKind) -> ConfigError {
         ConfigError::new(self.file, &join_json_path(&self.json_path, name), problem)
     }

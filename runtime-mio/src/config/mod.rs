@@ -20,7 +20,9 @@
 //! - `AdminAddr` and `AdminTokenFile`: the [admin port](crate::admin_port).
 //! - `Timeouts` and `Limits`: see [`ServerConfig::parse`].
 //! - `Join`, in place of `Peer`: addresses at which nodes of a running ensemble serve clients. The
-//!   node waits until it is added to this ensemble. See [`JoinConfig`].
+//!   node waits until it is added to this ensemble.
+//!
+//! [`ServerOptions::load`] reads a server's file.
 //!
 //! A client's file is `{"Peer": [{"RequestAddr": "a:5003"}, ...]}`.
 
@@ -32,6 +34,7 @@ mod fields;
 mod file;
 mod json;
 mod nodes;
+mod options;
 mod server;
 mod settings;
 mod syntax;
@@ -39,6 +42,7 @@ mod syntax;
 pub use admin::{AdminConfig, parse_listen_address};
 pub use client::ClientConfig;
 pub use error::{ConfigError, ConfigErrorKind};
+pub use options::{ConfigOverrides, ServerOptions};
 pub use server::{JoinConfig, ServerConfig};
 pub(crate) use settings::MIN_CLIENT_MEMORY_BYTES;
 pub use settings::NetLimits;

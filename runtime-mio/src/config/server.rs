@@ -2,9 +2,8 @@
 
 use super::address::{client_addresses, normalize_address, parse_join_endpoint};
 use super::error::{ConfigError, ConfigErrorKind};
-use super::fields::ROOT_FIELDS;
-use super::file::{parse_json, read_config, resolve_relative_to};
-use super::json::ObjectFields;
+use super::file::{parse_root, read_config, resolve_path_field};
+use super::json::{JsonValue, ObjectFields};
 use super::nodes::{NodeEntry, build_membership};
 use super::settings::{NetLimits, parse_limits, parse_timeouts};
 use crate::storage;
@@ -14,7 +13,8 @@ use std::sync::Arc;
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::{Config, Membership};
 
-/// The configuration of a node.
+/// The settings of the node itself. [`ServerOptions`](super::ServerOptions) contains them, and the
+/// rest of a configuration file.
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "the names describe the fields")]
 pub struct ServerConfig {
@@ -38,23 +38,32 @@ impl ServerConfig {
     /// Reads a server's configuration file, and makes the data directory absolute.
     /// [`ServerConfig::parse`] describes the format.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        let file = path.display().to_string();
-        let mut config = Self::parse(&file, &read_config(path)?)?;
-        config.data_dir = resolve_relative_to(path, &config.data_dir).map_err(|why| {
-            ConfigError::new(&file, "DataDir", ConfigErrorKind::Contradiction(why.to_owned()))
-        })?;
+        let mut config = Self::parse(&path.display().to_string(), &read_config(path)?)?;
+        config.resolve_data_dir(path, None)?;
         Ok(config)
     }
 
     /// Like [`ServerConfig::load`], but with the data directory `data_dir`. A relative path is
     /// resolved from the working directory.
     pub fn load_with_data_dir(path: &Path, data_dir: &Path) -> Result<Self, ConfigError> {
-        let file = path.display().to_string();
-        let mut config = Self::parse(&file, &read_config(path)?)?;
-        config.data_dir = std::path::absolute(data_dir).map_err(|error| {
-            ConfigError::new("--data-dir", "", ConfigErrorKind::Unreadable(error.to_string()))
-        })?;
+        let mut config = Self::parse(&path.display().to_string(), &read_config(path)?)?;
+        config.resolve_data_dir(path, Some(data_dir))?;
         Ok(config)
+    }
+
+    /// Makes the data directory absolute. `replacement` takes precedence over the file's `DataDir`.
+    pub(super) fn resolve_data_dir(
+        &mut self,
+        config_file: &Path,
+        replacement: Option<&Path>,
+    ) -> Result<(), ConfigError> {
+        self.data_dir = match replacement {
+            None => resolve_path_field(config_file, "DataDir", &self.data_dir)?,
+            Some(dir) => std::path::absolute(dir).map_err(|error| {
+                ConfigError::new("--data-dir", "", ConfigErrorKind::Unreadable(error.to_string()))
+            })?,
+        };
+        Ok(())
     }
 
     /// Parses the text of a server's configuration file. `file` is its name in error messages.
@@ -76,15 +85,11 @@ impl ServerConfig {
     ///   `ClientRequestMs`, `ClientIdleMs`, `PeerBufferBytes`
     pub fn parse(file: &str, text: &str) -> Result<Self, ConfigError> {
         let JoinConfig { server, endpoints } = JoinConfig::parse(file, text)?;
-        match endpoints.is_empty() {
-            true => Ok(server),
-            false => {
-                let message =
-                    "a node that joins a running ensemble must wait until it is added there";
-                let message = ConfigErrorKind::Contradiction(message.to_owned());
-                Err(ConfigError::new(file, "Join", message))
-            }
+        if endpoints.is_empty() {
+            return Ok(server);
         }
+        let message = "a node that joins a running ensemble must wait until it is added there";
+        Err(ConfigError::new(file, "Join", ConfigErrorKind::Contradiction(message.to_owned())))
     }
 
     /// Checks an address `host:port` of a node, and returns it in the normalised form in which
@@ -140,21 +145,15 @@ impl JoinConfig {
         is_learner: bool,
     ) -> Result<Self, ConfigError> {
         let file = path.display().to_string();
-        let mut config = Self::parse_for_role(&file, &read_config(path)?, is_learner)?;
-        config.server.data_dir = match data_dir {
-            None => resolve_relative_to(path, &config.server.data_dir).map_err(|why| {
-                ConfigError::new(&file, "DataDir", ConfigErrorKind::Contradiction(why.to_owned()))
-            })?,
-            Some(dir) => std::path::absolute(dir).map_err(|error| {
-                ConfigError::new("--data-dir", "", ConfigErrorKind::Unreadable(error.to_string()))
-            })?,
-        };
+        let mut config =
+            Self::from_fields(&mut parse_root(&file, &read_config(path)?)?, is_learner)?;
+        config.server.resolve_data_dir(path, data_dir)?;
         Ok(config)
     }
 
     /// Parses the text of a server's configuration file. `file` is its name in error messages.
     pub fn parse(file: &str, text: &str) -> Result<Self, ConfigError> {
-        Self::parse_for_role(file, text, false)
+        Self::from_fields(&mut parse_root(file, text)?, false)
     }
 
     /// Like [`JoinConfig::load`], for a learner. If the file has no `Join`, the learner joins the
@@ -163,91 +162,97 @@ impl JoinConfig {
         Self::load_for_role(path, data_dir, true)
     }
 
-    fn parse_for_role(file: &str, text: &str, is_learner: bool) -> Result<Self, ConfigError> {
-        let mut root = ObjectFields::new(file, "", parse_json(file, text)?, &ROOT_FIELDS)?;
-        let endpoints = match root.take_list("Join")? {
-            None if is_learner => {
-                let peers = root.take_list("Peer")?.unwrap_or_default();
-                if peers.is_empty() {
-                    let message = "a learner joins a running ensemble: name one of its nodes, such as \
-                                [\"10.0.0.1:5003\"]";
-                    return Err(root.error("Join", ConfigErrorKind::Missing(message)));
-                }
-                client_addresses(file, peers)?
-            }
-            None => Vec::new(),
-            Some(list) if list.is_empty() => {
-                let message = "name at least one node of the ensemble, such as [\"10.0.0.1:5003\"]";
-                return Err(root.error("Join", ConfigErrorKind::Missing(message)));
-            }
-            Some(list) => list
-                .into_iter()
-                .enumerate()
-                .map(|it| parse_join_endpoint(file, it))
-                .collect::<Result<_, _>>()?,
+    pub(super) fn from_fields(
+        root: &mut ObjectFields<'_>,
+        is_learner: bool,
+    ) -> Result<Self, ConfigError> {
+        let file = root.file();
+        let endpoints = take_join_endpoints(root, is_learner)?;
+        let is_joining = !endpoints.is_empty();
+        let Some(host) = root.take("Host") else {
+            let message = "a server needs its own ElectionAddr, MessageAddr, RequestAddr";
+            return Err(root.error("Host", ConfigErrorKind::Missing(message)));
         };
-        let host = root.take("Host").ok_or_else(|| {
-            root.error(
-                "Host",
-                ConfigErrorKind::Missing(
-                    "a server needs its own ElectionAddr, MessageAddr, RequestAddr",
-                ),
-            )
-        })?;
         let (host, listen_ip) = NodeEntry::parse_host(file, host)?;
         let request_addr = host.request_addr.clone().ok_or_else(|| {
             let problem = ConfigErrorKind::Missing("it is where this node answers clients");
             ConfigError::new(file, "Host.RequestAddr", problem)
         })?;
-        let peers = match root.take_list("Peer")? {
-            Some(_) if !endpoints.is_empty() => {
-                let message =
-                    "a node either forms an ensemble with its Peers or joins one; remove Peer";
-                return Err(root.error("Peer", ConfigErrorKind::Contradiction(message.to_owned())));
-            }
-            Some(peers) => peers,
-            None if !endpoints.is_empty() => Vec::new(),
-            None => {
-                let message = "list the other nodes, or write [] for an ensemble of one";
-                return Err(root.error("Peer", ConfigErrorKind::Missing(message)));
-            }
-        };
-        let (node, membership) = build_membership(file, host, peers)?;
-        let data_dir = match root.take_string("DataDir")? {
-            Some(dir) if dir.trim().is_empty() => {
-                let message = "it is empty; name a directory, or leave the field out";
-                return Err(
-                    root.error("DataDir", ConfigErrorKind::Contradiction(message.to_owned()))
-                );
-            }
-            Some(dir) if dir.contains('\0') => {
-                let message = "it contains a NUL character, which no path can have; remove it";
-                return Err(
-                    root.error("DataDir", ConfigErrorKind::Contradiction(message.to_owned()))
-                );
-            }
-            Some(dir) => PathBuf::from(dir),
-            None if endpoints.is_empty() => PathBuf::from(format!("zabkeeper-data/{}", node.get())),
+        let (node, membership) = build_membership(file, host, take_peers(root, is_joining)?)?;
+        let data_dir = match take_data_dir(root)? {
+            Some(dir) => dir,
             // The ensemble will assign the node's id later, so the directory's name cannot contain
             // it.
-            None => PathBuf::from("zabkeeper-data/joined"),
+            None if is_joining => PathBuf::from("zabkeeper-data/joined"),
+            None => PathBuf::from(format!("zabkeeper-data/{}", node.get())),
         };
-        let mut core = Config::new(node);
-        core.client_addr.clone_from(&request_addr);
-        core.timeouts = parse_timeouts(file, root.take("Timeouts"))?;
-        let (limits, net, storage) = parse_limits(file, root.take("Limits"))?;
-        core.limits = limits;
-        let membership = Arc::new(membership);
-        let server = ServerConfig {
-            node,
-            membership,
-            request_addr,
-            listen_ip,
-            data_dir,
-            core,
-            net,
-            storage,
-        };
+        let mut server = ServerConfig::new(node, Arc::new(membership), request_addr, data_dir);
+        server.listen_ip = listen_ip;
+        server.core.timeouts = parse_timeouts(file, root.take("Timeouts"))?;
+        let limits = parse_limits(file, root.take("Limits"))?;
+        server.core.limits = limits.core;
+        server.net = limits.net;
+        server.storage = limits.storage;
         Ok(Self { server, endpoints })
     }
+}
+
+fn take_join_endpoints(
+    root: &mut ObjectFields<'_>,
+    is_learner: bool,
+) -> Result<Vec<String>, ConfigError> {
+    let file = root.file();
+    match root.take_list("Join")? {
+        None if is_learner => {
+            let peers = root.take_list("Peer")?.unwrap_or_default();
+            if peers.is_empty() {
+                let message = "a learner joins a running ensemble: name one of its nodes, such as \
+                               [\"10.0.0.1:5003\"]";
+                return Err(root.error("Join", ConfigErrorKind::Missing(message)));
+            }
+            client_addresses(file, peers)
+        }
+        None => Ok(Vec::new()),
+        Some(list) if list.is_empty() => {
+            let message = "name at least one node of the ensemble, such as [\"10.0.0.1:5003\"]";
+            Err(root.error("Join", ConfigErrorKind::Missing(message)))
+        }
+        Some(list) => list
+            .into_iter()
+            .enumerate()
+            .map(|(index, json)| parse_join_endpoint(file, index, json))
+            .collect(),
+    }
+}
+
+fn take_peers(
+    root: &mut ObjectFields<'_>,
+    is_joining: bool,
+) -> Result<Vec<JsonValue>, ConfigError> {
+    match root.take_list("Peer")? {
+        Some(_) if is_joining => {
+            let message =
+                "a node either forms an ensemble with its Peers or joins one; remove Peer";
+            Err(root.contradiction("Peer", message))
+        }
+        Some(peers) => Ok(peers),
+        None if is_joining => Ok(Vec::new()),
+        None => {
+            let message = "list the other nodes, or write [] for an ensemble of one";
+            Err(root.error("Peer", ConfigErrorKind::Missing(message)))
+        }
+    }
+}
+
+fn take_data_dir(root: &mut ObjectFields<'_>) -> Result<Option<PathBuf>, ConfigError> {
+    let Some(dir) = root.take_string("DataDir")? else { return Ok(None) };
+    if dir.trim().is_empty() {
+        let message = "it is empty; name a directory, or leave the field out";
+        return Err(root.contradiction("DataDir", message));
+    }
+    if dir.contains('\0') {
+        let message = "it contains a NUL character, which no path can have; remove it";
+        return Err(root.contradiction("DataDir", message));
+    }
+    Ok(Some(PathBuf::from(dir)))
 }

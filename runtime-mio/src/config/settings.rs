@@ -1,6 +1,6 @@
 //! The fields `Timeouts` and `Limits` of a server's configuration file.
 
-use super::error::{ConfigError, ConfigErrorKind};
+use super::error::ConfigError;
 use super::json::{JsonValue, ObjectFields};
 use crate::storage;
 use zabkeeper_core::types::Micros;
@@ -97,9 +97,7 @@ pub(super) fn parse_timeouts(file: &str, json: Option<JsonValue>) -> Result<Time
             *target = Micros::millis(millis);
         }
     }
-    let contradiction = |name, message: &str| {
-        Err(fields.error(name, ConfigErrorKind::Contradiction(message.to_owned())))
-    };
+    let contradiction = |name, message| Err(fields.contradiction(name, message));
     if timeouts.resend_min > timeouts.resend_max {
         return contradiction("ResendMinMs", "must not be greater than ResendMaxMs");
     }
@@ -114,14 +112,22 @@ pub(super) fn parse_timeouts(file: &str, json: Option<JsonValue>) -> Result<Time
     Ok(timeouts)
 }
 
+/// The field `Limits`, divided among the parts of a node.
+pub(super) struct ParsedLimits {
+    pub core: Limits,
+    pub net: NetLimits,
+    pub storage: storage::Options,
+}
+
 pub(super) fn parse_limits(
     file: &str,
     json: Option<JsonValue>,
-) -> Result<(Limits, NetLimits, storage::Options), ConfigError> {
-    let (mut core, mut net) = (Limits::default(), NetLimits::default());
+) -> Result<ParsedLimits, ConfigError> {
+    let mut core = Limits::default();
+    let mut net = NetLimits::default();
     let mut storage = storage::Options::default();
     let Some(json) = json else {
-        return Ok((core, net, storage));
+        return Ok(ParsedLimits { core, net, storage });
     };
     let mut free_bytes = usize::try_from(storage.free_bytes).unwrap_or(usize::MAX);
     let to_millis = |duration: Micros| usize::try_from(duration.get() / 1000).unwrap_or(usize::MAX);
@@ -167,5 +173,5 @@ pub(super) fn parse_limits(
     net.client_request = Micros::millis(request_ms as u64);
     net.client_idle = Micros::millis(idle_ms as u64);
     storage.free_bytes = free_bytes as u64;
-    Ok((core, net, storage))
+    Ok(ParsedLimits { core, net, storage })
 }

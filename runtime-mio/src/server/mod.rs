@@ -1,5 +1,5 @@
-//! Runs a node within a process. [`Server::start`] opens the disk and the sockets, and a thread
-//! runs the event loop.
+//! Runs a node within a process. [`Server::start_with_options`] opens the disk and the sockets,
+//! and a thread runs the event loop.
 //!
 //! The event loop owns the node and all sockets. The storage threads own the disk. The two sides
 //! only share queues, and never wait for each other. The event loop has these parts:
@@ -46,7 +46,7 @@ pub(crate) use start::load_state;
 pub use start_error::StartError;
 pub use state_copy::{CopyError, StateCopy};
 
-use crate::config::{JoinConfig, ServerConfig};
+use crate::config::{JoinConfig, ServerConfig, ServerOptions};
 use start::PreparedServer;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::sync_channel;
@@ -68,20 +68,43 @@ pub struct Server {
 
 impl Server {
     /// Opens the data directory, binds the configured addresses and runs the node. Returns once the
-    /// node runs, even if there is no leader yet.
+    /// node runs, even if there is no leader yet. A node that joins an ensemble first waits, without a
+    /// time limit, until it has been added.
+    pub fn start_with_options(mut options: ServerOptions) -> Result<Self, StartError> {
+        let endpoints = options.join_endpoints().to_vec();
+        if !endpoints.is_empty()
+            && let Ok(joining) = JoiningNode::prepare(options.node().clone(), endpoints)?
+        {
+            let joining = if options.is_learner() { joining.as_learner() } else { joining };
+            let (config, sockets) = joining.wait()?;
+            *options.node_mut() = config;
+            return Self::start_bound(options, sockets);
+        }
+        let sockets = Sockets::bind(options.node())?;
+        Self::start_bound(options, sockets)
+    }
+
+    /// Like [`Server::start_with_options`], with only the settings of the node.
     pub fn start(config: ServerConfig) -> Result<Self, StartError> {
-        let sockets = Sockets::bind(&config)?;
-        Self::start_with_sockets(config, sockets)
+        Self::start_with_options(config.into())
     }
 
     /// Like [`Server::start`], but with sockets that are already bound. See [`Sockets::loopback`].
     pub fn start_with_sockets(config: ServerConfig, sockets: Sockets) -> Result<Self, StartError> {
-        Self::start_member(JoinConfig { server: config, endpoints: Vec::new() }, sockets)
+        Self::start_bound(config.into(), sockets)
     }
 
     /// Like [`Server::start_with_sockets`], for a node that has data and whose configuration may
     /// contain `Join`. The node stops if these addresses belong to another ensemble.
     pub fn start_member(config: JoinConfig, sockets: Sockets) -> Result<Self, StartError> {
+        Self::start_bound(config.into(), sockets)
+    }
+
+    /// Like [`Server::start_with_options`], but with sockets that are already bound. It does not wait
+    /// to be added, so a joining node must come from [`JoiningNode::wait`], or have data.
+    pub fn start_bound(options: ServerOptions, sockets: Sockets) -> Result<Self, StartError> {
+        let endpoints = options.join_endpoints().to_vec();
+        let config = JoinConfig { server: options.node().clone(), endpoints };
         let (inbox_sender, inbox) = sync_channel(INBOX_CAPACITY);
         let PreparedServer { event_loop, waker, shared, address_change, prober } =
             start::prepare(config, sockets, inbox)?;

@@ -1,0 +1,191 @@
+//! Everything that a configuration file says about a server.
+
+use super::admin::AdminConfig;
+use super::error::ConfigError;
+use super::file::{parse_root, read_config};
+use super::server::{JoinConfig, ServerConfig};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use zabkeeper_core::types::NodeId;
+use zabkeeper_core::zab::Membership;
+
+/// The options of a server: the settings of its node, the ensemble that it joins, and its admin port.
+///
+/// ```no_run
+/// use zabkeeper_runtime_mio::admin_port::AdminPort;
+/// use zabkeeper_runtime_mio::config::ServerOptions;
+/// use zabkeeper_runtime_mio::server::Server;
+///
+/// let options = ServerOptions::load("node.json".as_ref())?;
+/// // Open the admin port first, so that it answers health checks while the node starts.
+/// let admin_port = options.admin().map(AdminPort::start).transpose()?;
+/// let request_addr = options.node().request_addr.clone();
+/// let server = Server::start_with_options(options)?;
+/// if let Some(port) = &admin_port {
+///     port.attach(server.handle(), request_addr);
+/// }
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Debug)]
+pub struct ServerOptions {
+    node: ServerConfig,
+    join_endpoints: Vec<String>,
+    is_learner: bool,
+    admin: Option<AdminConfig>,
+}
+
+/// Settings that take precedence over a configuration file, such as those of a command line.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ConfigOverrides {
+    /// Replaces `DataDir`. A relative path is resolved from the working directory.
+    pub data_dir: Option<PathBuf>,
+    /// Replaces `AdminAddr`.
+    pub admin_addr: Option<String>,
+    /// Makes the node add itself to an ensemble as a learner. If the file has no `Join`, the node
+    /// joins the ensemble of the nodes in `Peer`, like a gometa watcher.
+    pub is_learner: bool,
+}
+
+impl ServerOptions {
+    /// Creates the options of `node`, an initial member of the ensemble `membership`, with default
+    /// values for all other settings.
+    pub fn new(
+        node: NodeId,
+        membership: Arc<Membership>,
+        request_addr: String,
+        data_dir: PathBuf,
+    ) -> Self {
+        ServerConfig::new(node, membership, request_addr, data_dir).into()
+    }
+
+    /// Reads a server's configuration file. Relative paths in it are resolved from its directory.
+    pub fn load(path: &Path) -> Result<Self, ConfigError> {
+        Self::load_with_overrides(path, &ConfigOverrides::default())
+    }
+
+    /// Like [`Self::load`], with settings that take precedence over the file.
+    pub fn load_with_overrides(
+        path: &Path,
+        overrides: &ConfigOverrides,
+    ) -> Result<Self, ConfigError> {
+        let file = path.display().to_string();
+        let mut options = Self::parse_with_overrides(&file, &read_config(path)?, overrides)?;
+        options.node.resolve_data_dir(path, overrides.data_dir.as_deref())?;
+        if let Some(admin) = &mut options.admin {
+            admin.resolve_token_file(path)?;
+        }
+        Ok(options)
+    }
+
+    /// Parses the text of a server's configuration file. `file` is its name in error messages.
+    pub fn parse(file: &str, text: &str) -> Result<Self, ConfigError> {
+        Self::parse_with_overrides(file, text, &ConfigOverrides::default())
+    }
+
+    fn parse_with_overrides(
+        file: &str,
+        text: &str,
+        overrides: &ConfigOverrides,
+    ) -> Result<Self, ConfigError> {
+        let mut root = parse_root(file, text)?;
+        let mut options = Self::from(JoinConfig::from_fields(&mut root, overrides.is_learner)?);
+        options.is_learner = overrides.is_learner;
+        options.admin = AdminConfig::from_fields(&mut root, overrides.admin_addr.as_deref())?;
+        if let (Some(admin), Some(addr)) = (&mut options.admin, &overrides.admin_addr) {
+            admin.addr.clone_from(addr);
+        }
+        Ok(options)
+    }
+
+    /// The settings of the node: its addresses, data directory, timeouts and limits.
+    pub const fn node(&self) -> &ServerConfig {
+        &self.node
+    }
+
+    /// The settings of the node, to change them.
+    pub const fn node_mut(&mut self) -> &mut ServerConfig {
+        &mut self.node
+    }
+
+    /// The client addresses of the ensemble that the node joins. Empty if it forms a new ensemble.
+    pub fn join_endpoints(&self) -> &[String] {
+        &self.join_endpoints
+    }
+
+    /// Makes the node join the ensemble that serves clients at `endpoints`. The node's configured
+    /// membership must contain only the node itself.
+    #[must_use]
+    pub fn with_join_endpoints(self, endpoints: Vec<String>) -> Self {
+        Self { join_endpoints: endpoints, ..self }
+    }
+
+    /// True if a joining node adds itself as a learner, instead of waiting for an operator.
+    pub const fn is_learner(&self) -> bool {
+        self.is_learner
+    }
+
+    /// Sets [`Self::is_learner`].
+    #[must_use]
+    pub fn with_learner(self, is_learner: bool) -> Self {
+        Self { is_learner, ..self }
+    }
+
+    /// The configuration for [`AdminPort::start`](crate::admin_port::AdminPort::start), if there is
+    /// one. Starting the server does not open this port.
+    pub const fn admin(&self) -> Option<&AdminConfig> {
+        self.admin.as_ref()
+    }
+}
+
+impl From<ServerConfig> for ServerOptions {
+    fn from(node: ServerConfig) -> Self {
+        Self { node, join_endpoints: Vec::new(), is_learner: false, admin: None }
+    }
+}
+
+impl From<JoinConfig> for ServerOptions {
+    fn from(config: JoinConfig) -> Self {
+        Self::from(config.server).with_join_endpoints(config.endpoints)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn file_with(fields: &str) -> String {
+        let host = r#"{"ElectionAddr": "a:1", "MessageAddr": "a:2", "RequestAddr": "a:3"}"#;
+        format!(r#"{{"Host": {host}, {fields}}}"#)
+    }
+
+    #[test]
+    fn one_file_gives_node_join_and_admin_port() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("node.json");
+        let fields = r#""Join": ["b:3"], "DataDir": "d", "AdminAddr": 4, "AdminTokenFile": "t""#;
+        std::fs::write(&path, file_with(fields)).unwrap();
+        let options = ServerOptions::load(&path).unwrap();
+        assert_eq!(options.node().data_dir, dir.path().join("d"));
+        assert_eq!(options.join_endpoints(), ["b:3"]);
+        assert_eq!(options.admin().unwrap().addr, "127.0.0.1:4");
+        assert_eq!(options.admin().unwrap().token_file, Some(dir.path().join("t")));
+
+        let overrides = ConfigOverrides {
+            data_dir: Some("/data".into()),
+            admin_addr: Some("a:5".into()),
+            is_learner: true,
+        };
+        let options = ServerOptions::load_with_overrides(&path, &overrides).unwrap();
+        assert_eq!(options.node().data_dir, Path::new("/data"));
+        assert_eq!(options.admin().unwrap().addr, "a:5");
+        assert!(options.is_learner());
+    }
+
+    #[test]
+    fn node_settings_alone_ignore_errors_of_the_admin_port() {
+        let text = file_with(r#""Peer": [], "AdminAddr": "a:x""#);
+        assert_eq!(ServerOptions::parse("file", &text).unwrap_err().field(), "AdminAddr");
+        assert!(ServerConfig::parse("file", &text).is_ok());
+    }
+}
