@@ -131,7 +131,8 @@ fn measure_startup(dir: &path::Path) -> Result<(), Box<dyn Error>> {
     }
     tree.finish_load(opened.recovered.applied.revision)?;
     assert_eq!(tree.digest(), opened.digest);
-    let (keys, memory) = (tree.len() as u64, resident_bytes()?.saturating_sub(memory_before));
+    let keys = tree.len() as u64;
+    let memory = resident_bytes()?.saturating_sub(memory_before);
     println!(
         "start with {keys} keys: open {open_time:?}, with the tree {:?}; {} bytes of memory a key",
         started.elapsed(),

@@ -40,7 +40,8 @@ fn measure_ephemerals(endpoints: &[String], count: usize) -> Result<(), Box<dyn 
     for first in (0..count).step_by(KEYS_PER_TXN) {
         let add_step = |number| {
             let path = Path::parse(&format!("owned/{number:08}"))?;
-            let (value, parents) = (b"".as_slice().into(), ParentPolicy::Make);
+            let value = b"".as_slice().into();
+            let parents = ParentPolicy::Make;
             Ok(Step::Add { path, value, parents, mode: CreateMode::Ephemeral })
         };
         let then = (first..count.min(first + KEYS_PER_TXN))
@@ -53,8 +54,8 @@ fn measure_ephemerals(endpoints: &[String], count: usize) -> Result<(), Box<dyn 
     }
     println!("{count} keys of one session created in {:.1?}", started_at.elapsed());
     let stop = Arc::new(AtomicBool::new(false));
-    let (mut other_client, writer_stop) =
-        (Client::connect(ClientOptions::new(endpoints.to_vec()))?, stop.clone());
+    let mut other_client = Client::connect(ClientOptions::new(endpoints.to_vec()))?;
+    let writer_stop = stop.clone();
     let writer = std::thread::spawn(move || -> Result<Vec<Duration>, String> {
         let key = Path::parse("other").map_err(|error| error.to_string())?;
         let mut latencies = Vec::new();
@@ -73,7 +74,8 @@ fn measure_ephemerals(endpoints: &[String], count: usize) -> Result<(), Box<dyn 
     stop.store(true, Ordering::Relaxed);
     let mut latencies = writer.join().map_err(|_| "the writer failed")??;
     latencies.sort_unstable();
-    let (median, longest) = (latencies[latencies.len() / 2], latencies[latencies.len() - 1]);
+    let median = latencies[latencies.len() / 2];
+    let longest = latencies[latencies.len() - 1];
     println!(
         "its end took {end_duration:.1?}; another client's writes: median {median:.1?}, longest {longest:.1?}"
     );
@@ -114,7 +116,8 @@ fn submit_pipelined(
     count: usize,
     make_op: impl Fn(usize) -> Op,
 ) -> Result<Vec<Attachment>, Box<dyn Error>> {
-    let (mut submitted, mut attachments) = (0, Vec::with_capacity(count));
+    let mut submitted = 0;
+    let mut attachments = Vec::with_capacity(count);
     while attachments.len() < count {
         while submitted < count && submitted < attachments.len() + 500 {
             client.send(make_op(submitted))?;

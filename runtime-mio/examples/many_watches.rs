@@ -28,7 +28,8 @@ fn main() -> Result<(), BoxError> {
     let watch_count: usize = std::env::args().nth(1).map_or(Ok(10_000), |text| text.parse())?;
     let endpoint = std::env::var("ZABKEEPER_ENDPOINTS").unwrap_or("127.0.0.1:4213".to_owned());
     let mut client = Client::connect(ClientOptions::new(vec![endpoint.clone()]))?;
-    let (mut baseline_rates, mut watched_rates) = (Vec::new(), Vec::new());
+    let mut baseline_rates = Vec::new();
+    let mut watched_rates = Vec::new();
     measure_write_rate(&mut client)?;
     for round in 0..7 {
         baseline_rates.push(measure_write_rate(&mut client)?);
@@ -68,7 +69,9 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
 /// Writes for two seconds, and returns the number of writes per second.
 fn measure_write_rate(client: &mut Client) -> Result<f64, BoxError> {
     let path = Path::parse("written")?;
-    let (started_at, mut completed, mut submitted) = (Instant::now(), 0, 0);
+    let started_at = Instant::now();
+    let mut completed = 0;
+    let mut submitted = 0;
     while started_at.elapsed() < Duration::from_secs(2) || completed < submitted {
         while submitted < completed + MAX_WRITES_IN_FLIGHT
             && started_at.elapsed() < Duration::from_secs(2)
@@ -120,7 +123,8 @@ impl WatchConnections {
                 );
             }
             stream.write_all(&bytes)?;
-            let (input, notifier) = (BufReader::new(stream.try_clone()?), notifier.clone());
+            let input = BufReader::new(stream.try_clone()?);
+            let notifier = notifier.clone();
             // The thread ends when the connection is closed.
             thread::spawn(move || read_watch_replies(input, &notifier));
             streams.push(stream);
@@ -151,7 +155,8 @@ impl Drop for WatchConnections {
 /// Reads the replies to watches. Sends a message through the channel `notifier` when a watch is set
 /// or reports a change.
 fn read_watch_replies(mut input: impl Read, notifier: &Sender<()>) -> Result<(), BoxError> {
-    let (mut bytes, mut registered) = (Vec::new(), std::collections::BTreeSet::new());
+    let mut bytes = Vec::new();
+    let mut registered = std::collections::BTreeSet::new();
     let mut chunk = [0; 1 << 16];
     loop {
         while let Some(parsed) = frame::parse(&bytes, Kind::Reply, 1 << 24)? {

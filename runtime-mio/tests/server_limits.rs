@@ -398,7 +398,8 @@ fn a_flood_of_requests_causes_no_election_and_delays_no_client() {
     let env_number = |name: &str, default| {
         std::env::var(name).map_or(default, |text| text.parse::<u64>().expect("a number"))
     };
-    let (clients, seconds) = (env_number("FLOOD_CLIENTS", 160), env_number("FLOOD_SECONDS", 3));
+    let clients = env_number("FLOOD_CLIENTS", 160);
+    let seconds = env_number("FLOOD_SECONDS", 3);
     let ensemble = TestEnsemble::start(3, |_| {});
     ensemble.set(0, "k", b"v");
     let has_led = |index: usize| ensemble.counter_value(index, "note.established") > 0;

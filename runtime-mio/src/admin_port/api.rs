@@ -41,11 +41,13 @@ pub(super) async fn query_cluster_status(
     state: &Arc<PortState>,
 ) -> Result<ClusterStatus, HttpError> {
     require_status(&state.node.current_state().await)?;
-    let no_answer = || HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "the node does not answer");
-    let running = state.node.attached_node().ok_or_else(no_answer)?;
-    let (handle, endpoint) = (running.handle.clone(), running.endpoint.clone());
+    let unresponsive =
+        || HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "the node does not answer");
+    let running = state.node.attached_node().ok_or_else(unresponsive)?;
+    let handle = running.handle.clone();
+    let endpoint = running.endpoint.clone();
     let lookup = move || {
-        let status = handle.observe(LOCAL_STATUS_TIMEOUT).ok_or_else(no_answer)?.status;
+        let status = handle.observe(LOCAL_STATUS_TIMEOUT).ok_or_else(unresponsive)?.status;
         ClusterStatus::query_from_member(endpoint, status)
             .map_err(|error| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, error))
     };
@@ -74,7 +76,8 @@ pub(super) async fn run_blocking<T: Send + 'static>(
 }
 
 pub(super) fn get_health(node_state: &NodeState) -> Value {
-    let (live, ready) = (health::check_liveness(node_state), health::check_readiness(node_state));
+    let live = health::check_liveness(node_state);
+    let ready = health::check_readiness(node_state);
     let status = require_status(node_state).ok();
     json!({
         "node": status.map(|status| status.node.to_string()),

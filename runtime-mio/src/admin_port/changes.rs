@@ -9,7 +9,7 @@ use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 use zabkeeper_core::types::{ChangeId, NodeId};
@@ -99,71 +99,87 @@ pub(super) async fn begin_change(state: &Arc<PortState>, body: &[u8]) -> Result<
     // function continues, and detects the disconnection through `client_alive`.
     let client_guard = Arc::new(());
     let client_alive = Arc::downgrade(&client_guard);
-    let result = run_blocking(move || {
-        let current = admin.members()?;
-        let id = ChangeId::new(change.id);
-        let intents = to_intents(&change)?;
-        let answer_retry = |members: &Membership| match task_json(members, id) {
-            Some(task) if !change.dry_run => {
-                Some(check_retry(members, id, &intents).map(|()| json!({"task": task})))
-            }
-            _ => None,
-        };
-        if let Some(answer) = answer_retry(&current) {
-            return Ok(answer?);
-        }
-        if change.base_rev != current.version().to_string() {
-            return Err(ChangeError::Stale(current.version()).into());
-        }
-        check_all_members_listed(&current, &change)?;
-        let steps = match plan_change(&current, &intents, REQUEST_TIMEOUT) {
-            Ok(steps) => steps,
-            // Another attempt of the same request may have begun the change since the check above.
-            // The plan then fails, because the new nodes are already members.
-            Err(error) => return Ok(answer_retry(&*admin.members()?).unwrap_or(Err(error))?),
-        };
-        let request = ChangeRequest { id, base: current.version(), steps };
-        let next = current.begin_change(current.version(), &request)?;
-        if change.dry_run {
-            let next = next.finish_change(current.version());
-            return Ok(json!({"members": cluster_status::members_json(&next)}));
-        }
-        if client_alive.strong_count() == 0 {
-            return Err(HttpError::invalid("the client has disconnected"));
-        }
-        if let Err(refusal) = admin.execute(&AdminRequest::Change(request.clone())) {
-            // The leader may have refused the request because another change has begun since the
-            // check above. That change is visible here only after it is committed. So repeat the
-            // check for a while, because it gives a more precise error than the leader.
-            let deadline = Instant::now() + REFUSAL_RECHECK_TIMEOUT;
-            while let Ok(current) = admin.members() {
-                // If the change is in the log, only the answer was lost.
-                if let Some(task) = task_json(&current, id) {
-                    return Ok(json!({"task": task}));
-                }
-                current.begin_change(current.version(), &request)?;
-                if Instant::now() >= deadline {
-                    break;
-                }
-                thread::sleep(LOG_POLL_INTERVAL);
-            }
-            return Err(refusal.into());
-        }
-        // Answer only when the change is in the log, so that the client can query or cancel it
-        // immediately.
-        let deadline = Instant::now() + REQUEST_TIMEOUT;
-        while Instant::now() < deadline {
-            if let Some(task) = task_json(&*admin.members()?, id) {
-                return Ok(json!({"task": task}));
-            }
-            thread::sleep(LOG_POLL_INTERVAL);
-        }
-        let text = "the change is not in the log of a majority yet; send the same request again";
-        Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, text))
-    })
-    .await;
+    let result = run_blocking(move || execute_change(&mut admin, &change, &client_alive)).await;
     drop(client_guard);
     result
+}
+
+fn execute_change(
+    admin: &mut AdminClient,
+    change: &ChangeBody,
+    client_alive: &Weak<()>,
+) -> Result<Value, HttpError> {
+    let current = admin.members()?;
+    let id = ChangeId::new(change.id);
+    let intents = to_intents(change)?;
+    let respond_to_retry = |members: &Membership| match task_json(members, id) {
+        Some(task) if !change.dry_run => {
+            Some(check_retry(members, id, &intents).map(|()| json!({"task": task})))
+        }
+        _ => None,
+    };
+    if let Some(response) = respond_to_retry(&current) {
+        return Ok(response?);
+    }
+    if change.base_rev != current.version().to_string() {
+        return Err(ChangeError::Stale(current.version()).into());
+    }
+    check_all_members_listed(&current, change)?;
+    let steps = match plan_change(&current, &intents, REQUEST_TIMEOUT) {
+        Ok(steps) => steps,
+        // Another attempt of the same request may have begun the change since the check above.
+        // The plan then fails, because the new nodes are already members.
+        Err(error) => return Ok(respond_to_retry(&*admin.members()?).unwrap_or(Err(error))?),
+    };
+    let request = ChangeRequest { id, base: current.version(), steps };
+    let next = current.begin_change(current.version(), &request)?;
+    if change.dry_run {
+        let next = next.finish_change(current.version());
+        return Ok(json!({"members": cluster_status::members_json(&next)}));
+    }
+    if client_alive.strong_count() == 0 {
+        return Err(HttpError::invalid("the client has disconnected"));
+    }
+    match admin.execute(&AdminRequest::Change(request.clone())) {
+        Ok(()) => wait_until_logged(admin, id),
+        Err(refusal) => recheck_refusal(admin, &request, refusal),
+    }
+}
+
+/// The leader may have refused the request because another change has just begun. That change is
+/// visible here only after it is committed. So repeat the check for a while, because it gives a
+/// more precise error than the leader.
+fn recheck_refusal(
+    admin: &mut AdminClient,
+    request: &ChangeRequest,
+    refusal: AdminError,
+) -> Result<Value, HttpError> {
+    let deadline = Instant::now() + REFUSAL_RECHECK_TIMEOUT;
+    while let Ok(current) = admin.members() {
+        // If the change is in the log, only the response was lost.
+        if let Some(task) = task_json(&current, request.id) {
+            return Ok(json!({"task": task}));
+        }
+        current.begin_change(current.version(), request)?;
+        if Instant::now() >= deadline {
+            break;
+        }
+        thread::sleep(LOG_POLL_INTERVAL);
+    }
+    Err(refusal.into())
+}
+
+/// Waits until the change is in the log, so that the client can query or cancel it immediately.
+fn wait_until_logged(admin: &mut AdminClient, id: ChangeId) -> Result<Value, HttpError> {
+    let deadline = Instant::now() + REQUEST_TIMEOUT;
+    while Instant::now() < deadline {
+        if let Some(task) = task_json(&*admin.members()?, id) {
+            return Ok(json!({"task": task}));
+        }
+        thread::sleep(LOG_POLL_INTERVAL);
+    }
+    let text = "the change is not in the log of a majority yet; send the same request again";
+    Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, text))
 }
 
 fn is_address(text: &str) -> bool {
@@ -195,7 +211,8 @@ fn to_intents(change: &ChangeBody) -> Result<Vec<ChangeIntent>, HttpError> {
 /// Checks that each current member is in either `keep` or `eject`, so that no node is removed by
 /// mistake.
 fn check_all_members_listed(current: &Membership, change: &ChangeBody) -> Result<(), HttpError> {
-    let (keep, eject) = (parse_node_ids(&change.keep)?, parse_node_ids(&change.eject)?);
+    let keep = parse_node_ids(&change.keep)?;
+    let eject = parse_node_ids(&change.eject)?;
     let known: BTreeSet<NodeId> = current.members().keys().copied().collect();
     if let Some(unknown) = keep.union(&eject).find(|node| !known.contains(node)) {
         return Err(HttpError::invalid(format!(
@@ -218,7 +235,8 @@ fn check_all_members_listed(current: &Membership, change: &ChangeBody) -> Result
 pub(super) async fn cancel_change(state: &Arc<PortState>, id: &str) -> Result<Value, HttpError> {
     let id =
         id.parse().map_err(|_| HttpError::invalid(format!("{id:?} is not the id of a task")))?;
-    let (id, mut admin) = (ChangeId::new(id), admin_client(state)?);
+    let id = ChangeId::new(id);
+    let mut admin = admin_client(state)?;
     run_blocking(move || {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         let mut send_result: Result<(), AdminError> = Ok(());

@@ -30,7 +30,7 @@ const MAX_KEEPALIVE_AGE: Duration = Duration::from_secs(300);
 const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 const DISCONNECT_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Tells the listener whether it may replace a connection.
+/// Decides whether the listener may replace a connection.
 #[derive(Clone, Debug)]
 pub(super) struct EvictionProtection {
     client_addr: SocketAddr,

@@ -78,7 +78,8 @@ async fn begin_backup(state: &Arc<PortState>) -> Result<(StateCopy, BackupHeader
 /// Sends all parts of the backup. If the copy fails or the client stalls, aborts the response, so
 /// that the client notices that the backup is incomplete.
 fn stream_backup(mut copy: StateCopy, header: &BackupHeader, mut sender: Sender<Bytes, io::Error>) {
-    let (mut writer, runtime) = (BackupWriter::default(), Handle::current());
+    let mut writer = BackupWriter::default();
+    let runtime = Handle::current();
     let mut send_part = |part: Vec<u8>| {
         let sent = runtime.block_on(timeout(SEND_TIMEOUT, sender.send_data(part.into())));
         matches!(sent, Ok(Ok(())))
@@ -96,16 +97,16 @@ fn stream_backup(mut copy: StateCopy, header: &BackupHeader, mut sender: Sender<
                     sleep((copy_time * THROTTLE_FACTOR).min(MAX_THROTTLE_PAUSE));
                 }
             }
-            // If the sender is dropped while the last part is still in the channel, that part can
-            // be lost. So first send more empty parts than the channel can hold, which pushes the
-            // last part out. HTTP does not transmit empty parts.
-            Ok(None)
-                if send_part(writer.encode_trailer())
-                    && (0..=MAX_BUFFERED_PARTS).all(|_| send_part(Vec::new())) =>
-            {
-                return;
+            Ok(None) => {
+                // If the sender is dropped while the last part is still in the channel, that part
+                // can be lost. So first send more empty parts than the channel can hold, which
+                // pushes the last part out. HTTP does not transmit empty parts.
+                is_connected = send_part(writer.encode_trailer())
+                    && (0..=MAX_BUFFERED_PARTS).all(|_| send_part(Vec::new()));
+                if is_connected {
+                    return;
+                }
             }
-            Ok(None) => break,
             Err(error) => {
                 log::warn!("a backup was interrupted: {error}");
                 return sender.abort(io::Error::other(error));

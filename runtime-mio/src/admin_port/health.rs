@@ -24,9 +24,10 @@ impl HealthCheck {
 
     /// The reasons as text, one per line.
     pub(super) fn to_text(&self) -> String {
-        match self.reasons.is_empty() {
-            true => "ok\n".to_owned(),
-            false => self.reasons.iter().map(|reason| format!("{reason}\n")).collect(),
+        if self.reasons.is_empty() {
+            "ok\n".to_owned()
+        } else {
+            self.reasons.iter().map(|reason| format!("{reason}\n")).collect()
         }
     }
 }

@@ -33,12 +33,26 @@ struct RequestRate {
     p99_ms: Option<f64>,
 }
 
+impl RateSample {
+    fn to_json(self) -> Value {
+        json!({
+            "at_ms": self.at_ms as u64,
+            "reads": self.reads.to_json(),
+            "writes": self.writes.to_json(),
+        })
+    }
+}
+
+impl RequestRate {
+    fn to_json(self) -> Value {
+        json!({"per_second": self.per_second, "p99_ms": self.p99_ms})
+    }
+}
+
 impl RateHistory {
     pub(super) fn to_json(&self) -> Value {
-        let rate_json = |rate_json: &RequestRate| json!({"per_second": rate_json.per_second, "p99_ms": rate_json.p99_ms});
         let samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
-        let sample_json = |sample: &RateSample| json!({"at_ms": sample.at_ms as u64, "reads": rate_json(&sample.reads), "writes": rate_json(&sample.writes)});
-        samples.iter().map(sample_json).collect()
+        samples.iter().map(|sample| sample.to_json()).collect()
     }
 
     fn add(&self, sample: RateSample) {
@@ -60,12 +74,14 @@ fn rate_between(previous: &DurationHistogram, current: &DurationHistogram) -> Re
         .collect();
     let count: u64 = deltas.iter().map(|(_, count)| count).sum();
     let mut cumulative = 0;
-    let p99_bucket = deltas.iter().find(|(_, bucket_count)| {
+    let mut p99_ms = None;
+    for (upper_bound, bucket_count) in deltas {
         cumulative += bucket_count;
-        cumulative * 100 >= count * 99
-    });
-    let p99_ms =
-        p99_bucket.filter(|_| count > 0).map(|(upper_bound, _)| upper_bound.as_secs_f64() * 1e3);
+        if count > 0 && cumulative * 100 >= count * 99 {
+            p99_ms = Some(upper_bound.as_secs_f64() * 1e3);
+            break;
+        }
+    }
     RequestRate { per_second: count as f64 / SAMPLE_INTERVAL.as_secs_f64(), p99_ms }
 }
 

@@ -46,7 +46,8 @@ pub(super) async fn serve(listener: TcpListener, state: Arc<PortState>) {
         free_one_slot(&mut connections).await;
         let protection = EvictionProtection::new(from, Arc::clone(&backup_client));
         let task = tokio::spawn(connection::serve(stream, protection.clone(), Arc::clone(&state)));
-        let (source, accepted_at) = (from.ip(), Instant::now());
+        let source = from.ip();
+        let accepted_at = Instant::now();
         connections.push(OpenConnection { source, accepted_at, protection, task });
     }
 }
@@ -94,7 +95,8 @@ mod tests {
     use super::*;
 
     fn candidate(host: u8, age_ms: u64) -> EvictionCandidate {
-        let (source, age) = (IpAddr::from([10, 0, 0, host]), Duration::from_millis(age_ms));
+        let source = IpAddr::from([10, 0, 0, host]);
+        let age = Duration::from_millis(age_ms);
         EvictionCandidate { source, age, is_protected: false }
     }
 

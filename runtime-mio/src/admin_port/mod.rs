@@ -121,7 +121,9 @@ impl AdminPort {
 impl Drop for AdminPort {
     fn drop(&mut self) {
         self.stop_sender = None;
-        // Ignore the result: if the thread has panicked, the panic was already reported.
-        let _ = self.thread.take().map(JoinHandle::join);
+        if let Some(thread) = self.thread.take() {
+            // Ignore the result: if the thread has panicked, the panic was already reported.
+            let _ = thread.join();
+        }
     }
 }

@@ -33,7 +33,7 @@ struct ObserveAttempt {
     /// The time at which the node answered. If it did not answer, the time at which its silence
     /// began.
     responsive_at: Instant,
-    /// Number of turns (iterations) that the node's event loop had completed by the end of the
+    /// Number of iterations that the node's event loop had completed by the end of the
     /// attempt.
     loop_iterations: u64,
     observation: Option<Arc<Observation>>,
@@ -99,7 +99,7 @@ fn observe(handle: &Handle, previous: Option<&ObserveAttempt>) -> ObserveAttempt
     let observation = handle.observe(OBSERVE_TIMEOUT);
     let now = Instant::now();
     // The period without an answer begins with the first unanswered request. If the event loop has
-    // completed a turn since the last attempt, the node is not stuck, so a new period begins.
+    // completed an iteration since the last attempt, the node is not stuck, so a new period begins.
     let loop_iterations = handle.metrics().histogram(Timer::Turn).count();
     let still_stuck = previous
         .filter(|last| last.observation.is_none() && last.loop_iterations == loop_iterations);

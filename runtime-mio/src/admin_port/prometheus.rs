@@ -13,27 +13,35 @@ use zabkeeper_core::zab::{HealthIssue, MemberKind, RoleStatus, Status};
 /// Upper bounds of the histogram buckets, as exponents: from 2^5 to 2^23 microseconds (8.4
 /// seconds).
 const BUCKET_EXPONENTS: std::ops::RangeInclusive<u32> = 5..=23;
-/// Groups of counters. Each group is exported as one metric with labels. A row contains the common
-/// prefix of the counters' names, and the metric's name, explanation and labels.
-const COUNTER_FAMILIES: [(&str, &str, &str, &[&str]); 3] = [
-    (
-        "request.",
-        "zabkeeper_requests_total",
-        "Answered requests of clients, by kind and result.",
-        &["kind", "result"],
-    ),
-    (
-        "loss.",
-        "zabkeeper_leader_losses_total",
-        "Times that this node lost its leader or stopped leading, which starts an election, by reason.",
-        &["reason"],
-    ),
-    (
-        "note.",
-        "zabkeeper_events_total",
-        "Events of the protocol, such as elections, by event.",
-        &["event"],
-    ),
+
+/// A group of counters that is exported as one metric with labels.
+struct CounterFamily {
+    /// The common prefix of the counters' names.
+    prefix: &'static str,
+    name: &'static str,
+    help: &'static str,
+    labels: &'static [&'static str],
+}
+
+const COUNTER_FAMILIES: [CounterFamily; 3] = [
+    CounterFamily {
+        prefix: "request.",
+        name: "zabkeeper_requests_total",
+        help: "Answered requests of clients, by kind and result.",
+        labels: &["kind", "result"],
+    },
+    CounterFamily {
+        prefix: "loss.",
+        name: "zabkeeper_leader_losses_total",
+        help: "Times that this node lost its leader or stopped leading, which starts an election, by reason.",
+        labels: &["reason"],
+    },
+    CounterFamily {
+        prefix: "note.",
+        name: "zabkeeper_events_total",
+        help: "Events of the protocol, such as elections, by event.",
+        labels: &["event"],
+    },
 ];
 
 /// All metrics. If the node does not answer, those that describe its current state are missing.
@@ -46,8 +54,8 @@ pub(super) fn render(node_state: &NodeState, metrics: &Metrics) -> String {
         out.write_node_state(observation);
     }
     out.write_counters(metrics);
-    for span in Timer::ALL {
-        out.write_histogram(span.info(), &metrics.histogram(*span));
+    for timer in Timer::ALL {
+        out.write_histogram(timer.info(), &metrics.histogram(*timer));
     }
     out.0
 }
@@ -73,9 +81,10 @@ impl MetricsWriter {
     fn write_sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
         let labels: Vec<_> =
             labels.iter().map(|(name, value)| format!("{name}=\"{value}\"")).collect();
-        let _ = match labels.is_empty() {
-            true => writeln!(self.0, "{name} {value}"),
-            false => writeln!(self.0, "{name}{{{}}} {value}", labels.join(",")),
+        let _ = if labels.is_empty() {
+            writeln!(self.0, "{name} {value}")
+        } else {
+            writeln!(self.0, "{name}{{{}}} {value}", labels.join(","))
         };
     }
 
@@ -100,7 +109,13 @@ impl MetricsWriter {
 
     /// Writes the metrics of the node's current state.
     fn write_node_state(&mut self, observation: &Observation) {
-        let status = &observation.status;
+        self.write_progress(&observation.status);
+        self.write_members(&observation.status);
+        self.write_problems(&observation.status);
+        self.write_resources(observation);
+    }
+
+    fn write_progress(&mut self, status: &Status) {
         let name = "zabkeeper_ensemble_info";
         self.write_header(
             name,
@@ -117,7 +132,8 @@ impl MetricsWriter {
         );
         self.write_sample(name, &[("role", role_name(status))], 1);
         self.write_serving(status.role.is_serving());
-        let (name, epoch) = ("zabkeeper_epoch", status.current.get());
+        let name = "zabkeeper_epoch";
+        let epoch = status.current.get();
         self.write_header(name, "gauge", "The epoch. It grows with each new leader.");
         // A new node has epoch 0 until it has received the state of the ensemble. Omit the metric
         // until then: a jump from 0 to the current epoch would look like many changes of the
@@ -134,6 +150,9 @@ impl MetricsWriter {
         }
         let help = "The longest turn of the event loop in the last 10 to 20 s. Nothing is answered meanwhile.";
         self.write_gauge("zabkeeper_turn_longest_seconds", help, to_seconds(status.longest_turn));
+    }
+
+    fn write_members(&mut self, status: &Status) {
         let name = "zabkeeper_members";
         self.write_header(name, "gauge", "Members of the ensemble by kind.");
         for (kind, label) in [(MemberKind::Voter, "voter"), (MemberKind::Learner, "learner")] {
@@ -159,12 +178,18 @@ impl MetricsWriter {
         for (follower, ready) in follower_readiness(status) {
             self.write_sample(name, &[("follower", &follower.to_string())], u8::from(ready));
         }
+    }
+
+    fn write_problems(&mut self, status: &Status) {
         let name = "zabkeeper_problem";
         self.write_header(name, "gauge", "1 for each problem that `zabkeeper status` shows.");
         let active: Vec<_> = status.obstacles.iter().map(problem_label).collect();
         for label in PROBLEM_LABELS {
             self.write_sample(name, &[("problem", label)], u8::from(active.contains(&label)));
         }
+    }
+
+    fn write_resources(&mut self, observation: &Observation) {
         if let Some(disk) = observation.disk {
             let help = "Free space on the file system of the data directory.";
             self.write_gauge("zabkeeper_disk_free_bytes", help, disk.free);
@@ -182,7 +207,7 @@ impl MetricsWriter {
     fn write_counters(&mut self, metrics: &Metrics) {
         for (counter, count) in metrics.counters() {
             let MetricInfo { name, unit, help } = counter.info();
-            if COUNTER_FAMILIES.iter().any(|(prefix, ..)| name.starts_with(prefix)) {
+            if COUNTER_FAMILIES.iter().any(|family| name.starts_with(family.prefix)) {
                 continue;
             }
             let name = match unit {
@@ -192,7 +217,7 @@ impl MetricsWriter {
             self.write_header(&format!("{name}_total"), "counter", help);
             self.write_sample(&format!("{name}_total"), &[], count);
         }
-        for (prefix, name, help, labels) in COUNTER_FAMILIES {
+        for CounterFamily { prefix, name, help, labels } in COUNTER_FAMILIES {
             self.write_header(name, "counter", help);
             for (counter, count) in metrics.counters() {
                 if let Some(values) = counter.info().name.strip_prefix(prefix) {

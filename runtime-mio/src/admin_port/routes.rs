@@ -6,6 +6,7 @@ use super::state::PortState;
 use super::{changes, download, health, prometheus, safe_to_stop};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::{Body, Incoming};
+use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,8 +20,21 @@ pub(super) const BACKUP_PATH: &str = "/v1/backup";
 /// The paths for monitoring. They wait for no other node.
 pub(super) const PROBE_PATHS: [&str; 4] = ["/livez", "/readyz", "/metrics", "/v1/health"];
 /// All paths. The error message for an unknown path lists them.
-const KNOWN_PATHS: &str = "/, /metrics, /livez, /readyz, /v1/openapi.json, /v1/status, /v1/health, \
-                     /v1/history, /v1/topology, /v1/tasks, /v1/changes, /v1/safe-to-stop, /v1/backup";
+const KNOWN_PATHS: [&str; 13] = [
+    "/",
+    "/metrics",
+    "/livez",
+    "/readyz",
+    "/v1/openapi.json",
+    "/v1/status",
+    "/v1/health",
+    "/v1/history",
+    "/v1/topology",
+    "/v1/tasks",
+    "/v1/changes",
+    "/v1/safe-to-stop",
+    BACKUP_PATH,
+];
 
 pub(super) async fn route_request(
     state: &Arc<PortState>,
@@ -33,21 +47,7 @@ pub(super) async fn route_request(
     let query: QueryParams = form_urlencoded::parse(query).into_owned().collect();
     let task_id = path.strip_prefix("/v1/tasks/");
     if path == "/v1/changes" || task_id.is_some() {
-        let (allowed, allowed_name) =
-            if task_id.is_some() { (Method::DELETE, "DELETE") } else { (Method::POST, "POST") };
-        if parts.method != allowed {
-            return response::method_not_allowed(allowed_name);
-        }
-        if let Err(error) = state.access.require_token(&parts).await {
-            return response::json(Err(error));
-        }
-        return response::json(match task_id {
-            Some(id) => changes::cancel_change(state, id).await,
-            None => match read_body(body).await {
-                Ok(body) => changes::begin_change(state, &body).await,
-                Err(error) => Err(error),
-            },
-        });
+        return route_change(state, &parts, task_id, body).await;
     }
     let is_read = match parts.method {
         Method::GET | Method::HEAD => true,
@@ -55,7 +55,7 @@ pub(super) async fn route_request(
         Method::OPTIONS => PROBE_PATHS.contains(&path),
         _ => false,
     };
-    if !is_read && KNOWN_PATHS.split(", ").any(|known| known == path) {
+    if !is_read && KNOWN_PATHS.contains(&path) {
         return response::method_not_allowed("GET");
     }
     let node = &state.node;
@@ -82,10 +82,34 @@ pub(super) async fn route_request(
         "/v1/tasks" => response::json(changes::get_tasks(state, &query).await),
         "/v1/safe-to-stop" => response::json(safe_to_stop::get_safe_to_stop(state, &query).await),
         _ => {
-            let text = format!("no such path; there are {KNOWN_PATHS}");
+            let text = format!("no such path; there are {}", KNOWN_PATHS.join(", "));
             response::json(Err(HttpError::new(StatusCode::NOT_FOUND, text)))
         }
     }
+}
+
+/// Cancels the change `task_id`, or begins a change if there is no id.
+async fn route_change(
+    state: &Arc<PortState>,
+    parts: &Parts,
+    task_id: Option<&str>,
+    body: Incoming,
+) -> HttpResponse {
+    let (allowed, allowed_name) =
+        if task_id.is_some() { (Method::DELETE, "DELETE") } else { (Method::POST, "POST") };
+    if parts.method != allowed {
+        return response::method_not_allowed(allowed_name);
+    }
+    if let Err(error) = state.access.require_token(parts).await {
+        return response::json(Err(error));
+    }
+    response::json(match task_id {
+        Some(id) => changes::cancel_change(state, id).await,
+        None => match read_body(body).await {
+            Ok(body) => changes::begin_change(state, &body).await,
+            Err(error) => Err(error),
+        },
+    })
 }
 
 fn health_response(health: &health::HealthCheck) -> HttpResponse {

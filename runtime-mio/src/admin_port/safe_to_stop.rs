@@ -42,8 +42,8 @@ fn find_risk(view: &ClusterView, stopped: &[NodeId]) -> Option<String> {
     if let Some(unknown) = stopped.iter().find(|node| !members.members().contains_key(node)) {
         return Some(format!("{unknown} is not a member"));
     }
-    if let Some(why) = find_incomplete_change(&view.leader_status) {
-        return Some(why);
+    if let Some(problem) = find_incomplete_change(&view.leader_status) {
+        return Some(problem);
     }
     let mut usable: BTreeSet<NodeId> =
         members.voters().filter(|it| !stopped.contains(it)).collect();
@@ -55,8 +55,10 @@ fn find_risk(view: &ClusterView, stopped: &[NodeId]) -> Option<String> {
     usable.clear();
     for (node, result) in results {
         match result {
-            Ok(()) => drop(usable.insert(node)),
-            Err(why) => problems.push(why),
+            Ok(()) => {
+                usable.insert(node);
+            }
+            Err(problem) => problems.push(problem),
         }
     }
     if usable.len() > 1 && members.is_quorum(|node| usable.contains(&node)) {
@@ -87,11 +89,11 @@ fn check_voter(view: &ClusterView, node: NodeId) -> Result<(), String> {
         return Err(format!("{} is not up to date", leader.membership.format_nodes(&[node])));
     }
     let address = view.client_address(node);
-    let status = view
-        .query_member_status(node)
-        .map_err(|why| format!("{node} does not answer at its client address {address} ({why})"))?;
-    if let Some(why) = find_storage_problem(&status) {
-        return Err(why);
+    let status = view.query_member_status(node).map_err(|problem| {
+        format!("{node} does not answer at its client address {address} ({problem})")
+    })?;
+    if let Some(problem) = find_storage_problem(&status) {
+        return Err(problem);
     }
     probe(node, address, DiagnosticTarget::Disk).into_failure().map_or(Ok(()), Err)
 }

@@ -40,9 +40,10 @@ pub(super) fn check_dir_unused(config: &ServerConfig) -> Result<(), RestoreFailu
     {
         return Err(RestoreFailure::Open(OpenError::io("list", dir)(error)));
     }
-    match storage::has_node_data(dir) && !storage::has_unfinished_restore(dir) {
-        true => Err(RestoreFailure::Used(dir.clone())),
-        false => Ok(()),
+    if storage::has_node_data(dir) && !storage::has_unfinished_restore(dir) {
+        Err(RestoreFailure::Used(dir.clone()))
+    } else {
+        Ok(())
     }
 }
 

@@ -8,6 +8,13 @@ pub const FILE_MAGIC: &[u8; 19] = b"zabkeeper backup 1\n";
 /// Maximum size of a block's content in bytes.
 pub(super) const MAX_BLOCK_BYTES: usize = 64 << 20;
 
+/// Size of a block's kind, length and checksum.
+pub(super) const BLOCK_HEADER_BYTES: usize = 9;
+
+pub(super) const HEADER_BLOCK: u8 = 1;
+pub(super) const ELEMENTS_BLOCK: u8 = 2;
+pub(super) const TRAILER_BLOCK: u8 = 3;
+
 /// The last block of a backup.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct BackupTrailer {

@@ -29,12 +29,12 @@ pub struct BackupHeader {
 }
 
 impl BackupHeader {
-    /// Creates the head for a backup of a running node.
+    /// Creates the header for a backup of a running node.
     pub fn for_running_node(copy: &StateCopy, status: &zabkeeper_core::zab::Status) -> Self {
         Self::new(status.node, copy.position(), copy.digest(), &status.membership)
     }
 
-    /// Creates the head for a backup of a stopped node.
+    /// Creates the header for a backup of a stopped node.
     pub fn for_stopped_node(node: &StoppedNode, digest: Digest) -> Self {
         Self::new(node.node(), node.last_position(), digest, &node.membership())
     }

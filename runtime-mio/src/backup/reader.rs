@@ -1,7 +1,10 @@
 //! Reads and checks backups.
 
 use super::error::BackupError;
-use super::format::{BackupTrailer, FILE_MAGIC, MAX_BLOCK_BYTES, block_checksum};
+use super::format::{
+    BLOCK_HEADER_BYTES, BackupTrailer, ELEMENTS_BLOCK, FILE_MAGIC, HEADER_BLOCK, MAX_BLOCK_BYTES,
+    TRAILER_BLOCK, block_checksum,
+};
 use super::header::BackupHeader;
 use std::io::{ErrorKind, Read};
 use zabkeeper_core::types::Payload;
@@ -43,7 +46,7 @@ impl<R: Read> BackupReader<R> {
         }
         let mut offset = FILE_MAGIC.len() as u64;
         let (kind, content) = read_block(&mut input, &mut offset)?;
-        let header = serde_json::from_slice(&content).ok().filter(|_| kind == 1);
+        let header = serde_json::from_slice(&content).ok().filter(|_| kind == HEADER_BLOCK);
         let header = header
             .ok_or_else(|| BackupError::damaged(FILE_MAGIC.len() as u64, "there is no head"))?;
         Ok(Self {
@@ -84,7 +87,7 @@ impl<R: Read> BackupReader<R> {
         let block_offset = self.offset;
         let (kind, content) = read_block(&mut self.input, &mut self.offset)?;
         match kind {
-            2 => {
+            ELEMENTS_BLOCK => {
                 let mut rest = content.as_slice();
                 while next_element(&mut rest).is_some() {
                     self.element_count += 1;
@@ -97,7 +100,7 @@ impl<R: Read> BackupReader<R> {
                 self.decoded_bytes = 0;
                 Ok(Some(self.decode_part()))
             }
-            3 => {
+            TRAILER_BLOCK => {
                 let trailer: Option<BackupTrailer> = serde_json::from_slice(&content).ok();
                 if trailer.map(|trailer| trailer.element_count) != Some(self.element_count) {
                     return Err(BackupError::damaged(block_offset, "elements are missing"));
@@ -153,7 +156,7 @@ fn read_exact(input: &mut impl Read, bytes: &mut [u8], offset: u64) -> Result<()
 
 /// Reads and checks a block. Returns its kind and content.
 fn read_block(input: &mut impl Read, offset: &mut u64) -> Result<(u8, Vec<u8>), BackupError> {
-    let mut block_header = [0; 9];
+    let mut block_header = [0; BLOCK_HEADER_BYTES];
     read_exact(input, &mut block_header, *offset)?;
     let [kind, a, b, c, d, stored_crc @ ..] = block_header;
     let length = u32::from_le_bytes([a, b, c, d]) as usize;
@@ -171,7 +174,7 @@ fn read_block(input: &mut impl Read, offset: &mut u64) -> Result<(u8, Vec<u8>), 
     if block_checksum(kind, [a, b, c, d], *offset, &content) != u32::from_le_bytes(stored_crc) {
         return Err(BackupError::damaged(*offset, "a checksum is wrong"));
     }
-    *offset += 9 + length as u64;
+    *offset += (BLOCK_HEADER_BYTES + length) as u64;
     Ok((kind, content))
 }
 
@@ -238,8 +241,8 @@ mod tests {
     #[test]
     fn a_block_of_many_elements_is_decoded_in_parts() {
         let items: Vec<SnapshotItem> = (0..=MAX_PART_ELEMENTS).map(item).collect();
-        let (header, mut writer) =
-            (BackupReader::new(&sample_backup()[..]).unwrap().header, BackupWriter::default());
+        let header = BackupReader::new(&sample_backup()[..]).unwrap().header;
+        let mut writer = BackupWriter::default();
         let file = [
             writer.encode_header(&header),
             writer.encode_elements(&items),

@@ -102,7 +102,8 @@ impl EnsembleRecovery {
             let foreign =
                 nodes_by_id.values().find(|other| other.membership().cluster() != cluster);
             if let Some(other) = foreign {
-                let (one, other) = (other.dir().to_path_buf(), node.dir().to_path_buf());
+                let one = other.dir().to_path_buf();
+                let other = node.dir().to_path_buf();
                 return Err(RecoveryError::DifferentEnsembles(one, other));
             }
             let dir = node.dir().to_path_buf();
@@ -188,7 +189,7 @@ impl EnsembleRecovery {
         let mut tree = newest.load_tree().map_err(RecoveryError::Node)?;
         let at = newest.last_position();
         let initial = InitialState {
-            epoch: newest.log_rank().0.max(at.txid.epoch()),
+            epoch: newest.highest_epoch(),
             revision: at.revision,
             time: at.time,
             feature_level: newest.feature_level(),

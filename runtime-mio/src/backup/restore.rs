@@ -21,10 +21,7 @@ pub(super) fn load_tree<R: Read>(reader: &mut BackupReader<R>) -> Result<Store, 
     }
     let header = reader.header();
     tree.finish_load(Revision::new(header.revision)).map_err(RestoreFailure::Load)?;
-    match tree.digest() == Digest::new(header.digest) {
-        true => Ok(tree),
-        false => Err(RestoreFailure::Digest),
-    }
+    if tree.digest() == Digest::new(header.digest) { Ok(tree) } else { Err(RestoreFailure::Digest) }
 }
 
 /// Reads and verifies a whole backup. Returns all keys in ascending order, with their values.
@@ -43,7 +40,8 @@ pub fn restore<R: Read>(
     let mut reader = open()?;
     let tree = load_tree(&mut reader)?;
     let header = reader.header().clone();
-    let (keys, digest) = (tree.len(), tree.digest());
+    let keys = tree.len();
+    let digest = tree.digest();
     drop(tree);
     let fingerprint = reader.fingerprint();
 

@@ -106,8 +106,11 @@ impl StoppedNode {
     /// Ranks the node by how complete its log is. Among several nodes, the one with the highest
     /// rank has every committed entry that any of them has.
     pub(super) fn log_rank(&self) -> (Epoch, Txid) {
-        let last = self.last_position().txid;
-        (self.offline.journal_state.current.max(last.epoch()), last)
+        (self.highest_epoch(), self.last_position().txid)
+    }
+
+    pub(super) fn highest_epoch(&self) -> Epoch {
+        self.offline.journal_state.current.max(self.last_position().txid.epoch())
     }
 
     /// The membership as of the last log entry.
@@ -134,7 +137,8 @@ impl StoppedNode {
     pub(super) fn load_tree(&self) -> Result<Store, StoppedNodeError> {
         let open_error = |error| StoppedNodeError::Open(self.dir.clone(), error);
         let stored = self.offline.open_state().map_err(open_error)?;
-        let (log, applied) = (&self.offline.journal_state.log, stored.meta.applied);
+        let log = &self.offline.journal_state.log;
+        let applied = stored.meta.applied;
         let tree = load_state(stored.items, stored.meta.digest, applied);
         let mut tree =
             tree.map_err(|error| StoppedNodeError::State(self.dir.clone(), Box::new(error)))?;

@@ -17,14 +17,14 @@ fn backup_with_value(value: &str) -> Vec<u8> {
     let meta = EntryMeta { revision: Revision::new(1), time: WallTime::default() };
     let path = Path::parse("key").unwrap();
     tree.apply(meta, &Command::Set { path, value: value.as_bytes().into() }.encode());
-    let head = serde_json::json!({
+    let header = serde_json::json!({
         "revision": 1, "last": [1, 1], "time_ms": 0, "digest": tree.digest().get(),
         "feature_level": 1, "cluster": null, "node": "n1",
     });
     let reader = ConnId::new(1);
     tree.open_snapshot(reader);
     let mut writer = BackupWriter::default();
-    let mut file = writer.encode_header(&serde_json::from_value(head).unwrap());
+    let mut file = writer.encode_header(&serde_json::from_value(header).unwrap());
     file.extend(writer.encode_elements(&tree.read_snapshot(reader, usize::MAX).0));
     file.extend(writer.encode_trailer());
     file
@@ -52,7 +52,8 @@ fn restore_changing_file(
 #[test]
 fn no_node_starts_in_a_directory_until_its_restore_has_succeeded() {
     let dir = tempfile::tempdir().unwrap();
-    let (config, file) = (config(dir.path()), backup_with_value("one"));
+    let config = config(dir.path());
+    let file = backup_with_value("one");
     let error = restore_changing_file(&file, &file[..file.len() - 1], &config).unwrap_err();
     assert!(matches!(error, RestoreFailure::Backup(_)), "{error}");
 
@@ -88,15 +89,16 @@ fn a_backup_that_is_replaced_during_the_restore_is_refused() {
 }
 
 #[test]
-fn a_backup_that_is_overwritten_after_its_head_was_read_is_refused() {
+fn a_backup_that_is_overwritten_after_its_header_was_read_is_refused() {
     let dir = tempfile::tempdir().unwrap();
-    let (config, first) = (config(dir.path()), backup_with_value("one"));
-    let head = BackupReader::new(&first[..]).unwrap().header().clone();
+    let config = config(dir.path());
+    let first = backup_with_value("one");
+    let header = BackupReader::new(&first[..]).unwrap().header().clone();
     let items =
         BackupReader::new(&backup_with_value("two")[..]).unwrap().next_part().unwrap().unwrap();
     let mut writer = BackupWriter::default();
     let mixed =
-        [writer.encode_header(&head), writer.encode_elements(&items), writer.encode_trailer()]
+        [writer.encode_header(&header), writer.encode_elements(&items), writer.encode_trailer()]
             .concat();
     let error = restore_changing_file(&first, &mixed, &config).unwrap_err();
     assert!(matches!(error, RestoreFailure::Backup(BackupError::Changed)), "{error}");

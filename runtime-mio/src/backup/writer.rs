@@ -1,6 +1,9 @@
 //! Writes backups.
 
-use super::format::{BackupTrailer, FILE_MAGIC, block_checksum};
+use super::format::{
+    BLOCK_HEADER_BYTES, BackupTrailer, ELEMENTS_BLOCK, FILE_MAGIC, HEADER_BLOCK, TRAILER_BLOCK,
+    block_checksum,
+};
 use super::header::BackupHeader;
 use zabkeeper_core::zab::SnapshotItem;
 
@@ -12,18 +15,19 @@ pub struct BackupWriter {
 }
 
 impl BackupWriter {
-    /// Encodes the beginning of the file: [`FILE_MAGIC`] and the head.
+    /// Encodes the beginning of the file: [`FILE_MAGIC`] and the header.
     pub fn encode_header(&mut self, header: &BackupHeader) -> Vec<u8> {
         let mut out = FILE_MAGIC.to_vec();
         self.offset = out.len() as u64;
-        self.encode_block(1, &to_json(header), &mut out);
+        self.encode_block(HEADER_BLOCK, &to_json(header), &mut out);
         out
     }
 
     /// Encodes a block with elements of the state. These blocks come between the first and the last
     /// block of the file.
     pub fn encode_elements(&mut self, items: &[SnapshotItem]) -> Vec<u8> {
-        let (mut out, mut content) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut content = Vec::new();
         for item in items {
             for part in [&item.key, &item.value] {
                 content.extend((part.len() as u32).to_le_bytes());
@@ -31,7 +35,7 @@ impl BackupWriter {
             }
         }
         self.element_count += items.len() as u64;
-        self.encode_block(2, &content, &mut out);
+        self.encode_block(ELEMENTS_BLOCK, &content, &mut out);
         out
     }
 
@@ -40,7 +44,7 @@ impl BackupWriter {
     pub fn encode_trailer(&mut self) -> Vec<u8> {
         let mut out = Vec::new();
         self.encode_block(
-            3,
+            TRAILER_BLOCK,
             &to_json(&BackupTrailer { element_count: self.element_count }),
             &mut out,
         );
@@ -53,7 +57,7 @@ impl BackupWriter {
         out.extend(length);
         out.extend(block_checksum(kind, length, self.offset, content).to_le_bytes());
         out.extend_from_slice(content);
-        self.offset += 9 + content.len() as u64;
+        self.offset += (BLOCK_HEADER_BYTES + content.len()) as u64;
     }
 }
 

@@ -99,7 +99,7 @@ impl AdminConfig {
 }
 
 fn read_single_line(file: &Path) -> io::Result<String> {
-    let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
+    let invalid = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
     let mut bytes = Vec::new();
     if File::open(file)?.take(MAX_TOKEN_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_TOKEN_BYTES
     {

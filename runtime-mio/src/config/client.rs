@@ -36,7 +36,8 @@ impl ClientConfig {
         let peers = peers.map(|(index, json)| (format!("Peer[{index}]"), json));
         let nodes = host.into_iter().map(|json| ("Host".to_owned(), json)).chain(peers);
         let missing_hint = "a client needs {\"Peer\": [{\"RequestAddr\": \"host:port\"}, ...]}";
-        let (mut endpoints, mut nodes_without_address) = (Vec::new(), 0);
+        let mut endpoints = Vec::new();
+        let mut nodes_without_address = 0;
         let mut listed = BTreeSet::new();
         for (json_path, json) in nodes {
             let mut node = ObjectFields::new(file, &json_path, json, &HOST_FIELDS)?;
@@ -49,9 +50,10 @@ impl ClientConfig {
                 }
             }
         }
-        match endpoints.is_empty() {
-            true => Err(root.error("Peer", ConfigErrorKind::Missing(missing_hint))),
-            false => Ok(Self { endpoints, silent: nodes_without_address }),
+        if endpoints.is_empty() {
+            Err(root.error("Peer", ConfigErrorKind::Missing(missing_hint)))
+        } else {
+            Ok(Self { endpoints, silent: nodes_without_address })
         }
     }
 }

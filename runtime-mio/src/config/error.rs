@@ -63,8 +63,8 @@ impl fmt::Display for ConfigError {
             field => write!(f, "{}: {field}: ", self.file)?,
         }
         match &self.problem {
-            ConfigErrorKind::Unreadable(why) => write!(f, "the file cannot be read: {why}"),
-            ConfigErrorKind::Syntax(why) => write!(f, "the file is not valid JSON: {why}"),
+            ConfigErrorKind::Unreadable(reason) => write!(f, "the file cannot be read: {reason}"),
+            ConfigErrorKind::Syntax(reason) => write!(f, "the file is not valid JSON: {reason}"),
             ConfigErrorKind::Unknown(known) => {
                 write!(f, "there is no such field; the fields here are {known}")
             }

@@ -59,8 +59,9 @@ pub(super) fn read_config(path: &Path) -> Result<String, ConfigError> {
 }
 
 fn read_uncached(path: &Path) -> Result<String, ConfigError> {
-    let unreadable =
-        |why| ConfigError::new(&path.display().to_string(), "", ConfigErrorKind::Unreadable(why));
+    let unreadable = |reason| {
+        ConfigError::new(&path.display().to_string(), "", ConfigErrorKind::Unreadable(reason))
+    };
     let file = File::open(path).map_err(|error| unreadable(error.to_string()))?;
     let mut bytes = Vec::new();
     let size = file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes);

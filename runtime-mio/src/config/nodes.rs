@@ -141,13 +141,15 @@ fn add_node(file: &str, nodes: &mut Vec<NodeEntry>, peer: NodeEntry) -> Result<(
             return Ok(());
         }
         if same_election {
-            let (json_path, addr) = (&node.json_path, &node.message_addr);
+            let json_path = &node.json_path;
+            let addr = &node.message_addr;
             let message =
                 format!("{json_path} has the same ElectionAddr, but the MessageAddr {addr}");
             return conflict("MessageAddr", message);
         }
         if same_message {
-            let (json_path, addr) = (&node.json_path, &node.election_addr);
+            let json_path = &node.json_path;
+            let addr = &node.election_addr;
             let message =
                 format!("{json_path} has the same MessageAddr, but the ElectionAddr {addr}");
             return conflict("ElectionAddr", message);

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::Membership;
 
-/// The options of a server: the settings of its node, the ensemble that it joins, and its admin port.
+/// The options of a server: the settings of its node, the ensemble that it joins, and its admin
+/// port.
 ///
 /// ```no_run
 /// use zabkeeper_runtime_mio::admin_port::AdminPort;

@@ -311,7 +311,8 @@ fn manual_lists_every_limit_with_its_default() {
         ))
     };
     let default = format!("{:?}", config("").unwrap());
-    let (mut documented, mut compared) = (Vec::new(), 0);
+    let mut documented = Vec::new();
+    let mut compared = 0;
     let rows = section.lines().skip_while(|line| !line.starts_with('|'));
     for row in rows.take_while(|line| line.starts_with('|')).skip(2) {
         let cells: Vec<&str> = row.split('|').map(str::trim).collect();

@@ -68,8 +68,8 @@ pub struct Server {
 
 impl Server {
     /// Opens the data directory, binds the configured addresses and runs the node. Returns once the
-    /// node runs, even if there is no leader yet. A node that joins an ensemble first waits, without a
-    /// time limit, until it has been added.
+    /// node runs, even if there is no leader yet. A node that joins an ensemble first waits,
+    /// without a time limit, until it has been added.
     pub fn start_with_options(mut options: ServerOptions) -> Result<Self, StartError> {
         let endpoints = options.join_endpoints().to_vec();
         if !endpoints.is_empty()
@@ -100,8 +100,8 @@ impl Server {
         Self::start_bound(config.into(), sockets)
     }
 
-    /// Like [`Server::start_with_options`], but with sockets that are already bound. It does not wait
-    /// to be added, so a joining node must come from [`JoiningNode::wait`], or have data.
+    /// Like [`Server::start_with_options`], but with sockets that are already bound. It does not
+    /// wait to be added, so a joining node must come from [`JoiningNode::wait`], or have data.
     pub fn start_bound(options: ServerOptions, sockets: Sockets) -> Result<Self, StartError> {
         let endpoints = options.join_endpoints().to_vec();
         let config = JoinConfig { server: options.node().clone(), endpoints };

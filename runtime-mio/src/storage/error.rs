@@ -211,24 +211,30 @@ impl fmt::Display for OpenError {
                  be linked so that its own sync_file_range replaces the system's; refusing to run, \
                  since a power cut would lose acknowledged data"
             ),
-            Self::Io { what, path, source } => {
-                write!(f, "cannot {what} {}: {source}", path.display())?;
-                // Add the explanation only to errors with an OS error code. Errors from the
-                // function `about` have no such code, and already contain the explanation.
-                if source.raw_os_error().is_some() {
-                    f.write_str(&file_system_hint(path, source))?;
-                }
-                match source.kind() {
-                    io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
-                        write!(f, "; make the directory writable for this process's user")
-                    }
-                    io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-                        write!(f, "; free space on that file system and start again")
-                    }
-                    _ => Ok(()),
-                }
-            }
+            Self::Io { what, path, source } => write_io_error(f, what, path, source),
         }
+    }
+}
+
+fn write_io_error(
+    f: &mut fmt::Formatter<'_>,
+    operation: &str,
+    path: &Path,
+    source: &io::Error,
+) -> fmt::Result {
+    write!(f, "cannot {operation} {}: {source}", path.display())?;
+    // Errors from `with_path` have no OS error code, and already contain the hint.
+    if source.raw_os_error().is_some() {
+        f.write_str(&file_system_hint(path, source))?;
+    }
+    match source.kind() {
+        io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
+            write!(f, "; make the directory writable for this process's user")
+        }
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+            write!(f, "; free space on that file system and start again")
+        }
+        _ => Ok(()),
     }
 }
 

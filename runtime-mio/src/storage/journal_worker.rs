@@ -24,8 +24,9 @@ const MAX_BATCH_BYTES: usize = 4 << 20;
 const MAX_SLOW_BATCH_BYTES: usize = 16 << 20;
 const SLOW_FLUSH_THRESHOLD: Duration = Duration::from_millis(50);
 
-/// If no job arrives for this time after a flush, the thread writes a `Mark` record, which confirms
-/// that flush. Usually, the core writes a commit record earlier, which confirms the flush as well.
+/// If no job arrives for this time after a flush, the thread writes a `FlushMark` record, which
+/// confirms that flush. Usually, the core writes a commit record earlier, which confirms the flush
+/// as well.
 const FLUSH_CONFIRM_DELAY: Duration = Duration::from_millis(100);
 
 /// A job for the journal thread.
@@ -34,7 +35,7 @@ pub(super) enum JournalJob {
     Persist { id: WriteId, record: Record, bytes: usize },
     /// Set which pruned log entries stay on disk for followers.
     SetRetention(Retention),
-    /// Delete old segments, because disk space is short.
+    /// Delete archived segments, because disk space is short.
     PurgeArchive(ArchivePurge),
 }
 
@@ -63,7 +64,7 @@ impl<F: JournalFs> JournalWorker<F> {
         self.journal.close()
     }
 
-    /// Waits for the next job. If none arrives within [`FLUSH_CONFIRM_DELAY`], writes a `Mark`
+    /// Waits for the next job. If none arrives within [`FLUSH_CONFIRM_DELAY`], writes a `FlushMark`
     /// record that confirms the last flush.
     fn next_job(&mut self, jobs: &Receiver<JournalJob>) -> io::Result<Option<JournalJob>> {
         if self.journal.has_unconfirmed_flush() {
@@ -86,17 +87,13 @@ impl<F: JournalFs> JournalWorker<F> {
         let mut next = Some(first);
         self.preallocate_segment();
         while let Some(job) = next {
-            last_write_id = match job {
-                JournalJob::SetRetention(retention) => {
-                    self.journal.set_retention(retention);
-                    last_write_id
-                }
+            match job {
+                JournalJob::SetRetention(retention) => self.journal.set_retention(retention),
                 JournalJob::PurgeArchive(purge) => {
                     if let Err(error) = self.journal.purge_archive(purge) {
                         log::warn!("cannot remove old segments of the journal: {error}");
                     }
                     self.shared.is_purge_pending.store(false, Ordering::Relaxed);
-                    last_write_id
                 }
                 JournalJob::Persist { id, record, bytes } => {
                     self.journal.append(&record)?;
@@ -104,13 +101,13 @@ impl<F: JournalFs> JournalWorker<F> {
                     if let Record::Install { stage: generation, .. } = record {
                         installed_generation = Some(generation);
                     }
-                    Some(id)
+                    last_write_id = Some(id);
                 }
-            };
-            next = match self.journal.unflushed_bytes() < self.max_batch_bytes {
-                true => jobs.try_recv().ok(),
-                false => None,
-            };
+            }
+            if self.journal.unflushed_bytes() >= self.max_batch_bytes {
+                break;
+            }
+            next = jobs.try_recv().ok();
         }
         let started_at = Instant::now();
         self.journal.flush()?;
@@ -126,7 +123,7 @@ impl<F: JournalFs> JournalWorker<F> {
         if let Some(generation) = installed_generation {
             // If sending fails, the state thread has already ended and reported the reason. So
             // ignore the error.
-            let _ = self.state_jobs.send(StateJob::RemoveOlderThan(generation));
+            let _ = self.state_jobs.send(StateJob::RemoveOlderThan { generation });
         }
         self.journal.archive_old_segments()
     }

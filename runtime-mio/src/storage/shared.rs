@@ -25,7 +25,8 @@ pub(super) struct StorageShared {
     wanted_snapshot: AtomicU64,
     /// The id of the snapshot that the state thread is writing, or [`NO_SNAPSHOT`].
     writing_snapshot: AtomicU64,
-    /// True while a job to delete old segments is waiting or running. Prevents a second such job.
+    /// True while a job to delete archived segments is waiting or running. Prevents a second such
+    /// job.
     pub(super) is_purge_pending: AtomicBool,
     /// The last snapshot that was made durable.
     sealed_snapshot: Mutex<Option<SealedGeneration>>,

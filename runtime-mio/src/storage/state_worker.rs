@@ -14,16 +14,16 @@ use zabkeeper_core::zab::{Checkpoint, ItemChange, Position, SnapshotItem};
 /// Interval between progress reports while a snapshot is being made durable and verified.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A job for the state thread. Each `usize` is the size in bytes of the job's data.
+/// A job for the state thread. `bytes` is the size of the job's data.
 pub(super) enum StateJob {
-    BeginSnapshot(u64),
-    WriteSnapshotPart(u64, Vec<SnapshotItem>, usize),
-    DiscardSnapshot(u64),
-    CheckpointPart(Txid, Vec<ItemChange>, usize),
-    Checkpoint(Checkpoint, usize),
+    BeginSnapshot { snapshot_id: u64 },
+    WriteSnapshotPart { snapshot_id: u64, items: Vec<SnapshotItem>, bytes: usize },
+    DiscardSnapshot { snapshot_id: u64 },
+    CheckpointPart { at: Txid, changes: Vec<ItemChange>, bytes: usize },
+    Checkpoint { checkpoint: Checkpoint, bytes: usize },
     SealSnapshot { snapshot_id: u64, at: Position, digest: Digest },
-    AdoptSnapshot(u64),
-    RemoveOlderThan(u64),
+    AdoptSnapshot { snapshot_id: u64 },
+    RemoveOlderThan { generation: u64 },
 }
 
 /// Runs the jobs of the state thread, and merges tables between the jobs.
@@ -32,13 +32,13 @@ pub(super) fn run_state_worker(
     jobs: &Receiver<StateJob>,
     shared: &StorageShared,
 ) -> Result<(), StorageFailure> {
-    // Assume that a merge is due, because the previous process of this node may have ended during a
-    // merge and left many tables.
+    // Assume that a compaction is due, because the previous process of this node may have ended
+    // during a merge and left many tables.
     let mut is_compacting = true;
     loop {
-        // Waiting jobs take precedence over a merge, but one merge step follows each job.
-        // Otherwise, a steady stream of jobs could delay the merge forever. Between the parts of a
-        // checkpoint or snapshot, `compact_step` does nothing.
+        // Waiting jobs take precedence over a compaction, but one compaction step follows each job.
+        // Otherwise, a steady stream of jobs could delay the compaction forever. Between the parts
+        // of a checkpoint or snapshot, `compact_step` does nothing.
         let timeout =
             if is_compacting { Some(Duration::ZERO) } else { generations.compaction_retry_delay() };
         let job = match timeout {
@@ -51,8 +51,8 @@ pub(super) fn run_state_worker(
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
         }
         is_compacting = generations.compact_step()?;
-        // While disk space is scarce, continue merging before the next job, because merges remove
-        // old values.
+        // While disk space is scarce, continue merging before the next job, because compactions
+        // remove old values.
         while is_compacting
             && generations.needs_compaction_first()
             && !shared.is_stopping.load(Ordering::Relaxed)
@@ -69,36 +69,37 @@ fn run_state_job(
 ) -> Result<(), StorageFailure> {
     match job {
         // The snapshot was discarded after this job was submitted, so there is nothing to begin.
-        StateJob::BeginSnapshot(snapshot_id) if !shared.wants_snapshot(snapshot_id) => {}
-        StateJob::BeginSnapshot(snapshot_id) => {
+        StateJob::BeginSnapshot { snapshot_id } if !shared.wants_snapshot(snapshot_id) => {}
+        StateJob::BeginSnapshot { snapshot_id } => {
             // Report an error of this call even if the snapshot was discarded, because the call
             // changes the current state.
             generations.free_space_for_snapshot()?;
             shared.write_snapshot(snapshot_id, || generations.begin_snapshot(snapshot_id))?;
         }
-        StateJob::WriteSnapshotPart(snapshot_id, items, bytes) => {
+        StateJob::WriteSnapshotPart { snapshot_id, items, bytes } => {
             // Do not write parts of a snapshot that was discarded after this job was submitted.
-            let parts = match shared.wants_snapshot(snapshot_id) {
-                true => shared
-                    .write_snapshot(snapshot_id, || generations.stage_part(snapshot_id, &items))?,
-                false => None,
+            let parts = if shared.wants_snapshot(snapshot_id) {
+                shared
+                    .write_snapshot(snapshot_id, || generations.stage_part(snapshot_id, &items))?
+            } else {
+                None
             };
             shared.on_stored(bytes);
             if let Some(parts) = parts {
                 shared.push_completion(StorageCompletion::Staged { stage: snapshot_id, parts });
             }
         }
-        StateJob::DiscardSnapshot(snapshot_id) => generations.discard_snapshot(snapshot_id),
+        StateJob::DiscardSnapshot { snapshot_id } => generations.discard_snapshot(snapshot_id),
         StateJob::SealSnapshot { snapshot_id, at, digest } => {
             seal_snapshot(generations, snapshot_id, at, digest, shared)?
         }
-        StateJob::AdoptSnapshot(snapshot_id) => _ = generations.adopt_snapshot(snapshot_id)?,
-        StateJob::RemoveOlderThan(generation) => generations.remove_older_than(generation),
-        StateJob::CheckpointPart(at, changes, bytes) => {
+        StateJob::AdoptSnapshot { snapshot_id } => _ = generations.adopt_snapshot(snapshot_id)?,
+        StateJob::RemoveOlderThan { generation } => generations.remove_older_than(generation),
+        StateJob::CheckpointPart { at, changes, bytes } => {
             generations.write_checkpoint_part(at, &changes)?;
             shared.on_checkpoint_part_stored(bytes);
         }
-        StateJob::Checkpoint(checkpoint, bytes) => {
+        StateJob::Checkpoint { checkpoint, bytes } => {
             generations.write_checkpoint(&checkpoint)?;
             shared.on_stored(bytes);
             shared.push_completion(StorageCompletion::Checkpointed(checkpoint.at.txid));

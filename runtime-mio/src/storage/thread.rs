@@ -15,7 +15,7 @@ use super::dir::retry::{self, RetryScope};
 use super::dir::space_monitor::SpaceMonitor;
 use super::error::StorageFailure;
 use super::journal::fs::JournalFs;
-use super::journal::log_reader::{LogReadRequest, LogReader};
+use super::journal::log_reader::{LogReadRequest, LogReadResult, LogReader};
 use super::journal::prealloc::preallocator_pair;
 use super::journal_worker::{JournalJob, JournalWorker};
 use super::shared::StorageShared;
@@ -146,7 +146,7 @@ impl StorageHandle {
             // Ignore a panic of the thread, because it was already reported as a failure.
             let _ = thread.join();
         }
-        // Refill the file of reserved disk space for the next start, before another program uses
+        // Refill the reserve for the next start, before another program uses
         // the space.
         if !shared.is_dir_lost() {
             reserve::refill(&shared.dir);
@@ -171,7 +171,7 @@ impl StorageHandle {
                 };
                 // Adopt the snapshot, so that checkpoints after the snapshot's log position update
                 // the snapshot instead of the old state.
-                let _ = self.state_jobs.send(StateJob::AdoptSnapshot(snapshot_id));
+                let _ = self.state_jobs.send(StateJob::AdoptSnapshot { snapshot_id });
                 let record = Record::Install { base, stage: generation, digest };
                 self.journal_jobs.send(JournalJob::Persist { id, record, bytes }).is_ok()
             }
@@ -185,22 +185,23 @@ impl StorageHandle {
                 self.log_reads.send((conn, LogReadRequest { after, upto, max_bytes })).is_ok()
             }
             StorageCommand::StageOpen(snapshot_id) => {
-                self.state_jobs.send(StateJob::BeginSnapshot(snapshot_id)).is_ok()
+                self.state_jobs.send(StateJob::BeginSnapshot { snapshot_id }).is_ok()
             }
-            StorageCommand::Stage { stage: snapshot_id, items } => {
-                self.state_jobs.send(StateJob::WriteSnapshotPart(snapshot_id, items, bytes)).is_ok()
-            }
+            StorageCommand::Stage { stage: snapshot_id, items } => self
+                .state_jobs
+                .send(StateJob::WriteSnapshotPart { snapshot_id, items, bytes })
+                .is_ok(),
             StorageCommand::Seal { stage: snapshot_id, at, digest } => {
                 self.state_jobs.send(StateJob::SealSnapshot { snapshot_id, at, digest }).is_ok()
             }
             StorageCommand::StageDrop(snapshot_id) => {
-                self.state_jobs.send(StateJob::DiscardSnapshot(snapshot_id)).is_ok()
+                self.state_jobs.send(StateJob::DiscardSnapshot { snapshot_id }).is_ok()
             }
             StorageCommand::CheckpointPart { at, changes } => {
-                self.state_jobs.send(StateJob::CheckpointPart(at, changes, bytes)).is_ok()
+                self.state_jobs.send(StateJob::CheckpointPart { at, changes, bytes }).is_ok()
             }
             StorageCommand::Checkpoint(checkpoint) => {
-                self.state_jobs.send(StateJob::Checkpoint(checkpoint, bytes)).is_ok()
+                self.state_jobs.send(StateJob::Checkpoint { checkpoint, bytes }).is_ok()
             }
         };
     }
@@ -274,7 +275,7 @@ fn run_log_reader<F: JournalFs>(
     shared: &StorageShared,
 ) {
     for (conn, request) in requests {
-        let (from, entries) = reader.read(request);
+        let LogReadResult { from, entries } = reader.read(request);
         shared.push_completion(StorageCompletion::LogRead { conn, from, entries });
     }
 }

@@ -111,7 +111,8 @@ fn damaged_datagrams_are_counted_and_ignored() {
     let datagram_with = |versions: &[u8; 2]| {
         [b"Zabk", &crc32c::crc32c(versions).to_be_bytes()[..], versions].concat()
     };
-    let (version, malformed) = (datagram_with(&[2, 9]), datagram_with(&[1, 9]));
+    let version = datagram_with(&[2, 9]);
+    let malformed = datagram_with(&[1, 9]);
     let checksum = b"Zabk\x01\x02\x03\x04\x01\x01".to_vec();
     for (kind, bytes) in [
         ("short", vec![]),

@@ -82,7 +82,8 @@ fn a_half_closed_client_still_gets_its_answers() {
 fn closing_connections_does_not_keep_session_alive() {
     let ensemble = TestEnsemble::start(1, |_| {});
     let handle = ensemble.servers[0].handle();
-    let (secret, timeout) = (Secret::new([7; Secret::BYTES]), MIN_SESSION_MILLIS);
+    let secret = Secret::new([7; Secret::BYTES]);
+    let timeout = MIN_SESSION_MILLIS;
     let open = SessionCommand::Open { secret, timeout, stores_results: false };
     let opened = handle.execute(Op::Write(Command::Session(open)), STEP_TIMEOUT);
     let RequestResult::Done { response: Response::Session(Ok(session)), .. } = opened else {
@@ -122,7 +123,8 @@ fn closing_connections_does_not_keep_session_alive() {
 
 #[test]
 fn burst_of_clients_over_limit_still_gets_status() {
-    let (dir, sockets) = (tempfile::tempdir().unwrap(), Sockets::loopback().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let sockets = Sockets::loopback().unwrap();
     let node_addrs = addrs_of(&sockets);
     let mut config = node_config(&dir, 1, &membership_of(&[node_addrs]), &sockets);
     config.net.clients = 1;
@@ -249,12 +251,14 @@ fn a_flood_on_one_connection_does_not_starve_another() {
     let ensemble = TestEnsemble::start(1, |_| {});
     ensemble.set(0, "k", b"v");
     let addr = ensemble.addrs[0].request;
-    let (stop, reply_bytes) = (AtomicBool::new(false), AtomicU64::new(0));
+    let stop = AtomicBool::new(false);
+    let reply_bytes = AtomicU64::new(0);
     std::thread::scope(|scope| {
         for _ in 0..2 {
             let mut flood = RawClient::connect(addr);
             let mut reader = flood.stream.try_clone().unwrap();
-            let (stop, reply_bytes) = (&stop, &reply_bytes);
+            let stop = &stop;
+            let reply_bytes = &reply_bytes;
             scope.spawn(move || {
                 let chunk: Vec<u8> =
                     (0..500).flat_map(|id| encode_request(id, local_get_op("k"))).collect();
@@ -349,16 +353,18 @@ fn a_stopping_node_closes_its_connections_before_a_slow_disk_has_stopped() {
     ensemble.set(0, "k", b"v");
     let mut conn = RawClient::connect(ensemble.addrs[0].request);
     assert_eq!(value_of(conn.call(1, local_get_op("k"))), Some(b"v".to_vec()));
-    // When a node stops, it refills its file of reserved disk space. Replace this file with a pipe,
+    // When a node stops, it refills its reserve. Replace this file with a pipe,
     // so that the node cannot finish stopping before the test opens the pipe.
     let dir = ensemble.dir.path().join("1");
-    let (pipe, reserve) = (dir.join("pipe"), dir.join("reserve"));
+    let pipe = dir.join("pipe");
+    let reserve = dir.join("reserve");
     assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
     std::fs::rename(&pipe, &reserve).unwrap();
     let server = ensemble.servers.remove(0);
     server.stop();
     let closed = conn.stream.read(&mut [0]);
-    let (exited, lock_owner) = (server.handle().exit_reason(), lock_holder_pid(&dir));
+    let exited = server.handle().exit_reason();
+    let lock_owner = lock_holder_pid(&dir);
     let other_end = std::fs::File::options().read(true).write(true).open(&reserve).unwrap();
     assert_eq!(server.wait().exit_code(), 0);
     drop(other_end);

@@ -50,7 +50,8 @@ fn other_threads_can_observe_a_running_node() {
     let before = metrics.count(Counter::DiskFlushes);
     let mut bytes = 0;
     for id in 0..30 {
-        let (write, read) = (set_op("k", b"v"), local_get_op("k"));
+        let write = set_op("k", b"v");
+        let read = local_get_op("k");
         bytes += encode_request(id, write.clone()).len() + encode_request(id, read.clone()).len();
         conn.call(id, write);
         conn.call(id, read);
@@ -274,9 +275,10 @@ fn copy_dir(from: &Path, to: &Path) {
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
         let target = to.join(entry.file_name());
-        match entry.file_type().unwrap().is_dir() {
-            true => copy_dir(&entry.path(), &target),
-            false => drop(std::fs::copy(entry.path(), target).unwrap()),
+        if entry.file_type().unwrap().is_dir() {
+            copy_dir(&entry.path(), &target)
+        } else {
+            std::fs::copy(entry.path(), target).unwrap();
         }
     }
 }
@@ -376,7 +378,8 @@ fn member_rejoins_despite_uncommitted_address_change() {
     eventually("n1 looks for a leader", || status().role == RoleStatus::Looking);
 
     // A member reports an address change that will never be committed.
-    let (decoy_socket, second) = (UdpSocket::bind("127.0.0.1:0").unwrap(), NodeId::new(2));
+    let decoy_socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let second = NodeId::new(2);
     let address = decoy_socket.local_addr().unwrap().to_string();
     let known = status().membership;
     let mut members = known.members().clone();
@@ -392,7 +395,8 @@ fn member_rejoins_despite_uncommitted_address_change() {
         decoy_socket.recv(&mut [0; 1024]).is_ok()
     });
 
-    let (request_addr, data_dir) = (addrs[1].request.to_string(), dir.path().join("2"));
+    let request_addr = addrs[1].request.to_string();
+    let data_dir = dir.path().join("2");
     let config = ServerConfig::new(second, membership, request_addr, data_dir);
     let restarted = Server::start(config).unwrap();
     eventually("both nodes serve", || is_serving(&servers[0]) && is_serving(&restarted));

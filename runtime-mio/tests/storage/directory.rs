@@ -240,7 +240,8 @@ fn damage_in_the_state_store_is_always_detected() {
     let file = "state-0000000000/db";
     let bytes = fs::read(dir.join(file)).unwrap();
     let end = bytes.iter().rposition(|b| *b != 0).unwrap();
-    let (mut detected, mut harmless) = (0, 0);
+    let mut detected = 0;
+    let mut harmless = 0;
     for step in 0..40 {
         let copy = ScratchDir::new("state-rot-copy");
         copy_dir(&dir, &copy);
@@ -396,11 +397,13 @@ fn old_entries_are_read_back_in_parts_after_a_restart_too() {
             }
             handle.submit(vec![StorageCommand::Checkpoint(make_checkpoint(last, 1, &[]))]);
             wait_for(&|completion| matches!(completion, StorageCompletion::Checkpointed(_)));
-            let (id, record) = (WriteId::new(401), Record::Prune(base_at_position(last)));
+            let id = WriteId::new(401);
+            let record = Record::Prune(base_at_position(last));
             handle.submit(vec![StorageCommand::Persist { id, record }]);
             wait_for(&|completion| *completion == StorageCompletion::Persisted(id));
         }
-        let (mut after, mut read) = (Txid::ZERO, Vec::new());
+        let mut after = Txid::ZERO;
+        let mut read = Vec::new();
         let conn = ConnId::new(7);
         while after < last.txid {
             let upto = last.txid;
@@ -469,7 +472,8 @@ fn the_journal_accepts_writes_while_a_snapshot_is_flushed() {
     }
     handle.submit(vec![StorageCommand::Seal { stage: 8, at, digest }]);
     let entries = make_entries(Position::ZERO, 1, 100_000, 10);
-    let (mut flushes_before_seal, mut sealed) = (0, false);
+    let mut flushes_before_seal = 0;
+    let mut sealed = false;
     for (id, entry) in (1..).zip(entries) {
         let record = Record::append(vec![entry]);
         handle.submit(vec![StorageCommand::Persist { id: WriteId::new(id), record }]);
@@ -517,7 +521,8 @@ fn leftover_tables_are_compacted_after_a_start() {
 
 #[test]
 fn corrupt_last_write_is_detected_after_the_flush_mark() {
-    let (dir, copy) = (ScratchDir::new("last-write"), ScratchDir::new("last-write-copy"));
+    let dir = ScratchDir::new("last-write");
+    let copy = ScratchDir::new("last-write-copy");
     let (notifier, notifications) = channel();
     let handle =
         StorageThread::spawn(open_node(&dir).store, move || _ = notifier.send(())).unwrap();
@@ -574,7 +579,8 @@ fn corruption_during_compaction_is_reported_as_at_startup() {
 #[test]
 fn a_directory_that_is_deleted_or_moved_while_in_use_is_a_storage_failure() {
     for is_moved in [false, true] {
-        let (dir, elsewhere) = (ScratchDir::new("lost"), ScratchDir::new("elsewhere"));
+        let dir = ScratchDir::new("lost");
+        let elsewhere = ScratchDir::new("elsewhere");
         let (notifier, notifications) = channel();
         let notify = move || _ = notifier.send(());
         let handle = StorageThread::spawn(open_node(&dir).store, notify).unwrap();

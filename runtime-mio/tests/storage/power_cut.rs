@@ -244,7 +244,8 @@ impl LoadWriter {
             let mut value = counter.to_be_bytes().to_vec();
             value.resize(BALLAST_BYTES, 0);
             for n in 0..BALLAST_COUNT {
-                let (key, value) = (ballast_key(n).into_bytes().into(), Some(value.clone().into()));
+                let key = ballast_key(n).into_bytes().into();
+                let value = Some(value.clone().into());
                 let change = ItemChange { key, value };
                 latest_changes.insert(change.key.clone(), change);
             }
@@ -281,7 +282,8 @@ fn check_data_dir(dir: &Path, last_entry: u64, last_checkpoint: u64) -> Recovere
         open(dir, &STORAGE_OPTIONS, &bootstrap(1, 3, 12)).unwrap_or_else(|error| panic!("{error}"));
     let recovered = opened.recovered;
     let last = recovered.entries.last().map_or(recovered.base.at, Entry::position);
-    let (last, applied) = (last.txid.counter(), recovered.applied.txid.counter());
+    let last = last.txid.counter();
+    let applied = recovered.applied.txid.counter();
     assert!(last >= last_entry, "{last} of {last_entry} entries are there");
     assert!(applied >= last_checkpoint, "{applied} of {last_checkpoint} are checkpointed");
     assert_eq!(opened.digest, Digest::new(applied));

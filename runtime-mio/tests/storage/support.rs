@@ -92,9 +92,10 @@ impl Drop for TestMount {
 pub(crate) fn run_program(program: &str, args: &[&str]) -> Result<(), String> {
     let output =
         Command::new(program).args(args).output().map_err(|e| format!("{program}: {e}"))?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(format!("{program}: {}", String::from_utf8_lossy(&output.stderr).trim())),
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(format!("{program}: {}", String::from_utf8_lossy(&output.stderr).trim()))
     }
 }
 
@@ -192,7 +193,8 @@ pub(crate) fn list_files(dir: &Path) -> Vec<String> {
 
 pub(crate) fn copy_dir(from: &Path, to: &Path) {
     for name in list_files(from) {
-        let (source, target) = (from.join(&name), to.join(&name));
+        let source = from.join(&name);
+        let target = to.join(&name);
         if source.is_dir() {
             fs::create_dir_all(target).unwrap();
         } else {

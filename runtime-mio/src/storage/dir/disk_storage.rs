@@ -50,7 +50,7 @@ impl<F: JournalFs> DiskStorage<F> {
         &mut self.generations
     }
 
-    /// Writes a durable checkpoint, then merges tables until no merge is due.
+    /// Writes a durable checkpoint, then merges tables until no compaction is due.
     ///
     /// # Errors
     /// After an error, the caller must not write anything more.

@@ -46,7 +46,8 @@ pub(crate) fn check_identity(
     head: &HeadRecord,
     members: &Membership,
 ) -> Result<(), OpenError> {
-    let (stored, configured) = (head.identity.node, &bootstrap.membership);
+    let stored = head.identity.node;
+    let configured = &bootstrap.membership;
     // The log of a node that joins an existing ensemble is empty at first, and then contains
     // outdated memberships. Until the node has caught up, use the membership in the journal's head.
     let is_catching_up = head.initial_membership.cluster().is_some()
@@ -59,16 +60,18 @@ pub(crate) fn check_identity(
     let known_peers =
         [peer_addresses(members, stored), peer_addresses(&head.initial_membership, stored)];
     let members_changed = !members.changes().is_empty();
-    let is_same_ensemble = match is_formed {
-        true => {
-            known_peers.contains(&configured_peers)
-                || known_peers.iter().any(|known| !known.is_disjoint(&configured_peers))
-                    && (members_changed || !has_typo(&configured_peers, &known_peers[0]))
-                || members_changed && configured_peers.is_empty()
-        }
-        false => head.identity.list == configured.list_digest(),
+    let is_same_ensemble = if !is_formed {
+        head.identity.list == configured.list_digest()
+    } else if known_peers.contains(&configured_peers) {
+        true
+    } else if configured_peers.is_empty() {
+        members_changed
+    } else {
+        let shares_a_peer = known_peers.iter().any(|known| !known.is_disjoint(&configured_peers));
+        shares_a_peer && (members_changed || !has_typo(&configured_peers, &known_peers[0]))
     };
-    if let Some(other) = member_at_own_address(bootstrap, members).filter(|_| is_formed)
+    if is_formed
+        && let Some(other) = member_at_own_address(bootstrap, members)
         && other != stored
         && !has_changed_address(stored, configured, members)
     {
@@ -155,7 +158,7 @@ mod tests {
         check_start_with_head(members(&["a", "b", "c"]), node, configured, logged_hosts)
     }
 
-    /// Like [`start`], but the head of the journal contains the members `initial`.
+    /// Like [`check_start`], but the head of the journal contains the members `initial`.
     fn check_start_with_head(
         initial: Membership,
         node: u32,

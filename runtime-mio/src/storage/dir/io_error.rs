@@ -52,17 +52,19 @@ fn free_space_hint(path: &Path) -> String {
         Err(_) => String::new(),
         Ok(stats) => {
             let to_mib = |blocks: u64| blocks.saturating_mul(stats.f_frsize) >> 20;
-            let (free, total) = (to_mib(stats.f_bavail), to_mib(stats.f_blocks));
-            match stats.f_files > 0 && stats.f_favail == 0 {
-                true => format!(
+            let free = to_mib(stats.f_bavail);
+            let total = to_mib(stats.f_blocks);
+            if stats.f_files > 0 && stats.f_favail == 0 {
+                format!(
                     "; the file system has no inodes left, all {} are used, though {free} of {total} \
                      MiB are free: remove files there",
                     stats.f_files
-                ),
-                false => format!(
+                )
+            } else {
+                format!(
                     "; {free} of {total} MiB and {} of {} inodes are free on the file system",
                     stats.f_favail, stats.f_files
-                ),
+                )
             }
         }
     }

@@ -165,7 +165,8 @@ mod tests {
     #[test]
     fn a_lock_is_lost_only_if_its_file_is_certainly_gone_or_replaced() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, moved) = (dir.path().join(LOCK_FILE_NAME), dir.path().join("moved"));
+        let path = dir.path().join(LOCK_FILE_NAME);
+        let moved = dir.path().join("moved");
         let dir_lock = DirLock::acquire_exclusive(dir.path()).unwrap();
         assert!(!dir_lock.is_gone_or_replaced(dir.path()));
         // This name is too long for a file system, so the check causes an error. The error does not

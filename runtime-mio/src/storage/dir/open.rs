@@ -26,7 +26,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 use zabkeeper_core::types::{Digest, Epoch, Txid};
-use zabkeeper_core::zab::{BootTokens, Identity, JoinInfo, LogBase, Position, RecoveredState};
+use zabkeeper_core::zab::{
+    BootTokens, Identity, JoinInfo, JournalState, LogBase, Position, RecoveredState,
+};
 
 /// Options for a data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -155,28 +157,20 @@ fn open_locked<F: JournalFs>(
         scan = recovery::scan_journal(&fs, dir)?;
         created = true;
     }
-    let (identity, joined) = (scan.head().identity, JoinInfo::new(&scan.head().initial_membership));
+    let identity = scan.head().identity;
+    let joined = JoinInfo::new(&scan.head().initial_membership);
     let generation = scan.state.installed.unwrap_or(0);
     let state = StateStore::open(dir, generation, FlushPacer::default())?;
     let StateMeta { applied, digest, .. } = state.meta();
-    let log = &scan.state.log;
-    if log.position_at(applied.txid) != Some(applied) {
-        let description = format!(
-            "the state stands at {} ({}), which is not a place in the journal's log, {} to {}",
-            applied.txid,
-            applied.chain,
-            log.base().at.txid,
-            log.last().txid
-        );
-        return Err(Corruption::new(description, generation_name(generation)).into());
-    }
+    check_state_is_in_log(applied, generation, &scan.state)?;
     // Make the journal durable before removing old states. Otherwise, a power cut could undo the
     // installation of the current state, and the next start would need the old one.
-    let (journal, image) = scan.open_for_append(fs, dir, options.journal, bootstrap.life)?;
+    let (journal, journal_state) =
+        scan.open_for_append(fs, dir, options.journal, bootstrap.life)?;
     remove_other_generations(dir, generation)?;
     state.remove_orphaned_tables()?;
     let contents = StorageContents {
-        recovered: image.into_recovered(identity, applied),
+        recovered: journal_state.into_recovered(identity, applied),
         digest,
         items: state.items()?,
         created,
@@ -188,6 +182,25 @@ fn open_locked<F: JournalFs>(
     let space_monitor = SpaceMonitor::new(dir, options.free_bytes);
     let store = DiskStorage { journal, generations, space_monitor, lock };
     Ok((store, contents))
+}
+
+fn check_state_is_in_log(
+    applied: Position,
+    generation: u64,
+    journal_state: &JournalState,
+) -> Result<(), Corruption> {
+    let log = &journal_state.log;
+    if log.position_at(applied.txid) == Some(applied) {
+        return Ok(());
+    }
+    let description = format!(
+        "the state stands at {} ({}), which is not a place in the journal's log, {} to {}",
+        applied.txid,
+        applied.chain,
+        log.base().at.txid,
+        log.last().txid
+    );
+    Err(Corruption::new(description, generation_name(generation)))
 }
 
 /// Initialises a directory into which a state will be restored. No node can start there until
@@ -223,8 +236,11 @@ pub(crate) fn finish_restore(dir: &Path) -> Result<(), OpenError> {
 /// If the directory's node never took part in an ensemble, removes the node's journal, so that the
 /// node can join an ensemble. Returns true if the directory still contains a node's data.
 pub(crate) fn clear_unless_used(dir: &Path) -> Result<bool, OpenError> {
-    if !has_node_data(dir) || has_unfinished_restore(dir) {
-        return Ok(has_unfinished_restore(dir));
+    if has_unfinished_restore(dir) {
+        return Ok(true);
+    }
+    if !has_node_data(dir) {
+        return Ok(false);
     }
     let _lock = DirLock::acquire_exclusive(dir)?;
     let fs = DirFs::new(dir);

@@ -15,8 +15,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 pub(crate) const RESERVE_FILE_NAME: &str = "reserve";
-/// Maximum size of the reserve in bytes: enough for a journal segment, a merge, and a few small
-/// checkpoints.
+/// Maximum size of the reserve in bytes: enough for a journal segment, a compaction, and a few
+/// small checkpoints.
 const MAX_RESERVE_BYTES: u64 = 32 << 20;
 /// On a small file system, the reserve takes 1/`RESERVE_SIZE_DIVISOR` of the total space.
 const RESERVE_SIZE_DIVISOR: u64 = 10;
@@ -36,8 +36,8 @@ static LAST_USED_AT: Mutex<BTreeMap<PathBuf, Instant>> = Mutex::new(BTreeMap::ne
 /// The purpose for which the reserve is used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ReserveUse {
-    /// Writing the journal. This use must leave half of the reserve for merges and for the next
-    /// start.
+    /// Writing the journal. This use must leave half of the reserve for compactions and for the
+    /// next start.
     Journal,
     /// Writing checkpoints and merging tables. This use must leave a quarter of the reserve for the
     /// next start.
@@ -87,10 +87,13 @@ pub(crate) fn release_step(dir: &Path, reserve_use: ReserveUse) -> bool {
         }
         Ok(size > min_size)
     };
+    let mut freed = shrink().unwrap_or(false);
     // If this use may take the whole reserve, remove the file in two cases. An empty file still
     // occupies an inode. A file that cannot be opened, for example because the process has no free
     // file descriptor, can only be freed as a whole.
-    let freed = shrink().unwrap_or(false) || min_size == 0 && fs::remove_file(&path).is_ok();
+    if !freed && min_size == 0 {
+        freed = fs::remove_file(&path).is_ok();
+    }
     if freed {
         last_used_at.insert(dir.to_path_buf(), Instant::now());
     }
@@ -175,7 +178,6 @@ pub(crate) fn free_space_for_startup(dir: &Path, remove_dispensable: impl FnOnce
 /// Allocates the file's bytes from `from` to `to`. Some file systems do not support that, or report
 /// success without allocating anything. In that case, writes data that cannot be compressed.
 fn allocate_range(file: &File, from: u64, to: u64) -> io::Result<()> {
-    const WRITE_CHUNK_BYTES: usize = 1 << 16;
     // Allocate each step separately, so that it can be freed separately: btrfs frees only whole
     // allocations.
     let mut steps = (from..to).step_by(RELEASE_STEP_BYTES as usize);
@@ -188,8 +190,14 @@ fn allocate_range(file: &File, from: u64, to: u64) -> io::Result<()> {
     if allocated.is_ok() && file.metadata()?.blocks() * 512 >= to {
         return Ok(());
     }
+    write_incompressible(file, from, to)
+}
+
+fn write_incompressible(file: &File, from: u64, to: u64) -> io::Result<()> {
+    const WRITE_CHUNK_BYTES: usize = 1 << 16;
     let mut chunk = [0; WRITE_CHUNK_BYTES];
-    let (mut offset, mut rng_state) = (from, to | 1);
+    let mut offset = from;
+    let mut rng_state = to | 1;
     while offset < to {
         for slot in chunk.chunks_exact_mut(8) {
             // Generate random numbers (xorshift), because file systems cannot compress them.
@@ -268,10 +276,12 @@ mod tests {
 
     #[test]
     fn sparse_file_gets_allocated_blocks() {
-        let file = tempfile::tempfile().unwrap();
-        // The file has its full size, but no blocks yet.
-        file.set_len(1 << 20).unwrap();
-        allocate_range(&file, 0, 1 << 20).unwrap();
-        assert!(file.metadata().unwrap().blocks() * 512 >= 1 << 20);
+        for allocate in [allocate_range, write_incompressible] {
+            let file = tempfile::tempfile().unwrap();
+            // The file has its full size, but no blocks yet.
+            file.set_len(1 << 20).unwrap();
+            allocate(&file, 0, 1 << 20).unwrap();
+            assert!(file.metadata().unwrap().blocks() * 512 >= 1 << 20);
+        }
     }
 }

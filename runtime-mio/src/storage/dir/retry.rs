@@ -91,7 +91,11 @@ pub(crate) fn retry_with_reserve<T>(mut write: impl FnMut() -> io::Result<T>) ->
 
 /// Refills the reserve after files were removed.
 pub(crate) fn refill_reserve() {
-    CURRENT_SCOPE.with_borrow(|scope| scope.iter().for_each(|scope| reserve::refill(&scope.dir)));
+    CURRENT_SCOPE.with_borrow(|scope| {
+        if let Some(scope) = scope {
+            reserve::refill(&scope.dir);
+        }
+    });
 }
 
 /// True if this thread stopped waiting because the node is stopping. The thread's error then does
@@ -118,11 +122,13 @@ fn retry_while<T>(
         let scope = CURRENT_SCOPE.with_borrow(Clone::clone);
         let is_stopping =
             scope.as_ref().is_some_and(|scope| scope.is_stopping.load(Ordering::Relaxed));
-        if is_stopping || scope.is_none() && started_at.elapsed() >= UNSCOPED_RETRY_TIMEOUT {
+        let is_timed_out = scope.is_none() && started_at.elapsed() >= UNSCOPED_RETRY_TIMEOUT;
+        if is_stopping || is_timed_out {
             STOPPED_BY_SHUTDOWN.set(is_stopping);
             return Err(error);
         }
-        if !std::mem::replace(&mut has_warned, true) {
+        if !has_warned {
+            has_warned = true;
             log::warn!("a disk operation failed, and will be retried: {error}");
         }
         if scope.is_some_and(|scope| !(scope.should_retry)()) {
@@ -152,8 +158,8 @@ mod tests {
     fn scope_stopping_after(stop_after: u32) -> (tempfile::TempDir, RetryScope) {
         let dir = tempfile::tempdir().unwrap();
         let is_stopping = Arc::new(AtomicBool::new(false));
-        let (stop_flag, wait_count) =
-            (Arc::clone(&is_stopping), std::sync::atomic::AtomicU32::new(1));
+        let stop_flag = Arc::clone(&is_stopping);
+        let wait_count = std::sync::atomic::AtomicU32::new(1);
         let should_retry = move || {
             stop_flag
                 .store(wait_count.fetch_add(1, Ordering::Relaxed) >= stop_after, Ordering::Relaxed);

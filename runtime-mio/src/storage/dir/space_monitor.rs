@@ -66,7 +66,9 @@ impl SpaceMonitor {
                 if let Some(is_short) = self.update_shortage(space, is_reserve_full) {
                     report_shortage(is_short);
                 }
-                self.select_purge(space).into_iter().for_each(&purge_archive);
+                if let Some(purge) = self.select_purge(space) {
+                    purge_archive(purge);
+                }
             }
             let is_low =
                 lost || space.is_some_and(|space| self.is_short || space.needs_compaction_first());
@@ -77,8 +79,8 @@ impl SpaceMonitor {
         }
     }
 
-    /// If space is short, selects which old journal segments to delete. Only followers that lag
-    /// behind need old segments.
+    /// If space is short, selects which archived journal segments to delete. Only followers that
+    /// lag behind need archived segments.
     fn select_purge(&self, space: FreeSpace) -> Option<ArchivePurge> {
         let is_critical = space.free_bytes < space.required_bytes(self.min_free_bytes) / 2;
         self.is_short.then_some(if is_critical {
@@ -95,7 +97,8 @@ impl SpaceMonitor {
         // To end a shortage, require an eighth more free space. Otherwise, the next shortage could
         // follow immediately.
         let threshold = if self.is_short { required + required / 8 } else { required };
-        let (dir, free) = (self.dir.display(), space.free_bytes >> 20);
+        let dir = self.dir.display();
+        let free = space.free_bytes >> 20;
         let reason = if space.free_bytes < threshold {
             let required = required >> 20;
             Some(format!("{free} MiB are free, and {required} MiB should be (Limits.FreeBytes)"))

@@ -21,7 +21,8 @@ fn volatility_from_mounts(mounts: &str, dir: &Path) -> Option<&'static str> {
     });
     let (_, file_system) = mounts.max_by_key(|(depth, _)| *depth)?;
     let mut fields = file_system.split(' ');
-    let (kind, options) = (fields.next()?, fields.nth(1).unwrap_or_default());
+    let kind = fields.next()?;
+    let options = fields.nth(1).unwrap_or_default();
     match kind {
         "tmpfs" | "ramfs" => Some("it is on a tmpfs, which is in memory"),
         "overlay" if options.split(',').any(|option| option == "volatile") => {

@@ -10,17 +10,17 @@ use super::truncations::Truncations;
 use std::io;
 use zabkeeper_core::zab::Retention;
 
-/// Limits that keep all old segments. They apply until the core sets its own limits.
+/// Limits that keep all archived segments. They apply until the core sets its own limits.
 pub(crate) fn retain_everything() -> Retention {
     Retention { after: None, most: 0, bytes: u64::MAX }
 }
 
-/// Selects the old segments to delete when disk space is short.
+/// Selects the archived segments to delete when disk space is short.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ArchivePurge {
     /// The segments that no follower is currently reading.
     Unpinned,
-    /// All old segments.
+    /// All archived segments.
     All,
 }
 
@@ -46,8 +46,8 @@ pub(crate) fn count_expired(
     archived.len()
 }
 
-/// Finds the old segments that precede `first` without a gap, oldest first. Removes all other old
-/// segments.
+/// Finds the archived segments that precede `first` without a gap, oldest first. Removes all other
+/// old segments.
 pub(crate) fn load_archive<F: JournalFs>(
     fs: &F,
     first: &SegmentInfo,
@@ -56,19 +56,22 @@ pub(crate) fn load_archive<F: JournalFs>(
     let names = fs.names()?;
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| parse_archive_name(name)).collect();
     numbers.sort_unstable();
-    let (mut segments, mut next) = (Vec::new(), Some(first.clone()));
+    let mut segments = Vec::new();
+    while let Some(&number) = numbers.last()
+        && let Some(segment) =
+            read_segment_info(fs, number, segments.last().unwrap_or(first), journal_id)
+    {
+        segments.push(segment);
+        numbers.pop();
+    }
     for number in numbers.into_iter().rev() {
-        next = next.and_then(|next| read_segment_info(fs, number, &next, journal_id));
-        match &next {
-            Some(segment) => segments.push(segment.clone()),
-            None => fs.remove(&archive_name(number))?,
-        }
+        fs.remove(&archive_name(number))?;
     }
     segments.reverse();
     Ok(segments)
 }
 
-/// Removes all old segments from a directory, without reading them.
+/// Removes all archived segments from a directory, without reading them.
 pub(crate) fn remove_archive<F: JournalFs>(fs: &F) -> io::Result<()> {
     let names = fs.names()?;
     names
@@ -77,8 +80,8 @@ pub(crate) fn remove_archive<F: JournalFs>(fs: &F) -> io::Result<()> {
         .try_for_each(|name| fs.remove(name))
 }
 
-/// Reads the description of the old segment `number` from its file. `None` if the segment belongs
-/// to another journal, or does not end where `next` begins.
+/// Reads the description of the archived segment `number` from its file. `None` if the segment
+/// belongs to another journal, or does not end where `next` begins.
 fn read_segment_info<F: JournalFs>(
     fs: &F,
     number: u64,
@@ -91,14 +94,22 @@ fn read_segment_info<F: JournalFs>(
     let is_expected =
         |header: &SegmentHeader| header.number == number && header.journal_id() == journal_id;
     let header = SegmentHeader::decode(&bytes).ok().filter(is_expected)?;
-    Some(next.number).filter(|next| number.checked_add(1) == Some(*next))?;
+    if number.checked_add(1) != Some(next.number) {
+        return None;
+    }
     let seal_offset = next.start_lsn.checked_sub(header.start_lsn)?;
     let seal_bytes = fs.read_part(&name, seal_offset, segment::framed_size(0)).ok()?;
-    segment::record_at(&seal_bytes, 0, &SegmentHeader { start_lsn: next.start_lsn, ..header })
-        .filter(|seal| seal.kind == RecordKind::Seal)?;
+    let seal =
+        segment::record_at(&seal_bytes, 0, &SegmentHeader { start_lsn: next.start_lsn, ..header })?;
     let head = segment::record_at(&bytes, HEADER_BYTES, &header)?;
-    let head = Some(head).filter(|head| head.kind == RecordKind::Head)?;
-    let start = codec::decode_head(head.payload).ok()?.log_end.at;
-    let SegmentHeader { number, file_bytes: size, start_lsn: lsn, .. } = header;
-    Some(SegmentInfo { number, size, log_start: start, start_lsn: lsn, can_start_recovery: false })
+    if seal.kind != RecordKind::Seal || head.kind != RecordKind::Head {
+        return None;
+    }
+    Some(SegmentInfo {
+        number,
+        size: header.file_bytes,
+        log_start: codec::decode_head(head.payload).ok()?.log_end.at,
+        start_lsn: header.start_lsn,
+        can_start_recovery: false,
+    })
 }

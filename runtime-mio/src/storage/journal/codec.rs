@@ -1,7 +1,7 @@
 //! Encodes and decodes the payloads of journal records.
 
 use super::segment_head::HeadRecord;
-use super::truncations::Truncations;
+use super::truncations::{TruncationPoint, Truncations};
 use zabkeeper_core::types::{Digest, Epoch, Revision, Txid, WallTime};
 use zabkeeper_core::zab::{Position, Record};
 use zabkeeper_proto::DecodeError;
@@ -25,7 +25,10 @@ pub(crate) fn encode_head(head: &HeadRecord) -> Vec<u8> {
     numbers.extend(txid_numbers(head.log_base));
     numbers.extend([*start_lsn, points.len() as u64]);
     numbers.extend(position_to_numbers(log_end));
-    numbers.extend(points.iter().flat_map(|(lsn, to)| [*lsn, to.epoch().get(), to.counter()]));
+    for point in points {
+        numbers.push(point.lsn);
+        numbers.extend(txid_numbers(point.last_kept));
+    }
     let mut bytes: Vec<u8> = numbers.iter().flat_map(|n| n.to_le_bytes()).collect();
     let protocol_head = SegmentHead {
         identity: head.identity,
@@ -44,7 +47,8 @@ pub(crate) fn encode_head(head: &HeadRecord) -> Vec<u8> {
 
 /// A log position as numbers: epoch, counter, revision, time in milliseconds, and chain digest.
 pub(crate) fn position_to_numbers(at: &Position) -> [u64; 5] {
-    let (txid, time) = (at.txid, at.time.as_millis());
+    let txid = at.txid;
+    let time = at.time.as_millis();
     [txid.epoch().get(), txid.counter(), at.revision.get(), time, at.chain.get()]
 }
 
@@ -74,13 +78,16 @@ pub(crate) fn decode_head(bytes: &[u8]) -> Result<HeadRecord, DecodeError> {
     };
     let generation = next_u64()?;
     let base = to_txid(next_u64()?, next_u64()?)?;
-    let (start_lsn, count) = (next_u64()?, next_u64()?);
+    let start_lsn = next_u64()?;
+    let count = next_u64()?;
     let log_end =
         position_from_numbers([next_u64()?, next_u64()?, next_u64()?, next_u64()?, next_u64()?]);
     let log_end = log_end.ok_or(DecodeError::Invalid("cuts"))?;
     let mut points = Vec::new();
     for _ in 0..count {
-        points.push((next_u64()?, to_txid(next_u64()?, next_u64()?)?));
+        let lsn = next_u64()?;
+        let last_kept = to_txid(next_u64()?, next_u64()?)?;
+        points.push(TruncationPoint { lsn, last_kept });
     }
     let truncations = Truncations { start_lsn, log_end, points };
     let protocol_head = record::decode_head(rest)?;

@@ -62,7 +62,8 @@ impl AlignedWriter {
                 self.last_block_offset = Some(block_offset + last_block_start as u64);
             }
             block_offset += blocks.len() as u64;
-            (offset_in_block, bytes) = (0, rest);
+            offset_in_block = 0;
+            bytes = rest;
         }
         Ok(())
     }

@@ -31,10 +31,46 @@ pub(crate) struct LogReadRequest {
     pub max_bytes: usize,
 }
 
-/// The answer to a [`LogReadRequest`] request: the last position of the log at or before `after`,
-/// and the entries that follow it. If the entries cannot be read, the position is `None` and the
-/// list is empty.
-pub(crate) type LogReadResult = (Option<Position>, Vec<Entry>);
+/// The response to a [`LogReadRequest`].
+#[derive(Default)]
+pub(crate) struct LogReadResult {
+    /// The last position of the log at or before `after`. `None` if the entries cannot be read.
+    pub from: Option<Position>,
+    /// The entries that follow `from`.
+    pub entries: Vec<Entry>,
+}
+
+/// The entries that were found for a request so far.
+struct EntryBatch {
+    from: Position,
+    entries: Vec<Entry>,
+    bytes: usize,
+    /// The record that contains the last entry.
+    last_cursor: Option<LogCursor>,
+}
+
+impl EntryBatch {
+    fn log_end(&self) -> Position {
+        self.entries.last().map_or(self.from, Entry::position)
+    }
+
+    /// Takes the next entry of the log, which is in the record at `cursor`. Returns false if the
+    /// batch is complete without it.
+    fn offer(&mut self, entry: Entry, cursor: LogCursor, request: LogReadRequest) -> bool {
+        if entry.txid <= request.after {
+            self.from = entry.position();
+            return true;
+        }
+        let fits = self.entries.is_empty() || self.bytes + entry.size() <= request.max_bytes;
+        if entry.txid > request.upto || !fits || entry.check_follows(self.log_end()).is_err() {
+            return false;
+        }
+        self.bytes += entry.size();
+        self.entries.push(entry);
+        self.last_cursor = Some(cursor);
+        true
+    }
+}
 
 /// Reads entries from the segment files.
 pub(crate) struct LogReader<F> {
@@ -42,14 +78,14 @@ pub(crate) struct LogReader<F> {
     segment_map: SharedSegmentMap,
     /// Segments in memory, least recently used first.
     cached_segments: Vec<(SegmentHeader, Vec<u8>)>,
-    /// Places at which the next requests of followers resume, least recently used first. Each place
-    /// is stored with the last entry that was read for the follower. A truncation clears the list.
+    /// Cursors at which the next requests of followers resume, least recently used first. Each is
+    /// stored with the last entry that was read for the follower. A truncation clears the list.
     pub(crate) cursors: Vec<(Txid, LogCursor)>,
     truncations: Truncations,
 }
 
-/// A place in a segment at which reading can begin. `at` is the position at which the log ended
-/// when the journal reached this place.
+/// A record at which reading can begin. `log_end` is the position at which the log ended when this
+/// record was written.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogCursor {
     segment_number: u64,
@@ -81,43 +117,50 @@ impl<F: JournalFs> LogReader<F> {
         let saved =
             saved.filter(|cursor| map.segments.iter().any(|it| it.number == cursor.segment_number));
         let Some(cursor) = saved.or_else(|| map.cursor_before(request.after)) else {
-            return (None, Vec::new());
+            return LogReadResult::default();
         };
-        let (from, entries, last_cursor) = self.read_entries(&map, request, cursor);
-        // If no new entries were found, the follower's next request starts at the same place.
-        let advanced = last_cursor.and_then(|cursor| Some((entries.last()?.txid, cursor)));
-        if let Some(cursor) = advanced.or(saved.map(|cursor| (request.after, cursor))) {
-            self.cursors.retain(|(after, _)| *after != cursor.0);
-            self.cursors.push(cursor);
-            self.cursors.drain(..self.cursors.len().saturating_sub(MAX_CURSORS));
+        let batch = self.read_entries(&map, request, cursor);
+        if let (Some(last_entry), Some(cursor)) = (batch.entries.last(), batch.last_cursor) {
+            self.save_cursor(last_entry.txid, cursor);
+        } else if let Some(cursor) = saved {
+            // No new entries were found, so the follower's next request starts at the same record.
+            self.save_cursor(request.after, cursor);
         }
-        (Some(from), entries)
+        LogReadResult { from: Some(batch.from), entries: batch.entries }
     }
 
-    /// Reads entries, beginning at `cursor`. Also returns the place of the record that contains the
-    /// last entry.
+    fn save_cursor(&mut self, last_read: Txid, cursor: LogCursor) {
+        self.cursors.retain(|(after, _)| *after != last_read);
+        self.cursors.push((last_read, cursor));
+        self.cursors.drain(..self.cursors.len().saturating_sub(MAX_CURSORS));
+    }
+
+    /// Reads entries, beginning at `cursor`.
     fn read_entries(
         &mut self,
         map: &SegmentMap,
         request: LogReadRequest,
         cursor: LogCursor,
-    ) -> (Position, Vec<Entry>, Option<LogCursor>) {
-        let (mut from, mut entries, mut last_cursor) = (cursor.log_end, Vec::new(), None);
-        let (mut number, mut offset, mut bytes) = (cursor.segment_number, cursor.offset, 0);
+    ) -> EntryBatch {
+        let mut batch =
+            EntryBatch { from: cursor.log_end, entries: Vec::new(), bytes: 0, last_cursor: None };
+        let mut number = cursor.segment_number;
+        let mut offset = cursor.offset;
         let mut reread = false;
         while let Some(index) = map.segments.iter().position(|it| it.number == number) {
-            let next_segment_lsn =
-                map.segments.get(index + 1).map(|next_segment_lsn| next_segment_lsn.start_lsn);
+            let next_segment_lsn = map.segments.get(index + 1).map(|next| next.start_lsn);
             let Some((header, content)) = self.load_segment(map, index, reread) else { break };
             loop {
                 let lsn = header.start_lsn + offset as u64;
                 if next_segment_lsn == Some(lsn) {
-                    (number, offset, reread) = (number + 1, HEADER_BYTES, false);
+                    number += 1;
+                    offset = HEADER_BYTES;
+                    reread = false;
                     break;
                 }
                 let Some(frame) = segment::record_at(content, offset, header) else {
                     if reread {
-                        return (from, entries, last_cursor);
+                        return batch;
                     }
                     // The writer may have added records since the segment was read, so read it
                     // again.
@@ -131,33 +174,21 @@ impl<F: JournalFs> LogReader<F> {
                     | RecordKind::Seal
                     | RecordKind::Unknown(_) => None,
                 };
-                let Some(Record::Append { entries: batch, .. }) = record else {
-                    offset += frame.framed_bytes;
-                    continue;
-                };
-                let log_end = entries.last().map_or(from, Entry::position);
-                for entry in batch
-                    .into_iter()
-                    .filter(|entry| map.truncations.entry_survives(lsn, entry.txid))
-                {
-                    if entry.txid <= request.after {
-                        from = entry.position();
-                        continue;
+                if let Some(Record::Append { entries, .. }) = record {
+                    let cursor =
+                        LogCursor { segment_number: number, offset, log_end: batch.log_end() };
+                    for entry in entries {
+                        if map.truncations.entry_survives(lsn, entry.txid)
+                            && !batch.offer(entry, cursor, request)
+                        {
+                            return batch;
+                        }
                     }
-                    let previous = entries.last().map_or(from, Entry::position);
-                    let fits = entries.is_empty() || bytes + entry.size() <= request.max_bytes;
-                    if entry.txid > request.upto || !fits || entry.check_follows(previous).is_err()
-                    {
-                        return (from, entries, last_cursor);
-                    }
-                    bytes += entry.size();
-                    entries.push(entry);
-                    last_cursor = Some(LogCursor { segment_number: number, offset, log_end });
                 }
                 offset += frame.framed_bytes;
             }
         }
-        (from, entries, last_cursor)
+        batch
     }
 
     /// The content of a segment. Reads the file again if `reread` is true.
@@ -199,7 +230,7 @@ impl<F: JournalFs> LogReader<F> {
 }
 
 impl SegmentMap {
-    /// The last place at or before `txid` at which reading can begin.
+    /// The last cursor at or before `txid` at which reading can begin.
     fn cursor_before(&self, txid: Txid) -> Option<LogCursor> {
         let truncations = &self.truncations;
         let earliest =

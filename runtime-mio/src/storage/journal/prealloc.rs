@@ -6,8 +6,10 @@ use super::fs::{JournalFile, JournalFs};
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-/// Name and size of a file to create.
-type PreallocRequest = (String, u64);
+struct PreallocRequest {
+    name: String,
+    size: u64,
+}
 
 /// The journal thread's handle to a [`PreallocWorker`]. Requests one file at a time, and receives
 /// the file's name once the file is complete and flushed.
@@ -43,7 +45,7 @@ impl Preallocator {
     pub(crate) fn request(&mut self, name: String, size: u64) {
         if !self.is_pending && self.last_name != name {
             self.last_name.clone_from(&name);
-            self.is_pending = self.requests.send((name, size)).is_ok();
+            self.is_pending = self.requests.send(PreallocRequest { name, size }).is_ok();
         }
     }
 
@@ -59,7 +61,7 @@ impl Preallocator {
 impl<F: JournalFs> PreallocWorker<F> {
     /// Creates the files that the [`Preallocator`] requests, until the `Preallocator` is dropped.
     pub(crate) fn run(self) {
-        while let Ok((name, size)) = self.requests.recv() {
+        while let Ok(PreallocRequest { name, size }) = self.requests.recv() {
             let result = self.create_file(&name, size).map(|()| name);
             if self.results.send(result).is_err() {
                 return;

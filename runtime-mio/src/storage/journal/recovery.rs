@@ -6,9 +6,9 @@
 //! for an interrupted write. Otherwise, a node that lost entries could be elected, and truncate
 //! acknowledged entries on other nodes.
 //!
-//! At the first unreadable record, recovery therefore looks for a witness: a later record that
-//! confirms a flush beyond this point, or a further segment. If there is a witness, the data is
-//! damaged, and the node refuses to start. Only the last flush before a crash has no witness.
+//! At the first unreadable record, recovery therefore looks for proof of a flush: a later record
+//! that confirms a flush beyond this point, or a further segment. If there is such proof, the data
+//! is damaged, and the node refuses to start. Only the last flush before a crash has none.
 
 use super::file_names::{is_spare_name, parse_segment_name, segment_name};
 use super::fs::{JournalFile, JournalFs};
@@ -100,11 +100,9 @@ fn scan_segments<F: JournalFs>(
         };
         tail = Some((header, bytes, end_offset));
     }
-    let (Some((header, bytes, end_offset)), Some((state, head_tracker))) = (tail, replay.replayed)
-    else {
-        return Ok(None);
-    };
-    if head_tracker.head().log_base < replay.first_start {
+    let Some((header, bytes, end_offset)) = tail else { return Ok(None) };
+    let Some(ReplayedState { state, head_tracker }) = replay.replayed else { return Ok(None) };
+    if head_tracker.head().log_base < replay.first_log_start {
         // The log starts before the oldest segment, so an earlier segment is missing.
         let missing_number = numbers.first().map_or(0, |first| first.saturating_sub(1));
         return Err(Corruption::new("this file is missing", segment_name(missing_number)).into());
@@ -140,16 +138,7 @@ impl JournalScan {
         let node = self.head().identity.node;
         let open = || -> io::Result<(Journal<F>, JournalState)> {
             let file = self.rewrite_tail(&fs)?;
-            // Remove all spare files. They may be incomplete, and checking them is not worth the
-            // effort.
-            for name in fs.names()?.iter().filter(|name| is_spare_name(name)) {
-                fs.remove(name)?;
-            }
-            fs.sync_names()?;
-            for number in self.obsolete_segments {
-                fs.remove(&segment_name(number))?;
-                fs.sync_names()?;
-            }
+            self.remove_unneeded_files(&fs)?;
             let archived = match self.segments.first() {
                 Some(first) => archive::load_archive(&fs, first, self.tail_header.journal_id())?,
                 None => Vec::new(),
@@ -186,6 +175,20 @@ impl JournalScan {
             Ok((journal, state))
         };
         open().map_err(OpenError::io("write the journal in", dir))
+    }
+
+    fn remove_unneeded_files<F: JournalFs>(&self, fs: &F) -> io::Result<()> {
+        // Remove all spare files. They may be incomplete, and checking them is not worth the
+        // effort.
+        for name in fs.names()?.iter().filter(|name| is_spare_name(name)) {
+            fs.remove(name)?;
+        }
+        fs.sync_names()?;
+        for number in &self.obsolete_segments {
+            fs.remove(&segment_name(*number))?;
+            fs.sync_names()?;
+        }
+        Ok(())
     }
 
     /// Writes all records again that are not known to be durable. A flush alone is not enough,
@@ -240,7 +243,8 @@ fn read_segment<F: JournalFs>(
             OpenError::Version { file: path, found: version, supported: segment::FORMAT_VERSION }
         }
     })?;
-    let (size, actual_size) = (header.file_bytes, bytes.len() as u64);
+    let size = header.file_bytes;
+    let actual_size = bytes.len() as u64;
     if size != actual_size {
         let description = format!("the file has {actual_size} bytes; it was made with {size}");
         return Err(Corruption::new(description, name).into());
@@ -255,16 +259,22 @@ fn read_segment<F: JournalFs>(
 /// Replays all segments into one state.
 #[derive(Default)]
 struct JournalReplay {
-    replayed: Option<(JournalState, HeadTracker)>,
+    /// `None` until the first head is read.
+    replayed: Option<ReplayedState>,
     /// The last entry of the log when the oldest segment was started. Recovery can read neither
     /// this entry nor earlier ones.
-    first_start: Txid,
+    first_log_start: Txid,
     segments: Vec<SegmentInfo>,
     /// Offset up to which the last segment is known to be flushed.
     flushed_offset: usize,
-    /// True after a truncation to a position before `origin`. Entries before `origin` are missing,
-    /// so recovery cannot begin with the oldest segment.
+    /// True after a truncation to a position before `first_log_start`. Entries before
+    /// `first_log_start` are missing, so recovery cannot begin with the oldest segment.
     needs_older_segment: bool,
+}
+
+struct ReplayedState {
+    state: JournalState,
+    head_tracker: HeadTracker,
 }
 
 impl JournalReplay {
@@ -344,10 +354,11 @@ impl JournalReplay {
         match &mut self.replayed {
             None => {
                 let head_tracker = HeadTracker::new(head);
-                self.first_start = head_tracker.last_position().txid;
-                self.replayed = Some((head_tracker.to_journal_state(), head_tracker));
+                self.first_log_start = head_tracker.last_position().txid;
+                self.replayed =
+                    Some(ReplayedState { state: head_tracker.to_journal_state(), head_tracker });
             }
-            Some((_, head_tracker)) => {
+            Some(ReplayedState { head_tracker, .. }) => {
                 head_tracker
                     .forget_truncations(head.truncations.start_lsn, head.truncations.log_end);
                 if *head_tracker.head() != head {
@@ -356,7 +367,7 @@ impl JournalReplay {
                 }
             }
         }
-        if let Some((_, head_tracker)) = &self.replayed {
+        if let Some(ReplayedState { head_tracker, .. }) = &self.replayed {
             self.segments.push(SegmentInfo {
                 number: header.number,
                 size: header.file_bytes,
@@ -381,10 +392,10 @@ impl JournalReplay {
         let record = codec::decode_record(payload)
             .map_err(|error| unsupported_error(name, offset, error))?;
         if let Record::Truncate(to) = &record {
-            self.needs_older_segment = to.txid < self.first_start;
+            self.needs_older_segment = to.txid < self.first_log_start;
         }
-        if let Some((state, head_tracker)) = &mut self.replayed {
-            apply_record(state, &record, self.first_start)
+        if let Some(ReplayedState { state, head_tracker }) = &mut self.replayed {
+            apply_record(state, &record, self.first_log_start)
                 .and_then(|()| head_tracker.apply(&record, lsn))
                 .map_err(|error| corruption(format!("a record does not follow: {error}")))?;
         }
@@ -399,14 +410,14 @@ fn unsupported_error(name: &str, offset: usize, reason: impl ToString) -> OpenEr
 }
 
 /// Applies a record to `state`, the protocol's state. Ignores records that prune the log to a
-/// position before `first_start`, because `state` contains no entries before `first_start`.
+/// position before `first_log_start`, because `state` contains no entries before `first_log_start`.
 fn apply_record(
     state: &mut JournalState,
     record: &Record,
-    first_start: Txid,
+    first_log_start: Txid,
 ) -> Result<(), ReplayError> {
     match record {
-        Record::Prune(base) if base.at.txid < first_start => Ok(()),
+        Record::Prune(base) if base.at.txid < first_log_start => Ok(()),
         _ => state.apply(record),
     }
 }

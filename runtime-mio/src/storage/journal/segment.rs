@@ -30,6 +30,20 @@ pub const RECORD_ALIGN_BYTES: usize = 8;
 
 const SEGMENT_MAGIC: [u8; 8] = *b"zkjourn\0";
 const RECORD_MAGIC: [u8; 4] = [0xd7, b'z', b'k', b'r'];
+
+// The offsets of the fields in a segment's header.
+const VERSION_OFFSET: usize = 8;
+const NUMBER_OFFSET: usize = 16;
+const START_LSN_OFFSET: usize = 24;
+const INCARNATION_OFFSET: usize = 32;
+const FILE_BYTES_OFFSET: usize = 40;
+const SECRET_OFFSET: usize = 48;
+
+// The offsets of the fields in a record's frame.
+const LENGTH_OFFSET: usize = 4;
+const LSN_OFFSET: usize = 8;
+const FLUSHED_LSN_OFFSET: usize = 16;
+const KIND_OFFSET: usize = 24;
 const CRC_OFFSET: usize = 28;
 
 /// The kind of a record.
@@ -63,8 +77,7 @@ pub(crate) struct SegmentHeader {
     pub file_bytes: u64,
 }
 
-/// Identifies a journal. All segments of one journal have the same origin, and different journals
-/// have different origins.
+/// Identifies a journal. It is the same in all of its segments.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct JournalId {
     incarnation: u64,
@@ -95,12 +108,12 @@ impl SegmentHeader {
     pub(crate) fn encode(&self) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
         bytes[..8].copy_from_slice(&SEGMENT_MAGIC);
-        bytes[8..12].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
-        bytes[16..24].copy_from_slice(&self.number.to_le_bytes());
-        bytes[24..32].copy_from_slice(&self.start_lsn.to_le_bytes());
-        bytes[32..40].copy_from_slice(&self.incarnation.to_le_bytes());
-        bytes[40..48].copy_from_slice(&self.file_bytes.to_le_bytes());
-        bytes[48..56].copy_from_slice(&self.secret.to_le_bytes());
+        bytes[VERSION_OFFSET..][..4].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
+        bytes[NUMBER_OFFSET..][..8].copy_from_slice(&self.number.to_le_bytes());
+        bytes[START_LSN_OFFSET..][..8].copy_from_slice(&self.start_lsn.to_le_bytes());
+        bytes[INCARNATION_OFFSET..][..8].copy_from_slice(&self.incarnation.to_le_bytes());
+        bytes[FILE_BYTES_OFFSET..][..8].copy_from_slice(&self.file_bytes.to_le_bytes());
+        bytes[SECRET_OFFSET..][..8].copy_from_slice(&self.secret.to_le_bytes());
         let crc = crc32c::crc32c(&bytes[..HEADER_BYTES - 4]);
         bytes[HEADER_BYTES - 4..].copy_from_slice(&crc.to_le_bytes());
         bytes
@@ -117,13 +130,13 @@ impl SegmentHeader {
         }
         // The version and the checksum are at the same offsets in every format, so the version of
         // an unknown format is readable, too.
-        match u32_at(body, 8) {
+        match u32_at(body, VERSION_OFFSET) {
             FORMAT_VERSION => Ok(Self {
-                number: u64_at(body, 16),
-                start_lsn: u64_at(body, 24),
-                incarnation: u64_at(body, 32),
-                file_bytes: u64_at(body, 40),
-                secret: u64_at(body, 48),
+                number: u64_at(body, NUMBER_OFFSET),
+                start_lsn: u64_at(body, START_LSN_OFFSET),
+                incarnation: u64_at(body, INCARNATION_OFFSET),
+                file_bytes: u64_at(body, FILE_BYTES_OFFSET),
+                secret: u64_at(body, SECRET_OFFSET),
             }),
             other => Err(HeaderError::UnsupportedVersion(other)),
         }
@@ -186,15 +199,15 @@ pub(crate) fn record_at<'a>(
     if rest.len() < FRAME_HEADER_BYTES || rest.get(..4)? != RECORD_MAGIC {
         return None;
     }
-    let length = u32_at(rest, 4) as usize;
+    let length = u32_at(rest, LENGTH_OFFSET) as usize;
     let size = framed_size(length);
     let record = rest.get(..size)?;
     let lsn = header.start_lsn.checked_add(offset as u64)?;
-    let flushed_lsn = u64_at(record, 16);
-    if u64_at(record, 8) != lsn || flushed_lsn > lsn {
+    let flushed_lsn = u64_at(record, FLUSHED_LSN_OFFSET);
+    if u64_at(record, LSN_OFFSET) != lsn || flushed_lsn > lsn {
         return None;
     }
-    let kind = match u32_at(record, 24) {
+    let kind = match u32_at(record, KIND_OFFSET) {
         1 => RecordKind::Head,
         2 => RecordKind::Record,
         3 => RecordKind::FlushMark,

@@ -32,7 +32,8 @@ pub(crate) struct HeadRecord {
     pub generation: u64,
     /// The start of the log. Recovery uses it to detect missing segments.
     pub log_base: Txid,
-    /// The truncations of the log. The reader of old segments uses them to skip truncated entries.
+    /// The truncations of the log. The reader of archived segments uses them to skip truncated
+    /// entries.
     pub truncations: Truncations,
     /// The end of the log when the segment begins, and the membership at this position.
     pub log_end: LogBase,

@@ -14,9 +14,9 @@ pub(crate) struct SegmentInfo {
     pub log_start: Position,
     /// The LSN of the segment's first byte.
     pub start_lsn: u64,
-    /// True if recovery can begin with this segment once the log is pruned up to `start`. False
-    /// after a truncation to a position before `start`, because recovery then needs entries from
-    /// earlier segments.
+    /// True if recovery can begin with this segment once the log is pruned up to `log_start`. False
+    /// after a truncation to a position before `log_start`, because recovery then needs entries
+    /// from earlier segments.
     pub can_start_recovery: bool,
 }
 
@@ -24,8 +24,9 @@ pub(crate) struct SegmentInfo {
 /// [`SegmentInfo::can_start_recovery`].
 pub(crate) fn mark_truncated_segments(segments: &mut [SegmentInfo], record: &Record) {
     if let Record::Truncate(to) = record {
-        let truncated = segments.iter_mut().filter(|s| s.log_start.txid > to.txid);
-        truncated.for_each(|segment| segment.can_start_recovery = false);
+        for segment in segments.iter_mut().filter(|it| it.log_start.txid > to.txid) {
+            segment.can_start_recovery = false;
+        }
     }
 }
 

@@ -15,8 +15,14 @@ pub(crate) struct Truncations {
     /// The end of the log at `start_lsn`. If the record at `start_lsn` is a truncation or installs
     /// a snapshot, this is the end of the log after that record.
     pub log_end: Position,
-    /// The LSN of each truncation after `start_lsn`, with the last entry that the truncation kept.
-    pub points: Vec<(u64, Txid)>,
+    /// The truncations after `start_lsn`.
+    pub points: Vec<TruncationPoint>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct TruncationPoint {
+    pub lsn: u64,
+    pub last_kept: Txid,
 }
 
 impl Truncations {
@@ -24,7 +30,7 @@ impl Truncations {
     pub(crate) fn on_record(&mut self, record: &Record, lsn: u64) {
         match record {
             Record::Truncate(to) if self.points.len() < MAX_TRUNCATIONS => {
-                self.points.push((lsn, to.txid))
+                self.points.push(TruncationPoint { lsn, last_kept: to.txid })
             }
             Record::Truncate(at) | Record::Install { base: LogBase { at, .. }, .. } => {
                 *self = Self { start_lsn: lsn, log_end: *at, points: Vec::new() };
@@ -36,14 +42,15 @@ impl Truncations {
     /// Forgets truncations before the LSN `start_lsn`, because the older segments no longer exist.
     /// `log_end` is the end of the log at that LSN.
     pub(crate) fn forget_before(&mut self, start_lsn: u64, log_end: Position) {
-        if self.points.iter().any(|(lsn, _)| *lsn < start_lsn) {
-            self.points.retain(|(lsn, _)| *lsn >= start_lsn);
-            (self.start_lsn, self.log_end) = (start_lsn, log_end);
+        if self.points.iter().any(|point| point.lsn < start_lsn) {
+            self.points.retain(|point| point.lsn >= start_lsn);
+            self.start_lsn = start_lsn;
+            self.log_end = log_end;
         }
     }
 
     /// True if no later truncation has removed the entry `txid`, which was written at `lsn`.
     pub(super) fn entry_survives(&self, lsn: u64, txid: Txid) -> bool {
-        !self.points.iter().any(|(truncation_lsn, to)| *truncation_lsn >= lsn && *to < txid)
+        !self.points.iter().any(|point| point.lsn >= lsn && point.last_kept < txid)
     }
 }

@@ -105,9 +105,8 @@ impl<F: JournalFs> Journal<F> {
             let error = io::Error::new(io::ErrorKind::InvalidInput, "no proper list of members");
             return Err(OpenError::io("initialise", dir)(error));
         }
-        create_segment(fs, options, (head, secret), 1, 0, None, 0)
-            .map(drop)
-            .map_err(OpenError::io("initialise", dir))
+        let spec = SegmentSpec { number: 1, start_lsn: 0, head, secret, record_bytes: 0 };
+        create_segment(fs, options, &spec, None).map(drop).map_err(OpenError::io("initialise", dir))
     }
 
     /// Buffers a record for the next flush. Writes and flushes only if the segment is full.
@@ -172,8 +171,9 @@ impl<F: JournalFs> Journal<F> {
     /// followers may need, and recycles the others. Begins with the oldest segment, so that a crash
     /// leaves no gap in the segment numbers.
     pub fn archive_old_segments(&mut self) -> io::Result<()> {
-        let is_recovery_start =
-            |s: &SegmentInfo| s.can_start_recovery && s.log_start.txid <= self.durable_log_base;
+        let is_recovery_start = |segment: &SegmentInfo| {
+            segment.can_start_recovery && segment.log_start.txid <= self.durable_log_base
+        };
         let obsolete_count = self.segments.iter().rposition(is_recovery_start).unwrap_or(0);
         if obsolete_count == 0 {
             return Ok(());
@@ -237,7 +237,8 @@ impl<F: JournalFs> Journal<F> {
     /// kept only for followers. Recovery ignores such segments, so renaming or removing them need
     /// not be durable.
     fn recycle_segment(&mut self, segment: &SegmentInfo, is_archived: bool) -> io::Result<()> {
-        let name = if is_archived { archive_name } else { segment_name }(segment.number);
+        let name =
+            if is_archived { archive_name(segment.number) } else { segment_name(segment.number) };
         if self.spare_files.len() < MAX_SPARE_FILES && segment.size == self.options.segment_bytes {
             let spare = spare_name(segment.number);
             self.fs.rename(&name, &spare)?;
@@ -251,8 +252,8 @@ impl<F: JournalFs> Journal<F> {
     /// Publishes the list of segments to the reader of the log.
     pub(crate) fn publish_segment_map(&self) {
         let segments = self.archived.iter().chain(&self.segments).cloned().collect();
-        let (truncations, journal_id) =
-            (self.head_tracker.head().truncations.clone(), self.header.journal_id());
+        let truncations = self.head_tracker.head().truncations.clone();
+        let journal_id = self.header.journal_id();
         self.segment_map.publish(SegmentMap { segments, truncations, journal_id });
     }
 
@@ -281,7 +282,7 @@ impl<F: JournalFs> Journal<F> {
     }
 
     /// Flushes the journal. Then writes a `FlushMark` record that confirms the flush, if the
-    /// segment has room for one.
+    /// segment has space for one.
     pub(crate) fn confirm_flush(&mut self) -> io::Result<()> {
         self.flush()?;
         self.has_unconfirmed_flush = false;
@@ -292,7 +293,8 @@ impl<F: JournalFs> Journal<F> {
     }
 
     fn buffer_record(&mut self, kind: RecordKind, payload: &[u8]) {
-        let (seed, lsn) = (self.header.checksum_seed(), self.end_lsn());
+        let seed = self.header.checksum_seed();
+        let lsn = self.end_lsn();
         segment::write_frame(seed, kind, lsn, self.durable_lsn, payload, &mut self.buffer);
     }
 
@@ -319,9 +321,11 @@ impl<F: JournalFs> Journal<F> {
         let mut spare = self.spare_files.pop();
         let next = self.retry_with_archive_purge(|journal| {
             let result = journal.create_next_segment(spare.clone(), record_bytes);
-            if result.is_err() {
+            if result.is_err()
+                && let Some(spare) = spare.take()
+            {
                 // Remove the spare file, because it may be partly overwritten.
-                let _ = spare.take().map(|spare| journal.fs.remove(&spare));
+                let _ = journal.fs.remove(&spare);
             }
             result
         })?;
@@ -336,14 +340,17 @@ impl<F: JournalFs> Journal<F> {
         // Write a `Seal` record at the end of the old segment. It proves that a further segment
         // exists, so recovery notices if the new segment's file is lost.
         let mut seal = Vec::new();
-        let (old_header, seed, end_lsn) =
-            (self.header, self.header.checksum_seed(), self.durable_lsn);
+        let old_header = self.header;
+        let seed = self.header.checksum_seed();
+        let end_lsn = self.durable_lsn;
         segment::write_frame(seed, RecordKind::Seal, end_lsn, end_lsn, &[], &mut seal);
         self.retry_with_archive_purge(|journal| {
             journal.file.write_at(&seal, end_lsn - old_header.start_lsn)?;
             journal.file.sync()
         })?;
-        (self.file, self.header, self.durable_lsn) = (next.file, next.header, next.end_lsn);
+        self.file = next.file;
+        self.header = next.header;
+        self.durable_lsn = next.end_lsn;
         Ok(())
     }
 
@@ -376,9 +383,14 @@ impl<F: JournalFs> Journal<F> {
         if let Some(oldest) = self.archived.first().or(self.segments.first()) {
             self.head_tracker.forget_truncations(oldest.start_lsn, oldest.log_start);
         }
-        let (number, head) =
-            (self.header.number + 1, (self.head_tracker.head(), self.header.secret));
-        create_segment(&self.fs, self.options, head, number, self.durable_lsn, spare, record_bytes)
+        let spec = SegmentSpec {
+            number: self.header.number + 1,
+            start_lsn: self.durable_lsn,
+            head: self.head_tracker.head(),
+            secret: self.header.secret,
+            record_bytes,
+        };
+        create_segment(&self.fs, self.options, &spec, spare)
     }
 }
 
@@ -390,17 +402,25 @@ struct NewSegment<T> {
     end_lsn: u64,
 }
 
-/// Creates segment `number`, which begins at the LSN `start_lsn` and has room for a record of
-/// `record_bytes` bytes. The file is complete and durable before it gets its final name.
+/// Describes a segment that is to be created.
+struct SegmentSpec<'a> {
+    number: u64,
+    start_lsn: u64,
+    head: &'a HeadRecord,
+    secret: u64,
+    /// The size of a record that must fit after the head.
+    record_bytes: usize,
+}
+
+/// Creates a segment, from the file `spare` if that is large enough. The file is complete and
+/// durable before it gets its final name.
 fn create_segment<F: JournalFs>(
     fs: &F,
     options: JournalOptions,
-    (head, secret): (&HeadRecord, u64),
-    number: u64,
-    start_lsn: u64,
+    spec: &SegmentSpec<'_>,
     spare: Option<String>,
-    record_bytes: usize,
 ) -> io::Result<NewSegment<F::File>> {
+    let SegmentSpec { number, start_lsn, head, secret, record_bytes } = *spec;
     let incarnation = head.identity.incarnation.get();
     let payload = codec::encode_head(head);
     let needed_bytes =
@@ -418,7 +438,7 @@ fn create_segment<F: JournalFs>(
             }
             let file_bytes = needed_bytes.next_multiple_of(4096).max(options.segment_bytes);
             let name = spare_name(number);
-            // After an error, remove the incomplete file. If the disk is full, a merge of tables
+            // After an error, remove the incomplete file. If the disk is full, a compaction
             // may need this space in order to free more.
             let file = fs.create(&name, file_bytes).inspect_err(|_| drop(fs.remove(&name)))?;
             (name, file, file_bytes)

@@ -1,10 +1,10 @@
 //! Merges the tables of the application's state in small steps, so that checkpoints need not wait
 //! long.
 //!
-//! The oldest tables form the *base*. They are the parts of one large sorted table. A merge of all
-//! tables writes a new base part by part. It deletes each old table as soon as the new parts
-//! contain all elements of that table. So the merge needs free space only for about one part, and
-//! for the growth of the state.
+//! The oldest tables form the *base*. They are the parts of one large sorted table. A compaction of
+//! all tables writes a new base part by part. It deletes each old table as soon as the new parts
+//! contain all elements of that table. So the compaction needs free space only for about one part,
+//! and for the growth of the state.
 
 use super::flush_size::FlushPacer;
 use super::merge_iter::MergeIter;
@@ -30,8 +30,8 @@ const MIN_PART_BYTES: u64 = 4 << 20;
 /// part has at most 1/`PART_GROWTH_DIVISOR` of the total size of the parts before it, or
 /// [`MIN_PART_BYTES`] if that is more.
 const PART_GROWTH_DIVISOR: u64 = 16;
-/// Approximate number of steps in a merge. With more steps, a merge would take longer, and
-/// checkpoints could add more tables in the meantime.
+/// Approximate number of steps in a compaction. With more steps, a compaction would take longer,
+/// and checkpoints could add more tables in the meantime.
 const TARGET_STEP_COUNT: u64 = 16;
 /// Minimum bytes merged in one step.
 const MIN_STEP_BYTES: u64 = 1 << 20;
@@ -39,11 +39,11 @@ const MIN_STEP_BYTES: u64 = 1 << 20;
 /// higher if the last checkpoint was large, or if there are many tables.
 const MAX_STEP_BYTES: u64 = 32 << 20;
 /// The size of a step doubles for every `TABLES_PER_STEP_DOUBLING` tables in the state. Otherwise,
-/// checkpoints could add tables faster than the merge removes them.
+/// checkpoints could add tables faster than the compaction removes them.
 const TABLES_PER_STEP_DOUBLING: usize = 100;
 
-/// Selects the tables to merge next. `None` if no merge is due. `tables` are sorted from old to
-/// new, and the first `base_len` tables form the base. `free_bytes` is the free disk space in
+/// Selects the tables to merge next. `None` if no compaction is due. `tables` are sorted from old
+/// to new, and the first `base_len` tables form the base. `free_bytes` is the free disk space in
 /// bytes.
 ///
 /// Selects all tables if the tables newer than the base have become too large, compared with the
@@ -84,7 +84,7 @@ pub(crate) fn pick_tables(
 
 /// Returns how many of the oldest tables form the base. The parts of a base are recognised by their
 /// first keys, which ascend, and by their size: only the last part may be smaller than the minimum.
-/// A newer table may meet these conditions by chance, which only delays its next merge.
+/// A newer table may meet these conditions by chance, which only delays its next compaction.
 pub(crate) fn count_base_tables(dir: &Path, tables: &[TableMeta]) -> Result<usize, OpenError> {
     let mut previous_key = None;
     for (index, table) in tables.iter().enumerate() {
@@ -122,9 +122,10 @@ fn step_bytes(bytes: u64, table_count: usize, checkpoint_bytes: u64) -> u64 {
         << doublings
 }
 
-/// The reason why a merge was abandoned.
+/// The reason why a compaction was abandoned.
 pub(crate) enum CompactionError {
-    /// A system call failed, for example because the disk is full. The merge can be retried later.
+    /// A system call failed, for example because the disk is full. The compaction can be retried
+    /// later.
     Retryable(String),
     /// A table is corrupt or cannot be read, or the manifest cannot be replaced.
     Fatal(StorageFailure),
@@ -148,7 +149,7 @@ impl From<OpenError> for CompactionError {
     }
 }
 
-/// A change to the list of tables, prepared by a merge.
+/// A change to the list of tables, prepared by a compaction.
 pub(crate) struct ManifestEdit {
     /// New tables, whose contents and names are durable. They are inserted into the list after the
     /// table with the number `insert_after`.
@@ -156,11 +157,11 @@ pub(crate) struct ManifestEdit {
     pub(crate) insert_after: u64,
     /// Tables that are no longer needed.
     pub(crate) removed: Vec<TableMeta>,
-    /// True if the merge is complete.
+    /// True if the compaction is complete.
     pub(crate) is_final: bool,
 }
 
-/// A merge in progress.
+/// A compaction in progress.
 pub(crate) struct Compaction {
     dir: PathBuf,
     pacer: FlushPacer,
@@ -209,7 +210,7 @@ impl Compaction {
         })
     }
 
-    /// True if the merge includes the oldest table of the state.
+    /// True if the compaction includes the oldest table of the state.
     pub(crate) const fn is_full(&self) -> bool {
         self.is_full
     }
@@ -266,8 +267,9 @@ impl Compaction {
         if let Some(writer) = &mut self.writer {
             retry_with_reserve(|| writer.write())?;
         }
-        let table = self.writer.take().map(TableWriter::finish).transpose()?;
-        self.finished_parts.extend(table);
+        if let Some(writer) = self.writer.take() {
+            self.finished_parts.push(writer.finish()?);
+        }
         Ok(())
     }
 
@@ -280,8 +282,9 @@ impl Compaction {
             // Keep a table with tombstones while an older table remains, because the older one may
             // still contain the removed keys.
             let keeps_tombstones = has_older_table && reader.has_tombstones();
-            if is_final || reader.has_ended() && !keeps_tombstones {
-                removed.extend(table.take());
+            let is_obsolete = is_final || (reader.has_ended() && !keeps_tombstones);
+            if is_obsolete && let Some(obsolete) = table.take() {
+                removed.push(obsolete);
             }
             has_older_table |= table.is_some();
         }
@@ -297,7 +300,7 @@ impl Compaction {
 }
 
 impl Drop for Compaction {
-    /// Deletes the files of an abandoned merge.
+    /// Deletes the files of an abandoned compaction.
     fn drop(&mut self) {
         let unfinished = self.writer.take().map(|writer| writer.number());
         for number in self.finished_parts.iter().map(|table| table.number).chain(unfinished) {
@@ -353,7 +356,8 @@ mod tests {
     #[test]
     fn snapshot_base_has_few_parts_of_bounded_size() {
         for total in (20..=40).map(|power| 1_u64 << power) {
-            let (mut preceding_bytes, mut parts) = (0, 0);
+            let mut preceding_bytes = 0;
+            let mut parts = 0;
             while preceding_bytes < total {
                 assert!(
                     next_part_bytes(preceding_bytes)
@@ -369,9 +373,11 @@ mod tests {
     #[test]
     fn compaction_keeps_up_with_checkpoints_in_short_steps() {
         for bytes in (20..=40).map(|power| 1_u64 << power) {
-            let (mut merged, mut table_count, mut largest_step) = (0, MAX_NEWER_TABLES + 1, 0);
+            let mut merged = 0;
+            let mut table_count = MAX_NEWER_TABLES + 1;
+            let mut largest_step = 0;
             while merged < bytes {
-                // Assume that a checkpoint adds one table after every step of the merge.
+                // Assume that a checkpoint adds one table after every step of the compaction.
                 let merged_in_step = step_bytes(bytes, table_count, 0);
                 merged += merged_in_step;
                 table_count += 1;
@@ -412,7 +418,7 @@ mod tests {
                 prop_assert!(newer_bytes <= live_sizes[0] + FULL_COMPACTION_SLACK_BYTES, "{live_sizes:?}");
             }
             let added_bytes: u64 = sizes.iter().sum();
-            // The write amplification of merges grows with the logarithm of the state's size.
+            // The write amplification of compactions grows with the logarithm of the state's size.
             prop_assert!(written <= added_bytes * 8, "{written} bytes for {added_bytes}");
         }
     }

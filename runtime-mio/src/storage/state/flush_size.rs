@@ -40,7 +40,7 @@ impl FlushPacer {
         Self { is_background: true, ..self.clone() }
     }
 
-    /// Like [`Self::aside`], but with larger flushes, for receiving a snapshot.
+    /// Like [`Self::for_background`], but with larger flushes, for receiving a snapshot.
     pub(crate) fn for_snapshot(&self) -> Self {
         let tuner =
             FlushSizeTuner { fast_disk_bytes: SNAPSHOT_FLUSH_BYTES, ..FlushSizeTuner::default() };

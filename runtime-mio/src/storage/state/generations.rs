@@ -19,8 +19,8 @@ pub struct Generations {
     /// snapshot.
     live: Vec<StateStore>,
     incoming: Option<IncomingSnapshot>,
-    /// A snapshot that is durable but not being installed yet: its id and its content.
-    sealed: Option<(u64, StateStore)>,
+    /// A snapshot that is durable but not being installed yet.
+    sealed: Option<SealedSnapshot>,
     /// The highest generation number ever used.
     last_generation: u64,
     pacer: FlushPacer,
@@ -28,8 +28,8 @@ pub struct Generations {
     min_free_bytes: u64,
 }
 
-/// A snapshot that is being received. Its errors are plain texts, even for corruption: the next start
-/// removes the snapshot, so they must not forbid a restart.
+/// A snapshot that is being received. Its errors are plain texts, even for corruption: the next
+/// start removes the snapshot, so they must not forbid a restart.
 struct IncomingSnapshot {
     snapshot_id: u64,
     store: StateStore,
@@ -41,6 +41,11 @@ struct IncomingSnapshot {
     part_count: u64,
     element_count: u64,
     digest_sum: Digest,
+}
+
+struct SealedSnapshot {
+    snapshot_id: u64,
+    store: StateStore,
 }
 
 /// Approximate number of bytes of a snapshot that are sorted in memory at a time. The sender should
@@ -105,7 +110,8 @@ impl Generations {
     /// # Errors
     /// After an error, do not use this `Generations` any more.
     pub fn stage_part(&mut self, snapshot_id: u64, items: &[SnapshotItem]) -> Result<u64, String> {
-        let Some(incoming) = self.incoming.as_mut().filter(|i| i.snapshot_id == snapshot_id) else {
+        let Some(incoming) = self.incoming.as_mut().filter(|it| it.snapshot_id == snapshot_id)
+        else {
             return Ok(0);
         };
         incoming.add(items)?;
@@ -119,11 +125,12 @@ impl Generations {
     }
 
     fn discard_snapshot_if(&mut self, matches_id: impl Fn(u64) -> bool) {
-        let incoming = self.incoming.take_if(|incoming| matches_id(incoming.snapshot_id));
-        let sealed = self.sealed.take_if(|(snapshot_id, _)| matches_id(*snapshot_id));
-        let incoming = incoming.map(|incoming| incoming.store);
-        let sealed = sealed.map(|(_, store)| store);
-        incoming.into_iter().chain(sealed).for_each(remove_generation);
+        if let Some(incoming) = self.incoming.take_if(|it| matches_id(it.snapshot_id)) {
+            remove_generation(incoming.store);
+        }
+        if let Some(sealed) = self.sealed.take_if(|it| matches_id(it.snapshot_id)) {
+            remove_generation(sealed.store);
+        }
     }
 
     /// Makes the received snapshot durable, and reads it back to verify it. The snapshot has no
@@ -142,8 +149,8 @@ impl Generations {
         self.seal_with_progress(snapshot_id, at, digest, &mut |_| true).map(|_| ())
     }
 
-    /// Like [`Self::seal`], but calls `should_continue` regularly with the number of stored parts.
-    /// If `should_continue` returns false, discards the snapshot and returns false.
+    /// Like [`Self::seal_snapshot`], but calls `should_continue` regularly with the number of
+    /// stored parts. If `should_continue` returns false, discards the snapshot and returns false.
     pub(crate) fn seal_with_progress(
         &mut self,
         snapshot_id: u64,
@@ -160,7 +167,8 @@ impl Generations {
         match result {
             Ok(true) => {
                 let store = incoming.store.with_pacer(self.pacer.clone());
-                self.sealed = Some((snapshot_id, store.with_min_free_bytes(self.min_free_bytes)));
+                let store = store.with_min_free_bytes(self.min_free_bytes);
+                self.sealed = Some(SealedSnapshot { snapshot_id, store });
             }
             // Remove the unusable snapshot, because it occupies disk space.
             Ok(false) | Err(_) => remove_generation(incoming.store),
@@ -168,10 +176,11 @@ impl Generations {
         result
     }
 
-    /// The generation number of snapshot `snapshot_id`, if [`Self::seal`] has made it durable.
+    /// The generation number of snapshot `snapshot_id`, if [`Self::seal_snapshot`] has made it
+    /// durable.
     pub(crate) fn sealed_generation(&self, snapshot_id: u64) -> Option<u64> {
-        let sealed = self.sealed.as_ref().filter(|(it, _)| *it == snapshot_id);
-        sealed.map(|(_, store)| store.meta().generation)
+        let sealed = self.sealed.as_ref().filter(|it| it.snapshot_id == snapshot_id);
+        sealed.map(|sealed| sealed.store.meta().generation)
     }
 
     /// Turns a durable snapshot into a valid generation. Returns the generation's number for the
@@ -181,7 +190,9 @@ impl Generations {
     /// Returns an error if the snapshot was not sealed. After an error, do not use this
     /// `Generations` any more.
     pub fn adopt_snapshot(&mut self, snapshot_id: u64) -> Result<u64, String> {
-        let Some((_, store)) = self.sealed.take_if(|(it, _)| *it == snapshot_id) else {
+        let Some(SealedSnapshot { store, .. }) =
+            self.sealed.take_if(|it| it.snapshot_id == snapshot_id)
+        else {
             return Err(NOT_SEALED_ERROR.into());
         };
         let generation = store.meta().generation;
@@ -192,7 +203,7 @@ impl Generations {
     /// Removes all generations older than `current`. Call this only after the journal has installed
     /// `current`.
     pub fn remove_older_than(&mut self, current: u64) {
-        let first_kept = self.live.iter().position(|s| s.meta().generation >= current);
+        let first_kept = self.live.iter().position(|store| store.meta().generation >= current);
         self.live.drain(..first_kept.unwrap_or(0)).for_each(remove_generation);
     }
 
@@ -234,14 +245,14 @@ impl Generations {
 
     /// Finds the stored state to which a checkpoint at the log position `at` applies.
     fn store_for_checkpoint(&mut self, at: Txid) -> Result<&mut StateStore, StorageFailure> {
-        let is_not_ahead = |s: &&mut StateStore| s.meta().applied.txid <= at;
+        let is_not_ahead = |store: &&mut StateStore| store.meta().applied.txid <= at;
         let store = self.live.iter_mut().rev().find(is_not_ahead);
         store.ok_or_else(|| format!("a checkpoint at {at} behind the stored state").into())
     }
 
     /// Runs the next step of merging tables. Returns true if another step should follow. Does
-    /// nothing while a snapshot is being received. A merge would delay the snapshot, which will
-    /// probably replace the tables anyway.
+    /// nothing while a snapshot is being received. A compaction would delay the snapshot, which
+    /// will probably replace the tables anyway.
     ///
     /// # Errors
     /// After an error, do not use this `Generations` any more.
@@ -252,8 +263,8 @@ impl Generations {
         self.live.last_mut().map_or(Ok(false), StateStore::compact_step)
     }
 
-    /// Time until a failed merge is retried. `None` if the last merge did not fail, or if merging
-    /// is suspended.
+    /// Time until a failed compaction is retried. `None` if the last compaction did not fail, or if
+    /// merging is suspended.
     pub(crate) fn compaction_retry_delay(&self) -> Option<Duration> {
         self.live
             .last()

@@ -1,4 +1,4 @@
-//! The catalogue of a stored state: its position, its digest and its list of tables.
+//! The manifest of a stored state: its position, its digest and its list of tables.
 
 use super::table::TableMeta;
 use crate::storage::error::{Corruption, OpenError};
@@ -10,9 +10,9 @@ use zabkeeper_core::zab::Position;
 /// The format version of stored states and their tables. This release reads and writes no other
 /// version.
 const FORMAT_VERSION: u32 = 3;
-/// Number of 64-bit fields in the catalogue before the list of tables.
+/// Number of 64-bit fields in the manifest before the list of tables.
 const META_FIELD_COUNT: usize = 8;
-/// Number of 64-bit fields in the catalogue for each table.
+/// Number of 64-bit fields in the manifest for each table.
 const FIELDS_PER_TABLE: usize = 4;
 
 /// Identifies a stored state and the log position that it corresponds to.
@@ -39,14 +39,13 @@ impl Manifest {
         let StateMeta { generation, applied, digest } = self.meta;
         let meta = [FORMAT_VERSION.into(), generation].into_iter();
         let meta = meta.chain(position_to_numbers(&applied)).chain([digest.get()]);
-        let tables = self
-            .tables
-            .iter()
-            .flat_map(|t| [t.number, t.file_bytes, t.record_count, t.checksum.into()]);
+        let tables = self.tables.iter().flat_map(|table| {
+            [table.number, table.file_bytes, table.record_count, table.checksum.into()]
+        });
         meta.chain(tables).flat_map(u64::to_be_bytes).collect()
     }
 
-    /// Decodes a catalogue. `dir` and `name` are used only in errors.
+    /// Decodes a manifest. `dir` and `name` are used only in errors.
     pub(crate) fn decode(bytes: &[u8], dir: &Path, name: &str) -> Result<Self, OpenError> {
         let numbers = bytes.chunks(8).map(|raw| Some(u64::from_be_bytes(raw.try_into().ok()?)));
         let numbers: Option<Vec<u64>> = numbers.collect();
@@ -59,8 +58,8 @@ impl Manifest {
             let file = dir.to_path_buf();
             return Err(OpenError::Version { file, found: version, supported: FORMAT_VERSION });
         }
-        let damage = || Corruption::new("the list of the state's tables makes no sense", name);
-        Ok(Self::from_numbers(&numbers).ok_or_else(damage)?)
+        let corruption = || Corruption::new("the list of the state's tables makes no sense", name);
+        Ok(Self::from_numbers(&numbers).ok_or_else(corruption)?)
     }
 
     fn from_numbers(numbers: &[u64]) -> Option<Self> {

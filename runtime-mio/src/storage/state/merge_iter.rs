@@ -27,7 +27,8 @@ impl MergeIter {
     pub(crate) fn open(dir: &Path, tables: &[TableMeta]) -> Result<Self, OpenError> {
         let readers = tables.iter().map(|table| TableReader::open(dir, *table));
         let readers = readers.collect::<Result<_, _>>()?;
-        let (sorted_readers, current_readers) = (Vec::new(), Vec::new());
+        let sorted_readers = Vec::new();
+        let current_readers = Vec::new();
         Ok(Self { readers, sorted_readers, current_readers, is_started: false, first_error: None })
     }
 
@@ -67,15 +68,14 @@ impl MergeIter {
         }
         // Keep the empty buffer to avoid a new allocation.
         self.current_readers = to_advance;
-        while let Some(index) =
-            self.sorted_readers.pop_if(|next| match self.current_readers.first() {
-                Some(first) => {
-                    current_key(&self.readers, *next) == current_key(&self.readers, *first)
-                }
-                None => true,
-            })
-        {
-            self.current_readers.push(index);
+        while let Some(&next) = self.sorted_readers.last() {
+            if let Some(&first) = self.current_readers.first()
+                && current_key(&self.readers, next) != current_key(&self.readers, first)
+            {
+                break;
+            }
+            self.sorted_readers.pop();
+            self.current_readers.push(next);
         }
         Ok(!self.current_readers.is_empty())
     }

@@ -6,6 +6,7 @@ pub(crate) mod generations;
 pub(crate) mod items;
 pub(crate) mod manifest;
 pub(crate) mod merge_iter;
+mod schedule;
 mod sled_fsync;
 pub(crate) mod sled_manifest;
 pub(crate) mod store;

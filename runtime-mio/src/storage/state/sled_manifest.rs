@@ -1,4 +1,4 @@
-//! Stores a single value in sled 0.34.7: the catalogue, which lists the tables of a state. Each
+//! Stores a single value in sled 0.34.7: the manifest, which lists the tables of a state. Each
 //! write replaces the value atomically. No other module uses sled or knows its files.
 //!
 //! sled alone is not reliable enough, so this module takes precautions:
@@ -157,8 +157,8 @@ impl ManifestStore {
 }
 
 /// Copies the store in `from` to the new directory `to`. sled changes its files when it opens them,
-/// so a reader that must change nothing opens a copy. The tables beside the store are large and never
-/// change, so the copy only contains links to them.
+/// so a reader that must change nothing opens a copy. The tables beside the store are large and
+/// never change, so the copy only contains links to them.
 pub(crate) fn copy_for_reading(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir(to)?;
     for entry in fs::read_dir(fs::canonicalize(from)?)? {

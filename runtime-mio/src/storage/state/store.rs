@@ -4,19 +4,20 @@
 //! written into a new generation, while the old one stays in use. The journal's `Install` record
 //! decides which generation is current. All others can be deleted.
 //!
-//! A generation consists of tables and a catalogue. A checkpoint writes the changes since the
+//! A generation consists of tables and a manifest. A checkpoint writes the changes since the
 //! previous checkpoint into new tables and flushes them. Then it adds these tables to the
-//! catalogue. Only this atomic write makes the changes a part of
+//! manifest. Only this atomic write makes the changes a part of
 //! the state.
 //!
 //! Merging reduces the number of tables. The new tables replace the old ones, again through an
-//! atomic write of the catalogue. Tables that are not in the catalogue can be deleted.
+//! atomic write of the manifest. Tables that are not in the manifest can be deleted.
 
 use super::compaction::{self, Compaction, CompactionError};
 use super::flush_size::FlushPacer;
 use super::items::{self, StateIter};
 use super::manifest::{Manifest, StateMeta};
 use super::merge_iter::MergeIter;
+use super::schedule::{COMPACTION_RETRY_DELAY, CompactionSchedule};
 use super::sled_manifest::ManifestStore;
 use super::table::{TableMeta, TableWriter, parse_table_name, table_name};
 use crate::storage::dir::files::{create_private_dir, sync_dir};
@@ -33,12 +34,6 @@ use std::{fs, io};
 use zabkeeper_core::types::{Digest, Payload, Txid};
 use zabkeeper_core::zab::{Checkpoint, ItemChange, Position};
 
-/// Time until a failed merge is retried. Merges fail for lack of space, for example.
-const COMPACTION_RETRY_DELAY: Duration = Duration::from_secs(3);
-/// With at least this many tables, a failed merge is retried after the next checkpoint, even before
-/// [`COMPACTION_RETRY_DELAY`] has passed, because the catalogue is already half full.
-const URGENT_TABLE_COUNT: usize = 500;
-
 /// One generation of the stored state. It must not be used after an error.
 pub(crate) struct StateStore {
     dir: PathBuf,
@@ -46,39 +41,39 @@ pub(crate) struct StateStore {
     manifest_store: ManifestStore,
     pacer: FlushPacer,
     manifest: Manifest,
-    /// Number of tables that form the base (see the `fold` module). The catalogue lists these
+    /// Number of tables that form the base (see the `compaction` module). The manifest lists these
     /// tables first.
     base_len: usize,
     next_table_number: u64,
     compaction: Option<Compaction>,
-    /// The time from which a failed merge may be retried.
-    compaction_retry_at: Option<Instant>,
-    /// True from a failed merge until a merge of all tables succeeds. Until then, further failures
-    /// are not logged.
-    is_compaction_failing: bool,
-    /// True from a failed merge until further elements are removed or a merge of all tables
-    /// succeeds. While `is_compaction_stuck` is true, an incomplete file of reserved disk space is
-    /// no reason to begin another merge, because that merge would probably fail, too.
-    is_compaction_stuck: bool,
+    schedule: CompactionSchedule,
     /// The configured number of bytes that should be free on the file system.
     min_free_bytes: u64,
-    /// A checkpoint that arrives in parts: the last log entry that it contains, and the tables
-    /// written so far.
-    partial_checkpoint: Option<(Txid, TableSeries)>,
+
+    partial_checkpoint: Option<PartialCheckpoint>,
     /// Size in bytes of the tables that the last checkpoint added.
     last_checkpoint_bytes: u64,
-    /// True if elements were removed since the last merge of all tables. Also true after a start,
-    /// when this is not known.
-    has_deletions: bool,
+}
+
+/// A checkpoint that arrives in parts.
+struct PartialCheckpoint {
+    /// The last log entry that the checkpoint contains.
+    at: Txid,
+    tables: TableSeries,
 }
 
 /// A series of tables that is being written. Each table is sorted, so unsorted elements need
-/// several tables. A new base is also split into parts, so that a later merge needs little space.
+/// several tables. A new base is also split into parts, so that a later compaction needs little
+/// space.
 #[derive(Default)]
 pub(crate) struct TableSeries {
     finished: Vec<TableMeta>,
-    /// The current table, and its last key.
-    current: Option<(TableWriter, Payload)>,
+    current: Option<OpenTable>,
+}
+
+struct OpenTable {
+    writer: TableWriter,
+    last_key: Payload,
 }
 
 impl StateStore {
@@ -147,13 +142,10 @@ impl StateStore {
             base_len,
             next_table_number,
             compaction: None,
-            compaction_retry_at: None,
-            is_compaction_failing: false,
-            is_compaction_stuck: false,
+            schedule: CompactionSchedule::default(),
             min_free_bytes: 0,
             partial_checkpoint: None,
             last_checkpoint_bytes: 0,
-            has_deletions: true,
         }
     }
 
@@ -192,11 +184,11 @@ impl StateStore {
         let is_base = self.manifest.tables.is_empty();
         let mut elements = elements.into_iter().peekable();
         while let Some((first_key, _)) = elements.peek().copied() {
-            if series.current.as_ref().is_some_and(|(_, last_key)| last_key >= first_key) {
+            if series.current.as_ref().is_some_and(|table| table.last_key >= *first_key) {
                 self.finish_table(series)?;
             }
             let mut writer = match series.current.take() {
-                Some((writer, _)) => writer,
+                Some(table) => table.writer,
                 None => self.begin_table()?,
             };
             let preceding_bytes = series.finished.iter().map(|table| table.file_bytes).sum();
@@ -212,7 +204,7 @@ impl StateStore {
                 last_key = key;
             }
             let is_full = writer.file_bytes() >= max_bytes;
-            series.current = Some((writer, last_key.clone()));
+            series.current = Some(OpenTable { writer, last_key: last_key.clone() });
             if is_full {
                 self.finish_table(series)?;
             }
@@ -223,12 +215,13 @@ impl StateStore {
     fn begin_table(&mut self) -> Result<TableWriter, StorageFailure> {
         let number = self.next_table_number;
         self.next_table_number += 1;
-        let (dir, pacer) = (self.dir.clone(), self.pacer.clone());
+        let dir = self.dir.clone();
+        let pacer = self.pacer.clone();
         self.retry_with_compaction(|| TableWriter::create(&dir, number, &pacer))
     }
 
     fn finish_table(&mut self, series: &mut TableSeries) -> Result<(), StorageFailure> {
-        if let Some((mut writer, _)) = series.current.take() {
+        if let Some(OpenTable { mut writer, .. }) = series.current.take() {
             self.retry_with_compaction(|| writer.write())?;
             series.finished.push(writer.finish().map_err(|error| self.io_failure(error))?);
         }
@@ -244,14 +237,11 @@ impl StateStore {
         let mut result = write();
         if result.as_ref().is_err_and(is_disk_full) {
             // The write may belong to a checkpoint that removes elements. These removals are in
-            // none of the merged tables yet, so another merge is necessary later.
-            let (has_deletions, is_compaction_stuck) =
-                (self.has_deletions, self.is_compaction_stuck);
+            // none of the merged tables yet, so another compaction is necessary later.
+            let before = self.schedule;
             self.compact_all()?;
-            (self.has_deletions, self.is_compaction_stuck) = (
-                self.has_deletions || has_deletions,
-                self.is_compaction_stuck && is_compaction_stuck,
-            );
+            self.schedule.has_deletions |= before.has_deletions;
+            self.schedule.is_stuck &= before.is_stuck;
             result = retry_on_disk_full(write);
         }
         result.map_err(|error| self.io_failure(error))
@@ -289,14 +279,15 @@ impl StateStore {
         at: Txid,
         changes: &[ItemChange],
     ) -> Result<(), StorageFailure> {
-        let (pending_at, mut series) =
-            self.partial_checkpoint.take().unwrap_or_else(|| (at, TableSeries::default()));
+        let begin = || PartialCheckpoint { at, tables: TableSeries::default() };
+        let PartialCheckpoint { at: pending_at, tables: mut series } =
+            self.partial_checkpoint.take().unwrap_or_else(begin);
         if pending_at != at {
             let reason = format!("{}: a checkpoint at {at} amid one at {pending_at}", self.name);
             return Err(StorageFailure::Refused(reason));
         }
         if changes.iter().any(|change| change.value.is_none()) {
-            (self.has_deletions, self.is_compaction_stuck) = (true, false);
+            self.schedule.on_deletions();
         }
         let elements = changes.iter().map(|change| (&change.key, change.value.as_ref()));
         if changes.is_sorted_by(|a, b| a.key < b.key) {
@@ -306,7 +297,7 @@ impl StateStore {
             let sorted: BTreeMap<_, _> = elements.collect();
             self.write_elements(&mut series, sorted)?;
         }
-        self.partial_checkpoint = Some((at, series));
+        self.partial_checkpoint = Some(PartialCheckpoint { at, tables: series });
         Ok(())
     }
 
@@ -318,7 +309,8 @@ impl StateStore {
             digest: checkpoint.digest,
         };
         self.checkpoint_part(checkpoint.at.txid, &checkpoint.changes)?;
-        let (_, series) = self.partial_checkpoint.take().unwrap_or_default();
+        let series =
+            self.partial_checkpoint.take().map(|partial| partial.tables).unwrap_or_default();
         let new_tables = self.finish_series(series)?;
         if !new_tables.is_empty() {
             sync_dir(&self.dir).map_err(|error| self.io_failure(error))?;
@@ -334,19 +326,15 @@ impl StateStore {
         self.write_manifest(Manifest { meta, tables })
     }
 
-    /// Runs the next step of a merge if there are too many tables. Returns true if another step
-    /// should follow. Does nothing between the parts of a checkpoint, because the next part will
-    /// arrive soon.
+    /// Runs the next step of a compaction if there are too many tables. Returns true if another
+    /// step should follow. Does nothing between the parts of a checkpoint, because the next part
+    /// will arrive soon.
     pub(crate) fn compact_step(&mut self) -> Result<bool, StorageFailure> {
-        // If there are very many tables, retry a failed merge without waiting, because the
-        // catalogue has little space left for more tables.
-        let is_postponed = self.compaction_retry_at.is_some_and(|at| Instant::now() < at);
-        if self.partial_checkpoint.is_some()
-            || is_postponed && self.manifest.tables.len() < URGENT_TABLE_COUNT
+        if self.partial_checkpoint.is_some() || self.schedule.must_wait(self.manifest.tables.len())
         {
             return Ok(false);
         }
-        self.compaction_retry_at = None;
+        self.schedule.retry_at = None;
         match self.advance_compaction() {
             Ok(has_more) => Ok(has_more),
             Err(CompactionError::Retryable(reason)) => {
@@ -357,12 +345,13 @@ impl StateStore {
         }
     }
 
-    /// Time until a failed merge is retried. `None` if the last merge did not fail, or if a
-    /// checkpoint is arriving in parts.
+    /// Time until a failed compaction is retried. `None` if the last compaction did not fail, or if
+    /// a checkpoint is arriving in parts.
     pub(crate) fn compaction_retry_delay(&self) -> Option<Duration> {
-        let compaction_retry_at =
-            self.compaction_retry_at.filter(|_| self.partial_checkpoint.is_none());
-        compaction_retry_at.map(|at| at.saturating_duration_since(Instant::now()))
+        if self.partial_checkpoint.is_some() {
+            return None;
+        }
+        self.schedule.retry_at.map(|at| at.saturating_duration_since(Instant::now()))
     }
 
     /// True if free space is so scarce that tables must be merged before the next checkpoint.
@@ -386,10 +375,9 @@ impl StateStore {
             self.apply_edit(edit).map_err(CompactionError::Fatal)?;
             if is_final {
                 self.base_len = compaction::count_base_tables(&self.dir, &self.manifest.tables)?;
-                (self.is_compaction_failing, self.is_compaction_stuck) = (
-                    self.is_compaction_failing && !is_full_compaction,
-                    self.is_compaction_stuck && !is_full_compaction,
-                );
+                if is_full_compaction {
+                    self.schedule.on_full_compaction_done();
+                }
                 return Ok(true);
             }
         }
@@ -398,26 +386,20 @@ impl StateStore {
         Ok(true)
     }
 
-    /// Begins the next merge, if one is due. When space is short, a merge is due as soon as there
-    /// are removed elements.
+    /// Begins the next compaction, if one is due. When space is short, a compaction is due as soon
+    /// as there are removed elements.
     fn start_next_compaction(&mut self) -> Result<Option<Compaction>, CompactionError> {
         let tables = &self.manifest.tables;
-        let mut space = self.free_space();
-        if let (Some(space), Some(data_dir)) = (&mut space, self.dir.parent())
-            && self.min_free_bytes > 0
-            && !self.is_compaction_stuck
-            && reserve::is_incomplete(data_dir, space.total_bytes)
-        {
-            space.free_bytes = 0;
-        }
+        let space = self.usable_space();
         let is_short = space.is_some_and(|space| space.is_short(self.min_free_bytes));
-        let should_drop_deletions = self.has_deletions && tables.len() > 1 && is_short;
-        let free = space.map_or(u64::MAX, |space| space.free_bytes);
-        let pick = || compaction::pick_tables(tables, self.base_len, free);
-        let Some(mut range) = should_drop_deletions.then_some(0..tables.len()).or_else(pick) else {
-            return Ok(None);
+        let range = if is_short && self.schedule.has_deletions && tables.len() > 1 {
+            Some(0..tables.len())
+        } else {
+            let free_bytes = space.map_or(u64::MAX, |space| space.free_bytes);
+            compaction::pick_tables(tables, self.base_len, free_bytes)
         };
-        if self.is_compaction_failing
+        let Some(mut range) = range else { return Ok(None) };
+        if self.schedule.is_failing
             && range.start == 0
             && let Some(newer) = self.pick_small_newer_tables()
         {
@@ -427,24 +409,40 @@ impl StateStore {
         let inputs = tables.get(range).unwrap_or_default();
         let compaction =
             Compaction::begin(&self.dir, inputs, is_full_compaction, &self.pacer.for_background())?;
-        self.has_deletions &= !is_full_compaction;
+        self.schedule.has_deletions &= !is_full_compaction;
         Ok(Some(compaction))
     }
 
+    /// The free space that the node can use. An incomplete reserve shows that there is none, even
+    /// if the file system has space: a disk quota may apply.
+    fn usable_space(&self) -> Option<FreeSpace> {
+        let space = self.free_space()?;
+        let is_incomplete = |data_dir| reserve::is_incomplete(data_dir, space.total_bytes);
+        if self.min_free_bytes > 0
+            && !self.schedule.is_stuck
+            && self.dir.parent().is_some_and(is_incomplete)
+        {
+            return Some(FreeSpace { free_bytes: 0, ..space });
+        }
+        Some(space)
+    }
+
     /// Selects as many of the newest tables as fit into one part of a new base, but none from the
-    /// current base. Merging them needs no more free space than a merge of all tables, which writes
+    /// current base. Merging them needs no more free space than a full compaction, which writes
     /// one part at a time. `None` if fewer than two tables fit.
     fn pick_small_newer_tables(&self) -> Option<Range<usize>> {
         let tables = &self.manifest.tables;
         let max_bytes =
             compaction::target_part_bytes(tables.iter().map(|table| table.file_bytes).sum());
         let mut bytes = 0;
-        let newer = tables.iter().skip(self.base_len.max(1)).rev();
-        let fits = newer.take_while(|table| {
+        let mut count = 0;
+        for table in tables.iter().skip(self.base_len.max(1)).rev() {
             bytes += table.file_bytes;
-            bytes <= max_bytes
-        });
-        let count = fits.count();
+            if bytes > max_bytes {
+                break;
+            }
+            count += 1;
+        }
         (count > 1).then(|| tables.len() - count..tables.len())
     }
 
@@ -470,7 +468,7 @@ impl StateStore {
         if let Some(newer) = self.pick_small_newer_tables() {
             self.compact_range(newer)?;
         }
-        if self.compaction_retry_at.is_none_or(|at| at <= Instant::now()) {
+        if self.schedule.retry_at.is_none_or(|at| at <= Instant::now()) {
             self.compact_range(0..self.manifest.tables.len())?;
         }
         Ok(())
@@ -483,7 +481,8 @@ impl StateStore {
         }
         let is_full_compaction = range.start == 0;
         let compact = || -> Result<(), CompactionError> {
-            let (pacer, inputs) = (self.pacer.for_background(), self.manifest.tables.get(range));
+            let pacer = self.pacer.for_background();
+            let inputs = self.manifest.tables.get(range);
             self.compaction = Some(Compaction::begin(
                 &self.dir,
                 inputs.unwrap_or_default(),
@@ -498,16 +497,17 @@ impl StateStore {
         match compact() {
             Err(CompactionError::Retryable(reason)) => self.postpone_compaction(&reason),
             Err(CompactionError::Fatal(failure)) => return Err(failure),
-            Ok(()) => self.has_deletions &= !is_full_compaction,
+            Ok(()) => self.schedule.has_deletions &= !is_full_compaction,
         }
         Ok(())
     }
 
-    /// Adds the new tables of a merge to the state, and removes the old tables that they replace.
+    /// Adds the new tables of a compaction to the state, and removes the old tables that they
+    /// replace.
     fn apply_edit(&mut self, edit: compaction::ManifestEdit) -> Result<(), StorageFailure> {
         if edit.added.is_empty() && edit.removed.is_empty() {
-            // The list of tables is unchanged, so skip the write. The store would not flush an unchanged
-            // value, and the missing flush would be treated as an error.
+            // The list of tables is unchanged, so skip the write. The store would not flush an
+            // unchanged value, and the missing flush would be treated as an error.
             return Ok(());
         }
         let mut tables = self.manifest.tables.clone();
@@ -527,16 +527,17 @@ impl StateStore {
         Ok(())
     }
 
-    /// Postpones the next merge after a failure. New tables that the failed merge has already added
-    /// to the catalogue stay in use.
+    /// Postpones the next compaction after a failure. New tables that the failed compaction has
+    /// already added to the manifest stay in use.
     fn postpone_compaction(&mut self, reason: &str) {
         refill_reserve();
-        self.compaction_retry_at = Some(Instant::now() + COMPACTION_RETRY_DELAY);
-        (self.has_deletions, self.is_compaction_stuck) = (true, true);
-        // Ignore damage here, since the next merge will find and report it.
+
+        // Ignore damage here, since the next compaction will find and report it.
         self.base_len =
             compaction::count_base_tables(&self.dir, &self.manifest.tables).unwrap_or(0);
-        if !std::mem::replace(&mut self.is_compaction_failing, true) {
+        let is_first_failure = !self.schedule.is_failing;
+        self.schedule.on_failure();
+        if is_first_failure {
             log::warn!(
                 "the tables in {} cannot be merged: {reason}. Nothing is lost, and the node tries again \
                  every {} s. Until then, old values stay on the disk: free space there",
@@ -579,7 +580,7 @@ impl StateStore {
         retry_on_fd_limit(|| fs::remove_dir_all(&dir))
     }
 
-    /// Replaces the catalogue. All tables in the new catalogue must be durable, unless the
+    /// Replaces the manifest. All tables in the new manifest must be durable, unless the
     /// generation is not in use yet.
     fn write_manifest(&mut self, manifest: Manifest) -> Result<(), StorageFailure> {
         self.manifest_store.write(&manifest.encode())?;
@@ -588,7 +589,7 @@ impl StateStore {
         Ok(())
     }
 
-    /// Removes tables that are not in the catalogue. Such tables exist if a process ended while it
+    /// Removes tables that are not in the manifest. Such tables exist if a process ended while it
     /// wrote or removed them.
     pub(crate) fn remove_orphaned_tables(&self) -> Result<(), OpenError> {
         self.try_remove_orphaned_tables().map_err(OpenError::io("remove old tables in", &self.dir))

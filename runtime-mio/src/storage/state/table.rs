@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 const FORMAT_VERSION: u32 = 1;
 const TABLE_MAGIC: [u8; 8] = *b"zktable\0";
 const HEADER_BYTES: usize = 16;
-/// Size in bytes at which a chunk of records ends, and the next one begins. A merge holds one
+/// Size in bytes at which a chunk of records ends, and the next one begins. A compaction holds one
 /// chunk of each table in memory.
 const CHUNK_BYTES: usize = 32 << 10;
 const CHUNK_HEADER_BYTES: usize = 8;
@@ -85,7 +85,8 @@ impl TableWriter {
         let mut options = private_open_options();
         options.write(true).create(true).truncate(true);
         let file = retry_on_fd_limit(|| options.open(&path)).map_err(with_path(&path))?;
-        let (bytes, checksum) = (HEADER_BYTES as u64, crc32c::crc32c(&encode_header()));
+        let bytes = HEADER_BYTES as u64;
+        let checksum = crc32c::crc32c(&encode_header());
         let table = TableMeta { number, file_bytes: bytes, record_count: 0, checksum };
         let pacer = pacer.clone();
         let chunk = vec![0; CHUNK_HEADER_BYTES];
@@ -147,9 +148,8 @@ impl TableWriter {
         }
         let length = u32::try_from(records.len()).expect("a chunk is far below 4 GiB");
         let checksum = crc32c::crc32c_append(self.table.checksum, records);
-        let [a, b, c, d] = length.to_le_bytes();
-        let [e, f, g, h] = checksum.to_le_bytes();
-        self.chunk[..CHUNK_HEADER_BYTES].copy_from_slice(&[a, b, c, d, e, f, g, h]);
+        let header = [length.to_le_bytes(), checksum.to_le_bytes()];
+        self.chunk[..CHUNK_HEADER_BYTES].copy_from_slice(header.as_flattened());
         self.file.write_all_at(&self.chunk, self.table.file_bytes)?;
         self.table.checksum = checksum;
         self.table.file_bytes += self.chunk.len() as u64;
@@ -264,11 +264,13 @@ impl TableReader {
             .ok_or_else(|| self.corruption("a record is cut short"))?;
         self.next_record_offset = value.as_ref().map_or(key.end, |value| value.end);
         self.has_tombstones |= value.is_none();
-        (self.key, self.value) = (key, value);
+        self.key = key;
+        self.value = value;
         self.records_read += 1;
-        let previous_key = match starts_chunk {
-            true => Some(self.previous_chunk_key.as_slice()),
-            false => self.chunk.get(previous_range),
+        let previous_key = if starts_chunk {
+            Some(self.previous_chunk_key.as_slice())
+        } else {
+            self.chunk.get(previous_range)
         };
         let key = self.chunk.get(self.key.clone());
         if self.records_read > 1 && previous_key >= key {
@@ -285,7 +287,8 @@ impl TableReader {
                 let description = "the table is not the one that was written here";
                 return Err(self.corruption(description).into());
             }
-            (self.reached_end, self.file) = (true, None);
+            self.reached_end = true;
+            self.file = None;
             return Ok(false);
         }
         self.previous_chunk_key.clear();
@@ -307,7 +310,8 @@ impl TableReader {
         if self.checksum.to_le_bytes() != crc {
             return Err(self.corruption("the checksum is wrong").into());
         }
-        (self.chunk, self.next_record_offset) = (chunk, 0);
+        self.chunk = chunk;
+        self.next_record_offset = 0;
         Ok(true)
     }
 
@@ -332,12 +336,11 @@ impl TableReader {
 
 /// The ranges of the key and the value in the record at `offset`.
 fn parse_record(chunk: &[u8], offset: usize) -> Option<(Range<usize>, Option<Range<usize>>)> {
-    let (key, rest) = chunk.get(offset..)?.split_first_chunk()?;
-    let (value, _) = rest.split_first_chunk()?;
-    let (key, value) = (u32::from_le_bytes(*key), u32::from_le_bytes(*value));
+    let (key_length, rest) = chunk.get(offset..)?.split_first_chunk()?;
+    let (value_length, _) = rest.split_first_chunk()?;
     let start = offset + RECORD_HEADER_BYTES;
-    let key = start..start.checked_add(key as usize)?;
-    let value = match value {
+    let key = start..start.checked_add(u32::from_le_bytes(*key_length) as usize)?;
+    let value = match u32::from_le_bytes(*value_length) {
         TOMBSTONE_LENGTH => None,
         length => Some(key.end..key.end.checked_add(length as usize)?),
     };
@@ -363,7 +366,7 @@ mod tests {
         reader.file = Some(File::open(dir.path()).unwrap());
         let error = reader.advance().unwrap_err();
         assert!(matches!(error, OpenError::Io { .. }), "{error}");
-        // The disk has probably failed, so the merge must not be retried.
+        // The disk has probably failed, so the compaction must not be retried.
         assert!(matches!(CompactionError::from(error), CompactionError::Fatal(_)));
     }
 }

@@ -5,7 +5,7 @@ use super::crash_fs::CrashFs;
 use super::random;
 use crate::storage::journal::archive::{self, ArchivePurge};
 use crate::storage::journal::file_names::{archive_name, segment_name};
-use crate::storage::journal::log_reader::{LogReadRequest, LogReader};
+use crate::storage::journal::log_reader::{LogReadRequest, LogReadResult, LogReader};
 use crate::storage::journal::recovery;
 use crate::storage::journal::writer::{Journal, JournalOptions};
 use std::path::Path;
@@ -48,7 +48,10 @@ impl ArchiveFixture {
         match record {
             Record::Append { entries, .. } => self.log.extend(entries.iter().cloned()),
             Record::Truncate(to) => self.log.retain(|entry| entry.txid <= to.txid),
-            Record::Install { base, .. } => (self.start, self.log) = (base.at, Vec::new()),
+            Record::Install { base, .. } => {
+                self.start = base.at;
+                self.log.clear();
+            }
             _ => {}
         }
     }
@@ -68,7 +71,7 @@ impl ArchiveFixture {
 
     /// Reads entries and checks them. Returns false if the reader cannot find them.
     fn read_and_check(&mut self, request: LogReadRequest) -> bool {
-        let (from, entries) = self.reader.read(request);
+        let LogReadResult { from, entries } = self.reader.read(request);
         let Some(from) = from else {
             assert!(entries.is_empty());
             return false;
@@ -93,7 +96,8 @@ impl ArchiveFixture {
                 _ => txid,
             }
         };
-        let (one, other) = (random_txid(rng), random_txid(rng));
+        let one = random_txid(rng);
+        let other = random_txid(rng);
         let max_bytes = rng.below(2_000) as usize;
         LogReadRequest { after: one.min(other), upto: one.max(other), max_bytes }
     }
@@ -105,7 +109,9 @@ impl ArchiveFixture {
 
 #[test]
 fn old_entries_are_read_back_after_truncations_and_removals() {
-    let (mut archive_reads, mut missing_reads, mut installs) = (0, 0, 0);
+    let mut archive_reads = 0;
+    let mut missing_reads = 0;
+    let mut installs = 0;
     for seed in 0..30 {
         let mut rng = Rng::new(seed);
         let mut fixture = ArchiveFixture::new();
@@ -169,7 +175,8 @@ fn can_read_after(fixture: &mut ArchiveFixture, after: Txid) -> bool {
 #[test]
 fn entries_for_a_follower_are_kept_up_to_the_limit() {
     let mut fixture = long_journal();
-    let (pinned, early) = (fixture.log[100].txid, fixture.log[10].txid);
+    let pinned = fixture.log[100].txid;
+    let early = fixture.log[10].txid;
     fixture.set_retention(Some(pinned), 0);
     prune_all(&mut fixture);
     assert!(can_read_after(&mut fixture, pinned) && !can_read_after(&mut fixture, early));
@@ -194,7 +201,8 @@ fn archive_survives_restart_without_being_replayed() {
     let mut disk = fixture.fs.current_image();
     let first = archive_name(fixture.journal.archived[0].number);
     disk.file_bytes_mut(&first)[100] ^= 1;
-    let (start, log) = (fixture.start, std::mem::take(&mut fixture.log));
+    let start = fixture.start;
+    let log = std::mem::take(&mut fixture.log);
     let early = log[0].txid;
     let mut fixture = ArchiveFixture::open(CrashFs::new(disk), start, log);
     assert_eq!(fixture.state.log.len(), 0);
@@ -229,7 +237,7 @@ fn reading_a_reused_segment_returns_no_wrong_entries() {
     shared_map.publish(stale_map.clone());
     let mut reader = LogReader::new(CrashFs::new(disk), shared_map);
     let after = stale_map.segments[3].log_start.txid;
-    let (_, entries) =
+    let LogReadResult { entries, .. } =
         reader.read(LogReadRequest { after, upto: after.max(max_txid()), max_bytes: 9_999 });
     assert!(entries.is_empty());
 }
@@ -265,7 +273,8 @@ fn append_uncommitted(fixture: &mut ArchiveFixture, rng: &mut Rng) {
 #[test]
 fn pinned_segments_survive_purge_of_unpinned() {
     let mut fixture = long_journal();
-    let (pinned, early) = (fixture.log[100].txid, fixture.log[10].txid);
+    let pinned = fixture.log[100].txid;
+    let early = fixture.log[10].txid;
     fixture.set_retention(Some(pinned), u64::MAX);
     prune_all(&mut fixture);
     assert!(can_read_after(&mut fixture, early));
@@ -294,7 +303,8 @@ fn segments_that_cannot_be_removed_are_removed_later() {
 fn full_disk_purges_archive_before_failing() {
     let mut fixture = long_journal();
     prune_all(&mut fixture);
-    let (before, archived) = (fixture.journal.segments.len(), fixture.journal.archived.len());
+    let before = fixture.journal.segments.len();
+    let archived = fixture.journal.archived.len();
     assert!(archived > 5 && fixture.journal.spare_files.is_empty());
     fixture.fs.make_full();
     let mut rng = Rng::new(3);
@@ -345,7 +355,7 @@ fn reading_old_entries_continues_at_the_last_position() {
         let slow_txid = fixture.log[slow_index].txid;
         assert!(
             fixture.reader.cursors.iter().any(|(after, _)| *after == slow_txid),
-            "turn {round}"
+            "round {round}"
         );
     }
     assert_eq!(fixture.reader.cursors.len(), 16);
@@ -396,14 +406,15 @@ fn segment_of_another_journal_is_rejected() {
         let mut foreign_disk = foreign_journal(secret, 19).fs.current_image();
         let mut disk = fixture.fs.current_image();
         disk.file_bytes_mut(&name).clone_from(foreign_disk.file_bytes_mut(&name));
-        let (start, log, map) =
-            (fixture.start, fixture.log.clone(), fixture.journal.segment_map.clone());
+        let start = fixture.start;
+        let log = fixture.log.clone();
+        let map = fixture.journal.segment_map.clone();
         // While the journal is open, the reader ignores the foreign segment.
         fixture.reader = LogReader::new(CrashFs::new(disk.clone()), map);
         let next = fixture.journal.archived[count - 2].log_start.txid;
         let after = log.iter().rfind(|entry| entry.txid < next).unwrap().txid;
         let request = LogReadRequest { after, upto: max_txid(), max_bytes: 9_999 };
-        let (from, entries) = fixture.reader.read(request);
+        let LogReadResult { from, entries } = fixture.reader.read(request);
         assert_eq!((from, entries), (Some(swapped.log_start), Vec::new()));
         // The next start removes the foreign segment and all older segments.
         let mut fixture = ArchiveFixture::open(CrashFs::new(disk), start, log);
@@ -426,9 +437,10 @@ fn truncations_are_forgotten_with_the_segments_that_need_them() {
         append_uncommitted(&mut fixture, &mut rng);
         fixture.append(&Record::Truncate(to));
         prune_all(&mut fixture);
-        assert!(round < 30 || fixture.journal.archived.len() > 3, "turn {round}");
+        assert!(round < 30 || fixture.journal.archived.len() > 3, "round {round}");
         if round % 10 == 9 {
-            let (fs, start) = (fixture.fs.current_image(), fixture.start);
+            let fs = fixture.fs.current_image();
+            let start = fixture.start;
             fixture = ArchiveFixture::open(CrashFs::new(fs), start, fixture.log);
             fixture.set_retention(None, 20_000);
         }

@@ -1,4 +1,4 @@
-//! Tests how much disk space a merge of tables needs, and how merges behave when the disk is full.
+//! Tests how much disk space a compaction needs, and how compactions behave when the disk is full.
 
 use super::state::{
     ModelChanges, StateModel, assert_state_after_kill, key, new_generations, position, table_names,
@@ -76,8 +76,9 @@ fn each_part_of_a_base_except_the_last_has_the_minimum_size() {
             ModelChanges::from([(key(99), Some(vec![1]))]),
         );
     }
-    // A merge begins another table only if the current one has at least 4 MiB. With 94 of these
-    // elements, the table is 8 bytes too small, so the merge adds the 95th element to it, too.
+    // A compaction begins another table only if the current one has at least 4 MiB. With 94 of
+    // these elements, the table is 8 bytes too small, so the compaction adds the 95th element to
+    // it, too.
     let changes = (0..95).map(|k| (key(k), Some(value(k, 9, 44_601))));
     write_checkpoint(&mut generations, &mut model, 9, changes.collect());
     while generations.compact_step().unwrap() {}
@@ -100,7 +101,7 @@ fn interrupted_compaction_needs_space_for_only_one_part() {
             .map(|name| fs::metadata(state_dir.join(name)).unwrap().len())
             .sum()
     };
-    // Overwrite all elements several times, so that a merge of all tables is due.
+    // Overwrite all elements several times, so that a full compaction is due.
     let overwrite =
         |generations: &mut Generations, model: &mut StateModel, versions: RangeInclusive<u64>| {
             for n in versions {
@@ -118,8 +119,8 @@ fn interrupted_compaction_needs_space_for_only_one_part() {
     );
     assert_eq!(table_names(dir.path()).len(), 5, "parts of 4 MiB");
     let bytes_before = overwrite(&mut generations, &mut model, 5..=7);
-    // End with a small checkpoint. After a large one, merge steps are larger, and a single step
-    // would merge everything.
+    // End with a small checkpoint. After a large one, compaction steps are larger, and a single
+    // step would merge everything.
     write_checkpoint(&mut generations, &mut model, 8, ModelChanges::from([(key(0), None)]));
     (0..4).for_each(|_| assert!(generations.compact_step().unwrap()));
     assert!(table_names(dir.path()).len() > 5, "the merge has not ended");

@@ -9,7 +9,7 @@ use super::random::initial_head;
 use crate::storage::journal::codec::{decode_head, encode_head, position_from_numbers};
 use crate::storage::journal::segment::{RecordKind, SegmentHeader, record_at, write_frame};
 use crate::storage::journal::segment_head::HeadRecord;
-use crate::storage::journal::truncations::Truncations;
+use crate::storage::journal::truncations::{TruncationPoint, Truncations};
 use crate::storage::state::flush_size::FlushPacer;
 use crate::storage::state::manifest::{Manifest, StateMeta};
 use crate::storage::state::table::{TableMeta, TableReader, TableRecord, TableWriter, table_name};
@@ -51,7 +51,11 @@ fn golden_head() -> HeadRecord {
     let truncated_to = Txid::new(Epoch::new(3), 2).expect("a txid");
     HeadRecord {
         generation: 8,
-        truncations: Truncations { start_lsn: 9, log_end: at, points: vec![(10, truncated_to)] },
+        truncations: Truncations {
+            start_lsn: 9,
+            log_end: at,
+            points: vec![TruncationPoint { lsn: 10, last_kept: truncated_to }],
+        },
         ..initial_head()
     }
 }

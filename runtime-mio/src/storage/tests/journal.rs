@@ -91,7 +91,9 @@ impl TestJournal {
 
 #[test]
 fn a_power_cut_at_any_moment_keeps_all_flushed_records() {
-    let (mut power_cuts, mut lossy_cuts, mut recycled) = (0, 0, 0);
+    let mut power_cuts = 0;
+    let mut lossy_cuts = 0;
+    let mut recycled = 0;
     for seed in 0..48 {
         let mut rng = Rng::new(seed);
         let shape = [
@@ -124,7 +126,7 @@ fn a_power_cut_at_any_moment_keeps_all_flushed_records() {
                     );
                     lossy_cuts += usize::from(valid_states.last() != Some(&recovered));
                     power_cuts += 1;
-                    last_cut = Some((crashed, writer.valid_states.clone()));
+                    last_cut = Some(crashed);
                 }
                 // After the flush, a power cut must not lose any of these records.
                 writer.journal.archive_old_segments().unwrap();
@@ -147,8 +149,7 @@ fn a_power_cut_at_any_moment_keeps_all_flushed_records() {
                     .filter(|name| is_spare_name(name))
                     .count();
             }
-            let (disk, _) = last_cut.unwrap();
-            fs = CrashFs::new(disk);
+            fs = CrashFs::new(last_cut.unwrap());
         }
     }
     assert!(
@@ -171,16 +172,13 @@ fn power_cut_during_recovery_loses_nothing() {
         for _ in 0..5 {
             writer.append_random(&mut rng);
         }
-        let disks = {
-            let flushed = writer.fs.current_image();
-            writer.journal.flush().unwrap();
-            writer.fs.take_history();
-            [flushed, writer.fs.current_image()]
-        };
-        let fs = CrashFs::new(disks[1].after_power_cut(&mut rng));
+        writer.journal.flush().unwrap();
+        writer.fs.take_history();
+        let fs = CrashFs::new(writer.fs.current_image().after_power_cut(&mut rng));
         let recovered = recover_state(fs.current_image()).unwrap();
         let (_, after_start) = reopen(&fs, shape);
-        // A power cut may remove the record that `resume` has written about this start of the node.
+        // A power cut may remove the record that `open_for_append` has written about this start of
+        // the node.
         for disk in fs.take_history() {
             let recovered_again = recover_state(disk.after_power_cut(&mut rng)).unwrap();
             assert!(
@@ -225,7 +223,6 @@ fn a_lost_record_never_reappears() {
     // the disk.
     let crashed = (0..2000)
         .find_map(|_| {
-            writer.fs.current_image();
             let before = writer.fs.current_image();
             let fs = CrashFs::new(before);
             let mut replica = TestJournal::new(fs, ONE_BLOCK_SEGMENTS);
@@ -294,7 +291,8 @@ fn a_flipped_bit_in_flushed_records_is_damage() {
     }
     let disk = writer.fs.current_image();
     let intact = writer.valid_states[0].clone();
-    let (mut damaged, mut cut_off) = (0, 0);
+    let mut damaged = 0;
+    let mut cut_off = 0;
     for name in disk.names() {
         let mut copy = disk.clone();
         let size = copy.file_bytes_mut(&name).len();

@@ -21,9 +21,10 @@ pub(crate) fn membership(version: Txid) -> Arc<Membership> {
         (NodeId::new(id), member)
     };
     let members: BTreeMap<_, _> = (1..=3).map(member).collect();
-    Arc::new(match version.is_zero() {
-        true => Membership::initial(members),
-        false => Membership::new(version, ClusterId::new(7), members),
+    Arc::new(if version.is_zero() {
+        Membership::initial(members)
+    } else {
+        Membership::new(version, ClusterId::new(7), members)
     })
 }
 
@@ -85,7 +86,8 @@ pub(crate) fn random_record(
         6 if rng.below(4) == 0 => {
             let epoch = state.log.last().txid.epoch().next().unwrap();
             let txid = Txid::new(epoch, 1 + rng.below(9)).unwrap();
-            let (chain, revision) = (Digest::new(rng.next_u64()), state.log.last().revision.next());
+            let chain = Digest::new(rng.next_u64());
+            let revision = state.log.last().revision.next();
             Record::Install {
                 base: LogBase {
                     at: Position { txid, revision, chain, ..state.log.last() },

@@ -1,4 +1,4 @@
-//! Tests that the state stays intact if the process is killed during checkpoints, merges or
+//! Tests that the state stays intact if the process is killed during checkpoints, compactions or
 //! snapshots, and that damaged or swapped files are never accepted.
 
 use crate::storage::StateIter;
@@ -24,13 +24,14 @@ fn compaction_survives_a_kill_at_every_step() {
     let dir = tempfile::tempdir().unwrap();
     let (mut generations, mut model) = new_generations(dir.path());
     for n in 1..=9 {
-        // Write more data than a single merge step can handle. Overwrite some elements, and remove
-        // some.
+        // Write more data than a single compaction step can handle. Overwrite some elements, and
+        // remove some.
         let changes = (0..40).map(|k| (key(k * n % 90), (k % 7 != n).then(|| value(k, n, 30_000))));
         write_checkpoint(&mut generations, &mut model, n, changes.collect());
     }
     assert_eq!(table_names(dir.path()).len(), 9);
-    let (mut steps, mut last_checkpoint) = (0, 9);
+    let mut steps = 0;
+    let mut last_checkpoint = 9;
     loop {
         assert_state_after_kill(dir.path(), last_checkpoint, &model);
         if !generations.compact_step().unwrap() {
@@ -39,7 +40,7 @@ fn compaction_survives_a_kill_at_every_step() {
         steps += 1;
         if steps == 2 {
             assert_state_after_kill(dir.path(), last_checkpoint, &model);
-            // These checkpoints are written while the merge is in progress.
+            // These checkpoints are written while the compaction is in progress.
             for n in [10, 11] {
                 write_checkpoint(
                     &mut generations,
