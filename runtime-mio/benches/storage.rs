@@ -107,7 +107,7 @@ fn measure_large_tree(dir: &path::Path) -> Result<(), Box<dyn Error>> {
         }
     }
     println!(
-        "{} checkpoints of {KEYS_PER_CHECKPOINT} new keys, folds included: {checkpoint_time:?}",
+        "{} checkpoints of {KEYS_PER_CHECKPOINT} new keys, compactions included: {checkpoint_time:?}",
         LARGE_TREE_KEYS / KEYS_PER_CHECKPOINT
     );
     store.close()?;

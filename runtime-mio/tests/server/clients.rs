@@ -61,7 +61,7 @@ fn requests_beyond_in_flight_limit_are_all_answered() {
 }
 
 #[test]
-fn a_half_closed_client_still_gets_its_answers() {
+fn a_half_closed_client_still_gets_its_replies() {
     let ensemble = TestEnsemble::start(1, |_| {});
     let mut conn = RawClient::connect(ensemble.addrs[0].request);
     ensemble.set(0, "k", b"v");
@@ -170,7 +170,7 @@ fn a_client_that_never_reads_is_dropped_and_delays_no_other() {
 }
 
 #[test]
-fn answers_larger_than_the_buffer_arrive_completely() {
+fn replies_larger_than_the_buffer_arrive_completely() {
     let ensemble = TestEnsemble::start(1, |config| config.net.client_buffer = 1 << 16);
     ensemble.set(0, "big", &vec![7; 1 << 20]);
     let mut conn = RawClient::connect(ensemble.addrs[0].request);

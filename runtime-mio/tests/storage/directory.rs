@@ -671,7 +671,7 @@ fn incomplete_sled_snapshot_does_not_block_startup() {
     assert!(!open_node(&dir).created);
 }
 
-/// Creates `count` unmerged tables in the state store, as after many restarts in quick succession.
+/// Creates `count` uncompacted tables in the state store, as after many restarts in quick succession.
 fn create_uncompacted_tables(dir: &Path, count: usize) {
     let entries = make_entries(Position::ZERO, 1, count, 10);
     let mut store = open_node(dir).store;

@@ -37,7 +37,7 @@ pub struct Options {
     pub journal: JournalOptions,
     /// Number of bytes that should be free on the file system. On a small file system, an eighth of
     /// its size is enough. If less is free,
-    /// [`Completion::SpaceShort`](crate::storage::Completion::SpaceShort) is reported.
+    /// [`SpaceShort`](crate::storage::StorageCompletion::SpaceShort) is reported.
     pub free_bytes: u64,
 }
 

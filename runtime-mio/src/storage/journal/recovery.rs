@@ -46,7 +46,7 @@ pub(crate) struct JournalScan {
 /// Reads the journal in a directory, as recovery would, without changing anything.
 ///
 /// # Errors
-/// Returns the same errors as [`open`](crate::storage::dir::open) if the journal cannot be read.
+/// Returns the same errors as [`open`](crate::storage::open) if the journal cannot be read.
 /// `dir` is only used in error messages.
 pub fn inspect_journal<F: JournalFs>(fs: &F, dir: &Path) -> Result<JournalState, OpenError> {
     Ok(scan_journal(fs, dir)?.state)
