@@ -9,13 +9,14 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Duration;
 use zabkeeper_core::zab::MAX_VOTERS;
-use zabkeeper_runtime_mio::config::{JoinConfig, ServerConfig};
+use zabkeeper_runtime_mio::config::ServerConfig;
 
 /// Describes the configuration. Problems that depend on the machine or the user are not errors,
 /// because the node may run elsewhere.
 pub(super) fn check_config(args: &ServerArgs) -> Result<String, String> {
-    let JoinConfig { server: config, endpoints } =
-        load_config(args, Duration::ZERO).map_err(|(_, text)| text)?;
+    let options = load_config(args, Duration::ZERO).map_err(|(_, text)| text)?;
+    let config = options.node();
+    let endpoints = options.join_endpoints();
     let file = args.config.as_deref().unwrap_or(Path::new("--join"));
     let member = config.membership.members().get(&config.node);
     let member =
@@ -45,8 +46,8 @@ pub(super) fn check_config(args: &ServerArgs) -> Result<String, String> {
         let majority = voters / 2 + 1;
         text += &format!("an ensemble of {voters} nodes: serves requests while {majority} run\n");
     }
-    let mut warnings = config_warnings(&config);
-    if let Some(port) = admin_config(args, &config)? {
+    let mut warnings = config_warnings(config);
+    if let Some(port) = admin_config(args, &options)? {
         let changes = if port.token_file.is_some() { "with a token" } else { "not accepted" };
         text += &format!("admin port {} (changes: {changes})\n", port.addr);
         if port.token_file.is_some()

@@ -22,7 +22,7 @@ use systemd::{notify, start_watchdog};
 use zabkeeper_core::zab::Addresses;
 use zabkeeper_runtime_mio::admin_port::AdminPort;
 use zabkeeper_runtime_mio::client::endpoint_list;
-use zabkeeper_runtime_mio::config::{AdminConfig, JoinConfig, ServerConfig};
+use zabkeeper_runtime_mio::config::{AdminConfig, ConfigOverrides, ServerConfig, ServerOptions};
 use zabkeeper_runtime_mio::server::{Handle, JoiningNode, Server, Sockets, StartError};
 
 /// Time limit for writing the remaining log lines before the process ends.
@@ -108,18 +108,19 @@ fn run_node(
         exit_error(OTHER_FAILURE, format_args!("cannot start the watchdog: {error}"))
     })?;
 
-    let JoinConfig { server: config, endpoints } = load_config(args, BIND_TIMEOUT)?;
-    for warning in check::config_warnings(&config) {
+    let options = load_config(args, BIND_TIMEOUT)?;
+    let config = options.node();
+    for warning in check::config_warnings(config) {
         warn!("{warning}");
     }
-    let admin_port = start_admin_port(args, &config)?;
+    let admin_port = start_admin_port(args, &options)?;
     let request_addr = config.request_addr.clone();
-    let mut addresses = format_addresses(&config);
+    let mut addresses = format_addresses(config);
     if let Some(port) = &admin_port {
         info!("admin port: http://{}/", port.addr());
         addresses += &format!(" admin={}", port.addr());
     }
-    let server = start_server(config, &endpoints, args.learner);
+    let server = start_server(options);
     let server = server.map_err(|error| exit_error(error.exit_code(), error))?;
     streams.err.set_metrics(server.handle().metrics());
     *phase.lock().unwrap_or_else(PoisonError::into_inner) = ProcessPhase::Running(server.handle());
@@ -144,9 +145,9 @@ fn run_node(
 /// Opens the admin port, if one is configured.
 fn start_admin_port(
     args: &ServerArgs,
-    server: &ServerConfig,
+    options: &ServerOptions,
 ) -> Result<Option<AdminPort>, ExitError> {
-    let config = admin_config(args, server).map_err(|error| exit_error(USAGE_ERROR, error))?;
+    let config = admin_config(args, options).map_err(|error| exit_error(USAGE_ERROR, error))?;
     let Some(config) = config else { return Ok(None) };
     let (started_at, mut has_warned) = (Instant::now(), false);
     loop {
@@ -171,16 +172,12 @@ fn start_admin_port(
 
 pub(crate) fn admin_config(
     args: &ServerArgs,
-    server: &ServerConfig,
+    options: &ServerOptions,
 ) -> Result<Option<AdminConfig>, String> {
-    let mut config = match &args.config {
-        Some(file) => AdminConfig::load_with_default_addr(file, args.admin_addr.as_deref())
-            .map_err(|error| error.to_string())?,
-        None => None,
-    };
-    if let Some(addr) = &args.admin_addr {
-        config.get_or_insert_with(|| AdminConfig::new(addr)).addr.clone_from(addr);
-    }
+    let server = options.node();
+    // Without a configuration file, the options have no admin port.
+    let mut config =
+        options.admin().cloned().or_else(|| args.admin_addr.as_ref().map(AdminConfig::new));
     if let Some(file) = &args.admin_token_file {
         let config = config.as_mut().ok_or("--admin-token-file needs --admin-addr or AdminAddr")?;
         config.token_file = Some(file.clone());
@@ -296,14 +293,18 @@ fn validate_log_filter(text: &str) -> Result<String, String> {
 
 /// Loads the configuration. `timeout` is the maximum time to find this machine's address, if the
 /// command line does not contain it.
-pub(crate) fn load_config(args: &ServerArgs, timeout: Duration) -> Result<JoinConfig, ExitError> {
+pub(crate) fn load_config(
+    args: &ServerArgs,
+    timeout: Duration,
+) -> Result<ServerOptions, ExitError> {
     let dir = args.data_dir.as_deref();
     if let Some(file) = &args.config {
-        let config = match args.learner {
-            true => JoinConfig::load_learner(file, dir),
-            false => JoinConfig::load(file, dir),
-        };
-        return config.map_err(|error| exit_error(USAGE_ERROR, error));
+        let mut overrides = ConfigOverrides::default();
+        overrides.data_dir.clone_from(&args.data_dir);
+        overrides.admin_addr.clone_from(&args.admin_addr);
+        overrides.is_learner = args.learner;
+        return ServerOptions::load_with_overrides(file, &overrides)
+            .map_err(|error| exit_error(USAGE_ERROR, error));
     }
     let join = args.join.as_deref().unwrap_or_default();
     let endpoints = endpoint_list(join)
@@ -314,7 +315,9 @@ pub(crate) fn load_config(args: &ServerArgs, timeout: Duration) -> Result<JoinCo
         None => find_address(&endpoints, dir, timeout)
             .map_err(|text| exit_error(OTHER_FAILURE, text))?,
     };
-    config_from_flags(&endpoints, &address, dir).map_err(|text| exit_error(USAGE_ERROR, text))
+    let options = config_from_flags(&endpoints, &address, dir)
+        .map_err(|text| exit_error(USAGE_ERROR, text))?;
+    Ok(options.with_learner(args.learner))
 }
 
 /// The configuration of a node that joins an ensemble and has no configuration file.
@@ -322,7 +325,7 @@ fn config_from_flags(
     endpoints: &[String],
     address: &str,
     dir: &Path,
-) -> Result<JoinConfig, String> {
+) -> Result<ServerOptions, String> {
     let (host, port) = address.rsplit_once(':').ok_or("--address is HOST:PORT")?;
     let port: u16 = port.parse().map_err(|_| "--address is HOST:PORT")?;
     let port_below = |count| port.checked_sub(count).filter(|port| *port > 0);
@@ -337,10 +340,10 @@ fn config_from_flags(
         },
         "Join": endpoints,
     });
-    let mut config =
-        JoinConfig::parse("--address", &text.to_string()).map_err(|error| error.to_string())?;
-    config.server.data_dir = std::path::absolute(dir).map_err(|error| error.to_string())?;
-    Ok(config)
+    let mut options =
+        ServerOptions::parse("--address", &text.to_string()).map_err(|error| error.to_string())?;
+    options.node_mut().data_dir = std::path::absolute(dir).map_err(|error| error.to_string())?;
+    Ok(options)
 }
 
 /// Finds the client address of a node that was started without `--address`: the address at its last
@@ -405,18 +408,15 @@ fn detect_local_address(endpoints: &[String]) -> Option<String> {
 
 /// Starts the node. Waits up to [`BIND_TIMEOUT`] until it can listen on its addresses. A node that
 /// joins an ensemble also waits, without a time limit, until the ensemble has added it.
-fn start_server(
-    config: ServerConfig,
-    endpoints: &[String],
-    learner: bool,
-) -> Result<Server, StartError> {
+fn start_server(mut options: ServerOptions) -> Result<Server, StartError> {
+    let learner = options.is_learner();
     let started_at = Instant::now();
     let mut has_warned = false;
     loop {
-        match bind_node(&config, endpoints) {
+        match bind_node(options.node(), options.join_endpoints()) {
             Ok(BoundNode::Member(server, sockets)) => {
-                let config = JoinConfig { server, endpoints: endpoints.to_vec() };
-                return Server::start_member(config, sockets);
+                *options.node_mut() = server;
+                return Server::start_bound(options, sockets);
             }
             Ok(BoundNode::Joining(joining)) => {
                 let joining = match learner {
@@ -434,8 +434,8 @@ fn start_server(
                 notify("READY=1\nSTATUS=waiting to be added to the ensemble");
                 let (config, sockets) = joining.wait()?;
                 info!("added to the ensemble as {}", config.node);
-                let config = JoinConfig { server: config, endpoints: endpoints.to_vec() };
-                return Server::start_member(config, sockets);
+                *options.node_mut() = config;
+                return Server::start_bound(options, sockets);
             }
             Err(error) if error.is_transient() && started_at.elapsed() < BIND_TIMEOUT => {
                 if !has_warned {
