@@ -202,7 +202,7 @@ impl Cluster {
     /// Returns `None` until the ensemble has formed.
     pub fn leader(&self) -> Option<u32> {
         let has_majority = |leader: u32| {
-            let follows = |node: &u32| {
+            let follows_leader = |node: &u32| {
                 // Until the first membership is committed, a majority is not a quorum: every node
                 // is needed.
                 let formed = |status: &&Status| !status.membership.version().is_zero();
@@ -214,7 +214,8 @@ impl Cluster {
                     _ => false,
                 }
             };
-            follows(&leader) && self.nodes().filter(follows).count() > self.world.hosts.len() / 2
+            follows_leader(&leader)
+                && self.nodes().filter(follows_leader).count() > self.world.hosts.len() / 2
         };
         self.nodes().find(|node| has_majority(*node))
     }

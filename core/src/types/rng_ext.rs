@@ -30,6 +30,7 @@ impl RngExt for Rng {
         self.below(1_000_000) < u64::from(ppm)
     }
 
+    #[expect(clippy::indexing_slicing, reason = "the index is below the length")]
     fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
         &items[self.below(items.len() as u64) as usize]
     }

@@ -15,12 +15,15 @@ fn a_late_node_catches_up_over_a_slow_and_unreliable_link() {
     let state = env_number("STATE", 160_000);
     let rate = env_number("RATE", 40_000);
     let cut_interval = Duration::from_secs(env_number("CUT", 1));
-    let took = measure_catch_up(&binary, state, rate, cut_interval).expect("it gets there");
+    let elapsed = measure_catch_up(&binary, state, rate, cut_interval).expect("it gets there");
     let transfer_time = Duration::from_secs_f64(state as f64 / rate as f64);
     println!(
-        "{state} bytes at {rate} a second, cut every {cut_interval:?}: {took:.1?}, {transfer_time:.1?} on the wire"
+        "{state} bytes at {rate} a second, cut every {cut_interval:?}: {elapsed:.1?}, {transfer_time:.1?} on the wire"
     );
-    assert!(took < transfer_time * 3, "{took:?} for what takes {transfer_time:?} on the wire");
+    assert!(
+        elapsed < transfer_time * 3,
+        "{elapsed:?} for what takes {transfer_time:?} on the wire"
+    );
 }
 
 #[test]
@@ -28,7 +31,7 @@ fn a_large_value_on_slow_links_causes_no_election() {
     let binary = daemon_of_this_build();
     let bytes = env_number("VALUE", 1 << 20);
     let rate = env_number("LINK", 250_000);
-    let (took, epochs) = measure_large_write(&binary, bytes, rate).expect("it is written");
-    println!("{bytes} bytes at {rate} a second: {took:.1?}, {epochs} changes of the leader");
+    let (elapsed, epochs) = measure_large_write(&binary, bytes, rate).expect("it is written");
+    println!("{bytes} bytes at {rate} a second: {elapsed:.1?}, {epochs} changes of the leader");
     assert_eq!(epochs, 0);
 }

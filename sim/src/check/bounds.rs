@@ -183,20 +183,22 @@ pub fn max_per_second(action: RateLimitedAction, options: &SimOptions, has_forge
     let peers = u64::from(options.nodes) - 1;
     // Number of additional actions that elections may cause. If an epoch can hold only a few
     // entries, it soon ends, so elections are frequent.
-    let extra = if options.limits.counter_max < 1_000 { 2 * RATE_SLACK } else { RATE_SLACK };
+    let election_slack =
+        if options.limits.counter_max < 1_000 { 2 * RATE_SLACK } else { RATE_SLACK };
     match action {
         // A node sends each peer three kinds of datagrams: its own votes at up to twice the resend
         // rate, one answer in each resend interval, and the votes of new elections.
         RateLimitedAction::Datagram if !has_forgeries => {
-            peers * (3 * per_second(timeouts.resend_min) + extra)
+            peers * (3 * per_second(timeouts.resend_min) + election_slack)
         }
         // Forged or repeated datagrams cause up to `MAX_ANSWERS_PER_RESEND` more answers in each
         // resend interval.
         RateLimitedAction::Datagram => {
-            peers * ((3 + MAX_ANSWERS_PER_RESEND) * per_second(timeouts.resend_min) + extra)
+            peers
+                * ((3 + MAX_ANSWERS_PER_RESEND) * per_second(timeouts.resend_min) + election_slack)
         }
         RateLimitedAction::Dial => per_second(timeouts.redial) + RATE_SLACK,
-        RateLimitedAction::Election => per_second(timeouts.finalize) + extra,
+        RateLimitedAction::Election => per_second(timeouts.finalize) + election_slack,
         RateLimitedAction::Halt => MAX_HALTS_PER_SECOND,
     }
 }

@@ -78,15 +78,17 @@ impl EpochChecker {
             "{node} is established in {epoch} on the history up to {last}, without the committed {}",
             last_committed.txid
         );
-        let entered = |node| {
+        let has_entered = |node| {
             let mut disks = hosts[host_index(node)].quorum_journals();
             disks.any(|journal| journal.current >= epoch && has_history(journal, end))
         };
         let formed = log.formed_at().is_some();
         ensure!(
-            active_memberships(host, &host.issued_journal)
-                .iter()
-                .all(|members| is_quorum(members, formed, entered)),
+            active_memberships(host, &host.issued_journal).iter().all(|members| is_quorum(
+                members,
+                formed,
+                has_entered
+            )),
             "EpochBeforeEntries (11)",
             "{node} is established in {epoch} on {last} without a quorum of disks that entered it"
         );
@@ -164,11 +166,12 @@ impl EpochChecker {
         let has_voted = |from: NodeId| {
             from == node || self.votes.contains(&CastVote { round, candidate: leader, voter: from })
         };
-        let majority = |members: &Arc<Membership>| is_quorum(members, true, has_voted);
+        let has_majority = |members: &Arc<Membership>| is_quorum(members, true, has_voted);
         let leader_accepted = node != leader && self.accepted_leaders.contains(&(round, leader));
         let host = &hosts[host_index(node)];
         ensure!(
-            active_memberships(host, &host.issued_journal).iter().all(majority) || leader_accepted,
+            active_memberships(host, &host.issued_journal).iter().all(has_majority)
+                || leader_accepted,
             "elected by a quorum of one round",
             "{node} takes {leader} for elected in {round}, in which no quorum voted for it"
         );
@@ -193,17 +196,20 @@ impl EpochChecker {
     pub fn check_may_lead(&self, host: &Host, epoch: Epoch) -> CheckResult {
         let own_history = (host.issued_journal.current, host.issued_journal.log.last().txid);
         let reported = self.reported_histories.get(&(host.id, epoch)).into_iter().flatten();
-        let ahead =
-            reported.clone().find(|(_, history)| **history > own_history).map(|(_, ahead)| ahead);
-        let behind =
+        let newer_history = reported
+            .clone()
+            .find(|(_, history)| **history > own_history)
+            .map(|(_, newer_history)| newer_history);
+        let supporters =
             reported.filter(|(_, history)| **history <= own_history).map(|(node, _)| *node);
-        let behind: BTreeSet<NodeId> = behind.chain([host.id]).collect();
-        let majority =
-            |members: &Arc<Membership>| is_quorum(members, true, |node| behind.contains(&node));
+        let supporters: BTreeSet<NodeId> = supporters.chain([host.id]).collect();
+        let has_majority =
+            |members: &Arc<Membership>| is_quorum(members, true, |node| supporters.contains(&node));
         ensure!(
-            ahead.is_none() || active_memberships(host, &host.issued_journal).iter().all(majority),
+            newer_history.is_none()
+                || active_memberships(host, &host.issued_journal).iter().all(has_majority),
             "PrimaryIntegrity (6)",
-            "{} leads {epoch} with {own_history:?}, though a follower reported {ahead:?}",
+            "{} leads {epoch} with {own_history:?}, though a follower reported {newer_history:?}",
             host.id
         );
         Ok(())

@@ -116,7 +116,7 @@ pub(super) fn check_successor(
         }
         check_role_change(last, next, *node, member)?;
     }
-    let cancelled = |next: &Membership| {
+    let is_cancelled = |next: &Membership| {
         next.changes()
             .recent
             .last()
@@ -125,7 +125,7 @@ pub(super) fn check_successor(
     for node in last.members().keys().filter(|node| !next.members().contains_key(node)) {
         let is_expected = last.changes().targets.get(node) == Some(&TargetRole::Removed);
         ensure!(
-            is_expected || cancelled(next),
+            is_expected || is_cancelled(next),
             "RolesFollowTargets (39)",
             "{node} is no longer a member in {}, without a change that removes it",
             next.version()

@@ -95,12 +95,12 @@ impl ProgressChecker {
         commit_sent: Txid,
     ) -> CheckResult {
         let journal = &follower.disk.journal_state;
-        let known = self.previous_commit.get(&leader).copied().unwrap_or_default();
-        let expected = known.min(journal.log.last().txid);
+        let known_commit = self.previous_commit.get(&leader).copied().unwrap_or_default();
+        let expected = known_commit.min(journal.log.last().txid);
         ensure!(
             journal.current != epoch || commit_sent >= expected,
             "a follower that joins learns the commit",
-            "{leader} tells {} that {commit_sent} is committed; it knows {known}, and the disk there has {expected}",
+            "{leader} tells {} that {commit_sent} is committed; it knows {known_commit}, and the disk there has {expected}",
             follower.id
         );
         Ok(())

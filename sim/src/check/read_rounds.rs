@@ -78,10 +78,10 @@ impl ReadRoundChecker {
             let found = round_starts.binary_search_by_key(round, |(started, _)| *started);
             found.is_ok_and(|index| round_starts[index].1 >= accepted_at)
         };
-        let answered =
+        let has_confirmed =
             |node| node == leader || self.last_answered.get(&(leader, node)).is_some_and(is_later);
         ensure!(
-            latest.iter().any(|members| is_quorum(members, true, answered)),
+            latest.iter().any(|members| is_quorum(members, true, has_confirmed)),
             "Linearizable (23)",
             "{leader} answers a read of {accepted_at} us, but no quorum answered a round since then"
         );

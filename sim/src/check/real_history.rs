@@ -231,9 +231,9 @@ mod tests {
         }))
     }
 
-    fn write_result(counter: u64) -> RequestResult<Response> {
+    fn write_result(revision: u64) -> RequestResult<Response> {
         RequestResult::Done {
-            revision: Revision::new(counter),
+            revision: Revision::new(revision),
             response: Response::Written(Ok(Stat::default())),
         }
     }
@@ -250,8 +250,8 @@ mod tests {
         checker.check_linearizable()
     }
 
-    fn read_call(counter: u64, response: Response) -> (RequestKind, RequestResult<Response>) {
-        (RequestKind::Get, RequestResult::Done { revision: Revision::new(counter), response })
+    fn read_call(revision: u64, response: Response) -> (RequestKind, RequestResult<Response>) {
+        (RequestKind::Get, RequestResult::Done { revision: Revision::new(revision), response })
     }
 
     #[test]

@@ -190,16 +190,16 @@ impl SessionChecker {
         applied: &AppliedEntry<'_>,
     ) -> CheckResult {
         let id = seq.attachment.session;
-        let refused = match self.open.get_mut(&id) {
+        let refusal = match self.open.get_mut(&id) {
             None => Some(SessionError::Gone),
             Some(open) if open.attached_at != seq.attachment.since => Some(SessionError::Moved),
             Some(open) if seq.sequence > open.last_seq + 1 => Some(SessionError::Gap),
             Some(open) if seq.sequence <= open.last_seq => {
                 let first = self.responses.get(&(id, seq.sequence));
-                let forgotten = Response::Session(Err(SessionError::Answered));
+                let forgotten_response = Response::Session(Err(SessionError::Answered));
                 ensure!(
                     applied.effects.is_empty()
-                        && (*applied.response == forgotten
+                        && (*applied.response == forgotten_response
                             || first
                                 .is_some_and(|first| is_same_response(first, applied.response))),
                     "SessionExactlyOnce (24)",
@@ -208,7 +208,8 @@ impl SessionChecker {
                     applied.response
                 );
                 ensure!(
-                    seq.sequence < open.first_awaited_seq || *applied.response != forgotten,
+                    seq.sequence < open.first_awaited_seq
+                        || *applied.response != forgotten_response,
                     "SessionExactlyOnce (24)",
                     "the answer to {seq:?} is forgotten, though its client awaits it"
                 );
@@ -225,7 +226,7 @@ impl SessionChecker {
                 None
             }
         };
-        if let Some(error) = refused {
+        if let Some(error) = refusal {
             ensure!(
                 applied.effects.is_empty() && *applied.response == Response::Session(Err(error)),
                 "SessionExactlyOnce (24)",

@@ -131,12 +131,11 @@ impl Transport for SimTransport<'_> {
         self.max_events_in_a_row = self.max_events_in_a_row.max(self.events_in_a_row);
         match result {
             RequestResult::Done { response: Response::Changes(changes), .. } if is_event => {
-                let late_change = changes
-                    .changes
-                    .iter()
-                    .find(|changed| changed.revision <= connection.shown_revision);
-                if let Some(changed) = late_change {
-                    let change = changed.revision;
+                let late_change = changes.changes.iter().find(|revision_changes| {
+                    revision_changes.revision <= connection.shown_revision
+                });
+                if let Some(revision_changes) = late_change {
+                    let change = revision_changes.revision;
                     let shown = connection.shown_revision;
                     let detail =
                         format!("{conn} gets the change {change} after a reply at {shown}");

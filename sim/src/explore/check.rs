@@ -268,9 +268,9 @@ impl World {
         let election_rank =
             |machine: &Machine| (machine.disk.current, machine.disk.log.last().txid);
         for machine in self.machines.iter().filter(|machine| !has_history(&machine.disk, end)) {
-            let weaker = |other: &Machine| election_rank(other) <= election_rank(machine);
+            let would_vote = |other: &Machine| election_rank(other) <= election_rank(machine);
             ensure!(
-                !self.is_quorum(&machine.disk, weaker),
+                !self.is_quorum(&machine.disk, would_vote),
                 "CommittedNeverLost (10)",
                 "{} is committed, but a quorum of disks would elect {}, whose disk ends at {} in {}",
                 end.txid,

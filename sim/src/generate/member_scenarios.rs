@@ -54,7 +54,7 @@ fn lost_change_faults(rng: &mut Rng, options: &SimOptions) -> Vec<PlannedFault> 
     use MemberChange::{AddLearner, AddVoter, Demote, Move, Remove, Replace};
     let duration = DURATION_MICROS;
     let at = 2 * FORMED_AT_MICROS;
-    let lost = match rng.weighted_index(&[4, 5, 1]) {
+    let lost_change = match rng.weighted_index(&[4, 5, 1]) {
         0 => Move,
         1 => *rng.pick(&[Replace, AddVoter, AddLearner]),
         _ => *rng.pick(&[Remove, Demote]),
@@ -63,10 +63,10 @@ fn lost_change_faults(rng: &mut Rng, options: &SimOptions) -> Vec<PlannedFault> 
     let flushed_at = at + 2 * options.disk.flush_max + 10_000;
     let mut faults = vec![
         fault_at(at, isolate),
-        fault_at(at + 1, change_fault(lost, rng.below(u64::from(options.nodes)) as u32)),
+        fault_at(at + 1, change_fault(lost_change, rng.below(u64::from(options.nodes)) as u32)),
         fault_at(flushed_at, Fault::Crash { node: 0, downtime: duration }),
     ];
-    if lost != Move && rng.chance(900_000) {
+    if lost_change != Move && rng.chance(900_000) {
         // The first leader usually has the highest id, so this replaces another voter.
         let next =
             change_fault(*rng.pick(&[Replace, Replace, Replace, AddVoter]), rng.below(2) as u32);

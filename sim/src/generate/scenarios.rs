@@ -31,11 +31,11 @@ pub(crate) fn maybe_replace_voters(
     swarm: &SwarmConfig,
     faults: &mut Vec<PlannedFault>,
 ) {
-    let recreates =
+    let recreates_ensemble =
         faults.iter().any(|planned| matches!(planned.fault, Fault::RecreateEnsemble { .. }));
     let nodes = swarm.options.nodes;
     let duration = swarm.options.duration;
-    if swarm.options.wide.is_some() || recreates || nodes < 2 || !rng.chance(150_000) {
+    if swarm.options.wide.is_some() || recreates_ensemble || nodes < 2 || !rng.chance(150_000) {
         return;
     }
     let survivor = rng.below(u64::from(nodes)) as u32;
@@ -67,8 +67,8 @@ pub(crate) fn maybe_replace_voters(
             }
         }
         _ => {
-            let late = duration.saturating_sub(rng.log_uniform(1_000, 500_000));
-            faults.extend([duration / 2, late].map(replace));
+            let last_request_at = duration.saturating_sub(rng.log_uniform(1_000, 500_000));
+            faults.extend([duration / 2, last_request_at].map(replace));
         }
     }
 }
@@ -121,9 +121,9 @@ pub(crate) fn maybe_add_member_changes(
     swarm: &SwarmConfig,
     faults: &mut Vec<PlannedFault>,
 ) {
-    let recreates =
+    let recreates_ensemble =
         faults.iter().any(|planned| matches!(planned.fault, Fault::RecreateEnsemble { .. }));
-    if swarm.options.wide.is_some() || recreates || !rng.chance(250_000) {
+    if swarm.options.wide.is_some() || recreates_ensemble || !rng.chance(250_000) {
         return;
     }
     let interval = rng.log_uniform(200_000, 10_000_000);

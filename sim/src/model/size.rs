@@ -116,9 +116,11 @@ pub fn result_bytes(result: &RequestResult<Response>) -> usize {
             OVERHEAD_BYTES as usize + txn_result.steps.iter().flatten().map(step).sum::<usize>()
         }
         Response::Changes(changes) => {
-            let changed =
-                changes.changes.iter().map(|changed| total_effect_bytes(&changed.effects));
-            OVERHEAD_BYTES as usize + changed.sum::<usize>()
+            let revision_changes = changes
+                .changes
+                .iter()
+                .map(|revision_changes| total_effect_bytes(&revision_changes.effects));
+            OVERHEAD_BYTES as usize + revision_changes.sum::<usize>()
         }
         _ => OVERHEAD_BYTES as usize,
     }

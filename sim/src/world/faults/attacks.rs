@@ -126,8 +126,8 @@ impl World {
             FakeHandshake::ClonedDisk => {
                 let journal = &self.host(from).disk.journal_state;
                 let mut rng = stream_rng(self.plan.seed, RngStream::Boot).split(self.now);
-                let begin = journal.boot_record(from, BootToken::new(rng.next_u64()));
-                if let Record::Begin(boot_tokens) = begin {
+                let boot_record = journal.boot_record(from, BootToken::new(rng.next_u64()));
+                if let Record::Begin(boot_tokens) = boot_record {
                     info.lives = boot_tokens;
                 }
                 info.accepted = journal.promise.map_or(Epoch::ZERO, |promise| promise.epoch);
@@ -139,10 +139,10 @@ impl World {
         self.count_event(&format!("stranger: {}", describe::variant_name(&handshake)));
         let conn = self.net.new_fake_peer_conn();
         let boot = self.host(node).boot_count;
-        let closes = !messages.is_empty();
+        let closes_conn = !messages.is_empty();
         let messages = messages.into_iter().map(|msg| Event::Received { conn, msg });
         let events = std::iter::once(Event::Accepted(conn)).chain(messages);
-        for event in events.chain(closes.then_some(Event::Closed(conn))) {
+        for event in events.chain(closes_conn.then_some(Event::Closed(conn))) {
             if self.is_running(node, boot) {
                 self.deliver(node, event)?;
             }

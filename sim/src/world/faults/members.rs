@@ -136,7 +136,7 @@ impl World {
     ) -> Vec<ChangeStep> {
         let highest =
             membership.members().last_key_value().map_or(NodeId::new(0), |(node, _)| *node);
-        let used = membership.changes().last_id.max(highest).get() as usize;
+        let used_machines = membership.changes().last_id.max(highest).get() as usize;
         let step = |host: &Host| {
             let id = host.id;
             let now = self.now;
@@ -145,7 +145,7 @@ impl World {
             let directory = Incarnation::new(u64::from(id.get()) << 48 | now);
             ChangeStep::Add { directory, addresses, kind }
         };
-        self.hosts.iter().skip(used).take(count).map(step).collect()
+        self.hosts.iter().skip(used_machines).take(count).map(step).collect()
     }
 
     /// Starts the spare machines that have become members of the ensemble.

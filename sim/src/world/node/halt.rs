@@ -20,7 +20,7 @@ impl World {
         self.count_action(node, RateLimitedAction::Halt)?;
         let now = self.now;
         let timeout = self.plan.options.timeouts.disk / 10 * 9;
-        let removed = !self.checks.log.membership().members().contains_key(&node);
+        let is_removed = !self.checks.log.membership().members().contains_key(&node);
         let host = self.host_mut(node);
         let is_justified = match reason {
             HaltReason::Storage => true,
@@ -29,7 +29,7 @@ impl World {
             HaltReason::WrongDisk { .. }
             | HaltReason::OldDisk
             | HaltReason::TwinOfMember { .. } => host.disk_replaced,
-            HaltReason::NotMember => removed,
+            HaltReason::NotMember => is_removed,
             _ => false,
         };
         if !is_justified {

@@ -30,19 +30,19 @@ impl World {
         let host = self.host_mut(node);
         let boot = host.boot_count;
         let is_running = host.process.is_some();
-        let full = now < host.free_space.full_until;
+        let is_full = now < host.free_space.full_until;
         let store_is_blocked = host.free_space.is_exhausted(now)
             && host.disk.queue(DiskFile::Store).flushing_bytes() > 0;
-        if full {
+        if is_full {
             self.queue.push(now + SPACE_POLL_MICROS, WorldEvent::CheckFreeSpace(node));
         } else {
             self.resume_flushes(node);
         }
         let is_notified = self.host(node).free_space.notified_boot == Some(boot);
-        if is_running && is_notified != full {
-            self.host_mut(node).free_space.notified_boot = full.then_some(boot);
-            self.count_event(if full { "disk full" } else { "disk has space again" });
-            self.deliver(node, Event::SpaceShort(full))?;
+        if is_running && is_notified != is_full {
+            self.host_mut(node).free_space.notified_boot = is_full.then_some(boot);
+            self.count_event(if is_full { "disk full" } else { "disk has space again" });
+            self.deliver(node, Event::SpaceShort(is_full))?;
         }
         if store_is_blocked && self.is_running(node, boot) {
             // The disk has no space left. The state store nevertheless reports progress, so that
@@ -69,8 +69,8 @@ impl World {
         let app = process.replica.app();
         let stores_data = |request: &&ClientRequest<Query>| match &request.request {
             Request::Write(body) => {
-                let numbered = matches!(Command::decode(body), Ok(Command::Sequenced(..)));
-                !numbered && app.writes_data(body)
+                let is_sequenced = matches!(Command::decode(body), Ok(Command::Sequenced(..)));
+                !is_sequenced && app.writes_data(body)
             }
             Request::Read { .. } => false,
         };

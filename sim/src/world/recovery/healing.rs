@@ -79,11 +79,11 @@ impl World {
             (host.disk.journal_state.current, host.disk.journal_state.log.last().txid)
         };
         nodes.iter().map(|node| self.host(*node)).any(|candidate| {
-            let supports =
+            let would_vote =
                 |node| nodes.contains(&node) && history(self.host(node)) <= history(candidate);
             let memberships = active_memberships(candidate, &candidate.disk.journal_state);
             memberships.iter().any(|membership| membership.is_voter(candidate.id))
-                && memberships.iter().all(|membership| is_quorum(membership, true, supports))
+                && memberships.iter().all(|membership| is_quorum(membership, true, would_vote))
         })
     }
 

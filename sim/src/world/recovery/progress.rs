@@ -123,10 +123,11 @@ impl World {
         let Some(quiet) = &self.quiet_period else { return };
         let per_node = self.healthy_members(quiet).flat_map(RecoveryProbe::write_and_read);
         let any_node = self.plan.options.clients.as_ref().map(|_| ANY_NODE_PROBE);
-        let wanted: Vec<RecoveryProbe> = per_node.chain(any_node).collect();
-        for probe in wanted {
-            let last = self.quiet_period.as_ref().and_then(|quiet| quiet.probes.get(&probe));
-            let in_flight = last.is_some_and(|call| self.history.calls[*call].outcome.is_none());
+        let probes: Vec<RecoveryProbe> = per_node.chain(any_node).collect();
+        for probe in probes {
+            let last_call = self.quiet_period.as_ref().and_then(|quiet| quiet.probes.get(&probe));
+            let in_flight =
+                last_call.is_some_and(|call| self.history.calls[*call].outcome.is_none());
             if in_flight || self.probe_succeeded(probe) {
                 continue;
             }
