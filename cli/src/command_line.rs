@@ -41,7 +41,7 @@ pub(crate) struct Cli {
 }
 
 fn top_level_help() -> String {
-    let client_exit_codes = exit_code::help_text(|row| row.1);
+    let client_exit_codes = exit_code::help_text(|(_, client_meaning, _)| client_meaning);
     format!(
         "\
 Start here, in two terminals:

@@ -39,10 +39,12 @@ fn parse_in_range(
     range: &str,
 ) -> Result<Duration, String> {
     let duration = parse(text)?;
-    match (min..=max).contains(&duration) {
-        true => Ok(duration),
-        false if max == MAX_DURATION && duration > max => Err(too_long_error(text)),
-        false => Err(format!("'{text}' must be {range}")),
+    if (min..=max).contains(&duration) {
+        Ok(duration)
+    } else if max == MAX_DURATION && duration > max {
+        Err(too_long_error(text))
+    } else {
+        Err(format!("'{text}' must be {range}"))
     }
 }
 

@@ -19,12 +19,12 @@ pub(super) fn parse_var<T>(
     parse: impl Fn(&str) -> Result<T, String>,
 ) -> Result<Option<T>, String> {
     let text = read_var(name)?.filter(|text| !text.is_empty());
-    text.map(|text| parse(&text).map_err(|why| var_error(name, &why))).transpose()
+    text.map(|text| parse(&text).map_err(|reason| var_error(name, &reason))).transpose()
 }
 
 /// Adds the name of the variable to an error.
-pub(super) fn var_error(name: &str, why: &str) -> String {
-    format!("the variable {name}: {why}")
+pub(super) fn var_error(name: &str, reason: &str) -> String {
+    format!("the variable {name}: {reason}")
 }
 
 fn unquote(value: &str) -> &str {

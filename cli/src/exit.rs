@@ -25,9 +25,8 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    pub(crate) fn new(code: u8, text: impl fmt::Display) -> Self {
-        let text = text.to_string();
-        Self { code, message: text }
+    pub(crate) fn new(code: u8, message: impl fmt::Display) -> Self {
+        Self { code, message: message.to_string() }
     }
 
     /// Creates an error for invalid input on the command line, in a file or in a key.

@@ -23,15 +23,15 @@ See `zabkeeper --help` for more commands.
 pub(super) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Error> {
     let args: Vec<_> = args.into_iter().collect();
     let name = args.first().and_then(|program| Path::new(program).file_name());
-    match name == Some(OsStr::new("gometa")) {
-        true => Cli::try_parse_from(translate_gometa_flags(args.get(1..).unwrap_or_default())?),
-        // A key or a value may look like a misspelled option, and must not be corrected. So first
-        // try to parse the command line as it was typed.
-        false => Cli::try_parse_from(&args)
-            .or_else(|_| Cli::try_parse_from(normalize_long_options(args.clone())))
-            .map_err(|error| reject_accidental_help(error, &args))
-            .and_then(|cli| check_separator(cli, &args)),
+    if name == Some(OsStr::new("gometa")) {
+        return Cli::try_parse_from(translate_gometa_flags(args.get(1..).unwrap_or_default())?);
     }
+    // A key or a value may look like a misspelled option, and must not be corrected. So first try
+    // to parse the command line as it was typed.
+    Cli::try_parse_from(&args)
+        .or_else(|_| Cli::try_parse_from(normalize_long_options(args.clone())))
+        .map_err(|error| reject_accidental_help(error, &args))
+        .and_then(|cli| check_separator(cli, &args))
 }
 
 /// Refuses a command line in which the first word of the program to run has taken the place of a
@@ -81,7 +81,9 @@ fn translate_gometa_flags(flags: &[OsString]) -> Result<Vec<OsString>, Error> {
     let usage_error = |message: String| {
         Error::raw(ErrorKind::UnknownArgument, format!("{message}\n\n{GOMETA_USAGE}"))
     };
-    let (mut client, mut watcher, mut config) = (false, false, None);
+    let mut client = false;
+    let mut watcher = false;
+    let mut config = None;
     let mut flags = flags.iter();
     while let Some(flag) = flags.next() {
         let flag_text = flag.to_string_lossy();
@@ -133,7 +135,8 @@ fn normalize_long_options(args: Vec<OsString>) -> Vec<OsString> {
     let top = Cli::command();
     let mut long_names = BTreeSet::new();
     collect_long_options(&top, &mut long_names);
-    let (mut command, mut positionals) = (&top, top.get_positionals());
+    let mut command = &top;
+    let mut positionals = top.get_positionals();
     let mut args = args.into_iter();
     // The first word is the name of this program.
     let mut normalized: Vec<OsString> = args.next().into_iter().collect();
@@ -141,10 +144,7 @@ fn normalize_long_options(args: Vec<OsString>) -> Vec<OsString> {
         let text = arg.to_string_lossy().into_owned();
         let name = text.split_once('=').map_or(text.as_str(), |(name, _)| name);
         let is_known = name.strip_prefix('-').is_some_and(|name| long_names.contains(name));
-        normalized.push(match is_known {
-            true => [OsStr::new("-"), &arg].into_iter().collect(),
-            false => arg,
-        });
+        normalized.push(if is_known { [OsStr::new("-"), &arg].into_iter().collect() } else { arg });
         if text == "--" {
             break;
         }
@@ -153,7 +153,8 @@ fn normalize_long_options(args: Vec<OsString>) -> Vec<OsString> {
                 normalized.extend(args.next());
             }
         } else if let Some(subcommand) = command.find_subcommand(&text) {
-            (command, positionals) = (subcommand, subcommand.get_positionals());
+            command = subcommand;
+            positionals = subcommand.get_positionals();
         } else if positionals.next().is_some_and(Arg::is_trailing_var_arg_set) {
             // The command line of the program to run begins here, and must not change.
             break;

@@ -23,8 +23,9 @@ pub(super) fn parse_path_or_root(key: &str) -> Result<Path, Failure> {
 
 /// Parses a key. The error contains the invalid key.
 pub(super) fn parse_path(key: &str) -> Result<Path, Failure> {
-    parse_key(key)
-        .map_err(|why| Failure::usage(format_args!("the key '{}': {why}", output::excerpt(key))))
+    parse_key(key).map_err(|reason| {
+        Failure::usage(format_args!("the key '{}': {reason}", output::excerpt(key)))
+    })
 }
 
 /// Parses a key. An empty key is an error, because it usually comes from an unset variable in a

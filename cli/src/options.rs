@@ -12,7 +12,7 @@ use zabkeeper_core::types::{Micros, ReadLevel, Revision};
 use zabkeeper_runtime_mio::client::{Client, ClientOptions, SlowCallNotice, endpoint_list};
 use zabkeeper_runtime_mio::config::ClientConfig;
 
-const ENDPOINTS_ENV_VAR: &str = "ZABKEEPER_ENDPOINTS";
+pub(crate) const ENDPOINTS_ENV_VAR: &str = "ZABKEEPER_ENDPOINTS";
 pub(crate) const TIMEOUT_ENV_VAR: &str = "ZABKEEPER_TIMEOUT";
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The client addresses of the three nodes that `zabkeeper dev` starts by default.
@@ -66,7 +66,7 @@ impl FromArgMatches for ConnectOptions {
         let timeout = match timeout {
             Some(timeout) => timeout,
             None => env::parse_var(TIMEOUT_ENV_VAR, duration::parse_timeout)
-                .map_err(|why| Error::raw(ErrorKind::ValueValidation, why))?
+                .map_err(|reason| Error::raw(ErrorKind::ValueValidation, reason))?
                 .unwrap_or(DEFAULT_TIMEOUT),
         };
         Ok(Self { endpoints, config, timeout, output })

@@ -22,10 +22,10 @@ pub(crate) enum OutputFormat {
 }
 
 /// The JSON fields of a key: its name, its metadata, and `value` or `value_base64`.
-pub(crate) fn key_json(found: &KeyValue) -> Map<String, Value> {
-    let mut fields = stat_json(&found.stat);
-    fields.insert("key".to_owned(), found.path.to_string().into());
-    if let Some(bytes) = &found.value {
+pub(crate) fn key_json(entry: &KeyValue) -> Map<String, Value> {
+    let mut fields = stat_json(&entry.stat);
+    fields.insert("key".to_owned(), entry.path.to_string().into());
+    if let Some(bytes) = &entry.value {
         insert_value(&mut fields, bytes);
     }
     fields
@@ -178,7 +178,7 @@ pub(crate) fn print_table(out: &mut impl Write, rows: &[Vec<String>]) -> io::Res
     let widths: Vec<_> = (0..columns).map(width).collect();
     for row in rows {
         let cells = row.iter().zip(&widths);
-        let line: String = cells.map(|(cell, &w)| format!("{cell:<w$}  ")).collect();
+        let line: String = cells.map(|(cell, &width)| format!("{cell:<width$}  ")).collect();
         writeln!(out, "{}", line.trim_end())?;
     }
     Ok(())
@@ -191,17 +191,17 @@ mod tests {
 
     #[test]
     fn non_utf8_value_is_encoded_as_base64() {
-        let node = |bytes: &[u8]| {
+        let json_for_value = |bytes: &[u8]| {
             key_json(&KeyValue {
                 path: Path::parse("a/b").unwrap(),
                 value: Some(bytes.to_vec().into()),
                 stat: Stat::default(),
             })
         };
-        assert_eq!(node(b"text")["value"], "text");
-        assert_eq!(node(b"text")["key"], "/a/b");
-        assert_eq!(node(&[0xff, 0])["value_base64"], "/wA=");
-        assert_eq!(node(&[0xff, 0]).get("value"), None);
+        assert_eq!(json_for_value(b"text")["value"], "text");
+        assert_eq!(json_for_value(b"text")["key"], "/a/b");
+        assert_eq!(json_for_value(&[0xff, 0])["value_base64"], "/wA=");
+        assert_eq!(json_for_value(&[0xff, 0]).get("value"), None);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::thread;
 
-/// Signals that ask the process to stop. They are held back until [`StopSignals::spawn_handler`]
+/// Signals that ask the process to stop. They are queued until [`StopSignals::spawn_handler`]
 /// handles them.
 #[derive(Debug)]
 pub(crate) struct StopSignals {
@@ -38,7 +38,8 @@ impl StopSignals {
         watch_stdin: bool,
         on_stop: impl Fn(&str) + Clone + Send + 'static,
     ) -> io::Result<()> {
-        let (mut signals, has_terminal) = (self.signals?, self.has_terminal);
+        let mut signals = self.signals?;
+        let has_terminal = self.has_terminal;
         let on_signal = on_stop.clone();
         thread::Builder::new().name("signals".to_owned()).spawn(move || {
             for signal in signals.forever() {

@@ -15,13 +15,13 @@ pub(crate) fn admin_client(connect: &ConnectOptions) -> Result<AdminClient, Fail
 
 /// Treats the error `already_done` as success, because it means that the goal is already reached.
 /// This happens if somebody else has sent the same request, or if the request is repeated because
-/// its first answer was lost.
+/// its first reply was lost.
 pub(crate) fn allow_already_done(
     result: Result<(), AdminError>,
     already_done: &ChangeError,
 ) -> Result<(), Failure> {
     match result {
-        Err(AdminError::Refused(why)) if why == already_done.to_string() => Ok(()),
+        Err(AdminError::Refused(reason)) if reason == already_done.to_string() => Ok(()),
         result => result.map_err(Failure::from),
     }
 }

@@ -29,7 +29,9 @@ pub(crate) struct ExportArgs {
 
 pub(crate) fn run(args: &ExportArgs) -> Result<(), Failure> {
     let mut listing = Listing::below(keys::parse_list_path(&args.key)?);
-    (listing.recursive, listing.values, listing.limit) = (true, true, u32::MAX);
+    listing.recursive = true;
+    listing.values = true;
+    listing.limit = u32::MAX;
     let mut client = args.connect.client()?;
     let mut out = BufWriter::new(io::stdout().lock());
     let mut ephemeral_count = 0_u64;
@@ -45,7 +47,9 @@ pub(crate) fn run(args: &ExportArgs) -> Result<(), Failure> {
         };
         let mut fields = Map::from_iter([("key".to_owned(), entry.path.to_string().into())]);
         output::insert_value(&mut fields, entry.value.as_deref().unwrap_or_default());
-        fields.extend(owner.map(|owner| ("owner".to_owned(), owner)));
+        if let Some(owner) = owner {
+            fields.insert("owner".to_owned(), owner);
+        }
         writeln!(out, "{}", Value::Object(fields))
     };
     // A listing contains only the keys below its path.

@@ -24,9 +24,9 @@ use zabkeeper_runtime_mio::text;
 
 /// The largest key and value fit with their metadata, even if each byte is written like `\u0000`.
 const MAX_LINE_BYTES: usize = 6 * (MAX_PATH_BYTES + MAX_VALUE_BYTES) + 4096;
-/// Maximum size of an `run` transaction: the number of keys, and the approximate number of
-/// bytes.
-const MAX_BATCH_KEYS_AND_BYTES: (usize, usize) = (100, 256 << 10);
+const MAX_BATCH_KEYS: usize = 100;
+/// Approximate limit for the size of a transaction.
+const MAX_BATCH_BYTES: usize = 256 << 10;
 
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -43,7 +43,7 @@ pub(crate) struct ImportArgs {
     connect: ConnectOptions,
 }
 
-/// A line of the input of `run`.
+/// A line of the input.
 #[derive(Deserialize)]
 struct ImportLine {
     key: String,
@@ -118,20 +118,20 @@ impl ImportLine {
 }
 
 pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
-    let input: Box<dyn Read> = match args.file == Path::new("-") {
-        true => Box::new(io::stdin().lock()),
-        false => Box::new(
-            File::open(&args.file).map_err(|error| unreadable_file_error(&args.file, error))?,
-        ),
+    let input: Box<dyn Read> = if args.file == Path::new("-") {
+        Box::new(io::stdin().lock())
+    } else {
+        Box::new(File::open(&args.file).map_err(|error| unreadable_file_error(&args.file, error))?)
     };
     let mut batch = BatchWriter::new(Client::connect(args.connect.client_options()?)?);
     let mut input = BufReader::new(text::Utf8Reader::new(input));
-    let (mut last_report_at, mut ephemeral_count) = (Instant::now(), 0_u64);
+    let mut last_report_at = Instant::now();
+    let mut ephemeral_count = 0_u64;
     let mut line = Vec::new();
     for number in 1_u64.. {
-        let line_error = |why: String| {
+        let line_error = |reason: String| {
             let file = args.file.display();
-            batch.with_progress(Failure::usage(format_args!("{file}, line {number}: {why}")))
+            batch.with_progress(Failure::usage(format_args!("{file}, line {number}: {reason}")))
         };
         line.clear();
         let read = input.by_ref().take(MAX_LINE_BYTES as u64 + 1).read_until(b'\n', &mut line);
@@ -160,6 +160,14 @@ pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
         }
     }
     batch.flush()?;
+    print_summary(&batch, ephemeral_count, args.connect.output)
+}
+
+fn print_summary(
+    batch: &BatchWriter,
+    ephemeral_count: u64,
+    format: OutputFormat,
+) -> Result<(), Failure> {
     if ephemeral_count > 0 {
         output::print_stderr(format_args!(
             "zabkeeper: left out {}",
@@ -178,7 +186,7 @@ pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
         output::print_stderr(format_args!("zabkeeper: {keys} kept a limited lifetime; {remedy}"));
     }
     let written_keys = batch.written_keys;
-    match args.connect.output {
+    match format {
         OutputFormat::Text => output::print_stderr(format_args!(
             "zabkeeper: imported {}",
             pluralize(written_keys, "key")
@@ -216,9 +224,7 @@ impl BatchWriter {
     /// Adds a key to the batch. `bytes` is the length of the key's line. If the batch is full,
     /// first writes the collected keys.
     fn add(&mut self, step: Step, bytes: usize) -> Result<(), Failure> {
-        if self.steps.len() >= MAX_BATCH_KEYS_AND_BYTES.0
-            || self.bytes + bytes > MAX_BATCH_KEYS_AND_BYTES.1
-        {
+        if self.steps.len() >= MAX_BATCH_KEYS || self.bytes + bytes > MAX_BATCH_BYTES {
             self.flush()?;
         }
         self.bytes += bytes;
@@ -295,7 +301,10 @@ impl BatchWriter {
         let failure = match self.client.run_txn(txn).map(|(_, results)| results.steps) {
             Ok(Ok(results)) => {
                 self.written_keys += steps.len();
-                let has_owner = |step: &&StepResult| matches!(step, StepResult::Written(stat) if stat.owner != Owner::None);
+                let has_owner = |result: &&StepResult| match result {
+                    StepResult::Written(stat) => stat.owner != Owner::None,
+                    _ => false,
+                };
                 self.lifetime_kept += results.iter().filter(has_owner).count();
                 return Ok(true);
             }

@@ -34,15 +34,15 @@ pub(crate) enum LeaderCommand {
 pub(crate) fn run(args: &LeaderArgs) -> Result<(), Failure> {
     let LeaderCommand::Move { to, connect } = &args.command;
     let mut admin = admin_client(connect)?;
-    let old = admin.leader()?.node;
+    let old_leader = admin.leader()?.node;
     let to = to.map(NodeId::new);
-    if to != Some(old) {
+    if to != Some(old_leader) {
         let request = AdminRequest::MoveLeader(to);
         let result = match to {
             Some(_) => admin.execute(&request),
             // Send the request only to the old leader. If another node has taken over meanwhile,
             // that node could transfer the leadership back to the old leader.
-            None => admin.execute_at(old, &request).map(drop),
+            None => admin.execute_at(old_leader, &request).map(drop),
         };
         allow_already_done(result, &ChangeError::NoEffect)?;
     }
@@ -52,7 +52,7 @@ pub(crate) fn run(args: &LeaderArgs) -> Result<(), Failure> {
         // unknown.
         let status = admin.leader().map_err(|error| Failure::new(OUTCOME_UNKNOWN, error))?;
         let leader = status.node;
-        if to.map_or(leader != old, |to| leader == to) {
+        if to.map_or(leader != old_leader, |to| leader == to) {
             let mut out = io::stdout().lock();
             match connect.output {
                 OutputFormat::Text => writeln!(out, "{leader} leads")?,

@@ -66,7 +66,7 @@ fn list(connect: &ConnectOptions) -> Result<(), Failure> {
     let mut rows = Vec::new();
     let mut after = None;
     loop {
-        let (sessions, more) = client.sessions(after)?;
+        let (sessions, has_more) = client.sessions(after)?;
         after = sessions.last().map(|info| info.attachment.session);
         match connect.output {
             OutputFormat::Text => rows.extend(sessions.iter().map(table_row)),
@@ -75,15 +75,19 @@ fn list(connect: &ConnectOptions) -> Result<(), Failure> {
                 sessions.iter().try_for_each(|info| writeln!(out, "{}", session_json(info)))?;
             }
         }
-        if !more {
+        if !has_more {
             break;
         }
     }
     if !rows.is_empty() {
-        rows.insert(0, ["id", "timeout", "keys", "commands", "age"].map(str::to_owned).to_vec());
+        rows.insert(0, table_header());
         output::print_table(&mut io::stdout().lock(), &rows)?;
     }
     Ok(())
+}
+
+fn table_header() -> Vec<String> {
+    ["id", "timeout", "keys", "commands", "age"].map(str::to_owned).to_vec()
 }
 
 fn table_row(info: &SessionInfo) -> Vec<String> {
@@ -131,8 +135,7 @@ fn show(connect: &ConnectOptions, id: u64) -> Result<(), Failure> {
         fields["owned"] = keys.iter().map(|path| Value::from(path.to_string())).collect();
         return Ok(writeln!(out, "{fields}")?);
     }
-    let header = ["id", "timeout", "keys", "commands", "age"].map(str::to_owned).to_vec();
-    output::print_table(&mut out, &[header, table_row(&info)])?;
+    output::print_table(&mut out, &[table_header(), table_row(&info)])?;
     keys.iter().try_for_each(|path| writeln!(out, "{}", printable_path(path)))?;
     Ok(())
 }
@@ -156,14 +159,14 @@ fn kill(connect: &ConnectOptions, id: u64) -> Result<(), Failure> {
     let mut info = find_session(&mut client, id)?.ok_or_else(|| no_such_session(id))?;
     for _ in 0..MAX_KILL_ATTEMPTS {
         let end = Command::Session(SessionCommand::End(info.attachment));
-        let answer = client.execute(Op::Write(end)).map(|done| done.response);
-        match answer {
+        let response = client.execute(Op::Write(end)).map(|completion| completion.response);
+        match response {
             // `Gone` also means success: if a reply is lost, the client library repeats the
             // command, and the first execution may have ended the session.
             Ok(Response::Session(Ok(_) | Err(SessionError::Gone))) => return Ok(()),
             Ok(Response::Session(Err(SessionError::Moved))) => {}
-            Ok(Response::Session(Err(why))) => {
-                return Err(Failure::new(REFUSED, format_args!("session {id}: {why}")));
+            Ok(Response::Session(Err(reason))) => {
+                return Err(Failure::new(REFUSED, format_args!("session {id}: {reason}")));
             }
             Ok(_) | Err(ClientError::Unknown) => {
                 let message = "no answer came, so the session may have ended, or may end later";

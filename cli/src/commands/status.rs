@@ -51,7 +51,10 @@ pub(crate) fn print(
     out: &mut impl Write,
 ) -> io::Result<()> {
     match output {
-        OutputFormat::Text => print_table(cluster, out),
+        OutputFormat::Text => {
+            print_table(cluster, out)?;
+            print_warnings(cluster, out)
+        }
         OutputFormat::Json => writeln!(out, "{}", cluster.to_json()),
     }
 }
@@ -73,21 +76,21 @@ fn print_table(cluster: &ClusterStatus, out: &mut impl Write) -> io::Result<()> 
         "release",
     ];
     let mut rows = vec![TABLE_HEADER.map(str::to_owned).to_vec()];
-    let unreachable_row = |node: &str, addr: &str, why: &str| {
+    let unreachable_row = |node: &str, addr: &str, reason: &str| {
         let mut row = vec!["-".to_owned(); TABLE_HEADER.len() - 2];
         row.splice(..2, [node.to_owned(), addr.to_owned()]);
-        row.push(format!("no: {why}"));
+        row.push(format!("no: {reason}"));
         row
     };
-    for probe in cluster.reports() {
-        rows.push(match &probe.said {
-            Err(why) => {
-                let node = cluster.node_at(&probe.addr).map_or("-".to_owned(), |n| n.to_string());
-                unreachable_row(&node, &probe.addr, why)
+    for report in cluster.reports() {
+        rows.push(match &report.said {
+            Err(reason) => {
+                let node = cluster.node_at(&report.addr).map_or("-".to_owned(), |n| n.to_string());
+                unreachable_row(&node, &report.addr, reason)
             }
             Ok(status) => vec![
                 status.node.to_string(),
-                probe.addr.clone(),
+                report.addr.clone(),
                 cluster_status::role_name(status).to_owned(),
                 status.current.to_string(),
                 status.last.to_string(),
@@ -110,7 +113,11 @@ fn print_table(cluster: &ClusterStatus, out: &mut impl Write) -> io::Result<()> 
     for node in cluster.missing_members() {
         rows.push(unreachable_row(&node.to_string(), "-", NO_ADDRESS_ERROR));
     }
-    output::print_table(out, &rows)?;
+    output::print_table(out, &rows)
+}
+
+/// Prints a running change, and everything else that needs the attention of an operator.
+fn print_warnings(cluster: &ClusterStatus, out: &mut impl Write) -> io::Result<()> {
     if let Some(leader) = cluster.leader() {
         print_running_change(&leader.membership, out)?;
     }

@@ -36,7 +36,8 @@ pub(crate) struct UpgradeArgs {
 pub(crate) fn run(args: &UpgradeArgs) -> Result<(), Failure> {
     let mut admin = admin_client(&args.connect)?;
     let leader = admin.leader()?;
-    let (level, newest) = (leader.membership.level(), SUPPORTED_VERSIONS.newest());
+    let level = leader.membership.level();
+    let newest = SUPPORTED_VERSIONS.newest();
     if args.raise && level < newest {
         let absent: Vec<String> = leader.absent_members().iter().map(NodeId::to_string).collect();
         if !absent.is_empty() && !args.allow_absent {
@@ -84,8 +85,9 @@ pub(crate) fn run(args: &UpgradeArgs) -> Result<(), Failure> {
 }
 
 fn describe_level(level: Version) -> &'static str {
-    match level < MIN_RECONFIG_LEVEL {
-        true => "the members cannot change",
-        false => "all features of this release",
+    if level < MIN_RECONFIG_LEVEL {
+        "the members cannot change"
+    } else {
+        "all features of this release"
     }
 }

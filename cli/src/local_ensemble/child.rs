@@ -114,8 +114,11 @@ pub(crate) fn describe_exit(status: io::Result<ExitStatus>) -> String {
     match status {
         Ok(status) => match (status.code(), status.signal()) {
             (Some(code), _) => {
-                let row = EXIT_CODES.iter().find(|row| i32::from(row.0) == code && row.2 != "-");
-                let meaning = row.map(|row| format!(" ({})", row.2)).unwrap_or_default();
+                let row = EXIT_CODES
+                    .iter()
+                    .find(|(row_code, _, meaning)| i32::from(*row_code) == code && *meaning != "-");
+                let meaning =
+                    row.map(|(_, _, meaning)| format!(" ({meaning})")).unwrap_or_default();
                 format!("exit code {code}{meaning}")
             }
             (None, Some(signal)) => format!("signal {signal}"),

@@ -1,6 +1,6 @@
 //! Directories and configuration files of a local ensemble.
 
-use super::ports::{DEFAULT_BASE_PORT, find_free_ports, node_ports, reserve_ports};
+use super::ports::{DEFAULT_BASE_PORT, NodePorts, find_free_ports, node_ports, reserve_ports};
 use super::setting::{self, Setting};
 use crate::exit::{Failure, OTHER_FAILURE};
 use std::fs::{self, File, TryLockError};
@@ -53,24 +53,10 @@ impl EnsembleLayout {
         let dir_lock = lock_dir(&dir)?;
         let stored = load_metadata(&dir)?;
         let (base, nodes, port_lock) = match stored {
-            Some((base, stored_nodes, _)) => {
-                if nodes.is_some_and(|nodes| nodes != stored_nodes)
-                    || base_port.is_some_and(|port| port != base)
-                {
-                    return Err(Failure::usage(format_args!(
-                        "{} holds an ensemble of {stored_nodes} nodes at base port {base}; \
-                         leave out --nodes and --base-port, or choose another --data-dir",
-                        dir.display()
-                    )));
-                }
-                if !settings.is_empty() {
-                    return Err(Failure::usage(format_args!(
-                        "{} holds an ensemble already, whose settings stand in n1.json and so on; \
-                         leave out --set, or choose another --data-dir",
-                        dir.display()
-                    )));
-                }
-                (base, stored_nodes, reserve_ports(base, stored_nodes, "--data-dir")?)
+            Some(stored) => {
+                stored.check_options(&dir, nodes, base_port, settings)?;
+                let port_lock = reserve_ports(stored.base_port, stored.nodes, "--data-dir")?;
+                (stored.base_port, stored.nodes, port_lock)
             }
             None => {
                 let nodes = nodes.unwrap_or(3);
@@ -83,36 +69,13 @@ impl EnsembleLayout {
         };
         let specs: Vec<_> = (1..=nodes).map(|node| node_spec(&dir, base, node)).collect();
         if stored.is_none() {
-            let texts = render_configs(base, nodes, settings);
-            // Check all configurations before the first file is written, so that an invalid setting
-            // leaves no incomplete ensemble.
-            for (spec, text) in specs.iter().zip(&texts) {
-                let file = format!("{}.json", spec.name);
-                ServerConfig::parse(&file, text).map_err(Failure::usage)?;
-            }
-            let write_error = |error| {
-                io_failure(&format!("write the configuration to {}", dir.display()), &error)
-            };
-            // Do not overwrite files that somebody else has written. Files with the same content
-            // come from an interrupted first start, and can be replaced.
-            for (spec, text) in specs.iter().zip(&texts) {
-                if fs::read(&spec.config_file).is_ok_and(|existing| existing != text.as_bytes()) {
-                    return Err(Failure::usage(format_args!(
-                        "{} exists already; delete it if it is not needed, or choose another \
-                         --data-dir",
-                        spec.config_file.display()
-                    )));
-                }
-            }
-            for (spec, text) in specs.iter().zip(texts) {
-                fs::write(&spec.config_file, text).map_err(write_error)?;
-            }
-            store_metadata(&dir, base, nodes, false).map_err(write_error)?;
+            let metadata = EnsembleMetadata { base_port: base, nodes, has_formed: false };
+            write_configs(&dir, &specs, metadata, settings)?;
         }
         Ok(Self {
             dir,
             specs,
-            has_formed: stored.is_some_and(|(_, _, has_formed)| has_formed),
+            has_formed: stored.is_some_and(|stored| stored.has_formed),
             base_port: base,
             temp_dir,
             _port_lock: port_lock,
@@ -124,7 +87,8 @@ impl EnsembleLayout {
     /// next start needs all nodes, as for a new ensemble.
     pub(crate) fn record_formed(&self) {
         let nodes = u8::try_from(self.specs.len()).unwrap_or(u8::MAX);
-        let _ = store_metadata(&self.dir, self.base_port, nodes, true);
+        let metadata = EnsembleMetadata { base_port: self.base_port, nodes, has_formed: true };
+        let _ = store_metadata(&self.dir, metadata);
     }
 
     /// True if commands without `--endpoints` use these nodes.
@@ -136,9 +100,78 @@ impl EnsembleLayout {
 
     /// The client addresses of all nodes, in the format of `--endpoints`.
     pub(crate) fn endpoints(&self) -> String {
-        let all: Vec<_> = self.specs.iter().map(|p| p.endpoint.as_str()).collect();
+        let all: Vec<_> = self.specs.iter().map(|spec| spec.endpoint.as_str()).collect();
         all.join(",")
     }
+}
+
+/// What a directory records about its ensemble.
+#[derive(Clone, Copy)]
+struct EnsembleMetadata {
+    base_port: u16,
+    nodes: u8,
+    has_formed: bool,
+}
+
+impl EnsembleMetadata {
+    /// Refuses options that would change the existing ensemble in `dir`.
+    fn check_options(
+        self,
+        dir: &Path,
+        nodes: Option<u8>,
+        base_port: Option<u16>,
+        settings: &[Setting],
+    ) -> Result<(), Failure> {
+        let dir = dir.display();
+        if nodes.is_some_and(|nodes| nodes != self.nodes)
+            || base_port.is_some_and(|port| port != self.base_port)
+        {
+            return Err(Failure::usage(format_args!(
+                "{dir} holds an ensemble of {} nodes at base port {}; \
+                 leave out --nodes and --base-port, or choose another --data-dir",
+                self.nodes, self.base_port
+            )));
+        }
+        if !settings.is_empty() {
+            return Err(Failure::usage(format_args!(
+                "{dir} holds an ensemble already, whose settings stand in n1.json and so on; \
+                 leave out --set, or choose another --data-dir"
+            )));
+        }
+        Ok(())
+    }
+}
+
+/// Writes the configuration files and the metadata of a new ensemble.
+fn write_configs(
+    dir: &Path,
+    specs: &[NodeSpec],
+    metadata: EnsembleMetadata,
+    settings: &[Setting],
+) -> Result<(), Failure> {
+    let texts = render_configs(metadata.base_port, metadata.nodes, settings);
+    // Check all configurations before the first file is written, so that an invalid setting leaves
+    // no incomplete ensemble.
+    for (spec, text) in specs.iter().zip(&texts) {
+        let file = format!("{}.json", spec.name);
+        ServerConfig::parse(&file, text).map_err(Failure::usage)?;
+    }
+    // Do not overwrite files that somebody else has written. Files with the same content come from
+    // an interrupted first start, and can be replaced.
+    for (spec, text) in specs.iter().zip(&texts) {
+        if fs::read(&spec.config_file).is_ok_and(|existing| existing != text.as_bytes()) {
+            return Err(Failure::usage(format_args!(
+                "{} exists already; delete it if it is not needed, or choose another --data-dir",
+                spec.config_file.display()
+            )));
+        }
+    }
+    let write_error =
+        |error| io_failure(&format!("write the configuration to {}", dir.display()), &error);
+    for (spec, text) in specs.iter().zip(texts) {
+        fs::write(&spec.config_file, text).map_err(write_error)?;
+    }
+    store_metadata(dir, metadata).map_err(write_error)
 }
 
 fn create_dir(data_dir: Option<&Path>) -> Result<(PathBuf, Option<TempDir>), Failure> {
@@ -171,33 +204,19 @@ fn lock_dir(dir: &Path) -> Result<File, Failure> {
     }
 }
 
-/// The file with the base port, the number of nodes, and whether the ensemble has formed.
 fn metadata_path(dir: &Path) -> PathBuf {
     dir.join("dev.json")
 }
 
-/// Returns the base port, the number of nodes, and whether the ensemble has formed.
-fn load_metadata(dir: &Path) -> Result<Option<(u16, u8, bool)>, Failure> {
+fn load_metadata(dir: &Path) -> Result<Option<EnsembleMetadata>, Failure> {
     let file = metadata_path(dir);
     let bytes = match fs::read(&file) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(io_failure(&format!("read {}", file.display()), &error)),
     };
-    let parsed: Option<(u16, u8, bool)> = text::decode(&bytes)
-        .ok()
-        .and_then(|text| serde_json::from_str(&text).ok())
-        .and_then(|json: serde_json::Value| {
-            let base = json.get("base_port")?.as_u64()?.try_into().ok()?;
-            let nodes = json.get("nodes")?.as_u64()?.try_into().ok()?;
-            // Earlier releases did not record this, so assume that the ensemble has formed.
-            let has_formed =
-                json.get("formed").and_then(serde_json::Value::as_bool).unwrap_or(true);
-            Some((base, nodes, has_formed))
-        })
-        .filter(|(base, nodes, _)| (1..=65_400).contains(base) && (1..=7).contains(nodes));
-    match parsed {
-        Some(found) => Ok(Some(found)),
+    match parse_metadata(&bytes) {
+        Some(metadata) => Ok(Some(metadata)),
         None => Err(Failure::usage(format_args!(
             "{} cannot be understood; it should be like {{\"base_port\": 4210, \"nodes\": 3}}",
             file.display()
@@ -205,9 +224,19 @@ fn load_metadata(dir: &Path) -> Result<Option<(u16, u8, bool)>, Failure> {
     }
 }
 
+fn parse_metadata(bytes: &[u8]) -> Option<EnsembleMetadata> {
+    let json: serde_json::Value = serde_json::from_str(&text::decode(bytes).ok()?).ok()?;
+    let base_port = json.get("base_port")?.as_u64()?.try_into().ok()?;
+    let nodes = json.get("nodes")?.as_u64()?.try_into().ok()?;
+    // Earlier releases did not record this, so assume that the ensemble has formed.
+    let has_formed = json.get("formed").and_then(serde_json::Value::as_bool).unwrap_or(true);
+    let is_valid = (1..=65_400).contains(&base_port) && (1..=7).contains(&nodes);
+    is_valid.then_some(EnsembleMetadata { base_port, nodes, has_formed })
+}
+
 fn node_spec(dir: &Path, base: u16, node: u8) -> NodeSpec {
     let name = format!("n{node}");
-    let [_, _, request, admin] = node_ports(base, node);
+    let NodePorts { request, admin, .. } = node_ports(base, node);
     NodeSpec {
         endpoint: format!("127.0.0.1:{request}"),
         admin_addr: format!("127.0.0.1:{admin}"),
@@ -222,7 +251,7 @@ fn node_spec(dir: &Path, base: u16, node: u8) -> NodeSpec {
 /// directory can be moved.
 fn render_configs(base: u16, nodes: u8, settings: &[Setting]) -> Vec<String> {
     let address = |node: u8| {
-        let [election, message, request, _] = node_ports(base, node);
+        let NodePorts { election, message, request, .. } = node_ports(base, node);
         serde_json::json!({
             "Id": node,
             "ElectionAddr": format!("127.0.0.1:{election}"),
@@ -244,9 +273,10 @@ fn render_configs(base: u16, nodes: u8, settings: &[Setting]) -> Vec<String> {
     (1..=nodes).map(render).collect()
 }
 
-/// Writes the file that [`load`] reads. Its existence marks the configuration files as complete.
-fn store_metadata(dir: &Path, base: u16, nodes: u8, has_formed: bool) -> io::Result<()> {
-    let json = serde_json::json!({"base_port": base, "nodes": nodes, "formed": has_formed});
+/// Writes the file that [`load_metadata`] reads. Its existence marks the configuration files as complete.
+fn store_metadata(dir: &Path, metadata: EnsembleMetadata) -> io::Result<()> {
+    let EnsembleMetadata { base_port, nodes, has_formed } = metadata;
+    let json = serde_json::json!({"base_port": base_port, "nodes": nodes, "formed": has_formed});
     // Replace the file in one step, so that it is complete even after a crash.
     let new = metadata_path(dir).with_extension("new");
     let mut file = File::create(&new)?;
@@ -255,8 +285,8 @@ fn store_metadata(dir: &Path, base: u16, nodes: u8, has_formed: bool) -> io::Res
     fs::rename(new, metadata_path(dir))
 }
 
-fn io_failure(what: &str, error: &io::Error) -> Failure {
-    Failure::new(OTHER_FAILURE, format_args!("cannot {what}: {error}"))
+fn io_failure(action: &str, error: &io::Error) -> Failure {
+    Failure::new(OTHER_FAILURE, format_args!("cannot {action}: {error}"))
 }
 
 #[cfg(test)]
@@ -283,7 +313,7 @@ mod tests {
         assert!(configs.iter().all(|c| c.membership == configs[0].membership));
         let text = fs::read_to_string(&other.specs[0].config_file).unwrap();
         let dir_of_other = other.dir.to_str().unwrap();
-        assert!(!text.contains(dir_of_other), "a place that is remembered: {text}");
+        assert!(!text.contains(dir_of_other), "the file contains the directory: {text}");
 
         let busy = EnsembleLayout::prepare(None, Some(dir.path()), None, &[]).unwrap_err();
         assert!(busy.message.contains("another `zabkeeper dev`"), "{}", busy.message);
@@ -306,7 +336,7 @@ mod tests {
         assert!(error.message.contains("at most half of SyncMs"), "{}", error.message);
         let unknown = prepare("Limits.Retain=1").unwrap_err();
         assert!(unknown.message.contains("Retain"), "{}", unknown.message);
-        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "what was refused left something");
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "a refused start left files");
         let layout = prepare("Timeouts.PingMs=70").unwrap();
         let config = ServerConfig::load(&layout.specs[0].config_file).unwrap();
         assert_eq!(config.core.timeouts.ping.get(), 70_000);

@@ -43,17 +43,24 @@ fn try_reserve_ports(base: u16, nodes: u8) -> Result<TcpListener, (u16, io::Erro
     let local = Ipv4Addr::LOCALHOST;
     let lock = TcpListener::bind((local, base)).map_err(|error| (base, error))?;
     for node in 1..=nodes {
-        let [election, others @ ..] = node_ports(base, node);
+        let NodePorts { election, message, request, admin } = node_ports(base, node);
         UdpSocket::bind((local, election)).map_err(|error| (election, error))?;
-        for port in others {
+        for port in [message, request, admin] {
             TcpListener::bind((local, port)).map_err(|error| (port, error))?;
         }
     }
     Ok(lock)
 }
 
-/// The ports of a node for elections, messages, requests and administration.
-pub(super) fn node_ports(base: u16, node: u8) -> [u16; 4] {
+/// The UDP port for elections, and the TCP ports of a node.
+pub(super) struct NodePorts {
+    pub(super) election: u16,
+    pub(super) message: u16,
+    pub(super) request: u16,
+    pub(super) admin: u16,
+}
+
+pub(super) fn node_ports(base: u16, node: u8) -> NodePorts {
     let first = base + 10 * u16::from(node - 1);
-    [first + 1, first + 2, first + 3, first + 4]
+    NodePorts { election: first + 1, message: first + 2, request: first + 3, admin: first + 4 }
 }

@@ -1,7 +1,7 @@
 //! Requests a backup from the admin port of a node.
 
 use crate::exit::{Failure, NOT_EXECUTED};
-use crate::options::{DEFAULT_ENDPOINTS, DEFAULT_TIMEOUT, TIMEOUT_ENV_VAR};
+use crate::options::{DEFAULT_ENDPOINTS, DEFAULT_TIMEOUT, ENDPOINTS_ENV_VAR, TIMEOUT_ENV_VAR};
 use crate::output::excerpt;
 use crate::{duration, env};
 use clap::Args;
@@ -150,9 +150,10 @@ fn parse_address_list(text: &str) -> Result<AddressList, String> {
         }
         addresses.push(wildcard_to_loopback(parse_listen_address(host_port)?));
     }
-    match addresses.is_empty() {
-        true => Err("it is empty; write it as host:port".to_owned()),
-        false => Ok(AddressList(addresses)),
+    if addresses.is_empty() {
+        Err("it is empty; write it as host:port".to_owned())
+    } else {
+        Ok(AddressList(addresses))
     }
 }
 
@@ -169,17 +170,18 @@ fn wildcard_to_loopback(address: String) -> String {
 
 /// The admin port of `zabkeeper dev`, unless `ZABKEEPER_ENDPOINTS` names another ensemble.
 fn default_address() -> Result<String, Failure> {
-    let endpoints = env::read_var("ZABKEEPER_ENDPOINTS").map_err(Failure::usage)?;
+    let endpoints = env::read_var(ENDPOINTS_ENV_VAR).map_err(Failure::usage)?;
     let is_dev = endpoints.is_none_or(|endpoints| {
         let endpoints = endpoints.replace("localhost", "127.0.0.1");
         let mut endpoints = endpoints.split(',').map(str::trim);
         endpoints.any(|endpoint| DEFAULT_ENDPOINTS.split(',').any(|default| default == endpoint))
     });
-    match is_dev {
-        true => Ok(DEV_ADMIN_ADDR.to_owned()),
-        false => Err(Failure::usage(
+    if is_dev {
+        Ok(DEV_ADMIN_ADDR.to_owned())
+    } else {
+        Err(Failure::usage(
             "name the admin port of a node, such as --admin 10.0.0.1:5004, or its file with --config",
-        )),
+        ))
     }
 }
 

@@ -32,28 +32,34 @@ pub(crate) struct InspectArgs {
 }
 
 pub(crate) fn run(args: &InspectArgs) -> Result<(), Failure> {
-    let (head, entries) = match args.file.is_dir() {
-        true => read_data_dir(&args.file)?,
-        false => read_backup(&args.file)?,
-    };
+    let (header, entries) =
+        if args.file.is_dir() { read_data_dir(&args.file)? } else { read_backup(&args.file)? };
     let keys = entries.iter().filter(|entry| !entry.path.is_root()).count();
     let mut out = BufWriter::new(io::stdout().lock());
     match args.output {
         OutputFormat::Text => {
-            writeln!(out, "revision {}, {}", head.revision, output::pluralize(keys, "key"))?;
-            writeln!(out, "saved by {} of {}", head.node, head.cluster.as_deref().unwrap_or("-"))?;
-            for (node, addresses) in &head.members {
+            writeln!(out, "revision {}, {}", header.revision, output::pluralize(keys, "key"))?;
+            writeln!(
+                out,
+                "saved by {} of {}",
+                header.node,
+                header.cluster.as_deref().unwrap_or("-")
+            )?;
+            for (node, addresses) in &header.members {
                 let addresses =
                     addresses.iter().map(|(purpose, address)| format!("{purpose} {address}"));
                 writeln!(out, "{node}: {}", addresses.collect::<Vec<_>>().join(", "))?;
             }
         }
         OutputFormat::Json if !args.values => {
-            writeln!(out, "{}", json!({"head": head, "keys": keys}))?
+            writeln!(out, "{}", json!({"head": header, "keys": keys}))?
         }
         OutputFormat::Json => {}
     }
-    for entry in entries.iter().filter(|_| args.values) {
+    if !args.values {
+        return Ok(out.flush()?);
+    }
+    for entry in &entries {
         match args.output {
             OutputFormat::Json => writeln!(out, "{}", Value::Object(output::key_json(entry)))?,
             OutputFormat::Text => {

@@ -101,12 +101,13 @@ pub(crate) fn run(args: &BackupArgs) -> Result<(), Failure> {
 }
 
 fn refuse_terminal(stream: &impl IsTerminal) -> Result<(), Failure> {
-    match stream.is_terminal() {
-        true => Err(Failure::usage(
+    if stream.is_terminal() {
+        Err(Failure::usage(
             "the output is a terminal, which would damage the backup; name a file, or redirect the \
              output. With ssh or docker, leave out the option -t",
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 
@@ -117,7 +118,8 @@ fn copy_and_verify(
     writer: &mut impl Write,
     to_failure: impl Fn(io::Error) -> Failure,
 ) -> Result<String, Failure> {
-    let (at_eof, write_error) = (Cell::new(false), Cell::new(None::<io::Error>));
+    let at_eof = Cell::new(false);
+    let write_error = Cell::new(None::<io::Error>);
     let transfer_failure = |error: BackupError| match (write_error.take(), error) {
         (Some(error), _) => to_failure(error),
         _ if at_eof.get() => {
@@ -131,7 +133,8 @@ fn copy_and_verify(
             Failure::new(NOT_EXECUTED, format_args!("the backup was interrupted: {error}"))
         }
     };
-    let (mut last_report_at, mut keys) = (Instant::now(), 0);
+    let mut last_report_at = Instant::now();
+    let mut keys = 0;
     let tee = TeeReader {
         reader: input,
         writer: &mut *writer,
@@ -153,7 +156,8 @@ fn copy_and_verify(
             ));
         }
     }
-    let (revision, bytes) = (reader.header().revision, reader.offset());
+    let revision = reader.header().revision;
+    let bytes = reader.offset();
     writer.flush().map_err(to_failure)?;
     Ok(format!("revision {revision}: {}, {bytes} bytes", pluralize(keys, "key")))
 }

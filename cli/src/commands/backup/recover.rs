@@ -57,7 +57,10 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<(), Failure> {
     if args.new_addresses {
         recovery = recovery.allow_majority();
     }
-    ignore_broken_pipe(print_comparison(&recovery, args))?;
+    ignore_broken_pipe(match args.output {
+        OutputFormat::Text => print_comparison(&recovery, args),
+        OutputFormat::Json => print_comparison_json(&recovery),
+    })?;
     let Some(file) = &args.config else { return Ok(()) };
     let config = JoinConfig::load(file, None).map_err(Failure::usage)?.server;
     recovery.check_preconditions(&config).map_err(recovery_failure)?;
@@ -85,33 +88,39 @@ fn recovery_failure(error: RecoveryError) -> Failure {
     Failure::new(code, error)
 }
 
+fn print_comparison_json(recovery: &EnsembleRecovery) -> Result<(), Failure> {
+    let node_json = |node: &StoppedNode| {
+        json!({
+            "node": node.node().to_string(),
+            "dir": node.dir().display().to_string(),
+            "revision": node.last_position().revision.get(),
+            "time_ms": node.last_position().time.as_millis(),
+        })
+    };
+    let report = json!({
+        "nodes": recovery.nodes().map(node_json).collect::<Vec<_>>(),
+        "missing": missing_node_names(recovery),
+        "committed": recovery.committed_revision().get(),
+        "majority": recovery.is_majority(),
+        "may_lack_writes": recovery.may_lack_writes(),
+    });
+    Ok(writeln!(io::stdout().lock(), "{report}")?)
+}
+
+fn missing_node_names(recovery: &EnsembleRecovery) -> Vec<String> {
+    recovery.missing_nodes().iter().map(ToString::to_string).collect()
+}
+
 /// Prints the state of the remaining nodes, and which writes may be lost.
 fn print_comparison(recovery: &EnsembleRecovery, args: &RecoverArgs) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
-    let (last, committed) = (recovery.newest_node().last_position(), recovery.committed_revision());
-    let missing: Vec<String> = recovery.missing_nodes().iter().map(ToString::to_string).collect();
-    let (is_majority, may_lack_writes) = (recovery.is_majority(), recovery.may_lack_writes());
-    if args.output == OutputFormat::Json {
-        let node_json = |node_json: &StoppedNode| {
-            json!({
-                "node": node_json.node().to_string(),
-                "dir": node_json.dir().display().to_string(),
-                "revision": node_json.last_position().revision.get(),
-                "time_ms": node_json.last_position().time.as_millis(),
-            })
-        };
-        let report = json!({
-            "nodes": recovery.nodes().map(node_json).collect::<Vec<_>>(),
-            "missing": missing,
-            "committed": committed.get(),
-            "majority": is_majority,
-            "may_lack_writes": may_lack_writes,
-        });
-        writeln!(out, "{report}")?;
-        return Ok(());
-    }
+    let last = recovery.newest_node().last_position();
+    let committed = recovery.committed_revision();
+    let missing = missing_node_names(recovery);
+    let is_majority = recovery.is_majority();
     for node in recovery.nodes() {
-        let (last_entry, dir) = (node.last_position(), node.dir().display());
+        let last_entry = node.last_position();
+        let dir = node.dir().display();
         let time = i64::try_from(last_entry.time.as_millis()).ok();
         let time = time.and_then(|time| Timestamp::from_millisecond(time).ok());
         let time = time.map_or(String::new(), |time| format!(", written at {time}"));
@@ -144,12 +153,11 @@ fn print_comparison(recovery: &EnsembleRecovery, args: &RecoverArgs) -> Result<(
             last.revision
         )?;
     }
-    match may_lack_writes {
+    if recovery.may_lack_writes() {
         // A later leader may have used the revisions of uncommitted entries for other writes.
-        true => {
-            writeln!(out, "Writes after {committed} may be lost, even if they were acknowledged.")?
-        }
-        false => writeln!(out, "No acknowledged write is lost.")?,
+        writeln!(out, "Writes after {committed} may be lost, even if they were acknowledged.")?;
+    } else {
+        writeln!(out, "No acknowledged write is lost.")?;
     }
     Ok(())
 }

@@ -191,22 +191,9 @@ pub(crate) enum FailureMode {
     Stop,
 }
 
-impl LoadKind {
-    pub(super) fn name(self) -> String {
-        self.to_possible_value().map(|v| v.get_name().to_owned()).unwrap_or_default()
-    }
-}
-
-impl TargetNodes {
-    pub(super) fn name(self) -> String {
-        self.to_possible_value().map(|v| v.get_name().to_owned()).unwrap_or_default()
-    }
-}
-
-impl FailureMode {
-    pub(super) fn name(self) -> String {
-        self.to_possible_value().map(|v| v.get_name().to_owned()).unwrap_or_default()
-    }
+/// The name of a value on the command line.
+pub(super) fn value_name(value: impl ValueEnum) -> String {
+    value.to_possible_value().map(|it| it.get_name().to_owned()).unwrap_or_default()
 }
 
 fn parse_share(text: &str) -> Result<f64, String> {

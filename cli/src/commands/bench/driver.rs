@@ -11,9 +11,16 @@ use zabkeeper_proto::frame;
 #[derive(Clone, Debug)]
 pub(super) struct ZabkeeperDriver {
     encoder: Rc<CachingEncoder>,
-    /// Unanswered requests, oldest first. Each consists of its slot number in the load generator,
-    /// its operation, and the number of its key.
-    pending_requests: VecDeque<(u32, Op, u32)>,
+    /// Oldest first.
+    pending_requests: VecDeque<PendingRequest>,
+}
+
+#[derive(Clone, Debug)]
+struct PendingRequest {
+    /// The slot of the request in the load generator.
+    slot: u32,
+    op: Op,
+    key: u32,
 }
 
 impl ZabkeeperDriver {
@@ -26,7 +33,7 @@ impl ZabkeeperDriver {
 impl Driver for ZabkeeperDriver {
     fn encode_request(&mut self, slot: u32, op: Op, key: u32, out: &mut Vec<u8>) {
         self.encoder.encode(op, key, out);
-        self.pending_requests.push_back((slot, op, key));
+        self.pending_requests.push_back(PendingRequest { slot, op, key });
     }
 
     fn receive(
@@ -47,7 +54,7 @@ impl Driver for ZabkeeperDriver {
             let (id, reply_kind) = decode_reply_kind(&frame)
                 .map_err(|error| ConnError::ProtocolViolation(error.to_string()))?;
             match self.pending_requests.pop_front() {
-                Some((slot, op, key)) if u64::from(key) == id => {
+                Some(PendingRequest { slot, op, key }) if u64::from(key) == id => {
                     emit(ServerMessage::Reply(slot, classify_reply(op, reply_kind)));
                 }
                 _ => {

@@ -57,9 +57,10 @@ pub(super) fn run(args: &FailoverArgs, stop: &Arc<AtomicBool>) -> Result<(), Fai
         OutputFormat::Text => failover_report::print_failover_table(out, args, &rounds)?,
         OutputFormat::Json => failover_report::print_failover_json(out, args, &rounds)?,
     }
-    match rounds.is_empty() {
-        true => Err(Failure::new(OTHER_FAILURE, "stopped before the first round ended")),
-        false => Ok(()),
+    if rounds.is_empty() {
+        Err(Failure::new(OTHER_FAILURE, "stopped before the first round ended"))
+    } else {
+        Ok(())
     }
 }
 
@@ -109,20 +110,7 @@ impl FailoverBench<'_> {
             Failure::new(NOT_EXECUTED, "the ensemble lost a node or its leader by itself")
         })?;
         let Self { args, engine, ensemble } = self;
-        let mut write_gap =
-            engine.measure_write_outage(args.timeout, || fail_node(args.how, ensemble, index));
-        let deadline = Instant::now() + SHUTDOWN_WINDOW;
-        while args.how == FailureMode::Stop
-            && matches!(write_gap, Ok(Some(_)))
-            && Instant::now() < deadline
-        {
-            // The first write may be fast, because a leader that is asked to stop still serves
-            // clients for a moment. Continue to measure, and use the slowest write.
-            let next = engine.measure_write_outage(args.timeout, || Ok::<_, Failure>(()));
-            write_gap = next.and_then(|next| {
-                Ok(next.zip(write_gap?).map(|(next, write_gap)| next.max(write_gap)))
-            });
-        }
+        let write_gap = measure_write_gap(args, engine, || fail_node(args.how, ensemble, index));
         let restarted_at = Instant::now();
         self.restore_node(index)?;
         let write_gap = write_gap?;
@@ -150,7 +138,7 @@ impl FailoverBench<'_> {
     fn restore_node(&mut self, index: usize) -> Result<(), Failure> {
         match (self.args.how, self.ensemble.nodes.get(index)) {
             (FailureMode::Kill | FailureMode::Stop, _) => self.ensemble.restart(index),
-            (FailureMode::Pause, Some(node)) => signal(node.pid, Signal::CONT),
+            (FailureMode::Pause, Some(node)) => send_signal(node.pid, Signal::CONT),
             (FailureMode::Pause, None) => Ok(()),
         }
     }
@@ -188,11 +176,32 @@ impl FailoverBench<'_> {
     }
 }
 
+/// Calls `fail_leader`, and measures how long writes wait afterwards. `None` if none succeeds.
+fn measure_write_gap(
+    args: &FailoverArgs,
+    engine: &mut Engine<ZabkeeperDriver>,
+    fail_leader: impl FnOnce() -> Result<(), Failure>,
+) -> Result<Option<Duration>, Failure> {
+    let Some(mut longest_gap) = engine.measure_write_outage(args.timeout, fail_leader)? else {
+        return Ok(None);
+    };
+    // The first write may be fast, because a leader that is asked to stop still serves clients for
+    // a moment. Continue to measure, and use the slowest write.
+    let deadline = Instant::now() + SHUTDOWN_WINDOW;
+    while args.how == FailureMode::Stop && Instant::now() < deadline {
+        match engine.measure_write_outage(args.timeout, || Ok::<_, Failure>(()))? {
+            Some(gap) => longest_gap = longest_gap.max(gap),
+            None => return Ok(None),
+        }
+    }
+    Ok(Some(longest_gap))
+}
+
 fn fail_node(mode: FailureMode, ensemble: &mut LocalEnsemble, index: usize) -> Result<(), Failure> {
     match (mode, ensemble.nodes.get_mut(index)) {
         (FailureMode::Kill, Some(node)) => node.kill(),
-        (FailureMode::Pause, Some(node)) => signal(node.pid, Signal::STOP)?,
-        (FailureMode::Stop, Some(node)) => signal(node.pid, Signal::TERM)?,
+        (FailureMode::Pause, Some(node)) => send_signal(node.pid, Signal::STOP)?,
+        (FailureMode::Stop, Some(node)) => send_signal(node.pid, Signal::TERM)?,
         (_, None) => {}
     }
     Ok(())
@@ -213,7 +222,7 @@ fn stable_leader(statuses: &[Option<Status>]) -> Option<usize> {
     is_stable.then_some(index)
 }
 
-fn signal(pid: u32, signal: Signal) -> Result<(), Failure> {
+fn send_signal(pid: u32, signal: Signal) -> Result<(), Failure> {
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
     let sent = pid.map_or(Err(rustix::io::Errno::SRCH), |pid| kill_process(pid, signal));
     sent.map_err(|error| Failure::new(OTHER_FAILURE, format_args!("cannot signal a node: {error}")))

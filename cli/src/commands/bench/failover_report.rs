@@ -1,6 +1,6 @@
 //! The results of `zabkeeper bench failover`: a table for people, or JSON.
 
-use super::args::{FailoverArgs, FailureMode};
+use super::args::{FailoverArgs, FailureMode, value_name};
 use crate::output::{pluralize, print_table};
 use serde_json::json;
 use std::io::{self, Write};
@@ -31,7 +31,8 @@ pub(super) fn print_failover_table(
     let mut rows =
         vec![["round", "leader", "next write ms", "all serve again ms"].map(str::to_owned)];
     for (number, round) in (1..).zip(rounds) {
-        let (write_gap, recovery_time) = (ms(round.write_gap), ms(round.recovery_time));
+        let write_gap = ms(round.write_gap);
+        let recovery_time = ms(round.recovery_time);
         rows.push([u64::to_string(&number), round.leader.clone(), write_gap, recovery_time]);
     }
     let rows: Vec<_> = rows.into_iter().map(Vec::from).collect();
@@ -62,13 +63,14 @@ pub(super) fn print_failover_json(
 ) -> io::Result<()> {
     let micros = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
     let round = |round: &FailoverRound| {
-        let (write_gap, recovery_time) = (micros(round.write_gap), micros(round.recovery_time));
+        let write_gap = micros(round.write_gap);
+        let recovery_time = micros(round.recovery_time);
         json!({"leader": round.leader, "next_write": write_gap, "all_serve": recovery_time})
     };
     let [min, median, max] =
         min_median_max(rounds).map_or([None; 3], |all| all.map(|duration| Some(micros(duration))));
     let fields = json!({
-        "how": args.how.name(),
+        "how": value_name(args.how),
         "nodes": args.local,
         "down": args.down,
         "connections": args.connections,
@@ -84,7 +86,8 @@ pub(super) fn print_failover_json(
 fn min_median_max(rounds: &[FailoverRound]) -> Option<[Duration; 3]> {
     let mut gaps: Vec<_> = rounds.iter().map(|round| round.write_gap).collect();
     gaps.sort_unstable();
-    let (low, high) = (gaps.len().saturating_sub(1) / 2, gaps.len() / 2);
+    let low = gaps.len().saturating_sub(1) / 2;
+    let high = gaps.len() / 2;
     let median = (*gaps.get(low)? + *gaps.get(high)?) / 2;
     Some([*gaps.first()?, median, *gaps.last()?])
 }

@@ -40,8 +40,8 @@ pub(crate) fn run(args: &BenchArgs) -> Result<(), Failure> {
     let local = match args.ensemble.local {
         Some(nodes) => {
             print_stderr(format_args!("Starting {} ...", pluralize(nodes, "node")));
-            let EnsembleArgs { data_dir, set: handler_flag, .. } = &args.ensemble;
-            Some(LocalEnsemble::start(nodes, data_dir.as_deref(), handler_flag, &stop)?)
+            let EnsembleArgs { data_dir, set: settings, .. } = &args.ensemble;
+            Some(LocalEnsemble::start(nodes, data_dir.as_deref(), settings, &stop)?)
         }
         None => None,
     };
@@ -58,22 +58,22 @@ pub(crate) fn run(args: &BenchArgs) -> Result<(), Failure> {
     };
     target.create_keys(load)?;
     let min_revision = current_revision(&args.connect, endpoints)?;
-    let mut outcomes = Vec::new();
+    let mut measurements = Vec::new();
     for level in load_levels(load) {
-        let outcome = target.measure(load, level, min_revision)?;
+        let measurement = target.measure(load, level, min_revision)?;
         if args.connect.output == OutputFormat::Json {
-            writeln!(io::stdout().lock(), "{}", report::outcome_json(load, &outcome))?;
+            writeln!(io::stdout().lock(), "{}", report::measurement_json(load, &measurement))?;
         }
-        outcomes.push(outcome);
-        write_plot(load, &outcomes)?;
+        measurements.push(measurement);
+        write_plot(load, &measurements)?;
         if stop.load(Ordering::Relaxed) {
             break;
         }
     }
     if args.connect.output == OutputFormat::Text {
-        report::print_outcomes(&mut io::stdout().lock(), load, &outcomes)?;
+        report::print_measurements(&mut io::stdout().lock(), load, &measurements)?;
     }
-    check_outcomes(&outcomes)
+    check_for_errors(&measurements)
 }
 
 /// Returns a revision at which all writes so far are visible.
@@ -120,11 +120,11 @@ fn load_levels(load: &LoadArgs) -> Vec<LoadLevel> {
 }
 
 /// Plots all results so far, if a plot was requested.
-fn write_plot(load: &LoadArgs, outcomes: &[Measurement]) -> Result<(), Failure> {
+fn write_plot(load: &LoadArgs, measurements: &[Measurement]) -> Result<(), Failure> {
     let Some(file) = &load.plot else {
         return Ok(());
     };
-    std::fs::write(file, plot::render_svg(load, outcomes)).map_err(|error| {
+    std::fs::write(file, plot::render_svg(load, measurements)).map_err(|error| {
         Failure::usage(format_args!("cannot write the plot to {}: {error}", file.display()))
     })
 }
@@ -180,16 +180,16 @@ fn node_responds(addr: SocketAddr, timeout: Duration) -> bool {
 }
 
 /// Returns an error with the matching exit code if any request failed, or if none was answered.
-fn check_outcomes(outcomes: &[Measurement]) -> Result<(), Failure> {
+fn check_for_errors(measurements: &[Measurement]) -> Result<(), Failure> {
     let mut errors = ErrorCounts::default();
-    for outcome in outcomes {
-        errors.merge(outcome.stats.errors);
+    for measurement in measurements {
+        errors.merge(measurement.stats.errors);
     }
     if errors.total() > 0 {
         let text = format_args!("not all requests were answered well: {}", errors.summary());
         return Err(Failure::new(exit_code(&errors), text));
     }
-    if outcomes.iter().all(|outcome| outcome.stats.success_count() == 0) {
+    if measurements.iter().all(|measurement| measurement.stats.success_count() == 0) {
         return Err(Failure::new(NOT_EXECUTED, "no request was answered in the time measured"));
     }
     Ok(())
@@ -254,6 +254,7 @@ mod tests {
         let shares = open_loop(&[100, 250, 500, 750, 900, 1000]);
         assert_eq!(levels_of("zabkeeper bench --rate 1000 --plot f"), shares);
     }
+
     #[test]
     fn the_worst_error_decides_the_exit_code() {
         let mut errors = ErrorCounts { refused: 7, ..ErrorCounts::default() };

@@ -1,25 +1,35 @@
 //! Creates an SVG plot of latency against throughput.
 
-use super::args::LoadArgs;
+use super::args::{LoadArgs, value_name};
 use std::fmt::{self, Write};
 use zabkeeper_load::Measurement;
 
 /// The size of the image, and the edges of the plotting area, in pixels.
-const IMAGE_SIZE: (f64, f64) = (800.0, 500.0);
+const IMAGE_WIDTH: f64 = 800.0;
+const IMAGE_HEIGHT: f64 = 500.0;
 const PLOT_LEFT: f64 = 80.0;
 const PLOT_RIGHT: f64 = 680.0;
 const PLOT_TOP: f64 = 60.0;
 const PLOT_BOTTOM: f64 = 430.0;
-/// The percentiles in the plot, with their names and colours.
-const SERIES: [(f64, &str, &str); 3] =
-    [(50.0, "p50", "#0072b2"), (99.0, "p99", "#d55e00"), (99.9, "p99.9", "#7f3c8d")];
+/// A line of the plot.
+struct Series {
+    percentile: f64,
+    name: &'static str,
+    colour: &'static str,
+}
+
+const SERIES: [Series; 3] = [
+    Series { percentile: 50.0, name: "p50", colour: "#0072b2" },
+    Series { percentile: 99.0, name: "p99", colour: "#d55e00" },
+    Series { percentile: 99.9, name: "p99.9", colour: "#7f3c8d" },
+];
 
 /// Creates the plot. The y axis is logarithmic, so that latencies of a millisecond and of a second
 /// are both visible.
-pub(super) fn render_svg(load: &LoadArgs, outcomes: &[Measurement]) -> String {
+pub(super) fn render_svg(load: &LoadArgs, measurements: &[Measurement]) -> String {
     let mut out = String::new();
     // Writing to a string cannot fail.
-    let _ = draw(&mut out, load, outcomes);
+    let _ = draw(&mut out, load, measurements);
     out
 }
 
@@ -34,13 +44,14 @@ struct Scale {
 }
 
 impl Scale {
-    fn fit(outcomes: &[Measurement]) -> Self {
-        let max_rate = outcomes.iter().map(Measurement::ops_per_second).fold(1.0, f64::max);
-        let latencies = || outcomes.iter().flat_map(percentiles).map(|(_, micros)| micros);
+    #[allow(clippy::cast_possible_truncation, reason = "logarithms of 64 bit numbers")]
+    fn fit(measurements: &[Measurement]) -> Self {
+        let max_rate = measurements.iter().map(Measurement::ops_per_second).fold(1.0, f64::max);
+        let latencies = || measurements.iter().flat_map(percentiles);
         let min_exponent = latencies().fold(f64::MAX, f64::min).clamp(1.0, 1e6).log10().floor();
         let max_exponent = latencies().fold(10.0, f64::max).log10().ceil();
-        #[allow(clippy::cast_possible_truncation, reason = "logarithms of 64 bit numbers")]
-        let (min_exponent, max_exponent) = (min_exponent as i32, max_exponent as i32);
+        let min_exponent = min_exponent as i32;
+        let max_exponent = max_exponent as i32;
         Self {
             max_rate: max_rate * 1.05,
             min_exponent: min_exponent.min(max_exponent - 1),
@@ -59,22 +70,21 @@ impl Scale {
     }
 }
 
-/// The latency percentiles of a measurement in microseconds, each with its index in [`SERIES`].
+/// The latency percentiles of a measurement in microseconds, in the order of [`SERIES`].
+/// Empty if no request succeeded.
 #[allow(clippy::cast_precision_loss, reason = "for a picture")]
-fn percentiles(outcome: &Measurement) -> Vec<(usize, f64)> {
-    let histogram = outcome.stats.combined_histogram();
-    let value = |(index, (percentile, ..)): (usize, &(f64, &str, &str))| {
-        (index, histogram.value_at_percentile(*percentile) as f64)
-    };
-    match histogram.is_empty() {
-        true => Vec::new(),
-        false => SERIES.iter().enumerate().map(value).collect(),
+fn percentiles(measurement: &Measurement) -> Vec<f64> {
+    let histogram = measurement.stats.combined_histogram();
+    if histogram.is_empty() {
+        return Vec::new();
     }
+    SERIES.iter().map(|series| histogram.value_at_percentile(series.percentile) as f64).collect()
 }
 
-fn draw(out: &mut String, load: &LoadArgs, outcomes: &[Measurement]) -> fmt::Result {
-    let scale = Scale::fit(outcomes);
-    let (width, height) = IMAGE_SIZE;
+fn draw(out: &mut String, load: &LoadArgs, measurements: &[Measurement]) -> fmt::Result {
+    let scale = Scale::fit(measurements);
+    let width = IMAGE_WIDTH;
+    let height = IMAGE_HEIGHT;
     writeln!(
         out,
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" \
@@ -82,15 +92,15 @@ fn draw(out: &mut String, load: &LoadArgs, outcomes: &[Measurement]) -> fmt::Res
          <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n\
          <text x=\"{PLOT_LEFT}\" y=\"24\" font-size=\"16\">zabkeeper: latency against throughput</text>\n\
          <text x=\"{PLOT_LEFT}\" y=\"44\" fill=\"#555\">{}</text>",
-        subtitle(load, outcomes)
+        subtitle(load, measurements)
     )?;
     draw_axes(out, &scale)?;
-    for (index, (.., colour)) in SERIES.iter().enumerate() {
-        draw_series(out, &scale, outcomes, index, colour)?;
+    for (index, Series { colour, .. }) in SERIES.iter().enumerate() {
+        draw_series(out, &scale, measurements, index, colour)?;
     }
     // The legend starts with the highest percentile, because its line is at the top of the plot.
     let mut y = PLOT_TOP + 16.0;
-    for (_, name, colour) in SERIES.iter().rev() {
+    for Series { name, colour, .. } in SERIES.iter().rev() {
         writeln!(
             out,
             "<text x=\"{}\" y=\"{y}\" fill=\"{colour}\">{name}</text>",
@@ -98,18 +108,18 @@ fn draw(out: &mut String, load: &LoadArgs, outcomes: &[Measurement]) -> fmt::Res
         )?;
         y += 18.0;
     }
-    draw_labels(out, &scale, outcomes)?;
+    draw_labels(out, &scale, measurements)?;
     writeln!(out, "</svg>")
 }
 
-fn subtitle(load: &LoadArgs, outcomes: &[Measurement]) -> String {
-    let legend = match outcomes.first().and_then(|outcome| outcome.rate) {
+fn subtitle(load: &LoadArgs, measurements: &[Measurement]) -> String {
+    let legend = match measurements.first().and_then(|measurement| measurement.rate) {
         Some(_) => "points: requests a second that were due",
         None => "points: connections",
     };
     format!(
         "{}, {} keys of {} bytes, {} outstanding each; {legend}",
-        load.load.name(),
+        value_name(load.load),
         load.keys,
         load.value_size,
         load.outstanding
@@ -120,7 +130,8 @@ fn subtitle(load: &LoadArgs, outcomes: &[Measurement]) -> String {
 fn draw_axes(out: &mut String, scale: &Scale) -> fmt::Result {
     for power in scale.min_exponent..=scale.max_exponent {
         let micros = 10_f64.powi(power);
-        let (y, ms) = (scale.y(micros), micros / 1e3);
+        let y = scale.y(micros);
+        let ms = micros / 1e3;
         draw_grid_line(out, (PLOT_LEFT, y), (PLOT_RIGHT, y))?;
         writeln!(
             out,
@@ -168,14 +179,15 @@ fn tick_interval(max: f64) -> f64 {
 fn draw_series(
     out: &mut String,
     scale: &Scale,
-    outcomes: &[Measurement],
+    measurements: &[Measurement],
     index: usize,
     colour: &str,
 ) -> fmt::Result {
     let mut path = String::new();
-    for outcome in outcomes {
-        for (_, micros) in percentiles(outcome).into_iter().filter(|(series, _)| *series == index) {
-            let (x, y) = (scale.x(outcome.ops_per_second()), scale.y(micros));
+    for measurement in measurements {
+        if let Some(&micros) = percentiles(measurement).get(index) {
+            let x = scale.x(measurement.ops_per_second());
+            let y = scale.y(micros);
             let path_command = if path.is_empty() { 'M' } else { 'L' };
             write!(path, "{path_command}{x:.1} {y:.1}")?;
             writeln!(out, "<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"3\" fill=\"{colour}\"/>")?;
@@ -185,11 +197,12 @@ fn draw_series(
 }
 
 /// Labels each measurement in the plot with its rate or its number of connections.
-fn draw_labels(out: &mut String, scale: &Scale, outcomes: &[Measurement]) -> fmt::Result {
-    for outcome in outcomes {
-        if let Some((_, micros)) = percentiles(outcome).first() {
-            let (x, y) = (scale.x(outcome.ops_per_second()), scale.y(*micros) + 18.0);
-            let label = outcome.rate.unwrap_or(outcome.connections);
+fn draw_labels(out: &mut String, scale: &Scale, measurements: &[Measurement]) -> fmt::Result {
+    for measurement in measurements {
+        if let Some(micros) = percentiles(measurement).first() {
+            let x = scale.x(measurement.ops_per_second());
+            let y = scale.y(*micros) + 18.0;
+            let label = measurement.rate.unwrap_or(measurement.connections);
             writeln!(
                 out,
                 "<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"middle\" font-size=\"11\" \

@@ -123,7 +123,8 @@ mod tests {
     fn cached_requests_equal_freshly_encoded_ones() {
         let encoder = CachingEncoder::new(LoadKind::Mixed, 12, 7, Revision::ZERO, 1000);
         for (op, key) in (0..12).flat_map(|key| [(Op::Write, key), (Op::Read, key)]) {
-            let (mut cached, mut fresh) = (Vec::new(), Vec::new());
+            let mut cached = Vec::new();
+            let mut fresh = Vec::new();
             encoder.encode(op, key, &mut cached);
             encoder.encoder.encode(op, key, &mut fresh);
             assert_eq!(cached, fresh);

@@ -78,9 +78,9 @@ pub(crate) fn run(args: &DevArgs, signals: StopSignals) -> Result<(), Failure> {
     let (sender, events) = mpsc::channel();
     let stop_sender = sender.clone();
     signals
-        .spawn_handler(args.watch_stdin, move |why| {
+        .spawn_handler(args.watch_stdin, move |reason| {
             // An error means that the main loop has already ended.
-            let _ = stop_sender.send(SupervisorEvent::Stop(why.to_owned()));
+            let _ = stop_sender.send(SupervisorEvent::Stop(reason.to_owned()));
         })
         .map_err(|error| {
             Failure::new(OTHER_FAILURE, format_args!("cannot watch for signals: {error}"))
@@ -101,7 +101,9 @@ pub(crate) fn run(args: &DevArgs, signals: StopSignals) -> Result<(), Failure> {
     let result = supervisor.start(&layout).and_then(|()| supervisor.supervise(&layout));
     supervisor.stop();
     drop(supervisor.nodes);
-    layout.specs.iter().for_each(|spec| stop_restarted_node(spec, &supervisor.output));
+    for spec in &layout.specs {
+        stop_restarted_node(spec, &supervisor.output);
+    }
     match &layout.temp_dir {
         Some(_) => supervisor.output.print_text(&format!("Removing {}.", layout.dir.display())),
         None => supervisor
@@ -136,7 +138,7 @@ impl Supervisor {
         }
         self.output.report_started(layout, &self.nodes);
         let sender = self.sender.clone();
-        let endpoints = layout.specs.iter().map(|p| p.endpoint.clone()).collect();
+        let endpoints = layout.specs.iter().map(|spec| spec.endpoint.clone()).collect();
         spawn_write_probe(endpoints, move |result| {
             sender.send(SupervisorEvent::Probe(result)).is_ok()
         })
@@ -158,8 +160,8 @@ impl Supervisor {
                 }
             };
             match event {
-                SupervisorEvent::Stop(why) => {
-                    self.output.print_text(&format!("Stopping all nodes: {why}."));
+                SupervisorEvent::Stop(reason) => {
+                    self.output.print_text(&format!("Stopping all nodes: {reason}."));
                     return Ok(());
                 }
                 SupervisorEvent::Process(_, ProcessEvent::Ready) => {}
@@ -168,15 +170,17 @@ impl Supervisor {
                         return Err(failure);
                     }
                 }
-                SupervisorEvent::Probe(ProbeResult::Failed(why)) if !self.has_written => {
+                SupervisorEvent::Probe(ProbeResult::Failed(reason)) if !self.has_written => {
                     let waited = started_at.elapsed().as_secs();
-                    self.output
-                        .print_text(&format!("Still waiting for a leader after {waited} s: {why}"));
+                    self.output.print_text(&format!(
+                        "Still waiting for a leader after {waited} s: {reason}"
+                    ));
                 }
                 SupervisorEvent::Probe(ProbeResult::Failed(_)) => {}
                 SupervisorEvent::Probe(ProbeResult::Succeeded { leader_addr }) => {
                     self.has_written = true;
-                    if !std::mem::replace(&mut self.has_formed, true) {
+                    if !self.has_formed {
+                        self.has_formed = true;
                         layout.record_formed();
                     }
                     self.output.report_ready(

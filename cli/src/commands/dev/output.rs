@@ -3,7 +3,7 @@
 use crate::local_ensemble::child::NodeProcess;
 use crate::local_ensemble::layout::EnsembleLayout;
 use crate::nonblocking_writer::NonblockingWriter;
-use crate::output::OutputFormat;
+use crate::output::{OutputFormat, pluralize};
 use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::io;
@@ -24,7 +24,7 @@ pub(super) struct DevOutput {
 
 impl DevOutput {
     pub(super) fn new(format: OutputFormat) -> io::Result<Self> {
-        Ok(Self { format, stdout: NonblockingWriter::new("voice", io::stdout())? })
+        Ok(Self { format, stdout: NonblockingWriter::new("out", io::stdout())? })
     }
 
     /// Prints `text`, but only in the text format.
@@ -52,7 +52,7 @@ impl DevOutput {
         };
         self.print_text(&format!(
             "Zabkeeper: {} on this machine.\nData, configuration and logs: {} ({retention})\n",
-            node_count_text(nodes.len()),
+            pluralize(nodes.len(), "node"),
             layout.dir.display()
         ));
         for node in nodes {
@@ -77,7 +77,7 @@ impl DevOutput {
     ) {
         let leader_name = nodes.iter().find(|node| node.spec.endpoint == leader);
         let leader_name = leader_name.map(|node| node.spec.name.as_str());
-        let list: Vec<_> = nodes
+        let node_objects: Vec<_> = nodes
             .iter()
             .map(|node| {
                 json!({
@@ -95,7 +95,7 @@ impl DevOutput {
             "endpoints": layout.endpoints(),
             "data_dir": path_text(&layout.dir),
             "leader": leader_name,
-            "nodes": list,
+            "nodes": node_objects,
         }));
         self.print_text(&format!(
             "A write works after {:.1} s{}.\n\nTry in another terminal:",
@@ -168,13 +168,6 @@ impl DevOutput {
 /// Converts a path to text. Bytes that are not UTF-8 are replaced.
 fn path_text(path: &Path) -> Cow<'_, str> {
     path.to_string_lossy()
-}
-
-fn node_count_text(nodes: usize) -> String {
-    match nodes {
-        1 => "1 node".to_owned(),
-        nodes => format!("{nodes} nodes"),
-    }
 }
 
 /// The name with which this program was called, for commands that users can copy.

@@ -121,7 +121,7 @@ pub(crate) fn report_result(
                 value.zip(current_value).map_or("", |(value, actual)| newline_hint(value, actual));
             let message = "not what was expected, and not changed";
             let message = format!("{}: {message}: {current_state}{hint}", printable_path(path));
-            Err(Failure::new(REFUSED, format_args!("{message}")))
+            Err(Failure::new(REFUSED, message))
         }
     }
 }
@@ -148,6 +148,7 @@ fn newline_hint(expected: &OsStr, actual: &[u8]) -> &'static str {
 
 fn describe_key(entry: &KeyValue) -> String {
     let value = entry.value.as_deref().unwrap_or_default();
-    let (version, modified) = (entry.stat.version, entry.stat.modified);
+    let version = entry.stat.version;
+    let modified = entry.stat.modified;
     format!("version {version}, revision {modified}, value '{}'", printable(value))
 }

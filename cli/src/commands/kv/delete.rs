@@ -38,10 +38,10 @@ pub(crate) fn run(args: &DeleteArgs) -> Result<(), Failure> {
     }
     if !args.recursive {
         let written = client.delete(&path, false).map_err(|error| match error {
-            ClientError::Rejected(why @ RejectReason::HasChildren) => {
+            ClientError::Rejected(reason @ RejectReason::HasChildren) => {
                 let message =
-                    format!("{}: {why}; delete it with --recursive", printable_path(&path));
-                Failure::new(REFUSED, format_args!("{message}"))
+                    format!("{}: {reason}; delete it with --recursive", printable_path(&path));
+                Failure::new(REFUSED, message)
             }
             error => key_failure(&path, error),
         })?;

@@ -41,10 +41,7 @@ pub(crate) fn run(args: &GetArgs) -> Result<(), Failure> {
     let mut client = args.connect.client()?;
     let read = client.get(&path, read_level(args.local, args.max_age))?;
     let output = args.connect.output;
-    let age = match args.local && output == OutputFormat::Json {
-        true => client.status()?.led,
-        false => None,
-    };
+    let age = if args.local && output == OutputFormat::Json { client.status()?.led } else { None };
     print_read(read, &path, age, output, !args.no_newline)
 }
 
@@ -57,13 +54,13 @@ pub(crate) fn print_read(
     output: OutputFormat,
     newline: bool,
 ) -> Result<(), Failure> {
-    let Some(node) = read.answer else {
+    let Some(entry) = read.answer else {
         return Err(not_found(path));
     };
     let mut out = io::stdout().lock();
     match output {
         OutputFormat::Json => {
-            let mut fields = output::key_json(&node);
+            let mut fields = output::key_json(&entry);
             fields.insert("revision".to_owned(), read.revision.get().into());
             if let Some(age) = age {
                 fields.insert("age_ms".to_owned(), (age.get() / 1000).into());
@@ -71,10 +68,11 @@ pub(crate) fn print_read(
             writeln!(out, "{}", serde_json::Value::Object(fields))?;
         }
         OutputFormat::Text => {
-            let value = node.value.as_deref().unwrap_or_default();
-            match out.is_terminal() {
-                true => out.write_all(output::escape_for_terminal(value).as_bytes())?,
-                false => out.write_all(value)?,
+            let value = entry.value.as_deref().unwrap_or_default();
+            if out.is_terminal() {
+                out.write_all(output::escape_for_terminal(value).as_bytes())?
+            } else {
+                out.write_all(value)?
             }
             if newline {
                 out.write_all(b"\n")?;

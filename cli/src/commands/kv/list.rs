@@ -52,7 +52,8 @@ pub(crate) fn run(args: &ListArgs) -> Result<(), Failure> {
     listing.recursive = args.recursive;
     listing.values = args.values;
     let mut client = args.connect.client()?;
-    let (output, level) = (args.connect.output, read_level(args.local, args.max_age));
+    let output = args.connect.output;
+    let level = read_level(args.local, args.max_age);
     if args.count {
         return print_count(&mut client, listing, level, output);
     }
@@ -97,19 +98,22 @@ pub(crate) fn print_listing(
     listing.limit = limit.and_then(|limit| u32::try_from(limit).ok()).unwrap_or(u32::MAX);
     let mut out = BufWriter::new(io::stdout().lock());
     let revisions =
-        for_each_key(client, listing, level, |node| print_list_entry(&mut out, node, output))?;
+        for_each_key(client, listing, level, |entry| print_list_entry(&mut out, entry, output))?;
     out.flush()?;
     revisions.warn_if_inconsistent();
     Ok(())
 }
 
 /// The revisions at which the first and the last page of a listing were read.
-pub(crate) struct RevisionRange(Revision, Revision);
+pub(crate) struct RevisionRange {
+    first: Revision,
+    last: Revision,
+}
 
 impl RevisionRange {
     /// Warns if the pages of a large listing were read at different revisions.
     pub(crate) fn warn_if_inconsistent(&self) {
-        let Self(first, last) = self;
+        let Self { first, last } = self;
         if first < last {
             output::print_stderr(format_args!(
                 "zabkeeper: the keys were read in pages, from revision {first} to {last}; changes \
@@ -132,20 +136,24 @@ pub(crate) fn for_each_key(
         visit(&entry?)?;
     }
     match iter.revisions() {
-        Some((first, last)) if !iter.is_missing() => Ok(RevisionRange(first, last)),
+        Some((first, last)) if !iter.is_missing() => Ok(RevisionRange { first, last }),
         _ => Err(not_found(&path)),
     }
 }
 
-fn print_list_entry(out: &mut impl Write, node: &KeyValue, output: OutputFormat) -> io::Result<()> {
+fn print_list_entry(
+    out: &mut impl Write,
+    entry: &KeyValue,
+    output: OutputFormat,
+) -> io::Result<()> {
     match output {
         OutputFormat::Json => {
-            let fields = output::key_json(node);
+            let fields = output::key_json(entry);
             writeln!(out, "{}", serde_json::Value::Object(fields))
         }
         OutputFormat::Text => {
-            let key = printable_path(&node.path);
-            match &node.value {
+            let key = printable_path(&entry.path);
+            match &entry.value {
                 None => writeln!(out, "{key}"),
                 Some(value) => writeln!(out, "{key}\t{}", printable(value)),
             }

@@ -8,6 +8,7 @@ use super::guard::{Guard, GuardReport};
 use super::lease::lease_end;
 use super::process::{Process, current_group, descendants, is_proc_usable};
 use crate::exit::{Failure, OTHER_FAILURE};
+use crate::options::ENDPOINTS_ENV_VAR;
 use crate::output;
 use crate::signals::{self, exit_by_signal, install_sigchld_handler};
 use rustix::io::Errno;
@@ -55,8 +56,7 @@ struct JobRun {
     has_own_group: bool,
     /// The first process of the command. `None` if the guard was killed before it reported it.
     first_pid: Option<Pid>,
-    /// The exit status of the first process, and the time at which it became known.
-    first_exit: Option<(ExitStatus, Instant)>,
+    first_exit: Option<FirstProcessExit>,
     /// The last signal that asked this process to stop.
     stop_request: Option<StopRequest>,
     /// True after [`Job::stop`].
@@ -69,6 +69,12 @@ struct JobRun {
     cleanup: CleanupState,
     /// The result of the run, once all its processes have ended.
     result: Option<ExitStatus>,
+}
+
+#[derive(Clone, Copy)]
+struct FirstProcessExit {
+    status: ExitStatus,
+    reported_at: Instant,
 }
 
 #[derive(Clone, Copy)]
@@ -139,8 +145,8 @@ impl Job {
         let mut variables = vec![("ZABKEEPER_KEY", path.to_string())];
         // If the variable is already set, keep its value, because the command may use another
         // ensemble.
-        if std::env::var_os("ZABKEEPER_ENDPOINTS").is_none() {
-            variables.push(("ZABKEEPER_ENDPOINTS", endpoints.join(",")));
+        if std::env::var_os(ENDPOINTS_ENV_VAR).is_none() {
+            variables.push((ENDPOINTS_ENV_VAR, endpoints.join(",")));
         }
         if let Some(lock) = lock {
             variables.push(("ZABKEEPER_TOKEN", lock.token().to_string()));
@@ -191,9 +197,10 @@ impl Job {
     /// Describes how the command ended after [`Job::stop`]. If this process lacked the permission
     /// to stop it, the command ended by itself.
     pub(super) fn describe_end(&self) -> &'static str {
-        match lock_run(&self.current_run).as_ref().is_some_and(|run| run.is_unkillable) {
-            true => "ended by itself",
-            false => "was stopped",
+        if lock_run(&self.current_run).as_ref().is_some_and(|run| run.is_unkillable) {
+            "ended by itself"
+        } else {
+            "was stopped"
         }
     }
 
@@ -207,9 +214,9 @@ impl Job {
         let is_denied = |process: &Process| test_kill_process(process.pid) == Err(Errno::PERM);
         if !run.is_unkillable && run.processes().iter().any(is_denied) {
             run.is_unkillable = true;
-            let why = "because this user may not send it signals";
+            let reason = "because this user may not send it signals";
             output::print_stderr(format_args!(
-                "zabkeeper: the command continues without the key, {why}"
+                "zabkeeper: the command continues without the key, {reason}"
             ));
         }
     }
@@ -247,7 +254,9 @@ impl JobRun {
     fn on_report(&mut self, report: GuardReport) {
         match report {
             GuardReport::Started(pid) => self.first_pid = Some(pid),
-            GuardReport::Exited(status) => self.first_exit = Some((status, Instant::now())),
+            GuardReport::Exited(status) => {
+                self.first_exit = Some(FirstProcessExit { status, reported_at: Instant::now() })
+            }
             GuardReport::Expired => self.is_expired = true,
             GuardReport::Failed(_) => {}
         }
@@ -275,9 +284,9 @@ impl JobRun {
                 self.signal(Signal::KILL, SignalTarget::All);
                 return None;
             }
-            return Some(self.first_exit.map_or(guard_status, |(status, _)| status));
+            return Some(self.first_exit.map_or(guard_status, |exit| exit.status));
         }
-        let (status, exited_at) = self.first_exit?;
+        let FirstProcessExit { status, reported_at: exited_at } = self.first_exit?;
         let request = self.stop_request.filter(|request| request.applies_at(exited_at));
         match request {
             _ if self.is_stopping || self.is_expired => {}
@@ -411,9 +420,10 @@ fn forward_signal(
 
 fn spawn_failure(program: &OsStr, error: &io::Error) -> Failure {
     let name = program.to_string_lossy();
-    let hint = match error.kind() == io::ErrorKind::NotFound && name.contains(' ') {
-        true => "; leave out the quotes, or use: sh -c '...'",
-        false => "",
+    let hint = if error.kind() == io::ErrorKind::NotFound && name.contains(' ') {
+        "; leave out the quotes, or use: sh -c '...'"
+    } else {
+        ""
     };
     Failure::usage(format_args!("cannot run {name}: {error}{hint}"))
 }

@@ -20,7 +20,6 @@ pub(super) fn lease_end(lock: &Lock) -> Option<Duration> {
 /// All times are values of [`uptime`], because an [`Instant`] stands still while the machine
 /// is suspended.
 pub(super) struct KillDeadline {
-    /// The timeout of the session.
     session_timeout: Duration,
     /// The time at which the lease ends, as of the last update. `None` if the key was already lost.
     lease_end: Option<Duration>,
@@ -48,7 +47,11 @@ impl KillDeadline {
             (None, None) => None,
         };
         self.lease_end = lease;
-        self.kill_at = self.kill_at.into_iter().chain(kill_at).min();
+        if let Some(new) = kill_at
+            && self.kill_at.is_none_or(|old| new < old)
+        {
+            self.kill_at = Some(new);
+        }
     }
 }
 

@@ -50,9 +50,11 @@ pub(crate) fn run_elect(args: &LockArgs) -> Result<(), Failure> {
             return owner.release_and_exit(lock, outcome.status);
         }
         release_in_background(lock);
-        let how = job.describe_end();
+        let ending = job.describe_end();
         owner
-            .key_lost_error(format_args!("no longer elected, and the command {how}; trying again"))
+            .key_lost_error(format_args!(
+                "no longer elected, and the command {ending}; trying again"
+            ))
             .report_code();
     }
 }

@@ -30,19 +30,22 @@ impl BlockedNotice {
         self.report_at.is_none()
     }
 
-    /// Like `maybe_report`, but reports at once. Used if the command has already ended, because
-    /// this is the last opportunity to report the reason.
-    pub(super) fn report_now(&mut self, blocked: &BlockReason) {
-        self.report_at = self.report_at.map(|_| Instant::now());
-        self.maybe_report(blocked);
+    pub(super) fn maybe_report(&mut self, block_reason: &BlockReason) {
+        if self.report_at.is_some_and(|at| at <= Instant::now()) {
+            self.report_now(block_reason);
+        }
     }
 
-    pub(super) fn maybe_report(&mut self, blocked: &BlockReason) {
-        if self.report_at.take_if(|at| *at <= Instant::now()).is_none() {
+    /// Reports at once. Used if the command has already ended, because
+    /// this is the last opportunity to report the reason.
+    pub(super) fn report_now(&mut self, block_reason: &BlockReason) {
+        if self.is_reported() {
             return;
         }
-        let (key, prefix) = (&self.key, self.prefix);
-        match blocked {
+        self.report_at = None;
+        let key = &self.key;
+        let prefix = self.prefix;
+        match block_reason {
             BlockReason::Held(entry) if entry.stat.owner == Owner::None => {
                 output::print_stderr(format_args!(
                     "zabkeeper: {prefix}: {key} {PERSISTENT_KEY_MESSAGE}"
@@ -55,10 +58,10 @@ impl BlockedNotice {
                 ));
             }
             BlockReason::Failed(error) => {
-                let why = error.to_string();
+                let reason = error.to_string();
                 output::print_stderr(format_args!(
                     "zabkeeper: {prefix}: {key}: {}",
-                    output::escape_controls(&why)
+                    output::escape_controls(&reason)
                 ));
             }
             _ => {}

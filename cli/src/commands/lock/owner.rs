@@ -41,7 +41,7 @@ pub(super) struct KeyOwner {
     pub(super) options: ClientOptions,
     /// Keeps the addresses of new nodes from one attempt to the next.
     pub(super) member_cache: MemberCache,
-    /// Time limit for each attempt to reach the ensemble. See [`Held::acquire_while`].
+    /// Time limit for each attempt to reach the ensemble. See [`Self::acquire_while`].
     pub(super) probe_timeout: Duration,
     pub(super) session_timeout: Duration,
     /// Time limit for releasing the key.
@@ -61,17 +61,14 @@ impl KeyOwner {
         let wait_share = args.wait.map(|wait| (wait / 4).max(Duration::from_secs(1)));
         let probe_timeout =
             wait_share.map_or(options.timeout, |wait_share| wait_share.min(options.timeout));
-        let (session_timeout, release_timeout) =
-            (args.program.session, args.program.connect.timeout);
-        let member_cache = MemberCache::new();
         Ok(Self {
             path,
             value: value.into(),
             options,
-            member_cache,
+            member_cache: MemberCache::new(),
             probe_timeout,
-            session_timeout,
-            release_timeout,
+            session_timeout: args.program.session,
+            release_timeout: args.program.connect.timeout,
         })
     }
 
@@ -111,7 +108,8 @@ impl KeyOwner {
                 should_probe = continues && matches!(blocked, BlockReason::Failed(_));
                 continues && !should_probe
             };
-            let (options, value) = (self.options.clone(), self.value.clone());
+            let options = self.options.clone();
+            let value = self.value.clone();
             let lock =
                 Lock::acquire_with(options, &self.path, value, &self.member_cache, keep_waiting);
             if !should_probe {
@@ -126,7 +124,8 @@ impl KeyOwner {
     pub(super) fn acquire(&self, max_wait: Option<Duration>) -> Result<Lock, Failure> {
         let started_at = Instant::now();
         let mut notice = BlockedNotice::new(&self.path, "waiting");
-        let (mut holder, mut is_persistent) = (String::new(), false);
+        let mut holder = String::new();
+        let mut is_persistent = false;
         let keep_waiting = |blocked: &BlockReason| {
             notice.maybe_report(blocked);
             if let BlockReason::Held(entry) = blocked {
@@ -168,7 +167,8 @@ impl KeyOwner {
     /// Waits until the command has ended. Stops it if the session is about to expire, or if another
     /// client has deleted the key.
     pub(super) fn supervise(&self, job: &Job, lock: &mut Lock) -> JobOutcome {
-        let (mut deadline, mut sent_sigterm) = (KillDeadline::new(self.session_timeout), false);
+        let mut deadline = KillDeadline::new(self.session_timeout);
+        let mut sent_sigterm = false;
         loop {
             if let Some(status) = job.poll_exit() {
                 return JobOutcome {

@@ -44,9 +44,8 @@ impl Process {
 
     pub(super) fn ignores(&self, signal: Signal) -> bool {
         let status = fs::read(format!("/proc/{}/status", self.pid)).unwrap_or_default();
-        crate::signals::parse_ignored_mask(&String::from_utf8_lossy(&status))
-            & 1 << (signal.as_raw() - 1)
-            != 0
+        let ignored_mask = crate::signals::parse_ignored_mask(&String::from_utf8_lossy(&status));
+        ignored_mask & (1 << (signal.as_raw() - 1)) != 0
     }
 }
 
@@ -96,7 +95,9 @@ mod tests {
 
     #[test]
     fn a_process_is_found_whatever_its_name_and_state() {
-        let (pid, parent, group) = (Pid::from_raw(7).unwrap(), Pid::from_raw(5), Pid::from_raw(6));
+        let pid = Pid::from_raw(7).unwrap();
+        let parent = Pid::from_raw(5);
+        let group = Pid::from_raw(6);
         for stat in [&b"7 (a) b (c) S 5 6 6 0 -1"[..], b"7 (a) Z 5 6 6", b"7 (\xc3) R 5 6 6"] {
             assert_eq!(Process::parse(stat), Some(Process { pid, parent, group }));
         }

@@ -13,8 +13,9 @@ use clap::Args;
 use rustix::process::Signal;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
+use std::process::ExitStatus;
 use std::time::{Duration, Instant};
-use zabkeeper_runtime_mio::client::{BlockReason, MemberCache};
+use zabkeeper_runtime_mio::client::{BlockReason, Lock, MemberCache};
 
 /// The pause after a failed attempt to register a service again.
 const REGISTER_RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -57,29 +58,30 @@ pub(crate) fn run(args: &RegisterArgs) -> Result<(), Failure> {
     let job = Job::new(&args.program)?;
     // Try once before the service starts, so that it usually finds its key. The loop below repeats
     // a failed attempt, and reports the reason.
-    let mut first_attempt = owner.acquire_while(|_| false).ok().flatten();
+    let first_attempt = owner.acquire_while(|_| false).ok().flatten();
     if let Err(failure) = job.start(&owner.endpoints(), &owner.path, None) {
         return match first_attempt {
             Some(lock) => owner.release_after_failure(lock, failure),
             None => Err(failure),
         };
     }
+    keep_registered(&owner, &job, first_attempt)
+}
+
+/// Creates the key again whenever it is lost, until the service has ended.
+fn keep_registered(
+    owner: &KeyOwner,
+    job: &Job,
+    mut first_attempt: Option<Lock>,
+) -> Result<(), Failure> {
     let mut was_registered = false;
     loop {
         let mut notice = BlockedNotice::new(&owner.path, "not registered yet");
-        let keep_waiting = |blocked: &BlockReason| {
-            let is_running = job.poll_exit().is_none();
-            match is_running {
-                true => notice.maybe_report(blocked),
-                false => notice.report_now(blocked),
-            }
-            is_running
-        };
-        let lock = match first_attempt.take() {
+        let attempt = match first_attempt.take() {
             Some(lock) => Ok(Some(lock)),
-            None => owner.acquire_while(keep_waiting),
+            None => acquire_while_running(owner, job, &mut notice),
         };
-        let mut lock = match lock.map_err(|error| key_failure(&owner.path, error)) {
+        let mut lock = match attempt {
             Ok(lock) => lock,
             Err(failure) => {
                 if let Some(status) = job.poll_exit() {
@@ -88,45 +90,70 @@ pub(crate) fn run(args: &RegisterArgs) -> Result<(), Failure> {
                     }
                     return propagate_exit_status(status);
                 }
-                if was_registered {
-                    // Clients may already use the service, so keep it running, and try again later.
-                    let text = output::escape_controls(&failure.message);
-                    output::print_stderr(format_args!(
-                        "zabkeeper: cannot register again yet: {text}"
-                    ));
-                    let retry_at = Instant::now() + REGISTER_RETRY_DELAY;
-                    while Instant::now() < retry_at {
-                        if let Some(status) = job.poll_exit() {
-                            return propagate_exit_status(status);
-                        }
-                        std::thread::sleep(POLL_INTERVAL);
-                    }
-                    continue;
+                if !was_registered {
+                    // Another attempt would fail for the same reason.
+                    stop_and_wait(job);
+                    return Err(failure);
                 }
-                // The service cannot be registered, and another attempt would fail for the same
-                // reason. So stop the service.
-                job.stop(Signal::TERM);
-                while job.poll_exit().is_none() {
-                    std::thread::sleep(POLL_INTERVAL);
+                // Clients may already use the service, so keep it running, and try again later.
+                let text = output::escape_controls(&failure.message);
+                output::print_stderr(format_args!("zabkeeper: cannot register again yet: {text}"));
+                match wait_for_exit(job, REGISTER_RETRY_DELAY) {
+                    Some(status) => return propagate_exit_status(status),
+                    None => continue,
                 }
-                return Err(failure);
             }
         };
-        was_registered |= lock.is_some();
-        // If the key is lost, the service keeps running and is registered again.
-        while job.poll_exit().is_none() {
-            if !lock.as_mut().is_some_and(|lock| lock.is_held(POLL_INTERVAL)) {
-                break;
-            }
+        if let Some(lock) = &mut lock {
+            was_registered = true;
+            while job.poll_exit().is_none() && lock.is_held(POLL_INTERVAL) {}
         }
-        match (job.poll_exit(), lock) {
-            (Some(status), Some(lock)) => return owner.release_and_exit(lock, status),
-            (Some(status), None) => return propagate_exit_status(status),
-            (None, lock) => {
-                lock.into_iter().for_each(release_in_background);
-                let key = printable_path(&owner.path);
-                output::print_stderr(format_args!("zabkeeper: {key} is gone; registering again"));
-            }
+        if let Some(status) = job.poll_exit() {
+            return match lock {
+                Some(lock) => owner.release_and_exit(lock, status),
+                None => propagate_exit_status(status),
+            };
         }
+        if let Some(lock) = lock {
+            release_in_background(lock);
+        }
+        let key = printable_path(&owner.path);
+        output::print_stderr(format_args!("zabkeeper: {key} is gone; registering again"));
+    }
+}
+
+/// Waits for the key for as long as the service runs.
+fn acquire_while_running(
+    owner: &KeyOwner,
+    job: &Job,
+    notice: &mut BlockedNotice,
+) -> Result<Option<Lock>, Failure> {
+    let keep_waiting = |block_reason: &BlockReason| {
+        let is_running = job.poll_exit().is_none();
+        if is_running {
+            notice.maybe_report(block_reason);
+        } else {
+            notice.report_now(block_reason);
+        }
+        is_running
+    };
+    owner.acquire_while(keep_waiting).map_err(|error| key_failure(&owner.path, error))
+}
+
+fn wait_for_exit(job: &Job, timeout: Duration) -> Option<ExitStatus> {
+    let deadline = Instant::now() + timeout;
+    while Instant::now() < deadline {
+        if let Some(status) = job.poll_exit() {
+            return Some(status);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    None
+}
+
+fn stop_and_wait(job: &Job) {
+    job.stop(Signal::TERM);
+    while job.poll_exit().is_none() {
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

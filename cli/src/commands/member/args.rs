@@ -138,7 +138,7 @@ impl ChangeArgs {
 /// Parses the address of a node, with the rules for configuration files.
 fn parse_address(text: &str) -> Result<String, String> {
     ServerConfig::normalize_node_address(text)
-        .map_err(|why| format!("{why}; write it like 10.0.0.9:5001"))
+        .map_err(|reason| format!("{reason}; write it like 10.0.0.9:5001"))
 }
 
 #[cfg(test)]

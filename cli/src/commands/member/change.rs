@@ -56,7 +56,8 @@ pub(super) fn apply_change(change: &ChangeArgs, intents: &[ChangeIntent]) -> Res
     }
     let steps = plan_change(membership, intents, connect.timeout)?;
     let request = ChangeRequest { id, base: membership.version(), steps: steps.clone() };
-    let refusal = |why: String| Failure::new(REFUSED, explain_refusal(why, membership, &steps));
+    let refusal =
+        |reason: String| Failure::new(REFUSED, explain_refusal(reason, membership, &steps));
     if change.dry_run {
         let next = membership.begin_change(membership.version(), &request);
         let next = next.map_err(|error| refusal(error.to_string()))?;
@@ -72,7 +73,7 @@ pub(super) fn apply_change(change: &ChangeArgs, intents: &[ChangeIntent]) -> Res
     }
     let request = AdminRequest::Change(request);
     admin.execute(&request).map_err(|error| match error {
-        AdminError::Refused(why) => refusal(why),
+        AdminError::Refused(reason) => refusal(reason),
         AdminError::Unknown(_) => unknown_state_error(id, &error),
         error => error.into(),
     })?;
@@ -216,7 +217,7 @@ fn describe_change(admin: &mut AdminClient, state: &ChangeState, members: &Membe
         ChangeState::Done => "complete".to_owned(),
         ChangeState::Cancelled => "cancelled".to_owned(),
         ChangeState::Running(stage, waiting) => {
-            let text = show::stage(*stage, waiting, members);
+            let text = show::describe_stage(*stage, waiting, members);
             match admin.unreachable_addresses() {
                 Some(addresses) => format!("{text}: {addresses}"),
                 None => text,

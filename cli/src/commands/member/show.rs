@@ -141,13 +141,15 @@ pub(super) fn print_change_preview(
                 members.members().get(node).is_some_and(|other| other.addresses != member.addresses)
             });
             let addresses: Vec<_> = member.addresses.iter().map(|(_, address)| address).collect();
-            match address_changes {
-                true => format!("{node} {} at {}", kind_name(member), addresses.join(" ")),
-                false => format!("{node} {}", kind_name(member)),
+            if address_changes {
+                format!("{node} {} at {}", kind_name(member), addresses.join(" "))
+            } else {
+                format!("{node} {}", kind_name(member))
             }
         });
         let descriptions: Vec<String> = descriptions.collect();
-        let (majority, tolerated) = (members.quorum_size(), fault_tolerance(members));
+        let majority = members.quorum_size();
+        let tolerated = fault_tolerance(members);
         writeln!(out, "{name}: {}", descriptions.join(", "))?;
         let voters_run = if majority == 1 { "voter runs" } else { "voters run" };
         writeln!(out, "      serves while {majority} {voters_run}; {tolerated} may fail")?;
@@ -165,7 +167,11 @@ pub(super) fn print_change_preview(
 }
 
 /// The stage of a change in words.
-pub(super) fn stage(stage: ChangeStage, waiting: &[NodeId], members: &Membership) -> String {
+pub(super) fn describe_stage(
+    stage: ChangeStage,
+    waiting: &[NodeId],
+    members: &Membership,
+) -> String {
     match stage {
         ChangeStage::CatchingUp if waiting.is_empty() => {
             "the new voters are receiving the data".to_owned()

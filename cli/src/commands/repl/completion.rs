@@ -55,14 +55,15 @@ impl ReplHelper {
         let mut client = self.client.try_borrow_mut().ok()?;
         let client = client.as_mut()?;
         let level = ReadLevel::Local(Default::default());
-        let (mut candidates, mut listing) = (Vec::new(), Listing::below(path));
+        let mut candidates = Vec::new();
+        let mut listing = Listing::below(path);
         listing.limit = MAX_CANDIDATES;
         if !name.is_empty() {
             // Start the listing at the typed name. Otherwise, it could reach its limit before the
             // first matching key.
             let exact = Path::parse(prefix).ok()?;
-            let node = client.get(&exact, level).ok()?.answer;
-            candidates.extend(node.map(|node| (exact.clone(), node.stat.children)));
+            let entry = client.get(&exact, level).ok()?.answer;
+            candidates.extend(entry.map(|entry| (exact.clone(), entry.stat.children)));
             listing.after = Some(exact);
         }
         let following = client.list_iter(listing, level).map_while(Result::ok);

@@ -130,7 +130,8 @@ impl LineReader {
 
 /// Reads a line. Stores at most [`MAX_LINE_BYTES`] bytes of it.
 fn read_line(reader: &mut impl BufRead) -> InputLine {
-    let (mut line, mut skipped) = (Vec::new(), 0);
+    let mut line = Vec::new();
+    let mut skipped_bytes = 0;
     loop {
         let chunk = match reader.fill_buf() {
             Ok(chunk) => chunk,
@@ -140,27 +141,29 @@ fn read_line(reader: &mut impl BufRead) -> InputLine {
         let end = chunk.iter().position(|byte| *byte == b'\n');
         let text = chunk.get(..end.unwrap_or(chunk.len())).unwrap_or_default();
         let at_eof = chunk.is_empty();
-        match skipped > 0 || line.len() + text.len() > MAX_LINE_BYTES {
-            true => skipped += text.len(),
-            false => line.extend_from_slice(text),
+        if skipped_bytes > 0 || line.len() + text.len() > MAX_LINE_BYTES {
+            skipped_bytes += text.len()
+        } else {
+            line.extend_from_slice(text)
         }
         let consumed = text.len() + usize::from(end.is_some());
         reader.consume(consumed);
-        match (end, skipped) {
-            (None, _) if at_eof && line.is_empty() && skipped == 0 => return InputLine::Eof,
-            (None, 0) if !at_eof => {}
-            (None, MAX_SKIPPED_BYTES..) => {
-                return InputLine::Failed("the line does not end".to_owned());
-            }
-            (None, _) if !at_eof => {}
-            (_, 0) => {
-                if line.last() == Some(&b'\r') {
-                    line.pop();
-                }
-                return InputLine::Text(line);
-            }
-            _ => return InputLine::TooLong,
+        if end.is_none() && skipped_bytes >= MAX_SKIPPED_BYTES {
+            return InputLine::Failed("the line does not end".to_owned());
         }
+        if end.is_none() && !at_eof {
+            continue;
+        }
+        if skipped_bytes > 0 {
+            return InputLine::TooLong;
+        }
+        if at_eof && line.is_empty() {
+            return InputLine::Eof;
+        }
+        if line.last() == Some(&b'\r') {
+            line.pop();
+        }
+        return InputLine::Text(line);
     }
 }
 
@@ -180,7 +183,9 @@ impl LineEditor {
     fn add_to_history(&mut self, command: &str) {
         let _ = self.editor.add_history_entry(command);
         if let Some(file) = &self.history_path {
-            let _ = file.parent().map(std::fs::create_dir_all);
+            if let Some(dir) = file.parent() {
+                let _ = std::fs::create_dir_all(dir);
+            }
             let _ = self.editor.append_history(file);
         }
     }

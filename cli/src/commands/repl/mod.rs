@@ -9,7 +9,7 @@ use super::kv::{get, list};
 use super::status;
 use crate::exit::{Failure, NOT_EXECUTED, OTHER_FAILURE, USAGE_ERROR, ignore_broken_pipe};
 use crate::keys;
-use crate::options::ConnectOptions;
+use crate::options::{ConnectOptions, ENDPOINTS_ENV_VAR, TIMEOUT_ENV_VAR};
 use crate::output::{self, OutputFormat, print_stderr, printable};
 use clap::Args;
 use completion::ReplHelper;
@@ -23,7 +23,7 @@ use std::process::{self, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use zabkeeper_core::api::Path;
-use zabkeeper_core::types::{Payload, ReadLevel};
+use zabkeeper_core::types::{Payload, ReadLevel, Revision};
 use zabkeeper_runtime_mio::client::{
     Client, ClientError, ClientOptions, Listing, Operations, Written,
 };
@@ -114,37 +114,7 @@ pub(crate) fn run(args: &ClientArgs, syntax: ProgramSyntax) -> Result<(), Failur
         let interruptible = Arc::clone(&repl.interruptible);
         signal_hook::flag::register_conditional_default(SIGINT, interruptible)?;
     }
-    let mut first_error_code = None;
-    let mut line = first_line;
-    loop {
-        let line = line.take().unwrap_or_else(|| repl.reader.read_command(PROMPT));
-        let result = match line {
-            InputLine::Text(text) => repl.execute_line(&text),
-            InputLine::TooLong => Err(Failure::usage("the line is longer than any command")),
-            InputLine::Cancelled => continue,
-            InputLine::Eof => break,
-            InputLine::Failed(why) => {
-                first_error_code
-                    .get_or_insert(repl.with_line_number(Failure::usage(why)).report_code());
-                break;
-            }
-        };
-        match result {
-            Ok(ReplAction::Continue) => {}
-            Ok(ReplAction::Quit) => break,
-            // The output pipe is closed, but the remaining commands must still be executed.
-            Err(failure) if failure.code == 0 => {}
-            Err(failure) => {
-                first_error_code.get_or_insert(repl.with_line_number(failure).report_code());
-                // The remaining pasted commands may depend on the failed one, so do not execute
-                // them.
-                if repl.reader.drop_pasted() {
-                    print_stderr(format_args!("The remaining pasted lines were not executed."));
-                }
-            }
-        }
-    }
-    match first_error_code {
+    match repl.execute_all(first_line) {
         // At a terminal, the exit code is 0, because the user has already seen the errors.
         Some(code) if !repl.reader.is_terminal() => Err(Failure::new(code, "")),
         _ => Ok(()),
@@ -209,6 +179,39 @@ struct Repl {
 }
 
 impl Repl {
+    /// Executes `first_line` and all further input. Returns the exit code of the first command that
+    /// failed.
+    fn execute_all(&mut self, mut first_line: Option<InputLine>) -> Option<u8> {
+        let mut first_error_code = None;
+        loop {
+            let line = first_line.take().unwrap_or_else(|| self.reader.read_command(PROMPT));
+            let result = match line {
+                InputLine::Text(text) => self.execute_line(&text),
+                InputLine::TooLong => Err(Failure::usage("the line is longer than any command")),
+                InputLine::Cancelled => continue,
+                InputLine::Eof => return first_error_code,
+                InputLine::Failed(reason) => {
+                    let code = self.with_line_number(Failure::usage(reason)).report_code();
+                    return first_error_code.or(Some(code));
+                }
+            };
+            match result {
+                Ok(ReplAction::Continue) => {}
+                Ok(ReplAction::Quit) => return first_error_code,
+                // The output pipe is closed, but the remaining commands must still be executed.
+                Err(failure) if failure.code == 0 => {}
+                Err(failure) => {
+                    let code = self.with_line_number(failure).report_code();
+                    first_error_code = first_error_code.or(Some(code));
+                    // The remaining pasted commands may depend on the failed one.
+                    if self.reader.drop_pasted() {
+                        print_stderr(format_args!("The remaining pasted lines were not executed."));
+                    }
+                }
+            }
+        }
+    }
+
     fn execute_line(&mut self, line: &[u8]) -> Result<ReplAction, Failure> {
         let line = decode_utf8(line.to_vec())?;
         self.execute(&line).map_err(|failure| failure.with_hint(&line))
@@ -280,8 +283,8 @@ impl Repl {
             OutputFormat::Text => command.args(words),
             OutputFormat::Json => command.args(with_json_output(&self.syntax, name, words)),
         };
-        command.env("ZABKEEPER_ENDPOINTS", self.options.endpoints.join(","));
-        command.env("ZABKEEPER_TIMEOUT", format!("{}ms", self.connect.timeout.as_millis()));
+        command.env(ENDPOINTS_ENV_VAR, self.options.endpoints.join(","));
+        command.env(TIMEOUT_ENV_VAR, format!("{}ms", self.connect.timeout.as_millis()));
         // In a script, stdin contains the next commands, which the subcommand must not read.
         if !self.reader.is_terminal() {
             command.stdin(Stdio::null());
@@ -302,12 +305,11 @@ impl Repl {
 
     /// Adds the line number to an error in a script.
     fn with_line_number(&self, failure: Failure) -> Failure {
-        match self.reader.is_terminal() || failure.message.is_empty() {
-            true => failure,
-            false => {
-                let Failure { code, message: text } = failure;
-                Failure::new(code, format_args!("line {}: {text}", self.reader.line_number()))
-            }
+        if self.reader.is_terminal() || failure.message.is_empty() {
+            failure
+        } else {
+            let Failure { code, message: text } = failure;
+            Failure::new(code, format_args!("line {}: {text}", self.reader.line_number()))
         }
     }
 
@@ -325,7 +327,7 @@ impl Repl {
 
     /// Sends a write for each key of the request, and prints the results.
     fn send_repeated(&mut self, request: &RepeatedRequest, send: WriteFn) -> Result<(), Failure> {
-        let mut last = None;
+        let mut last_revision = None;
         for (completed, (key, value)) in request.pairs().enumerate() {
             let path = keys::parse_path(&key)
                 .map_err(|failure| request.with_progress(completed, failure))?;
@@ -338,9 +340,9 @@ impl Repl {
                 output::print_write_result(self.connect.output, &path, revision, &stat);
             ignore_broken_pipe(print_result.map_err(Failure::from))
                 .map_err(|failure| request.with_progress(completed + 1, failure))?;
-            last = Some(revision);
+            last_revision = Some(revision);
         }
-        self.print_summary(request.repetitions, last)
+        self.print_summary(request.repetitions, last_revision)
     }
 
     fn get(&mut self, words: Vec<String>) -> Result<(), Failure> {
@@ -367,12 +369,8 @@ impl Repl {
         list::print_listing(&mut self.client, listing, None, ReadLevel::Linearizable, output)
     }
 
-    fn print_summary(
-        &self,
-        count: u32,
-        last: Option<zabkeeper_core::types::Revision>,
-    ) -> Result<(), Failure> {
-        if let (OutputFormat::Text, Some(revision)) = (self.connect.output, last) {
+    fn print_summary(&self, count: u32, last_revision: Option<Revision>) -> Result<(), Failure> {
+        if let (OutputFormat::Text, Some(revision)) = (self.connect.output, last_revision) {
             let summary = match count {
                 1 => "Done".to_owned(),
                 count => format!("Done {count} times, last"),
@@ -393,7 +391,8 @@ impl Repl {
         {
             return Ok(());
         }
-        let (key, last) = (printable(key.as_bytes()), repetitions - 1);
+        let key = printable(key.as_bytes());
+        let last = repetitions - 1;
         // The line editor shows the question as its prompt. Without the editor, the message must
         // contain the question.
         let question = "Go on? (y/n): ";
@@ -402,7 +401,7 @@ impl Repl {
             "This {verb} {repetitions} keys, {key}-0 to {key}-{last}: a number at the end repeats the \
              command. {inline_question}"
         ));
-        let answer = into_answer(self.reader.read_unpasted_line(question))?;
+        let answer = prompt_input(self.reader.read_unpasted_line(question))?;
         match answer.trim().to_ascii_lowercase().as_str() {
             "y" | "yes" => Ok(()),
             _ => Err(Failure::usage("nothing was done; a value with spaces needs quotes")),
@@ -426,7 +425,8 @@ impl Repl {
             None if should_prompt => self.prompt_for("Enter key: ")?.trim().to_owned(),
             None => return Err(Failure::usage("the key is missing")),
         };
-        let value = match if needs_value { words.next() } else { Some(String::new()) } {
+        let typed_value = if needs_value { words.next() } else { Some(String::new()) };
+        let value = match typed_value {
             Some(value) => value,
             None if should_prompt => self.prompt_for("Enter starting value: ")?,
             None => return Err(Failure::usage("the value is missing; an empty one is \"\"")),
@@ -450,17 +450,17 @@ impl Repl {
     }
 
     fn prompt_for(&mut self, prompt: &str) -> Result<String, Failure> {
-        into_answer(self.reader.next_line(prompt))
+        prompt_input(self.reader.next_line(prompt))
     }
 }
 
 /// Returns the text that was read after a prompt, or an error if there is none.
-fn into_answer(line: InputLine) -> Result<String, Failure> {
+fn prompt_input(line: InputLine) -> Result<String, Failure> {
     match line {
         InputLine::Text(line) => decode_utf8(line),
         InputLine::TooLong => Err(Failure::usage("the line is longer than any value")),
         InputLine::Cancelled => Err(Failure::usage("cancelled")),
-        InputLine::Failed(why) => Err(Failure::usage(why)),
+        InputLine::Failed(reason) => Err(Failure::usage(reason)),
         InputLine::Eof => {
             Err(Failure::new(USAGE_ERROR, "the input ended in the middle of a command"))
         }

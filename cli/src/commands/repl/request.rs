@@ -31,8 +31,9 @@ impl RepeatedRequest {
             return failure;
         }
         let Failure { code, message: text } = failure;
-        let (code, all) = (keys::partial_failure_code(completed, code), self.repetitions);
-        Failure::new(code, format_args!("{text}; {completed} of {all} were done"))
+        let code = keys::partial_failure_code(completed, code);
+        let total = self.repetitions;
+        Failure::new(code, format_args!("{text}; {completed} of {total} were done"))
     }
 }
 
@@ -41,7 +42,7 @@ pub(super) fn parse_repetitions(word: &str) -> Result<u32, Failure> {
     match word.trim() {
         "" => Ok(1),
         word => match word.parse() {
-            Ok(times @ 1..) => Ok(times),
+            Ok(count @ 1..) => Ok(count),
             _ => {
                 let shown = printable(word.as_bytes());
                 let summary = "is not a number of repetitions; put a value with spaces in quotes";
@@ -75,7 +76,8 @@ mod tests {
 
     #[test]
     fn an_error_after_a_success_does_not_claim_that_nothing_was_done() {
-        let (key, value) = ("k".to_owned(), "v".to_owned());
+        let key = "k".to_owned();
+        let value = "v".to_owned();
         let request = RepeatedRequest { key, value, repetitions: 9, count_was_prompted: false };
         let outcome = |completed| {
             let Failure { code, message: text } =

@@ -33,7 +33,8 @@ pub(super) fn check_config(args: &ServerArgs) -> Result<String, String> {
     }
     for (node, member) in config.membership.members() {
         if *node != config.node {
-            let (election, message) = (member.election_addr(), member.message_addr());
+            let election = member.election_addr();
+            let message = member.message_addr();
             text += &format!("peer {node}: election {election}, messages {message}\n");
         }
     }

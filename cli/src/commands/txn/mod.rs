@@ -54,9 +54,10 @@ pub(crate) struct TxnArgs {
 }
 
 pub(crate) fn run(args: &TxnArgs) -> Result<(), Failure> {
-    let source = match args.file.as_os_str() == "-" {
-        true => InputSource::Stdin,
-        false => InputSource::File(args.file.clone()),
+    let source = if args.file.as_os_str() == "-" {
+        InputSource::Stdin
+    } else {
+        InputSource::File(args.file.clone())
     };
     let bytes = value::read_input(source, args.connect.timeout, MAX_INPUT_BYTES)?;
     let text = text::decode(&bytes);
@@ -66,11 +67,12 @@ pub(crate) fn run(args: &TxnArgs) -> Result<(), Failure> {
     let steps = if result.checks_passed { &txn.then } else { &txn.otherwise };
     ignore_broken_pipe(print_result(args.connect.output, revision, &result, steps))?;
     match &result.steps {
-        Err(TxnFailure { index, error: why }) => {
+        Err(TxnFailure { index, error: reason }) => {
             let step = steps.get(*index as usize).map(|step| printable_path(step.path()));
-            let (step, number) = (step.unwrap_or_default(), index + 1);
-            let message = format!("nothing was done: step {number}, {step}: {why}");
-            Err(Failure::new(REFUSED, format_args!("{message}")))
+            let step = step.unwrap_or_default();
+            let number = index + 1;
+            let message = format!("nothing was done: step {number}, {step}: {reason}");
+            Err(Failure::new(REFUSED, message))
         }
         Ok(_) if !result.checks_passed && txn.otherwise.is_empty() => {
             Err(Failure::new(REFUSED, "a condition does not hold: nothing was done"))

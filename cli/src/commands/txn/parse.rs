@@ -22,16 +22,13 @@ const JSON_WORD_USAGE: &str = "expected a string, a number, or {\"value_base64\"
 
 /// Parses a transaction. Skips empty lines and those that begin with `#`.
 pub(crate) fn parse(text: &str) -> Result<Txn, Failure> {
-    let txn = match text.trim_start().starts_with('{') {
-        true => parse_json(text)?,
-        false => parse_lines(text)?,
-    };
-    match txn.then.is_empty() && txn.otherwise.is_empty() {
-        true => {
-            let hint = confusable_hint(text);
-            Err(Failure::usage(format_args!("there is no step{hint}; see `zabkeeper txn --help`")))
-        }
-        false => Ok(txn),
+    let txn =
+        if text.trim_start().starts_with('{') { parse_json(text)? } else { parse_lines(text)? };
+    if txn.then.is_empty() && txn.otherwise.is_empty() {
+        let hint = confusable_hint(text);
+        Err(Failure::usage(format_args!("there is no step{hint}; see `zabkeeper txn --help`")))
+    } else {
+        Ok(txn)
     }
 }
 
@@ -43,9 +40,10 @@ fn parse_lines(text: &str) -> Result<Txn, Failure> {
         if line.trim().is_empty() || line.trim_start().starts_with('#') {
             continue;
         }
-        add_line(&mut txn, line).map_err(|why| {
-            let (quoted, hint) = (excerpt(line), confusable_hint(line));
-            Failure::usage(format_args!("line {number}, '{quoted}': {why}{hint}"))
+        add_line(&mut txn, line).map_err(|reason| {
+            let quoted = excerpt(line);
+            let hint = confusable_hint(line);
+            Failure::usage(format_args!("line {number}, '{quoted}': {reason}{hint}"))
         })?;
     }
     Ok(txn)
@@ -103,16 +101,18 @@ fn parse_list<T>(
         let mut words = Vec::new();
         raw.iter().try_for_each(|raw| add_words(&mut words, raw))?;
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        parse_words(&words).map_err(|why| {
+        parse_words(&words).map_err(|reason| {
             let text = words.join(" ");
-            format!("'{}': {why}{}", excerpt(&text), confusable_hint(&text))
+            format!("'{}': {reason}{}", excerpt(&text), confusable_hint(&text))
         })
     };
-    let to_error = |number: usize, why: String| {
-        Failure::usage(format_args!("\"{list_name}\", number {number}: {why}"))
+    let to_error = |number: usize, reason: String| {
+        Failure::usage(format_args!("\"{list_name}\", number {number}: {reason}"))
     };
     let numbered = (1..).zip(steps);
-    numbered.map(|(number, raw)| parse_item(raw).map_err(|why| to_error(number, why))).collect()
+    numbered
+        .map(|(number, raw)| parse_item(raw).map_err(|reason| to_error(number, reason)))
+        .collect()
 }
 
 /// Appends the words that represent a JSON value in the line format.
@@ -132,7 +132,7 @@ fn add_words(words: &mut Vec<String>, raw: &RawValue) -> Result<(), String> {
 }
 
 fn parse_path(key: &str) -> Result<Path, String> {
-    keys::parse_key(key).map_err(|why| format!("the key: {why}"))
+    keys::parse_key(key).map_err(|reason| format!("the key: {reason}"))
 }
 
 fn parse_check(words: &[&str]) -> Result<Check, String> {
@@ -164,7 +164,8 @@ fn parse_step(words: &[&str]) -> Result<Step, String> {
             Step::Add { path: parse_path(key)?, value, parents, mode: parse_create_mode(rest)? }
         }
         ["next", key, prefix, rest @ ..] => {
-            let (parent, (value, rest)) = (parse_path(key)?, take_value(rest, STEP_USAGE)?);
+            let parent = parse_path(key)?;
+            let (value, rest) = take_value(rest, STEP_USAGE)?;
             parent.child(&format!("{prefix}0")).map_err(|error| format!("the prefix: {error}"))?;
             let prefix = (*prefix).to_owned();
             Step::AddSequential { parent, prefix, value, parents, mode: parse_create_mode(rest)? }

@@ -25,7 +25,7 @@ const LEFTOVER_KILL_DELAY: Duration = Duration::from_secs(5);
 pub(crate) struct CommandRunner {
     state: Arc<Mutex<RunnerState>>,
     /// True if each command gets its own process group. False at a terminal.
-    own_group: bool,
+    has_own_group: bool,
 }
 
 #[derive(Debug, Default)]
@@ -44,15 +44,15 @@ impl CommandRunner {
         // At a terminal, commands stay in the process group of `zabkeeper watch`. So they are in
         // the foreground, and can ask the user for a password, for example. `/dev/tty` can only be
         // opened if this process has a controlling terminal.
-        let own_group = File::open("/dev/tty").is_err();
+        let has_own_group = File::open("/dev/tty").is_err();
         let state = Arc::new(Mutex::new(RunnerState::default()));
         let shared = Arc::clone(&state);
         let handle = move |signal, from_terminal| match signal {
             SIGCHLD => reap_orphans(&lock(&shared)),
-            _ => forward_signal(&shared, own_group, signal, from_terminal),
+            _ => forward_signal(&shared, has_own_group, signal, from_terminal),
         };
         spawn_forwarder(&[SIGCHLD], handle).map_err(exec_failure)?;
-        Ok(Self { state, own_group })
+        Ok(Self { state, has_own_group })
     }
 
     /// Runs a command with these environment variables and this input.
@@ -69,7 +69,7 @@ impl CommandRunner {
         let mut shell = Command::new("sh");
         shell.args(["-c", command]).stdin(Stdio::piped());
         shell.envs(variables.iter().map(|(name, value)| (name, value)));
-        if self.own_group {
+        if self.has_own_group {
             shell.process_group(0);
         }
         let mut child = shell.spawn().map_err(exec_failure)?;
@@ -91,7 +91,7 @@ impl CommandRunner {
         let stop_signal = state.stop_signal;
         drop(state);
         if let Some(signal) = stop_signal {
-            if self.own_group {
+            if self.has_own_group {
                 await_or_kill_group(shell_pid, Instant::now() + LEFTOVER_KILL_DELAY);
             }
             exit_by_signal(signal);
@@ -109,12 +109,17 @@ fn reap_orphans(state: &RunnerState) {
 }
 
 /// Forwards a signal to the running command. If none is running, the signal ends this process.
-fn forward_signal(state: &Mutex<RunnerState>, own_group: bool, number: i32, from_terminal: bool) {
+fn forward_signal(
+    state: &Mutex<RunnerState>,
+    has_own_group: bool,
+    number: i32,
+    from_terminal: bool,
+) {
     // Keep the state locked until the signal is forwarded or this process ends, so that no command
     // can start in between.
     let mut state = lock(state);
-    let repeated = state.stop_signal.replace(number).is_some();
-    if repeated && state.shell_pid.is_none() {
+    let is_repeated = state.stop_signal.replace(number).is_some();
+    if is_repeated && state.shell_pid.is_none() {
         // The command has ended after an earlier signal. `CommandRunner::run` waits for its
         // remaining processes, and then ends this process.
         return;
@@ -122,10 +127,10 @@ fn forward_signal(state: &Mutex<RunnerState>, own_group: bool, number: i32, from
     let (Some(shell_pid), Some(signal)) = (state.shell_pid, Signal::from_named_raw(number)) else {
         exit_by_signal(number);
     };
-    let send = if own_group { kill_process_group } else { kill_process };
+    let send = if has_own_group { kill_process_group } else { kill_process };
     // A command in this process's group has already received the terminal's signals. Do not repeat
     // them, because many programs stop without cleaning up if they get a signal twice.
-    if own_group || !from_terminal {
+    if has_own_group || !from_terminal {
         // An error means that the command has just ended.
         let _ = send(shell_pid, signal);
         // Resume the command if it is suspended, so that it can handle the signal.

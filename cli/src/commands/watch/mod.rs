@@ -83,26 +83,29 @@ pub(crate) fn run(args: &WatchArgs) -> Result<(), Failure> {
         None => WatchStream::new(options, watch, None)?,
     };
     let mut handler = WatchHandler::new(args)?;
-    let (mut is_established, mut has_warned) = (false, false);
+    let mut is_established = false;
+    let mut has_warned = false;
     let started_at = Instant::now();
     while !handler.is_done() {
         let event = stream.next_within(IDLE_CHECK_INTERVAL)?;
-        if (event.is_some() || stream.is_live()) && !std::mem::replace(&mut is_established, true) {
+        if !is_established && (event.is_some() || stream.is_live()) {
+            is_established = true;
             output::print_stderr(format_args!("zabkeeper: watching {}", printable_path(&path)));
         }
         let Some(event) = event else {
             match stream.failure() {
-                Some(why) if !is_established && started_at.elapsed() >= args.connect.timeout => {
+                Some(reason) if !is_established && started_at.elapsed() >= args.connect.timeout => {
                     return Err(args
                         .from
                         .and_then(|from| future_revision_error(from, args))
-                        .unwrap_or(why.into()));
+                        .unwrap_or(reason.into()));
                 }
-                Some(why) if !std::mem::replace(&mut has_warned, true) => {
-                    let why = why.to_string();
+                Some(reason) if !has_warned => {
+                    has_warned = true;
+                    let reason = reason.to_string();
                     output::print_stderr(format_args!(
                         "zabkeeper: still trying: {}",
-                        output::escape_controls(&why)
+                        output::escape_controls(&reason)
                     ));
                 }
                 _ => {}
@@ -175,30 +178,16 @@ impl<'a> WatchHandler<'a> {
     fn on_event(&mut self, event: WatchEvent, start: Position) -> Result<(), Failure> {
         let position_at = |revision| Position::new(revision, start.ensemble());
         match event {
-            WatchEvent::Changes(RevisionChanges { revision, effects }) => {
-                let is_resyncing = self.resync_position.is_some();
-                for (index, effect) in effects.iter().enumerate() {
-                    let is_last = index + 1 == effects.len();
-                    let resume_at = match is_last {
-                        // The current state has not arrived completely, so a watch that resumes
-                        // here must read it again.
-                        _ if is_resyncing => start,
-                        true => position_at(revision),
-                        false => start.before(revision),
-                    };
-                    self.emit_or_defer(record_from_effect(revision, effect, resume_at))?;
-                }
-                self.resync_position = self.resync_position.map(|_| position_at(revision));
-            }
-            WatchEvent::State(nodes) => {
+            WatchEvent::Changes(changes) => self.on_changes(changes, start)?,
+            WatchEvent::State(entries) => {
                 // If the watch is interrupted here, the next watch must read the whole state again.
                 // So print the start position with every key.
-                nodes
-                    .into_iter()
-                    .try_for_each(|entry| self.emit_or_defer(record_from_state(entry, start)))?;
+                for entry in entries {
+                    self.emit_or_defer(record_from_state(entry, start))?;
+                }
             }
             WatchEvent::Lost(revision) => {
-                // A line that is still held back belongs to a state that will not arrive
+                // A line that is still deferred belongs to a state that will not arrive
                 // completely. So its command gets the start position, from which another watch
                 // reads the whole state again.
                 if let Some(record) = self.deferred.take() {
@@ -212,31 +201,13 @@ impl<'a> WatchHandler<'a> {
                     OutputFormat::Json => print_marker(&json!({"event": "lost"}))?,
                 }
             }
-            WatchEvent::Whole => {
-                let position = self.resync_position.take().unwrap_or(start);
-                if let Some(record) = self.deferred.take() {
-                    self.emit(&ChangeRecord { resume_at: position, ..record })?;
-                }
-                let revision = position.revision();
-                match self.args.connect.output {
-                    OutputFormat::Json => {
-                        print_marker(&json!({"event": "whole", "position": position.to_string()}))?;
-                    }
-                    OutputFormat::Text
-                        if self.exec.is_none() && self.last_revision != Some(revision) =>
-                    {
-                        output::print_stderr(format_args!(
-                            "zabkeeper: to continue from here later, use --from {revision}"
-                        ));
-                    }
-                    OutputFormat::Text => {}
-                }
-            }
+            WatchEvent::Whole => self.on_state_complete(start)?,
             WatchEvent::Upto(revision) => {
                 if self.args.connect.output == OutputFormat::Json {
                     let position =
                         if self.resync_position.is_some() { start } else { position_at(revision) };
-                    let (position, revision) = (position.to_string(), revision.get());
+                    let position = position.to_string();
+                    let revision = revision.get();
                     print_marker(
                         &json!({"event": "upto", "revision": revision, "position": position}),
                     )?;
@@ -246,14 +217,54 @@ impl<'a> WatchHandler<'a> {
         Ok(())
     }
 
+    fn on_changes(&mut self, changes: RevisionChanges, start: Position) -> Result<(), Failure> {
+        let RevisionChanges { revision, effects } = changes;
+        let position_after = Position::new(revision, start.ensemble());
+        let is_resyncing = self.resync_position.is_some();
+        for (index, effect) in effects.iter().enumerate() {
+            let resume_at = if is_resyncing {
+                // The current state has not arrived completely, so a watch that resumes here must
+                // read it again.
+                start
+            } else if index + 1 == effects.len() {
+                position_after
+            } else {
+                start.before(revision)
+            };
+            self.emit_or_defer(record_from_effect(revision, effect, resume_at))?;
+        }
+        if is_resyncing {
+            self.resync_position = Some(position_after);
+        }
+        Ok(())
+    }
+
+    fn on_state_complete(&mut self, start: Position) -> Result<(), Failure> {
+        let position = self.resync_position.take().unwrap_or(start);
+        if let Some(record) = self.deferred.take() {
+            self.emit(&ChangeRecord { resume_at: position, ..record })?;
+        }
+        let revision = position.revision();
+        if self.args.connect.output == OutputFormat::Json {
+            print_marker(&json!({"event": "whole", "position": position.to_string()}))?;
+        } else if self.exec.is_none() && self.last_revision != Some(revision) {
+            output::print_stderr(format_args!(
+                "zabkeeper: to continue from here later, use --from {revision}"
+            ));
+        }
+        Ok(())
+    }
+
     /// Prints a line, or runs the command for it. While the watch receives the current state, runs
-    /// the command for the previous line, and holds back the new one.
-    fn emit_or_defer(&mut self, line: ChangeRecord) -> Result<(), Failure> {
-        let next = match self.exec.is_some() && self.resync_position.is_some() {
-            true => self.deferred.replace(line),
-            false => Some(line),
-        };
-        next.map_or(Ok(()), |record| self.emit(&record))
+    /// the command for the previous line, and defers the new one.
+    fn emit_or_defer(&mut self, record: ChangeRecord) -> Result<(), Failure> {
+        if self.exec.is_none() || self.resync_position.is_none() {
+            return self.emit(&record);
+        }
+        match self.deferred.replace(record) {
+            Some(previous) => self.emit(&previous),
+            None => Ok(()),
+        }
     }
 
     fn emit(&mut self, record: &ChangeRecord) -> Result<(), Failure> {
