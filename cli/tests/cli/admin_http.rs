@@ -1,9 +1,8 @@
 //! Tests the admin port as an HTTP server: tokens, limits, and clients that misbehave.
 
-use crate::admin_port::{admin_addr, http_get, http_request};
+use crate::admin_port::{http_get, http_request};
 use crate::cli_support::{
-    DevEnsemble, TEST_TIMEOUT, TestProcess, free_port, send_signal, wait_until_slowly,
-    zabkeeper_command,
+    DevEnsemble, TEST_TIMEOUT, TestProcess, free_port, send_signal, wait_until, zabkeeper_command,
 };
 use serde_json::json;
 use std::fs;
@@ -34,7 +33,7 @@ fn start_with_token(dir: &Path) -> (TestProcess, String) {
     let node =
         TestProcess::start(zabkeeper_command(&["server", "--config"]).arg(dir.join("node.json")));
     node.wait_for_line(|line| line.starts_with("ready "));
-    wait_until_slowly("the node is ready", || http_get(&address, "/readyz").0 == 200);
+    wait_until("the node is ready", || http_get(&address, "/readyz").0 == 200);
     (node, address)
 }
 
@@ -82,7 +81,7 @@ fn probes_are_answered_during_a_connection_flood() {
 #[test]
 fn new_connections_do_not_interrupt_a_backup() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
-    let address = admin_addr(&dev, 0);
+    let address = dev.admin_addr(0).to_owned();
     // The backup must not fit into the buffers of the sockets.
     for key in 0..12 {
         assert_eq!(
@@ -103,10 +102,10 @@ fn new_connections_do_not_interrupt_a_backup() {
 #[test]
 fn requests_that_need_a_leader_do_not_delay_the_status() {
     let dev = DevEnsemble::start(&[]);
-    let address = admin_addr(&dev, 0);
+    let address = dev.admin_addr(0).to_owned();
     send_signal(dev.pids()[1], "KILL");
     send_signal(dev.pids()[2], "KILL");
-    wait_until_slowly("the last node is not ready", || http_get(&address, "/readyz").0 == 503);
+    wait_until("the last node is not ready", || http_get(&address, "/readyz").0 == 503);
     let tasks = "GET /v1/tasks HTTP/1.1\r\nHost: node\r\n\r\n";
     let pending: Vec<_> = (0..40).map(|_| send_request(&address, tasks)).collect();
     assert_prompt_response(&address, "/v1/status", 200);
@@ -119,7 +118,7 @@ fn requests_that_need_a_leader_do_not_delay_the_status() {
 #[test]
 fn health_checks_of_common_tools_are_answered() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
-    let address = admin_addr(&dev, 0);
+    let address = dev.admin_addr(0).to_owned();
     assert_eq!(http_request(&address, "OPTIONS /livez HTTP/1.0\r\n\r\n").0, 200);
     assert_eq!(http_request(&address, "OPTIONS /v1/backup HTTP/1.0\r\n\r\n").0, 405);
     for path in ["/livez", "/v1/status"] {
@@ -132,7 +131,7 @@ fn health_checks_of_common_tools_are_answered() {
 #[test]
 fn proxied_requests_get_the_status_page_but_no_backup() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
-    let address = admin_addr(&dev, 0);
+    let address = dev.admin_addr(0).to_owned();
     let page = http_get(&address, "/").1;
     assert!(page.contains("\"v1/status\"") && !page.contains("\"/v1/"));
     let head = "GET /v1/backup HTTP/1.0\r\nHost: 127.0.0.1:5004\r\n";

@@ -1,7 +1,7 @@
 //! Tests the admin port of running nodes: metrics, health checks, the API and the status page.
 
 use crate::cli_support::{
-    DevEnsemble, TEST_TIMEOUT, TestProcess, free_port, run, send_signal, wait_until_slowly,
+    DevEnsemble, TEST_TIMEOUT, TestProcess, free_port, run, send_signal, wait_until,
     zabkeeper_command,
 };
 use serde_json::{Value, json};
@@ -46,12 +46,6 @@ fn get_json(address: &str, path: &str) -> Value {
     serde_json::from_str(&body).unwrap()
 }
 
-/// The address of a node's admin port.
-pub(crate) fn admin_addr(dev: &DevEnsemble, index: usize) -> String {
-    let url = dev.ready_event["nodes"][index]["admin"].as_str().unwrap();
-    url.trim_start_matches("http://").trim_end_matches('/').to_owned()
-}
-
 /// Starts a node with this configuration. Returns the node and the address of its admin port.
 fn start_node(dir: &Path, host: &Value, peers: &Value) -> (TestProcess, String) {
     let address = format!("127.0.0.1:{}", free_port());
@@ -79,7 +73,7 @@ fn metrics_in(text: &str) -> BTreeSet<String> {
 #[test]
 fn metrics_are_documented_and_alerts_and_charts_use_them() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
-    let (_, text) = http_get(&admin_addr(&dev, 0), "/metrics");
+    let (_, text) = http_get(dev.admin_addr(0), "/metrics");
     let mut rows = String::new();
     for line in text.lines().filter_map(|line| line.strip_prefix("# HELP ")) {
         let (name, help) = line.split_once(' ').unwrap();
@@ -113,10 +107,11 @@ fn metrics_are_documented_and_alerts_and_charts_use_them() {
 #[test]
 fn the_metrics_name_the_release_and_the_commit() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
-    let (_, metrics) = http_get(&admin_addr(&dev, 0), "/metrics");
+    let (_, metrics) = http_get(dev.admin_addr(0), "/metrics");
     let printed = dev.run(&["--version"]).stdout;
     let words: Vec<_> = printed.trim_end_matches([')', '\n']).split(' ').collect();
-    let (version, commit) = (words[1], words.get(3).unwrap_or(&"unknown"));
+    let version = words[1];
+    let commit = words.get(3).unwrap_or(&"unknown");
     let line = metrics.lines().find(|line| line.starts_with("zabkeeper_build_info{")).unwrap();
     assert!(line.contains(&format!("version=\"{version}\",commit=\"{commit}\"")), "{line}");
 }
@@ -125,7 +120,7 @@ fn the_metrics_name_the_release_and_the_commit() {
 #[ignore = "needs promtool"]
 fn promtool_accepts_the_metrics_and_the_alerts() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
-    let (_, metrics) = http_get(&admin_addr(&dev, 0), "/metrics");
+    let (_, metrics) = http_get(dev.admin_addr(0), "/metrics");
     let alerts = repository_root().join("contrib/prometheus-alerts.yml");
     let checked = Command::new("promtool").args(["check", "rules"]).arg(alerts).output();
     let checked = checked.expect("promtool is installed");
@@ -156,7 +151,7 @@ fn epoch_metric_is_absent_before_the_first_epoch() {
     let host = json!({"ElectionAddr": election, "MessageAddr": message, "RequestAddr": request});
     let (_node, address) = start_node(&dir.path().join("1"), &host, &silent_peers);
     let mut text = String::new();
-    wait_until_slowly("the node reports its state", || {
+    wait_until("the node reports its state", || {
         text = http_get(&address, "/metrics").1;
         text.contains("\nzabkeeper_role{")
     });
@@ -199,7 +194,7 @@ fn the_leader_is_found_behind_an_address_that_all_nodes_share() {
         start_node(&dir.path().join(ip), &host, &all_peers)
     };
     let nodes: Vec<_> = ips.into_iter().zip(peers).map(start_on_ip).collect();
-    wait_until_slowly("all nodes are ready", || {
+    wait_until("all nodes are ready", || {
         nodes.iter().all(|(_, address)| http_get(address, "/readyz").0 == 200)
     });
     for (_, address) in &nodes {
@@ -233,7 +228,7 @@ fn the_api_works_on_a_node_that_cannot_reach_its_configured_address() {
 #[test]
 fn api_responses_match_the_openapi_spec() {
     let dev = DevEnsemble::start(&[]);
-    let address = admin_addr(&dev, 1);
+    let address = dev.admin_addr(1).to_owned();
     let spec = get_json(&address, "/v1/openapi.json");
     let mut checked = 0;
     for (path, methods) in spec["paths"].as_object().unwrap() {
@@ -271,11 +266,14 @@ fn api_responses_match_the_openapi_spec() {
 #[test]
 fn long_poll_returns_at_its_timeout() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
-    let address = admin_addr(&dev, 0);
+    let address = dev.admin_addr(0).to_owned();
     let rev = get_json(&address, "/v1/topology")["rev"].as_str().unwrap().to_owned();
     let started_at = Instant::now();
     get_json(&address, "/v1/topology?rev=other&wait=30");
-    assert!(started_at.elapsed() < Duration::from_secs(15), "a different revision is news");
+    assert!(
+        started_at.elapsed() < Duration::from_secs(15),
+        "a different revision must be returned at once"
+    );
     let started_at = Instant::now();
     get_json(&address, &format!("/v1/topology?rev={rev}&wait=1"));
     assert!(started_at.elapsed() >= Duration::from_secs(1));
@@ -284,7 +282,7 @@ fn long_poll_returns_at_its_timeout() {
 #[test]
 fn backup_is_refused_for_a_foreign_host_header() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
-    let address = admin_addr(&dev, 0);
+    let address = dev.admin_addr(0).to_owned();
     let status_line_for = |host: &str| {
         let head = format!("GET /v1/backup HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
         let mut stream = TcpStream::connect(&address).unwrap();
@@ -300,7 +298,7 @@ fn backup_is_refused_for_a_foreign_host_header() {
 #[test]
 fn broken_and_slow_requests_do_not_disturb_others() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
-    let address = admin_addr(&dev, 0);
+    let address = dev.admin_addr(0).to_owned();
     let idle: Vec<_> = (0..40).map(|_| TcpStream::connect(&address).unwrap()).collect();
     for text in ["\0\0\0\r\n\r\n", "GET\r\n\r\n", "GET / HTTP/9.9\r\n\r\n"] {
         assert_eq!(http_request(&address, text).0, 400, "{text:?}");
@@ -336,34 +334,34 @@ fn the_page_shows_a_lost_leader() {
 /// `render` returns the rendered status page, if the test checks it.
 fn lose_leader_and_majority(render: impl Fn(&str) -> Option<String>) {
     let dev = DevEnsemble::start(&[]);
-    let is_ready = |index: &usize| http_get(&admin_addr(&dev, *index), "/readyz").0 == 200;
-    wait_until_slowly("all nodes are ready", || (0..3).all(|index| is_ready(&index)));
-    let status = get_json(&admin_addr(&dev, 0), "/v1/status");
+    let is_ready = |index: &usize| http_get(dev.admin_addr(*index), "/readyz").0 == 200;
+    wait_until("all nodes are ready", || (0..3).all(|index| is_ready(&index)));
+    let status = get_json(dev.admin_addr(0), "/v1/status");
     let leader = (0..3).find(|index| status["leader"] == format!("n{}", index + 1)).unwrap();
     let others: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
-    let address = admin_addr(&dev, others[0]);
+    let address = dev.admin_addr(others[0]).to_owned();
     if let Some(rendered) = render(&address) {
         let summary = format!("n{} leads. All 3 nodes serve clients.", leader + 1);
         assert!(rendered.contains(&summary), "{rendered}");
     }
     send_signal(dev.pids()[leader], "KILL");
-    wait_until_slowly("the others are ready with a new leader", || {
+    wait_until("the others are ready with a new leader", || {
         let status = get_json(&address, "/v1/status");
         let is_replaced = status["leader"] != format!("n{}", leader + 1);
         is_replaced && others.iter().all(is_ready)
     });
     let absent_metric = format!("\nzabkeeper_follower_ready{{follower=\"n{}\"}} 0\n", leader + 1);
-    wait_until_slowly("the new leader reports the absent member", || {
+    wait_until("the new leader reports the absent member", || {
         others
             .iter()
-            .any(|index| http_get(&admin_addr(&dev, *index), "/metrics").1.contains(&absent_metric))
+            .any(|index| http_get(dev.admin_addr(*index), "/metrics").1.contains(&absent_metric))
     });
     if let Some(rendered) = render(&address) {
         assert!(rendered.contains("leads. 2 of 3 nodes serve clients."), "{rendered}");
         assert!(rendered.contains("no answer"), "{rendered}");
     }
     send_signal(dev.pids()[others[1]], "KILL");
-    wait_until_slowly("the last node is not ready", || http_get(&address, "/readyz").0 == 503);
+    wait_until("the last node is not ready", || http_get(&address, "/readyz").0 == 503);
     let (_, reasons) = http_get(&address, "/readyz");
     assert!(reasons.contains("no leader: waits for"), "{reasons}");
     assert_eq!(http_get(&address, "/livez"), (200, "ok\n".to_owned()));
@@ -375,8 +373,8 @@ fn a_supervisor_drives_an_ensemble_through_the_api_alone() {
     let program = zabkeeper_command(&[]).get_program().to_owned();
     let output = Command::new("python3").arg(script).arg(program).output();
     let output = output.expect("python3 is installed");
-    let (out, err) =
-        (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{out}\n{err}");
     assert!(out.ends_with("cancelled a change\nstopped all nodes\n"), "{out}");
 }

@@ -1,14 +1,14 @@
-//! Tests `backup`, `restore`, `inspect`, `export` and `import` with running nodes.
+//! Tests `backup`, `restore` and `inspect` with running nodes.
 
 use crate::cli_support::{
-    DevEnsemble, TestProcess, free_port, open_pty, run_with_input, to_run_output,
-    wait_until_slowly, zabkeeper_command,
+    DevEnsemble, TestProcess, closed_pipe, free_port, open_pty, run, run_with_input, to_run_output,
+    wait_until, zabkeeper_command,
 };
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::{FileTypeExt, symlink};
 use std::path::Path;
@@ -18,15 +18,6 @@ use std::thread;
 use zabkeeper_core::types::Digest;
 use zabkeeper_runtime_mio::backup::FILE_MAGIC;
 use zabkeeper_runtime_mio::client::{Client, ClientOptions, Operations};
-
-fn admin_addr(dev: &DevEnsemble, index: usize) -> &str {
-    let url = dev.ready_event["nodes"][index]["admin"].as_str().unwrap();
-    url.trim_start_matches("http://").trim_end_matches('/')
-}
-
-pub(crate) fn run(args: &[&str]) -> crate::cli_support::RunOutput {
-    to_run_output(&run_with_input(&mut zabkeeper_command(args), b""))
-}
 
 /// Writes the configuration of a new node with free ports. Returns the file and the node's client
 /// address.
@@ -41,13 +32,6 @@ pub(crate) fn write_node_config(dir: &Path, extra_fields: Value) -> (String, Str
     (file.to_str().unwrap().to_owned(), request)
 }
 
-/// A pipe whose read end is closed.
-pub(crate) fn closed_pipe() -> Stdio {
-    let (reader, writer) = io::pipe().unwrap();
-    drop(reader);
-    Stdio::from(writer)
-}
-
 fn make_fifo(file: &Path) {
     assert!(Command::new("mkfifo").arg(file).status().unwrap().success());
 }
@@ -59,7 +43,8 @@ fn status_json(endpoint: &str) -> Value {
 
 #[test]
 fn a_backup_under_load_is_restored_in_a_new_ensemble() {
-    let (dev, dir) = (DevEnsemble::start(&[]), tempfile::tempdir().unwrap());
+    let dev = DevEnsemble::start(&[]);
+    let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("backup").to_str().unwrap().to_owned();
     for number in 0..200 {
         dev.run(&["set", &format!("app/{number}"), &format!("value {number}")]);
@@ -86,8 +71,8 @@ fn a_backup_under_load_is_restored_in_a_new_ensemble() {
                 }
             }
         });
-        wait_until_slowly("there is a pair", || dev.run(&["get", "pair/b"]).exit_code == 0);
-        let saved = run(&["backup", &file, "--admin", admin_addr(&dev, 2)]);
+        wait_until("there is a pair", || dev.run(&["get", "pair/b"]).exit_code == 0);
+        let saved = run(&["backup", &file, "--admin", dev.admin_addr(2)]);
         stop.store(true, Ordering::Relaxed);
         saved
     });
@@ -118,7 +103,8 @@ fn a_backup_under_load_is_restored_in_a_new_ensemble() {
     let pair = ["pair/a", "pair/b"].map(|key| run(&["get", key, endpoint[0], endpoint[1]]).stdout);
     assert!(pair[0] == pair[1] && !pair[0].is_empty(), "{pair:?}");
     let new_status = status_json(&request);
-    let (old, new) = (&inspected_json["head"], &new_status["nodes"][0]);
+    let old = &inspected_json["head"];
+    let new = &new_status["nodes"][0];
     assert_ne!(old["cluster"], new["cluster"]);
     assert!(new["revision"].as_u64() > old["revision"].as_u64().map(|it| it + 1_000_000));
     assert_eq!(run(&["set", "app/new", "1", endpoint[0], endpoint[1]]).exit_code, 0);
@@ -130,7 +116,7 @@ fn a_backup_under_load_is_restored_in_a_new_ensemble() {
     assert_eq!(run(&["member", "add", &joined, endpoint[0], endpoint[1]]).exit_code, 0);
     second.wait_for_line(|line| line.starts_with("ready "));
     assert_eq!(run(&["get", "app/7", "--endpoints", &joined]).stdout, "value 7\n");
-    wait_until_slowly("both nodes have the same state", || {
+    wait_until("both nodes have the same state", || {
         status_json(&request)["nodes"].as_array().unwrap().iter().all(|node| node["same"] == true)
     });
 }
@@ -149,7 +135,8 @@ fn poll_digests(endpoint: &str, stop: &AtomicBool) -> BTreeMap<u64, Digest> {
 
 #[test]
 fn a_backup_under_load_has_the_digest_of_the_other_nodes() {
-    let (dev, dir) = (DevEnsemble::start(&[]), tempfile::tempdir().unwrap());
+    let dev = DevEnsemble::start(&[]);
+    let dir = tempfile::tempdir().unwrap();
     let endpoints: Vec<&str> = dev.endpoints().split(',').collect();
     let load = ["bench", "--endpoints", dev.endpoints(), "--duration", "3s"];
     let stop = AtomicBool::new(false);
@@ -161,7 +148,7 @@ fn a_backup_under_load_has_the_digest_of_the_other_nodes() {
         while load.child.try_wait().unwrap().is_none() {
             let file = dir.path().join(saved.len().to_string());
             let file = file.to_str().unwrap().to_owned();
-            assert_eq!(run(&["backup", &file, "--admin", admin_addr(&dev, 0)]).exit_code, 0);
+            assert_eq!(run(&["backup", &file, "--admin", dev.admin_addr(0)]).exit_code, 0);
             saved.push(file);
         }
         stop.store(true, Ordering::Relaxed);
@@ -188,13 +175,14 @@ fn a_backup_under_load_has_the_digest_of_the_other_nodes() {
 
 #[test]
 fn flipped_bits_and_truncations_of_a_backup_are_located() {
-    let (dev, dir) = (DevEnsemble::start(&["--nodes", "1"]), tempfile::tempdir().unwrap());
+    let dev = DevEnsemble::start(&["--nodes", "1"]);
+    let dir = tempfile::tempdir().unwrap();
     for key in 0..20 {
         assert_eq!(dev.run(&["set", &format!("key/{key}"), &"x".repeat(key * 50)]).exit_code, 0);
     }
     let file = dir.path().join("backup");
     let name = file.to_str().unwrap();
-    assert_eq!(run(&["backup", name, "--admin", admin_addr(&dev, 0)]).exit_code, 0);
+    assert_eq!(run(&["backup", name, "--admin", dev.admin_addr(0)]).exit_code, 0);
     let intact = fs::read(&file).unwrap();
     let mut rng = SmallRng::seed_from_u64(1);
     for attempt in 0..200 {
@@ -215,11 +203,12 @@ fn flipped_bits_and_truncations_of_a_backup_are_located() {
 
 #[test]
 fn a_damaged_backup_is_refused_and_creates_nothing() {
-    let (dev, dir) = (DevEnsemble::start(&["--nodes", "1"]), tempfile::tempdir().unwrap());
+    let dev = DevEnsemble::start(&["--nodes", "1"]);
+    let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("backup");
     let name = file.to_str().unwrap();
     assert_eq!(dev.run(&["set", "a", "1"]).exit_code, 0);
-    assert_eq!(run(&["backup", name, "--admin", admin_addr(&dev, 0)]).exit_code, 0);
+    assert_eq!(run(&["backup", name, "--admin", dev.admin_addr(0)]).exit_code, 0);
     let intact = fs::read(&file).unwrap();
     let (config_file, _) = write_node_config(&dir.path().join("new"), json!({"Peer": []}));
     for length in [0, 10, intact.len() / 2, intact.len() - 1] {
@@ -238,11 +227,13 @@ fn a_damaged_backup_is_refused_and_creates_nothing() {
 
 #[test]
 fn a_backup_is_written_through_links_and_into_named_pipes() {
-    let (dev, dir) = (DevEnsemble::start(&["--nodes", "1"]), tempfile::tempdir().unwrap());
+    let dev = DevEnsemble::start(&["--nodes", "1"]);
+    let dir = tempfile::tempdir().unwrap();
     assert_eq!(dev.run(&["set", "a", "1"]).exit_code, 0);
     let backup =
-        |file: &Path| run(&["backup", file.to_str().unwrap(), "--admin", admin_addr(&dev, 0)]);
-    let (link, file) = (dir.path().join("latest"), dir.path().join("big/file"));
+        |file: &Path| run(&["backup", file.to_str().unwrap(), "--admin", dev.admin_addr(0)]);
+    let link = dir.path().join("latest");
+    let file = dir.path().join("big/file");
     fs::create_dir(dir.path().join("big")).unwrap();
     symlink("big/file", &link).unwrap();
     // The first backup creates the file to which the symbolic link points. The second backup
@@ -269,14 +260,16 @@ fn a_backup_is_written_through_links_and_into_named_pipes() {
 
 #[test]
 fn local_write_failure_is_not_reported_as_a_node_error() {
-    let (dev, dir) = (DevEnsemble::start(&["--nodes", "1"]), tempfile::tempdir().unwrap());
+    let dev = DevEnsemble::start(&["--nodes", "1"]);
+    let dir = tempfile::tempdir().unwrap();
     assert_eq!(dev.run(&["set", "a", "1"]).exit_code, 0);
-    let (full, directory) = (dir.path().join("full"), dir.path().join("directory"));
+    let full = dir.path().join("full");
+    let directory = dir.path().join("directory");
     symlink("/dev/full", &full).unwrap();
     fs::create_dir(&directory).unwrap();
     for file in [&full, &directory] {
         let name = file.to_str().unwrap();
-        let failed = run(&["backup", name, "--admin", admin_addr(&dev, 0)]);
+        let failed = run(&["backup", name, "--admin", dev.admin_addr(0)]);
         let has_message = failed.stderr.contains(&format!("cannot write {name}: "));
         assert!(
             failed.exit_code == 1 && has_message && !failed.stderr.contains("saved"),
@@ -285,7 +278,7 @@ fn local_write_failure_is_not_reported_as_a_node_error() {
     }
     let full = Stdio::from(File::options().write(true).open("/dev/full").unwrap());
     for out in [full, closed_pipe()] {
-        let mut command = zabkeeper_command(&["backup", "-", "--admin", admin_addr(&dev, 0)]);
+        let mut command = zabkeeper_command(&["backup", "-", "--admin", dev.admin_addr(0)]);
         let failed = to_run_output(&command.stdout(out).output().unwrap());
         let has_message = failed.stderr.contains("cannot write the result: ");
         assert!(
@@ -378,7 +371,8 @@ fn the_admin_port_is_found_by_url_port_list_or_configuration() {
     let node = TestProcess::start(&mut zabkeeper_command(&["server", "--config", &config_file]));
     node.wait_for_line(|line| line.starts_with("ready "));
     assert_eq!(run(&["set", "a", "1", "--endpoints", &request]).exit_code, 0);
-    let (url, list) = (format!("http://127.0.0.1:{port}/"), format!("{request},{port}"));
+    let url = format!("http://127.0.0.1:{port}/");
+    let list = format!("{request},{port}");
     for options in [
         &["--config", &config_file][..],
         &["--token-file", &token, "--admin", &port],
@@ -399,7 +393,8 @@ fn the_admin_port_is_found_by_url_port_list_or_configuration() {
 
 #[test]
 fn a_restore_names_the_chosen_directory_and_refuses_a_pipe() {
-    let (dev, dir) = (DevEnsemble::start(&["--nodes", "1"]), tempfile::tempdir().unwrap());
+    let dev = DevEnsemble::start(&["--nodes", "1"]);
+    let dir = tempfile::tempdir().unwrap();
     assert_eq!(dev.run(&["set", "a", "1"]).exit_code, 0);
     let [file, pipe, data] = ["backup", "pipe", "chosen"].map(|name| dir.path().join(name));
     let (config_file, _) = write_node_config(&dir.path().join("new"), json!({"Peer": []}));
@@ -412,10 +407,7 @@ fn a_restore_names_the_chosen_directory_and_refuses_a_pipe() {
     assert!(refused.exit_code == 2 && refused.stderr.contains("not a regular file"), "{refused:?}");
     assert!(!data.exists());
 
-    assert_eq!(
-        run(&["backup", file.to_str().unwrap(), "--admin", admin_addr(&dev, 0)]).exit_code,
-        0
-    );
+    assert_eq!(run(&["backup", file.to_str().unwrap(), "--admin", dev.admin_addr(0)]).exit_code, 0);
     let restored = restore(&file);
     let start = format!("`zabkeeper server --config {config_file} --data-dir {}`", data.display());
     assert!(restored.exit_code == 0 && restored.stderr.contains(&start), "{restored:?}");
@@ -423,12 +415,13 @@ fn a_restore_names_the_chosen_directory_and_refuses_a_pipe() {
 
 #[test]
 fn all_commands_count_the_same_keys() {
-    let (dev, dir) = (DevEnsemble::start(&["--nodes", "1"]), tempfile::tempdir().unwrap());
+    let dev = DevEnsemble::start(&["--nodes", "1"]);
+    let dir = tempfile::tempdir().unwrap();
     assert_eq!(dev.run(&["set", "a/b", "1"]).exit_code, 0);
     let file = dir.path().join("backup").to_str().unwrap().to_owned();
     // The backup is made while the lock is held, so it also contains the lock's session.
     let program = env!("CARGO_BIN_EXE_zabkeeper");
-    let backup = ["--", program, "backup", &file, "--admin", admin_addr(&dev, 0)];
+    let backup = ["--", program, "backup", &file, "--admin", dev.admin_addr(0)];
     let saved = dev.run(&[&["lock", "c"][..], &backup].concat());
     assert!(saved.exit_code == 0 && saved.stderr.contains(": 3 keys, "), "{saved:?}");
     let inspected = run(&["inspect", &file]);
@@ -436,71 +429,4 @@ fn all_commands_count_the_same_keys() {
     let (config_file, _) = write_node_config(&dir.path().join("new"), json!({"Peer": []}));
     let restored = run(&["restore", &file, "--config", &config_file]);
     assert!(restored.exit_code == 0 && restored.stderr.contains(" has 3 keys, "), "{restored:?}");
-}
-
-#[test]
-fn listed_keys_can_be_imported_elsewhere() {
-    let (source, target) =
-        (DevEnsemble::start(&["--nodes", "1"]), DevEnsemble::start(&["--nodes", "1"]));
-    for (key, value) in [("a/b", "text\nwith lines"), ("a/c", ""), ("ä", "ö")] {
-        assert_eq!(
-            source.run_with_input(&["set", key, "-"], value.as_bytes()).exit_code,
-            0,
-            "{key}"
-        );
-    }
-    let exported = source.run(&["export"]).stdout;
-    assert!(
-        exported.contains("{\"key\":\"/a/b\",\"value\":\"text\\nwith lines\"}\n"),
-        "{exported}"
-    );
-    let imported = target.run_with_input(&["import", "-"], exported.as_bytes());
-    assert_eq!((imported.exit_code, imported.stderr.as_str()), (0, "zabkeeper: imported 4 keys\n"));
-    assert_eq!(target.run(&["export"]).stdout, exported);
-    // An imported key keeps its time to live. Ephemeral keys are not imported: their sessions do
-    // not exist in this ensemble, so the keys would never be deleted.
-    let owned_keys = "{\"key\":\"o/1\",\"value\":\"\",\"owner\":{\"time_to_live_ms\":60000}}\n\
-                 {\"key\":\"o/2\",\"value\":\"\",\"owner\":{\"session\":7}}\n";
-    let imported = target.run_with_input(&["import", "-"], owned_keys.as_bytes());
-    assert!(imported.stderr.contains("left out 1 ephemeral key\n"), "{imported:?}");
-    let exported_again = target.run(&["export", "o"]).stdout;
-    assert!(exported_again.contains("\"time_to_live_ms\":60000"), "{exported_again}");
-    assert_eq!(target.run(&["delete", "o", "--recursive"]).exit_code, 0);
-    // The output of `list` can be imported, too.
-    let listed = source.run(&["list", "--recursive", "--values", "--output", "json"]).stdout;
-    assert_eq!(target.run_with_input(&["import", "-"], listed.as_bytes()).exit_code, 0);
-    assert_eq!(target.run(&["export"]).stdout, exported);
-    for (line, expected_error) in [
-        ("{\"key\": \"a\"}", "line 2: \"value\" is missing"),
-        ("nonsense", "line 2: expected"),
-        ("{\"key\": \"a//b\", \"value\": \"\"}", "line 2: the key 'a//b'"),
-    ] {
-        let refused = target.run_with_input(&["import", "-"], format!("\n{line}\n").as_bytes());
-        assert!(refused.exit_code == 2 && refused.stderr.contains(expected_error), "{refused:?}");
-    }
-    // `import` writes large values in separate transactions.
-    let value = "v".repeat(1_000_000);
-    let line = |key: &str| format!("{{\"key\": \"{key}\", \"value\": \"{value}\"}}\n");
-    let large = target.run_with_input(&["import", "-"], (line("l/1") + &line("l/2")).as_bytes());
-    assert_eq!((large.exit_code, large.stderr.as_str()), (0, "zabkeeper: imported 2 keys\n"));
-    let line = |key: &str| format!("{{\"key\": \"{key}\", \"value\": \"\"}}\n");
-    // The ensemble refuses to create a key that has too many missing parents. The error names the
-    // key.
-    let deep = vec!["deep"; 40].join("/");
-    let refused = target.run_with_input(&["import", "-"], (line("x") + &line(&deep)).as_bytes());
-    assert!(
-        refused.exit_code == 1 && refused.stderr.contains(&format!("/{deep}: ")),
-        "{refused:?}"
-    );
-    assert!(refused.stderr.contains("; 0 keys were imported"), "{refused:?}");
-    assert_eq!(target.run(&["get", "x"]).exit_code, 1);
-    let dir = tempfile::tempdir().unwrap();
-    let file = dir.path().join("keys.json");
-    fs::write(&file, exported).unwrap();
-    let file = file.to_str().unwrap();
-    let failed = run(&["import", file, "--endpoints", "127.0.0.1:1", "--timeout", "1s"]);
-    assert!(
-        failed.exit_code == 3 && failed.stderr.contains("; 0 keys were imported"),
-        "{failed:?}"
-    );
 }

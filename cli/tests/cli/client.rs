@@ -60,7 +60,8 @@ impl MockNode {
         let addr = listener.local_addr().unwrap().to_string();
         let received_ops = Arc::new(Mutex::new(Vec::new()));
         let connections = Arc::new(AtomicUsize::new(0));
-        let (log, count) = (Arc::clone(&received_ops), Arc::clone(&connections));
+        let log = Arc::clone(&received_ops);
+        let count = Arc::clone(&connections);
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 count.fetch_add(1, Ordering::SeqCst);
@@ -91,7 +92,8 @@ fn serve(mut stream: TcpStream, handler: impl Fn(&Frame<'_>) -> Option<Vec<u8>>)
     let mut chunk = [0; 4096];
     loop {
         while let Ok(Some(frame)) = frame::parse(&bytes, Kind::Request, frame::MAX_REQUEST_BODY) {
-            let (reply, consumed) = (handler(&frame), frame.encoded_len());
+            let reply = handler(&frame);
+            let consumed = frame.encoded_len();
             bytes.drain(..consumed);
             match reply {
                 Some(reply) => stream.write_all(&reply).unwrap(),
@@ -151,11 +153,12 @@ fn run_against(endpoints: &[&str], args: &[&str]) -> RunOutput {
 
 #[test]
 fn a_write_without_an_answer_is_unknown_and_never_resent() {
-    let (closing, good) = (MockNode::on_request(close_connection), MockNode::on_request(reply_ok));
-    let output = run_against(&[&closing.addr, &good.addr], &["set", "key", "value"]);
+    let closing = MockNode::on_request(close_connection);
+    let healthy = MockNode::on_request(reply_ok);
+    let output = run_against(&[&closing.addr, &healthy.addr], &["set", "key", "value"]);
     assert_eq!(output.exit_code, 4, "{output:#?}");
     assert!(output.stderr.contains("may have been executed"), "{}", output.stderr);
-    assert_eq!((closing.write_count(), good.write_count()), (1, 0));
+    assert_eq!((closing.write_count(), healthy.write_count()), (1, 0));
 }
 
 #[test]
@@ -171,11 +174,11 @@ fn reply_with_session(request: &ClientRequest, write_result: Option<Response>) -
     let attachment = Attachment { session: SessionId::new(5), since: Revision::new(5) };
     let opened_at = WallTime::default();
     let info = SessionInfo { attachment, opened_at, timeout: 9_000, last: 0, keys: 0 };
-    let answer = match request.op {
+    let response = match request.op {
         Op::Write(_) => write_result?,
         _ => Response::Sessions { sessions: vec![info], has_more: false },
     };
-    reply(request, RequestResult::Done { revision: Revision::new(9), response: answer })
+    reply(request, RequestResult::Done { revision: Revision::new(9), response })
 }
 
 #[test]
@@ -201,19 +204,22 @@ fn retried_session_kill_succeeds_if_the_session_is_gone() {
 
 #[test]
 fn read_with_a_lost_reply_is_retried_on_another_node() {
-    let (closing, good) = (MockNode::on_request(close_connection), MockNode::on_request(reply_ok));
-    let output = run_against(&[&closing.addr, &good.addr], &["get", "key"]);
+    let closing = MockNode::on_request(close_connection);
+    let healthy = MockNode::on_request(reply_ok);
+    let output = run_against(&[&closing.addr, &healthy.addr], &["get", "key"]);
     assert_eq!((output.exit_code, output.stdout.as_str()), (0, "value\n"), "{output:#?}");
     assert_eq!(closing.connections.load(Ordering::SeqCst), 1);
 }
 
 #[test]
 fn refused_write_is_retried_on_another_node() {
-    let (refusing, good) = (MockNode::on_request(refuse_no_leader), MockNode::on_request(reply_ok));
+    let refusing = MockNode::on_request(refuse_no_leader);
+    let healthy = MockNode::on_request(reply_ok);
     let dead_addr = format!("127.0.0.1:{}", free_port());
-    let output = run_against(&[&dead_addr, &refusing.addr, &good.addr], &["set", "key", "value"]);
+    let output =
+        run_against(&[&dead_addr, &refusing.addr, &healthy.addr], &["set", "key", "value"]);
     assert_eq!(output.exit_code, 0, "{output:#?}");
-    assert_eq!((refusing.write_count(), good.write_count()), (1, 1));
+    assert_eq!((refusing.write_count(), healthy.write_count()), (1, 1));
 }
 
 #[test]
@@ -230,10 +236,11 @@ fn a_silent_node_gets_no_write_and_the_next_one_executes_it() {
     for on_handshake in
         [never_reply as RequestHandler, close_connection, refuse_stopping, reply_garbage]
     {
-        let (faulty, good) = (MockNode::on_handshake(on_handshake), MockNode::on_request(reply_ok));
-        let output = run_against(&[&faulty.addr, &good.addr], &["add", "key", "value"]);
+        let faulty = MockNode::on_handshake(on_handshake);
+        let healthy = MockNode::on_request(reply_ok);
+        let output = run_against(&[&faulty.addr, &healthy.addr], &["add", "key", "value"]);
         assert_eq!(output.exit_code, 0, "{output:#?}");
-        assert_eq!((faulty.write_count(), good.write_count()), (0, 1));
+        assert_eq!((faulty.write_count(), healthy.write_count()), (0, 1));
         assert!(faulty.connections.load(Ordering::SeqCst) > 0);
     }
 }
@@ -334,11 +341,11 @@ fn a_free_lock_is_acquired_even_if_the_disk_is_slow() {
             // Opening the session and creating the key take 1.2 s together.
             thread::sleep(Duration::from_millis(600));
         }
-        let answer = match &request.op {
+        let response = match &request.op {
             Op::Read { query: Query::Watch { .. }, .. } => return never_reply(request),
             Op::Read { query: Query::Get { path }, .. } => {
-                let found = KeyValue { path: path.clone(), value: None, stat };
-                Response::KeyValue(KEY_CREATED.load(Ordering::SeqCst).then_some(found))
+                let entry = KeyValue { path: path.clone(), value: None, stat };
+                Response::KeyValue(KEY_CREATED.load(Ordering::SeqCst).then_some(entry))
             }
             Op::Write(Command::Sequenced(..)) => {
                 KEY_CREATED.store(true, Ordering::SeqCst);
@@ -347,7 +354,8 @@ fn a_free_lock_is_acquired_even_if_the_disk_is_slow() {
             }
             _ => {
                 let attachment = Attachment { session: SessionId::new(1), since: revision };
-                let (opened_at, timeout) = (WallTime::default(), 10_000);
+                let opened_at = WallTime::default();
+                let timeout = 10_000;
                 Response::Session(Ok(SessionInfo {
                     attachment,
                     opened_at,
@@ -357,7 +365,7 @@ fn a_free_lock_is_acquired_even_if_the_disk_is_slow() {
                 }))
             }
         };
-        reply(request, RequestResult::Done { revision, response: answer })
+        reply(request, RequestResult::Done { revision, response })
     });
     let output =
         run(&["lock", "a", "--wait", "0", "--endpoints", &node.addr, "--", "echo", "held"]);
@@ -383,7 +391,8 @@ fn leader_status(node: u32, level: Version) -> Status {
 fn start_refusing_leader(error: &ChangeError, before: Status, after: Status) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = listener.local_addr().unwrap().to_string();
-    let (error, status) = (error.to_string(), Mutex::new(before));
+    let error = error.to_string();
+    let status = Mutex::new(before);
     let handler = Arc::new(move |frame: &Frame<'_>| {
         let (id, result) = if let Ok(ClientRequest { id, op: Op::Operator(_), .. }) =
             decode_request(frame)
@@ -424,7 +433,8 @@ fn leader_move_timeout_is_unknown_only_with_other_voters() {
 
 #[test]
 fn an_operators_request_succeeds_if_its_goal_was_reached_meanwhile() {
-    let (old, newest) = (leader_status(3, Version::FIRST), SUPPORTED_VERSIONS.newest());
+    let old = leader_status(3, Version::FIRST);
+    let newest = SUPPORTED_VERSIONS.newest();
     let node = start_refusing_leader(
         &ChangeError::NoEffect,
         old.clone(),

@@ -8,7 +8,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use zabkeeper_core::api::{Command, Op, Path as Key, Response};
+use zabkeeper_core::api::{Command, Op, Path as KeyPath, Response};
 use zabkeeper_core::types::ReadLevel;
 use zabkeeper_runtime_mio::client::{Client, ClientOptions, Completion, Operations};
 
@@ -77,11 +77,11 @@ fn status_finds_all_nodes_from_one_and_names_missing_ones() {
         all_agree(&status)
     });
     let nodes = status["nodes"].as_array().unwrap();
-    let leaders = nodes.iter().filter(|n| n["role"] == "leading");
-    let leaders: Vec<_> = leaders.map(|n| &n["node"]).collect();
+    let leaders = nodes.iter().filter(|node| node["role"] == "leading");
+    let leaders: Vec<_> = leaders.map(|node| &node["node"]).collect();
     assert_eq!(leaders, [&status["leader"]]);
 
-    let follower = nodes.iter().find(|n| n["role"] == "following").unwrap();
+    let follower = nodes.iter().find(|node| node["role"] == "following").unwrap();
     let name = follower["node"].as_str().unwrap();
     let index = usize::from(name.as_bytes()[1] - b'1');
     send_signal(dev.pids()[index], "KILL");
@@ -134,7 +134,8 @@ fn dev_on_non_default_ports_prints_the_endpoints_variable() {
     // Two ensembles cannot use the default ports at the same time, so one of them gets other ports.
     let start = || TestProcess::start(&mut zabkeeper_command(&["dev", "--nodes", "1"]));
     let advice = [start(), start()].map(|dev| {
-        let (mut is_default, mut has_advice) = (false, false);
+        let mut is_default = false;
+        let mut has_advice = false;
         dev.wait_for_line(|line| {
             is_default |= line.ends_with("get answer --endpoints 127.0.0.1:4213");
             has_advice |= line.contains("export ZABKEEPER_ENDPOINTS=127.0.0.1:");
@@ -161,7 +162,7 @@ fn without_a_majority_only_local_reads_work() {
     // The node only notices after its timeout that it has lost the majority. Until then, the result
     // of a write is unknown.
     let mut refused = run(&["get", "a", "--endpoints", last, "--timeout", "2s"]);
-    wait_until("the lonely node knows", || {
+    wait_until("the last node notices the lost majority", || {
         refused = run(&["set", "a", "2", "--endpoints", last, "--timeout", "2s"]);
         refused.exit_code == 3
     });
@@ -173,9 +174,7 @@ fn without_a_majority_only_local_reads_work() {
     let status = dev.run(&["status"]);
     assert_eq!(status.exit_code, 3, "{status:#?}");
     // The state of this node may be outdated, so the node must refuse to create a backup.
-    let admin = dev.ready_event["nodes"][2]["admin"].as_str().unwrap();
-    let admin = admin.trim_start_matches("http://").trim_end_matches('/');
-    let saved = run(&["backup", "-", "--admin", admin]);
+    let saved = run(&["backup", "-", "--admin", dev.admin_addr(2)]);
     assert_eq!((saved.exit_code, saved.stdout.as_str()), (3, ""), "{saved:#?}");
     assert!(saved.stderr.contains("is not up to date: no leader"), "{}", saved.stderr);
     stop_dev(dev);
@@ -217,7 +216,9 @@ fn moved_or_copied_data_dir_is_used_at_its_new_path() {
     let dir = tempfile::tempdir().unwrap();
     // A directory whose name is not UTF-8 must work, too.
     let path_of = |name: &[u8]| dir.path().join(OsStr::from_bytes(name));
-    let (first, moved, copy) = (path_of(b"first"), path_of(b"od\xff"), path_of(b"copy"));
+    let first = path_of(b"first");
+    let moved = path_of(b"od\xff");
+    let copy = path_of(b"copy");
     let start = |data: &Path| {
         let mut command =
             zabkeeper_command(&["dev", "--output", "json", "--nodes", "1", "--data-dir"]);
@@ -236,7 +237,7 @@ fn moved_or_copied_data_dir_is_used_at_its_new_path() {
     let dev = start(&moved);
     assert_eq!(dev.run(&["get", "who"]).stdout, "original\n");
     stop_dev(dev);
-    assert!(!first.exists(), "nothing is made anew where it was");
+    assert!(!first.exists(), "the old directory was created again");
 }
 
 #[test]
@@ -320,7 +321,7 @@ fn client_pipelines_writes_in_order() {
     let dev = DevEnsemble::start(&[]);
     let endpoints = dev.endpoints().split(',').map(str::to_owned).collect();
     let mut client = Client::connect(ClientOptions::new(endpoints)).unwrap();
-    let path = Key::parse("counter").unwrap();
+    let path = KeyPath::parse("counter").unwrap();
     for value in 0..500 {
         let path = path.clone();
         let value = value.to_string().into_bytes().into();
@@ -329,8 +330,8 @@ fn client_pipelines_writes_in_order() {
     let mut revisions = Vec::new();
     while let Some((request_id, result)) = client.receive().unwrap() {
         match result.unwrap() {
-            Completion { revision, response: Response::Written(outcome), .. } => {
-                assert!(outcome.is_ok());
+            Completion { revision, response: Response::Written(write_result), .. } => {
+                assert!(write_result.is_ok());
                 revisions.push((request_id, revision));
             }
             other => panic!("{other:?}"),

@@ -16,27 +16,27 @@ struct DocCommand {
 /// Returns the commands of all `console` blocks. A command begins with `$ `, and continues on lines
 /// that begin with `> `. The comment `# exit N` on its first line states the expected exit code.
 fn parse_commands(document: &str) -> Vec<DocCommand> {
-    let mut steps: Vec<DocCommand> = Vec::new();
+    let mut commands: Vec<DocCommand> = Vec::new();
     let mut in_console_block = false;
     for line in document.lines() {
         if let Some(fence) = line.strip_prefix("```") {
             in_console_block = fence == "console";
-        } else if let (true, Some(command)) = (in_console_block, line.strip_prefix("$ ")) {
+        } else if in_console_block && let Some(command) = line.strip_prefix("$ ") {
             let exit = command.rsplit_once("# exit ");
-            steps.push(DocCommand {
+            commands.push(DocCommand {
                 command: command.to_owned(),
                 exit_code: exit.map_or(0, |(_, code)| code.trim().parse().expect("an exit code")),
                 expected_lines: Vec::new(),
             });
         } else if in_console_block {
-            let step = steps.last_mut().expect("output follows a command");
-            match line.strip_prefix("> ").filter(|_| step.expected_lines.is_empty()) {
-                Some(continuation) => step.command.extend(["\n", continuation]),
-                None => step.expected_lines.push(line.to_owned()),
+            let doc_command = commands.last_mut().expect("output follows a command");
+            match line.strip_prefix("> ").filter(|_| doc_command.expected_lines.is_empty()) {
+                Some(continuation) => doc_command.command.extend(["\n", continuation]),
+                None => doc_command.expected_lines.push(line.to_owned()),
             }
         }
     }
-    steps
+    commands
 }
 
 /// Compares a line of output with a pattern. Each `...` in `pattern` matches any text.
@@ -81,17 +81,17 @@ impl Drop for BackgroundGroups {
     }
 }
 
-fn run_commands(steps: &[DocCommand]) {
+fn run_commands(commands: &[DocCommand]) {
     let dev = DevEnsemble::start(&[]);
     let program = Path::new(env!("CARGO_BIN_EXE_zabkeeper"));
     let bin = program.parent().expect("a directory").to_owned();
     let path = std::env::var("PATH").unwrap_or_default();
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut background = BackgroundGroups(Vec::new());
-    for step in steps {
+    for doc_command in commands {
         let mut shell = Command::new("sh");
         shell
-            .args(["-c", &format!("echo $$ >group\n{}", step.command)])
+            .args(["-c", &format!("echo $$ >group\n{}", doc_command.command)])
             .process_group(0)
             .current_dir(dir.path())
             .env("PATH", format!("{}:{path}", bin.display()))
@@ -99,67 +99,71 @@ fn run_commands(steps: &[DocCommand]) {
         let output: RunOutput = to_run_output(&run_with_input(&mut shell, b""));
         let group = std::fs::read_to_string(dir.path().join("group")).expect("the shell's id");
         background.0.push(group.trim().parse().expect("a process id"));
-        assert_eq!(output.exit_code, step.exit_code, "$ {}\n{output:#?}", step.command);
+        assert_eq!(
+            output.exit_code, doc_command.exit_code,
+            "$ {}\n{output:#?}",
+            doc_command.command
+        );
         let printed = format!("{}{}", output.stdout, output.stderr);
         let lines: Vec<_> = printed.lines().collect();
-        let expected = &step.expected_lines;
+        let expected = &doc_command.expected_lines;
         assert!(
             output_matches(expected, &lines),
             "$ {}\nprinted {lines:#?}\nthe document says {expected:#?}",
-            step.command
+            doc_command.command
         );
     }
 }
 
 #[test]
 fn commands_of_the_command_line_page_work() {
-    let steps = parse_commands(&read_document("docs/cli.md"));
-    assert!(steps.len() >= 20, "only {} commands were found", steps.len());
-    run_commands(&steps);
+    let commands = parse_commands(&read_document("docs/cli.md"));
+    assert!(commands.len() >= 20, "only {} commands were found", commands.len());
+    run_commands(&commands);
 }
 
 #[test]
 fn commands_of_the_page_on_members_work() {
     // The ensemble of this test runs on one machine.
-    let steps = parse_commands(&read_document("docs/members.md").replace("10.0.0.", "127.0.0."));
-    assert!(steps.len() >= 6, "only {} commands were found", steps.len());
-    run_commands(&steps);
+    let commands = parse_commands(&read_document("docs/members.md").replace("10.0.0.", "127.0.0."));
+    assert!(commands.len() >= 6, "only {} commands were found", commands.len());
+    run_commands(&commands);
 }
 
 #[test]
 fn commands_of_the_recipes_work() {
-    let steps = parse_commands(&read_document("docs/recipes.md"));
-    assert!(steps.len() >= 12, "only {} commands were found", steps.len());
-    run_commands(&steps);
+    let commands = parse_commands(&read_document("docs/recipes.md"));
+    assert!(commands.len() >= 12, "only {} commands were found", commands.len());
+    run_commands(&commands);
 }
 
 #[test]
 fn commands_of_the_page_on_transactions_work() {
-    let steps = parse_commands(&read_document("docs/transactions.md"));
-    assert!(steps.len() >= 10, "only {} commands were found", steps.len());
-    run_commands(&steps);
+    let commands = parse_commands(&read_document("docs/transactions.md"));
+    assert!(commands.len() >= 10, "only {} commands were found", commands.len());
+    run_commands(&commands);
 }
 
 #[test]
 fn commands_of_the_page_on_sessions_work() {
-    let steps = parse_commands(&read_document("docs/sessions.md"));
-    assert!(steps.len() >= 7, "only {} commands were found", steps.len());
-    run_commands(&steps);
+    let commands = parse_commands(&read_document("docs/sessions.md"));
+    assert!(commands.len() >= 7, "only {} commands were found", commands.len());
+    run_commands(&commands);
 }
 
 #[test]
 fn commands_of_the_page_on_watches_work() {
-    let steps = parse_commands(&read_document("docs/watches.md"));
-    assert!(steps.len() >= 4, "only {} commands were found", steps.len());
-    run_commands(&steps);
+    let commands = parse_commands(&read_document("docs/watches.md"));
+    assert!(commands.len() >= 4, "only {} commands were found", commands.len());
+    run_commands(&commands);
 }
 
 #[test]
 fn commands_of_the_readme_work() {
     // `.ci/readme` runs the commands that build the program or need three machines.
-    let steps = parse_commands(&read_document("README.md"));
-    assert!(steps.len() >= 5, "only {} commands were found", steps.len());
-    run_commands(&steps);
+    let commands = parse_commands(&read_document("README.md"));
+    assert!(commands.len() >= 5, "only {} commands were found", commands.len());
+    run_commands(&commands);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Tests which keys `export` and `import` transfer, and what a failed `import` reports.
 
-use crate::cli_support::DevEnsemble;
+use crate::cli_support::{DevEnsemble, run};
 use serde_json::json;
 use zabkeeper_core::store::MAX_VALUE_BYTES;
 
@@ -98,4 +98,83 @@ fn partial_import_reports_the_imported_count(dev: &DevEnsemble) {
         let expected_error = format!("; {count} imported");
         assert!(stopped.stderr.contains(&expected_error), "{stopped:#?}");
     }
+}
+
+#[test]
+fn listed_keys_can_be_imported_elsewhere() {
+    let source = DevEnsemble::start(&["--nodes", "1"]);
+    let target = DevEnsemble::start(&["--nodes", "1"]);
+    for (key, value) in [("a/b", "text\nwith lines"), ("a/c", ""), ("ä", "ö")] {
+        assert_eq!(
+            source.run_with_input(&["set", key, "-"], value.as_bytes()).exit_code,
+            0,
+            "{key}"
+        );
+    }
+    let exported = source.run(&["export"]).stdout;
+    assert!(
+        exported.contains("{\"key\":\"/a/b\",\"value\":\"text\\nwith lines\"}\n"),
+        "{exported}"
+    );
+    let imported = target.run_with_input(&["import", "-"], exported.as_bytes());
+    assert_eq!((imported.exit_code, imported.stderr.as_str()), (0, "zabkeeper: imported 4 keys\n"));
+    assert_eq!(target.run(&["export"]).stdout, exported);
+    import_keeps_ttl_and_skips_ephemeral_keys(&target);
+    // The output of `list` can be imported, too.
+    let listed = source.run(&["list", "--recursive", "--values", "--output", "json"]).stdout;
+    assert_eq!(target.run_with_input(&["import", "-"], listed.as_bytes()).exit_code, 0);
+    assert_eq!(target.run(&["export"]).stdout, exported);
+    invalid_lines_are_located(&target);
+    large_values_are_split_and_refusals_name_the_key(&target);
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("keys.json");
+    std::fs::write(&file, exported).unwrap();
+    let file = file.to_str().unwrap();
+    let failed = run(&["import", file, "--endpoints", "127.0.0.1:1", "--timeout", "1s"]);
+    assert!(
+        failed.exit_code == 3 && failed.stderr.contains("; 0 keys were imported"),
+        "{failed:?}"
+    );
+}
+
+fn import_keeps_ttl_and_skips_ephemeral_keys(target: &DevEnsemble) {
+    // An imported key keeps its time to live. Ephemeral keys are not imported: their sessions do
+    // not exist in this ensemble, so the keys would never be deleted.
+    let owned_keys = "{\"key\":\"o/1\",\"value\":\"\",\"owner\":{\"time_to_live_ms\":60000}}\n\
+                 {\"key\":\"o/2\",\"value\":\"\",\"owner\":{\"session\":7}}\n";
+    let imported = target.run_with_input(&["import", "-"], owned_keys.as_bytes());
+    assert!(imported.stderr.contains("left out 1 ephemeral key\n"), "{imported:?}");
+    let exported_again = target.run(&["export", "o"]).stdout;
+    assert!(exported_again.contains("\"time_to_live_ms\":60000"), "{exported_again}");
+    assert_eq!(target.run(&["delete", "o", "--recursive"]).exit_code, 0);
+}
+
+fn invalid_lines_are_located(target: &DevEnsemble) {
+    for (line, expected_error) in [
+        ("{\"key\": \"a\"}", "line 2: \"value\" is missing"),
+        ("nonsense", "line 2: expected"),
+        ("{\"key\": \"a//b\", \"value\": \"\"}", "line 2: the key 'a//b'"),
+    ] {
+        let refused = target.run_with_input(&["import", "-"], format!("\n{line}\n").as_bytes());
+        assert!(refused.exit_code == 2 && refused.stderr.contains(expected_error), "{refused:?}");
+    }
+}
+
+fn large_values_are_split_and_refusals_name_the_key(target: &DevEnsemble) {
+    // `import` writes large values in separate transactions.
+    let value = "v".repeat(1_000_000);
+    let line = |key: &str| format!("{{\"key\": \"{key}\", \"value\": \"{value}\"}}\n");
+    let large = target.run_with_input(&["import", "-"], (line("l/1") + &line("l/2")).as_bytes());
+    assert_eq!((large.exit_code, large.stderr.as_str()), (0, "zabkeeper: imported 2 keys\n"));
+    let line = |key: &str| format!("{{\"key\": \"{key}\", \"value\": \"\"}}\n");
+    // The ensemble refuses to create a key that has too many missing parents. The error names the
+    // key.
+    let deep = vec!["deep"; 40].join("/");
+    let refused = target.run_with_input(&["import", "-"], (line("x") + &line(&deep)).as_bytes());
+    assert!(
+        refused.exit_code == 1 && refused.stderr.contains(&format!("/{deep}: ")),
+        "{refused:?}"
+    );
+    assert!(refused.stderr.contains("; 0 keys were imported"), "{refused:?}");
+    assert_eq!(target.run(&["get", "x"]).exit_code, 1);
 }

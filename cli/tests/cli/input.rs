@@ -210,17 +210,14 @@ fn configuration_encodings_are_accepted_or_explained() {
     };
     for (encoding, bytes) in encoding_variants(config) {
         let output = check(&bytes);
-        match encoding.starts_with("UTF-16") {
-            // UTF-16 is refused, because gometa and older releases cannot read such a configuration
-            // file.
-            true => assert!(
+        if encoding.starts_with("UTF-16") {
+            // gometa and older releases cannot read such a configuration file.
+            assert!(
                 output.exit_code == 2 && output.stderr.contains("save it as UTF-8"),
                 "{output:#?}"
-            ),
-            false => assert!(
-                output.exit_code == 0 && output.stdout.contains("Daten für n1"),
-                "{output:#?}"
-            ),
+            );
+        } else {
+            assert!(output.exit_code == 0 && output.stdout.contains("Daten für n1"), "{output:#?}");
         }
     }
     let nbsp = check(config.replace("\"Peer\": ", "\"Peer\":\u{a0}").as_bytes());

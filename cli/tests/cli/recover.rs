@@ -1,10 +1,10 @@
 //! Tests `recover` and `inspect` with the data directories that remain after an ensemble has lost
 //! its majority.
 
-use crate::backup::{closed_pipe, run, write_node_config};
+use crate::backup::write_node_config;
 use crate::cli_support::{
-    DevEnsemble, TestProcess, is_alive, open_pty, send_signal, to_run_output, wait_until,
-    wait_until_slowly, zabkeeper_command,
+    DevEnsemble, TestProcess, closed_pipe, is_alive, open_pty, run, send_signal, to_run_output,
+    wait_until, zabkeeper_command,
 };
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ fn stop_nodes_one_by_one(node_count: usize, dir: &Path) -> StoppedNodes {
         assert_eq!(dev.run(&["set", &key, "value"]).exit_code, 0);
         if index < minority {
             let read = ["get", &key, "--local", "--endpoints", endpoint];
-            wait_until_slowly("the node has the key", || run(&read).exit_code == 0);
+            wait_until("the node has the key", || run(&read).exit_code == 0);
             let pid = dev.pids()[index];
             send_signal(pid, "TERM");
             wait_until("the node has stopped", || !is_alive(pid));
@@ -54,9 +54,10 @@ fn read_all_files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut files = BTreeMap::new();
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
-        match path.is_dir() {
-            true => files.extend(read_all_files(&path)),
-            false => drop(files.insert(path.clone(), fs::read(path).unwrap())),
+        if path.is_dir() {
+            files.extend(read_all_files(&path));
+        } else {
+            files.insert(path.clone(), fs::read(path).unwrap());
         }
     }
     files
@@ -70,7 +71,8 @@ fn recover_every_combination(node_count: usize) {
     let before = read_all_files(&old);
     thread::scope(|scope| {
         for thread_index in 0..PARALLEL_CASES {
-            let (stopped, new) = (&stopped, temp_dir.path());
+            let stopped = &stopped;
+            let new = temp_dir.path();
             scope.spawn(move || {
                 for node_mask in (1..1_usize << node_count)
                     .filter(|node_mask| node_mask % PARALLEL_CASES == thread_index)
@@ -139,12 +141,14 @@ fn five_nodes_are_recovered_from_any_one_or_two_of_them() {
 #[test]
 fn closed_pipe_fails_recover_only_if_confirmation_is_needed() {
     let dir = tempfile::tempdir().unwrap();
-    let (old, new) = (dir.path().join("old"), dir.path().join("new"));
+    let old = dir.path().join("old");
+    let new = dir.path().join("new");
     let (config_file, endpoint) = write_node_config(&old, json!({"Peer": []}));
     let node = TestProcess::start(&mut zabkeeper_command(&["server", "--config", &config_file]));
     assert_eq!(run(&["set", "a", "1", "--endpoints", &endpoint]).exit_code, 0);
     drop(node);
-    let (old, (config_file, _)) = (old.join("data"), write_node_config(&new, json!({"Peer": []})));
+    let (config_file, _) = write_node_config(&new, json!({"Peer": []}));
+    let old = old.join("data");
     let old = old.to_str().unwrap();
     let args = ["recover", "--data-dir", old, "--config", &config_file, "--new-addresses"];
 
@@ -193,7 +197,8 @@ fn the_directory_of_a_stopped_node_can_be_inspected() {
 #[test]
 fn unsuitable_directories_are_refused_with_the_reason() {
     let dir = tempfile::tempdir().unwrap();
-    let (one, two) = (dir.path().join("one"), dir.path().join("two"));
+    let one = dir.path().join("one");
+    let two = dir.path().join("two");
     for dir in [&one, &two] {
         let (config, endpoint) = write_node_config(dir, json!({"Peer": []}));
         let _node = TestProcess::start(&mut zabkeeper_command(&["server", "--config", &config]));

@@ -22,7 +22,7 @@ fn run_script(dev: &DevEnsemble, script: &[u8], keys: &[&str]) -> (RunOutput, Ve
     (output, values)
 }
 
-fn texts(texts: &[&str]) -> Vec<Option<String>> {
+fn existing_values(texts: &[&str]) -> Vec<Option<String>> {
     texts.iter().map(|text| Some((*text).to_owned())).collect()
 }
 
@@ -54,7 +54,7 @@ put words "two words"
     assert_eq!(output.exit_code, 0, "{output:#?}");
     let expected =
         ["#ff8800", "10", r#"{"a":1}"#, r"\d+\.txt", r"C:\temp\new", "O'Brien", "two words"];
-    assert_eq!(values, texts(&expected));
+    assert_eq!(values, existing_values(&expected));
 }
 
 fn invalid_line_does_not_stop_the_script(dev: &DevEnsemble) {

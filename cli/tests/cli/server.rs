@@ -209,7 +209,8 @@ fn a_file_can_be_checked_without_starting_anything() {
 #[test]
 fn a_check_shows_the_ensemble_size_and_directory_problems() {
     let dir = tempfile::tempdir().unwrap();
-    let (file, blocking_file) = (dir.path().join("node.json"), dir.path().join("taken"));
+    let file = dir.path().join("node.json");
+    let blocking_file = dir.path().join("taken");
     fs::write(&blocking_file, "a file").unwrap();
     let config = json!({
         "Host": {"ElectionAddr": "a:1", "MessageAddr": "a:2", "RequestAddr": "a:3"},
@@ -296,9 +297,10 @@ fn a_node_waits_for_its_own_address_and_can_be_stopped() {
         let mut process = TestProcess::start_reading_stderr(command);
         let line = process.wait_for_line(|line| line.contains("192.0.2.7"));
         assert!(line.contains("ElectionAddr") && line.contains("ListenIp"), "{line}");
-        match stops_by_stdin {
-            true => drop(process.child.stdin.take()),
-            false => process.signal("TERM"),
+        if stops_by_stdin {
+            drop(process.child.stdin.take())
+        } else {
+            process.signal("TERM")
         }
         assert_eq!(process.wait_for_exit(), Some(0));
     }

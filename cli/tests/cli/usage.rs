@@ -1,6 +1,6 @@
 //! Tests help texts, exit codes, and error messages for mistakes on the command line.
 
-use crate::cli_support::{free_port, run, run_with_input, zabkeeper_command};
+use crate::cli_support::{closed_pipe, free_port, run, run_with_input, zabkeeper_command};
 use std::fs::File;
 use std::io::Write;
 use std::net::TcpListener;
@@ -101,13 +101,6 @@ fn without_any_node_nothing_was_done_and_the_exit_code_is_3() {
 /// The device `/dev/full`, which behaves like a full disk.
 fn dev_full() -> Stdio {
     Stdio::from(File::options().write(true).open("/dev/full").unwrap())
-}
-
-/// A pipe whose read end is closed.
-fn closed_pipe() -> Stdio {
-    let (reader, writer) = std::io::pipe().unwrap();
-    drop(reader);
-    Stdio::from(writer)
 }
 
 fn exit_code_of(args: &[&str], out: Stdio, err: Stdio) -> Option<i32> {

@@ -172,7 +172,7 @@ pub(crate) fn is_alive(pid: u32) -> bool {
 pub(crate) fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + TEST_TIMEOUT;
     while !condition() {
-        assert!(Instant::now() < deadline, "in vain waited until {description}");
+        assert!(Instant::now() < deadline, "timed out waiting until {description}");
         thread::sleep(Duration::from_millis(10));
     }
 }
@@ -264,6 +264,12 @@ impl DevEnsemble {
         self.ready_event["endpoints"].as_str().expect("endpoints")
     }
 
+    /// The address of a node's admin port.
+    pub(crate) fn admin_addr(&self, index: usize) -> &str {
+        let url = self.ready_event["nodes"][index]["admin"].as_str().expect("a URL");
+        url.trim_start_matches("http://").trim_end_matches('/')
+    }
+
     pub(crate) fn pids(&self) -> Vec<u32> {
         let nodes = self.ready_event["nodes"].as_array().expect("nodes");
         let pid = |node: &Value| node["pid"].as_u64().expect("pid");
@@ -309,11 +315,9 @@ pub(crate) fn free_port() -> u16 {
     listener.local_addr().expect("its address").port()
 }
 
-/// Like [`wait_until`], but waits longer between the attempts.
-pub(crate) fn wait_until_slowly(description: &str, mut condition: impl FnMut() -> bool) {
-    let started_at = Instant::now();
-    while !condition() {
-        assert!(started_at.elapsed() < TEST_TIMEOUT, "in vain waited until {description}");
-        thread::sleep(Duration::from_millis(50));
-    }
+/// A pipe whose read end is closed.
+pub(crate) fn closed_pipe() -> Stdio {
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    Stdio::from(writer)
 }

@@ -62,11 +62,11 @@ fn a_client_with_a_prefix_sees_only_that_part_of_the_tree() {
     else {
         panic!("the condition holds");
     };
-    assert!(matches!(&steps[1], StepResult::Read(Some(found)) if found.path == key("c")));
+    assert!(matches!(&steps[1], StepResult::Read(Some(entry)) if entry.path == key("c")));
 
     let all = Listing { recursive: true, ..Listing::below(key("")) };
     let all =
-        prefixed.list_iter(all, LINEARIZABLE).map(|found| found.unwrap().path).collect::<Vec<_>>();
+        prefixed.list_iter(all, LINEARIZABLE).map(|entry| entry.unwrap().path).collect::<Vec<_>>();
     assert_eq!(all, ["a", "a/b", "c", "q", "q/n-0000000000"].map(key));
 
     let watch = Watch { path: key(""), reach: WatchScope::Subtree, values: false };
@@ -106,7 +106,7 @@ fn list_iterator_returns_every_key_once_for_any_page_size() {
     assert!(page.more && page.nodes.len() < 10);
     let mut names = |limit| {
         let iter = client.list_iter(Listing { limit, ..listing.clone() }, LINEARIZABLE);
-        iter.map(|found| found.unwrap().path.name().to_owned()).collect::<Vec<_>>()
+        iter.map(|entry| entry.unwrap().path.name().to_owned()).collect::<Vec<_>>()
     };
     let expected: Vec<_> = (0..10).map(|number| number.to_string()).collect();
     assert_eq!(names(u32::MAX), expected);
@@ -136,15 +136,15 @@ fn other_threads_can_observe_a_waiting_client() {
     let recorded = Arc::clone(&steps);
     let hook = Hook::from_fn(move |step| {
         let line = match step {
-            TraceEvent::Started { request_id: request, .. } => format!("{request:?} begun"),
-            TraceEvent::Retried { request_id: request, send_count: sent } => {
-                format!("{request:?} sent {sent} times")
+            TraceEvent::Started { request_id, .. } => format!("{request_id:?} begun"),
+            TraceEvent::Retried { request_id, send_count } => {
+                format!("{request_id:?} sent {send_count} times")
             }
-            TraceEvent::Ended { request_id: request, result: outcome, .. } => {
-                format!("{request:?} {}", outcome.is_ok())
+            TraceEvent::Ended { request_id, result, .. } => {
+                format!("{request_id:?} {}", result.is_ok())
             }
             TraceEvent::Connected { endpoint } => format!("connected {endpoint}"),
-            TraceEvent::ConnectionFailed { endpoint, .. } => format!("trouble {endpoint}"),
+            TraceEvent::ConnectionFailed { endpoint, .. } => format!("failed {endpoint}"),
             other => format!("{other:?}"),
         };
         recorded.lock().unwrap().push(line);
@@ -182,7 +182,8 @@ fn each_client_clone_has_its_own_timeout() {
     short_timeout.get(&key("a"), ReadLevel::Local(Revision::ZERO)).unwrap();
     ensemble.kill(1);
     ensemble.kill(2);
-    let (pending, started_at) = (long_timeout.send(Op::Status), Instant::now());
+    let pending = long_timeout.send(Op::Status);
+    let started_at = Instant::now();
     let result = short_timeout.get(&key("a"), LINEARIZABLE);
     assert!(started_at.elapsed() < TEST_TIMEOUT / 2, "{:?}", started_at.elapsed());
     let is_not_done = matches!(result, Err(ClientError::Timeout(..) | ClientError::Refused(_)));

@@ -38,7 +38,7 @@ impl BackgroundWriter {
                         | ClientError::Timeout(..)
                         | ClientError::Refused(_),
                     ) => {}
-                    Err(unexpected) => panic!("the client was told {unexpected:?}"),
+                    Err(unexpected) => panic!("the client got the error {unexpected:?}"),
                 }
             }
         });
@@ -47,8 +47,9 @@ impl BackgroundWriter {
 
     /// Waits until `count` more keys have been acknowledged, and returns the numbers of these keys.
     fn wait_for_acks(&self, count: usize) -> Vec<u32> {
-        let wait =
-            || self.acked.recv_timeout(crate::cli_support::TEST_TIMEOUT).expect("writes go on").0;
+        let wait = || {
+            self.acked.recv_timeout(crate::cli_support::TEST_TIMEOUT).expect("writes continue").0
+        };
         (0..count).map(|_| wait()).collect()
     }
 
@@ -57,7 +58,7 @@ impl BackgroundWriter {
     fn first_ack_after(&self, instant: Instant) -> (u32, Duration) {
         loop {
             let (number, at) =
-                self.acked.recv_timeout(crate::cli_support::TEST_TIMEOUT).expect("writes go on");
+                self.acked.recv_timeout(crate::cli_support::TEST_TIMEOUT).expect("writes continue");
             if at > instant {
                 return (number, at - instant);
             }
@@ -68,17 +69,17 @@ impl BackgroundWriter {
     /// not returned.
     fn finish(self) -> Vec<u32> {
         self.stop.store(true, Ordering::Relaxed);
-        self.thread.join().expect("the client was told nothing false");
+        self.thread.join().expect("the client got no unexpected error");
         self.acked.into_iter().map(|(number, _)| number).collect()
     }
 }
 
 fn assert_keys_exist(client: &mut Client, acked: &[u32]) {
     for number in acked {
-        let found = client.get(&key(&format!("w/{number}")), ReadLevel::Linearizable);
-        let found = found.expect("a read works").answer;
-        let found = found.unwrap_or_else(|| panic!("acknowledged write {number} is lost"));
-        let value = found.value.expect("a value");
+        let entry = client.get(&key(&format!("w/{number}")), ReadLevel::Linearizable);
+        let entry = entry.expect("a read works").answer;
+        let entry = entry.unwrap_or_else(|| panic!("acknowledged write {number} is lost"));
+        let value = entry.value.expect("a value");
         assert_eq!(value.as_slice(), number.to_string().as_bytes());
     }
 }
@@ -93,8 +94,8 @@ fn writes_through_every_node_are_read_through_every_other() {
         client.set(&name, value.as_bytes().into()).expect("a write works");
         for reader in 0..3 {
             let read = ensemble.client(&[reader]).get(&name, ReadLevel::Linearizable);
-            let found = read.expect("a read works").answer.expect("the key is there");
-            assert_eq!(found.value.expect("a value").as_slice(), value.as_bytes());
+            let entry = read.expect("a read works").answer.expect("the key is there");
+            assert_eq!(entry.value.expect("a value").as_slice(), value.as_bytes());
         }
     }
     ensemble.wait_until_converged(&[0, 1, 2]);
@@ -109,8 +110,8 @@ fn a_client_gets_correct_results_when_the_leader_is_killed() {
     let writer = BackgroundWriter::start(ensemble.client(&[leader, others[0], others[1]]));
     let mut acked = writer.wait_for_acks(50);
     ensemble.kill(leader);
-    let killed = Instant::now();
-    let (number, gap) = writer.first_ack_after(killed);
+    let killed_at = Instant::now();
+    let (number, gap) = writer.first_ack_after(killed_at);
     println!("{gap:?} from the kill of the leader to the next acknowledged write");
     assert!(gap < Duration::from_secs(2), "{gap:?} from the kill to the next write");
     acked.push(number);
@@ -132,13 +133,17 @@ fn killing_all_nodes_loses_no_acknowledged_write() {
             ensemble.client_with_timeout(&[0, 1, 2], Duration::from_secs(2)),
         );
         let mut acked = writer.wait_for_acks(60 + 20 * round);
-        (0..3).for_each(|node| ensemble.kill(node));
+        for node in 0..3 {
+            ensemble.kill(node);
+        }
         acked.extend(writer.finish());
-        (0..3).for_each(|node| ensemble.spawn(node));
+        for node in 0..3 {
+            ensemble.spawn(node);
+        }
         assert_keys_exist(&mut ensemble.client(&[0, 1, 2]), &acked);
         ensemble.wait_until_converged(&[0, 1, 2]);
         // The next round uses the same keys.
-        ensemble.client(&[0]).delete(&key("w"), true).expect("the part is cleared");
+        ensemble.client(&[0]).delete(&key("w"), true).expect("the keys are deleted");
     }
 }
 
@@ -151,7 +156,10 @@ fn a_paused_leader_is_replaced_and_serves_no_stale_read() {
     ensemble.client(&[leader]).set(&name, b"old".as_slice().into()).expect("a write works");
     ensemble.pause(leader);
     let (written, elapsed) = timed(|| {
-        ensemble.client(&others).set(&name, b"new".as_slice().into()).expect("the others go on")
+        ensemble
+            .client(&others)
+            .set(&name, b"new".as_slice().into())
+            .expect("the other nodes accept writes")
     });
     println!("{elapsed:?} from the stop of the leader to the next acknowledged write");
     assert!(elapsed < Duration::from_secs(5), "{elapsed:?} until the others went on");
@@ -162,7 +170,7 @@ fn a_paused_leader_is_replaced_and_serves_no_stale_read() {
     ensemble.resume(leader);
     let read = reader.join().expect("no panic").expect("the woken node answers");
     assert!(read.revision >= written.revision);
-    assert_eq!(read.answer.and_then(|found| found.value).expect("a value").as_slice(), b"new");
+    assert_eq!(read.answer.and_then(|entry| entry.value).expect("a value").as_slice(), b"new");
     ensemble.wait_until_converged(&[0, 1, 2]);
 }
 
@@ -190,10 +198,8 @@ fn an_isolated_node_refuses_writes_with_a_clear_error() {
     // By this time, the node has noticed that it has lost the majority, and refuses the write.
     let late = client.set(&name, b"x".as_slice().into()).expect_err("no quorum");
     assert!(is_clear_error(&late), "{late:?}");
-    let local = client
-        .get(&name, ReadLevel::Local(Revision::ZERO))
-        .expect("its own state it can still tell");
-    assert_eq!(local.answer.and_then(|found| found.value).expect("a value").as_slice(), b"v");
+    let local = client.get(&name, ReadLevel::Local(Revision::ZERO)).expect("a local read works");
+    assert_eq!(local.answer.and_then(|entry| entry.value).expect("a value").as_slice(), b"v");
 }
 
 #[test]
@@ -216,14 +222,12 @@ fn far_behind_follower_gets_a_snapshot() {
     ensemble.spawn(follower);
     ensemble.wait_until_converged(&[0, 1, 2]);
     let status = ensemble.status(follower).expect("it runs");
-    assert!(
-        status.base > last_before_kill,
-        "its log still reaches back: it did not come by a snapshot"
-    );
+    assert!(status.base > last_before_kill, "its log is complete, so it got no snapshot");
     let log = ensemble.log(leader);
     assert!(log.contains("it needs a snapshot"), "{log}");
-    let gone = ensemble.client(&[follower]).get(&key("gone"), ReadLevel::Local(Revision::ZERO));
-    assert_eq!(gone.expect("a read works").answer, None);
+    let deleted_key_read =
+        ensemble.client(&[follower]).get(&key("gone"), ReadLevel::Local(Revision::ZERO));
+    assert_eq!(deleted_key_read.expect("a read works").answer, None);
     // The installed snapshot must survive a restart.
     ensemble.kill(follower);
     ensemble.spawn(follower);
@@ -284,7 +288,9 @@ fn writes_are_flushed_on_a_quorum_before_they_are_answered() {
     let burst_ended = unix_seconds();
     thread::sleep(Duration::from_secs(3));
     let idle_to = unix_seconds();
-    (0..3).for_each(|node| ensemble.stop(node));
+    for node in 0..3 {
+        ensemble.stop(node);
+    }
     let flushes_by_node: Vec<Vec<f64>> =
         (0..3).map(|node| flush_times(&ensemble.trace_path(node))).collect();
     for (start, end) in write_spans {
@@ -322,5 +328,5 @@ fn a_damaged_journal_stops_only_its_own_node() {
     assert!(stderr.contains("journal-"), "it names the file: {stderr}");
     let damaged = std::fs::read(&file).expect("the journal can be read");
     assert_eq!(damaged, bytes, "a damaged store is left as it is");
-    client.set(&key("after"), b"v".as_slice().into()).expect("the others go on");
+    client.set(&key("after"), b"v".as_slice().into()).expect("the other nodes accept writes");
 }

@@ -8,10 +8,6 @@ use std::fs;
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
-fn read_log(machine: &TestMachine) -> String {
-    fs::read_to_string(machine.dir.path().join("log")).unwrap_or_default()
-}
-
 fn host_config(client_port: u16) -> Value {
     let address = |offset: u16| format!("127.0.0.1:{}", client_port - offset);
     json!({"ElectionAddr": address(2), "MessageAddr": address(1), "RequestAddr": address(0)})
@@ -58,7 +54,7 @@ fn a_node_refuses_join_addresses_of_different_ensembles() {
     let mut new = TestMachine::new();
     new.start_joining(&format!("{},{}", ensembles[0].address, ensembles[1].address));
     assert_eq!(new.wait_for_exit(), Some(2));
-    assert!(read_log(&new).contains("list only the nodes of one ensemble"), "{}", read_log(&new));
+    assert!(new.log().contains("list only the nodes of one ensemble"), "{}", new.log());
 }
 
 #[test]
@@ -66,9 +62,7 @@ fn a_wrong_join_port_is_reported() {
     let first = start_single_node();
     let port: u16 = first.address.rsplit_once(':').unwrap().1.parse().unwrap();
     let new = start_waiting_node(&format!("127.0.0.1:{}", port - 1));
-    wait_until("it names the right port", || {
-        read_log(&new).contains("client address (RequestAddr)")
-    });
+    wait_until("it names the right port", || new.log().contains("client address (RequestAddr)"));
 }
 
 #[test]
@@ -117,7 +111,7 @@ fn messages_explain_how_to_grow_a_single_node() {
         &json!([host_config(free_consecutive_ports()), host_config(free_consecutive_ports())]),
     );
     assert_eq!(first.wait_for_exit(), Some(3));
-    assert!(read_log(&first).contains("start the new nodes with Join"), "{}", read_log(&first));
+    assert!(first.log().contains("start the new nodes with Join"), "{}", first.log());
 
     start_with_field(&mut first, "Peer", &json!([]));
     let new = start_waiting_node(&first.address);

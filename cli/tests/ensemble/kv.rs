@@ -125,14 +125,17 @@ fn dropping_a_guard_deletes_its_key_and_blocks_only_briefly() {
     let mut ensemble = Ensemble::start("");
     let client = connect(&ensemble).with_timeout(TEST_TIMEOUT);
     let guards = || {
-        let (lock, election) = (client.lock("guards/lock"), client.elect("guards/leader", "a"));
+        let lock = client.lock("guards/lock");
+        let election = client.elect("guards/leader", "a");
         [lock, election, client.register("guards/service", "a")].map(Result::unwrap)
     };
     drop(guards());
     assert_eq!(collect_keys(client.list("guards").unwrap()), [""; 0]);
 
     let guards = guards();
-    (0..3).for_each(|node| ensemble.kill(node));
+    for node in 0..3 {
+        ensemble.kill(node);
+    }
     thread::scope(|scope| {
         for guard in guards {
             scope.spawn(move || assert!(timed(|| drop(guard)).1 < TEST_TIMEOUT / 2));
@@ -145,15 +148,15 @@ fn a_lost_registration_is_created_again() {
     let ensemble = Ensemble::start("");
     let client = connect(&ensemble);
     let mut registration = client.register("web", "here").unwrap();
-    let found = ensemble.client(&[0]).get(&key("web"), ReadLevel::Linearizable).unwrap().answer;
-    let Owner::Session(session) = found.unwrap().stat.owner else { panic!("a permanent key") };
+    let entry = ensemble.client(&[0]).get(&key("web"), ReadLevel::Linearizable).unwrap().answer;
+    let Owner::Session(session) = entry.unwrap().stat.owner else { panic!("a permanent key") };
     let kill_session = || {
         run_admin_ok(&ensemble.endpoint(0), &["session", "kill", &session.get().to_string()]);
     };
     let delete_key = || assert!(client.delete("web").is_ok());
-    for lose in [&kill_session as &dyn Fn(), &delete_key] {
+    for lose_key in [&kill_session as &dyn Fn(), &delete_key] {
         let token = registration.token();
-        lose();
+        lose_key();
         wait_until("the key is created again", || registration.token() > token);
         assert_eq!(client.get("web").unwrap().unwrap().text(), Some("here"));
         assert!(registration.is_held(Duration::ZERO));
@@ -190,9 +193,9 @@ fn a_standby_outlasts_an_outage_that_is_longer_than_its_time_limit() {
     let mut ensemble = Ensemble::start("");
     let holder = connect(&ensemble).with_timeout(TEST_TIMEOUT).lock("leader").unwrap();
     let (sender, outcomes) = mpsc::channel();
-    let hook = Hook::from_fn(move |step| {
-        if let TraceEvent::Ended { result: outcome, .. } = step {
-            let _ = sender.send(outcome.is_ok());
+    let hook = Hook::from_fn(move |event| {
+        if let TraceEvent::Ended { result, .. } = event {
+            let _ = sender.send(result.is_ok());
         }
     });
     let options = Options::new(&ensemble.endpoint(0)).unwrap().hook(hook);

@@ -47,6 +47,10 @@ impl TestMachine {
         self.process = Some(TestProcess::start(&mut command));
     }
 
+    pub(crate) fn log(&self) -> String {
+        std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
+    }
+
     pub(crate) fn data_dir(&self) -> PathBuf {
         self.dir.path().join("data")
     }
@@ -91,7 +95,7 @@ pub(crate) struct CountingWriter {
 }
 
 impl CountingWriter {
-    pub(crate) fn start_joining(mut client: Client) -> Self {
+    pub(crate) fn start(mut client: Client) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = stop.clone();
         let thread = thread::spawn(move || {
@@ -102,9 +106,9 @@ impl CountingWriter {
                     // After an error, the key may exist: the write may have been sent before the
                     // node failed.
                     Err(ClientError::Unknown | ClientError::Rejected(_)) => {
-                        let found =
+                        let read =
                             client.get(&key(&format!("count/{written}")), ReadLevel::Linearizable);
-                        written += u64::from(found.is_ok_and(|found| found.answer.is_some()));
+                        written += u64::from(read.is_ok_and(|read| read.answer.is_some()));
                     }
                     Err(_) => {}
                 }

@@ -17,12 +17,13 @@ use zabkeeper_runtime_mio::client::{Client, ClientOptions, Operations};
 fn a_dead_disk_is_replaced_under_load() {
     for same_address in [true, false] {
         let mut ensemble = Ensemble::start("");
-        let writer = CountingWriter::start_joining(ensemble.client(&[0, 1]));
+        let writer = CountingWriter::start(ensemble.client(&[0, 1]));
         ensemble.kill(2);
         fs::remove_dir_all(ensemble.data_path(2)).unwrap();
-        let mut new = match same_address {
-            true => TestMachine::with_address(ensemble.endpoint(2)),
-            false => TestMachine::new(),
+        let mut new = if same_address {
+            TestMachine::with_address(ensemble.endpoint(2))
+        } else {
+            TestMachine::new()
         };
         if same_address {
             // After the loss of its data, n3 creates an empty journal, and the ensemble refuses n3.
@@ -61,7 +62,9 @@ fn an_ensemble_grows_from_one_to_three_nodes_and_shrinks_again() {
     let endpoint = addr(0);
     run_admin_ok(&endpoint, &["set", "a", "b"]);
     let mut others = [TestMachine::new(), TestMachine::new()];
-    others.iter_mut().for_each(|node| node.start_joining(&endpoint));
+    for node in &mut others {
+        node.start_joining(&endpoint);
+    }
     run_admin_ok(&endpoint, &["member", "add", &others[0].address, &others[1].address]);
     assert_eq!(member_names(&endpoint), ["n1", "n2", "n3"]);
     // It must be possible to remove n1 even if it is the leader.
@@ -80,9 +83,11 @@ fn all_nodes_are_replaced_and_the_new_ones_survive_kill_9() {
     let endpoints = ensemble.endpoint(0);
     run_admin_ok(&endpoints, &["set", "a", "b"]);
     // This client only knows n1, which will be removed, so it must find the new members by itself.
-    let writer = CountingWriter::start_joining(ensemble.client(&[0]));
+    let writer = CountingWriter::start(ensemble.client(&[0]));
     let mut new = [TestMachine::new(), TestMachine::new(), TestMachine::new()];
-    new.iter_mut().for_each(|node| node.start_joining(&endpoints));
+    for node in &mut new {
+        node.start_joining(&endpoints);
+    }
     let addresses: Vec<&str> = new.iter().map(|node| node.address.as_str()).collect();
     run_admin_ok(&endpoints, &[&["member", "add"][..], &addresses].concat());
     run_admin_ok(&endpoints, &["member", "remove", "n1", "n2", "n3"]);
@@ -96,11 +101,13 @@ fn all_nodes_are_replaced_and_the_new_ones_survive_kill_9() {
     writer.stop_and_verify(client);
     new.iter_mut().for_each(TestMachine::kill);
     // Nodes that have joined can restart even if `--join` contains no address of a member.
-    new.iter_mut().for_each(|node| node.start_joining("127.0.0.1:1"));
+    for node in &mut new {
+        node.start_joining("127.0.0.1:1");
+    }
     assert_eq!(run_admin(&endpoints, &["get", "a"]).stdout, "b\n");
     assert_eq!(member_names(&endpoints), ["n4", "n5", "n6"]);
     let (code, log) = ensemble.run_until_exit(0);
-    assert_eq!(code, Some(8), "the old nodes find nobody who counts them: {log}");
+    assert_eq!(code, Some(8), "a removed node must exit: {log}");
 }
 
 #[test]
@@ -133,7 +140,9 @@ fn a_node_that_missed_three_changes_finds_the_new_members() {
     let endpoints = ensemble.endpoint(0);
     ensemble.kill(2);
     let mut new = [TestMachine::new(), TestMachine::new(), TestMachine::new()];
-    new.iter_mut().for_each(|node| node.start_joining(&endpoints));
+    for node in &mut new {
+        node.start_joining(&endpoints);
+    }
     run_admin_ok(&endpoints, &["member", "add", &new[0].address, &new[1].address, &new[2].address]);
     run_admin_ok(&endpoints, &["member", "remove", "n1"]);
     assert_eq!(ensemble.wait_for_exit(0), Some(8));
@@ -160,14 +169,19 @@ fn a_change_that_only_the_leader_logged_can_be_repeated() {
     let others = [(leader + 1) % 3, (leader + 2) % 3];
     let mut new = TestMachine::new();
     new.start_joining(&endpoints);
-    others.iter().for_each(|node| ensemble.pause(*node));
+    for node in &others {
+        ensemble.pause(*node);
+    }
     let change = {
-        let (endpoints, address) = (endpoints.clone(), new.address.clone());
+        let endpoints = endpoints.clone();
+        let address = new.address.clone();
         thread::spawn(move || run_admin_ok(&endpoints, &["member", "add", &address]))
     };
     thread::sleep(Duration::from_millis(300));
     ensemble.kill(leader);
-    others.iter().for_each(|node| ensemble.resume(*node));
+    for node in &others {
+        ensemble.resume(*node);
+    }
     ensemble.wait_for_leader(&others);
     ensemble.spawn(leader);
     change.join().expect("the command repeats its request");
@@ -231,7 +245,7 @@ fn a_node_keeps_its_address_if_join_no_longer_resolves() {
 #[test]
 fn a_node_that_moves_with_its_data_needs_no_command() {
     let mut ensemble = Ensemble::start("");
-    let writer = CountingWriter::start_joining(ensemble.client(&[0, 1]));
+    let writer = CountingWriter::start(ensemble.client(&[0, 1]));
     ensemble.kill(2);
     ensemble.move_node(2);
     ensemble.spawn(2);
@@ -285,8 +299,7 @@ fn a_copy_of_a_running_node_does_not_replace_its_addresses() {
     assert!(copied.unwrap().success());
     copy.start_joining(&ensemble.endpoint(0));
     wait_until("the copy notices the original", || {
-        let log = fs::read_to_string(copy.dir.path().join("log")).unwrap_or_default();
-        log.contains("another process already runs as n4")
+        copy.log().contains("another process already runs as n4")
     });
     let list = run_admin(&ensemble.endpoint(0), &["member", "list"]).stdout;
     assert!(list.contains(&original.address) && !list.contains(&copy.address), "{list}");

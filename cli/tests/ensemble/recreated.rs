@@ -32,30 +32,34 @@ fn running_clients_notice_a_recreated_ensemble() {
     let mut wait_for_value = |value: &str| {
         let mut missed_changes = false;
         loop {
-            let found = match stream.next_within(TEST_TIMEOUT).unwrap().expect("something happens")
-            {
-                WatchEvent::Lost(_) => {
-                    missed_changes = true;
-                    None
-                }
-                WatchEvent::State(nodes) => nodes.into_iter().find_map(|found| found.value),
-                WatchEvent::Changes(changes) => {
-                    changes.effects.iter().find_map(|effect| effect.value.clone())
-                }
-                WatchEvent::Upto(_) | WatchEvent::Whole => None,
-            };
-            if found.as_deref() == Some(value.as_bytes()) {
+            let new_value =
+                match stream.next_within(TEST_TIMEOUT).unwrap().expect("something happens") {
+                    WatchEvent::Lost(_) => {
+                        missed_changes = true;
+                        None
+                    }
+                    WatchEvent::State(entries) => entries.into_iter().find_map(|entry| entry.value),
+                    WatchEvent::Changes(changes) => {
+                        changes.effects.iter().find_map(|effect| effect.value.clone())
+                    }
+                    WatchEvent::Upto(_) | WatchEvent::Whole => None,
+                };
+            if new_value.as_deref() == Some(value.as_bytes()) {
                 return missed_changes;
             }
         }
     };
     assert!(!wait_for_value("old49"));
 
-    (0..3).for_each(|node| ensemble.kill(node));
+    for node in 0..3 {
+        ensemble.kill(node);
+    }
     for node in 0..3 {
         std::fs::remove_dir_all(ensemble.data_path(node)).unwrap();
     }
-    (0..3).for_each(|node| ensemble.spawn(node));
+    for node in 0..3 {
+        ensemble.spawn(node);
+    }
     ensemble.client(&[0]).set(&key("a"), b"new".as_slice().into()).unwrap();
 
     assert!(wait_for_value("new"), "the watch says that changes are missing");

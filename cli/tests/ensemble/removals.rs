@@ -27,9 +27,11 @@ fn killing_the_leader_during_a_change_loses_nothing() {
     let rounds = std::env::var("ZABKEEPER_KILLS").map_or(0, |rounds| rounds.parse().unwrap());
     let random_delays = (0..rounds).map(|_| rand::random::<u64>() % 200);
     for delay_ms in [0, 5, 20, 60].into_iter().chain(random_delays) {
-        let writer = CountingWriter::start_joining(ensemble.client(&[0, 1, 2]));
+        let writer = CountingWriter::start(ensemble.client(&[0, 1, 2]));
         let mut new = [TestMachine::new(), TestMachine::new()];
-        new.iter_mut().for_each(|node| node.start_joining(&endpoints));
+        for node in &mut new {
+            node.start_joining(&endpoints);
+        }
         kill_leader_during_change(
             &mut ensemble,
             &["member", "add", &new[0].address, &new[1].address],
@@ -61,7 +63,9 @@ fn a_removed_node_exits_although_its_old_majority_is_gone() {
     let endpoints = ensemble.endpoint(0);
     ensemble.kill(2);
     let mut new = [TestMachine::new(), TestMachine::new()];
-    new.iter_mut().for_each(|node| node.start_joining(&endpoints));
+    for node in &mut new {
+        node.start_joining(&endpoints);
+    }
     run_admin_ok(&endpoints, &["member", "add", &new[0].address, &new[1].address]);
     run_admin_ok(&endpoints, &["member", "remove", "n2", "n3"]);
     assert_eq!(ensemble.wait_for_exit(1), Some(8));

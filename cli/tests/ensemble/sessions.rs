@@ -30,8 +30,9 @@ fn start_session_client(
 
 /// Returns a write that creates the next numbered key below `q`, with `number` as its value.
 fn create_next_op(number: usize) -> Op {
-    let (value, parents, mode) =
-        (number.to_string().into_bytes().into(), ParentPolicy::Make, CreateMode::Persistent);
+    let value = number.to_string().into_bytes().into();
+    let parents = ParentPolicy::Make;
+    let mode = CreateMode::Persistent;
     let step =
         Step::AddSequential { parent: key("q"), prefix: "n-".to_owned(), value, parents, mode };
     Op::Write(Command::Txn(Txn { then: vec![step], ..Txn::default() }))
@@ -52,9 +53,9 @@ fn pipelined_writes_stay_in_order_while_leaders_are_killed() {
         ensemble.spawn(leader);
     }
     for (number, reply) in pending.into_iter().enumerate() {
-        let done = reply.wait().expect("a session knows what became of its writes");
-        let Response::Txn(TxnResult { steps: Ok(steps), .. }) = done.response else {
-            panic!("write {number}: {:?}", done.response);
+        let completion = reply.wait().expect("a session knows what became of its writes");
+        let Response::Txn(TxnResult { steps: Ok(steps), .. }) = completion.response else {
+            panic!("write {number}: {:?}", completion.response);
         };
         let Some(StepResult::CreatedSequential(path, _)) = steps.first() else {
             panic!("{steps:?}")
@@ -67,8 +68,8 @@ fn pipelined_writes_stay_in_order_while_leaders_are_killed() {
     let read = ensemble.client(&[0, 1, 2]).list(&listing, ReadLevel::Linearizable);
     let page = read.expect("a read works").answer.expect("the key is there");
     assert_eq!(page.nodes.len(), 3_000);
-    for (number, found) in page.nodes.iter().enumerate() {
-        assert_eq!(found.value.as_deref(), Some(number.to_string().as_bytes()));
+    for (number, entry) in page.nodes.iter().enumerate() {
+        assert_eq!(entry.value.as_deref(), Some(number.to_string().as_bytes()));
     }
 }
 
@@ -81,11 +82,15 @@ fn a_client_that_retries_to_open_a_session_leaves_only_one() {
     let last_counter = || ensemble.status(leader).expect("the leader runs").last.counter();
     let before = last_counter();
     let followers = [(leader + 1) % 3, (leader + 2) % 3];
-    followers.iter().for_each(|node| ensemble.pause(*node));
+    for node in &followers {
+        ensemble.pause(*node);
+    }
     let (client, _) = start_session_client(&ensemble, &[leader], 10 * TEST_TIMEOUT);
     let write = client.send(create_next_op(0));
     wait_until("the client has tried again", || last_counter() >= before + 2);
-    followers.iter().for_each(|node| ensemble.resume(*node));
+    for node in &followers {
+        ensemble.resume(*node);
+    }
     write.wait().expect("the session opens");
     wait_until("only one session is left", || observer.sessions(None).unwrap().0.len() == 1);
 }
@@ -160,11 +165,11 @@ fn a_session_moves_to_another_process() {
         resume: Some(info.attachment.session),
         ..SessionOptions::new(session.timeout)
     };
-    let mut wrong_secret =
-        SharedClient::start(ClientOptions { session: Some(other), ..options }).expect("so too");
+    let mut wrong_secret = SharedClient::start(ClientOptions { session: Some(other), ..options })
+        .expect("the options are right");
     let result = wrong_secret.set(&key("mine"), b"3".as_slice().into());
     assert_eq!(result, Err(ClientError::Session(SessionError::Denied)));
-    let found =
+    let entry =
         ensemble.client(&[2]).get(&key("mine"), ReadLevel::Linearizable).expect("a read works");
-    assert_eq!(found.answer.and_then(|it| it.value).as_deref(), Some(b"2".as_slice()));
+    assert_eq!(entry.answer.and_then(|it| it.value).as_deref(), Some(b"2".as_slice()));
 }

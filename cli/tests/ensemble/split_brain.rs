@@ -36,10 +36,6 @@ fn start_with_config(machine: &mut TestMachine, extra: Value) {
     machine.start_server(&["--config", &file]);
 }
 
-fn read_log(machine: &TestMachine) -> String {
-    fs::read_to_string(machine.dir.path().join("log")).unwrap()
-}
-
 fn start_single_node() -> TestMachine {
     let mut machine = TestMachine::new();
     start_with_config(&mut machine, json!({"Peer": []}));
@@ -50,7 +46,9 @@ fn start_single_node() -> TestMachine {
 /// Adds `count` voters to the ensemble of `first`.
 fn add_voters(first: &TestMachine, count: usize) -> Vec<TestMachine> {
     let mut added: Vec<TestMachine> = (0..count).map(|_| TestMachine::new()).collect();
-    added.iter_mut().for_each(|machine| machine.start_joining(&first.address));
+    for machine in &mut added {
+        machine.start_joining(&first.address);
+    }
     let mut command = vec!["member", "add"];
     command.extend(added.iter().map(|machine| machine.address.as_str()));
     run_admin_ok(&first.address, &command);
@@ -83,9 +81,9 @@ fn the_first_node_of_a_grown_ensemble_stops_after_losing_its_disk() {
         fs::remove_dir_all(first.data_dir()).unwrap();
         for _restart in 0..2 {
             start_with_config(&mut first, json!({"Peer": []}));
-            assert_eq!(first.wait_for_exit(), EXIT_WRONG_DISK, "{}", read_log(&first));
+            assert_eq!(first.wait_for_exit(), EXIT_WRONG_DISK, "{}", first.log());
         }
-        assert!(read_log(&first).contains("member replace"), "{}", read_log(&first));
+        assert!(first.log().contains("member replace"), "{}", first.log());
     }
 }
 
@@ -102,7 +100,7 @@ fn first_node_of_a_grown_ensemble_stops_on_an_outdated_copy() {
         fs::remove_dir_all(first.data_dir()).unwrap();
         copy_dir(&copy, &first.data_dir());
         start_with_config(&mut first, config);
-        assert_eq!(first.wait_for_exit(), EXIT_WRONG_DISK, "{}", read_log(&first));
+        assert_eq!(first.wait_for_exit(), EXIT_WRONG_DISK, "{}", first.log());
     }
     run_admin_ok(&added[0].address, &["set", "key", "later"]);
 }
@@ -121,18 +119,19 @@ fn a_backup_that_is_restored_on_every_node_serves_on_one() {
     run_admin_ok(&first.address, &["get", "key"]);
     for machine in others {
         start_with_config(machine, peers.clone());
-        assert_eq!(machine.wait_for_exit(), EXIT_OTHER_ENSEMBLE, "{}", read_log(machine));
-        assert!(read_log(machine).contains("restored on one node only"), "{}", read_log(machine));
+        assert_eq!(machine.wait_for_exit(), EXIT_OTHER_ENSEMBLE, "{}", machine.log());
+        assert!(machine.log().contains("restored on one node only"), "{}", machine.log());
     }
     run_admin_ok(&first.address, &["get", "key"]);
 }
 
 #[test]
 fn a_node_with_data_stops_if_join_names_another_ensemble() {
-    let (mut node, other) = (start_single_node(), start_single_node());
+    let mut node = start_single_node();
+    let other = start_single_node();
     node.kill();
     start_with_config(&mut node, json!({"Join": [other.address]}));
-    assert_eq!(node.wait_for_exit(), EXIT_OTHER_ENSEMBLE, "{}", read_log(&node));
+    assert_eq!(node.wait_for_exit(), EXIT_OTHER_ENSEMBLE, "{}", node.log());
     run_admin_ok(&other.address, &["get", "key"]);
 }
 
@@ -153,21 +152,23 @@ fn a_member_stops_if_join_is_edited_to_name_another_ensemble_but_not_if_it_is_ou
     member.kill();
     let other = start_single_node();
     member.start_joining(&other.address);
-    assert_eq!(member.wait_for_exit(), EXIT_OTHER_ENSEMBLE, "{}", read_log(member));
+    assert_eq!(member.wait_for_exit(), EXIT_OTHER_ENSEMBLE, "{}", member.log());
 }
 
 #[test]
 fn a_new_node_stops_if_its_peer_serves_another_ensemble() {
-    let (mut node, other) = (TestMachine::new(), start_single_node());
+    let mut node = TestMachine::new();
+    let other = start_single_node();
     let peers = json!({"Peer": [addresses(&node), addresses(&other)]});
     start_with_config(&mut node, peers);
-    assert_eq!(node.wait_for_exit(), EXIT_OTHER_ENSEMBLE, "{}", read_log(&node));
+    assert_eq!(node.wait_for_exit(), EXIT_OTHER_ENSEMBLE, "{}", node.log());
     run_admin_ok(&other.address, &["get", "key"]);
 }
 
 #[test]
 fn status_fails_for_nodes_of_different_ensembles_and_shows_releases() {
-    let (one, other) = (start_single_node(), start_single_node());
+    let one = start_single_node();
+    let other = start_single_node();
     let both = format!("{},{}", one.address, other.address);
     let output = run_admin(&both, &["status"]);
     assert_eq!(output.exit_code, 3, "{output:#?}");

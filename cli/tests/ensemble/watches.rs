@@ -58,9 +58,20 @@ fn a_watch_reports_every_change_in_order_while_nodes_are_killed() {
     // The nodes may have discarded old changes when they restarted. In that case, a watch that
     // starts at revision 0 receives the current state first.
     let mut late_stream = start_watch(&ensemble, "w", Some(0));
-    let mut events = Vec::new();
-    while !matches!(events.last(), Some(WatchEvent::Whole | WatchEvent::Changes(_))) {
-        events.push(late_stream.next_within(TEST_TIMEOUT).unwrap().expect("something is there"));
+    let mut is_resyncing = false;
+    loop {
+        match late_stream.next_within(TEST_TIMEOUT).unwrap().expect("an event arrives") {
+            WatchEvent::Lost(_) => is_resyncing = true,
+            WatchEvent::State(entries) if entries.iter().any(|entry| entry.path == key("w")) => {
+                assert!(is_resyncing, "the state arrived without a notice of the gap");
+                break;
+            }
+            WatchEvent::Changes(changes) if !is_resyncing => {
+                assert_eq!(changes.revision.get(), start_revision, "the first change is missing");
+                break;
+            }
+            WatchEvent::Whole => panic!("the state lacks the watched key"),
+            _ => {}
+        }
     }
-    assert!(!events.is_empty());
 }

@@ -13,10 +13,17 @@ use zabkeeper_core::api::Path;
 use zabkeeper_core::zab::{RoleStatus, Status};
 use zabkeeper_runtime_mio::client::{Client, ClientOptions, Operations};
 
+#[derive(Clone, Copy)]
+struct NodePorts {
+    election: u16,
+    message: u16,
+    request: u16,
+}
+
 /// An ensemble of real processes, which are killed when this value is dropped.
 pub(crate) struct Ensemble {
     dir: TempDir,
-    ports: Vec<[u16; 3]>,
+    ports: Vec<NodePorts>,
     extra_config: String,
     nodes: Vec<Option<TestProcess>>,
     uses_strace: bool,
@@ -31,7 +38,7 @@ impl Ensemble {
         ensemble
     }
 
-    /// Like [`Ensemble::start`], but every node runs under `uses_strace`: see
+    /// Like [`Ensemble::start`], but every node runs under `strace`: see
     /// [`Ensemble::trace_path`].
     pub(crate) fn start_traced() -> Self {
         let mut ensemble = Self::prepare("");
@@ -48,7 +55,9 @@ impl Ensemble {
     }
 
     fn start_all(&mut self) {
-        (0..3).for_each(|node| self.spawn(node));
+        for node in 0..3 {
+            self.spawn(node);
+        }
         self.client(&[0, 1, 2]).set(&key("started"), b"".as_slice().into()).expect("a write works");
     }
 
@@ -76,14 +85,15 @@ impl Ensemble {
 
     fn config(&self, node: usize) -> String {
         let addr = |port: u16| format!("\"127.0.0.1:{port}\"");
-        let entry = |[election, message, _]: &[u16; 3]| {
-            let (election, message) = (addr(*election), addr(*message));
+        let entry = |NodePorts { election, message, .. }: &NodePorts| {
+            let election = addr(*election);
+            let message = addr(*message);
             format!("\"ElectionAddr\": {election}, \"MessageAddr\": {message}")
         };
         let peers = (0..3).filter(|other| *other != node);
         let peers: Vec<String> =
             peers.map(|other| format!("{{{}}}", entry(&self.ports[other]))).collect();
-        let request = addr(self.ports[node][2]);
+        let request = addr(self.ports[node].request);
         let extra_config = if self.extra_config.is_empty() {
             String::new()
         } else {
@@ -160,7 +170,7 @@ impl Ensemble {
     }
 
     pub(crate) fn endpoint(&self, node: usize) -> String {
-        format!("127.0.0.1:{}", self.ports[node][2])
+        format!("127.0.0.1:{}", self.ports[node].request)
     }
 
     /// Returns a client that tries these nodes in this order.
@@ -211,7 +221,7 @@ pub(crate) fn key(text: &str) -> Path {
 
 /// Chooses three free ports for each node. They are below the range that the system uses for
 /// outgoing connections, so that no other process takes them while a node restarts.
-fn free_ports(nodes: usize) -> Vec<[u16; 3]> {
+fn free_ports(nodes: usize) -> Vec<NodePorts> {
     let mut next = 10_000 + (rand::random::<u16>() % 20_000);
     let mut port = || loop {
         next += 1;
@@ -220,15 +230,15 @@ fn free_ports(nodes: usize) -> Vec<[u16; 3]> {
             return next;
         }
     };
-    (0..nodes).map(|_| [port(), port(), port()]).collect()
+    (0..nodes).map(|_| NodePorts { election: port(), message: port(), request: port() }).collect()
 }
 
 /// Finds three consecutive free ports, and returns the last one.
 pub(crate) fn free_consecutive_ports() -> u16 {
     let mut candidates = std::iter::repeat_with(|| free_ports(1)[0]);
-    let ports =
-        candidates.find(|[first, second, third]| *third == first + 2 && *second == first + 1);
-    ports.expect("there are always more")[2]
+    let ports = candidates
+        .find(|ports| ports.message == ports.election + 1 && ports.request == ports.election + 2);
+    ports.expect("there are always more").request
 }
 
 /// True if `program --version` succeeds, which means that the program is installed.

@@ -108,9 +108,10 @@ fn a_command_is_killed_with_its_holder() {
                 args.push("value");
             }
             let holder = KeyHolder::start(&dev, &args, &script, at_terminal);
-            match whole_group {
-                true => holder.signal_group(Signal::KILL),
-                false => holder.process.signal("KILL"),
+            if whole_group {
+                holder.signal_group(Signal::KILL)
+            } else {
+                holder.process.signal("KILL")
             }
             wait_until("the command is killed", || !is_alive(holder.worker_pid));
             assert_eq!(dev.run(&["get", &key]).exit_code, 0, "{key} was released first");
