@@ -273,7 +273,8 @@ fn render_configs(base: u16, nodes: u8, settings: &[Setting]) -> Vec<String> {
     (1..=nodes).map(render).collect()
 }
 
-/// Writes the file that [`load_metadata`] reads. Its existence marks the configuration files as complete.
+/// Writes the file that [`load_metadata`] reads. Its existence marks the configuration files as
+/// complete.
 fn store_metadata(dir: &Path, metadata: EnsembleMetadata) -> io::Result<()> {
     let EnsembleMetadata { base_port, nodes, has_formed } = metadata;
     let json = serde_json::json!({"base_port": base_port, "nodes": nodes, "formed": has_formed});

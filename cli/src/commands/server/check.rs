@@ -1,7 +1,7 @@
 //! `zabkeeper server --check`: checks a configuration without starting the node.
 
 use super::args::ServerArgs;
-use super::{admin_config, load_config};
+use super::config::{admin_config, load_config};
 use rustix::fs::{Access, access};
 use std::ffi::OsStr;
 use std::io;
@@ -14,7 +14,7 @@ use zabkeeper_runtime_mio::config::ServerConfig;
 /// Describes the configuration. Problems that depend on the machine or the user are not errors,
 /// because the node may run elsewhere.
 pub(super) fn check_config(args: &ServerArgs) -> Result<String, String> {
-    let options = load_config(args, Duration::ZERO).map_err(|(_, text)| text)?;
+    let options = load_config(args, Duration::ZERO).map_err(|failure| failure.message)?;
     let config = options.node();
     let endpoints = options.join_endpoints();
     let file = args.config.as_deref().unwrap_or(Path::new("--join"));

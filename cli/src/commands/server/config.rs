@@ -1,0 +1,83 @@
+//! Combines the command line and the configuration file of a node.
+
+use super::address::find_address;
+use super::args::ServerArgs;
+use crate::exit::{Failure, OTHER_FAILURE};
+use std::path::Path;
+use std::time::Duration;
+use zabkeeper_runtime_mio::client::endpoint_list;
+use zabkeeper_runtime_mio::config::{AdminConfig, ConfigOverrides, ServerOptions};
+
+/// Loads the configuration. `timeout` is the maximum time to find this machine's address, if the
+/// command line does not contain it.
+pub(super) fn load_config(args: &ServerArgs, timeout: Duration) -> Result<ServerOptions, Failure> {
+    let dir = args.data_dir.as_deref();
+    if let Some(file) = &args.config {
+        let mut overrides = ConfigOverrides::default();
+        overrides.data_dir.clone_from(&args.data_dir);
+        overrides.admin_addr.clone_from(&args.admin_addr);
+        overrides.is_learner = args.learner;
+        return ServerOptions::load_with_overrides(file, &overrides).map_err(Failure::usage);
+    }
+    let join = args.join.as_deref().unwrap_or_default();
+    let endpoints = endpoint_list(join)
+        .map_err(|error| Failure::usage(format_args!("--join {join}: {error}")))?;
+    let dir = dir.unwrap_or(Path::new("zabkeeper-data"));
+    let address = match &args.address {
+        Some(address) => address.clone(),
+        None => find_address(&endpoints, dir, timeout)
+            .map_err(|text| Failure::new(OTHER_FAILURE, text))?,
+    };
+    let options = config_from_flags(&endpoints, &address, dir).map_err(Failure::usage)?;
+    Ok(options.with_learner(args.learner))
+}
+
+/// The configuration of a node that joins an ensemble and has no configuration file.
+fn config_from_flags(
+    endpoints: &[String],
+    address: &str,
+    dir: &Path,
+) -> Result<ServerOptions, String> {
+    let (host, port) = address.rsplit_once(':').ok_or("--address is HOST:PORT")?;
+    let port: u16 = port.parse().map_err(|_| "--address is HOST:PORT")?;
+    let port_below = |count| port.checked_sub(count).filter(|port| *port > 0);
+    let (Some(election), Some(message)) = (port_below(2), port_below(1)) else {
+        return Err("--address needs a port of at least 3".to_owned());
+    };
+    let text = serde_json::json!({
+        "Host": {
+            "ElectionAddr": format!("{host}:{election}"),
+            "MessageAddr": format!("{host}:{message}"),
+            "RequestAddr": address,
+        },
+        "Join": endpoints,
+    });
+    let mut options =
+        ServerOptions::parse("--address", &text.to_string()).map_err(|error| error.to_string())?;
+    options.node_mut().data_dir = std::path::absolute(dir).map_err(|error| error.to_string())?;
+    Ok(options)
+}
+
+pub(super) fn admin_config(
+    args: &ServerArgs,
+    options: &ServerOptions,
+) -> Result<Option<AdminConfig>, String> {
+    let server = options.node();
+    // Without a configuration file, the options have no admin port.
+    let mut config =
+        options.admin().cloned().or_else(|| args.admin_addr.as_ref().map(AdminConfig::new));
+    if let Some(file) = &args.admin_token_file {
+        let config = config.as_mut().ok_or("--admin-token-file needs --admin-addr or AdminAddr")?;
+        config.token_file = Some(file.clone());
+    }
+    let message_addr =
+        server.membership.members().get(&server.node).map_or("", |member| member.message_addr());
+    let used_addrs = [("RequestAddr", server.request_addr.as_str()), ("MessageAddr", message_addr)];
+    let addr = config.as_ref().map_or("", |config| &config.addr);
+    match used_addrs.iter().find(|(_, other)| !addr.is_empty() && *other == addr) {
+        Some((name, _)) => {
+            Err(format!("AdminAddr and {name} are both {addr}: choose another port"))
+        }
+        None => Ok(config),
+    }
+}
