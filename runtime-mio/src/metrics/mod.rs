@@ -76,13 +76,13 @@ impl Metrics {
         Counter::ALL.iter().map(|counter| (*counter, self.count(*counter)))
     }
 
-    /// The distribution of all durations that were recorded for `span` since the node started.
-    pub fn histogram(&self, span: Timer) -> DurationHistogram {
+    /// The distribution of all durations that were recorded for `timer` since the node started.
+    pub fn histogram(&self, timer: Timer) -> DurationHistogram {
         let empty = || DurationHistogram {
             buckets: Histogram::with_config(&HISTOGRAM_CONFIG),
             sum: Duration::ZERO,
         };
-        self.histograms.get(span as usize).map_or_else(empty, |histogram| DurationHistogram {
+        self.histograms.get(timer as usize).map_or_else(empty, |histogram| DurationHistogram {
             buckets: histogram.buckets.load(),
             sum: Duration::from_micros(histogram.sum_micros.load(Ordering::Relaxed)),
         })
@@ -105,10 +105,10 @@ impl Metrics {
         }
     }
 
-    /// Records a duration for `span`. Only the thread that measures `span` may call this.
-    pub(crate) fn record_duration(&self, span: Timer, duration: Micros) {
+    /// Records a duration for `timer`. Only the thread that measures `timer` may call this.
+    pub(crate) fn record_duration(&self, timer: Timer, duration: Micros) {
         let micros = duration.get().min(MAX_RECORDED_MICROS);
-        if let Some(histogram) = self.histograms.get(span as usize) {
+        if let Some(histogram) = self.histograms.get(timer as usize) {
             // The duration does not exceed the maximum, so there is a bucket for it, and this call
             // cannot fail.
             let _ = histogram.buckets.increment(micros);
@@ -156,8 +156,8 @@ mod tests {
     fn every_metric_has_a_unique_name_and_an_explanation() {
         let counters = Counter::ALL.iter().map(|counter| counter.info());
         let gauges = Gauge::ALL.iter().map(|gauge| gauge.info());
-        let spans = Timer::ALL.iter().map(|span| span.info());
-        let all: Vec<_> = counters.chain(gauges).chain(spans).collect();
+        let timers = Timer::ALL.iter().map(|timer| timer.info());
+        let all: Vec<_> = counters.chain(gauges).chain(timers).collect();
         let names: BTreeSet<_> = all.iter().map(|it| it.name).collect();
         assert_eq!(names.len(), all.len());
         for MetricInfo { name, help, .. } in all {
@@ -174,11 +174,13 @@ mod tests {
         let metrics = Metrics::default();
         std::thread::scope(|scope| {
             let reader = scope.spawn(|| {
-                let (mut last, mut reads) = (0, 0_u64);
+                let mut last = 0;
+                let mut reads = 0_u64;
                 while last < 100_000 {
                     let now = metrics.count(Counter::NoteElected);
                     assert!(now >= last, "{last}, then {now}");
-                    (last, reads) = (now, reads + 1);
+                    last = now;
+                    reads += 1;
                 }
                 reads
             });

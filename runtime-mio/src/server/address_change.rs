@@ -56,16 +56,7 @@ impl AddressChange {
         let mut addresses = own.addresses.clone();
         addresses.set(Addresses::REQUEST, config.request_addr.clone());
         let is_recorded = match members.members().get(&config.node) {
-            Some(recorded) => {
-                // Until the first membership change, the log contains the address for clients that
-                // was configured when the ensemble formed. Later, it may differ on purpose.
-                let is_same = recorded.client_addr().is_empty()
-                    || recorded.client_addr() == config.request_addr
-                    || !members.changes().is_empty();
-                is_same
-                    && recorded.election_addr() == own.election_addr()
-                    && recorded.message_addr() == own.message_addr()
-            }
+            Some(recorded) => matches_recorded(own, &config.request_addr, recorded, members),
             // This node was added to the ensemble, but its addresses are not in its log yet.
             None if config.core.joined.is_some() => false,
             None => return None,
@@ -111,27 +102,33 @@ impl AddressChange {
         // next start treats all addresses that are missing from the file as changed, even if the
         // old ones are configured again.
         let mut unchanged = Addresses::default();
-        let same = self
-            .addresses
-            .iter()
-            .filter(|(purpose, address)| self.previous.get(purpose) == *address);
-        same.for_each(|(purpose, address)| unchanged.set(purpose, address));
+        for (purpose, address) in self.addresses.iter() {
+            if self.previous.get(purpose) == address {
+                unchanged.set(purpose, address);
+            }
+        }
         save_addresses(&self.data_dir, &unchanged);
-        let work = move || {
-            let (mut last_logged, mut duplicate_since) = (None, None);
-            while handle.exit_reason().is_none() {
-                match self.try_record(&handle) {
-                    Ok(RecordProgress::Done) => {
-                        log::info!("{node}: the ensemble knows its new addresses");
-                        return save_addresses(&self.data_dir, &self.addresses);
-                    }
-                    Ok(RecordProgress::NotMember) => return,
-                    // The leader may not know yet that this node's previous process has ended, so
-                    // try again until `duplicate_grace_period` has passed.
-                    Ok(RecordProgress::DuplicateProcess)
-                        if duplicate_since.get_or_insert_with(Instant::now).elapsed()
-                            > self.duplicate_grace_period =>
-                    {
+        let builder = thread::Builder::new().name("address change".to_owned());
+        builder.spawn(move || self.record_with_retries(&handle))?;
+        Ok(())
+    }
+
+    fn record_with_retries(&self, handle: &Handle) {
+        let node = self.node;
+        let mut last_logged_refusal = None;
+        let mut duplicate_since = None;
+        while handle.exit_reason().is_none() {
+            match self.try_record(handle) {
+                Ok(RecordProgress::Done) => {
+                    log::info!("{node}: the ensemble knows its new addresses");
+                    save_addresses(&self.data_dir, &self.addresses);
+                    return;
+                }
+                Ok(RecordProgress::NotMember) => return,
+                Ok(RecordProgress::DuplicateProcess) => {
+                    // The leader may not know yet that this node's previous process has ended.
+                    let first_seen_at = duplicate_since.get_or_insert_with(Instant::now);
+                    if first_seen_at.elapsed() > self.duplicate_grace_period {
                         log::error!(
                             "another process already runs as {node}: if {} is a copy of its data \
                              directory, stop this node and delete the copy",
@@ -139,16 +136,17 @@ impl AddressChange {
                         );
                         return;
                     }
-                    Err(error @ AdminError::Refused(_)) if last_logged.as_ref() != Some(&error) => {
-                        log::warn!("{node}: its new addresses are not recorded yet: {error}");
-                        last_logged = Some(error);
-                    }
-                    Ok(RecordProgress::DuplicateProcess | RecordProgress::Requested) | Err(_) => {}
                 }
-                thread::sleep(RETRY_PAUSE);
+                Err(error @ AdminError::Refused(_))
+                    if last_logged_refusal.as_ref() != Some(&error) =>
+                {
+                    log::warn!("{node}: its new addresses are not recorded yet: {error}");
+                    last_logged_refusal = Some(error);
+                }
+                Ok(RecordProgress::Requested) | Err(_) => {}
             }
-        };
-        thread::Builder::new().name("moved".to_owned()).spawn(work).map(drop)
+            thread::sleep(RETRY_PAUSE);
+        }
     }
 
     /// Asks the leader to record the new addresses, unless the committed members already contain
@@ -164,7 +162,8 @@ impl AddressChange {
         else {
             return Ok(RecordProgress::NotMember);
         };
-        let (node, addresses) = (self.node, self.apply_to(&recorded.addresses));
+        let node = self.node;
+        let addresses = self.apply_to(&recorded.addresses);
         if addresses == recorded.addresses {
             return Ok(if is_membership_committed(&members) {
                 RecordProgress::Done
@@ -198,6 +197,23 @@ impl AddressChange {
         }
         updated
     }
+}
+
+/// True if this node's entry in the log, `recorded`, has the configured addresses.
+fn matches_recorded(
+    configured: &Member,
+    request_addr: &str,
+    recorded: &Member,
+    members: &Membership,
+) -> bool {
+    // Until the first membership change, the log contains the address for clients that was
+    // configured when the ensemble formed. Later, it may differ on purpose.
+    let client_addr_matches = recorded.client_addr().is_empty()
+        || recorded.client_addr() == request_addr
+        || !members.changes().is_empty();
+    client_addr_matches
+        && recorded.election_addr() == configured.election_addr()
+        && recorded.message_addr() == configured.message_addr()
 }
 
 /// False if the leader's log may contain an uncommitted membership, for example with addresses that
@@ -240,7 +256,8 @@ fn parse_addresses(text: &str) -> Addresses {
 /// Saves the configured addresses for the next start. Without the file, the next start compares its
 /// configuration with the addresses in the log.
 fn save_addresses(dir: &Path, addresses: &Addresses) {
-    let (file, text) = (dir.join(ADDRESSES_FILE), format_addresses(addresses));
+    let file = dir.join(ADDRESSES_FILE);
+    let text = format_addresses(addresses);
     if fs::read_to_string(&file).is_ok_and(|saved| saved == text) {
         return;
     }

@@ -17,10 +17,10 @@ use zabkeeper_core::zab::{Event, Member, Membership, Note, Status};
 /// The data that every [`PortHandler`](super::port_handler::PortHandler) can use besides its own
 /// connections.
 pub(super) struct Context {
-    /// The time at the start of the current phase of the event loop's turn.
+    /// The time at the start of the current phase of the loop iteration.
     pub(super) now: Now,
     /// The backlog of the disk and the replica at the start of the current phase.
-    pub(super) load: NodeBacklog,
+    pub(super) backlog: NodeBacklog,
     pub(super) poll: Poll,
     pub(super) name_cache: NameCache,
     pub(super) telemetry: Telemetry,

@@ -1,5 +1,5 @@
 //! Connects the event loop to the storage threads. Commands are submitted together, once or twice
-//! per turn, so that they share a flush.
+//! per loop iteration, so that they share a flush.
 
 use super::context::Context;
 use crate::metrics::{Counter, Timer};
@@ -15,9 +15,13 @@ const MAX_BATCHED_CHECKPOINT_PARTS: usize = 2;
 pub(super) struct DiskQueue {
     storage: StorageHandle,
     pending_commands: Vec<StorageCommand>,
-    /// For each submission that is not flushed yet, the id of its last record and the time at which
-    /// it was submitted.
-    unflushed: VecDeque<(WriteId, Instant)>,
+    unflushed: VecDeque<Submission>,
+}
+
+/// Journal records that were submitted together.
+struct Submission {
+    last_id: WriteId,
+    submitted_at: Instant,
 }
 
 impl DiskQueue {
@@ -40,7 +44,9 @@ impl DiskQueue {
         if !self.has_pending_commands() {
             return;
         }
-        let (mut records, mut entries, mut last_id) = (0, 0, None);
+        let mut records = 0;
+        let mut entries = 0;
+        let mut last_id = None;
         for command in &self.pending_commands {
             let StorageCommand::Persist { id, record } = command else { continue };
             records += 1;
@@ -52,9 +58,11 @@ impl DiskQueue {
         if let Some(last_id) = last_id {
             cx.telemetry.metrics().add(Counter::DiskRecords, records);
             cx.telemetry.metrics().add(Counter::DiskEntries, entries);
-            self.unflushed.push_back((last_id, cx.now.at));
+            self.unflushed.push_back(Submission { last_id, submitted_at: cx.now.at });
         }
-        self.pending_commands.drain(..).for_each(|command| self.storage.submit_one(command));
+        for command in self.pending_commands.drain(..) {
+            self.storage.submit_one(command);
+        }
     }
 
     /// Number of bytes that were submitted to the storage threads, but are not stored yet.
@@ -92,8 +100,8 @@ impl DiskQueue {
     /// Updates the metrics after a flush of the journal up to the record `id`.
     fn on_flushed(&mut self, cx: &Context, id: WriteId) {
         cx.telemetry.metrics().increment(Counter::DiskFlushes);
-        while let Some((_, submitted_at)) =
-            self.unflushed.pop_front_if(|(last_id, _)| *last_id <= id)
+        while let Some(Submission { submitted_at, .. }) =
+            self.unflushed.pop_front_if(|submission| submission.last_id <= id)
         {
             cx.telemetry.metrics().record_duration(Timer::DiskFlush, cx.now.at.since(submitted_at));
         }

@@ -1,7 +1,7 @@
 //! The event loop: one thread that owns the node and all sockets. It only blocks while it waits for
 //! events.
 //!
-//! Each turn has these steps:
+//! Each iteration has these steps:
 //!
 //! 1. Wait until a socket is ready, another thread wakes the loop, or the core's deadline has come.
 //! 2. Process a limited amount of data from each peer. Submit the resulting disk writes, unless
@@ -9,12 +9,12 @@
 //! 3. If clients have sent requests, first run the core's timers that are due.
 //! 4. Read from clients, for a limited time.
 //! 5. Process the storage's reports, and run the timers that are due.
-//! 6. Pass all requests of the turn to the core in one batch.
+//! 6. Pass all requests of the iteration to the core in one batch.
 //! 7. Write to each peer once, submit the remaining disk writes, then write to clients for a
 //!    limited time.
 //!
 //! Reading and writing are limited, and the core's actions only fill buffers and queues. So each
-//! turn is short, regardless of how much clients send.
+//! iteration is short, regardless of how much clients send.
 //!
 //! Each port in the table [`PORT_SPECS`] has a handler. The handlers and the disk share a
 //! [`Context`].
@@ -32,6 +32,8 @@ use super::monitoring::observation::Observation;
 use super::peer::handler::PeerHandler;
 use super::port_handler::PortHandler;
 use super::ports::{self, PORT_SPECS, Port, PortClass, PortSpec};
+use super::shutdown::{ClientActivity, ClientDrain, ShutdownStage};
+use crate::event_log::halt_level;
 use crate::metrics::{Counter, Gauge};
 use crate::storage::StorageCommand;
 use mio::Events;
@@ -50,13 +52,7 @@ use zabkeeper_core::zab::{Action, Event, HaltReason};
 
 /// Interval at which connections are checked for missed deadlines.
 const SWEEP_INTERVAL: Micros = Micros::millis(100);
-/// Maximum time for which a stopping server waits for pending answers.
-const DRAIN_TIMEOUT: Micros = Micros::millis(1_000);
-/// A stopping server refuses new requests. It closes its connections once no request has arrived
-/// for this duration. If it closed them earlier, clients could not know whether their last requests
-/// were executed.
-const SHUTDOWN_LINGER: Micros = Micros::millis(50);
-/// Maximum number of attempts to send the last answers to clients. Each attempt takes a few
+/// Maximum number of attempts to send the last replies to clients. Each attempt takes a few
 /// milliseconds at most.
 const MAX_FINAL_WRITE_ATTEMPTS: usize = 200;
 
@@ -87,12 +83,7 @@ pub(super) struct EventLoop {
     inbox: Receiver<LoopRequest>,
     backup: BackupTracker,
     next_sweep_at: Option<Instant>,
-    is_stopping: bool,
-    /// The time at which a stopping server stops waiting for its clients.
-    drain_deadline: Option<Instant>,
-    /// The time at which a stopping server may end if no further request arrives, and the number of
-    /// requests that had arrived when this time was set.
-    linger: (Instant, u64),
+    shutdown: ShutdownStage,
     exit_reason: Option<ExitReason>,
 }
 
@@ -102,7 +93,8 @@ impl EventLoop {
     pub(super) fn new(
         clock: Clock,
         cx: Context,
-        (listeners, handlers): (Listeners, PortHandlers),
+        listeners: Listeners,
+        handlers: PortHandlers,
         disk: DiskQueue,
         outputs: Outputs<Store>,
         inbox: Receiver<LoopRequest>,
@@ -117,9 +109,7 @@ impl EventLoop {
             inbox,
             backup: BackupTracker::default(),
             next_sweep_at: None,
-            is_stopping: false,
-            drain_deadline: None,
-            linger: (Instant::default(), 0),
+            shutdown: ShutdownStage::NotRequested,
             exit_reason: None,
         }
     }
@@ -198,20 +188,20 @@ impl EventLoop {
         Ok(())
     }
 
-    /// Ends a phase of the turn. Updates the time and the backlog (`load`) for the next phase.
+    /// Ends a phase of the iteration. Updates the time and the backlog for the next phase.
     fn end_phase(&mut self, phase: LoopPhase) {
         self.cx.now.at = self.clock.monotonic();
-        self.cx.load = self.current_load();
+        self.cx.backlog = self.current_backlog();
         self.cx.telemetry.end_phase(phase, self.cx.now);
     }
 
-    /// Updates the time and the backlog (`load`) that the handlers see.
+    /// Updates the time and the backlog that the handlers see.
     fn refresh_clock(&mut self) {
         self.cx.now = self.clock.now();
-        self.cx.load = self.current_load();
+        self.cx.backlog = self.current_backlog();
     }
 
-    fn current_load(&self) -> NodeBacklog {
+    fn current_backlog(&self) -> NodeBacklog {
         NodeBacklog {
             disk_bytes: self.disk.queued_bytes(),
             pending_write_bytes: self.cx.replica.node().pending_write_bytes(),
@@ -232,10 +222,10 @@ impl EventLoop {
         {
             Some(Duration::ZERO)
         } else {
-            let shutdown_at = self.drain_deadline.map(|deadline| deadline.min(self.linger.0));
+            let shutdown_at = self.shutdown.next_check_at();
             let next =
                 Instant::earliest([self.cx.replica.deadline(), self.next_sweep_at, shutdown_at]);
-            // The end of the last turn has updated the time. Round up to milliseconds, the
+            // The end of the last iteration has updated the time. Round up to milliseconds, the
             // precision of poll timeouts, so that a wait never ends too early.
             next.map(|at| Duration::from_millis(at.since(self.cx.now.at).get().div_ceil(1000)))
         };
@@ -244,8 +234,6 @@ impl EventLoop {
             other => other,
         }
     }
-
-    // Methods that handle the ports.
 
     /// Passes the events of sockets to their handlers. Returns true if another thread has woken the
     /// loop.
@@ -322,14 +310,14 @@ impl EventLoop {
         if self.next_sweep_at.is_some_and(|at| at <= next_regular) {
             return;
         }
-        let resume_at = self.listeners.is_paused().then_some(next_regular);
-        let next = PORT_SPECS
-            .iter()
-            .map(|spec| self.handlers.for_port(spec.port).next_sweep_at(next_regular));
-        self.next_sweep_at = next.chain([resume_at, self.next_sweep_at]).flatten().min();
+        if self.listeners.is_paused() {
+            self.next_sweep_at = Some(next_regular);
+        }
+        for spec in &PORT_SPECS {
+            let wanted_at = self.handlers.for_port(spec.port).next_sweep_at(next_regular);
+            self.next_sweep_at = Instant::earliest([self.next_sweep_at, wanted_at]);
+        }
     }
-
-    // Methods that pass input to the node and execute its actions.
 
     /// Runs the node's timers if one is due.
     fn maybe_tick(&mut self) {
@@ -341,7 +329,7 @@ impl EventLoop {
         }
     }
 
-    /// Passes the requests of this turn to the node.
+    /// Passes the requests of this iteration to the node.
     fn submit_requests(&mut self) {
         self.cx.replica.keep_alive(self.cx.now, self.handlers.clients.take_keepalives());
         let cancelled = self.handlers.clients.take_cancelled();
@@ -386,7 +374,7 @@ impl EventLoop {
         for action in actions.drain(..) {
             self.execute_action(action);
             // Once the node has halted, skip its remaining actions, because no further messages may
-            // be sent. Clients still get their answers.
+            // be sent. Clients still get their replies.
             if self.exit_reason.is_some() {
                 break;
             }
@@ -412,10 +400,10 @@ impl EventLoop {
     }
 
     fn execute_action(&mut self, action: Action) {
-        let Self { cx, handlers: PortHandlers { election: votes, peers, .. }, disk, .. } = self;
+        let Self { cx, handlers: PortHandlers { election, peers, .. }, disk, .. } = self;
         match action {
-            Action::Notify { to, vote } => votes.send_vote(cx, to, vote),
-            Action::NotifyRejected { to, why } => votes.send_rejection(cx, to, &why),
+            Action::Notify { to, vote } => election.send_vote(cx, to, vote),
+            Action::NotifyRejected { to, why } => election.send_rejection(cx, to, &why),
             Action::Connect(to) => peers.connect(cx, to),
             Action::Send { to, msg } => peers.send(cx, &to, &msg),
             Action::Speak { conn, version } => peers.set_version(conn, version),
@@ -438,21 +426,15 @@ impl EventLoop {
             Action::Checkpoint(checkpoint) => disk.enqueue(StorageCommand::Checkpoint(checkpoint)),
             Action::Note(note) => cx.log_note(&note),
             Action::Halt(reason) => {
-                log::log!(
-                    crate::event_log::halt_level(&reason),
-                    "{} halts: {reason}",
-                    cx.shared.node
-                );
+                log::log!(halt_level(&reason), "{} halts: {reason}", cx.shared.node);
                 self.exit_reason.get_or_insert(ExitReason::Halted(reason));
             }
         }
     }
 
-    // Methods that handle completed disk writes, calls from other threads, and the end of the loop.
-
     fn process_completions(&mut self) {
-        for completed in self.disk.take_completions(&self.cx) {
-            match completed {
+        for completion in self.disk.take_completions(&self.cx) {
+            match completion {
                 Ok(event) => self.handle_event(event),
                 Err(failure) => {
                     log::error!("{}: {failure}", self.cx.shared.node);
@@ -465,21 +447,23 @@ impl EventLoop {
     }
 
     fn process_inbox(&mut self) {
-        while let Ok(call) = self.inbox.try_recv() {
-            match call {
-                LoopRequest::Status(reply_sender) => drop(reply_sender.try_send(self.cx.status())),
-                LoopRequest::Copy(call) => self.backup.handle_request(&mut self.cx.replica, call),
-                LoopRequest::Observe(reply_sender) => drop(reply_sender.try_send(self.observe())),
+        while let Ok(request) = self.inbox.try_recv() {
+            match request {
+                LoopRequest::Status(reply_sender) => {
+                    let _ = reply_sender.try_send(self.cx.status());
+                }
+                LoopRequest::Copy(request) => {
+                    self.backup.handle_request(&mut self.cx.replica, request)
+                }
+                LoopRequest::Observe(reply_sender) => {
+                    let _ = reply_sender.try_send(self.observe());
+                }
                 LoopRequest::ProbeResults(results) => {
                     self.cx.replica.handle_probes(self.cx.now, &results, &mut self.outputs);
                     self.process_outputs();
                     self.drain_events();
                 }
-                LoopRequest::Stop if self.is_stopping => {}
-                LoopRequest::Stop => {
-                    self.is_stopping = true;
-                    self.handle_event(Event::TransferLeadership(None));
-                }
+                LoopRequest::Stop => self.begin_shutdown(),
                 LoopRequest::Execute { op, timeout, reply_sender } => {
                     if let Some(reply_sender) = reply_sender.into_sender() {
                         self.handlers.clients.submit_local(&self.cx, op, timeout, reply_sender);
@@ -491,16 +475,16 @@ impl EventLoop {
 
     fn observe(&self) -> Observation {
         let status = self.cx.status();
-        let ((connections, watches), memory) = self.handlers.clients.resource_usage();
+        let clients = self.handlers.clients.usage();
         let tree = self.cx.replica.app();
         let gauge_value = |gauge| match gauge {
-            Gauge::ClientConnections => connections,
-            Gauge::ClientWatches => watches,
-            Gauge::ClientMemory => memory,
+            Gauge::ClientConnections => clients.connections,
+            Gauge::ClientWatches => clients.watches,
+            Gauge::ClientMemory => clients.memory_bytes,
             Gauge::ClientUnread => self.handlers.clients.unread_connections(),
             Gauge::RequestWaiting => status.waiting,
-            Gauge::RequestMemory => self.cx.load.pending_write_bytes,
-            Gauge::DiskQueue => self.cx.load.disk_bytes,
+            Gauge::RequestMemory => self.cx.backlog.pending_write_bytes,
+            Gauge::DiskQueue => self.cx.backlog.disk_bytes,
             Gauge::LogMemory => status.log_bytes,
             Gauge::StateKeys => tree.len(),
             Gauge::StateSessions => tree.session_count(),
@@ -511,7 +495,7 @@ impl EventLoop {
         Observation { gauges, log: self.cx.telemetry.recent_lines(), disk: None, status }
     }
 
-    /// Sends the answers that are left when the loop ends, as far as the sockets accept them.
+    /// Sends the replies that are left when the loop ends, as far as the sockets accept them.
     fn flush_final_replies(&mut self) {
         let clients = &mut self.handlers.clients;
         clients.complete_local_requests();
@@ -523,25 +507,29 @@ impl EventLoop {
         }
     }
 
-    /// Ends the loop after a stop request, once no answers are pending or the time is up. A leader
-    /// first transfers its leadership, so that its clients need not wait for an election.
+    fn begin_shutdown(&mut self) {
+        if matches!(self.shutdown, ShutdownStage::NotRequested) {
+            self.shutdown = ShutdownStage::TransferringLeadership;
+            self.handle_event(Event::TransferLeadership(None));
+        }
+    }
+
+    /// Ends the loop after a stop request, once no replies are pending or the time is up.
     fn continue_shutdown(&mut self) {
-        if self.is_stopping
-            && self.drain_deadline.is_none()
+        if matches!(self.shutdown, ShutdownStage::TransferringLeadership)
             && !self.cx.replica.node().is_transferring()
         {
-            self.drain_deadline = Some(self.cx.now.at.after(DRAIN_TIMEOUT));
-            self.handlers.clients.stop();
+            self.shutdown = ShutdownStage::Draining(ClientDrain::begin(self.cx.now.at));
+            self.handlers.clients.begin_shutdown();
         }
-        let Some(deadline) = self.drain_deadline else { return };
-        let (clients, now) = (&self.handlers.clients, self.cx.now.at);
-        let requests = self.cx.telemetry.metrics().count(Counter::ClientRequests);
-        if requests != self.linger.1 || !clients.is_drained() {
-            self.linger = (now.after(SHUTDOWN_LINGER), requests);
-        }
-        let is_quiet = clients.is_drained() && (clients.is_empty() || self.linger.0 <= now);
-        if is_quiet || deadline <= now {
-            self.exit_reason.get_or_insert(ExitReason::Stopped);
+        let ShutdownStage::Draining(drain) = &mut self.shutdown else { return };
+        let activity = ClientActivity {
+            request_count: self.cx.telemetry.metrics().count(Counter::ClientRequests),
+            has_pending_replies: !self.handlers.clients.is_drained(),
+            has_connections: !self.handlers.clients.is_empty(),
+        };
+        if drain.poll_finished(self.cx.now.at, &activity) && self.exit_reason.is_none() {
+            self.exit_reason = Some(ExitReason::Stopped);
         }
     }
 }

@@ -31,6 +31,7 @@ mod ports;
 mod protocol_error;
 mod resources;
 mod shared;
+mod shutdown;
 mod sockets;
 mod start;
 mod start_error;

@@ -16,16 +16,17 @@ pub(super) trait PortHandler {
     /// Handles an event of a connection or, for UDP, of the port itself.
     fn on_ready(&mut self, cx: &mut Context, conn: ConnId, event: &PollEvent);
 
-    /// Prepares to read input in a new turn of the event loop.
+    /// Prepares to read input in a new iteration of the event loop.
     fn begin_iteration(&mut self, cx: &mut Context);
 
-    /// Processes a small part of the input. Returns false if nothing is left for this turn.
+    /// Processes a small part of the input. Returns false if nothing is left for this loop
+    /// iteration.
     fn read(&mut self, cx: &mut Context) -> bool;
 
-    /// Writes queued data, as far as the sockets and the time limit of the turn allow.
+    /// Writes queued data, as far as the sockets and the time limit of the loop iteration allow.
     fn write(&mut self, cx: &mut Context);
 
-    /// True if the next turn has work to do even if no event arrives.
+    /// True if the next loop iteration has work to do even if no event arrives.
     fn has_pending_work(&self, cx: &Context) -> bool;
 
     /// Closes connections that are idle or too slow.

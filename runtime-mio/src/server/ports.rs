@@ -6,7 +6,7 @@ use mio::Token;
 use zabkeeper_core::types::ConnId;
 use zabkeeper_core::zab::Member;
 
-/// All ports, in the order in which each turn serves them.
+/// All ports, in the order in which each loop iteration serves them.
 pub(super) static PORT_SPECS: [PortSpec; 3] = [
     PortSpec {
         port: Port::Election,
@@ -23,8 +23,8 @@ pub(super) static PORT_SPECS: [PortSpec; 3] = [
         configured_addr: |_, own| own.message_addr(),
         class: PortClass::Nodes,
         // The number of unidentified connections is limited: beyond the limit, each new connection
-        // displaces an older one. Accept only a quarter of the limit per turn, so that a new peer
-        // has several turns to identify itself.
+        // displaces an older one. Accept only a quarter of the limit per loop iteration, so that a
+        // new peer has several loop iterations to identify itself.
         max_accepts: 16,
     },
     PortSpec {
@@ -66,7 +66,8 @@ pub(super) struct PortSpec {
     /// entry in the membership.
     pub(super) configured_addr: for<'a> fn(&'a ServerConfig, &'a Member) -> &'a str,
     pub(super) class: PortClass,
-    /// Maximum number of connections accepted per turn. 0 for UDP, which has no connections.
+    /// Maximum number of connections accepted per loop iteration. 0 for UDP, which has no
+    /// connections.
     pub(super) max_accepts: usize,
 }
 

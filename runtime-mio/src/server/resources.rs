@@ -1,12 +1,67 @@
-//! Determines the system's limits for this process.
+//! Determines the system's limits for this process, and adapts the configuration to them.
 
+use crate::config::{MIN_CLIENT_MEMORY_BYTES, ServerConfig};
+use crate::storage;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::fs;
 use std::path::Path;
 
+/// Limits the tree to 1/`TREE_MEMORY_DIVISOR` of the memory, unless the configuration sets a limit.
+/// The fraction is small because a follower briefly holds two trees when it installs a snapshot.
+const TREE_MEMORY_DIVISOR: u64 = 3;
+/// Limits all client connections together to 1/`CLIENT_MEMORY_DIVISOR` of the memory.
+const CLIENT_MEMORY_DIVISOR: u64 = 8;
+/// On a small file system, limits each journal segment, and the log between two checkpoints, to
+/// 1/`DISK_SIZE_DIVISOR` of the file system's size.
+const DISK_SIZE_DIVISOR: u64 = 64;
+/// `DISK_SIZE_DIVISOR` never reduces the limit for the log between two checkpoints below this
+/// number of bytes.
+const MIN_CHECKPOINT_BYTES: usize = 2 << 20;
+
+/// Adapts the configuration to the descriptors, memory and disk space available to this process.
+pub(super) fn fit_to_resources(mut config: ServerConfig) -> ServerConfig {
+    let node = config.node;
+    let fd_limit = raise_fd_limit();
+    let net = &mut config.net;
+    let max_clients = max_clients(net.clients, fd_limit);
+    if max_clients < net.clients {
+        log::warn!(
+            "{node}: {max_clients} clients may connect, not {}: this process may have {} descriptors, and \
+             keeps some for its disk and for peers; see `ulimit -Hn`, LimitNOFILE",
+            net.clients,
+            fd_limit.unwrap_or(usize::MAX)
+        );
+        net.clients = max_clients;
+    }
+    let memory = memory_limit();
+    let memory_share =
+        |divisor: u64| memory.map(|total| usize::try_from(total / divisor).unwrap_or(usize::MAX));
+    if let Some(limit) = memory_share(CLIENT_MEMORY_DIVISOR) {
+        net.clients_memory = net.clients_memory.min(limit.max(MIN_CLIENT_MEMORY_BYTES));
+    }
+    let max_state_bytes = &mut config.core.limits.state_bytes;
+    if *max_state_bytes == usize::MAX
+        && let Some(limit) = memory_share(TREE_MEMORY_DIVISOR)
+    {
+        *max_state_bytes = limit;
+    }
+    let limits = &mut config.core.limits;
+    if let Some(disk_bytes) = storage::file_system_bytes(&config.data_dir) {
+        let disk_share = usize::try_from(disk_bytes / DISK_SIZE_DIVISOR).unwrap_or(usize::MAX);
+        limits.checkpoint_bytes = limits.checkpoint_bytes.min(disk_share.max(MIN_CHECKPOINT_BYTES));
+        config.storage.journal.limit_segment_bytes(disk_bytes / DISK_SIZE_DIVISOR);
+    }
+    let max_state_bytes = limits.state_bytes;
+    log::info!(
+        "{node}: memory limits: {max_state_bytes} bytes for keys, {} bytes for clients",
+        net.clients_memory
+    );
+    config
+}
+
 /// Raises the soft limit for descriptors to the hard one. Returns the resulting limit, or `None` if
 /// the number of descriptors is unlimited.
-pub(super) fn raise_fd_limit() -> Option<usize> {
+fn raise_fd_limit() -> Option<usize> {
     let limit = getrlimit(Resource::Nofile);
     if limit.current != limit.maximum {
         let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
@@ -21,14 +76,14 @@ const RESERVED_FDS: usize = 272;
 
 /// Maximum number of clients if the process may open `fd_limit` file descriptors. `configured` is
 /// the configured maximum. If few descriptors are available, clients get half of them.
-pub(super) fn max_clients(configured: usize, fd_limit: Option<usize>) -> usize {
+fn max_clients(configured: usize, fd_limit: Option<usize>) -> usize {
     let unreserved = |total: usize| total - RESERVED_FDS.min(total / 2);
     configured.min(fd_limit.map_or(usize::MAX, unreserved)).max(1)
 }
 
 /// Bytes of memory that this process may use: the minimum of the machine's memory, the limits of
 /// its control groups, and its own limits.
-pub(super) fn memory_limit() -> Option<u64> {
+fn memory_limit() -> Option<u64> {
     let rlimits = [Resource::As, Resource::Data].map(|resource| getrlimit(resource).current);
     let machine_memory =
         fs::read_to_string("/proc/meminfo").ok().and_then(|text| parse_mem_total(&text));
@@ -50,7 +105,9 @@ fn parse_mem_total(text: &str) -> Option<u64> {
 fn cgroup_memory_limit(text: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let limit_of = |line: &str| {
         let mut parts = line.splitn(3, ':');
-        let (_, controllers, path) = (parts.next()?, parts.next()?, parts.next()?);
+        let _hierarchy_id = parts.next()?;
+        let controllers = parts.next()?;
+        let path = parts.next()?;
         let (root, files): (_, &[_]) = match controllers {
             "" => ("/sys/fs/cgroup", &["memory.max", "memory.high"]),
             list if list.split(',').any(|it| it == "memory") => {

@@ -2,6 +2,7 @@
 
 use super::exit_reason::ExitReason;
 use super::monitoring::disk_space::DiskSpaceMonitor;
+use crate::config::ServerConfig;
 use crate::metrics::Metrics;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -19,4 +20,19 @@ pub(super) struct ServerShared {
     /// The address at which this process can always reach the node's client port.
     pub(super) local_request_addr: SocketAddr,
     pub(super) exit_reason: Mutex<Option<ExitReason>>,
+}
+
+impl ServerShared {
+    pub(super) fn new(config: &ServerConfig, local_request_addr: SocketAddr) -> Self {
+        Self {
+            node: config.node,
+            max_command_bytes: config.core.limits.command_bytes,
+            max_state_bytes: config.core.limits.state_bytes,
+            metrics: Arc::default(),
+            data_dir: config.data_dir.clone(),
+            disk_space: Arc::default(),
+            local_request_addr,
+            exit_reason: Mutex::new(None),
+        }
+    }
 }

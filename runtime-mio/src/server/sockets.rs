@@ -34,7 +34,8 @@ impl Sockets {
         let own = config.membership.members().get(&config.node);
         let own = own.ok_or(StartError::NotMember(config.node))?;
         let addr_of = |spec: &PortSpec| {
-            let (field, name) = (spec.config_key, (spec.configured_addr)(config, own));
+            let field = spec.config_key;
+            let name = (spec.configured_addr)(config, own);
             // If `ListenIp` is configured, use only the port of the address, because this machine
             // may be unable to resolve the host name.
             let port = || name.rsplit_once(':')?.1.parse().ok();
@@ -44,9 +45,10 @@ impl Sockets {
             let addr = name.to_owned();
             resolve_blocking(name).map_err(|error| StartError::Resolve { field, addr, error })
         };
-        Self::bind_all(addr_of, |spec, addr, error| {
-            let (field, addr) = (spec.config_key, addr.to_string());
-            StartError::Bind { field, addr, error }
+        Self::bind_all(addr_of, |spec, addr, error| StartError::Bind {
+            field: spec.config_key,
+            addr: addr.to_string(),
+            error,
         })
     }
 

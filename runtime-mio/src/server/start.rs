@@ -9,6 +9,7 @@ use super::election::handler::ElectionHandler;
 use super::election::prober::ClusterProber;
 use super::event_loop::{EventLoop, PortHandlers};
 use super::handle::LoopRequest;
+use super::listeners::Listeners;
 use super::monitoring::telemetry::Telemetry;
 use super::peer::handler::PeerHandler;
 use super::ports::WAKER_TOKEN;
@@ -16,22 +17,24 @@ use super::shared::ServerShared;
 use super::sockets::Sockets;
 use super::start_error::StartError;
 use super::{join, resources};
-use crate::config::{JoinConfig, MIN_CLIENT_MEMORY_BYTES, NetLimits, ServerConfig};
+use crate::config::{JoinConfig, NetLimits, ServerConfig};
 use crate::event_log::format_members;
-use crate::metrics::Metrics;
 use crate::net::NameCache;
 use crate::storage::{self, BootstrapConfig, OpenedStorage, StorageThread};
+use mio::net::UdpSocket;
 use mio::{Poll, Waker};
 use std::collections::VecDeque;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::mpsc::Receiver;
-use std::sync::{Arc, Mutex};
 use zabkeeper_client::parts::Clock;
-use zabkeeper_core::replica::Replica;
 use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::replica::{Outputs, Replica};
 use zabkeeper_core::service::{Limits, NodeBacklog, Service};
 use zabkeeper_core::store::Store;
 use zabkeeper_core::types::{BootToken, Digest, Incarnation, NodeId, RequestId};
-use zabkeeper_core::zab::{JoinInfo, Member, Membership, Position};
+use zabkeeper_core::zab::{JoinInfo, Member, Membership, Position, RecoveredState};
 
 /// A node that is ready to run.
 pub(super) struct PreparedServer {
@@ -50,24 +53,68 @@ pub(super) fn prepare(
     inbox: Receiver<LoopRequest>,
 ) -> Result<PreparedServer, StartError> {
     let clock = Clock::start();
-    let mut config = fit_to_resources(config);
+    let mut config = resources::fit_to_resources(config);
     config.data_dir = storage::absolute_path(config.data_dir);
-    let pending_id = match storage::has_node_data(&config.data_dir) {
-        true => None,
-        false => join::read_pending_id(&config.data_dir)?,
-    };
-    if pending_id.is_some() && config.membership.cluster().is_none() {
-        return Err(StartError::Joining(config.data_dir));
-    }
     let (mut prober, invitations) = ClusterProber::new(&config, &endpoints);
-    let bootstrap = BootstrapConfig {
-        node: config.node,
-        membership: Arc::clone(&config.membership),
-        incarnation: pending_id.unwrap_or_else(|| Incarnation::new(rand::random())),
-        secret: rand::random(),
-        life: BootToken::new(rand::random()),
+    let RestoredNode { store, mut replica, outputs, election_addr, address_change } =
+        restore_node(&mut config, &sockets, &mut prober, &clock)?;
+    let PolledSockets { poll, waker, election, election_for_probes, listeners, local_request_addr } =
+        register_sockets(sockets).map_err(StartError::socket_setup_failed)?;
+    let notify = {
+        let waker = Arc::clone(&waker);
+        // Ignore errors. Waking the event loop only fails if the system lacks resources, and a
+        // later call will succeed.
+        move || drop(waker.wake())
     };
-    let opened = storage::open(&config.data_dir, &config.storage, &bootstrap)?;
+    let name_cache = NameCache::new(election_addr, &config.request_addr, notify.clone());
+    let storage = StorageThread::spawn(store, notify).map_err(StartError::spawn_failed)?;
+    let shared = Arc::new(ServerShared::new(&config, local_request_addr));
+    let diagnostics = Diagnostics::new(
+        Arc::clone(&shared),
+        election_for_probes,
+        name_cache.resolver(),
+        &mut replica,
+    );
+    let net = &config.net;
+    let handlers = PortHandlers {
+        election: ElectionHandler::new(election, invitations),
+        peers: PeerHandler::new(net.peer_buffer, config.core.timeouts.init),
+        clients: ClientHandler::new(Service::new(service_limits(net), RequestId::new(0))),
+    };
+    let cx = Context {
+        now: clock.now(),
+        backlog: NodeBacklog::default(),
+        poll,
+        name_cache,
+        telemetry: Telemetry::new(config.node, Arc::clone(&shared.metrics)),
+        diagnostics,
+        replica,
+        pending_events: VecDeque::new(),
+        shared: Arc::clone(&shared),
+    };
+    let disk = DiskQueue::new(storage);
+    let event_loop = EventLoop::new(clock, cx, listeners, handlers, disk, outputs, inbox);
+    Ok(PreparedServer { event_loop, waker, shared, address_change, prober })
+}
+
+/// A node with the state from its data directory.
+struct RestoredNode {
+    store: storage::DiskStorage,
+    replica: Replica<Store>,
+    /// The node's first actions.
+    outputs: Outputs<Store>,
+    election_addr: SocketAddr,
+    address_change: Option<AddressChange>,
+}
+
+/// Also updates `config` with the node's identity from the data directory.
+fn restore_node(
+    config: &mut ServerConfig,
+    sockets: &Sockets,
+    prober: &mut ClusterProber,
+    clock: &Clock,
+) -> Result<RestoredNode, StartError> {
+    let opened = open_data_dir(config)?;
     let OpenedStorage { store, recovered, digest, items, created, joined } = opened;
     config.core.joined = joined;
     join::remove_id_files(&config.data_dir);
@@ -80,7 +127,7 @@ pub(super) fn prepare(
     config.core.node = config.node;
     let election_addr =
         sockets.log_addresses(config.node).map_err(StartError::socket_setup_failed)?;
-    log_data_dir(&config, &recovered, created && joined.is_none());
+    log_data_dir(config, &recovered, created && joined.is_none());
     let app = load_state(items, digest, recovered.applied)?;
     let (mut replica, mut outputs) =
         Replica::restore(config.core.clone(), recovered, app, rand::random(), clock.now())
@@ -92,114 +139,49 @@ pub(super) fn prepare(
     let incarnation = replica.node().status().incarnation;
     let address_change = configured
         .as_ref()
-        .and_then(|member| AddressChange::detect(&config, member, incarnation, members));
+        .and_then(|member| AddressChange::detect(config, member, incarnation, members));
     let configured = configured.filter(|_| address_change.is_none());
-    log_ensemble((config.node, joined), configured.as_ref(), members);
-
-    let poll = Poll::new().map_err(StartError::socket_setup_failed)?;
-    let waker = Arc::new(
-        Waker::new(poll.registry(), WAKER_TOKEN).map_err(StartError::socket_setup_failed)?,
-    );
-    let local_request_addr =
-        sockets.local_request_addr().map_err(StartError::socket_setup_failed)?;
-    let election = sockets.clone_election().map_err(StartError::socket_setup_failed)?;
-    let (election_socket, listeners) =
-        sockets.register(poll.registry()).map_err(StartError::socket_setup_failed)?;
-    let notify = {
-        let waker = Arc::clone(&waker);
-        // Ignore errors. Waking the event loop only fails if the system lacks resources, and a
-        // later call will succeed.
-        move || drop(waker.wake())
-    };
-    let name_cache = NameCache::new(election_addr, &config.request_addr, notify.clone());
-    let storage = StorageThread::spawn(store, notify).map_err(StartError::spawn_failed)?;
-    let metrics = Arc::new(Metrics::default());
-    let shared = Arc::new(ServerShared {
-        node: config.node,
-        max_command_bytes: config.core.limits.command_bytes,
-        max_state_bytes: config.core.limits.state_bytes,
-        metrics: Arc::clone(&metrics),
-        data_dir: config.data_dir.clone(),
-        disk_space: Arc::default(),
-        local_request_addr,
-        exit_reason: Mutex::new(None),
-    });
-    let diagnostics =
-        Diagnostics::new(Arc::clone(&shared), election, name_cache.resolver(), &mut replica);
-    let net = &config.net;
-    let handlers = PortHandlers {
-        election: ElectionHandler::new(election_socket, invitations),
-        peers: PeerHandler::new(net.peer_buffer, config.core.timeouts.init),
-        clients: ClientHandler::new(Service::new(service_limits(net), RequestId::new(0))),
-    };
-    let cx = Context {
-        now: clock.now(),
-        load: NodeBacklog::default(),
-        poll,
-        name_cache,
-        telemetry: Telemetry::new(config.node, metrics),
-        diagnostics,
-        replica,
-        pending_events: VecDeque::new(),
-        shared: Arc::clone(&shared),
-    };
-    let disk = DiskQueue::new(storage);
-    let event_loop = EventLoop::new(clock, cx, (listeners, handlers), disk, outputs, inbox);
-    Ok(PreparedServer { event_loop, waker, shared, address_change, prober })
+    log_ensemble(config.node, joined, configured.as_ref(), members);
+    Ok(RestoredNode { store, replica, outputs, election_addr, address_change })
 }
 
-/// Limits the tree to 1/`TREE_MEMORY_DIVISOR` of the memory, unless the configuration sets a limit.
-/// The fraction is small because a follower briefly holds two trees when it installs a snapshot.
-const TREE_MEMORY_DIVISOR: u64 = 3;
-/// Limits all client connections together to 1/`CLIENT_MEMORY_DIVISOR` of the memory.
-const CLIENT_MEMORY_DIVISOR: u64 = 8;
-/// On a small file system, limits each journal segment, and the log between two checkpoints, to
-/// 1/`DISK_SIZE_DIVISOR` of the file system's size.
-const DISK_SIZE_DIVISOR: u64 = 64;
-/// `DISK_SIZE_DIVISOR` never reduces the limit for the log between two checkpoints below this
-/// number of bytes.
-const MIN_CHECKPOINT_BYTES: usize = 2 << 20;
+fn open_data_dir(config: &ServerConfig) -> Result<OpenedStorage, StartError> {
+    let pending_id = if storage::has_node_data(&config.data_dir) {
+        None
+    } else {
+        join::read_pending_id(&config.data_dir)?
+    };
+    if pending_id.is_some() && config.membership.cluster().is_none() {
+        return Err(StartError::Joining(config.data_dir.clone()));
+    }
+    let bootstrap = BootstrapConfig {
+        node: config.node,
+        membership: Arc::clone(&config.membership),
+        incarnation: pending_id.unwrap_or_else(|| Incarnation::new(rand::random())),
+        secret: rand::random(),
+        life: BootToken::new(rand::random()),
+    };
+    Ok(storage::open(&config.data_dir, &config.storage, &bootstrap)?)
+}
 
-/// Adapts the configuration to the descriptors, memory and disk space available to this process.
-fn fit_to_resources(mut config: ServerConfig) -> ServerConfig {
-    let node = config.node;
-    let fd_limit = resources::raise_fd_limit();
-    let net = &mut config.net;
-    let max_clients = resources::max_clients(net.clients, fd_limit);
-    if max_clients < net.clients {
-        log::warn!(
-            "{node}: {max_clients} clients may connect, not {}: this process may have {} descriptors, and \
-             keeps some for its disk and for peers; see `ulimit -Hn`, LimitNOFILE",
-            net.clients,
-            fd_limit.unwrap_or(usize::MAX)
-        );
-        net.clients = max_clients;
-    }
-    let memory = resources::memory_limit();
-    let memory_share =
-        |divisor: u64| memory.map(|total| usize::try_from(total / divisor).unwrap_or(usize::MAX));
-    if let Some(limit) = memory_share(CLIENT_MEMORY_DIVISOR) {
-        net.clients_memory = net.clients_memory.min(limit.max(MIN_CLIENT_MEMORY_BYTES));
-    }
-    let max_state_bytes = &mut config.core.limits.state_bytes;
-    if *max_state_bytes == usize::MAX
-        && let Some(limit) = memory_share(TREE_MEMORY_DIVISOR)
-    {
-        *max_state_bytes = limit;
-    }
-    let (disk_bytes, limits) =
-        (storage::file_system_bytes(&config.data_dir), &mut config.core.limits);
-    if let Some(disk_bytes) = disk_bytes {
-        let disk_share = usize::try_from(disk_bytes / DISK_SIZE_DIVISOR).unwrap_or(usize::MAX);
-        limits.checkpoint_bytes = limits.checkpoint_bytes.min(disk_share.max(MIN_CHECKPOINT_BYTES));
-        config.storage.journal.limit_segment_bytes(disk_bytes / DISK_SIZE_DIVISOR);
-    }
-    let max_state_bytes = limits.state_bytes;
-    log::info!(
-        "{node}: memory limits: {max_state_bytes} bytes for keys, {} bytes for clients",
-        net.clients_memory
-    );
-    config
+/// The node's sockets, registered with the event loop's `Poll`.
+struct PolledSockets {
+    poll: Poll,
+    waker: Arc<Waker>,
+    election: UdpSocket,
+    /// A second handle to the election socket, for other threads.
+    election_for_probes: std::net::UdpSocket,
+    listeners: Listeners,
+    local_request_addr: SocketAddr,
+}
+
+fn register_sockets(sockets: Sockets) -> io::Result<PolledSockets> {
+    let poll = Poll::new()?;
+    let waker = Arc::new(Waker::new(poll.registry(), WAKER_TOKEN)?);
+    let local_request_addr = sockets.local_request_addr()?;
+    let election_for_probes = sockets.clone_election()?;
+    let (election, listeners) = sockets.register(poll.registry())?;
+    Ok(PolledSockets { poll, waker, election, election_for_probes, listeners, local_request_addr })
 }
 
 /// The limits for clients, from the configuration.
@@ -220,23 +202,19 @@ fn service_limits(net: &NetLimits) -> Limits {
 }
 
 /// Logs what the data directory contains when the node starts.
-fn log_data_dir(
-    config: &ServerConfig,
-    recovered: &zabkeeper_core::zab::RecoveredState,
-    created: bool,
-) {
+fn log_data_dir(config: &ServerConfig, recovered: &RecoveredState, is_new: bool) {
     let node = config.node;
     let dir = std::path::absolute(&config.data_dir).unwrap_or_else(|_| config.data_dir.clone());
-    if let Some(why) = storage::volatility_reason(&dir) {
+    if let Some(reason) = storage::volatility_reason(&dir) {
         log::warn!(
-            "{node}: a power cut loses everything in {}: {why}. Put DataDir on a disk, unless this is \
+            "{node}: a power cut loses everything in {}: {reason}. Put DataDir on a disk, unless this is \
              a test",
             dir.display()
         );
     }
     let dir = dir.display();
     let identity = &recovered.identity;
-    if created {
+    if is_new {
         // Warn, because only the operator can tell whether this is the first start or the wrong
         // directory.
         log::warn!(
@@ -245,7 +223,7 @@ fn log_data_dir(
             identity.incarnation
         );
     } else {
-        let last = recovered.entries.last().map_or(recovered.base.at.txid, |e| e.txid);
+        let last = recovered.entries.last().map_or(recovered.base.at.txid, |entry| entry.txid);
         log::info!(
             "{node}: opened the data directory {dir} ({}): the log has {} to {last}, the state is at {}",
             identity.incarnation,
@@ -258,7 +236,8 @@ fn log_data_dir(
 /// Logs the members. Warns if this node's addresses in the log differ from the configured ones, or
 /// if the number of voters is even.
 fn log_ensemble(
-    (node, joined): (NodeId, Option<JoinInfo>),
+    node: NodeId,
+    joined: Option<JoinInfo>,
     configured: Option<&Member>,
     membership: &Membership,
 ) {
@@ -293,7 +272,8 @@ pub(crate) fn load_state(
     stored: Digest,
     applied: Position,
 ) -> Result<Store, StartError> {
-    let (mut tree, at) = (Store::empty(), applied.txid);
+    let mut tree = Store::empty();
+    let at = applied.txid;
     let state_error = |error| StartError::State { at, error };
     while let Some((key, value)) = items.read_next()? {
         tree.load(key, value).map_err(state_error)?;

@@ -84,20 +84,26 @@ impl StartError {
     /// The exit code for a process whose node cannot start. See [`exit_code`].
     pub fn exit_code(&self) -> u8 {
         match self {
-            Self::NotMember(_) | Self::Joining(_) | Self::AmbiguousJoin(_) => 2,
+            Self::NotMember(_) | Self::Joining(_) | Self::AmbiguousJoin(_) => {
+                exit_code::USAGE_ERROR
+            }
             // A later attempt may succeed, because addresses and names may not be available right
             // after a boot.
-            Self::Bind { .. } | Self::Resolve { .. } => 1,
-            Self::Storage(OpenError::Io { .. } | OpenError::InUse { .. } | OpenError::NoFlush) => 1,
+            Self::Bind { .. } | Self::Resolve { .. } => exit_code::OTHER_FAILURE,
+            Self::Storage(OpenError::Io { .. } | OpenError::InUse { .. } | OpenError::NoFlush) => {
+                exit_code::OTHER_FAILURE
+            }
             Self::Storage(OpenError::Version { found, supported, .. }) if found > supported => {
                 exit_code::NEWER_DATA
             }
             Self::Storage(OpenError::Unsupported { .. })
             | Self::State { error: LoadError::Unsupported(_), .. }
             | Self::Restore(RestoreError::Unsupported(_)) => exit_code::NEWER_DATA,
-            Self::Storage(_) => 3,
-            Self::State { .. } | Self::StateDigest { .. } | Self::Restore(_) => 3,
-            Self::System { .. } => 1,
+            Self::Storage(_) => exit_code::DATA_DAMAGED,
+            Self::State { .. } | Self::StateDigest { .. } | Self::Restore(_) => {
+                exit_code::DATA_DAMAGED
+            }
+            Self::System { .. } => exit_code::OTHER_FAILURE,
         }
     }
 }

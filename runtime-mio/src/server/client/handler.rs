@@ -30,6 +30,12 @@ pub(crate) struct ClientHandler {
     local_requests: LocalRequests,
 }
 
+pub(crate) struct ClientUsage {
+    pub(crate) connections: usize,
+    pub(crate) watches: usize,
+    pub(crate) memory_bytes: usize,
+}
+
 impl PortHandler for ClientHandler {
     fn accept(&mut self, cx: &mut Context, stream: TcpStream, from: SocketAddr) {
         if self.service.is_stopping() {
@@ -70,8 +76,9 @@ impl PortHandler for ClientHandler {
     fn begin_iteration(&mut self, _: &mut Context) {}
 
     fn read(&mut self, cx: &mut Context) -> bool {
-        let (now, load) = (cx.now.at, cx.load);
-        self.service.read_requests(now, load, &mut ClientTransport::new(&mut self.sockets, cx));
+        let now = cx.now.at;
+        let backlog = cx.backlog;
+        self.service.read_requests(now, backlog, &mut ClientTransport::new(&mut self.sockets, cx));
         false
     }
 
@@ -82,7 +89,7 @@ impl PortHandler for ClientHandler {
     }
 
     fn has_pending_work(&self, cx: &Context) -> bool {
-        self.service.has_work(cx.load)
+        self.service.has_work(cx.backlog)
     }
 
     fn sweep_timeouts(&mut self, cx: &mut Context) {
@@ -108,17 +115,18 @@ impl ClientHandler {
     /// True if more than [`LARGE_READ_BACKLOG_CLIENTS`] clients have unread requests. The messages
     /// to peers should then be sent before these requests are read.
     pub(crate) fn has_large_read_backlog(&self) -> bool {
-        self.service.read_queue_status().0 > LARGE_READ_BACKLOG_CLIENTS
+        self.unread_connections() > LARGE_READ_BACKLOG_CLIENTS
     }
 
-    /// The numbers of connections and of watches, and the memory of all connections in bytes.
-    pub(crate) fn resource_usage(&self) -> ((usize, usize), usize) {
-        (self.service.conn_and_watch_counts(), self.service.used_bytes())
+    pub(crate) fn usage(&self) -> ClientUsage {
+        let (connections, watches) = self.service.conn_and_watch_counts();
+        ClientUsage { connections, watches, memory_bytes: self.service.used_bytes() }
     }
 
     /// The number of connections with unread requests.
     pub(crate) fn unread_connections(&self) -> usize {
-        self.service.read_queue_status().0
+        let (count, _) = self.service.read_queue_status();
+        count
     }
 
     /// Accepts a request from a caller in this process.
@@ -145,7 +153,7 @@ impl ClientHandler {
         }
     }
 
-    /// Takes the requests that clients have sent to the node in this turn of the event loop.
+    /// Takes the requests that clients have sent to the node in this iteration of the event loop.
     pub(crate) fn take_requests(&mut self) -> Vec<ClientRequest<Query>> {
         self.service.take_requests()
     }
@@ -161,23 +169,19 @@ impl ClientHandler {
         self.service.take_keepalives()
     }
 
-    /// Passes the result of a request to the client service.
     pub(crate) fn on_result(&mut self, request_id: RequestId, result: RequestResult<Response>) {
         self.service.on_result(request_id, result);
     }
 
-    /// Informs the client service of an applied command and its effects.
     pub(crate) fn on_applied(&mut self, revision: Revision, effects: &[Effect]) {
         self.service.on_applied(revision, effects);
     }
 
-    /// Tells the client service that a snapshot has replaced the state.
     pub(crate) fn on_snapshot_installed(&mut self, revision: Revision) {
         self.service.on_snapshot_installed(revision);
     }
 
-    /// Tells the client service that the node is stopping.
-    pub(crate) fn stop(&mut self) {
+    pub(crate) fn begin_shutdown(&mut self) {
         self.service.begin_shutdown();
     }
 
@@ -186,7 +190,7 @@ impl ClientHandler {
         self.service.is_empty()
     }
 
-    /// True if every request is answered, and every answer is completely sent.
+    /// True if every request is answered, and every reply is completely sent.
     pub(crate) fn is_drained(&self) -> bool {
         self.service.is_drained()
     }
@@ -213,8 +217,8 @@ impl ClientHandler {
                  for the disk, {} reads for the tree. The longest turn took {}",
                 cx.shared.node,
                 waited.get() / 1000,
-                cx.load.disk_bytes,
-                cx.load.deferred_reads,
+                cx.backlog.disk_bytes,
+                cx.backlog.deferred_reads,
                 cx.telemetry.longest_iteration(),
             );
             cx.telemetry.log_and_count(Counter::ClientUnread, Level::Warn, cx.now, &text);

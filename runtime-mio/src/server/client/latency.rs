@@ -1,11 +1,11 @@
-//! Measures how long the requests of a connection wait for their answers.
+//! Measures how long the requests of a connection wait for their replies.
 
 use crate::metrics::{Counter, Metrics, Timer};
 use std::collections::VecDeque;
 use zabkeeper_core::api::{Op, RequestResult};
 use zabkeeper_core::types::Instant;
 
-/// The start times of the requests that wait for an answer, oldest first. The oldest entry is
+/// The start times of the requests that wait for a reply, oldest first. The oldest entry is
 /// stored outside the queue, so that a client with one request at a time causes no allocation.
 #[derive(Debug, Default)]
 pub(super) struct LatencyTracker {
@@ -53,7 +53,7 @@ impl LatencyTracker {
         }
     }
 
-    /// Records the answer to the oldest request.
+    /// Records the reply to the oldest request.
     pub(super) fn on_reply<T>(
         &mut self,
         now: Instant,

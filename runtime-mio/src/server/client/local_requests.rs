@@ -1,4 +1,4 @@
-//! Callers within this process that wait for an answer.
+//! Callers within this process that wait for a result.
 
 use rustc_hash::FxHashMap;
 use std::sync::mpsc::SyncSender;
@@ -22,7 +22,7 @@ impl LocalRequests {
     /// Passes the result to the caller, unless the caller has stopped waiting.
     pub(super) fn complete(&mut self, id: u64, result: RequestResult<Response>) {
         if let Some(reply_sender) = self.reply_senders.remove(&id) {
-            drop(reply_sender.try_send(result));
+            let _ = reply_sender.try_send(result);
         }
     }
 }

@@ -16,9 +16,10 @@ use zabkeeper_core::service::{
 use zabkeeper_core::types::ConnId;
 use zabkeeper_core::zab::Status;
 
-/// Approximate maximum time per turn of the event loop for reading from clients. The same limit
-/// applies separately to writing to clients. If writing uses it up, watches with a backlog get the
-/// same time again. A write needs several turns, so a longer time multiplies the latency.
+/// Approximate maximum time per iteration of the event loop for reading from clients. The same
+/// limit applies separately to writing to clients. If writing uses it up, watches with a backlog
+/// get the same time again. A write needs several loop iterations, so a longer time multiplies the
+/// latency.
 const CLIENT_IO_TIME_BUDGET: Duration = Duration::from_millis(5);
 
 /// Access to the sockets during one phase of a loop iteration, for a limited time.

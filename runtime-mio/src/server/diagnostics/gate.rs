@@ -24,14 +24,20 @@ const ABSENCE_GRACE_PERIOD: Micros = Micros::millis(3_000);
 /// The probes of a leader for its running change.
 #[derive(Default)]
 pub(super) struct ChangeGate {
-    /// The membership version and the nodes of the latest round.
-    probed_group: (Txid, BTreeSet<NodeId>),
+    /// The nodes of the latest round.
+    probed_group: ProbedGroup,
     probed_group_since: Instant,
     running_round: Option<Receiver<Connectivity>>,
     next_check_at: Instant,
     next_round_at: Instant,
     /// The failed probes of the last complete round.
     pub(super) problems: Vec<String>,
+}
+
+#[derive(Default, PartialEq, Eq)]
+struct ProbedGroup {
+    membership_version: Txid,
+    nodes: BTreeSet<NodeId>,
 }
 
 impl ChangeGate {
@@ -57,11 +63,14 @@ impl ChangeGate {
         }
         self.next_check_at = now.after(CHECK_INTERVAL);
         let leader = replica.node().status();
-        let probed_group = (leader.membership.version(), ready_future_voters(&leader));
+        let probed_group = ProbedGroup {
+            membership_version: leader.membership.version(),
+            nodes: ready_future_voters(&leader),
+        };
         if probed_group == self.probed_group && now < self.next_round_at {
             return;
         }
-        let group = probed_group.1.clone();
+        let group = probed_group.nodes.clone();
         if probed_group != self.probed_group {
             self.probed_group = probed_group;
             self.probed_group_since = now;
@@ -88,7 +97,7 @@ impl ChangeGate {
             log::warn!("{}: {problem}; check the address and the firewalls", replica.node().id());
         }
         self.problems = result.problems;
-        replica.report_reachable(self.probed_group.0, result.connected);
+        replica.report_reachable(self.probed_group.membership_version, result.connected);
     }
 }
 

@@ -65,7 +65,8 @@ impl Diagnostics {
         self.election.on_vote(vote)
     }
 
-    /// Continues the probes for the running change, if this node leads. Call this in each turn.
+    /// Continues the probes for the running change, if this node leads. Call this in each loop
+    /// iteration.
     pub(super) fn drive_change_probes(&mut self, replica: &mut Replica<Store>, now: Instant) {
         let node = replica.node();
         if node.ensemble().committed().changes().running().is_some() && node.is_established() {
@@ -190,7 +191,8 @@ impl Diagnostics {
         };
         let dir = self.shared.data_dir.clone();
         let result = Arc::new(OnceLock::new());
-        let (result_slot, probe_target) = (Arc::clone(&result), target.clone());
+        let result_slot = Arc::clone(&result);
+        let probe_target = target.clone();
         let run = move || {
             result_slot.get_or_init(|| match &probe_target {
                 DiagnosticTarget::Ports(node, addresses) => probe.run(*node, addresses),
@@ -214,8 +216,8 @@ impl Diagnostics {
 const MOVE_LEADER_HINT: &str =
     "if only other machines can reach that address, run `zabkeeper leader move` first";
 
-fn to_failure(text: String) -> ProbeFailure {
-    ProbeFailure { message: text, both_ports_failed: false }
+fn to_failure(message: String) -> ProbeFailure {
+    ProbeFailure { message, both_ports_failed: false }
 }
 
 /// The voters and future voters whose election or message address a change replaces. An ensemble's

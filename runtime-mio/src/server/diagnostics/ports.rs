@@ -134,9 +134,9 @@ impl PortProbe {
         let challenge = rand::random::<u64>() | 1;
         let vote =
             encode_datagram(&Datagram::Vote(self.probe_vote(port()?.probe_boot_id, challenge)));
-        let why = Rejection::Redirect { members: Arc::clone(&self.members) };
-        let redirect = Datagram::Rejected { from: self.node, reason: why, omitted_members: 0 }
-            .encode_for(target);
+        let reason = Rejection::Redirect { members: Arc::clone(&self.members) };
+        let redirect =
+            Datagram::Rejected { from: self.node, reason, omitted_members: 0 }.encode_for(target);
         port()?.challenges().insert(challenge, target);
         let started_at = Instant::now();
         let mut sent_at: Option<Instant> = None;

@@ -30,7 +30,7 @@ pub(crate) struct ElectionHandler {
     buffer: Box<[u8]>,
     /// True if there may be datagrams to receive.
     is_readable: bool,
-    /// Number of datagrams that may still be received in this turn.
+    /// Number of datagrams that may still be received in this loop iteration.
     read_budget: usize,
     /// The source address of the datagram that the node is processing.
     current_sender: Option<SocketAddr>,
@@ -68,11 +68,11 @@ impl PortHandler for ElectionHandler {
                 self.current_sender = Some(from);
                 cx.pending_events.push_back(Event::Notified(vote));
             }
-            Ok(Datagram::Rejected { from: node, reason: why, omitted_members: omitted }) => {
-                if let Rejection::Redirect { members } = &why {
+            Ok(Datagram::Rejected { from: node, reason: rejection, omitted_members: omitted }) => {
+                if let Rejection::Redirect { members } = &rejection {
                     self.probe_if_contradictory(cx, members);
                 }
-                on_rejection(cx, (node, from), &why, omitted);
+                on_rejection(cx, node, from, &rejection, omitted);
             }
             Err(error) => {
                 let text = format!("ignored a datagram from {from}: {error}");
@@ -136,9 +136,12 @@ impl ElectionHandler {
     }
 
     /// Sends the latest membership to a member that may have missed a membership change.
-    fn send_redirect(&self, cx: &mut Context, to: NodeId, why: &Rejection) {
-        let (from, why) = (cx.shared.node, why.clone());
-        let datagram = Datagram::Rejected { from, reason: why, omitted_members: 0 };
+    fn send_redirect(&self, cx: &mut Context, to: NodeId, rejection: &Rejection) {
+        let datagram = Datagram::Rejected {
+            from: cx.shared.node,
+            reason: rejection.clone(),
+            omitted_members: 0,
+        };
         for addr in cx.resolve_election_addrs(to) {
             // Ignore errors: the membership is sent again as long as the member is not connected.
             let _ = self.socket.send_to(&datagram.encode_for(to), addr);
@@ -146,16 +149,17 @@ impl ElectionHandler {
     }
 
     /// Tells the sender of the current vote why this node rejects the vote.
-    pub(crate) fn send_rejection(&self, cx: &mut Context, to: NodeId, why: &Rejection) {
-        if matches!(why, Rejection::Redirect { .. }) {
-            return self.send_redirect(cx, to, why);
+    pub(crate) fn send_rejection(&self, cx: &mut Context, to: NodeId, rejection: &Rejection) {
+        if matches!(rejection, Rejection::Redirect { .. }) {
+            self.send_redirect(cx, to, rejection);
+            return;
         }
         // Reply to the address from which the vote came. A sender from another ensemble may have
         // the same id as a member of this one, so do not use the member's address.
         let Some(sender) = self.current_sender else {
             return;
         };
-        if let Rejection::WrongCluster { members } = why {
+        if let Rejection::WrongCluster { members } = rejection {
             let text = format!(
                 "a node at {sender} that says it is {to} belongs to another ensemble; this node's \
                  list is {}",
@@ -166,7 +170,7 @@ impl ElectionHandler {
         if cx.telemetry.try_acquire(Counter::ElectionRefused, cx.now) {
             let datagram = Datagram::Rejected {
                 from: cx.shared.node,
-                reason: redact_rejection(cx, sender, why),
+                reason: redact_rejection(cx, sender, rejection),
                 omitted_members: 0,
             };
             // Ignore errors. If this datagram is lost, the sender's next vote is answered again.
@@ -209,11 +213,12 @@ fn receive_datagram<'a>(
 /// sender over TCP whether that is true.
 fn on_rejection(
     cx: &mut Context,
-    (node, from): (NodeId, SocketAddr),
-    why: &Rejection,
+    node: NodeId,
+    from: SocketAddr,
+    rejection: &Rejection,
     omitted: u32,
 ) {
-    if let Rejection::Redirect { members } = why {
+    if let Rejection::Redirect { members } = rejection {
         // The list in this datagram may omit members. If the complete list has already arrived over
         // TCP, pass that one to the core instead.
         let mut known = cx.replica.node().ensemble().advertised().iter();
@@ -222,7 +227,7 @@ fn on_rejection(
         cx.pending_events.push_back(Event::Redirected(members));
         return;
     }
-    let text = match why {
+    let text = match rejection {
         Rejection::WrongCluster { members } if !members.members().is_empty() => {
             let theirs = event_log::format_members(members);
             let ours = event_log::format_members(cx.latest_members());
@@ -235,17 +240,20 @@ fn on_rejection(
                  {theirs}{more}, this node's is {ours}; make the configuration files agree"
             )
         }
-        why => {
-            format!("{node} at {from} refuses this node: {}", event_log::describe_rejection(why))
+        rejection => {
+            format!(
+                "{node} at {from} refuses this node: {}",
+                event_log::describe_rejection(rejection)
+            )
         }
     };
     cx.telemetry.log_and_count(
         Counter::ElectionRejected,
-        event_log::rejection_level(why),
+        event_log::rejection_level(rejection),
         cx.now,
         &text,
     );
-    if matches!(why, Rejection::WrongDisk | Rejection::NotMember { .. }) {
+    if matches!(rejection, Rejection::WrongDisk | Rejection::NotMember { .. }) {
         cx.pending_events.push_back(Event::Denied(node));
     }
 }
@@ -275,20 +283,20 @@ fn check_vote_source(cx: &mut Context, node: NodeId, from: SocketAddr) {
     if cx.resolve_election_addrs(node).contains(&from) {
         cx.telemetry.on_expected_source(node, from);
     } else if let Some(member) = cx.replica.node().ensemble().member(node) {
-        cx.telemetry.on_misaddressed_vote(cx.now, node, from, (member.election_addr(), addr));
+        cx.telemetry.on_misaddressed_vote(cx.now, node, from, member.election_addr(), addr);
     }
 }
 
 /// The reason for a rejection, without details that the recipient must not see. Only members may
 /// see lists of members.
-fn redact_rejection(cx: &mut Context, sender: SocketAddr, why: &Rejection) -> Rejection {
-    let Rejection::WrongCluster { members } = why else {
-        return why.clone();
+fn redact_rejection(cx: &mut Context, sender: SocketAddr, rejection: &Rejection) -> Rejection {
+    let Rejection::WrongCluster { members } = rejection else {
+        return rejection.clone();
     };
     let latest = cx.latest_members().clone();
     let mut known = members.members().values().chain(latest.members().values());
     if known.any(|member| cx.name_cache.lookup(member.election_addr(), cx.now.at) == Some(sender)) {
-        return why.clone();
+        return rejection.clone();
     }
     let empty = Membership::initial(BTreeMap::new());
     Rejection::WrongCluster { members: Arc::new(empty) }

@@ -161,7 +161,8 @@ impl ClusterProber {
         let Some(probe) = Probe::new(status) else { return Vec::new() };
         invited.truncate(MAX_VOTERS);
         let mut targets = invited.clone();
-        let is_first_round = !std::mem::replace(&mut self.has_started, true);
+        let is_first_round = !self.has_started;
+        self.has_started = true;
         if self.must_verify_configuration(status, is_first_round) {
             targets.extend(self.unknown_configured_nodes(status));
         }
@@ -169,7 +170,7 @@ impl ClusterProber {
         let results = probe_all(&targets, &probe);
         let is_foreign = |result: &ProbeResult| result.reply.cluster != status.membership.cluster();
         if is_first_round && !results.iter().any(is_foreign) {
-            self.save_join();
+            self.save_join_addresses();
         }
         let contradicts = |result: &ProbeResult| {
             let is_newer = result.reply.cluster == status.membership.cluster()
@@ -194,7 +195,7 @@ impl ClusterProber {
         fs::read_to_string(self.data_dir.join(JOIN_FILE)).ok()
     }
 
-    fn save_join(&self) {
+    fn save_join_addresses(&self) {
         if self.read_saved_join().as_ref() != Some(&self.join_addresses) {
             self.save_file(JOIN_FILE, &self.join_addresses);
         }

@@ -77,10 +77,10 @@ fn build_reply(request: &frame::Frame<'_>, status: &Status) -> ClientReply {
         client::decode_request(request)
         && *operator == OperatorRequest::Identify
     {
-        let answer = Response::Status(Box::new(status.clone()));
+        let response = Response::Status(Box::new(status.clone()));
         return ClientReply {
             id,
-            result: RequestResult::Done { revision: Revision::ZERO, response: answer },
+            result: RequestResult::Done { revision: Revision::ZERO, response },
         };
     }
     let id = client::request_id(request).unwrap_or_default();

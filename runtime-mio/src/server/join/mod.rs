@@ -101,7 +101,7 @@ impl JoiningNode {
             identity::store_id(&self.config.data_dir, admission.incarnation)
                 .map_err(directory_error)?;
         }
-        let (mut config, mut sockets) = (self.config, self.sockets);
+        let Self { mut config, mut sockets, .. } = self;
         sockets.configured_member = config.membership.members().get(&config.node).cloned();
         config.node = admission.node;
         config.core.node = admission.node;
@@ -127,16 +127,17 @@ impl JoiningNode {
             if let Some(admission) = newest.and_then(|members| self.find_admission(members)) {
                 return Ok(admission);
             }
-            if self.is_learner
-                && newest.is_some()
-                && let Err(error) = self.add_learner(change_id)
-                && last_refusal.as_ref() != Some(&error)
-            {
-                log::warn!("the ensemble has not added this node yet: {error}");
-                last_refusal = Some(error);
+            if self.is_learner && newest.is_some() {
+                let result = self.add_learner(change_id);
+                if let Err(error) = result
+                    && last_refusal.as_ref() != Some(&error)
+                {
+                    log::warn!("the ensemble has not added this node yet: {error}");
+                    last_refusal = Some(error);
+                }
             }
             let failures = poller.describe_failures();
-            if let Some(failures) = failures.as_ref().filter(|_| !was_unanswered) {
+            if !was_unanswered && let Some(failures) = &failures {
                 log::warn!(
                     "no address in Join answers, so this node cannot learn whether it was added \
                      ({failures}). Join and --join need the client address (RequestAddr) of a \
@@ -194,8 +195,8 @@ impl JoiningNode {
         });
         let request = ChangeRequest { id, base: leader.membership.version(), steps: steps.clone() };
         admin.execute(&AdminRequest::Change(request)).map_err(|error| match error {
-            AdminError::Refused(why) => {
-                AdminError::Refused(explain_refusal(why, &leader.membership, &steps))
+            AdminError::Refused(reason) => {
+                AdminError::Refused(explain_refusal(reason, &leader.membership, &steps))
             }
             error => error,
         })

@@ -32,7 +32,8 @@ impl JoinPoller {
     pub(super) fn start(endpoints: &[String]) -> io::Result<Self> {
         let (sender, replies) = channel();
         for endpoint in endpoints {
-            let (endpoint, sender) = (endpoint.clone(), sender.clone());
+            let endpoint = endpoint.clone();
+            let sender = sender.clone();
             thread::Builder::new()
                 .name("join".to_owned())
                 .spawn(move || poll_endpoint(&endpoint, &sender))?;
@@ -50,7 +51,9 @@ impl JoinPoller {
 
     /// Waits for the next replies.
     pub(super) fn wait(&mut self) {
-        self.latest_replies.extend(self.replies.recv().ok());
+        if let Ok((endpoint, reply)) = self.replies.recv() {
+            self.latest_replies.insert(endpoint, reply);
+        }
         self.latest_replies.extend(self.replies.try_iter());
     }
 
@@ -89,7 +92,8 @@ fn poll_endpoint(endpoint: &str, replies: &Sender<(String, PollResult)>) {
         options.fail_fast = fail_fast;
         let status = Client::connect(options).and_then(|mut client| client.status());
         // After a quick failure, let the client retry: it allows more time for each new attempt.
-        fail_fast = status.is_ok() || !fail_fast;
+        let has_failed_fast = fail_fast && status.is_err();
+        fail_fast = !has_failed_fast;
         let reply = status.map(|status| status.membership).map_err(|error| match error {
             ClientError::Refused(RefuseReason::NoLeader) => "not a member yet".to_owned(),
             error => describe_cause(&error),

@@ -1,16 +1,16 @@
-//! Measures the turns of the event loop and their phases, so that the log shows why a node was
+//! Measures the iterations of the event loop and their phases, so that the log shows why a node was
 //! unresponsive.
 
 use std::fmt;
 use std::time::Duration;
 use zabkeeper_core::types::{Instant, Micros};
 
-/// Duration above which a turn is logged.
+/// Duration above which a loop iteration is logged.
 const SLOW_ITERATION_THRESHOLD: Micros = Micros::millis(1_000);
-/// Minimum time for which the longest turn is remembered.
+/// Minimum time for which the longest iteration is remembered.
 const LONGEST_ITERATION_WINDOW: Micros = Micros::millis(10_000);
 
-/// The phases of a turn, in order.
+/// The phases of a loop iteration, in order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LoopPhase {
     /// Processing messages and votes from other nodes, and calls from other threads of this
@@ -32,20 +32,20 @@ const PHASE_NAMES: [(LoopPhase, &str); 4] = [
     (LoopPhase::Write, "writing"),
 ];
 
-/// Measures the turns of the event loop.
+/// Measures the iterations of the event loop.
 #[derive(Debug, Default)]
 pub(crate) struct LoopTimer {
     started_at: Instant,
     last_phase_ended_at: Instant,
     phase_ends: [Instant; PHASE_NAMES.len()],
-    /// Duration of the longest turn after `since`.
+    /// Duration of the longest iteration after `window_started_at`.
     longest_in_window: Micros,
-    /// Duration of the longest turn in the period before `since`.
+    /// Duration of the longest iteration in the window before `window_started_at`.
     longest_in_previous_window: Micros,
     window_started_at: Instant,
 }
 
-/// A turn that took too long.
+/// A loop iteration that took too long.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct SlowIteration {
     started_at: Instant,
@@ -53,13 +53,14 @@ pub(crate) struct SlowIteration {
 }
 
 impl LoopTimer {
-    /// Begins a turn of the event loop. Call this after the wait for events.
+    /// Begins an iteration of the event loop. Call this after the wait for events.
     pub(crate) fn begin_iteration(&mut self, now: Instant) {
-        (self.started_at, self.last_phase_ended_at) = (now, now);
+        self.started_at = now;
+        self.last_phase_ended_at = now;
         self.phase_ends = [now; PHASE_NAMES.len()];
     }
 
-    /// Ends a phase of the turn.
+    /// Ends a phase of the iteration.
     pub(crate) fn end_phase(&mut self, phase: LoopPhase, now: Instant) {
         for end in self.phase_ends.iter_mut().skip(phase as usize) {
             *end = now;
@@ -67,13 +68,13 @@ impl LoopTimer {
         self.last_phase_ended_at = now;
     }
 
-    /// Duration of the turn up to the end of its last finished phase.
+    /// Duration of the iteration up to the end of its last finished phase.
     pub(crate) fn elapsed(&self) -> Micros {
         self.last_phase_ended_at.since(self.started_at)
     }
 
-    /// Ends the turn. The caller must have ended the last phase. Returns the turn if it took too
-    /// long.
+    /// Ends the iteration. The caller must have ended the last phase. Returns the iteration if it
+    /// took too long.
     pub(crate) fn end_iteration(&mut self) -> Option<SlowIteration> {
         let elapsed = self.elapsed();
         if self.last_phase_ended_at.since(self.window_started_at) > LONGEST_ITERATION_WINDOW {
@@ -86,7 +87,8 @@ impl LoopTimer {
             .then_some(SlowIteration { started_at: self.started_at, phase_ends: self.phase_ends })
     }
 
-    /// Duration of the longest recent turn. All turns of the last ten seconds count as recent.
+    /// Duration of the longest recent iteration. All iterations of the last ten seconds count as
+    /// recent.
     pub(crate) fn longest_iteration(&self) -> Micros {
         self.longest_in_window.max(self.longest_in_previous_window)
     }

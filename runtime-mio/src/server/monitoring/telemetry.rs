@@ -3,7 +3,7 @@
 
 use super::loop_timing::{LoopPhase, LoopTimer};
 use super::observation::LogLine;
-use crate::event_log::{self, LogRateLimiter};
+use crate::event_log::{self, LogRateLimiter, NoteLine};
 use crate::metrics::{Counter, Metrics, Timer};
 use log::Level;
 use std::collections::{BTreeMap, VecDeque};
@@ -12,8 +12,9 @@ use std::sync::Arc;
 use zabkeeper_core::types::{Instant, Micros, NodeId, Now};
 use zabkeeper_core::zab::{Membership, MisaddressedVotes, Note, Status};
 
-/// Minimum and maximum pause before the same line is logged again. The pause doubles each time.
-const REPEAT_BACKOFF_RANGE: (Micros, Micros) = (Micros::millis(10_000), Micros::millis(600_000));
+/// Pause before the same line is logged again. The pause doubles each time.
+const MIN_REPEAT_PAUSE: Micros = Micros::millis(10_000);
+const MAX_REPEAT_PAUSE: Micros = Micros::millis(600_000);
 
 /// The log lines and metrics of the event loop.
 pub(crate) struct Telemetry {
@@ -21,13 +22,19 @@ pub(crate) struct Telemetry {
     metrics: Arc<Metrics>,
     rate_limiter: LogRateLimiter,
     loop_timer: LoopTimer,
-    /// The last logged line about the node's role, the time at which it was logged, and the pause
-    /// before it may be logged again.
-    last_role_line: Option<(String, Instant, Micros)>,
+    last_role_line: Option<RoleLine>,
     /// The votes that arrived from unexpected addresses, grouped by the node that they name as
     /// sender.
     misaddressed: BTreeMap<NodeId, MisaddressedRecord>,
     recent_lines: VecDeque<LogLine>,
+}
+
+/// A logged line about the node's role.
+struct RoleLine {
+    text: String,
+    logged_at: Instant,
+    /// The time for which the same line is not logged again.
+    repeat_pause: Micros,
 }
 
 const MAX_RECENT_LINES: usize = 50;
@@ -73,9 +80,10 @@ impl Telemetry {
     }
 
     fn log_rate_limited(&mut self, counter: Counter, level: Level, now: Now, text: &str) {
-        match self.rate_limiter.log(counter, level, now.at, text) {
-            true => self.remember_line(now, level, text),
-            false => self.metrics.increment(Counter::LogHeldBack),
+        if self.rate_limiter.log(counter, level, now.at, text) {
+            self.remember_line(now, level, text);
+        } else {
+            self.metrics.increment(Counter::LogHeldBack);
         }
     }
 
@@ -104,29 +112,38 @@ impl Telemetry {
     /// Counts and logs a transition or a problem of the node. Limits how often warnings and
     /// repeated lines are logged.
     pub(crate) fn log_note(&mut self, now: Now, note: &Note, members: &Membership) {
-        let (counter, level, text) = event_log::describe_note(note, members);
+        let NoteLine { counter, level, text } = event_log::describe_note(note, members);
         if let Some(loss_counter) = event_log::leader_loss_counter(note) {
             self.metrics.increment(loss_counter);
         }
         let text = format!("{}: {text}", self.node);
         if level <= Level::Warn {
-            return self.log_and_count(counter, level, now, &text);
+            self.log_and_count(counter, level, now, &text);
+            return;
         }
         self.metrics.increment(counter);
-        let pause = match &self.last_role_line {
-            Some((last_text, at, pause)) if *last_text == text => {
-                (now.at.since(*at) >= *pause).then(|| pause.doubled(REPEAT_BACKOFF_RANGE.1))
-            }
-            _ => Some(REPEAT_BACKOFF_RANGE.0),
-        };
-        match pause {
-            Some(pause) if level == Level::Info => {
-                log::info!("{text}");
-                self.remember_line(now, level, &text);
-                self.last_role_line = Some((text, now.at, pause));
-            }
-            _ => log::debug!("{text}"),
+        if level == Level::Info {
+            self.log_role_line(now, text);
+        } else {
+            log::debug!("{text}");
         }
+    }
+
+    /// Logs a line at the level `info`, or at `debug` if it has only just been logged.
+    fn log_role_line(&mut self, now: Now, text: String) {
+        let mut repeat_pause = MIN_REPEAT_PAUSE;
+        if let Some(last) = &self.last_role_line
+            && last.text == text
+        {
+            if now.at.since(last.logged_at) < last.repeat_pause {
+                log::debug!("{text}");
+                return;
+            }
+            repeat_pause = last.repeat_pause.doubled(MAX_REPEAT_PAUSE);
+        }
+        log::info!("{text}");
+        self.remember_line(now, Level::Info, &text);
+        self.last_role_line = Some(RoleLine { text, logged_at: now.at, repeat_pause });
     }
 
     /// Records a vote that names `node` as its sender, but came from the unexpected address `from`.
@@ -136,7 +153,8 @@ impl Telemetry {
         now: Now,
         node: NodeId,
         from: SocketAddr,
-        (name, addr): (&str, SocketAddr),
+        name: &str,
+        addr: SocketAddr,
     ) {
         self.metrics.increment(Counter::ElectionElsewhere);
         let previous = self.misaddressed.get(&node).filter(|record| record.is_recent(now.at));
@@ -160,17 +178,17 @@ impl Telemetry {
         }
     }
 
-    /// Begins a turn of the event loop. Call this after the wait for events.
+    /// Begins an iteration of the event loop. Call this after the wait for events.
     pub(crate) fn begin_iteration(&mut self, now: Now) {
         self.loop_timer.begin_iteration(now.at);
     }
 
-    /// Ends a phase of the turn.
+    /// Ends a phase of the loop iteration.
     pub(crate) fn end_phase(&mut self, phase: LoopPhase, now: Now) {
         self.loop_timer.end_phase(phase, now.at);
     }
 
-    /// Ends the turn. The caller must have ended the last phase.
+    /// Ends the loop iteration. The caller must have ended the last phase.
     pub(crate) fn end_iteration(&mut self, now: Now) {
         self.metrics.record_duration(Timer::Turn, self.loop_timer.elapsed());
         if let Some(slow) = self.loop_timer.end_iteration() {
@@ -179,7 +197,7 @@ impl Telemetry {
         }
     }
 
-    /// Duration of the longest recent turn.
+    /// Duration of the longest recent loop iteration.
     pub(crate) fn longest_iteration(&self) -> Micros {
         self.loop_timer.longest_iteration()
     }
@@ -234,12 +252,12 @@ mod tests {
         let (node, from) = (NodeId::new(2), SocketAddr::from(([10, 0, 0, 9], 5)));
         let mut telemetry = Telemetry::new(NodeId::new(1), Arc::default());
         for (at, votes) in [(0, 1), (9, 2), (18, 3), (28, 1)] {
-            telemetry.on_misaddressed_vote(minute(at), node, from, ("host2:1", from));
+            telemetry.on_misaddressed_vote(minute(at), node, from, "host2:1", from);
             let expected = MisaddressedVotes { node, from: from.to_string(), votes };
             assert_eq!(telemetry.misaddressed_votes(minute(at + 9)), [expected]);
         }
         assert_eq!(telemetry.misaddressed_votes(minute(38)), []);
-        telemetry.on_misaddressed_vote(minute(40), node, from, ("host2:1", from));
+        telemetry.on_misaddressed_vote(minute(40), node, from, "host2:1", from);
         telemetry.on_expected_source(node, SocketAddr::from(([10, 0, 0, 2], 5)));
         assert_eq!(telemetry.misaddressed_votes(minute(40)).len(), 1);
         telemetry.on_expected_source(node, from);

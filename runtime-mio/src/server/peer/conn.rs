@@ -6,12 +6,11 @@ use std::io;
 use zabkeeper_core::types::{Instant, Micros, NodeId, Version};
 use zabkeeper_proto::fragments::Reassembler;
 
-/// A connection to another node. A node that has connected, but has not identified itself yet, is
-/// called a stranger.
+/// A connection to another node.
 pub(super) struct PeerConn {
     pub(super) conn: Conn,
     send_queue: SendQueue,
-    /// The pieces of a long message that have arrived so far.
+    /// The fragments of a long message that have arrived so far.
     pub(super) reassembler: Reassembler,
     /// The protocol version for messages to the node at the other end of the connection.
     pub(super) version: Version,
@@ -33,15 +32,30 @@ pub(super) enum PeerStage {
 
 impl PeerConn {
     pub(super) fn new(conn: Conn, stage: PeerStage, opened_at: Instant) -> Self {
-        let (send_queue, reassembler) = (SendQueue::default(), Reassembler::default());
-        let version = Version::FIRST;
-        Self { conn, send_queue, reassembler, version, stage, is_dirty: false, opened_at }
+        Self {
+            conn,
+            send_queue: SendQueue::default(),
+            reassembler: Reassembler::default(),
+            version: Version::FIRST,
+            stage,
+            is_dirty: false,
+            opened_at,
+        }
     }
 
     /// Sets the options that only a connected socket accepts.
     pub(super) fn set_socket_options(&self) -> io::Result<()> {
         self.conn.set_socket_options()?;
         self.conn.limit_kernel_backlog(MAX_SOCKET_BACKLOG_BYTES)
+    }
+
+    /// Returns false while the attempt to connect is still in progress.
+    pub(super) fn try_finish_connect(&self) -> io::Result<bool> {
+        if self.conn.poll_connect()?.is_none() {
+            return Ok(false);
+        }
+        self.set_socket_options()?;
+        Ok(true)
     }
 
     /// Number of bytes that wait to be written to the socket.

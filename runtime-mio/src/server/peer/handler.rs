@@ -21,14 +21,14 @@ use zabkeeper_core::zab::{BootTokens, CloseReason, Event, Member, Message, Probe
 use zabkeeper_proto::frame::MAX_PEER_BODY;
 use zabkeeper_proto::probe;
 
-/// Maximum number of strangers, which are nodes that have connected but not identified themselves.
-/// If there are more, the address with the most strangers loses its oldest connection.
+/// Maximum number of nodes that have connected but not identified themselves. If there are more,
+/// the address with the most of them loses its oldest connection.
 const MAX_UNIDENTIFIED_PEERS: usize = 64;
 /// Maximum size in bytes of FOLLOWER-INFO, the first message from a connecting node. It contains
 /// the node's client address, and up to [`BootTokens::MAX_RECENT`] random numbers, one for each
 /// recent start of the node.
 const MAX_HANDSHAKE_BYTES: usize = BootTokens::MAX_RECENT * size_of::<BootToken>() + (4 << 10);
-/// Maximum bytes read from one connection per turn.
+/// Maximum bytes read from one connection per loop iteration.
 const READ_BUDGET_BYTES: usize = 256 << 10;
 
 pub(crate) struct PeerHandler {
@@ -38,8 +38,8 @@ pub(crate) struct PeerHandler {
     max_backlog_bytes: usize,
     /// Time limit for connecting, and for the first message on an accepted connection.
     handshake_timeout: Micros,
-    /// Connections that may have unread data. In this turn, only the first `reads_remaining` of
-    /// them are read.
+    /// Connections that may have unread data. In this loop iteration, only the first
+    /// `reads_remaining` of them are read.
     readable: VecDeque<ConnId>,
     reads_remaining: usize,
     current_read: Option<ReadProgress>,
@@ -119,13 +119,13 @@ impl PortHandler for PeerHandler {
             && let Some(peer) = self.conns.get_mut(&id)
         {
             let before = peer.conn.unread().len();
-            let drained = peer.conn.read(READ_BUDGET_BYTES);
+            let read_result = peer.conn.read(READ_BUDGET_BYTES);
             let received = peer.conn.unread().len() - before;
             cx.telemetry.metrics().add(Counter::PeerBytesReceived, received as u64);
             let has_received_data = received > 0 && peer.stage == PeerStage::Open;
             self.current_read = Some(ReadProgress {
                 id,
-                read_result: drained,
+                read_result,
                 has_received_data,
                 has_completed_message: false,
             });
@@ -149,15 +149,15 @@ impl PortHandler for PeerHandler {
     /// Closes connections that were not established in time, and accepted connections on which no
     /// message arrived in time.
     fn sweep_timeouts(&mut self, cx: &mut Context) {
-        let overdue = |(id, peer): (&ConnId, &PeerConn)| {
-            peer.is_overdue(cx.now.at, self.handshake_timeout).then_some((
-                *id,
-                peer.conn.peer(),
-                peer.stage,
-            ))
-        };
-        for (id, addr, stage) in self.conns.iter().filter_map(overdue).collect::<Vec<_>>() {
-            let text = match stage {
+        let overdue = self
+            .conns
+            .iter()
+            .filter(|(_, peer)| peer.is_overdue(cx.now.at, self.handshake_timeout));
+        let overdue_ids: Vec<ConnId> = overdue.map(|(id, _)| *id).collect();
+        for id in overdue_ids {
+            let Some(peer) = self.conns.get(&id) else { continue };
+            let addr = peer.conn.peer();
+            let text = match peer.stage {
                 PeerStage::Connecting(to) => format!("{to} at {addr} does not answer"),
                 _ => format!("closed the peer connection of {addr}: it sent nothing"),
             };
@@ -194,7 +194,8 @@ impl PeerHandler {
     /// Starts to connect to a member. The node receives the result as an event.
     pub(crate) fn connect(&mut self, cx: &mut Context, to: NodeId) {
         let Some(addr) = cx.resolve_member(to, Member::message_addr) else {
-            return cx.pending_events.push_back(Event::ConnectFailed(to));
+            cx.pending_events.push_back(Event::ConnectFailed(to));
+            return;
         };
         let id = self.next_id();
         match Conn::dial(addr, Port::Messages.token(id), cx.registry()) {
@@ -251,9 +252,13 @@ impl PeerHandler {
     }
 
     /// Closes a connection at the request of the node.
-    pub(crate) fn close(&mut self, cx: &Context, id: ConnId, why: &CloseReason) {
+    pub(crate) fn close(&mut self, cx: &Context, id: ConnId, reason: &CloseReason) {
         let Some(mut peer) = self.remove(cx, id) else { return };
-        log::debug!("{}: closing {id}: {}", cx.shared.node, event_log::describe_close_reason(why));
+        log::debug!(
+            "{}: closing {id}: {}",
+            cx.shared.node,
+            event_log::describe_close_reason(reason)
+        );
         // Try to send the final message, which may say why the connection is closed. The message is
         // lost if the socket does not accept it now.
         let _ = peer.write();
@@ -341,17 +346,13 @@ impl PeerHandler {
     fn poll_connect(&mut self, cx: &mut Context, id: ConnId) -> bool {
         let Some(peer) = self.conns.get_mut(&id) else { return false };
         let PeerStage::Connecting(to) = peer.stage else { return true };
-        match peer
-            .conn
-            .poll_connect()
-            .and_then(|done| done.map(|()| peer.set_socket_options()).transpose())
-        {
-            Ok(Some(())) => {
+        match peer.try_finish_connect() {
+            Ok(true) => {
                 peer.stage = PeerStage::Open;
                 cx.pending_events.push_back(Event::Connected { conn: id, to });
                 true
             }
-            Ok(None) => false,
+            Ok(false) => false,
             Err(error) => {
                 log::debug!("{}: cannot connect to {to}: {error}", cx.shared.node);
                 if error.kind() == ErrorKind::ConnectionRefused {
@@ -384,11 +385,12 @@ impl PeerHandler {
         }
     }
 
-    /// Marks a connection for writing at the end of the turn.
+    /// Marks a connection for writing at the end of the loop iteration.
     fn mark_dirty(&mut self, id: ConnId) {
         if let Some(peer) = self.conns.get_mut(&id)
-            && !mem::replace(&mut peer.is_dirty, true)
+            && !peer.is_dirty
         {
+            peer.is_dirty = true;
             self.dirty_conns.push(id);
         }
     }
@@ -431,9 +433,12 @@ fn choose_eviction(unidentified: impl Iterator<Item = (ConnId, IpAddr)>) -> Opti
         by_address.entry(addr).or_default().push(id);
     }
     let total: usize = by_address.values().map(Vec::len).sum();
+    if total < MAX_UNIDENTIFIED_PEERS {
+        return None;
+    }
     // Ids are assigned in ascending order, so the first connection is the oldest.
     let largest_group = by_address.into_values().max_by_key(Vec::len)?;
-    largest_group.first().copied().filter(|_| total >= MAX_UNIDENTIFIED_PEERS)
+    largest_group.first().copied()
 }
 
 #[cfg(test)]
