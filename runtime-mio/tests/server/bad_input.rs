@@ -8,7 +8,7 @@ use crate::support::{
 };
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
-use zabkeeper_core::api::{RequestResult, Response};
+use zabkeeper_core::api::{Op, OperatorRequest, RequestResult, Response};
 use zabkeeper_core::types::{Epoch, Incarnation, NodeId, Round, Txid, Version};
 use zabkeeper_core::zab::{
     BootTokens, Candidate, Message, MisaddressedVotes, PeerState, ReplayStamp, Vote,
@@ -153,6 +153,10 @@ fn an_invalid_request_is_refused_and_the_connection_stays_open() {
         RequestResult::Done { response: Response::Written(_), .. }
     ));
     assert_eq!(ensemble.counter_value(0, "client.invalid"), 1);
+    // Only a node that waits to be added accepts this request.
+    let result = conn.call(7, Op::Operator(Box::new(OperatorRequest::Identify)));
+    assert!(matches!(result, RequestResult::Invalid(_)), "{result:?}");
+    assert_eq!(ensemble.counter_value(0, "client.invalid"), 2);
     ensemble.stop();
 }
 

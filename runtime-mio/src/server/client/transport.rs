@@ -97,7 +97,13 @@ impl Transport for ClientTransport<'_> {
         &mut self,
         request: OperatorRequest,
     ) -> Result<(), Box<RequestResult<Response>>> {
-        operator::execute(self.cx, request)
+        let outcome = operator::execute(self.cx, request);
+        if let Err(result) = &outcome
+            && matches!(**result, RequestResult::Invalid(_))
+        {
+            self.cx.telemetry.metrics().increment(Counter::ClientInvalid);
+        }
+        outcome
     }
 
     fn write(&mut self, id: ConnId) -> Option<SocketWriteResult> {
