@@ -46,16 +46,12 @@ mod members;
 pub mod peer;
 pub mod probe;
 pub mod record;
-mod reply_kind;
-mod sessions;
 mod status;
 #[cfg(any(test, feature = "test-util"))]
 pub mod strategies;
 #[cfg(test)]
 mod tests;
-mod txn;
 mod v0_1;
-mod watches;
 mod wire;
 
 pub use datagram::{

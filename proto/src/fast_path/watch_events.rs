@@ -1,9 +1,10 @@
 //! Encodes a change only once, even if many watches report it. The replies to these watches differ
 //! only in their ids.
 
+use crate::client::watches;
 use crate::client::{ClientReply, VERSIONS, encode_result};
 use crate::frame::{self, Kind};
-use crate::{watches, wire};
+use crate::wire;
 use prost::encoding::{WireType, encode_key, encode_varint, uint64};
 use std::collections::VecDeque;
 use std::sync::Arc;

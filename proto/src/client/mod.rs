@@ -1,5 +1,10 @@
 //! Requests from clients and replies from nodes.
 
+pub(crate) mod reply_kind;
+pub(crate) mod sessions;
+pub(crate) mod txn;
+pub(crate) mod watches;
+
 use crate::convert::{
     decode_repeated, decode_required, payload_from_wire, payload_to_wire, refuse_reason_from_wire,
     refuse_reason_to_wire, unknown_variant,
@@ -7,10 +12,10 @@ use crate::convert::{
 use crate::error::DecodeError;
 use crate::fast_path::{replies, requests};
 use crate::frame::{self, Frame, Kind};
-use crate::txn::txn_result_to_wire;
-use crate::{reply_kind, sessions, watches, wire};
+use crate::wire;
 use bytes::Bytes;
 use prost::Message as _;
+use txn::txn_result_to_wire;
 use zabkeeper_core::api::{
     Command, CommandError, KeyValue, Op, Owner, Page, Path, Query, RequestResult, Response,
     SessionCommand, Stat, WriteResult,

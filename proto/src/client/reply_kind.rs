@@ -1,7 +1,7 @@
 //! Decodes only the id and the kind of a reply. The message types in this file declare only a few
 //! fields, so that prost skips all others.
 
-use crate::client::ReplyKind;
+use super::ReplyKind;
 use crate::error::DecodeError;
 use crate::wire::Empty;
 use prost::{Message, Oneof};

@@ -176,7 +176,7 @@ pub(crate) fn txn_result_to_wire(revision: Revision, txn_result: &TxnResult) -> 
         }
         Err(failed) => Wire::Failed(wire::Failed {
             index: failed.index,
-            why: crate::client::command_error_to_wire(failed.error),
+            why: super::command_error_to_wire(failed.error),
         }),
     };
     wire::Transacted {
@@ -195,7 +195,7 @@ impl TryFrom<wire::Transacted> for TxnResult {
             Wire::Done(done) => Ok(decode_repeated(done.steps)?),
             Wire::Failed(failed) => Err(TxnFailure {
                 index: failed.index,
-                error: crate::client::command_error_from_wire(failed.why)?,
+                error: super::command_error_from_wire(failed.why)?,
             }),
         };
         Ok(Self { checks_passed: wire.held, steps })
