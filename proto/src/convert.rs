@@ -3,7 +3,6 @@
 
 use crate::error::DecodeError;
 use crate::fast_path::payloads;
-use crate::members::{target_role_from_wire, target_role_to_wire};
 use crate::wire;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -15,12 +14,12 @@ use zabkeeper_core::types::{
 };
 use zabkeeper_core::zab::{
     Addresses, BootTokens, ChangeStatus, Entry, EntryBody, Member, MemberChanges, MemberKind,
-    Membership, Position, RecordedToken, RequestOrigin,
+    Membership, Position, RecordedToken, RequestOrigin, TargetRole,
 };
 
 /// The wildcard arm of a `match` on a `#[non_exhaustive]` enum of the core. It is never reached:
-/// this crate requires the core of its own release, and clippy's `wildcard_enum_match_arm` reports
-/// a variant that the arm would cover.
+/// this crate requires the core of its own release, and every caller denies clippy's
+/// `wildcard_enum_match_arm`, which reports a variant that the arm would cover.
 pub(crate) fn unknown_variant() -> ! {
     unreachable!("the codec lacks a variant of the core's API")
 }
@@ -179,6 +178,25 @@ pub(crate) fn member_kind_from_wire(value: i32) -> Result<MemberKind, DecodeErro
     }
 }
 
+pub(crate) fn target_role_to_wire(role: TargetRole) -> i32 {
+    i32::from(match role {
+        TargetRole::Voter => wire::TargetRole::Voter,
+        TargetRole::Learner => wire::TargetRole::Learner,
+        TargetRole::Removed => wire::TargetRole::Removed,
+    })
+}
+
+/// Converts a member's future role from its protobuf value. `None` if the member keeps its role.
+pub(crate) fn target_role_from_wire(value: i32) -> Result<Option<TargetRole>, DecodeError> {
+    match wire::TargetRole::try_from(value) {
+        Ok(wire::TargetRole::Unspecified) => Ok(None),
+        Ok(wire::TargetRole::Voter) => Ok(Some(TargetRole::Voter)),
+        Ok(wire::TargetRole::Learner) => Ok(Some(TargetRole::Learner)),
+        Ok(wire::TargetRole::Removed) => Ok(Some(TargetRole::Removed)),
+        Err(_) => Err(DecodeError::Unknown { field: "member.target_role", value }),
+    }
+}
+
 impl From<(&str, &str)> for wire::Address {
     fn from((purpose, address): (&str, &str)) -> Self {
         Self { purpose: purpose.to_owned(), address: address.to_owned() }
@@ -236,7 +254,8 @@ impl TryFrom<wire::Membership> for Membership {
         if wire.members.is_empty() {
             return Err(DecodeError::Missing("membership.members"));
         }
-        let (mut members, mut targets) = (BTreeMap::new(), BTreeMap::new());
+        let mut members = BTreeMap::new();
+        let mut targets = BTreeMap::new();
         for member in wire.members {
             let id = decode_node_id(member.node, "member.node")?;
             if members.last_key_value().is_some_and(|(last, _)| *last >= id) {
@@ -322,8 +341,6 @@ impl TryFrom<wire::Lives> for BootTokens {
     }
 }
 
-/// Converts nodes and their current lives to the protobuf message that a log entry contains. A life
-/// is a random number that a node chooses at each start.
 pub(crate) fn boot_tokens_to_wire(boot_tokens: &[(NodeId, BootToken)]) -> wire::NodeLives {
     let to_wire = |(node, boot_token): &(NodeId, BootToken)| wire::NodeLife {
         node: node.get(),
@@ -362,12 +379,12 @@ impl TryFrom<payloads::Entry> for Entry {
     type Error = DecodeError;
 
     fn try_from(wire: payloads::Entry) -> Result<Self, DecodeError> {
-        use payloads::Body as Kind;
+        use payloads::Body as Wire;
         let txid = decode_entry_txid(wire.txid, "entry.txid")?;
         let body = match wire.body.ok_or(DecodeError::Missing("entry.body"))? {
-            Kind::Command(command) => EntryBody::Command(command),
-            Kind::Membership(membership) => EntryBody::Membership(membership.try_into()?),
-            Kind::BootTokens(boot_tokens) => EntryBody::Lives(boot_tokens_from_wire(boot_tokens)?),
+            Wire::Command(command) => EntryBody::Command(command),
+            Wire::Membership(membership) => EntryBody::Membership(membership.try_into()?),
+            Wire::BootTokens(boot_tokens) => EntryBody::Lives(boot_tokens_from_wire(boot_tokens)?),
         };
         if matches!(&body, EntryBody::Membership(membership) if membership.version() != txid) {
             return Err(DecodeError::Invalid("entry.membership.version"));
@@ -387,8 +404,7 @@ impl TryFrom<payloads::Entry> for Entry {
     }
 }
 
-/// The protobuf value of the reason for a refusal. The match has no default case, so that the
-/// compiler reports every reason that has no protobuf value.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(crate) fn refuse_reason_to_wire(reason: Refusal) -> i32 {
     use wire::RefuseReason as Wire;
     i32::from(match reason {

@@ -7,6 +7,7 @@ use crate::wire::diagnostic::Target as Wire;
 use zabkeeper_core::api::{DiagnosticRequest, DiagnosticTarget};
 
 impl From<&DiagnosticRequest> for wire::Diagnostic {
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn from(request: &DiagnosticRequest) -> Self {
         let target = match &request.target {
             DiagnosticTarget::Ports(node, addresses) => Wire::Ports(wire::Member {

@@ -1,6 +1,6 @@
 //! Decoding errors.
 
-use crate::frame::Kind;
+use crate::frame_kind::Kind;
 use std::fmt;
 use zabkeeper_core::api::PathError;
 use zabkeeper_core::types::{Version, VersionRange};

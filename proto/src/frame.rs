@@ -15,8 +15,9 @@
 
 use crate::error::{DecodeError, FrameError};
 use crate::wire;
-use std::fmt;
 use zabkeeper_core::types::{Version, VersionRange};
+
+pub use crate::frame_kind::Kind;
 
 #[doc(hidden)]
 pub use crate::v0_1::aliases::frame::*;
@@ -36,31 +37,6 @@ pub const MAX_REQUEST_BODY: usize = (1 << 20) + (16 << 10);
 
 /// Maximum size of the body of a reply that a client should accept, in bytes.
 pub const MAX_REPLY_BODY: usize = 8 << 20;
-
-/// The kind of a frame's content.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-#[repr(u8)]
-pub enum Kind {
-    /// A message between nodes.
-    Peer = 1,
-    /// A client's request.
-    Request = 2,
-    /// A reply to a client.
-    Reply = 3,
-    /// A piece of a long message between nodes; see [`pieces`](crate::fragments).
-    Fragment = 4,
-}
-
-impl fmt::Display for Kind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Peer => "message between nodes",
-            Self::Request => "client's request",
-            Self::Reply => "reply to a client",
-            Self::Fragment => "piece of a message between nodes",
-        })
-    }
-}
 
 /// A complete frame at the start of a buffer, with a correct checksum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

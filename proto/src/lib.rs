@@ -42,6 +42,7 @@ mod error;
 mod fast_path;
 pub mod fragments;
 pub mod frame;
+mod frame_kind;
 mod members;
 pub mod peer;
 pub mod probe;

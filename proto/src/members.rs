@@ -2,20 +2,21 @@
 
 use crate::convert::{
     addresses_from_wire, decode_entry_txid, decode_node_id, decode_repeated, decode_required,
-    decode_version, member_kind_from_wire, member_kind_to_wire, unknown_variant,
+    decode_version, member_kind_from_wire, member_kind_to_wire, target_role_from_wire,
+    target_role_to_wire, unknown_variant,
 };
 use crate::error::DecodeError;
 use crate::wire;
 use zabkeeper_core::api::OperatorRequest;
 use zabkeeper_core::types::{ChangeId, Incarnation, NodeId, Txid};
 use zabkeeper_core::zab::{
-    AdminRequest, ChangeOutcome, ChangeRecord, ChangeRequest, ChangeStage, ChangeStatus,
-    ChangeStep, TargetRole,
+    AdminRequest, ChangeOutcome, ChangeRecord, ChangeRequest, ChangeStage, ChangeStatus, ChangeStep,
 };
 
 impl From<&OperatorRequest> for wire::admin_request::Request {
-    fn from(call: &OperatorRequest) -> Self {
-        match call {
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn from(request: &OperatorRequest) -> Self {
+        match request {
             OperatorRequest::Identify => Self::Identify(wire::Empty {}),
             OperatorRequest::Diagnose(request) => Self::Diagnostic(request.into()),
             OperatorRequest::Execute(AdminRequest::MoveLeader(to)) => {
@@ -112,25 +113,6 @@ impl TryFrom<wire::ChangeStep> for ChangeStep {
     }
 }
 
-pub(crate) fn target_role_to_wire(role: TargetRole) -> i32 {
-    i32::from(match role {
-        TargetRole::Voter => wire::TargetRole::Voter,
-        TargetRole::Learner => wire::TargetRole::Learner,
-        TargetRole::Removed => wire::TargetRole::Removed,
-    })
-}
-
-/// Converts a member's future role from its protobuf value. `None` if the member keeps its role.
-pub(crate) fn target_role_from_wire(value: i32) -> Result<Option<TargetRole>, DecodeError> {
-    match wire::TargetRole::try_from(value) {
-        Ok(wire::TargetRole::Unspecified) => Ok(None),
-        Ok(wire::TargetRole::Voter) => Ok(Some(TargetRole::Voter)),
-        Ok(wire::TargetRole::Learner) => Ok(Some(TargetRole::Learner)),
-        Ok(wire::TargetRole::Removed) => Ok(Some(TargetRole::Removed)),
-        Err(_) => Err(DecodeError::Unknown { field: "member.target_role", value }),
-    }
-}
-
 impl From<&ChangeRecord> for wire::MemberChange {
     fn from(change: &ChangeRecord) -> Self {
         use wire::member_change::Outcome as Wire;
@@ -196,7 +178,7 @@ impl TryFrom<wire::ChangeStatus> for ChangeStatus {
     }
 }
 
-/// Converts the field `activated_version_to_wire` of `Message::Pong` to its protobuf form. Returns
+/// Converts the field `activated` of `Message::Pong` to its protobuf form. Returns
 /// `None` if `version` is zero.
 pub(crate) fn activated_version_to_wire(version: Txid) -> Option<wire::Txid> {
     (!version.is_zero()).then(|| version.into())

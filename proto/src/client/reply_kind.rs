@@ -1,10 +1,29 @@
 //! Decodes only the id and the kind of a reply. The message types in this file declare only a few
 //! fields, so that prost skips all others.
 
-use super::ReplyKind;
 use crate::error::DecodeError;
 use crate::wire::Empty;
 use prost::{Message, Oneof};
+
+/// The kind of a reply, for programs that only count replies.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum ReplyKind {
+    /// A command was executed.
+    Written,
+    /// A command was committed to the log, but failed, for example because its key already exists.
+    Failed,
+    /// A key was read.
+    Found,
+    /// The key does not exist.
+    Missing,
+    /// The request was not executed: see `RequestResult::Refused`.
+    Refused,
+    /// The request may have been executed: see `RequestResult::Unknown`.
+    Unknown,
+    /// Any other reply, such as a listing.
+    Other,
+}
 
 #[derive(Clone, PartialEq, Message)]
 struct PartialReply {

@@ -10,6 +10,7 @@ use zabkeeper_core::api::{
 use zabkeeper_core::types::{Revision, SessionId, WallTime};
 
 /// Converts a session command to its protobuf form, which is part of a write request.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(crate) fn command_to_wire(command: SessionCommand) -> wire::write::Command {
     use wire::write::Command as Wire;
     let secret_bytes = |secret: Secret| secret.reveal().to_vec().into();

@@ -1,5 +1,6 @@
 //! Converts transactions and their results between the core's types and the wire types.
 
+use crate::client::command_error::{command_error_from_wire, command_error_to_wire};
 use crate::convert::{decode_repeated, payload_from_wire, payload_to_wire, unknown_variant};
 use crate::error::DecodeError;
 use crate::wire;
@@ -68,6 +69,7 @@ impl TryFrom<wire::Check> for Check {
 }
 
 impl From<&Step> for wire::Step {
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn from(step: &Step) -> Self {
         use wire::step::Step as Wire;
         let put_to_wire = |path, value, parents: &ParentPolicy, mode: CreateMode| wire::Put {
@@ -144,6 +146,7 @@ impl TryFrom<wire::Step> for Step {
     }
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn create_mode_to_wire(mode: CreateMode) -> Option<wire::Lasts> {
     use wire::lasts::Lasts as Wire;
     let mode = match mode {
@@ -176,7 +179,7 @@ pub(crate) fn txn_result_to_wire(revision: Revision, txn_result: &TxnResult) -> 
         }
         Err(failed) => Wire::Failed(wire::Failed {
             index: failed.index,
-            why: super::command_error_to_wire(failed.error),
+            why: command_error_to_wire(failed.error),
         }),
     };
     wire::Transacted {
@@ -193,16 +196,16 @@ impl TryFrom<wire::Transacted> for TxnResult {
         use wire::transacted::End as Wire;
         let steps = match wire.end.ok_or(DecodeError::Missing("transacted.end"))? {
             Wire::Done(done) => Ok(decode_repeated(done.steps)?),
-            Wire::Failed(failed) => Err(TxnFailure {
-                index: failed.index,
-                error: super::command_error_from_wire(failed.why)?,
-            }),
+            Wire::Failed(failed) => {
+                Err(TxnFailure { index: failed.index, error: command_error_from_wire(failed.why)? })
+            }
         };
         Ok(Self { checks_passed: wire.held, steps })
     }
 }
 
 impl From<&StepResult> for wire::Stepped {
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn from(step_result: &StepResult) -> Self {
         use wire::stepped::Stepped as Wire;
         let step_result = match step_result {

@@ -1,7 +1,7 @@
 //! Decodes requests to set, add or get a key without the allocations of prost. Prost decodes all
 //! other requests.
 
-use crate::client::ClientRequest;
+use crate::client::request::ClientRequest;
 use crate::fast_path::fields::FieldReader;
 use zabkeeper_core::api::{Command, Op, Path, Query};
 use zabkeeper_core::types::{ReadLevel, Revision};

@@ -1,6 +1,12 @@
 //! A strategy for the status of a node.
 
-use super::*;
+use super::members::membership;
+use super::values::{address, any_u64, digest, epoch, incarnation, node, revision_or_zero, txid};
+use proptest::collection::vec;
+use proptest::option;
+use proptest::prelude::*;
+use zabkeeper_core::types::{Micros, Round};
+use zabkeeper_core::zab::{FollowerStatus, HealthIssue, MisaddressedVotes, RoleStatus, Status};
 
 pub fn status() -> BoxedStrategy<Status> {
     let role = prop_oneof![
@@ -23,30 +29,38 @@ pub fn status() -> BoxedStrategy<Status> {
     let sizes = (any::<usize>(), any::<usize>(), times, vec(misaddressed, 0..3));
     let cluster = (digest(), membership(), vec(follower, 0..4), vec(health_issue(), 0..3));
     (node, epochs, txids, sizes, cluster)
-        .prop_map(|(node, epochs, txids, sizes, cluster)| Status {
-            node: node.0,
-            incarnation: node.1,
-            role: node.2,
-            leader_addr: node.3,
-            accepted: epochs.0,
-            current: epochs.1,
-            round: Round::new(epochs.2),
-            base: txids.0,
-            last: txids.1,
-            durable: txids.2,
-            committed: txids.3,
-            applied: txids.4.0,
-            revision: txids.4.1,
-            digest: cluster.0,
-            membership: cluster.1,
-            log_bytes: sizes.0,
-            waiting: sizes.1,
-            longest_turn: Micros::new(sizes.2.0),
-            led: sizes.2.1.map(Micros::new),
-            strays: sizes.3,
-            followers: cluster.2,
-            obstacles: cluster.3,
-        })
+        .prop_map(
+            |(
+                (node, incarnation, role, leader_addr),
+                (accepted, current, round),
+                (base, last, durable, committed, (applied, revision)),
+                (log_bytes, waiting, (longest_iteration, since_leader_contact), misaddressed),
+                (digest, membership, followers, health_issues),
+            )| Status {
+                node,
+                incarnation,
+                role,
+                leader_addr,
+                accepted,
+                current,
+                round: Round::new(round),
+                base,
+                last,
+                durable,
+                committed,
+                applied,
+                revision,
+                digest,
+                membership,
+                log_bytes,
+                waiting,
+                longest_turn: Micros::new(longest_iteration),
+                led: since_leader_contact.map(Micros::new),
+                strays: misaddressed,
+                followers,
+                obstacles: health_issues,
+            },
+        )
         .boxed()
 }
 
