@@ -1,7 +1,7 @@
-//! Splits the long frames that nodes send to each other into pieces. Heartbeats can be sent between
-//! the pieces, so that a long frame does not delay them.
+//! Splits the long frames that nodes send to each other into fragments. Heartbeats can be sent
+//! between the fragments, so that a long frame does not delay them.
 //!
-//! Each piece is sent as a frame of its own, which always has the first version of the protocol.
+//! Each fragment is sent as a frame of its own, which always has the first version of the protocol.
 //! The concatenated bodies of these frames are the original frame, including its header.
 
 use crate::error::FrameError;
@@ -12,13 +12,13 @@ use zabkeeper_core::types::Version;
 pub use crate::v0_1::aliases::fragments::*;
 
 /// Maximum size in bytes of a frame that is sent without being split. The core keeps proposals of
-/// small writes below this size, because sending pieces takes more processor time.
+/// small writes below this size, because sending fragments takes more processor time.
 pub const MAX_UNFRAGMENTED_BYTES: usize = 64 << 10;
 
-/// Number of bytes of the original frame in each piece.
+/// Number of bytes of the original frame in each fragment.
 pub const FRAGMENT_BYTES: usize = 32 << 10;
 
-/// Appends a complete frame to `out`, split into pieces if it is long.
+/// Appends a complete frame to `out`, split into fragments if it is long.
 pub fn write_fragmented(frame_bytes: &[u8], out: &mut Vec<u8>) {
     if frame_bytes.len() <= MAX_UNFRAGMENTED_BYTES {
         out.extend_from_slice(frame_bytes);
@@ -43,16 +43,16 @@ pub fn is_fragment(bytes: &[u8]) -> bool {
     bytes.get(HEADER_BYTES - 1) == Some(&(Kind::Fragment as u8))
 }
 
-/// Assembles a frame from its pieces.
+/// Assembles a frame from its fragments.
 #[derive(Clone, Debug, Default)]
 pub struct Reassembler {
     bytes: Vec<u8>,
 }
 
 impl Reassembler {
-    /// Adds a piece. If it is the last one, returns the complete frame. The caller must then call
-    /// [`Self::clear`] before it adds a piece of another frame. Returns an error if the frame is
-    /// invalid, or if its body has more than `limit` bytes.
+    /// Adds a fragment. If it is the last one, returns the complete frame. The caller must then
+    /// call [`Self::clear`] before it adds a fragment of another frame. Returns an error if the
+    /// frame is invalid, or if its body has more than `limit` bytes.
     pub fn add_fragment(
         &mut self,
         fragment: &[u8],
@@ -68,7 +68,7 @@ impl Reassembler {
         }
     }
 
-    /// Removes all pieces.
+    /// Removes all fragments.
     pub fn clear(&mut self) {
         self.bytes = Vec::new();
     }

@@ -20,15 +20,15 @@
 //!
 //! ```
 //! use zabkeeper_core::types::Version;
-//! use zabkeeper_core::zab::{Message, VERSIONS};
+//! use zabkeeper_core::zab::{Message, SUPPORTED_VERSIONS};
 //! use zabkeeper_proto::{frame, peer};
 //!
 //! let mut stream = Vec::new();
 //! peer::encode(&Message::ReadIndex { id: 7 }, Version::FIRST, &mut stream);
 //! let found = frame::parse(&stream, frame::Kind::Peer, frame::MAX_PEER_BODY)?;
-//! let found = found.expect("a whole frame");
-//! assert_eq!(found.consumed(), stream.len());
-//! assert_eq!(peer::decode(&found, VERSIONS)?, Message::ReadIndex { id: 7 });
+//! let found = found.expect("a complete frame");
+//! assert_eq!(found.encoded_len(), stream.len());
+//! assert_eq!(peer::decode(&found, SUPPORTED_VERSIONS)?, Message::ReadIndex { id: 7 });
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 

@@ -30,8 +30,7 @@ pub struct SegmentHead {
     pub base: LogBase,
     /// The position of the last log entry.
     pub last: Position,
-    /// The node's lives that other nodes may have recorded in their logs. A life is a random number
-    /// that the node chooses at each start.
+    /// The node's boot tokens that other nodes may have recorded in their logs.
     pub boot_tokens: BootTokens,
     /// True if the node has entered an epoch since its last start.
     pub has_entered_epoch: bool,
@@ -74,10 +73,10 @@ pub fn decode_head(bytes: &[u8]) -> Result<SegmentHead, DecodeError> {
 /// release, because this release would lose these fields when it writes the message again.
 fn decode_exact<M: prost::Message + Default>(bytes: &[u8]) -> Result<M, DecodeError> {
     let message = M::decode(bytes)?;
-    match message.encoded_len() == bytes.len() {
-        true => Ok(message),
-        false => Err(DecodeError::UnknownFields),
+    if message.encoded_len() != bytes.len() {
+        return Err(DecodeError::UnknownFields);
     }
+    Ok(message)
 }
 
 impl From<&Record> for wire::Record {

@@ -3,8 +3,8 @@
 //! Clients request the status at the start of every connection, so they must be able to read the
 //! status of later releases. The decoder skips or replaces unknown values.
 //!
-//! Clients of 0.1.0 reject a status with an unknown role, obstacle or kind of member. So a release
-//! may add fields to the status, but no roles, obstacles or kinds of members.
+//! Clients of 0.1.0 reject a status with an unknown role, health issue or kind of member. So a
+//! release may add fields to the status, but no roles, health issues or kinds of members.
 
 use crate::convert::{decode_node_id, decode_repeated, decode_required};
 use crate::error::DecodeError;
@@ -111,7 +111,7 @@ fn with_known_kinds(mut membership: wire::Membership) -> wire::Membership {
     membership
 }
 
-/// Converts the obstacles (the reasons why a node is slow or does not serve clients) from their
+/// Converts the health issues (the reasons why a node is slow or does not serve clients) from their
 /// protobuf form. Skips kinds that only newer releases know.
 fn known_health_issues(list: Vec<wire::Obstacle>) -> Result<Vec<HealthIssue>, DecodeError> {
     list.into_iter().filter_map(|issue| issue.kind).map(HealthIssue::try_from).collect()

@@ -8,7 +8,7 @@ use std::path::Path;
 const PROTO_FILES: [&str; 5] = ["common", "election", "peer", "client", "journal"];
 
 /// No release may add lines with these prefixes to `frozen.txt`, because clients of 0.1.0 reject a
-/// status that contains an unknown obstacle, role or kind of member.
+/// status that contains an unknown health issue, role or kind of member.
 const NON_EXTENSIBLE_PREFIXES: [&str; 3] = ["MemberKind.", "Obstacle.", "Status(role)."];
 
 /// All fields and enum values of the `.proto` files, one per line, with everything that a decoder

@@ -87,8 +87,6 @@ pub fn address() -> impl Strategy<Value = String> + Clone {
     prop_oneof!["[a-z]{1,12}:[0-9]{1,5}", "\\PC{0,20}"]
 }
 
-/// The life of a node (a random number chosen at its start), with the id of the log entry that
-/// records it.
 pub fn recorded_boot_token() -> impl Strategy<Value = RecordedToken> + Clone {
     (entry_txid(), boot_token()).prop_map(|(at, boot_token)| RecordedToken { at, life: boot_token })
 }

@@ -143,7 +143,7 @@ fn decode_modified_status(modify: impl FnOnce(&mut wire::Status), unknown_fields
 
 #[test]
 fn a_status_with_values_of_a_later_release_is_read() {
-    // An obstacle with field number 11, which this release does not know.
+    // A health issue with field number 11, which this release does not know.
     let issue = decode_modified_status(|_| {}, &[0xaa, 0x01, 0x02, 0x5a, 0x00]);
     assert_eq!(issue.obstacles, [HealthIssue::DiskFull]);
     // A role with field number 40, which this release does not know.
