@@ -57,7 +57,7 @@ pub(crate) struct Conn<D> {
 
 impl<D: Driver> Conn<D> {
     /// Creates a closed connection for up to `max_in_flight` simultaneous requests.
-    pub(crate) fn received(endpoint: usize, max_in_flight: u32, driver: D) -> Self {
+    pub(crate) fn new(endpoint: usize, max_in_flight: u32, driver: D) -> Self {
         let slot_count = usize::try_from(max_in_flight).unwrap_or(usize::MAX);
         Self {
             endpoint,

@@ -1,9 +1,9 @@
 //! The load generator: one thread that polls all connections. The engine itself allocates no memory
 //! to send a request.
 
-use crate::Error;
 use crate::conn::{Conn, ConnState, InFlightRequest};
 use crate::driver::{ConnError, Driver, Op, RequestOutcome, XorShiftRng};
+use crate::error::Error;
 use crate::schedule::{PrecisionTimer, Schedule};
 use crate::stats::RequestStats;
 use crate::workload::{RequestMix, Workload};
@@ -90,8 +90,7 @@ impl<D: Driver> Engine<D> {
         let timer = PrecisionTimer::new(poll.registry(), TIMER_TOKEN).map_err(Error::Poll)?;
         let endpoint_count = plan.endpoints.len().max(1);
         let count = usize::try_from(plan.connections).unwrap_or(usize::MAX);
-        let conn =
-            |index| Conn::received(index % endpoint_count, plan.max_in_flight, driver.clone());
+        let conn = |index| Conn::new(index % endpoint_count, plan.max_in_flight, driver.clone());
         let mut engine = Self {
             poll,
             events: Events::with_capacity(1024),
@@ -155,12 +154,15 @@ impl<D: Driver> Engine<D> {
     pub fn create_keys(&mut self) -> Result<(), Error> {
         self.workload = Workload::create_keys();
         self.schedule = Schedule::ClosedLoop;
-        let (mut last_created, mut last_progress_at) = (0, self.now());
+        let mut last_created = 0;
+        let mut last_progress_at = self.now();
         while self.workload.created_count() != Some(self.request_mix.keys) {
             self.run_until(self.now() + MAX_CHECK_INTERVAL_MICROS)?;
-            let (now, created) = (self.now(), self.workload.created_count().unwrap_or(0));
+            let now = self.now();
+            let created = self.workload.created_count().unwrap_or(0);
             if created > last_created {
-                (last_created, last_progress_at) = (created, now);
+                last_created = created;
+                last_progress_at = now;
             } else if self.is_stopped() {
                 return Err(Error::Stopped);
             } else if now - last_progress_at > self.request_timeout_micros {
@@ -244,13 +246,14 @@ impl<D: Driver> Engine<D> {
     /// `deadline` at the latest.
     fn wait_for_events(&mut self, now: u64, deadline: u64) -> io::Result<()> {
         let mut wake_at = deadline;
-        for entry in
+        for (due_at, _) in
             [self.paused_slots.front(), self.pending_reconnects.front()].into_iter().flatten()
         {
-            wake_at = wake_at.min(entry.0);
+            wake_at = wake_at.min(*due_at);
         }
-        if let (Workload::Random, Some(scheduled_at), false) =
-            (&self.workload, self.schedule.next_due_at(), self.free_slots.is_empty())
+        if matches!(self.workload, Workload::Random)
+            && !self.free_slots.is_empty()
+            && let Some(scheduled_at) = self.schedule.next_due_at()
         {
             wake_at = wake_at.min(scheduled_at);
             self.timer.set(scheduled_at.saturating_sub(now))?;

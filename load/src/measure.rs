@@ -2,8 +2,9 @@
 
 use crate::driver::Driver;
 use crate::engine::{Engine, to_micros};
+use crate::error::Error;
 use crate::stats::RequestStats;
-use crate::{Error, usage};
+use crate::usage;
 use serde_json::{Map, Value, json};
 use std::fmt;
 use std::time::Duration;

@@ -70,7 +70,7 @@ impl PrecisionTimer {
         Ok(Self(fd))
     }
 
-    /// Sets the alarm to ring after this time. Replaces any earlier setting.
+    /// Sets the timer to expire after this time. Replaces any earlier setting.
     pub(crate) fn set(&self, micros: u64) -> io::Result<()> {
         // A time of 0 would disable the timer, so use at least one microsecond.
         let nanos = i64::try_from(micros.max(1)).unwrap_or(i64::MAX / 1000) * 1000;
@@ -81,10 +81,10 @@ impl PrecisionTimer {
         Ok(())
     }
 
-    /// Resets the alarm after it has rung.
+    /// Resets the timer after it has expired.
     pub(crate) fn clear_expiration(&self) {
         let mut count = [0; 8];
-        // Ignore errors: there is nothing to read if the alarm was set again after it rang.
+        // Ignore errors: there is nothing to read if the timer was set again after it expired.
         let _ = rustix::io::read(&self.0, &mut count);
     }
 }

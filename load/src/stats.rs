@@ -61,7 +61,7 @@ impl RequestStats {
         self.write_latencies.len() + self.read_latencies.len()
     }
 
-    /// Adds the results of another tally.
+    /// Adds the results of another measurement.
     pub fn merge(&mut self, other: &Self) {
         // Ignore errors: only histograms with different bounds cannot be added, and all histograms
         // here have the same bounds.
