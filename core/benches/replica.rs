@@ -104,7 +104,8 @@ impl Ensemble {
     }
 
     fn step(&mut self, node: usize, event: Event) {
-        let (now, mut out) = (self.clock(), Outputs::new());
+        let now = self.clock();
+        let mut out = Outputs::new();
         self.replicas[node].handle(now, Input::Event(event), &mut out);
         self.handle_outputs(node, out);
     }
@@ -172,7 +173,8 @@ impl Ensemble {
             }
         });
         let requests = requests.collect();
-        let (now, mut out) = (self.clock(), Outputs::new());
+        let now = self.clock();
+        let mut out = Outputs::new();
         self.replicas[node].handle(now, Input::Requests(requests), &mut out);
         self.handle_outputs(node, out);
         self.drain_events();

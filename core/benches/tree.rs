@@ -33,8 +33,8 @@ fn set(key: u64) -> Payload {
 fn build_tree(keys: u64) -> (Store, u64) {
     let mut tree = Store::empty();
     for key in 0..keys {
-        let answer = tree.apply_command(entry_meta(key + 1), &set(key));
-        assert!(matches!(answer, Response::Written(Ok(_))));
+        let response = tree.apply_command(entry_meta(key + 1), &set(key));
+        assert!(matches!(response, Response::Written(Ok(_))));
     }
     drop(checkpoint_changes(&mut tree));
     (tree, keys)

@@ -67,7 +67,7 @@ pub fn common_ancestor(effects: &[Effect]) -> Path {
     Path::from_key(parent)
 }
 
-/// Approximate size of changes in bytes, as counted towards the limits for memory and answers.
+/// Approximate size of changes in bytes, as counted towards the limits for memory and responses.
 pub fn total_effect_bytes(effects: &[Effect]) -> usize {
     let effect_bytes = |effect: &Effect| {
         let value = effect.value.as_ref().map_or(0, |value| value.len());

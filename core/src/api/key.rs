@@ -29,9 +29,10 @@ pub(crate) enum Key {
 impl Key {
     /// Creates the key for a path, which must have no leading `/`.
     pub(crate) fn from_path(path: &str) -> Self {
-        let mut key = match path.len() <= MAX_INLINE_BYTES || !path.contains('/') {
-            true => Self::from(path),
-            false => Self::Heap(path.replace('/', SEPARATOR.encode_utf8(&mut [0])).into()),
+        let mut key = if path.len() <= MAX_INLINE_BYTES || !path.contains('/') {
+            Self::from(path)
+        } else {
+            Self::Heap(path.replace('/', SEPARATOR.encode_utf8(&mut [0])).into())
         };
         if let Self::Inline { bytes, .. } = &mut key {
             *bytes = bytes.map(|byte| if byte == b'/' { SEPARATOR as u8 } else { byte });
@@ -175,7 +176,8 @@ mod tests {
 
         #[test]
         fn keys_compare_like_their_strings(a in "[ab\0é]{0,30}", b in "[ab\0é]{0,30}") {
-            let (x, y) = (Key::from(&*a), Key::from(&*b));
+            let x = Key::from(&*a);
+            let y = Key::from(&*b);
             prop_assert_eq!(&*x, &*a);
             prop_assert_eq!(x.cmp(&y), a.cmp(&b));
             prop_assert_eq!(x == y, a == b);
@@ -187,7 +189,8 @@ mod tests {
             a in "[ab\0]{0,3}",
             b in "[ab\0]{0,3}",
         ) {
-            let (a, b) = (alloc::format!("{common}{a}"), alloc::format!("{common}{b}"));
+            let a = alloc::format!("{common}{a}");
+            let b = alloc::format!("{common}{b}");
             prop_assert_eq!(Key::from(&*a).cmp(&Key::from(&*b)), a.cmp(&b));
         }
     }

@@ -224,7 +224,8 @@ impl FromStr for Path {
 impl Ord for Path {
     fn cmp(&self, other: &Self) -> Ordering {
         let rank = |byte: u8| if byte == b'/' { 0 } else { byte };
-        let (ours, theirs) = (self.0.bytes().map(rank), other.0.bytes().map(rank));
+        let ours = self.0.bytes().map(rank);
+        let theirs = other.0.bytes().map(rank);
         ours.cmp(theirs)
     }
 }
@@ -330,7 +331,8 @@ mod tests {
     proptest! {
         #[test]
         fn paths_and_keys_sort_by_segments(a in segments(), b in segments()) {
-            let (p, q) = (path(&a.join("/")), path(&b.join("/")));
+            let p = path(&a.join("/"));
+            let q = path(&b.join("/"));
             prop_assert_eq!(p.cmp(&q), a.cmp(&b));
             prop_assert_eq!(p.to_key().cmp(&q.to_key()), a.cmp(&b));
             prop_assert_eq!(is_below(&q.to_key(), &p.to_key()), p != q && q.starts_with(&p));

@@ -50,7 +50,7 @@ pub enum Command {
     /// Opens, attaches or ends a session.
     Session(SessionCommand),
     /// A command with its sequence number in a session. The command takes effect exactly once,
-    /// however often the client sends it. Session commands cannot be numbered.
+    /// however often the client sends it. Session commands cannot be sequenced.
     Sequenced(SessionSeq, Box<Self>),
 }
 
@@ -69,9 +69,9 @@ pub enum Query {
         recursive: bool,
         /// Last path of the previous page. The listing continues after it.
         after: Option<Path>,
-        /// Maximum number of keys in the answer.
+        /// Maximum number of keys in the response.
         limit: u32,
-        /// Whether the answer includes the values of the keys.
+        /// Whether the response includes the values of the keys.
         with_values: bool,
     },
     /// Reads the state of the client's own session. This query also counts as a keepalive.
@@ -80,13 +80,13 @@ pub enum Query {
     Sessions {
         /// Last session of the previous page. The listing continues after it.
         after: Option<SessionId>,
-        /// Maximum number of sessions in the answer.
+        /// Maximum number of sessions in the response.
         limit: u32,
     },
     /// Sets a watch, which reports changes until the watch or the connection ends.
     ///
-    /// Each report is a separate answer to this request. On the same connection, the report of a
-    /// change arrives before any other answer that reflects this change.
+    /// Each report is a separate response to this request. On the same connection, the report of a
+    /// change arrives before any other response that reflects this change.
     Watch {
         watch: Watch,
         /// Revision up to which the client has received all changes. The watch begins with the
@@ -96,7 +96,7 @@ pub enum Query {
 }
 
 impl Query {
-    /// True if the answer is a page of keys or changes, which may be large.
+    /// True if the response is a page of keys or changes, which may be large.
     pub(crate) const fn is_paged(&self) -> bool {
         matches!(self, Self::List { .. } | Self::Watch { after: Some(_), .. })
     }
@@ -141,7 +141,7 @@ impl Op {
 impl Operation for Op {
     fn is_write(&self) -> bool {
         match self {
-            // Numbered commands and session commands can safely be sent twice. A numbered command
+            // Sequenced commands and session commands can safely be sent twice. A sequenced command
             // takes effect only once. If a repeated session command opens a second session, the
             // unused session expires.
             Self::Write(Command::Sequenced(..) | Command::Session(_)) => false,

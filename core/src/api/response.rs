@@ -28,7 +28,7 @@ pub enum Response {
     /// Response to a command or query about a session: the state of the session. If the command
     /// ended the session, this is the session's last state.
     ///
-    /// Also the answer to a numbered command that the session refused.
+    /// Also the response to a sequenced command that the session refused.
     Session(Result<SessionInfo, SessionError>),
     /// Response to a listing of sessions.
     Sessions {
@@ -37,15 +37,16 @@ pub enum Response {
         /// True if more sessions follow.
         has_more: bool,
     },
-    /// Response to a watch. The replica sends the first answer without waiting for a change, and
-    /// further answers when keys change. After each answer, the client has received all changes up
-    /// to the answer's revision, unless [`WatchReport::status`] says that some changes are lost.
+    /// Response to a watch. The replica sends the first response without waiting for a change, and
+    /// further responses when keys change. After each response, the client has received all changes
+    /// up to the response's revision, unless [`WatchReport::status`] says that some changes are
+    /// lost.
     Changes(WatchReport),
 }
 
 impl Response {
     /// Reason why a command on keys failed. `None` for a successful command, and for all other
-    /// kinds of answers.
+    /// kinds of responses.
     pub const fn command_error(&self) -> Option<CommandError> {
         match self {
             Self::Written(Err(error)) => Some(*error),
@@ -54,7 +55,7 @@ impl Response {
         }
     }
 
-    /// Approximate memory of the answer's contents in bytes. Each key, step or session counts as
+    /// Approximate memory of the response's contents in bytes. Each key, step or session counts as
     /// `element_bytes` bytes plus its value.
     pub(crate) fn memory_bytes(&self, element_bytes: usize) -> usize {
         let node_bytes = |key_value: &KeyValue| {

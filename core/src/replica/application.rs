@@ -36,7 +36,8 @@ impl fmt::Display for LoadError {
 
 impl core::error::Error for LoadError {}
 
-/// A deterministic state machine.
+/// A deterministic state machine. For a small state, [`StateMachine`](super::StateMachine) is
+/// easier to implement.
 ///
 /// The result of a command may depend only on the state, on the command, and on the revision and
 /// time of its log entry. So every replica gets the same result. Clocks and randomness must not
@@ -44,7 +45,7 @@ impl core::error::Error for LoadError {}
 pub trait Application: Clone + fmt::Debug {
     /// A query that reads the state.
     type Query: Clone + fmt::Debug + PartialEq;
-    /// Answer to a query, or result of a command.
+    /// Response to a query, or result of a command.
     type Response: Clone + fmt::Debug + PartialEq;
     /// A change that a command made to the state. Watches report such changes to clients.
     type Effect: Clone + fmt::Debug + PartialEq;
@@ -81,7 +82,7 @@ pub trait Application: Clone + fmt::Debug {
     fn prefetch<'a>(&self, _commands: impl Iterator<Item = &'a Payload>) {}
 
     /// Applies a committed command that [`Application::supports`] accepts. `meta` is the revision
-    /// and time of its entry. Must never panic, and must have the same effect and answer on every
+    /// and time of its entry. Must never panic, and must have the same effect and response on every
     /// replica.
     fn apply(&mut self, meta: EntryMeta, command: &Payload) -> Self::Response;
 
@@ -100,12 +101,12 @@ pub trait Application: Clone + fmt::Debug {
         None
     }
 
-    /// Returns the answer to a command that need not be logged, and the revision of the entry that
-    /// determined this answer. `None` if the command must be logged.
+    /// Returns the response to a command that need not be logged, and the revision of the entry
+    /// that determined this response. `None` if the command must be logged.
     ///
     /// There are two reasons not to log a command. Either a copy of it was already applied, or it
     /// must fail because the client's previous command is missing: that command is neither applied
-    /// nor in progress. `under_way` returns true for a command that is in progress.
+    /// nor in progress. `is_in_flight` returns true for a command that is in progress.
     fn known_response(
         &self,
         _command: &[u8],
@@ -120,17 +121,17 @@ pub trait Application: Clone + fmt::Debug {
         None
     }
 
-    /// True if the effect of this command is useless unless its client gets the answer. If the
-    /// client stops waiting, the replica passes the answer to [`Application::undo_command`]
+    /// True if the effect of this command is useless unless its client gets the response. If the
+    /// client stops waiting, the replica passes the response to [`Application::undo_command`]
     /// instead.
     fn needs_undo_if_unanswered(_command: &[u8]) -> bool {
         false
     }
 
-    /// Returns a command that undoes the command with this answer, which no client has received.
+    /// Returns a command that undoes the command with this response, which no client has received.
     /// The replica tries to commit it, but gives up if the node stops, is overloaded, or has no
     /// leader.
-    fn undo_command(_answer: &Self::Response) -> Option<Payload> {
+    fn undo_command(_response: &Self::Response) -> Option<Payload> {
         None
     }
 
@@ -173,9 +174,9 @@ pub trait Application: Clone + fmt::Debug {
     /// can start the timers that it will need if the node becomes the leader.
     fn update_timers(&self, _keepalives: &mut Self::Keepalives, _now: Now) {}
 
-    /// Returns the keepalives that this node must report to its leader. `all` is true in the first
-    /// call for a new leader, which needs the keepalives from all clients. If they do not fit into
-    /// one report, the following calls return the rest.
+    /// Returns the keepalives that this node must report to its leader. `include_all` is true in
+    /// the first call for a new leader, which needs the keepalives from all clients. If they do not
+    /// fit into one report, the following calls return the rest.
     fn build_keepalive_report(
         &self,
         _keepalives: &mut Self::Keepalives,
@@ -198,9 +199,9 @@ pub trait Application: Clone + fmt::Debug {
     /// Answers a query from the current state.
     fn query(&self, query: &Self::Query) -> Self::Response;
 
-    /// The cost of producing `answer`, relative to the cheapest answer.
+    /// The cost of producing `response`, relative to the cheapest response.
     /// [`Limits::read_part`](crate::zab::Limits::read_part) limits the total cost in a step.
-    fn response_cost(answer: &Self::Response) -> usize;
+    fn response_cost(response: &Self::Response) -> usize;
 
     /// Cost of applying the last command, relative to the cheapest command.
     /// [`Limits::apply_part`](crate::zab::Limits::apply_part) limits the total cost in a step.

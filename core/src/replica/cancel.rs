@@ -1,8 +1,8 @@
 //! Cancels the requests of clients that no longer wait.
 //!
-//! Some writes are useless unless their client gets the answer. For example, nobody can use a new
+//! Some writes are useless unless their client gets the response. For example, nobody can use a new
 //! session without its id. If such a write is cancelled too late to stop it, it becomes an
-//! *orphan*: the replica waits for the answer, and then submits a command that undoes the write.
+//! *orphan*: the replica waits for the response, and then submits a command that undoes the write.
 
 use super::Replica;
 use super::application::Application;
@@ -17,13 +17,18 @@ const UNDO_TIMEOUT: Micros = Micros::millis(60_000);
 
 impl<A: Application> Replica<A> {
     /// Cancels requests, including those whose entries are committed but not applied yet. Returns
-    /// the tickets that the caller must also cancel at the consensus node.
-    pub(super) fn cancel_requests(&mut self, mut request_ids: Vec<RequestId>) -> Vec<RequestId> {
-        request_ids.retain(|request_id| {
-            !self.orphaned_writes.contains(request_id) && !self.in_flight.cancel(*request_id)
-        });
-        for request_id in &request_ids {
-            self.pending_reads.remove(*request_id);
+    /// the request ids that the caller must also cancel at the consensus node.
+    pub(super) fn cancel_requests(&mut self, candidates: Vec<RequestId>) -> Vec<RequestId> {
+        let mut request_ids = Vec::new();
+        for request_id in candidates {
+            if self.orphaned_writes.contains(&request_id) {
+                continue;
+            }
+            let has_other_waiters = self.in_flight.cancel(request_id);
+            if !has_other_waiters {
+                self.pending_reads.remove(request_id);
+                request_ids.push(request_id);
+            }
         }
         let mut cancelled: BTreeSet<RequestId> = request_ids.iter().copied().collect();
         let committed = self.pending_upcalls.iter().filter_map(|upcall| match upcall {
@@ -51,18 +56,19 @@ impl<A: Application> Replica<A> {
         request_ids
     }
 
-    /// Handles the answer to an orphan, or to the command that undoes one. Both have the same
-    /// ticket, and nobody receives their answers.
+    /// Handles the response to an orphan, or to the command that undoes one. Both have the same
+    /// request id, and nobody receives their responses.
     pub(super) fn undo_orphan(
         &mut self,
         now: Now,
         request_id: RequestId,
-        (command, answer): (&Payload, &A::Response),
+        command: &Payload,
+        response: &A::Response,
         actions: &mut Actions,
     ) {
-        let Some(body) =
-            A::needs_undo_if_unanswered(command).then(|| A::undo_command(answer)).flatten()
-        else {
+        let needs_undo = A::needs_undo_if_unanswered(command);
+        let undo_command = if needs_undo { A::undo_command(response) } else { None };
+        let Some(body) = undo_command else {
             self.orphaned_writes.remove(&request_id);
             return;
         };

@@ -9,16 +9,16 @@ use alloc::vec::Vec;
 
 /// Commands in progress, and the requests that wait for each.
 #[derive(Clone, Debug)]
-pub(super) struct InFlightCommands<N> {
-    /// The tickets that wait for each command. Only the request with the first ticket was passed to
-    /// the consensus node.
-    waiters: BTreeMap<N, Vec<RequestId>>,
-    command_ids: BTreeMap<RequestId, N>,
-    /// Tickets of answered requests for which the consensus node has not reported a result yet.
+pub(super) struct InFlightCommands<Id> {
+    /// The request ids that wait for each command. Only the request with the first request id was
+    /// passed to the consensus node.
+    waiters: BTreeMap<Id, Vec<RequestId>>,
+    command_ids: BTreeMap<RequestId, Id>,
+    /// Ids of answered requests for which the consensus node has not reported a result yet.
     answered_early: BTreeSet<RequestId>,
 }
 
-impl<N: Ord + Clone> InFlightCommands<N> {
+impl<Id: Ord + Clone> InFlightCommands<Id> {
     pub(super) const fn new() -> Self {
         Self {
             waiters: BTreeMap::new(),
@@ -32,29 +32,33 @@ impl<N: Ord + Clone> InFlightCommands<N> {
     }
 
     /// True if the command that `command_id` identifies is in progress.
-    pub(super) fn contains(&self, command_id: &N) -> bool {
+    pub(super) fn contains(&self, command_id: &Id) -> bool {
         self.waiters.contains_key(command_id)
     }
 
     /// Adds a request for a command. Returns true if the command is already in progress.
-    pub(super) fn add_waiter(&mut self, command_id: N, request_id: RequestId) -> bool {
+    pub(super) fn add_waiter(&mut self, command_id: Id, request_id: RequestId) -> bool {
         let waiters = self.waiters.entry(command_id.clone()).or_default();
         waiters.push(request_id);
         self.command_ids.insert(request_id, command_id);
         waiters.len() > 1
     }
 
-    /// Removes a command that has a result, and returns all tickets to answer. The consensus node
-    /// may still be processing a copy of the command.
-    pub(super) fn complete(&mut self, command_id: &N) -> Vec<RequestId> {
+    /// Removes a command that has a result, and returns all request ids to answer. The consensus
+    /// node may still be processing a copy of the command.
+    pub(super) fn complete(&mut self, command_id: &Id) -> Vec<RequestId> {
         let waiters = self.waiters.remove(command_id).unwrap_or_default();
-        waiters.iter().for_each(|request_id| drop(self.command_ids.remove(request_id)));
-        self.answered_early.extend(waiters.first());
+        for request_id in &waiters {
+            self.command_ids.remove(request_id);
+        }
+        if let Some(submitted) = waiters.first() {
+            self.answered_early.insert(*submitted);
+        }
         waiters
     }
 
-    /// Handles the result that the consensus node reports for a ticket. Returns all tickets to
-    /// answer.
+    /// Handles the result that the consensus node reports for a request id. Returns all request ids
+    /// to answer.
     pub(super) fn on_result(&mut self, request_id: RequestId) -> Vec<RequestId> {
         if self.answered_early.remove(&request_id) {
             return Vec::new();
@@ -77,8 +81,8 @@ impl<N: Ord + Clone> InFlightCommands<N> {
         let is_first =
             self.waiters.get(&command_id).is_some_and(|it| it.first() == Some(&request_id));
         if is_first && self.waiters.get(&command_id).is_some_and(|it| it.len() > 1) {
-            // Keep the cancelled ticket, because the consensus node reports the result of the
-            // command for this ticket. Answering a cancelled request does no harm.
+            // Keep the cancelled request id, because the consensus node reports the result of the
+            // command for this request id. Answering a cancelled request does no harm.
             return true;
         }
         self.command_ids.remove(&request_id);

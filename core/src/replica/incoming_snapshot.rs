@@ -6,7 +6,7 @@ use crate::zab::{SnapshotHeader, SnapshotItem};
 #[derive(Clone, Debug)]
 pub(super) struct IncomingSnapshot<A> {
     pub(super) app: A,
-    pub(super) head: SnapshotHeader,
+    pub(super) header: SnapshotHeader,
     /// False if a part of the snapshot could not be loaded.
     pub(super) is_valid: bool,
 }
@@ -14,18 +14,21 @@ pub(super) struct IncomingSnapshot<A> {
 impl<A: Application> IncomingSnapshot<A> {
     /// Loads the next part of the snapshot.
     pub(super) fn load_items(&mut self, items: &[SnapshotItem]) {
-        let mut load = |item: &SnapshotItem| {
-            !A::is_node_local(&item.key) && self.app.load(&item.key, &item.value).is_ok()
-        };
-        self.is_valid = self.is_valid && items.iter().all(&mut load);
+        for item in items {
+            if !self.is_valid {
+                return;
+            }
+            self.is_valid =
+                !A::is_node_local(&item.key) && self.app.load(&item.key, &item.value).is_ok();
+        }
     }
 
     /// Estimates the size of the whole snapshot in bytes. `received` is the number of bytes that
     /// have arrived. An estimate is needed because the leader announces only the size of the state
     /// in memory.
     pub(super) fn estimate_total_bytes(&self, received: u64) -> Option<u64> {
-        let (loaded_memory, total_memory) =
-            (self.app.memory_bytes() as u128, u128::from(self.head.bytes));
+        let loaded_memory = self.app.memory_bytes() as u128;
+        let total_memory = u128::from(self.header.bytes);
         let total = (u128::from(received) * total_memory)
             .checked_div(loaded_memory)
             .filter(|_| total_memory > 0 && received > 0)?;
@@ -61,10 +64,11 @@ mod tests {
             |items: &[SnapshotItem]| items.iter().map(|it| it.key.len() + it.value.len()).sum();
         let actual_bytes: usize = stream_bytes(&items);
         let membership = Arc::new(Membership::initial(BTreeMap::new()));
-        let (at, bytes) = (Position::ZERO, source.memory_bytes() as u64);
-        let head = SnapshotHeader { at, membership, digest: source.digest(), bytes };
-        let mut incoming = IncomingSnapshot { app: Store::empty(), head, is_valid: true };
-        assert_eq!(incoming.estimate_total_bytes(0), None, "nothing is here");
+        let bytes = source.memory_bytes() as u64;
+        let header =
+            SnapshotHeader { at: Position::ZERO, membership, digest: source.digest(), bytes };
+        let mut incoming = IncomingSnapshot { app: Store::empty(), header, is_valid: true };
+        assert_eq!(incoming.estimate_total_bytes(0), None, "nothing has arrived");
         let half: &[SnapshotItem] = &items[..50];
         incoming.load_items(half);
         assert!(incoming.is_valid);
@@ -74,10 +78,14 @@ mod tests {
             total.abs_diff(actual_bytes) < actual_bytes / 20,
             "{total} are not about {actual_bytes}"
         );
-        incoming.head.bytes = 0;
-        assert_eq!(incoming.estimate_total_bytes(received as u64), None, "the leader does not say");
-        incoming.head.bytes = u64::MAX;
-        assert!(incoming.estimate_total_bytes(u64::MAX).is_none(), "nor does one that lies");
+        incoming.header.bytes = 0;
+        assert_eq!(
+            incoming.estimate_total_bytes(received as u64),
+            None,
+            "the leader announced no size"
+        );
+        incoming.header.bytes = u64::MAX;
+        assert!(incoming.estimate_total_bytes(u64::MAX).is_none(), "the estimate overflows");
     }
 
     #[test]
@@ -96,9 +104,9 @@ mod tests {
             node_local.filter(|item| Store::is_node_local(&item.key)).collect();
         assert!(!node_local.is_empty());
         let membership = Arc::new(Membership::initial(BTreeMap::new()));
-        let head =
+        let header =
             SnapshotHeader { at: Position::ZERO, membership, digest: source.digest(), bytes: 0 };
-        let mut incoming = IncomingSnapshot { app: Store::empty(), head, is_valid: true };
+        let mut incoming = IncomingSnapshot { app: Store::empty(), header, is_valid: true };
         incoming.load_items(&node_local);
         assert!(!incoming.is_valid);
     }

@@ -14,7 +14,7 @@ pub enum Request<Q> {
     Read { query: Q, level: ReadLevel },
 }
 
-/// A client's request, with its ticket and deadline.
+/// A client's request, with its id and deadline.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ClientRequest<Q> {
     /// The id of the request, chosen by the caller. It must never be reused.

@@ -22,8 +22,8 @@ pub use outputs::{ClientOutput, Outputs};
 pub use state_machine::{StateMachine, StateMachineApp};
 
 use crate::types::{
-    ConnId, Digest, Instant, Micros, NodeId, Now, QueueMap, ReadLevel, RefuseReason, RequestId,
-    Revision, SessionId, Txid,
+    ConnId, Digest, Instant, Micros, NodeId, Now, QueueMap, ReadLevel, RefuseReason, ReplicaResult,
+    RequestId, SessionId, Txid,
 };
 use crate::zab::{
     Actions, CommandFilter, Config, Event, HealthIssue, Message, Node, Position, ProbeResult,
@@ -48,10 +48,9 @@ pub struct Replica<A: Application> {
     node: Node,
     app: A,
     /// The position of the last entry that the application has applied. Later committed entries may
-    /// wait in `calls`.
+    /// wait in `pending_upcalls`.
     applied: Position,
-    /// Reads that are not answered yet. A read that needs a quorum is stored with its arrival time.
-    pending_reads: QueueMap<RequestId, (A::Query, Option<Now>)>,
+    pending_reads: QueueMap<RequestId, PendingRead<A::Query>>,
     /// The arrival time of the latest linearizable read that was answered. The state contains every
     /// write that was acknowledged before this time.
     fresh_as_of: Option<Now>,
@@ -66,37 +65,51 @@ pub struct Replica<A: Application> {
     /// Reads that can be answered, but were postponed because earlier steps had reached their
     /// limit.
     deferred_reads: VecDeque<RequestId>,
-    /// Total cost of the reads that can still be answered before the limit is reached.
-    read_budget: usize,
-    /// Time of the last event, and the total cost and size of the commands that can still be
-    /// applied before the limits are reached. See [`Replica::share_step_limits`].
-    apply_budget: (Instant, usize, usize),
+    budget: StepBudget,
     /// True if inputs with the same timestamp share the limits. See [`Replica::share_step_limits`].
     shares_step_limits: bool,
     /// The application state that is being built from an arriving snapshot.
     incoming_snapshot: Option<IncomingSnapshot<A>>,
-    /// Data that the application keeps while this node leads, and the time by which
-    /// [`Application::on_leader_step`] must be called again.
-    leader_state: Option<(A::LeaderState, Option<Instant>)>,
+    /// Data that the application keeps while this node leads.
+    leader_state: Option<A::LeaderState>,
+    /// The time by which [`Application::on_leader_step`] must be called again.
+    next_leader_step_at: Option<Instant>,
     /// True once this node serves clients, and the application has applied the backlog of committed
     /// entries. Until then, the application proposes nothing and starts no timers, because its
     /// state is too old.
     is_caught_up: bool,
-    /// The keepalives from this node's clients, and the connection on which all of them were last
-    /// reported to a leader.
-    keepalives: (A::Keepalives, Option<ConnId>),
+    /// The keepalives from this node's clients.
+    keepalives: A::Keepalives,
+    /// The connection on which all keepalives were last reported to a leader.
+    keepalives_reported_on: Option<ConnId>,
     /// Commands in progress that clients may send more than once.
     in_flight: InFlightCommands<A::CommandId>,
     /// Cancelled writes that must be undone once they are applied. See
     /// [`Application::needs_undo_if_unanswered`].
     orphaned_writes: BTreeSet<RequestId>,
-    /// Writes that need not be logged because their answers are already known, together with these
-    /// answers.
-    known_answers: Vec<(RequestId, Revision, A::Response)>,
+    /// Results of writes that need not be logged, because their responses are already known.
+    known_results: Vec<(RequestId, ReplicaResult<A::Response>)>,
     /// Position and digest of the state whose checkpoint is being read.
     active_checkpoint: Option<(Position, Digest)>,
     /// True while the runtime wants no further parts of the checkpoint.
     checkpoints_paused: bool,
+}
+
+#[derive(Clone, Debug)]
+struct PendingRead<Q> {
+    query: Q,
+    /// The arrival time of a read that needs a quorum.
+    received_at: Option<Now>,
+}
+
+/// The work that the replica may still do before it postpones the rest to a later step. See
+/// [`Replica::share_step_limits`].
+#[derive(Clone, Debug, Default)]
+struct StepBudget {
+    renewed_at: Instant,
+    read_cost: usize,
+    apply_cost: usize,
+    apply_bytes: usize,
 }
 
 impl<A: Application> Replica<A> {
@@ -123,16 +136,17 @@ impl<A: Application> Replica<A> {
             last_leader_contact: None,
             pending_upcalls: VecDeque::new(),
             deferred_reads: VecDeque::new(),
-            read_budget: 0,
-            apply_budget: (Instant::default(), 0, 0),
+            budget: StepBudget::default(),
             shares_step_limits: false,
             incoming_snapshot: None,
             leader_state: None,
+            next_leader_step_at: None,
             is_caught_up: false,
-            keepalives: Default::default(),
+            keepalives: A::Keepalives::default(),
+            keepalives_reported_on: None,
             in_flight: InFlightCommands::new(),
             orphaned_writes: BTreeSet::new(),
-            known_answers: Vec::new(),
+            known_results: Vec::new(),
             active_checkpoint: None,
             checkpoints_paused: false,
         };
@@ -176,15 +190,17 @@ impl<A: Application> Replica<A> {
     /// Records a keepalive for each session in `sessions`. The replica reports the keepalives to
     /// the leader when it handles its next input.
     pub fn keep_alive(&mut self, now: Now, sessions: impl IntoIterator<Item = SessionId>) {
-        let keepalives = &mut self.keepalives.0;
-        sessions.into_iter().for_each(|session| self.app.keep_alive(keepalives, now, session));
+        for session in sessions {
+            self.app.keep_alive(&mut self.keepalives, now, session);
+        }
     }
 
     /// Reuses the allocations of the last step for the next one.
     fn begin_step(&mut self, out: &mut Outputs<A>) -> Actions {
-        let upcalls = match self.pending_upcalls.is_empty() {
-            true => mem::take(&mut self.pending_upcalls).into(),
-            false => Vec::new(),
+        let upcalls = if self.pending_upcalls.is_empty() {
+            mem::take(&mut self.pending_upcalls).into()
+        } else {
+            Vec::new()
         };
         Actions { actions: mem::take(&mut out.actions), upcalls, ..Actions::new() }
     }
@@ -225,16 +241,10 @@ impl<A: Application> Replica<A> {
     /// committed entries.
     pub fn deadline(&self) -> Option<Instant> {
         let is_checkpointing = self.active_checkpoint.is_some() && !self.checkpoints_paused;
-        match is_checkpointing
-            || !self.deferred_reads.is_empty()
-            || !self.pending_upcalls.is_empty()
-        {
-            true => Some(Instant::default()),
-            false => {
-                let app_deadline = self.leader_state.as_ref().and_then(|(_, at)| *at);
-                Instant::earliest([self.node.deadline(), app_deadline])
-            }
+        if is_checkpointing || !self.deferred_reads.is_empty() || !self.pending_upcalls.is_empty() {
+            return Some(Instant::default());
         }
+        Instant::earliest([self.node.deadline(), self.next_leader_step_at])
     }
 
     /// Status of the node and its application.
@@ -248,7 +258,7 @@ impl<A: Application> Replica<A> {
                     .and_then(|incoming| incoming.estimate_total_bytes(*bytes));
             }
         }
-        let (applied, revision) = (self.applied.txid, self.applied.revision);
+        let Position { txid: applied, revision, .. } = self.applied;
         let since_leader_contact =
             self.last_leader_contact.map(|at| self.node.latest_time().since(at));
         Status { digest: self.app.digest(), applied, revision, led: since_leader_contact, ..status }
@@ -288,31 +298,24 @@ impl<A: Application> Replica<A> {
         }
     }
 
-    /// True if a write need not be logged, because its answer is already known, or because another
-    /// copy of it is being processed.
+    /// True if a write need not be logged, because its response is already known, or because
+    /// another copy of it is being processed.
     fn deduplicate_write(&mut self, request_id: RequestId, body: &[u8]) -> bool {
         let Some(command_id) = A::command_id(body) else { return false };
         match self.app.known_response(body, |previous| self.in_flight.contains(previous)) {
-            Some((revision, answer)) => {
-                self.known_answers.push((request_id, revision, answer));
+            Some((revision, response)) => {
+                self.known_results
+                    .push((request_id, ReplicaResult::Done { revision, answer: response }));
                 true
             }
             None => self.in_flight.add_waiter(command_id, request_id),
         }
     }
 
-    /// Passes requests to the consensus node, grouped by kind.
-    fn submit_requests(
-        &mut self,
-        now: Now,
-        requests: Vec<ClientRequest<A::Query>>,
-        actions: &mut Actions,
-    ) {
-        let (mut writes, mut reads, mut local_reads) = (Vec::new(), Vec::new(), Vec::new());
-        let (is_state_full, has_leader) = (self.node.is_out_of_space(), self.node.is_serving());
-        let disk_full = mutant!(OverwriteOnFullDisk, self.node.is_disk_full() => false);
-        for request in &requests {
-            self.app.on_request(&mut self.keepalives.0, now, &request.request);
+    /// Counts requests as keepalives of their clients.
+    fn record_request_keepalives(&mut self, now: Now, requests: &[ClientRequest<A::Query>]) {
+        for request in requests {
+            self.app.on_request(&mut self.keepalives, now, &request.request);
         }
         // The leader must know that these clients are alive before it answers their requests. So
         // the node first queues a new report of keepalives, even if an earlier report is still
@@ -324,17 +327,38 @@ impl<A: Application> Replica<A> {
         if !self.node.has_keepalive_report() || !requests.iter().all(is_local) {
             self.report_keepalives(now);
         }
+    }
+
+    /// Passes requests to the consensus node, grouped by kind.
+    fn submit_requests(
+        &mut self,
+        now: Now,
+        requests: Vec<ClientRequest<A::Query>>,
+        actions: &mut Actions,
+    ) {
+        let is_state_full = self.node.is_out_of_space();
+        let has_leader = self.node.is_serving();
+        let is_disk_full = self.node.is_disk_full();
+        mutant!(OverwriteOnFullDisk: is_disk_full = false);
+        self.record_request_keepalives(now, &requests);
+        let mut writes = Vec::new();
+        let mut reads = Vec::new();
+        let mut local_reads = Vec::new();
         for ClientRequest { ticket: request_id, deadline, request } in requests {
             match request {
-                Request::Write(body) if self.deduplicate_write(request_id, &body) => {}
-                Request::Write(body)
-                    if is_state_full && self.app.may_grow(&body)
-                        || disk_full && self.app.writes_data(&body) =>
-                {
-                    actions
-                        .upcall(Upcall::Refuse { ticket: request_id, why: RefuseReason::NoSpace });
-                }
                 Request::Write(body) => {
+                    if self.deduplicate_write(request_id, &body) {
+                        continue;
+                    }
+                    if is_state_full && self.app.may_grow(&body)
+                        || is_disk_full && self.app.writes_data(&body)
+                    {
+                        actions.upcall(Upcall::Refuse {
+                            ticket: request_id,
+                            why: RefuseReason::NoSpace,
+                        });
+                        continue;
+                    }
                     // Without a leader, the write must wait. Mark it if it makes the state grow:
                     // once there is a leader, the node refuses such writes if space is short.
                     let grows = !has_leader && self.app.may_grow(&body);
@@ -352,7 +376,7 @@ impl<A: Application> Replica<A> {
                     };
                     let received_at = min_revision.is_none().then_some(now);
                     mutant!(FreshByItself: received_at = Some(now));
-                    self.pending_reads.insert(request_id, (query, received_at));
+                    self.pending_reads.insert(request_id, PendingRead { query, received_at });
                     match min_revision {
                         None => reads.push((request_id, deadline)),
                         Some(seen) => local_reads.push((request_id, deadline, seen)),
@@ -375,24 +399,25 @@ impl<A: Application> Replica<A> {
     fn run_leader_hook(&mut self, now: Now, actions: &mut Actions) {
         if !self.node.is_established() {
             self.leader_state = None;
+            self.next_leader_step_at = None;
             return;
         }
         if !self.is_caught_up {
             return;
         }
-        let (leader_state, next_step_at) = self.leader_state.get_or_insert_default();
+        let leader_state = self.leader_state.get_or_insert_default();
         for report in mem::take(&mut actions.reports) {
             self.app.on_keepalive_report(leader_state, now, &report);
         }
         if !self.node.accepts_commands() {
             // While the node transfers its leadership, it does not propose commands.
-            *next_step_at = None;
+            self.next_leader_step_at = None;
             return;
         }
         let grace = self.node.keepalive_grace();
         let (commands, next) =
-            self.app.on_leader_step(leader_state, &mut self.keepalives.0, now, grace);
-        *next_step_at = next;
+            self.app.on_leader_step(leader_state, &mut self.keepalives, now, grace);
+        self.next_leader_step_at = next;
         if !commands.is_empty() {
             let delays_reads = commands.iter().any(|command| self.app.delays_reads(command));
             self.node.handle(now, Event::Propose(commands), actions);
@@ -407,7 +432,7 @@ impl<A: Application> Replica<A> {
     fn report_keepalives(&mut self, now: Now) {
         let Some(leader) = self.node.leader_conn() else { return };
         if self.is_caught_up {
-            self.app.update_timers(&mut self.keepalives.0, now);
+            self.app.update_timers(&mut self.keepalives, now);
         }
         self.queue_reports(now, leader);
     }
@@ -415,9 +440,10 @@ impl<A: Application> Replica<A> {
     /// Queues all keepalives that the leader at the other end of `leader` has not received.
     fn queue_reports(&mut self, now: Now, leader: ConnId) {
         for _ in 0..MAX_REPORTS_PER_STEP {
-            let include_all = self.keepalives.1.replace(leader) != Some(leader);
+            let include_all = self.keepalives_reported_on != Some(leader);
+            self.keepalives_reported_on = Some(leader);
             let Some(report) =
-                self.app.build_keepalive_report(&mut self.keepalives.0, now, include_all)
+                self.app.build_keepalive_report(&mut self.keepalives, now, include_all)
             else {
                 return;
             };
@@ -438,7 +464,8 @@ impl<A: Application> Replica<A> {
 /// enough: the monotonic clock stops while a virtual machine is paused, and the wall clock may be
 /// set back.
 fn is_age_within(since: Now, now: Now, max_age: Micros) -> bool {
-    let wall = now.wall.as_millis().checked_sub(since.wall.as_millis());
-    let by_wall = wall.is_some_and(|millis| Micros::millis(millis) <= max_age);
-    now.at <= since.at.after(max_age) && mutant!(TrustOneClock, by_wall => true)
+    let wall_age = now.wall.as_millis().checked_sub(since.wall.as_millis());
+    let is_wall_age_within = wall_age.is_some_and(|millis| Micros::millis(millis) <= max_age);
+    mutant!(TrustOneClock: is_wall_age_within = true);
+    now.at <= since.at.after(max_age) && is_wall_age_within
 }

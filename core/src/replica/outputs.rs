@@ -6,7 +6,7 @@ use crate::zab::Action;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-/// A report for clients. The order of the reports matters: the answer to a read comes after the
+/// A report for clients. The order of the reports matters: the response to a read comes after the
 /// changes that the read has seen, and before all later changes.
 #[derive(Clone, PartialEq, Debug)]
 pub enum ClientOutput<A: Application> {
@@ -22,7 +22,7 @@ pub enum ClientOutput<A: Application> {
 }
 
 impl<A: Application> ClientOutput<A> {
-    /// Returns the ticket and the result if this report is the reply to a request.
+    /// Returns the request id and the result if this report is the reply to a request.
     pub fn into_reply(self) -> Option<(RequestId, ReplicaResult<A::Response>)> {
         match self {
             Self::Reply(request_id, result) => Some((request_id, result)),

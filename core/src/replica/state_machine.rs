@@ -28,7 +28,8 @@ const ELEMENTS_PER_CHUNK: usize = 256;
 ///   serialized copy in memory.
 /// * The limits on the size of the state do not apply. A node whose disk is full refuses all
 ///   commands.
-/// * There are no watches, sessions or deduplication: a command that is sent twice is applied twice.
+/// * There are no watches, sessions or deduplication: a command that is sent twice is applied
+///   twice.
 ///
 /// For states of more than a few megabytes, or for these features, implement [`Application`].
 pub trait StateMachine: Clone + Default + fmt::Debug {
@@ -61,9 +62,9 @@ pub trait StateMachine: Clone + Default + fmt::Debug {
 
 /// The [`Application`] that replicates a [`StateMachine`]. [`Default`] creates it.
 ///
-/// Checkpoints and snapshots contain the serialized state in chunks of 64 KiB. The key of an element
-/// is the index of its chunk. The value is the number of chunks, followed by the chunk. Both numbers
-/// are big-endian and have 8 bytes.
+/// Checkpoints and snapshots contain the serialized state in chunks of 64 KiB. The key of an
+/// element is the index of its chunk. The value is the number of chunks, followed by the chunk.
+/// Both numbers are big-endian and have 8 bytes.
 #[derive(Clone, Debug, Default)]
 pub struct StateMachineApp<M> {
     machine: M,

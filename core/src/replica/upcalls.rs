@@ -1,12 +1,12 @@
 //! Makes the calls to the application that the consensus node requests, within the limits of one
 //! step.
 
-use super::Replica;
 use super::application::Application;
 use super::incoming_snapshot::IncomingSnapshot;
 use super::outputs::{ClientOutput, Outputs};
+use super::{PendingRead, Replica, StepBudget};
 use crate::types::{Now, Payload, RefuseReason, ReplicaResult, RequestId};
-use crate::zab::{Action, Actions, Checkpoint, EntryBody, Event, Upcall};
+use crate::zab::{Action, Actions, Checkpoint, EntryBody, Event, Position, Upcall};
 use core::mem;
 
 /// Number of commands that one call of [`Application::prefetch`] announces.
@@ -35,52 +35,26 @@ impl<A: Application> Replica<A> {
         mut actions: Actions,
         out: &mut Outputs<A>,
     ) {
-        for (request_id, revision, answer) in mem::take(&mut self.known_answers) {
-            out.reply(request_id, ReplicaResult::Done { revision, answer });
+        for (request_id, result) in mem::take(&mut self.known_results) {
+            out.reply(request_id, result);
         }
         self.last_leader_contact = self.node.last_leader_contact().or(self.last_leader_contact);
-        let (budget_since, mut cost_left, mut bytes_left) = self.apply_budget;
-        if is_tick || !self.shares_step_limits || budget_since != now.at {
+        if is_tick || !self.shares_step_limits || self.budget.renewed_at != now.at {
             let limits = self.node.limits();
-            self.read_budget = limits.read_part.max(1);
-            (cost_left, bytes_left) = (limits.apply_part.max(1), limits.window_bytes.max(1));
+            self.budget = StepBudget {
+                renewed_at: now.at,
+                read_cost: limits.read_part.max(1),
+                apply_cost: limits.apply_part.max(1),
+                apply_bytes: limits.window_bytes.max(1),
+            };
         }
-        while self.read_budget > 0
+        while self.budget.read_cost > 0
             && let Some(request_id) = self.deferred_reads.pop_front()
         {
             self.answer_read(request_id, out);
         }
         mutant!(RaiseBeforeCommit => self.enter_proposed_level());
-        let (mut has_read_snapshot, mut prefetched) = (false, 0);
-        self.queue_upcalls(&mut actions);
-        // A step reads at most one part of an outgoing snapshot.
-        while !has_read_snapshot
-            && cost_left > 0
-            && bytes_left > 0
-            && (is_tick || !self.is_next_apply_slow())
-            && let Some(upcall) = self.pending_upcalls.pop_front()
-        {
-            if let Upcall::Deliver { body, .. } = &upcall {
-                bytes_left = bytes_left.saturating_sub(body.size());
-                if prefetched == 0 && !self.pending_upcalls.is_empty() {
-                    let next =
-                        [&upcall].into_iter().chain(&self.pending_upcalls).take(PREFETCH_COMMANDS);
-                    self.app.prefetch(next.filter_map(command_of));
-                    prefetched = PREFETCH_COMMANDS;
-                }
-                prefetched = prefetched.saturating_sub(1);
-                let answer = self.run_upcall(now, upcall, &mut actions, out);
-                assert!(answer.is_none(), "an entry was answered");
-                cost_left = cost_left.saturating_sub(self.app.last_apply_cost());
-            } else {
-                has_read_snapshot = matches!(upcall, Upcall::ReadSnapshot { .. });
-                if let Some(event) = self.run_upcall(now, upcall, &mut actions, out) {
-                    self.node.handle(now, event, &mut actions);
-                    self.queue_upcalls(&mut actions);
-                }
-            }
-        }
-        self.apply_budget = (now.at, cost_left, bytes_left);
+        self.drain_upcalls(now, is_tick, &mut actions, out);
         let is_delivery = |upcall: &Upcall| matches!(upcall, Upcall::Deliver { .. });
         self.is_caught_up |=
             self.node.is_serving() && !self.pending_upcalls.iter().any(is_delivery);
@@ -98,13 +72,54 @@ impl<A: Application> Replica<A> {
         out.actions = actions.actions;
     }
 
+    /// Makes the pending calls until the budget is used up.
+    fn drain_upcalls(
+        &mut self,
+        now: Now,
+        is_tick: bool,
+        actions: &mut Actions,
+        out: &mut Outputs<A>,
+    ) {
+        let mut has_read_snapshot = false;
+        let mut prefetched = 0;
+        self.queue_upcalls(actions);
+        // A step reads at most one part of an outgoing snapshot.
+        while !has_read_snapshot
+            && self.budget.apply_cost > 0
+            && self.budget.apply_bytes > 0
+            && (is_tick || !self.is_next_apply_slow())
+            && let Some(upcall) = self.pending_upcalls.pop_front()
+        {
+            if let Upcall::Deliver { body, .. } = &upcall {
+                self.budget.apply_bytes = self.budget.apply_bytes.saturating_sub(body.size());
+                if prefetched == 0 && !self.pending_upcalls.is_empty() {
+                    let next =
+                        [&upcall].into_iter().chain(&self.pending_upcalls).take(PREFETCH_COMMANDS);
+                    self.app.prefetch(next.filter_map(command_of));
+                    prefetched = PREFETCH_COMMANDS;
+                }
+                prefetched = prefetched.saturating_sub(1);
+                let event = self.run_upcall(now, upcall, actions, out);
+                assert!(event.is_none(), "a delivery produces no event");
+                self.budget.apply_cost =
+                    self.budget.apply_cost.saturating_sub(self.app.last_apply_cost());
+            } else {
+                has_read_snapshot = matches!(upcall, Upcall::ReadSnapshot { .. });
+                if let Some(event) = self.run_upcall(now, upcall, actions, out) {
+                    self.node.handle(now, event, actions);
+                    self.queue_upcalls(actions);
+                }
+            }
+        }
+    }
+
     /// Queues the new calls to the application behind the calls that earlier steps have postponed.
     pub(super) fn queue_upcalls(&mut self, actions: &mut Actions) {
-        let calls = mem::take(&mut actions.upcalls);
+        let upcalls = mem::take(&mut actions.upcalls);
         if self.pending_upcalls.is_empty() {
-            self.pending_upcalls = calls.into();
+            self.pending_upcalls = upcalls.into();
         } else {
-            self.pending_upcalls.extend(calls);
+            self.pending_upcalls.extend(upcalls);
         }
     }
 
@@ -122,12 +137,12 @@ impl<A: Application> Replica<A> {
         }
         self.active_checkpoint = None;
         let stamp = (position, digest);
-        let (position, digest) =
-            mutant!(StampCheckpointLate, stamp => self.late_checkpoint_stamp(position));
+        mutant!(StampCheckpointLate: stamp = self.late_checkpoint_stamp(position));
+        let (position, digest) = stamp;
         actions.actions.push(Action::Checkpoint(Checkpoint { at: position, digest, changes }));
     }
 
-    /// Makes one call to the application. Returns the answer as an event, if the consensus node
+    /// Makes one call to the application. Returns its result as an event, if the consensus node
     /// expects one.
     fn run_upcall(
         &mut self,
@@ -138,41 +153,10 @@ impl<A: Application> Replica<A> {
     ) -> Option<Event> {
         match upcall {
             Upcall::Deliver { at: position, body, ticket: request_id } => {
-                self.applied = position;
-                let command = match body {
-                    EntryBody::Command(command) => command,
-                    EntryBody::Membership(membership) => {
-                        self.app.set_feature_level(membership.level());
-                        return None;
-                    }
-                    EntryBody::Lives(_) => return None,
-                };
-                let answer = self.app.apply(position.meta(), &command);
-                let first_effect = out.effects.len();
-                out.effects.extend(self.app.drain_effects());
-                if out.effects.len() > first_effect {
-                    out.news.push(ClientOutput::Applied(
-                        position.revision,
-                        first_effect..out.effects.len(),
-                    ));
-                }
-                match request_id {
-                    Some(request_id) if self.orphaned_writes.contains(&request_id) => {
-                        self.undo_orphan(now, request_id, (&command, &answer), actions);
-                    }
-                    Some(request_id) => {
-                        let revision = self.app.original_revision().unwrap_or(position.revision);
-                        self.reply_to_waiters(
-                            request_id,
-                            ReplicaResult::Done { revision, answer },
-                            out,
-                        );
-                    }
-                    None => self.reply_to_duplicates(&command, out),
-                }
+                self.apply_entry(now, position, body, request_id, actions, out);
             }
             Upcall::Readable(request_id) => {
-                if self.read_budget > 0 {
+                if self.budget.read_cost > 0 {
                     self.answer_read(request_id, out);
                 } else if self.deferred_reads.len() < self.node.limits().pending_requests {
                     self.deferred_reads.push_back(request_id);
@@ -180,18 +164,18 @@ impl<A: Application> Replica<A> {
                     out.reply(request_id, ReplicaResult::Refused(RefuseReason::Busy));
                 }
             }
-            Upcall::Refuse { ticket: request_id, .. } | Upcall::Unknown(request_id)
-                if self.orphaned_writes.remove(&request_id) => {}
+
             Upcall::Refuse { ticket: request_id, why: reason } => {
                 self.pending_reads.remove(request_id);
-                self.reply_to_waiters(request_id, ReplicaResult::Refused(reason), out);
+                self.reply_with_failure(request_id, ReplicaResult::Refused(reason), out);
             }
             Upcall::Unknown(request_id) => {
-                self.reply_to_waiters(request_id, ReplicaResult::Unknown, out)
+                self.reply_with_failure(request_id, ReplicaResult::Unknown, out)
             }
             Upcall::OpenSnapshot(conn) => {
                 self.app.open_snapshot(conn);
-                let (digest, bytes) = (self.app.digest(), self.app.memory_bytes() as u64);
+                let digest = self.app.digest();
+                let bytes = self.app.memory_bytes() as u64;
                 return Some(Event::SnapshotOpened { conn, digest, bytes });
             }
             Upcall::ReadSnapshot { conn, max_bytes } => {
@@ -199,10 +183,11 @@ impl<A: Application> Replica<A> {
                 return Some(Event::SnapshotRead { conn, items, last: is_last });
             }
             Upcall::CloseSnapshot(conn) => self.app.close_snapshot(conn),
-            Upcall::BeginInstall(head) => {
+            Upcall::BeginInstall(header) => {
                 self.continue_checkpoint(usize::MAX, actions);
-                let app = mutant!(SnapshotOverlays, A::empty() => self.app.clone());
-                self.incoming_snapshot = Some(IncomingSnapshot { app, head, is_valid: true });
+                let app = A::empty();
+                mutant!(SnapshotOverlays: app = self.app.clone());
+                self.incoming_snapshot = Some(IncomingSnapshot { app, header, is_valid: true });
             }
             Upcall::InstallItems { stage, items } => {
                 let incoming =
@@ -217,8 +202,8 @@ impl<A: Application> Replica<A> {
             Upcall::FinishInstall => {
                 if let Some(incoming) = self.incoming_snapshot.take() {
                     self.app = incoming.app;
-                    self.app.set_feature_level(incoming.head.membership.level());
-                    self.applied = incoming.head.at;
+                    self.app.set_feature_level(incoming.header.membership.level());
+                    self.applied = incoming.header.at;
                     out.news.push(ClientOutput::Installed(self.applied.revision));
                 }
             }
@@ -232,26 +217,89 @@ impl<A: Application> Replica<A> {
         None
     }
 
+    /// Applies a committed entry, and answers the requests that wait for it.
+    fn apply_entry(
+        &mut self,
+        now: Now,
+        position: Position,
+        body: EntryBody,
+        request_id: Option<RequestId>,
+        actions: &mut Actions,
+        out: &mut Outputs<A>,
+    ) {
+        self.applied = position;
+        let command = match body {
+            EntryBody::Command(command) => command,
+            EntryBody::Membership(membership) => {
+                self.app.set_feature_level(membership.level());
+                return;
+            }
+            EntryBody::Lives(_) => return,
+        };
+        let response = self.app.apply(position.meta(), &command);
+        let first_effect = out.effects.len();
+        out.effects.extend(self.app.drain_effects());
+        if out.effects.len() > first_effect {
+            out.news
+                .push(ClientOutput::Applied(position.revision, first_effect..out.effects.len()));
+        }
+        match request_id {
+            Some(request_id) if self.orphaned_writes.contains(&request_id) => {
+                self.undo_orphan(now, request_id, &command, &response, actions);
+            }
+            Some(request_id) => {
+                let revision = self.app.original_revision().unwrap_or(position.revision);
+                self.reply_to_waiters(
+                    request_id,
+                    ReplicaResult::Done { revision, answer: response },
+                    out,
+                );
+            }
+            None => self.reply_to_duplicates(&command, out),
+        }
+    }
+
+    /// Reports that a request was refused, or that its result is unknown. Nobody waits for an
+    /// orphan.
+    fn reply_with_failure(
+        &mut self,
+        request_id: RequestId,
+        result: ReplicaResult<A::Response>,
+        out: &mut Outputs<A>,
+    ) {
+        let was_orphan = self.orphaned_writes.remove(&request_id);
+        if !was_orphan {
+            self.reply_to_waiters(request_id, result, out);
+        }
+    }
+
     /// Answers a read, unless it was cancelled.
     fn answer_read(&mut self, request_id: RequestId, out: &mut Outputs<A>) {
-        if let Some((query, received_at)) = self.pending_reads.remove(request_id) {
-            self.fresh_as_of =
-                self.fresh_as_of.into_iter().chain(received_at).max_by_key(|it| (it.at, it.wall));
-            let answer = self.app.query(&query);
-            self.read_budget = self.read_budget.saturating_sub(A::response_cost(&answer));
-            out.reply(request_id, ReplicaResult::Done { revision: self.applied.revision, answer });
+        if let Some(PendingRead { query, received_at }) = self.pending_reads.remove(request_id) {
+            if let Some(received) = received_at
+                && self
+                    .fresh_as_of
+                    .is_none_or(|fresh| (fresh.at, fresh.wall) <= (received.at, received.wall))
+            {
+                self.fresh_as_of = Some(received);
+            }
+            let response = self.app.query(&query);
+            self.budget.read_cost =
+                self.budget.read_cost.saturating_sub(A::response_cost(&response));
+            out.reply(
+                request_id,
+                ReplicaResult::Done { revision: self.applied.revision, answer: response },
+            );
         }
     }
 
     fn verify_incoming(&mut self) -> bool {
-        self.incoming_snapshot.as_mut().is_some_and(|incoming| {
-            incoming.is_valid
-                && incoming.app.finish_load(incoming.head.at.revision).is_ok()
-                && mutant!(
-                    SnapshotOverlays,
-                    incoming.app.digest() == incoming.head.digest => true
-                )
-        })
+        let Some(incoming) = &mut self.incoming_snapshot else { return false };
+        if !incoming.is_valid || incoming.app.finish_load(incoming.header.at.revision).is_err() {
+            return false;
+        }
+        mutant!(SnapshotOverlays => return true);
+        incoming.app.digest() == incoming.header.digest
     }
 
     /// Answers the request `request_id`, and all other requests that wait for the same write.
@@ -262,7 +310,8 @@ impl<A: Application> Replica<A> {
         out: &mut Outputs<A>,
     ) {
         if self.in_flight.is_empty() {
-            return out.reply(request_id, result);
+            out.reply(request_id, result);
+            return;
         }
         for request_id in self.in_flight.on_result(request_id) {
             out.reply(request_id, result.clone());
@@ -274,10 +323,10 @@ impl<A: Application> Replica<A> {
     fn reply_to_duplicates(&mut self, command: &[u8], out: &mut Outputs<A>) {
         if !self.in_flight.is_empty()
             && let Some(command_id) = A::command_id(command)
-            && let Some((revision, answer)) = self.app.known_response(command, |_| true)
+            && let Some((revision, response)) = self.app.known_response(command, |_| true)
         {
             for request_id in self.in_flight.complete(&command_id) {
-                out.reply(request_id, ReplicaResult::Done { revision, answer: answer.clone() });
+                out.reply(request_id, ReplicaResult::Done { revision, answer: response.clone() });
             }
         }
     }

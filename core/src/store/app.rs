@@ -8,7 +8,7 @@ use super::snapshot::checkpoint::CheckpointCursor;
 use super::snapshot::format::ElementKind;
 use super::snapshot::frozen::FrozenSnapshot;
 use super::tree::Store;
-use super::watch::history::MAX_SCANNED_PER_ANSWER;
+use super::watch::history::MAX_SCANNED_PER_RESPONSE;
 use crate::api::{Attachment, Command, Effect, Key, Query, Response, SessionCommand};
 use crate::replica::application::Application;
 use crate::replica::{LoadError, Request};
@@ -54,9 +54,9 @@ impl Application for Store {
 
     fn apply(&mut self, meta: EntryMeta, command: &Payload) -> Response {
         self.current_command = Some(command.clone());
-        let answer = self.apply_command(meta, command);
+        let response = self.apply_command(meta, command);
         self.current_command = None;
-        answer
+        response
     }
 
     fn query(&self, query: &Query) -> Response {
@@ -71,8 +71,8 @@ impl Application for Store {
         }
     }
 
-    fn response_cost(answer: &Response) -> usize {
-        match answer {
+    fn response_cost(response: &Response) -> usize {
+        match response {
             Response::Written(_)
             | Response::KeyValue(_)
             | Response::List(None)
@@ -82,9 +82,9 @@ impl Application for Store {
             Response::Txn(result) => 1 + result.steps.as_ref().map_or(0, Vec::len),
             Response::List(Some(page)) => 1 + page.nodes.len(),
             // The unit of cost is one reported change. The replica also examines up to
-            // `MAX_SCANNED_PER_ANSWER` changes, and examining 64 changes costs about as much as
+            // `MAX_SCANNED_PER_RESPONSE` changes, and examining 64 changes costs about as much as
             // reporting one.
-            Response::Changes(report) => MAX_SCANNED_PER_ANSWER / 64 + report.changes.len(),
+            Response::Changes(report) => MAX_SCANNED_PER_RESPONSE / 64 + report.changes.len(),
         }
     }
 
@@ -119,8 +119,8 @@ impl Application for Store {
             )
     }
 
-    fn undo_command(answer: &Response) -> Option<Payload> {
-        let Response::Session(Ok(info)) = answer else { return None };
+    fn undo_command(response: &Response) -> Option<Payload> {
+        let Response::Session(Ok(info)) = response else { return None };
         Some(Command::Session(SessionCommand::End(info.attachment)).encode())
     }
 

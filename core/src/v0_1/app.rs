@@ -49,11 +49,11 @@ pub trait App: Clone + fmt::Debug {
         None
     }
 
-    fn needs_answer(_command: &[u8]) -> bool {
+    fn needs_response(_command: &[u8]) -> bool {
         false
     }
 
-    fn undo(_answer: &Self::Answer) -> Option<Payload> {
+    fn undo(_response: &Self::Answer) -> Option<Payload> {
         None
     }
 
@@ -90,7 +90,7 @@ pub trait App: Clone + fmt::Debug {
 
     fn query(&self, query: &Self::Query) -> Self::Answer;
 
-    fn weight(answer: &Self::Answer) -> usize;
+    fn weight(response: &Self::Answer) -> usize;
 
     fn effort(&self) -> usize {
         1
@@ -186,11 +186,11 @@ impl<A: App> Application for A {
     }
 
     fn needs_undo_if_unanswered(command: &[u8]) -> bool {
-        <A as App>::needs_answer(command)
+        <A as App>::needs_response(command)
     }
 
-    fn undo_command(answer: &Self::Response) -> Option<Payload> {
-        <A as App>::undo(answer)
+    fn undo_command(response: &Self::Response) -> Option<Payload> {
+        <A as App>::undo(response)
     }
 
     fn on_leader_step(
@@ -241,8 +241,8 @@ impl<A: App> Application for A {
         <A as App>::query(self, query)
     }
 
-    fn response_cost(answer: &Self::Response) -> usize {
-        <A as App>::weight(answer)
+    fn response_cost(response: &Self::Response) -> usize {
+        <A as App>::weight(response)
     }
 
     fn last_apply_cost(&self) -> usize {

@@ -220,7 +220,8 @@ fn the_status_of_a_replica_with_a_tree_converts_there_and_back() {
     assert_round_trip(&Answer::Status(status.clone()), &api::Response::Status(status));
 }
 
-/// The calls to `tree` pass through both adapters: from `Application` to `App`, and on to the store.
+/// The calls to `tree` pass through both adapters: from `Application` to `App`, and on to the
+/// store.
 fn assert_same_behaviour(tree: &mut Tree, store: &mut Store, meta: EntryMeta, command: &Payload) {
     assert_eq!(Tree::supports(command), Store::supports(command));
     assert_eq!(Tree::command_id(command), Store::command_id(command));

@@ -91,12 +91,12 @@ impl App for Tree {
         self.0.original_revision()
     }
 
-    fn needs_answer(command: &[u8]) -> bool {
+    fn needs_response(command: &[u8]) -> bool {
         Store::needs_undo_if_unanswered(command)
     }
 
-    fn undo(answer: &Self::Answer) -> Option<Payload> {
-        Store::undo_command(&answer.clone().into())
+    fn undo(response: &Self::Answer) -> Option<Payload> {
+        Store::undo_command(&response.clone().into())
     }
 
     fn reign(
@@ -141,8 +141,8 @@ impl App for Tree {
         self.0.query(&query.clone().into()).into()
     }
 
-    fn weight(answer: &Self::Answer) -> usize {
-        Store::response_cost(&answer.clone().into())
+    fn weight(response: &Self::Answer) -> usize {
+        Store::response_cost(&response.clone().into())
     }
 
     fn effort(&self) -> usize {

@@ -18,8 +18,8 @@ const OP_SET: u8 = 2;
 const OP_DELETE: u8 = 3;
 const OP_DELETE_RECURSIVE: u8 = 4;
 const OP_CLEAR: u8 = 5;
-const OP_TRANSACT: u8 = 6;
-const OP_REAP: u8 = 7;
+const OP_TXN: u8 = 6;
+const OP_DELETE_EXPIRED: u8 = 7;
 const OP_SESSION: u8 = 8;
 const OP_SEQUENCED: u8 = 9;
 
@@ -72,22 +72,26 @@ impl Command {
             }
             Self::Clear { path } => (OP_CLEAR, path, None, Some(MAX_KEYS_PER_CLEAR)),
             Self::Txn(txn) => {
-                out.extend([FORMAT_VERSION, OP_TRANSACT]);
-                return txn.encode_into(out);
+                out.extend([FORMAT_VERSION, OP_TXN]);
+                txn.encode_into(out);
+                return;
             }
             Self::Session(session) => {
                 out.extend([FORMAT_VERSION, OP_SESSION]);
-                return session.encode_into(out);
+                session.encode_into(out);
+                return;
             }
             Self::Sequenced(seq, command) => {
                 out.extend([FORMAT_VERSION, OP_SEQUENCED]);
                 seq.encode_into(out);
-                return command.encode_into(out);
+                command.encode_into(out);
+                return;
             }
             Self::DeleteExpired { path, created } => {
-                out.extend([FORMAT_VERSION, OP_REAP]);
+                out.extend([FORMAT_VERSION, OP_DELETE_EXPIRED]);
                 put_bytes(out, path.as_str().as_bytes());
-                return put_varint(out, created.get());
+                put_varint(out, created.get());
+                return;
             }
         };
         let path = path.as_str().as_bytes();
@@ -130,7 +134,7 @@ impl Command {
             KeyOp::Delete => Self::Delete { path, recursive: false },
             KeyOp::DeleteRecursive(MAX_KEYS_PER_DELETE) => Self::Delete { path, recursive: true },
             KeyOp::Clear(MAX_KEYS_PER_CLEAR) => Self::Clear { path },
-            KeyOp::Reap(created) => Self::DeleteExpired { path, created },
+            KeyOp::DeleteExpired(created) => Self::DeleteExpired { path, created },
             KeyOp::DeleteRecursive(_) | KeyOp::Clear(_) => return Err(DecodeError::Number),
         })
     }
@@ -149,7 +153,7 @@ pub(crate) enum KeyOp<'a> {
     /// last.
     Clear(u32),
     /// Deletes an expired key, if the key was created at the given revision.
-    Reap(Revision),
+    DeleteExpired(Revision),
 }
 
 /// Content of a decoded command.
@@ -189,9 +193,9 @@ fn decode_with(
     let seq = SessionSeq::read(&mut reader)?;
     match decode_unsequenced(reader, read_path)? {
         // These commands are invalid here: session commands have no sequence number, and clients
-        // cannot send Reap.
+        // cannot send DeleteExpired.
         CommandRef::Session(_) => Err(DecodeError::Kind(OP_SESSION)),
-        CommandRef::Key(_, KeyOp::Reap(_)) => Err(DecodeError::Kind(OP_REAP)),
+        CommandRef::Key(_, KeyOp::DeleteExpired(_)) => Err(DecodeError::Kind(OP_DELETE_EXPIRED)),
         decoded => Ok((Some(seq), decoded)),
     }
 }
@@ -216,7 +220,7 @@ pub(crate) fn is_session_command(bytes: &[u8]) -> bool {
 pub(crate) fn may_delete_many_keys(bytes: &[u8]) -> bool {
     matches!(
         strip_session_seq(bytes),
-        Some([FORMAT_VERSION, OP_DELETE_RECURSIVE | OP_CLEAR | OP_TRANSACT | OP_SESSION, ..])
+        Some([FORMAT_VERSION, OP_DELETE_RECURSIVE | OP_CLEAR | OP_TXN | OP_SESSION, ..])
     )
 }
 
@@ -224,7 +228,7 @@ pub(crate) fn may_delete_many_keys(bytes: &[u8]) -> bool {
 pub(crate) fn is_large_transaction(bytes: &[u8]) -> bool {
     const LARGE_TXN_BYTES: usize = 64 << 10;
     bytes.len() > LARGE_TXN_BYTES
-        && matches!(strip_session_seq(bytes), Some([FORMAT_VERSION, OP_TRANSACT, ..]))
+        && matches!(strip_session_seq(bytes), Some([FORMAT_VERSION, OP_TXN, ..]))
 }
 
 /// The encoded command without its sequence number. `None` if the number is malformed.
@@ -250,7 +254,7 @@ fn decode_unsequenced(
     if !(OP_ADD..=OP_SESSION).contains(&kind) {
         return Err(DecodeError::Kind(kind));
     }
-    if kind == OP_TRANSACT {
+    if kind == OP_TXN {
         let txn = TxnRef::read(&mut reader, read_path)?;
         return reader.expect_end().map(|()| CommandRef::Txn(txn));
     }
@@ -264,7 +268,7 @@ fn decode_unsequenced(
         OP_SET => KeyOp::Set(read_value(&mut reader)?),
         OP_DELETE => KeyOp::Delete,
         OP_DELETE_RECURSIVE => KeyOp::DeleteRecursive(read_key_limit(&mut reader)?),
-        OP_REAP => KeyOp::Reap(reader.revision()?),
+        OP_DELETE_EXPIRED => KeyOp::DeleteExpired(reader.revision()?),
         _ => KeyOp::Clear(read_key_limit(&mut reader)?),
     };
     reader.expect_end()?;

@@ -1,6 +1,7 @@
 //! The encoding of commands in the log, and of the results that sessions store.
 
-pub(crate) mod command;
-pub(crate) mod primitives;
-pub(crate) mod results;
-pub(crate) mod txn;
+pub(super) mod command;
+pub(super) mod primitives;
+pub(super) mod results;
+pub(super) mod stat;
+pub(super) mod txn;

@@ -126,15 +126,23 @@ impl<'a> Reader<'a> {
     }
 }
 
-pub(crate) fn read_text<'a>(reader: &mut Reader<'a>) -> Result<&'a str, DecodeError> {
+pub(crate) fn read_flag(reader: &mut Reader<'_>) -> Result<bool, DecodeError> {
+    match reader.byte()? {
+        0 => Ok(false),
+        1 => Ok(true),
+        _ => Err(DecodeError::Number),
+    }
+}
+
+pub(super) fn read_text<'a>(reader: &mut Reader<'a>) -> Result<&'a str, DecodeError> {
     core::str::from_utf8(reader.bytes()?).map_err(|_| DecodeError::Utf8)
 }
 
 /// Either [`read_path`], or [`read_text`] for paths that were validated before.
-pub(crate) type PathDecoder = for<'a> fn(&mut Reader<'a>) -> Result<&'a str, DecodeError>;
+pub(super) type PathDecoder = for<'a> fn(&mut Reader<'a>) -> Result<&'a str, DecodeError>;
 
 /// Reads a path. Refuses a leading `/`, so that each path has only one encoding.
-pub(crate) fn read_path<'a>(reader: &mut Reader<'a>) -> Result<&'a str, DecodeError> {
+pub(super) fn read_path<'a>(reader: &mut Reader<'a>) -> Result<&'a str, DecodeError> {
     let text = read_text(reader)?;
     if text.starts_with('/') {
         return Err(DecodeError::LeadingSlash);

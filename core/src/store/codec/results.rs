@@ -1,10 +1,10 @@
 //! Encoding of command results that are stored for sessions. Values that a transaction has read are
 //! not stored. So a client that repeats the transaction gets the result without these values.
 
-use super::primitives::{DecodeError, Reader, put_bytes, put_varint, read_path};
+use super::primitives::{DecodeError, Reader, put_bytes, put_varint, read_flag, read_path};
 use crate::api::{CommandError, KeyValue, Path, Response, Stat, StepResult, TxnFailure, TxnResult};
-use crate::store::session::record::read_flag;
-use crate::store::tree::node::{put_stat, read_stat};
+
+use super::stat::{put_stat, read_stat};
 use alloc::vec::Vec;
 
 const TAG_WRITE_OK: u8 = 1;
@@ -18,11 +18,11 @@ const STEP_KEY_READ: u8 = 3;
 const STEP_KEY_WRITTEN: u8 = 4;
 const STEP_SEQUENTIAL_KEY: u8 = 5;
 
-/// Encodes the result of a command on keys. Returns `None` for all other answers, since they are
+/// Encodes the result of a command on keys. Returns `None` for all other responses, since they are
 /// never stored.
-pub(crate) fn encode(answer: &Response) -> Option<Vec<u8>> {
+pub(crate) fn encode(response: &Response) -> Option<Vec<u8>> {
     let mut out = Vec::new();
-    match answer {
+    match response {
         Response::Written(Ok(stat)) => {
             out.push(TAG_WRITE_OK);
             put_stat(&mut out, stat);
@@ -65,7 +65,7 @@ fn put_step(out: &mut Vec<u8>, step: &StepResult) {
 pub(crate) fn decode(bytes: &[u8]) -> Result<Response, DecodeError> {
     let mut reader = Reader(bytes);
     let reader = &mut reader;
-    let answer = match reader.byte()? {
+    let response = match reader.byte()? {
         TAG_WRITE_OK => Response::Written(Ok(read_stat(reader)?)),
         TAG_WRITE_FAILED => Response::Written(Err(read_error(reader)?)),
         TAG_TXN_OK => {
@@ -77,13 +77,14 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Response, DecodeError> {
             Response::Txn(TxnResult { checks_passed, steps: Ok(steps) })
         }
         TAG_TXN_FAILED => {
-            let (checks_passed, why) = (read_flag(reader)?, read_error(reader)?);
+            let checks_passed = read_flag(reader)?;
+            let error = read_error(reader)?;
             let index = u32::try_from(reader.varint()?).map_err(|_| DecodeError::Number)?;
-            Response::Txn(TxnResult { checks_passed, steps: Err(TxnFailure { index, error: why }) })
+            Response::Txn(TxnResult { checks_passed, steps: Err(TxnFailure { index, error }) })
         }
         kind => return Err(DecodeError::Kind(kind)),
     };
-    reader.expect_end().map(|()| answer)
+    reader.expect_end().map(|()| response)
 }
 
 fn read_step(reader: &mut Reader<'_>) -> Result<StepResult, DecodeError> {
@@ -138,7 +139,7 @@ mod tests {
                 stat: stat(),
             }))
         };
-        let txn_answer = |read_result| {
+        let txn_response = |read_result| {
             let created = StepResult::CreatedSequential(Path::parse("a/b-1").unwrap(), stat());
             let steps = alloc::vec![
                 StepResult::CheckPassed,
@@ -150,8 +151,8 @@ mod tests {
         };
         let failure = TxnFailure { index: 3, error: CommandError::CheckFailed };
         for (original, decoded) in [
-            (txn_answer(read_result(Some(b"value"))), txn_answer(read_result(None))),
-            (txn_answer(StepResult::Read(None)), txn_answer(StepResult::Read(None))),
+            (txn_response(read_result(Some(b"value"))), txn_response(read_result(None))),
+            (txn_response(StepResult::Read(None)), txn_response(StepResult::Read(None))),
             (Response::Written(Ok(stat())), Response::Written(Ok(stat()))),
             (
                 Response::Written(Err(CommandError::RootNotDeletable)),
@@ -172,8 +173,8 @@ mod tests {
         fn decode_accepts_only_canonical_results(
             bytes in prop::collection::vec(0..6u8, 0..24),
         ) {
-            if let Ok(answer) = decode(&bytes) {
-                prop_assert_eq!(encode(&answer), Some(bytes));
+            if let Ok(response) = decode(&bytes) {
+                prop_assert_eq!(encode(&response), Some(bytes));
             }
         }
     }

@@ -4,10 +4,10 @@
 //! replicas work on the encoded form, and decode one element at a time without copying its path.
 
 use super::primitives::{
-    DecodeError, PathDecoder, Reader, put_bytes, put_varint, read_text, read_value,
+    DecodeError, PathDecoder, Reader, put_bytes, put_varint, read_flag, read_text, read_value,
 };
 use crate::api::{Check, CreateMode, ExpectedState, ParentPolicy, Path, PathError, Step, Txn};
-use crate::store::session::record::read_flag;
+
 use alloc::vec::Vec;
 
 const EXPECT_ABSENT: u8 = 1;
@@ -78,7 +78,7 @@ impl<'a> TxnRef<'a> {
         self.checks.iter(read_check)
     }
 
-    /// The steps to execute if the conditions have `checks_passed`, or if they have not.
+    /// The steps of the branch that `checks_passed` selects.
     pub(crate) fn steps(&self, checks_passed: bool) -> impl Iterator<Item = (&'a str, StepOp<'a>)> {
         if checks_passed { self.then } else { self.otherwise }.iter(read_step)
     }
@@ -111,8 +111,11 @@ impl<'a> EncodedList<'a> {
         read_path: PathDecoder,
         read_element: ReadElement<'a, T>,
     ) -> Result<Self, DecodeError> {
-        let (count, bytes) = (reader.varint()?, reader.0);
-        (0..count).try_for_each(|_| read_element(reader, read_path).map(drop))?;
+        let count = reader.varint()?;
+        let bytes = reader.0;
+        for _ in 0..count {
+            read_element(reader, read_path)?;
+        }
         Ok(Self { count, bytes })
     }
 
@@ -188,7 +191,8 @@ fn read_step<'a>(
             StepOp::Add { value: read_value(reader)?, parents, mode: CreateMode::Persistent }
         }
         STEP_ADD_WITH_MODE => {
-            let (parents, mode) = (ParentPolicy::read(reader)?, CreateMode::read(reader)?);
+            let parents = ParentPolicy::read(reader)?;
+            let mode = CreateMode::read(reader)?;
             if mode == CreateMode::Persistent {
                 return Err(DecodeError::Kind(kind));
             }
@@ -202,7 +206,8 @@ fn read_step<'a>(
             if prefix.contains('\0') {
                 return Err(DecodeError::Path(PathError::Nul));
             }
-            let (parents, mode) = (ParentPolicy::read(reader)?, CreateMode::read(reader)?);
+            let parents = ParentPolicy::read(reader)?;
+            let mode = CreateMode::read(reader)?;
             StepOp::AddSequential { prefix, value: read_value(reader)?, parents, mode }
         }
         STEP_SET | STEP_SET_REQUIRE_PARENT => StepOp::Set { value: read_value(reader)?, parents },
@@ -228,19 +233,21 @@ fn put_path(out: &mut Vec<u8>, path: &Path) {
 
 impl Check {
     fn encode_into(&self, out: &mut Vec<u8>) {
-        let mut number = |kind: u8, number: Option<u64>| {
+        let mut put_check = |kind: u8, number: Option<u64>| {
             out.push(kind);
             put_path(out, &self.path);
-            number.into_iter().for_each(|number| put_varint(out, number));
+            if let Some(number) = number {
+                put_varint(out, number);
+            }
         };
         match &self.expected {
-            ExpectedState::Absent => number(EXPECT_ABSENT, None),
-            ExpectedState::Present => number(EXPECT_PRESENT, None),
-            ExpectedState::Version(version) => number(EXPECT_VERSION, Some(*version)),
-            ExpectedState::Revision(revision) => number(EXPECT_REVISION, Some(revision.get())),
-            ExpectedState::Children(count) => number(EXPECT_CHILDREN, Some(*count)),
+            ExpectedState::Absent => put_check(EXPECT_ABSENT, None),
+            ExpectedState::Present => put_check(EXPECT_PRESENT, None),
+            ExpectedState::Version(version) => put_check(EXPECT_VERSION, Some(*version)),
+            ExpectedState::Revision(revision) => put_check(EXPECT_REVISION, Some(revision.get())),
+            ExpectedState::Children(count) => put_check(EXPECT_CHILDREN, Some(*count)),
             ExpectedState::Value(value) => {
-                number(EXPECT_VALUE, None);
+                put_check(EXPECT_VALUE, None);
                 put_bytes(out, value);
             }
         }
@@ -252,7 +259,8 @@ impl Step {
         let kind = match self {
             Self::Check(check) => {
                 out.push(STEP_CHECK);
-                return check.encode_into(out);
+                check.encode_into(out);
+                return;
             }
             Self::AddSequential { parent, prefix, value, parents, mode } => {
                 out.push(STEP_ADD_SEQUENTIAL);
@@ -260,14 +268,16 @@ impl Step {
                 put_bytes(out, prefix.as_bytes());
                 parents.encode_into(out);
                 mode.encode_into(out);
-                return put_bytes(out, value);
+                put_bytes(out, value);
+                return;
             }
             Self::Add { path, value, parents, mode } if *mode != CreateMode::Persistent => {
                 out.push(STEP_ADD_WITH_MODE);
                 put_path(out, path);
                 parents.encode_into(out);
                 mode.encode_into(out);
-                return put_bytes(out, value);
+                put_bytes(out, value);
+                return;
             }
             Self::Get(_) => STEP_GET,
             Self::Add { parents: ParentPolicy::Make, .. } => STEP_ADD,

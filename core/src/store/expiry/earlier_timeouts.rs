@@ -11,22 +11,28 @@ use core::ops::Bound;
 /// The earlier timeouts of open sessions, recorded when commands are applied.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct EarlierTimeouts {
-    /// For each session, the revision that last shortened its timeout, and its longest timeout.
-    by_session: BTreeMap<SessionId, (Revision, Micros)>,
+    by_session: BTreeMap<SessionId, EarlierTimeout>,
     by_revision: BTreeMap<Revision, SessionId>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct EarlierTimeout {
+    /// Revision that last shortened the timeout.
+    shortened_at: Revision,
+    longest: Micros,
 }
 
 impl EarlierTimeouts {
     pub(crate) fn record(&mut self, session: SessionId, revision: Revision, timeout: Micros) {
         let longest = self.remove(session).map_or(timeout, |earlier| earlier.max(timeout));
-        self.by_session.insert(session, (revision, longest));
+        self.by_session.insert(session, EarlierTimeout { shortened_at: revision, longest });
         self.by_revision.insert(revision, session);
     }
 
     pub(crate) fn remove(&mut self, session: SessionId) -> Option<Micros> {
-        let (revision, timeout) = self.by_session.remove(&session)?;
-        self.by_revision.remove(&revision);
-        Some(timeout)
+        let earlier = self.by_session.remove(&session)?;
+        self.by_revision.remove(&earlier.shortened_at);
+        Some(earlier.longest)
     }
 }
 
@@ -44,8 +50,8 @@ impl EarlierLeases {
         let unprocessed = (Bound::Excluded(self.last_processed), Bound::Unbounded);
         for (revision, session) in timeouts.by_revision.range(unprocessed) {
             self.last_processed = *revision;
-            if let Some((_, timeout)) = timeouts.by_session.get(session) {
-                self.deadlines.insert(*session, now.after(*timeout));
+            if let Some(earlier) = timeouts.by_session.get(session) {
+                self.deadlines.insert(*session, now.after(earlier.longest));
             }
         }
         // Waiting until most timers are outdated keeps the average cost of a call constant.

@@ -15,10 +15,10 @@ pub struct Keepalives {
     pub(crate) unreported: BTreeSet<SessionId>,
     /// The replica goes through its sessions, a few at a time, to remove the keepalives of ended
     /// ones. This is the last session that it has checked.
-    pub(crate) cleanup_cursor: SessionId,
+    pub(super) cleanup_cursor: SessionId,
     /// Next session to report to a new leader, which needs the last keepalive of every session.
     /// `None` if all were reported.
-    pub(crate) full_report_cursor: Option<SessionId>,
+    pub(super) full_report_cursor: Option<SessionId>,
     pub(crate) key_timers: ExpiryTimers,
     pub(crate) earlier_leases: EarlierLeases,
 }
@@ -27,39 +27,44 @@ pub struct Keepalives {
 #[derive(Clone, Debug, Default)]
 pub struct ExpiryState {
     /// Time at which the leader next checks sessions and keys.
-    pub(crate) next_sweep_at: Option<Instant>,
+    pub(super) next_sweep_at: Option<Instant>,
     /// Time at which the leader continues with the sessions that its last step has left.
-    pub(crate) continue_at: Option<Instant>,
+    pub(super) continue_at: Option<Instant>,
     /// Time before which the leader ends no session, since other replicas may still report
     /// keepalives.
-    pub(crate) no_expiry_before: Instant,
+    pub(super) no_expiry_before: Instant,
     /// Revision of the last attachment that the leader has processed.
-    pub(crate) last_attachment: Revision,
-    /// For each session, the time of its last keepalive or attachment, and the time of its next
-    /// check.
-    pub(crate) tracked_sessions: BTreeMap<SessionId, (Instant, Instant)>,
-    /// The last session that the search for ended sessions in `heard` has checked.
-    pub(crate) cleanup_cursor: SessionId,
+    pub(super) last_attachment: Revision,
+    pub(crate) tracked_sessions: BTreeMap<SessionId, TrackedSession>,
+    /// The last session that the search for ended sessions in `tracked_sessions` has checked.
+    pub(super) cleanup_cursor: SessionId,
     /// Sessions by the time of their next check.
     pub(crate) session_timers: BTreeSet<(Instant, SessionId)>,
     /// The latest attachments whose end the leader has proposed, oldest first.
-    pub(crate) pending_ends: VecDeque<Attachment>,
+    pub(super) pending_ends: VecDeque<Attachment>,
     /// Expired keys whose deletion the leader has proposed, each with the revision of its last
     /// change.
-    pub(crate) proposed_deletions: BTreeMap<(Key, Revision), DeletionProposal>,
+    pub(super) proposed_deletions: BTreeMap<(Key, Revision), DeletionProposal>,
     /// Number of transactions that the leader has proposed to delete expired keys.
-    pub(crate) deletion_txn_count: u64,
+    pub(super) deletion_txn_count: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TrackedSession {
+    /// Time of the last keepalive or attachment.
+    pub(crate) last_keepalive: Instant,
+    pub(super) next_check: Instant,
 }
 
 /// The last proposal to delete an expired key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DeletionProposal {
     /// Number that identifies the transaction.
-    pub(crate) txn_number: u64,
+    pub(super) txn_number: u64,
     /// Number of keys in the transaction.
-    pub(crate) key_count: usize,
-    /// Number of checks since the first proposal. `None` once the key has a transaction of its own.
-    pub(crate) sweeps: Option<u32>,
+    pub(super) key_count: usize,
+    /// Number of sweeps since the first proposal. `None` once the key has a transaction of its own.
+    pub(super) sweeps: Option<u32>,
 }
 
 impl Keepalives {
@@ -72,20 +77,20 @@ impl Keepalives {
 
 impl ExpiryState {
     /// Time of the leader's next step. `None` before the first one.
-    pub(crate) fn next_step_at(&self) -> Option<Instant> {
+    pub(super) fn next_step_at(&self) -> Option<Instant> {
         self.next_sweep_at.into_iter().chain(self.continue_at).min()
     }
 
-    pub(crate) fn untrack_session(&mut self, session: SessionId) {
-        if let Some((_, next_check)) = self.tracked_sessions.remove(&session) {
-            self.session_timers.remove(&(next_check, session));
+    pub(super) fn untrack_session(&mut self, session: SessionId) {
+        if let Some(tracked) = self.tracked_sessions.remove(&session) {
+            self.session_timers.remove(&(tracked.next_check, session));
         }
     }
 
     /// Records a keepalive, if the leader tracks the session.
     pub(crate) fn record_keepalive(&mut self, session: SessionId, at: Instant) {
-        if let Some((last_keepalive, _)) = self.tracked_sessions.get_mut(&session) {
-            *last_keepalive = at.max(*last_keepalive);
+        if let Some(tracked) = self.tracked_sessions.get_mut(&session) {
+            tracked.last_keepalive = at.max(tracked.last_keepalive);
         }
     }
 }

@@ -6,12 +6,13 @@
 //! Every replica reports the keepalives from its clients to the leader with its next heartbeat. So
 //! keepalives need no log entries.
 
-use super::keepalives::{DeletionProposal, ExpiryState, Keepalives};
+use super::keepalives::{DeletionProposal, ExpiryState, Keepalives, TrackedSession};
 use crate::api::{
     Attachment, Check, Command, ExpectedState, Key, Path, Query, SessionCommand, Stat, Step, Txn,
 };
 use crate::replica::Request;
 use crate::replica::application::Application;
+use crate::store::codec::command::peek_session_seq;
 use crate::store::codec::primitives::{Reader, put_varint};
 use crate::store::tree::Store;
 use crate::types::{Instant, Micros, Now, Payload, SessionId};
@@ -46,14 +47,14 @@ const MAX_SESSIONS_PER_REPORT: usize = 10_000;
 /// So on average, the replica deletes more keepalives than it adds.
 const CLEANUP_CHECKS_PER_INSERT: usize = 4;
 
-/// Maximum number of expired keys that the leader considers in one check. Keys whose deletion is
+/// Maximum number of expired keys that the leader considers in one sweep. Keys whose deletion is
 /// proposed but not applied count too, so deletions cannot pile up in front of a slow disk.
 const MAX_EXPIRED_KEYS: usize = 15_000;
 /// Maximum total length of these keys, in bytes. A transaction contains each key twice.
 const MAX_EXPIRED_KEY_BYTES: usize = 2 << 20;
 
 /// Maximum number of expired keys that the leader deletes in one transaction. Also the maximum
-/// number of keys that get a transaction of their own in one check, see
+/// number of keys that get a transaction of their own in one sweep, see
 /// [`SWEEPS_BEFORE_SINGLE_DELETE`].
 const MAX_KEYS_PER_BATCH: usize = 250;
 /// Maximum total length of the keys in one transaction, in bytes.
@@ -63,7 +64,7 @@ const MAX_BATCH_KEY_BYTES: usize = 64 << 10;
 /// this many transactions. If keys continue to change at the same rate, most of these succeed.
 const BATCHES_PER_CONFLICT: usize = 8;
 
-/// If an expired key still exists this many checks after the leader proposed its deletion, the
+/// If an expired key still exists this many sweeps after the leader proposed its deletion, the
 /// leader proposes the deletion again, in a transaction for this key alone. The first transaction
 /// also deletes other keys, and has no effect if any of them has changed.
 const SWEEPS_BEFORE_SINGLE_DELETE: u32 = 10;
@@ -79,8 +80,7 @@ impl Store {
         let session = match request {
             Request::Read { query: Query::Session(attachment), .. } => Some(attachment.session),
             Request::Read { .. } => None,
-            Request::Write(command) => crate::store::codec::command::peek_session_seq(command)
-                .map(|it| it.attachment.session),
+            Request::Write(command) => peek_session_seq(command).map(|it| it.attachment.session),
         };
         if let Some(session) = session {
             self.record_keepalive(keepalives, now, session);
@@ -147,7 +147,9 @@ impl Store {
             let last = sessions.last().filter(|_| sessions.len() == MAX_SESSIONS_PER_REPORT);
             keepalives.full_report_cursor =
                 last.map(|last| SessionId::new(last.get().saturating_add(1)));
-            sessions.iter().for_each(|session| _ = keepalives.unreported.remove(session));
+            for session in &sessions {
+                keepalives.unreported.remove(session);
+            }
         }
         if sessions.is_empty() {
             return None;
@@ -213,24 +215,7 @@ impl Store {
                 keepalives.last_received.get(&session).copied().unwrap_or_default(),
             );
         }
-        for (attached_at, session) in
-            self.indexes.sessions_attached_after(expiry.last_attachment).take(MAX_SESSIONS_PER_STEP)
-        {
-            expiry.last_attachment = attached_at;
-            // Attaching a session may have changed its timeout, so the session is checked
-            // immediately.
-            expiry.untrack_session(session);
-            expiry.tracked_sessions.insert(session, (now.at, now.at));
-            expiry.session_timers.insert((now.at, session));
-            // The timer of a session that its client has ended may not fire for another day.
-            for _ in 0..CLEANUP_CHECKS_PER_INSERT {
-                if let Some(ended) =
-                    self.next_ended_session(&expiry.tracked_sessions, &mut expiry.cleanup_cursor)
-                {
-                    expiry.untrack_session(ended);
-                }
-            }
-        }
+        self.track_attached_sessions(expiry, now.at);
         let mut commands = self.end_timed_out_sessions(expiry, keepalives, now.at, grace);
         let is_behind =
             self.indexes.sessions_attached_after(expiry.last_attachment).next().is_some()
@@ -240,6 +225,30 @@ impl Store {
             commands.extend(self.delete_expired_keys(expiry, keepalives, now.at));
         }
         (commands.iter().map(Command::encode).collect(), expiry.next_step_at())
+    }
+
+    /// Begins to track the sessions that were opened or attached since the last step.
+    fn track_attached_sessions(&self, expiry: &mut ExpiryState, now: Instant) {
+        for (attached_at, session) in
+            self.indexes.sessions_attached_after(expiry.last_attachment).take(MAX_SESSIONS_PER_STEP)
+        {
+            expiry.last_attachment = attached_at;
+            // Attaching a session may have changed its timeout, so the session is checked
+            // immediately.
+            expiry.untrack_session(session);
+            expiry
+                .tracked_sessions
+                .insert(session, TrackedSession { last_keepalive: now, next_check: now });
+            expiry.session_timers.insert((now, session));
+            // The timer of a session that its client has ended may not fire for another day.
+            for _ in 0..CLEANUP_CHECKS_PER_INSERT {
+                if let Some(ended) =
+                    self.next_ended_session(&expiry.tracked_sessions, &mut expiry.cleanup_cursor)
+                {
+                    expiry.untrack_session(ended);
+                }
+            }
+        }
     }
 
     /// Returns commands that end the sessions whose timeout has passed without a keepalive.
@@ -269,7 +278,7 @@ impl Store {
                 continue;
             };
             let last_keepalive =
-                expiry.tracked_sessions.get(&id).map_or(now, |(last_keepalive, _)| *last_keepalive);
+                expiry.tracked_sessions.get(&id).map_or(now, |tracked| tracked.last_keepalive);
             // A keepalive may reach the leader late. The maximum delay is the time for which a
             // disconnected follower still serves clients, plus one heartbeat.
             let timeout = Micros::millis(session.timeout_millis);
@@ -294,7 +303,9 @@ impl Store {
             } else {
                 expiry.session_timers.insert((expires_at, id));
                 mutant!(DropRenewedTimer => if last_keepalive > expiry.no_expiry_before { expiry.session_timers.remove(&(expires_at, id)); });
-                expiry.tracked_sessions.insert(id, (last_keepalive, expires_at));
+                expiry
+                    .tracked_sessions
+                    .insert(id, TrackedSession { last_keepalive, next_check: expires_at });
             }
         }
         commands
@@ -317,7 +328,7 @@ impl Store {
     /// Returns transactions that delete expired keys. A transaction has no effect if one of its
     /// keys changes before the transaction is applied.
     ///
-    /// A [`Reap`](Command::DeleteExpired) is not suitable, since its effect depends on wall clocks.
+    /// A [`Command::DeleteExpired`] is not suitable, since its effect depends on wall clocks.
     fn delete_expired_keys(
         &self,
         expiry: &mut ExpiryState,
@@ -340,10 +351,11 @@ impl Store {
         let has_failed =
             |key: &&ExpiredKey| key.proposal.is_some_and(|it| failed_batches.contains(it));
         // A few keys of failed transactions can wait for transactions of their own. More of them
-        // would use up the limits of the checks, and hold up the keys that expire later.
+        // would use up the limits of the sweeps, and hold up the keys that expire later.
         let stuck: Vec<&ExpiredKey> = expired.iter().filter(has_failed).collect();
         let should_rebatch = batch_len(&stuck, MAX_KEYS_PER_BATCH) < stuck.len();
-        let (mut batched, mut singles) = (Vec::new(), Vec::new());
+        let mut batched = Vec::new();
+        let mut singles = Vec::new();
         for key in &expired {
             match key.proposal {
                 None => batched.push(key),
@@ -360,13 +372,16 @@ impl Store {
             }
         }
         let mut commands = Vec::new();
-        let mut rest = batched.as_slice();
-        while !rest.is_empty() {
-            let keys;
-            (keys, rest) = rest.split_at(batch_len(rest, failed_batches.next_batch_size()));
+        let mut remaining = batched.as_slice();
+        while !remaining.is_empty() {
+            let (keys, rest) =
+                remaining.split_at(batch_len(remaining, failed_batches.next_batch_size()));
             commands.push(propose_deletion(expiry, keys, ExpiredKey::sweeps_since_proposal));
+            remaining = rest;
         }
-        commands.extend(singles.chunks(1).map(|key| propose_deletion(expiry, key, |_| None)));
+        for key in singles {
+            commands.push(propose_deletion(expiry, &[key], |_| None));
+        }
         commands
     }
 }
@@ -379,7 +394,7 @@ struct ExpiredKey {
 }
 
 impl ExpiredKey {
-    /// Number of checks since the deletion was first proposed.
+    /// Number of sweeps since the deletion was first proposed.
     fn sweeps_since_proposal(&self) -> Option<u32> {
         self.proposal.map_or(Some(0), |it| it.sweeps.map(|sweeps| sweeps.saturating_add(1)))
     }
@@ -422,12 +437,15 @@ impl FailedBatches {
 /// The first key always fits.
 fn batch_len(keys: &[&ExpiredKey], max_keys: usize) -> usize {
     let mut bytes = 0;
-    let fits = |expired: &&&ExpiredKey| {
-        let is_first = bytes == 0;
+    let mut count = 0;
+    for expired in keys.iter().take(max_keys) {
         bytes += expired.key.as_bytes().len();
-        is_first || bytes <= MAX_BATCH_KEY_BYTES
-    };
-    keys.iter().take(max_keys).take_while(fits).count()
+        if count > 0 && bytes > MAX_BATCH_KEY_BYTES {
+            break;
+        }
+        count += 1;
+    }
+    count
 }
 
 /// Creates a transaction that deletes these keys, and records the proposal. If the value of any key

@@ -21,14 +21,14 @@ const MAX_TIMERS_PER_UPDATE: usize = 10_000;
 
 /// Beginning and length of a key's lifetime. An expired key is kept as long as it has children.
 struct Lifetime {
-    /// Revision and wall time at which the lifetime begins.
-    start: (Revision, WallTime),
+    start_revision: Revision,
+    start_time: WallTime,
     duration: Micros,
 }
 
 /// Lifetime of a key. `None` if it is unlimited or depends on a session.
 fn lifetime_of(stat: &Stat) -> Option<Lifetime> {
-    let (start, millis) = match stat.owner {
+    let ((start_revision, start_time), millis) = match stat.owner {
         Owner::None | Owner::Session(_) => return None,
         Owner::Container { used: true } => ((stat.created, stat.created_at), 0),
         Owner::Container { used: false } => {
@@ -36,7 +36,11 @@ fn lifetime_of(stat: &Stat) -> Option<Lifetime> {
         }
         Owner::TimeToLive(millis) => ((stat.modified, stat.modified_at), millis),
     };
-    Some(Lifetime { start, duration: Micros::new(millis.saturating_mul(1000)) })
+    Some(Lifetime {
+        start_revision,
+        start_time,
+        duration: Micros::new(millis.saturating_mul(1000)),
+    })
 }
 
 /// Lifetime of one key, as measured by this replica.
@@ -62,10 +66,11 @@ pub(crate) struct ExpiryTimers {
     /// wrong clock cannot shorten a lifetime. A change that arrives late therefore prolongs the
     /// key's lifetime.
     is_caught_up: bool,
-    /// Time of the last update, and the number of changes that later updates with the same time can
-    /// still process. Updates with the same time share one limit, because a runtime may process
-    /// many events with the same time before it sends any message.
-    update_budget: Option<(Instant, usize)>,
+    /// Time of the last update. Updates with the same time share one limit, because a runtime may
+    /// process many events with the same time before it sends any message.
+    updated_at: Option<Instant>,
+    /// Number of changes that further updates with the same time can process.
+    update_budget: usize,
     by_key: BTreeMap<Key, ExpiryTimer>,
     by_deadline: BTreeSet<(Instant, Key)>,
     /// Position of the search for outdated timers: the last key that was examined. `None` if the
@@ -81,9 +86,8 @@ impl ExpiryTimers {
             self.is_caught_up = true;
             return;
         }
-        let budget_left =
-            self.update_budget.filter(|(at, _)| *at == now.at).map(|(_, budget_left)| budget_left);
-        let limit = budget_left.unwrap_or(MAX_TIMERS_PER_UPDATE);
+        let is_same_time = self.updated_at == Some(now.at);
+        let limit = if is_same_time { self.update_budget } else { MAX_TIMERS_PER_UPDATE };
         if limit == 0 {
             return;
         }
@@ -91,15 +95,20 @@ impl ExpiryTimers {
         let mut processed = 0;
         let mut last = None;
         for change in indexes.expiring_keys_after(last_processed.as_ref()).take(limit) {
-            if let Some(stat) = nodes.get(&change.1).map(Node::stat) {
-                self.set_timer(&change.1, &stat, now);
+            let (_, key) = change;
+            if let Some(stat) = nodes.get(key).map(Node::stat) {
+                self.set_timer(key, &stat, now);
             }
-            (processed, last) = (processed + 1, Some(change.clone()));
+            processed += 1;
+            last = Some(change.clone());
         }
         self.last_processed = last.or(last_processed);
-        self.is_caught_up |= processed < limit;
-        self.update_budget = Some((now.at, limit - processed));
-        if budget_left.is_none() {
+        if processed < limit {
+            self.is_caught_up = true;
+        }
+        self.updated_at = Some(now.at);
+        self.update_budget = limit - processed;
+        if !is_same_time {
             self.remove_outdated(indexes, nodes);
         }
     }
@@ -135,7 +144,7 @@ impl ExpiryTimers {
         let Entry::Occupied(timer) = self.by_key.entry(key.clone()) else { return None };
         let stat = nodes.get(key).map(Node::stat);
         let stat = stat.filter(|stat| {
-            lifetime_of(stat).is_some_and(|it| it.start.0 == timer.get().start_revision)
+            lifetime_of(stat).is_some_and(|it| it.start_revision == timer.get().start_revision)
         });
         if stat.is_none()
             && let Some(expires_at) = timer.remove().expires_at
@@ -146,8 +155,7 @@ impl ExpiryTimers {
     }
 
     fn set_timer(&mut self, key: &Key, stat: &Stat, now: Now) {
-        let Some(Lifetime { start: (start_revision, start_time), duration }) = lifetime_of(stat)
-        else {
+        let Some(Lifetime { start_revision, start_time, duration }) = lifetime_of(stat) else {
             return;
         };
         let entry = self.by_key.entry(key.clone());
@@ -170,7 +178,9 @@ impl ExpiryTimers {
         if let Some(old_deadline) = existing.and_then(|existing| existing.expires_at) {
             self.by_deadline.remove(&(old_deadline, key.clone()));
         }
-        self.by_deadline.extend(expires_at.map(|expires_at| (expires_at, key.clone())));
+        if let Some(expires_at) = expires_at {
+            self.by_deadline.insert((expires_at, key.clone()));
+        }
         entry.insert_entry(ExpiryTimer { start_revision, observed_at, initial_age, expires_at });
     }
 
@@ -189,7 +199,7 @@ impl ExpiryTimers {
     /// Expired keys and their stats, earliest expiry first: at most `max_keys` keys, with a total
     /// length of at most `max_bytes`. Removes the outdated timers that it examines, so that the
     /// next call can examine further timers.
-    pub(crate) fn expired_keys(
+    pub(super) fn expired_keys(
         &mut self,
         nodes: ElementView<'_>,
         now: Instant,
@@ -205,16 +215,17 @@ impl ExpiryTimers {
             .iter()
             .take_while(|(expires_at, _)| *expires_at <= now)
             .take(2 * max_keys);
-        let expired: Vec<Key> = expired.map(|(_, key)| key.clone()).collect();
-        let checked = expired.into_iter().map(|key| (self.validate_timer(&key, nodes), key));
-        let take_if_fits = |(key, stat): (Key, Stat)| {
-            max_bytes = max_bytes.checked_sub(key.as_bytes().len())?;
-            Some((key, stat))
-        };
-        checked
-            .filter_map(|(stat, key)| Some((key, stat?)))
-            .take(max_keys)
-            .map_while(take_if_fits)
-            .collect()
+        let candidates: Vec<Key> = expired.map(|(_, key)| key.clone()).collect();
+        let mut keys = Vec::new();
+        for key in candidates {
+            if keys.len() == max_keys {
+                break;
+            }
+            let Some(stat) = self.validate_timer(&key, nodes) else { continue };
+            let Some(bytes_left) = max_bytes.checked_sub(key.as_bytes().len()) else { break };
+            max_bytes = bytes_left;
+            keys.push((key, stat));
+        }
+        keys
     }
 }

@@ -1,4 +1,4 @@
-//! Opens, attaches and ends sessions, and applies each numbered command exactly once.
+//! Opens, attaches and ends sessions, and applies each sequenced command exactly once.
 
 use super::record::{IssuingSession, SessionState};
 use crate::api::{
@@ -19,7 +19,7 @@ use crate::store::tree::node::Node;
 use crate::types::{EntryMeta, Micros, Revision, SessionId};
 use alloc::vec::Vec;
 
-/// Maximum number of sessions in one answer.
+/// Maximum number of sessions in one response.
 const MAX_SESSIONS_PER_PAGE: u32 = 10_000;
 
 impl Store {
@@ -79,7 +79,7 @@ impl Store {
         })
     }
 
-    /// Applies a numbered command, unless it was applied before, or an earlier command is missing.
+    /// Applies a sequenced command, unless it was applied before, or an earlier command is missing.
     pub(crate) fn apply_sequenced(
         &mut self,
         meta: EntryMeta,
@@ -92,11 +92,13 @@ impl Store {
             Err(error) => return Response::Session(Err(error)),
         };
         let is_duplicate = sequence <= session.last_sequence;
-        if mutant!(DoAgain, is_duplicate => false) {
+        mutant!(DoAgain: is_duplicate = false);
+        if is_duplicate {
             return self.replay_result(attachment.session, sequence);
         }
         let has_gap = sequence > session.last_sequence + 1;
-        if mutant!(AllowGaps, has_gap => false) {
+        mutant!(AllowGaps: has_gap = false);
+        if has_gap {
             return Response::Session(Err(SessionError::Gap));
         }
         self.delete_acked_results(attachment.session, &mut session, first_unacked);
@@ -107,12 +109,12 @@ impl Store {
             return Response::Session(Err(SessionError::Full));
         }
         let max_result_bytes = if session.stores_results { max_result_bytes } else { u64::MAX };
-        let answer = self.dispatch(
+        let response = self.dispatch(
             meta,
             command,
             Some(IssuingSession { session: attachment.session, max_result_bytes }),
         );
-        if session.stores_results && session.stored_result_bytes > 0 && is_too_large(&answer) {
+        if session.stores_results && session.stored_result_bytes > 0 && is_too_large(&response) {
             // The result might fit if no earlier results were stored. So the client can confirm
             // these results, and then send the command again.
             self.put_session(meta, attachment.session, &session);
@@ -120,13 +122,13 @@ impl Store {
         }
         session.last_sequence = sequence;
         if session.stores_results
-            && let Some(bytes) = results::encode(&answer)
+            && let Some(bytes) = results::encode(&response)
         {
-            session.stored_result_bytes += stored_result_cost(&answer);
+            session.stored_result_bytes += stored_result_cost(&response);
             self.put_internal(meta, &result_key(attachment.session, sequence), &bytes);
         }
         self.put_session(meta, attachment.session, &session);
-        answer
+        response
     }
 
     /// The stored result of a command, with the revision at which the command was applied.
@@ -134,21 +136,21 @@ impl Store {
         let stored = self.internal_element(&result_key(id, sequence));
         mutant!(ForgetAnswers: stored = stored.filter(|it| it.stat().created > self.history.start_revision()));
         let stored = stored?;
-        results::decode(stored.value()).ok().map(|answer| (stored.stat().created, answer))
+        results::decode(stored.value()).ok().map(|response| (stored.stat().created, response))
     }
 
     /// Returns the stored result of a command that was applied before.
     fn replay_result(&mut self, id: SessionId, sequence: u64) -> Response {
         match self.stored_result(id, sequence) {
-            Some((revision, answer)) => {
+            Some((revision, response)) => {
                 self.original_revision = Some(revision);
-                answer
+                response
             }
             None => Response::Session(Err(SessionError::Answered)),
         }
     }
 
-    /// Returns the result of a numbered command if the command need not be logged. There are two
+    /// Returns the result of a sequenced command if the command need not be logged. There are two
     /// such cases: the command was applied before, or it must fail because the previous command is
     /// missing.
     ///
@@ -210,7 +212,9 @@ impl Store {
         let result_keys = result_key(id, 0)..=result_key(id, u64::MAX);
         let result_keys: Vec<Key> =
             self.internal_elements(result_keys).map(|(key, _)| key.clone()).collect();
-        result_keys.iter().for_each(|key| self.remove_element(key));
+        for key in &result_keys {
+            self.remove_element(key);
+        }
         self.remove_element(&session_key(id));
         self.indexes.detach_session(session.attached_at);
         self.earlier_timeouts.remove(id);
@@ -218,13 +222,12 @@ impl Store {
 
     /// Returns the session of an attachment. Fails if the session has ended, or was attached again.
     fn attached_session(&self, attachment: Attachment) -> Result<SessionState, SessionError> {
-        match self.get_session(attachment.session) {
-            None => Err(SessionError::Gone),
-            Some(session) if mutant!(IgnoreAttachment, session.attached_at != attachment.since => false) => {
-                Err(SessionError::Moved)
-            }
-            Some(session) => Ok(session),
+        let session = self.get_session(attachment.session).ok_or(SessionError::Gone)?;
+        mutant!(IgnoreAttachment => return Ok(session));
+        if session.attached_at != attachment.since {
+            return Err(SessionError::Moved);
         }
+        Ok(session)
     }
 
     pub(crate) fn get_session(&self, id: SessionId) -> Option<SessionState> {
@@ -265,11 +268,11 @@ impl Store {
         let limit = limit.min(MAX_SESSIONS_PER_PAGE) as usize;
         let to_info = |(key, node): (&Key, &Node)| {
             let session = SessionState::decode(node.value()).ok()?;
-            Some(self.session_info(parse_session_key(key)?.0, &session))
+            Some(self.session_info(parse_session_key(key)?.session, &session))
         };
-        let all = self.internal_elements(session_key_range(first));
+        let elements = self.internal_elements(session_key_range(first));
         let mut sessions: Vec<SessionInfo> =
-            all.filter_map(to_info).take(limit.saturating_add(1)).collect();
+            elements.filter_map(to_info).take(limit.saturating_add(1)).collect();
         let has_more = sessions.len() > limit;
         sessions.truncate(limit);
         Response::Sessions { sessions, has_more }
@@ -283,9 +286,9 @@ fn stored_node_cost(result: &Node) -> u64 {
 }
 
 /// True if a transaction was undone because the transaction or its result was too large.
-fn is_too_large(answer: &Response) -> bool {
+fn is_too_large(response: &Response) -> bool {
     let too_large = |failure: &TxnFailure| failure.error == CommandError::TooLarge;
-    matches!(answer, Response::Txn(TxnResult { steps: Err(failure), .. }) if too_large(failure))
+    matches!(response, Response::Txn(TxnResult { steps: Err(failure), .. }) if too_large(failure))
 }
 
 /// Checks a loaded session. The stored results must have the recorded total size and valid sequence
@@ -295,7 +298,7 @@ pub(crate) fn check_stored_results(
     results: &[(u64, &Node)],
     revision: Revision,
 ) -> Result<(), LoadError> {
-    let bytes: u64 = results.iter().map(|(_, answer)| stored_node_cost(answer)).sum();
+    let bytes: u64 = results.iter().map(|(_, node)| stored_node_cost(node)).sum();
     let expected = session.first_unacked..=session.last_sequence;
     if bytes != session.stored_result_bytes
         || results.iter().any(|(sequence, _)| !expected.contains(sequence))
@@ -305,7 +308,7 @@ pub(crate) fn check_stored_results(
     if session.attached_at > revision {
         return Err(LoadError::Inconsistent("a session was attached after the state's position"));
     }
-    results.iter().try_for_each(|(_, answer)| match results::decode(answer.value()) {
+    results.iter().try_for_each(|(_, node)| match results::decode(node.value()) {
         Ok(_) => Ok(()),
         Err(error) => Err(error.to_load_error("an answer that is kept")),
     })

@@ -1,4 +1,4 @@
 //! Sessions, and exactly-once execution of their commands.
 
-pub(crate) mod apply;
-pub(crate) mod record;
+pub(super) mod apply;
+pub(super) mod record;

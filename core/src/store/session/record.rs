@@ -3,7 +3,7 @@
 use crate::api::{
     Attachment, MAX_SESSION_MILLIS, MIN_SESSION_MILLIS, Secret, SessionCommand, SessionSeq,
 };
-use crate::store::codec::primitives::{DecodeError, Reader, put_varint};
+use crate::store::codec::primitives::{DecodeError, Reader, put_varint, read_flag};
 use crate::types::{Revision, SessionId};
 use alloc::vec::Vec;
 
@@ -26,11 +26,11 @@ pub(crate) struct SessionState {
     /// True if the ensemble stores the results of the session's commands.
     pub(crate) stores_results: bool,
     /// Sequence number of the last applied command of the session.
-    pub(crate) last_sequence: u64,
+    pub(super) last_sequence: u64,
     /// Number of the first command whose result the client has not confirmed.
     pub(crate) first_unacked: u64,
     /// Size of the stored results in bytes.
-    pub(crate) stored_result_bytes: u64,
+    pub(super) stored_result_bytes: u64,
 }
 
 /// Version of the session encoding: the first byte of every encoded session.
@@ -68,14 +68,6 @@ impl SessionState {
             stored_result_bytes: reader.varint()?,
         };
         reader.expect_end().map(|()| session)
-    }
-}
-
-pub(crate) fn read_flag(reader: &mut Reader<'_>) -> Result<bool, DecodeError> {
-    match reader.byte()? {
-        0 => Ok(false),
-        1 => Ok(true),
-        _ => Err(DecodeError::Number),
     }
 }
 
@@ -118,7 +110,8 @@ impl SessionSeq {
 
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let attachment = Attachment::read(reader)?;
-        let (sequence, first_unacked) = (reader.varint()?, reader.varint()?);
+        let sequence = reader.varint()?;
+        let first_unacked = reader.varint()?;
         // A command can confirm only the results of earlier commands.
         let is_valid = 0 < first_unacked && first_unacked <= sequence;
         is_valid.then_some(Self { attachment, sequence, first_unacked }).ok_or(DecodeError::Number)

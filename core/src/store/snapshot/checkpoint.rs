@@ -114,7 +114,8 @@ impl CheckpointCursor {
         max: usize,
     ) -> (Vec<ItemChange>, bool) {
         let last_revision = self.revision;
-        let (mut changes, mut scratch) = (Vec::new(), Vec::new());
+        let mut changes = Vec::new();
+        let mut scratch = Vec::new();
         while changes.len() < max.max(1)
             && let Some(key) = self.next_key()
         {

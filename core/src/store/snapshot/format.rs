@@ -24,7 +24,7 @@ pub(crate) enum ElementKind {
     /// The stored result of a session's command. The rest of the element's name contains the
     /// session's id and the command's sequence number.
     StoredResult = 3,
-    /// A part of the history of recent changes. Only checkpoints contain this kind: see
+    /// A block of the history of recent changes. Only checkpoints contain this kind: see
     /// `history_checkpoint.rs`.
     HistoryBlock = 4,
 }
@@ -55,7 +55,7 @@ pub(crate) fn is_internal_key(key: &Key) -> bool {
     key.as_bytes().first() == Some(&(INTERNAL_KEY_PREFIX as u8))
 }
 
-pub(crate) fn element_name(key: &Key) -> Payload {
+pub(super) fn element_name(key: &Key) -> Payload {
     match key.as_bytes().strip_prefix(&[INTERNAL_KEY_PREFIX as u8]) {
         Some(name) => name.into(),
         None => {
@@ -104,9 +104,16 @@ pub(crate) fn session_key_range(first: SessionId) -> RangeInclusive<Key> {
     session_key(first)..=session_key(SessionId::new(u64::MAX))
 }
 
-/// The session that an element belongs to. If the element is the stored result of a command, also
-/// the command's sequence number. `None` if the element belongs to no session.
-pub(crate) fn parse_session_key(key: &Key) -> Option<(SessionId, Option<u64>)> {
+/// The parsed key of a session or of a stored result.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) struct SessionKey {
+    pub(crate) session: SessionId,
+    /// For a stored result, the sequence number of its command.
+    pub(crate) sequence: Option<u64>,
+}
+
+/// `None` if the element belongs to no session.
+pub(crate) fn parse_session_key(key: &Key) -> Option<SessionKey> {
     let (kind, rest) =
         ElementKind::split_name(key.as_bytes().strip_prefix(&[INTERNAL_KEY_PREFIX as u8])?).ok()?;
     let (id, rest) = read_digits(rest).filter(|(id, _)| *id != 0)?;
@@ -116,7 +123,10 @@ pub(crate) fn parse_session_key(key: &Key) -> Option<(SessionId, Option<u64>)> {
         ElementKind::StoredResult => Some(read_digits(rest)?),
     };
     let rest = sequence.map_or(rest, |(_, rest)| rest);
-    rest.is_empty().then_some((SessionId::new(id), sequence.map(|(sequence, _)| sequence)))
+    rest.is_empty().then_some(SessionKey {
+        session: SessionId::new(id),
+        sequence: sequence.map(|(sequence, _)| sequence),
+    })
 }
 
 /// Converts a node to an element of a snapshot.
@@ -125,7 +135,7 @@ pub(crate) fn to_item(key: &Key, node: &Node) -> SnapshotItem {
 }
 
 /// Decodes an element from the network or the disk.
-pub(crate) fn from_item(name: &[u8], value: &[u8]) -> Result<(Key, Node), DecodeError> {
+pub(super) fn from_item(name: &[u8], value: &[u8]) -> Result<(Key, Node), DecodeError> {
     let (kind, rest) = ElementKind::split_name(name)?;
     let to_str = |bytes| core::str::from_utf8(bytes).map_err(|_| DecodeError::Utf8);
     let key: Key = match kind {
@@ -194,10 +204,11 @@ mod tests {
         ) {
             let key = |(id, sequence)| result_key(SessionId::new(id), sequence);
             prop_assert_eq!(key(a).cmp(&key(b)), a.cmp(&b));
-            prop_assert_eq!(parse_session_key(&key(a)), Some((SessionId::new(a.0), Some(a.1))));
+            let parsed = |sequence| Some(SessionKey { session: SessionId::new(a.0), sequence });
+            prop_assert_eq!(parse_session_key(&key(a)), parsed(Some(a.1)));
             prop_assert_eq!(key(a).heap_bytes(), 0);
             let session = session_key(SessionId::new(a.0));
-            prop_assert_eq!(parse_session_key(&session), Some((SessionId::new(a.0), None)));
+            prop_assert_eq!(parse_session_key(&session), parsed(None));
             prop_assert!(Key::from("") < session && session.as_bytes() < FIRST_CHILD_KEY);
         }
     }

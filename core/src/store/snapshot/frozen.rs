@@ -60,7 +60,8 @@ impl FrozenSnapshot {
     ) -> (Vec<SnapshotItem>, bool) {
         let mut elements = self.unread_elements(state).peekable();
         let mut items = Vec::new();
-        let (mut bytes, mut skipped) = (0, 0);
+        let mut bytes = 0;
+        let mut skipped = 0;
         let mut cursor = None;
         while let Some((key, node)) = elements.next_if(|(_, node)| match node {
             Some(_) => bytes < max_bytes || items.is_empty(),

@@ -1,6 +1,6 @@
 //! Loading of a tree from the elements of a snapshot or checkpoint.
 
-use super::format::{ElementKind, from_item, is_internal_key, parse_session_key};
+use super::format::{ElementKind, SessionKey, from_item, is_internal_key, parse_session_key};
 use crate::api::{Key, Owner, parent_key};
 use crate::replica::LoadError;
 use crate::store::session::apply::check_stored_results;
@@ -71,7 +71,7 @@ impl Store {
         let mut results: BTreeMap<SessionId, Vec<(u64, &Node)>> = BTreeMap::new();
         for (key, node) in loaded.iter().filter(|(key, _)| is_internal_key(key)) {
             match parse_session_key(key) {
-                Some((id, None)) => {
+                Some(SessionKey { session: id, sequence: None }) => {
                     let session = SessionState::decode(node.value())
                         .map_err(|error| error.to_load_error("a session"))?;
                     self.indexes.attach_session(id, None, session.attached_at);
@@ -79,7 +79,9 @@ impl Store {
                         return Err(LoadError::Inconsistent("two elements are the same session"));
                     }
                 }
-                Some((id, Some(sequence))) => results.entry(id).or_default().push((sequence, node)),
+                Some(SessionKey { session: id, sequence: Some(sequence) }) => {
+                    results.entry(id).or_default().push((sequence, node))
+                }
                 None => return Err(LoadError::Malformed("an element of the state")),
             }
         }

@@ -1,6 +1,6 @@
 //! Snapshots and checkpoints: reading the tree while it changes, and loading it again.
 
-pub(crate) mod checkpoint;
-pub(crate) mod format;
-pub(crate) mod frozen;
-pub(crate) mod load;
+pub(super) mod checkpoint;
+pub(super) mod format;
+pub(super) mod frozen;
+mod load;

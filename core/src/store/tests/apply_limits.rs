@@ -1,7 +1,7 @@
 //! Tests the limits that decide the result of a command. These limits must be the same in all
 //! releases, so that all replicas get the same results.
 
-use super::sessions::{TreeFixture, add, txn, txn_failure};
+use super::fixture::{TreeFixture, add, txn, txn_failure};
 use super::{path, set};
 use crate::api::{
     Check, Command, CommandError, CreateMode, ExpectedState, Response, SessionError, SessionSeq,
@@ -11,8 +11,8 @@ use alloc::boxed::Box;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
-fn is_txn_ok(answer: &Response) -> bool {
-    matches!(answer, Response::Txn(result) if result.steps.is_ok())
+fn is_txn_ok(response: &Response) -> bool {
+    matches!(response, Response::Txn(result) if result.steps.is_ok())
 }
 
 fn create_children(parent: &str, count: u32) -> Vec<Command> {
@@ -104,11 +104,11 @@ fn a_session_stores_at_most_64_kib_of_results() {
 }
 
 #[test]
-fn a_container_without_children_lasts_for_five_minutes() {
+fn a_container_without_children_expires_after_five_minutes() {
     let mut fixture = TreeFixture::new();
     fixture.apply(&txn(alloc::vec![add("box", CreateMode::Container)]));
     let created = fixture.tree.get(&path("box")).unwrap().stat.created;
-    let reap = Command::DeleteExpired { path: path("box"), created }.encode();
+    let delete_expired = Command::DeleteExpired { path: path("box"), created }.encode();
     let meta_after = |fixture: &TreeFixture, millis| {
         let mut meta = super::entry_meta(fixture.applied + 1);
         let created_millis = super::entry_meta(1).time.as_millis();
@@ -117,10 +117,13 @@ fn a_container_without_children_lasts_for_five_minutes() {
     };
     let early = meta_after(&fixture, 299_999);
     assert_eq!(
-        fixture.tree.apply_command(early, &reap),
+        fixture.tree.apply_command(early, &delete_expired),
         Response::Written(Err(CommandError::CheckFailed))
     );
     fixture.applied += 1;
     let on_time = meta_after(&fixture, 300_000);
-    assert!(matches!(fixture.tree.apply_command(on_time, &reap), Response::Written(Ok(_))));
+    assert!(matches!(
+        fixture.tree.apply_command(on_time, &delete_expired),
+        Response::Written(Ok(_))
+    ));
 }

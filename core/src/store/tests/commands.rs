@@ -18,7 +18,7 @@ use proptest::prelude::*;
 fn list(tree: &Store, query: Query) -> Option<Page> {
     match tree.query(&query) {
         Response::List(page) => page,
-        other => panic!("asked for a list: {other:?}"),
+        other => panic!("expected a list: {other:?}"),
     }
 }
 
@@ -47,8 +47,8 @@ proptest! {
             for effect in trees.tree.drain_effects() {
                 let path = effect.path();
                 prop_assert_eq!(versions.get(&path).copied(), effect.before, "{:?}", path);
-                let has_parent = path.parent().is_none_or(|has_parent| versions.contains_key(&has_parent));
-                prop_assert!(has_parent, "{path} is told of without its parent");
+                let has_parent = path.parent().is_none_or(|parent| versions.contains_key(&parent));
+                prop_assert!(has_parent, "{path} is reported without its parent");
                 match effect.after {
                     Some(version) => drop(versions.insert(path, version)),
                     None => drop(versions.remove(&path)),
@@ -69,8 +69,8 @@ proptest! {
             prop_assert_eq!(trees.tree.digest(), trees.reference.digest());
         }
         prop_assert_eq!(snapshot_items(&mut trees.tree), trees.reference.items());
-        let answer = trees.tree.query(&Query::Get { path: queried.clone() });
-        prop_assert_eq!(answer, Response::KeyValue(trees.reference.get(&queried)));
+        let response = trees.tree.query(&Query::Get { path: queried.clone() });
+        prop_assert_eq!(response, Response::KeyValue(trees.reference.get(&queried)));
     }
 
     #[test]
@@ -107,7 +107,7 @@ proptest! {
         for parent in ["a", "b", "a-", "a\u{1}"] {
             trees.apply(&Command::Delete { path: path(parent), recursive: true });
         }
-        prop_assert!(trees.tree.memory_bytes() <= 256, "{} bytes of nothing", trees.tree.memory_bytes());
+        prop_assert!(trees.tree.memory_bytes() <= 256, "an empty tree has {} bytes", trees.tree.memory_bytes());
     }
 
     #[test]
@@ -237,11 +237,11 @@ fn a_subtree_that_is_too_large_is_not_deleted_at_once() {
     let before = trees.tree.digest();
     let mut command = Command::Delete { path: path("a"), recursive: true }.encode().to_vec();
     command.truncate(command.len() - 3);
-    for (max_keys, outcome) in [(4, Some(CommandError::TooManyKeys)), (5, None)] {
+    for (max_keys, expected_error) in [(4, Some(CommandError::TooManyKeys)), (5, None)] {
         let bytes = [&*command, &[max_keys]].concat();
         let meta = entry_meta(10 + u64::from(max_keys));
-        assert_eq!(write_result(trees.tree.apply_command(meta, &bytes)).err(), outcome);
-        assert_eq!(trees.tree.digest() == before, outcome.is_some());
+        assert_eq!(write_result(trees.tree.apply_command(meta, &bytes)).err(), expected_error);
+        assert_eq!(trees.tree.digest() == before, expected_error.is_some());
     }
 }
 
@@ -249,7 +249,7 @@ fn a_subtree_that_is_too_large_is_not_deleted_at_once() {
 fn only_enlarging_commands_count_as_growth() {
     let mut trees = TreePair::new();
     trees.apply(&set("a", "123"));
-    for (command, grows, brings_data) in [
+    for (command, grows, writes_data) in [
         (set("a", "1234"), true, true),
         (set("a", "456"), false, true),
         (set("b", ""), true, true),
@@ -259,7 +259,7 @@ fn only_enlarging_commands_count_as_growth() {
     ] {
         let bytes = command.encode();
         let actual = (trees.tree.may_grow(&bytes), trees.tree.writes_data(&bytes));
-        assert_eq!(actual, (grows, brings_data), "{command:?}");
+        assert_eq!(actual, (grows, writes_data), "{command:?}");
     }
 }
 

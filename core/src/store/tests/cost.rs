@@ -1,7 +1,7 @@
 //! Tests of the estimates by which a node decides whether a request must wait.
 
+use super::fixture::{TreeFixture, add, add_sequential, txn};
 use super::path;
-use super::sessions::{TreeFixture, add, add_sequential, txn};
 use crate::api::{Command, CreateMode, Query, SessionCommand, SessionSeq, Step, Txn};
 use crate::replica::application::Application;
 use crate::store::MAX_PAGE_BYTES;

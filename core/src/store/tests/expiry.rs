@@ -1,7 +1,7 @@
 //! Tests of keys with a time to live. Setting a wall clock must neither shorten nor prolong the
 //! time to live.
 
-use super::sessions::{TreeFixture, add, txn};
+use super::fixture::{TreeFixture, add, txn};
 use super::{path, set};
 use crate::api::{Command, CreateMode};
 use crate::replica::application::Application;
@@ -56,7 +56,8 @@ fn create_with_ttl(name: &str, millis: u64) -> Command {
 #[test]
 fn wall_clock_jumps_do_not_affect_ttl() {
     for skew_millis in [HOUR_MILLIS, -HOUR_MILLIS] {
-        let (mut fixture, mut leader) = (TreeFixture::new(), SkewedReplica::default());
+        let mut fixture = TreeFixture::new();
+        let mut leader = SkewedReplica::default();
         assert_eq!(leader.step_as_leader(&fixture, 900), 0);
         leader.apply_as_leader(&mut fixture, &create_with_ttl("before", 60_000), 1_000);
         assert_eq!(leader.step_as_leader(&fixture, 1_000), 0);
@@ -72,8 +73,9 @@ fn wall_clock_jumps_do_not_affect_ttl() {
 
 #[test]
 fn a_new_leader_knows_the_age_of_keys_despite_its_clock() {
-    let (mut fixture, leader, mut follower) =
-        (TreeFixture::new(), SkewedReplica::default(), SkewedReplica::default());
+    let mut fixture = TreeFixture::new();
+    let leader = SkewedReplica::default();
+    let mut follower = SkewedReplica::default();
     follower.skew_millis = HOUR_MILLIS;
     follower.step_as_follower(&fixture, 500);
     leader.apply_as_leader(&mut fixture, &create_with_ttl("a", 60_000), 1_000);
@@ -84,8 +86,9 @@ fn a_new_leader_knows_the_age_of_keys_despite_its_clock() {
 
 #[test]
 fn a_restarted_node_derives_the_age_of_keys_from_wall_clocks() {
-    let (mut fixture, old_leader, mut restarted) =
-        (TreeFixture::new(), SkewedReplica::default(), SkewedReplica::default());
+    let mut fixture = TreeFixture::new();
+    let old_leader = SkewedReplica::default();
+    let mut restarted = SkewedReplica::default();
     old_leader.apply_as_leader(&mut fixture, &create_with_ttl("a", 60_000), 1_000);
     assert_eq!(restarted.step_as_leader(&fixture, 60_900), 0);
     assert_eq!(restarted.step_as_leader(&fixture, 61_100), 1);
@@ -93,7 +96,8 @@ fn a_restarted_node_derives_the_age_of_keys_from_wall_clocks() {
 
 #[test]
 fn recreated_key_does_not_inherit_the_old_ttl() {
-    let (mut fixture, mut leader) = (TreeFixture::new(), SkewedReplica::default());
+    let mut fixture = TreeFixture::new();
+    let mut leader = SkewedReplica::default();
     leader.step_as_leader(&fixture, 900);
     leader.apply_as_leader(&mut fixture, &create_with_ttl("a", 2_000), 1_000);
     leader.step_as_leader(&fixture, 1_000);
@@ -105,7 +109,8 @@ fn recreated_key_does_not_inherit_the_old_ttl() {
 
 #[test]
 fn children_do_not_prolong_a_time_to_live() {
-    let (mut fixture, mut leader) = (TreeFixture::new(), SkewedReplica::default());
+    let mut fixture = TreeFixture::new();
+    let mut leader = SkewedReplica::default();
     leader.step_as_leader(&fixture, 900);
     leader.apply_as_leader(&mut fixture, &create_with_ttl("a", 2_000), 1_000);
     leader.step_as_leader(&fixture, 1_000);
@@ -118,7 +123,8 @@ fn children_do_not_prolong_a_time_to_live() {
 
 #[test]
 fn early_deleted_keys_free_their_expiry_memory() {
-    let (mut fixture, mut leader) = (TreeFixture::new(), SkewedReplica::default());
+    let mut fixture = TreeFixture::new();
+    let mut leader = SkewedReplica::default();
     for n in 0..5_000 {
         leader.apply_as_leader(&mut fixture, &create_with_ttl("a", 86_400_000), n);
         leader.step_as_leader(&fixture, n * 200);
@@ -130,7 +136,8 @@ fn early_deleted_keys_free_their_expiry_memory() {
 
 #[test]
 fn timers_of_deleted_keys_are_removed_in_parts() {
-    let (mut fixture, mut follower) = (TreeFixture::new(), SkewedReplica::default());
+    let mut fixture = TreeFixture::new();
+    let mut follower = SkewedReplica::default();
     for number in 0..10_000 {
         follower.apply_as_leader(
             &mut fixture,
@@ -165,8 +172,9 @@ fn timers_of_deleted_keys_are_removed_in_parts() {
 }
 
 #[test]
-fn a_check_removes_the_timers_of_deleted_keys_that_it_examines() {
-    let (mut fixture, mut leader) = (TreeFixture::new(), SkewedReplica::default());
+fn a_sweep_removes_the_timers_of_deleted_keys_that_it_examines() {
+    let mut fixture = TreeFixture::new();
+    let mut leader = SkewedReplica::default();
     leader.step_as_leader(&fixture, 900);
     for number in 0..300 {
         leader.apply_as_leader(&mut fixture, &create_with_ttl(&format!("k{number}"), 1_000), 1_000);
@@ -174,7 +182,7 @@ fn a_check_removes_the_timers_of_deleted_keys_that_it_examines() {
     leader.step_as_leader(&fixture, 1_000);
     // Each update of the timers removes the outdated timers that expire first, and stops at the
     // first valid timer. This is the timer of `k0`, which the test does not delete. So the updates
-    // remove nothing, and only the leader's check removes the outdated timers.
+    // remove nothing, and only the leader's sweep removes the outdated timers.
     for number in (1..300).step_by(2) {
         let delete = Command::Delete { path: path(&format!("k{number}")), recursive: false };
         leader.apply_as_leader(&mut fixture, &delete, 1_100);
@@ -185,7 +193,8 @@ fn a_check_removes_the_timers_of_deleted_keys_that_it_examines() {
 
 #[test]
 fn a_follower_removes_the_timers_of_keys_that_the_leader_deletes() {
-    let (mut fixture, mut follower) = (TreeFixture::new(), SkewedReplica::default());
+    let mut fixture = TreeFixture::new();
+    let mut follower = SkewedReplica::default();
     for number in 0..200 {
         let millis = if number < 100 { 1_000 } else { 3_600_000 };
         follower.apply_as_leader(
@@ -205,7 +214,8 @@ fn a_follower_removes_the_timers_of_keys_that_the_leader_deletes() {
 
 #[test]
 fn all_expired_keys_are_proposed_one_by_one_if_batches_fail() {
-    let (mut fixture, mut leader) = (TreeFixture::new(), SkewedReplica::default());
+    let mut fixture = TreeFixture::new();
+    let mut leader = SkewedReplica::default();
     leader.step_as_leader(&fixture, 900);
     for number in 0..600 {
         leader.apply_as_leader(&mut fixture, &create_with_ttl(&format!("k{number}"), 1_000), 1_000);

@@ -1,7 +1,7 @@
 //! Tests that the leader ends sessions and deletes expired keys as fast as clients create them, and
 //! does so in steps of limited size.
 
-use super::sessions::{TreeFixture, add, txn};
+use super::fixture::{TreeFixture, add, txn};
 use super::{entry_meta, set};
 use crate::api::{Command, CreateMode, Secret, SessionCommand};
 use crate::replica::application::Application;
@@ -207,7 +207,8 @@ fn renewed_keys_do_not_delay_the_deletion_of_others() {
         leader.step();
     }
     leader.steps_until(1_100);
-    let (mut rng, mut renewed) = (Rng::new(7), 0);
+    let mut rng = Rng::new(7);
+    let mut renewed = 0;
     let mut remaining = Vec::new();
     for _ in 0..6 {
         let commands = leader.step();

@@ -34,7 +34,8 @@ fn add(key: &str, mode: CreateMode) -> Step {
 }
 
 fn add_sequential(mode: CreateMode, parents: ParentPolicy) -> Step {
-    let (parent, prefix) = (path("jobs"), "job-".into());
+    let parent = path("jobs");
+    let prefix = "job-".into();
     Step::AddSequential { parent, prefix, value: value("v"), parents, mode }
 }
 

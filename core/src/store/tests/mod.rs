@@ -6,6 +6,7 @@ mod commands;
 mod cost;
 mod expiry;
 mod expiry_rate;
+mod fixture;
 mod golden;
 mod load;
 mod reference_tree;
@@ -92,10 +93,10 @@ impl TreePair {
 }
 
 /// Returns the result of a command that is not a transaction.
-fn write_result(answer: Response) -> WriteResult {
-    match answer {
+fn write_result(response: Response) -> WriteResult {
+    match response {
         Response::Written(result) => result,
-        other => panic!("{other:?} is no outcome of a command"),
+        other => panic!("{other:?} is not the result of a write"),
     }
 }
 

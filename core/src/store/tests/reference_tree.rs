@@ -16,9 +16,12 @@ use alloc::vec::Vec;
 #[derive(Clone, Default)]
 pub(super) struct ReferenceTree(BTreeMap<String, (Payload, Stat)>);
 
-/// Returns the revision and time of the log entry with the number `n`, counted from 1.
-pub(super) fn entry_meta(n: u64) -> EntryMeta {
-    EntryMeta { revision: Revision::new(n), time: WallTime::from_millis(1_000_000 + 7 * n) }
+/// Returns the revision and time of the log entry with the number `revision`, counted from 1.
+pub(super) fn entry_meta(revision: u64) -> EntryMeta {
+    EntryMeta {
+        revision: Revision::new(revision),
+        time: WallTime::from_millis(1_000_000 + 7 * revision),
+    }
 }
 
 fn parent(path: &str) -> Option<&str> {
@@ -49,17 +52,17 @@ impl ReferenceTree {
         self.descendants(path).filter(|key| parent(key) == Some(path)).count() as u64
     }
 
-    pub(super) fn apply(&mut self, n: u64, command: &Command) -> WriteResult {
+    pub(super) fn apply(&mut self, revision: u64, command: &Command) -> WriteResult {
         let path = Self::path_string(command.paths()[0]);
-        let meta = entry_meta(n);
+        let meta = entry_meta(revision);
         match command {
             Command::Delete { .. } | Command::Clear { .. } if path.is_empty() => {
                 Err(CommandError::RootNotDeletable)
             }
             Command::Add { .. } if self.0.contains_key(&path) => Err(CommandError::Exists),
-            Command::Add { value, .. } => Ok(self.create(n, &path, value.clone())),
+            Command::Add { value, .. } => Ok(self.create(revision, &path, value.clone())),
             Command::Set { value, .. } => match self.0.get_mut(&path) {
-                None => Ok(self.create(n, &path, value.clone())),
+                None => Ok(self.create(revision, &path, value.clone())),
                 Some((old, stat)) => {
                     *old = value.clone();
                     stat.version += 1;
@@ -68,7 +71,7 @@ impl ReferenceTree {
                     Ok(*stat)
                 }
             },
-            Command::Clear { path } => self.clear(n, path, usize::MAX),
+            Command::Clear { path } => self.clear(revision, path, usize::MAX),
             Command::Delete { recursive, .. } => {
                 let stat = self.0.get(&path).ok_or(CommandError::NotFound)?.1;
                 if stat.children > 0 && !recursive {
@@ -87,11 +90,11 @@ impl ReferenceTree {
     }
 
     /// Executes a transaction on a copy, which replaces the tree if all steps succeed.
-    pub(super) fn transact(&mut self, n: u64, txn: &Txn) -> TxnResult {
+    pub(super) fn transact(&mut self, revision: u64, txn: &Txn) -> TxnResult {
         let checks_passed = txn.checks.iter().all(|check| self.is_satisfied(check));
         let mut copy = self.clone();
         let steps = if checks_passed { &txn.then } else { &txn.otherwise };
-        let results: Vec<_> = steps.iter().map(|step| copy.step(n, step)).collect();
+        let results: Vec<_> = steps.iter().map(|step| copy.step(revision, step)).collect();
         if let Some(index) = results.iter().position(Result::is_err) {
             let error = *results[index].as_ref().unwrap_err();
             return TxnResult {
@@ -126,7 +129,7 @@ impl ReferenceTree {
         }
     }
 
-    fn step(&mut self, n: u64, step: &Step) -> Result<StepResult, CommandError> {
+    fn step(&mut self, revision: u64, step: &Step) -> Result<StepResult, CommandError> {
         let (required_parent, command) = match step.clone() {
             Step::Check(check) if self.is_satisfied(&check) => return Ok(StepResult::CheckPassed),
             Step::Check(_) => return Err(CommandError::CheckFailed),
@@ -139,18 +142,18 @@ impl ReferenceTree {
                 path.clone().parent().filter(|_| parents == ParentPolicy::Need),
                 Command::Set { path, value },
             ),
-            Step::AddSequential { .. } => panic!("names with numbers have tests of their own"),
+            Step::AddSequential { .. } => panic!("sequential names have tests of their own"),
             Step::Delete { path, recursive } => (None, Command::Delete { path, recursive }),
         };
         if required_parent.is_some_and(|parent| self.get(&parent).is_none()) {
             return Err(CommandError::NoParent);
         }
-        self.apply(n, &command).map(StepResult::Written)
+        self.apply(revision, &command).map(StepResult::Written)
     }
 
-    pub(super) fn clear(&mut self, n: u64, path: &Path, max_keys: usize) -> WriteResult {
+    pub(super) fn clear(&mut self, revision: u64, path: &Path, max_keys: usize) -> WriteResult {
         let path = Self::path_string(path);
-        let meta = entry_meta(n);
+        let meta = entry_meta(revision);
         let stat = match self.0.get(&path) {
             _ if path.is_empty() => return Err(CommandError::RootNotDeletable),
             None => return Err(CommandError::NotFound),
@@ -170,11 +173,11 @@ impl ReferenceTree {
         if removed.len() < all.len() { Err(CommandError::PartiallyDeleted) } else { Ok(stat) }
     }
 
-    fn create(&mut self, n: u64, path: &str, value: Payload) -> Stat {
-        let meta = entry_meta(n);
+    fn create(&mut self, revision: u64, path: &str, value: Payload) -> Stat {
+        let meta = entry_meta(revision);
         let parent_path = parent(path).unwrap();
         if !self.0.contains_key(parent_path) {
-            self.create(n, parent_path, b"".as_slice().into());
+            self.create(revision, parent_path, b"".as_slice().into());
         }
         let stat = Stat {
             created: meta.revision,
@@ -197,11 +200,11 @@ impl ReferenceTree {
         stat.children_changed = meta.revision;
     }
 
-    fn key_value(&self, path: &str, values: bool) -> KeyValue {
+    fn key_value(&self, path: &str, with_values: bool) -> KeyValue {
         let (value, stat) = &self.0[path];
         KeyValue {
             path: Path::parse(path).unwrap(),
-            value: values.then(|| value.clone()),
+            value: with_values.then(|| value.clone()),
             stat: *stat,
         }
     }
@@ -217,7 +220,7 @@ impl ReferenceTree {
         recursive: bool,
         after: Option<&Path>,
         limit: u32,
-        values: bool,
+        with_values: bool,
     ) -> Option<Page> {
         let path = Self::path_string(path);
         if !self.0.contains_key(&path) {
@@ -235,7 +238,7 @@ impl ReferenceTree {
             nodes: keys
                 .into_iter()
                 .take(limit as usize)
-                .map(|key| self.key_value(key, values))
+                .map(|key| self.key_value(key, with_values))
                 .collect(),
         })
     }

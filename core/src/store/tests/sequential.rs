@@ -1,6 +1,6 @@
 //! Tests of names that end with a generated number.
 
-use super::sessions::{TreeFixture, add, add_sequential, txn};
+use super::fixture::{TreeFixture, add, add_sequential, txn};
 use super::{path, set};
 use crate::api::{Command, CommandError, CreateMode, Response, Step, StepResult, TxnResult};
 use crate::replica::application::Application;

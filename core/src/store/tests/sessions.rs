@@ -1,91 +1,21 @@
-//! Tests of sessions, ephemeral keys, numbered commands, and the timeouts that a leader enforces.
+//! Tests of sessions, ephemeral keys, sequenced commands, and the timeouts that a leader enforces.
 
+use super::fixture::{SECRET, TreeFixture, add, add_sequential, txn, txn_failure};
 use super::reference_tree::entry_meta;
-use super::{checkpoint_changes, path, snapshot_items};
+use super::{checkpoint_changes, path, set, snapshot_items};
 use crate::api::{
-    Attachment, Command, CommandError, CreateMode, Owner, ParentPolicy, Query, Response, Secret,
-    SessionCommand, SessionError, SessionInfo, SessionSeq, Step, Txn, TxnFailure, TxnResult,
+    Attachment, Command, CommandError, CreateMode, Owner, Query, Response, Secret, SessionCommand,
+    SessionError, SessionInfo, SessionSeq, Step,
 };
 use crate::replica::Request;
 use crate::replica::application::Application;
-use crate::store::{Keepalives, MAX_KEYS_PER_DELETE, MAX_STORED_RESULT_BYTES, Store};
+use crate::store::{ExpiryState, Keepalives, MAX_KEYS_PER_DELETE, MAX_STORED_RESULT_BYTES, Store};
 use crate::types::{EntryMeta, Instant, Micros, Now, ReadLevel, Revision, SessionId, WallTime};
 use crate::zab::KeepaliveGrace;
 use alloc::boxed::Box;
-use alloc::string::{String, ToString};
+use alloc::string::ToString;
 use alloc::vec::Vec;
 use proptest::prelude::*;
-
-const SECRET: Secret = Secret::new([7; 16]);
-
-/// A tree, and the number of entries applied to it.
-#[derive(Clone)]
-pub(super) struct TreeFixture {
-    pub(super) tree: Store,
-    pub(super) applied: u64,
-}
-
-impl TreeFixture {
-    pub(super) fn new() -> Self {
-        Self { tree: Store::empty(), applied: 0 }
-    }
-
-    pub(super) fn apply(&mut self, command: &Command) -> Response {
-        self.applied += 1;
-        let bytes = command.encode();
-        assert_eq!(Command::decode(&bytes).as_ref(), Ok(command));
-        self.tree.apply_command(entry_meta(self.applied), &bytes)
-    }
-
-    fn apply_session(&mut self, command: SessionCommand) -> Result<SessionInfo, SessionError> {
-        match self.apply(&Command::Session(command)) {
-            Response::Session(answer) => answer,
-            other => panic!("{other:?}"),
-        }
-    }
-
-    pub(super) fn open_session(&mut self) -> Attachment {
-        let open = SessionCommand::Open { secret: SECRET, timeout: 2_000, stores_results: true };
-        self.apply_session(open).unwrap().attachment
-    }
-
-    pub(super) fn apply_sequenced(
-        &mut self,
-        attachment: Attachment,
-        sequence: u64,
-        command: Command,
-    ) -> Response {
-        let seq = SessionSeq { attachment, sequence, first_unacked: sequence };
-        self.apply(&Command::Sequenced(seq, Box::new(command)))
-    }
-
-    fn keys(&self) -> Vec<String> {
-        let all = self.tree.list(&path(""), true, None, 100, false).unwrap();
-        all.nodes.iter().map(|key_value| key_value.path.to_string()).collect()
-    }
-}
-
-pub(super) fn add(text: &str, mode: CreateMode) -> Step {
-    Step::Add { path: path(text), value: b"v".as_slice().into(), parents: ParentPolicy::Make, mode }
-}
-
-pub(super) fn add_sequential(parent: &str, prefix: &str) -> Step {
-    let (parents, mode) = (ParentPolicy::Make, CreateMode::Persistent);
-    let value = b"".as_slice().into();
-    Step::AddSequential { parent: path(parent), prefix: prefix.into(), value, parents, mode }
-}
-
-pub(super) fn txn(steps: Vec<Step>) -> Command {
-    Command::Txn(Txn { then: steps, ..Txn::default() })
-}
-
-pub(super) fn txn_failure(index: u32, error: CommandError) -> Response {
-    Response::Txn(TxnResult { checks_passed: true, steps: Err(TxnFailure { index, error }) })
-}
-
-fn set(text: &str, value: &str) -> Command {
-    super::set(text, value)
-}
 
 #[test]
 fn a_repeated_command_is_executed_once() {
@@ -97,7 +27,7 @@ fn a_repeated_command_is_executed_once() {
     assert_eq!(
         fixture.tree.original_revision(),
         Some(entry_meta(2).revision),
-        "as it was when it was done"
+        "the revision of the first copy"
     );
     assert_eq!(fixture.tree.digest(), digest);
     assert_eq!(fixture.tree.get(&path("a")).unwrap().stat.version, 0);
@@ -131,21 +61,21 @@ fn out_of_order_command_is_answered_without_logging() {
     let mut fixture = TreeFixture::new();
     let attachment = fixture.open_session();
     fixture.apply_sequenced(attachment, 1, set("a", "1"));
-    let known_answer = |sequence, first_unacked, in_flight: u64| {
+    let known_response = |sequence, first_unacked, in_flight: u64| {
         let seq = SessionSeq { attachment, sequence, first_unacked };
         let command = Command::Sequenced(seq, Box::new(set("a", "2"))).encode();
         fixture
             .tree
-            .known_response(&command, |name| *name == (attachment, in_flight))
-            .map(|(_, answer)| answer)
+            .known_response(&command, |id| *id == (attachment, in_flight))
+            .map(|(_, response)| response)
     };
-    assert_eq!(known_answer(2, 1, 0), None, "the one before it is done");
-    assert_eq!(known_answer(3, 2, 0), Some(Response::Session(Err(SessionError::Gap))));
-    assert_eq!(known_answer(3, 2, 2), None, "the one before it is under way");
+    assert_eq!(known_response(2, 1, 0), None, "the previous command was applied");
+    assert_eq!(known_response(3, 2, 0), Some(Response::Session(Err(SessionError::Gap))));
+    assert_eq!(known_response(3, 2, 2), None, "the previous command is in flight");
     assert_eq!(
-        known_answer(9, 9, 0),
+        known_response(9, 9, 0),
         None,
-        "the client has the answer to the one before it: we are late"
+        "the client has the previous result, so this replica only lags behind"
     );
 }
 
@@ -205,13 +135,13 @@ fn unacked_results_are_stored_up_to_a_limit() {
     let mut sequence = 0;
     let mut send = |fixture: &mut TreeFixture, first_unacked| {
         let seq = SessionSeq { attachment, sequence: sequence + 1, first_unacked };
-        let answer = fixture.apply(&Command::Sequenced(seq, Box::new(set("a", "1"))));
-        sequence += u64::from(matches!(answer, Response::Written(Ok(_))));
-        (answer, sequence)
+        let response = fixture.apply(&Command::Sequenced(seq, Box::new(set("a", "1"))));
+        sequence += u64::from(matches!(response, Response::Written(Ok(_))));
+        (response, sequence)
     };
     let (refused, applied) = loop {
-        let (answer, sequence) = send(&mut fixture, 1);
-        if let Response::Session(Err(error)) = answer {
+        let (response, sequence) = send(&mut fixture, 1);
+        if let Response::Session(Err(error)) = response {
             break (error, sequence);
         }
     };
@@ -277,8 +207,8 @@ fn a_session_has_a_limited_number_of_keys() {
     for (index, first) in (0..max_keys).step_by(1_000).enumerate() {
         let keys = first..max_keys.min(first + 1_000);
         let steps = keys.map(|n| add(&n.to_string(), CreateMode::Ephemeral)).collect();
-        let answer = fixture.apply_sequenced(attachment, index as u64 + 1, txn(steps));
-        assert!(matches!(answer, Response::Txn(result) if result.steps.is_ok()));
+        let response = fixture.apply_sequenced(attachment, index as u64 + 1, txn(steps));
+        assert!(matches!(response, Response::Txn(result) if result.steps.is_ok()));
     }
     let one_more = || txn(alloc::vec![add("more", CreateMode::Ephemeral)]);
     assert_eq!(
@@ -363,12 +293,12 @@ fn session_expires_only_if_no_node_receives_keepalives() {
     assert_eq!(
         tree.build_keepalive_report(&mut follower_keepalives, now(22_200), false),
         None,
-        "once is enough"
+        "a keepalive is reported once"
     );
     assert_eq!(
         tree.build_keepalive_report(&mut follower_keepalives, now(22_100), true),
         Some(report.clone()),
-        "or for a new one"
+        "a new leader needs it again"
     );
     tree.on_keepalive_report(&mut expiry, now(22_150), &report);
     let ended = |millis| {
@@ -380,6 +310,18 @@ fn session_expires_only_if_no_node_receives_keepalives() {
     // The leader's last check was more than four seconds ago, as if the leader had been paused. So
     // it first waits for the reports of the other replicas, and does not end the session yet.
     assert!(!ended(24_400));
+    // A leader that keeps running counts the timeout from the reported keepalive, at 21.95 s.
+    let mut running_expiry = ExpiryState::default();
+    let mut keepalives = Keepalives::default();
+    let end = (20_000..30_000).step_by(50).find(|millis| {
+        if *millis == 22_150 {
+            tree.on_keepalive_report(&mut running_expiry, now(*millis), &report);
+        }
+        let (commands, _) =
+            tree.on_leader_step(&mut running_expiry, &mut keepalives, now(*millis), GRACE);
+        !commands.is_empty()
+    });
+    assert_eq!(end, Some(24_400));
     for garbage in [b"\xff".as_slice(), b"\x01\x00", &[0xff; 40]] {
         tree.on_keepalive_report(&mut expiry, now(22_150), garbage);
     }
@@ -406,7 +348,8 @@ fn a_shorter_timeout_applies_after_the_earlier_one() {
     let mut fixture = TreeFixture::new();
     let open = SessionCommand::Open { secret: SECRET, timeout: 60_000, stores_results: true };
     let attachment = fixture.apply_session(open).unwrap().attachment;
-    let (session, max_attached_at) = (attachment.session, attachment.since);
+    let session = attachment.session;
+    let max_attached_at = attachment.since;
     let attach =
         SessionCommand::Attach { session, secret: SECRET, timeout: 2_000, max_attached_at };
     let attachment = fixture.apply_session(attach).unwrap().attachment;
@@ -436,7 +379,8 @@ fn a_new_leader_does_not_restart_an_earlier_timeout() {
     let mut fixture = TreeFixture::new();
     let open = SessionCommand::Open { secret: SECRET, timeout: 60_000, stores_results: true };
     let attachment = fixture.apply_session(open).unwrap().attachment;
-    let (session, max_attached_at) = (attachment.session, attachment.since);
+    let session = attachment.session;
+    let max_attached_at = attachment.since;
     fixture
         .apply_session(SessionCommand::Attach {
             session,
@@ -541,19 +485,23 @@ fn a_proposed_deletion_has_no_effect_once_the_key_has_changed() {
 fn old_logs_with_wall_clock_expiry_can_be_applied() {
     let mut fixture = TreeFixture::new();
     fixture.apply(&txn(alloc::vec![add("short", CreateMode::TtlMillis(1_000))]));
-    let reap = |created| Command::DeleteExpired { path: path("short"), created };
+    let delete_expired = |created| Command::DeleteExpired { path: path("short"), created };
     let created = entry_meta(1).revision;
     // All log entries so far are only a few milliseconds apart, so the key has not expired yet.
-    assert_eq!(fixture.apply(&reap(created)), Response::Written(Err(CommandError::CheckFailed)));
+    assert_eq!(
+        fixture.apply(&delete_expired(created)),
+        Response::Written(Err(CommandError::CheckFailed))
+    );
     let late = WallTime::from_millis(entry_meta(1).time.as_millis() + 1_000);
     let other = fixture.tree.apply_command(
         EntryMeta { time: late, ..entry_meta(80) },
-        &reap(entry_meta(7).revision).encode(),
+        &delete_expired(entry_meta(7).revision).encode(),
     );
     assert_eq!(other, Response::Written(Err(CommandError::CheckFailed)));
-    let deleted = fixture
-        .tree
-        .apply_command(EntryMeta { time: late, ..entry_meta(90) }, &reap(created).encode());
+    let deleted = fixture.tree.apply_command(
+        EntryMeta { time: late, ..entry_meta(90) },
+        &delete_expired(created).encode(),
+    );
     assert!(matches!(deleted, Response::Written(Ok(_))));
 }
 
@@ -611,7 +559,8 @@ impl TreeFixture {
     fn perform(&mut self, action: ClientAction) -> Option<Response> {
         let command = match action {
             ClientAction::Open => {
-                let (timeout, stores_results) = (2_000, !self.applied.is_multiple_of(3));
+                let timeout = 2_000;
+                let stores_results = !self.applied.is_multiple_of(3);
                 Command::Session(SessionCommand::Open { secret: SECRET, timeout, stores_results })
             }
             ClientAction::Attach(index) => {
@@ -697,7 +646,7 @@ fn load_rejects_elements_of_a_missing_session() {
 }
 
 #[test]
-fn many_stored_answers_count_as_growth() {
+fn many_stored_results_count_as_growth() {
     let mut fixture = TreeFixture::new();
     let attachment = fixture.open_session();
     let delete = |sequence, first_unacked| {

@@ -131,6 +131,7 @@ fn a_part_skips_a_limited_number_of_new_keys() {
         tree.apply_command(entry_meta(number), &set(&format!("a/{number}"), "new").encode());
     }
     let parts = [(); 3].map(|()| tree.read_snapshot(conn, usize::MAX));
-    let (root, z) = (expected[..1].to_vec(), expected[1..].to_vec());
+    let root = expected[..1].to_vec();
+    let z = expected[1..].to_vec();
     assert_eq!(parts, [(root, false), (Vec::new(), false), (z, true)]);
 }

@@ -53,10 +53,10 @@ impl TreePair {
     fn transact(&mut self, txn: &Txn) {
         self.applied += 1;
         let command = Command::Txn(txn.clone()).encode();
-        let answer = self.tree.apply_command(entry_meta(self.applied), &command);
+        let response = self.tree.apply_command(entry_meta(self.applied), &command);
         let expected = self.reference.transact(self.applied, txn);
         let is_rolled_back = expected.steps.is_err();
-        assert_eq!(answer, Response::Txn(expected), "{txn:?}");
+        assert_eq!(response, Response::Txn(expected), "{txn:?}");
         assert!(
             !is_rolled_back || self.tree.drain_effects().next().is_none(),
             "effects of what was undone"
@@ -144,7 +144,7 @@ fn compare_and_set_returns_the_present_value() {
         let Response::Txn(result) =
             tree.apply_command(entry_meta(revision), &Command::Txn(txn).encode())
         else {
-            panic!("a transaction has another answer")
+            panic!("expected the result of a transaction")
         };
         (result.checks_passed, result.steps.unwrap().remove(0))
     };
@@ -179,7 +179,7 @@ fn failed_transaction_reports_first_failing_step_and_rolls_back() {
         Txn { then: alloc::vec![add("a/b"), add("c"), add("a/b"), add("d")], ..Txn::default() };
     let Response::Txn(result) = tree.apply_command(entry_meta(1), &Command::Txn(txn).encode())
     else {
-        panic!("a transaction has another answer")
+        panic!("expected the result of a transaction")
     };
     assert_eq!(result.steps, Err(TxnFailure { index: 2, error: CommandError::Exists }));
     assert_eq!(tree.digest(), empty.digest());
@@ -200,7 +200,7 @@ fn transaction_result_size_is_limited() {
         let then = alloc::vec![step; 50_000];
         let txn = Command::Txn(Txn { then, ..Txn::default() });
         let Response::Txn(result) = tree.apply_command(entry_meta(revision), &txn.encode()) else {
-            panic!("a transaction has another answer")
+            panic!("expected the result of a transaction")
         };
         let failure = result.steps.unwrap_err();
         assert!(failure.index >= min_index && failure.index <= min_index + 1000, "{failure:?}");
@@ -221,7 +221,7 @@ fn a_transaction_that_changes_too_many_keys_is_undone() {
     };
     let txn = Command::Txn(Txn { then: (0..5_000).map(add).collect(), ..Txn::default() });
     let Response::Txn(result) = tree.apply_command(entry_meta(1), &txn.encode()) else {
-        panic!("a transaction has another answer")
+        panic!("expected the result of a transaction")
     };
     let failure = result.steps.unwrap_err();
     assert!(failure.error == CommandError::TooLarge && failure.index < 4_000, "{failure:?}");

@@ -139,12 +139,13 @@ fn the_history_is_limited_and_reported_in_parts() {
     assert_eq!(resume(oldest - 2).status, WatchStatus::ChangesLost);
     let report = resume(oldest - 1);
     assert_eq!((revisions(&report), report.status), (vec![oldest], WatchStatus::MustResume));
-    // The replica examines a limited number of changes for each answer. This number includes
+    // The replica examines a limited number of changes for each response. This number includes
     // changes to keys that are not watched.
     for number in 21..=9_000 {
         write(&mut tree, number, "b", "v");
     }
-    let (mut after, mut requests) = (Revision::new(20), 0);
+    let mut after = Revision::new(20);
+    let mut requests = 0;
     loop {
         let report = tree.history.changes_after(&watch("a", WatchScope::Node), Some(after));
         requests += 1;
@@ -158,7 +159,7 @@ fn the_history_is_limited_and_reported_in_parts() {
 }
 
 #[test]
-fn changes_of_quiet_keys_outlast_a_flood_of_other_changes() {
+fn changes_of_cold_keys_outlast_a_flood_of_other_changes() {
     let mut tree = Store::empty();
     let value = "v".repeat(10_000);
     for number in 1..=2_500 {

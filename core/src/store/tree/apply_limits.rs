@@ -12,23 +12,23 @@ use crate::api::{AclRef, Owner, Response, Stat, StepResult, TxnResult};
 /// This is also the maximum number of ephemeral keys of one session.
 pub const MAX_KEYS_PER_DELETE: u32 = 100_000;
 
-/// Maximum number of keys that one [`Clear`](crate::api::Clear) removes.
+/// Maximum number of keys that one [`Clear`](crate::api::Command::Clear) removes.
 pub const MAX_KEYS_PER_CLEAR: u32 = 10_000;
 
 /// Maximum number of changes in a transaction, including changes to parents. The number is checked
 /// after each step, so a step can exceed the maximum before the transaction fails.
-pub(crate) const MAX_CHANGES_PER_TXN: usize = 110_000;
+pub(super) const MAX_CHANGES_PER_TXN: usize = 110_000;
 
 /// Number of bytes that each step adds to the size of a transaction's result, in addition to the
 /// step's path and value.
-pub(crate) const STEP_OVERHEAD_BYTES: usize = 96;
+pub(super) const STEP_OVERHEAD_BYTES: usize = 96;
 
 /// Maximum size of a transaction's result, in bytes.
-pub(crate) const MAX_TXN_RESULT_BYTES: usize = 4 << 20;
+pub(super) const MAX_TXN_RESULT_BYTES: usize = 4 << 20;
 
 /// Maximum number of missing parents that are created for one new key. Without a limit, deep paths
 /// could make the state a thousand times as large as the requests.
-pub(crate) const MAX_CREATED_PARENTS: usize = 32;
+pub(super) const MAX_CREATED_PARENTS: usize = 32;
 
 /// Time after which a container expires if it has never had a child, in milliseconds.
 pub(crate) const UNUSED_CONTAINER_TTL_MILLIS: u64 = 5 * 60 * 1000;
@@ -50,12 +50,12 @@ pub(crate) const RESULT_OVERHEAD_BYTES: u64 = 128;
 ///
 /// This size decides which commands a session refuses. So it must be the same in all releases, even
 /// if the encoding of results changes.
-pub(crate) fn stored_result_cost(answer: &Response) -> u64 {
-    RESULT_OVERHEAD_BYTES + result_bytes(answer)
+pub(crate) fn stored_result_cost(response: &Response) -> u64 {
+    RESULT_OVERHEAD_BYTES + result_bytes(response)
 }
 
-fn result_bytes(answer: &Response) -> u64 {
-    match answer {
+fn result_bytes(response: &Response) -> u64 {
+    match response {
         Response::Written(Ok(stat)) => 1 + stat_bytes(stat),
         Response::Written(Err(_)) => 2,
         Response::Txn(result) => txn_result_bytes(result),
@@ -64,7 +64,7 @@ fn result_bytes(answer: &Response) -> u64 {
 }
 
 /// Size of a transaction's result in bytes, as counted towards [`MAX_STORED_RESULT_BYTES`].
-pub(crate) fn txn_result_bytes(result: &TxnResult) -> u64 {
+pub(super) fn txn_result_bytes(result: &TxnResult) -> u64 {
     match &result.steps {
         Ok(steps) => 2 + steps.iter().map(step_bytes).sum::<u64>(),
         Err(failure) => 3 + varint_bytes(failure.index.into()),
@@ -164,7 +164,7 @@ mod tests {
         )
     }
 
-    fn answer() -> impl Strategy<Value = Response> {
+    fn response() -> impl Strategy<Value = Response> {
         let path = || "[a-c]{1,200}".prop_map(|text| Path::parse(&text).unwrap());
         let key_value =
             (path(), stat()).prop_map(|(path, stat)| KeyValue { path, value: None, stat });
@@ -192,9 +192,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn result_cost_equals_length_in_first_format(answer in answer()) {
-            let encoded = results::encode(&answer).unwrap();
-            prop_assert_eq!(result_bytes(&answer), encoded.len() as u64);
+        fn result_cost_equals_length_in_first_format(response in response()) {
+            let encoded = results::encode(&response).unwrap();
+            prop_assert_eq!(result_bytes(&response), encoded.len() as u64);
         }
     }
 }

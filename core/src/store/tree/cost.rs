@@ -10,7 +10,7 @@ const MIN_COST_PER_TXN_ELEMENT: usize = 64;
 /// Cost of a request that is `bytes` long and contains `elements` checks and steps, in bytes.
 ///
 /// The cost takes the place of the request's length, both in the limit on the size of a request and
-/// in the limit on the work of one turn of the event loop.
+/// in the limit on the work of one loop iteration.
 pub fn request_cost(bytes: usize, elements: usize) -> usize {
     mutant!(IgnoreElements => return bytes);
     bytes.max(elements.saturating_mul(MIN_COST_PER_TXN_ELEMENT))

@@ -16,17 +16,17 @@ pub(crate) struct DerivedIndexes {
     /// Sessions, by the revision at which they were last attached.
     sessions_by_attachment: BTreeMap<Revision, SessionId>,
     /// Number of elements of the state that are not nodes of the tree, such as sessions.
-    pub(crate) internal_key_count: usize,
+    pub(super) internal_key_count: usize,
 }
 
 fn can_expire(stat: &Stat) -> bool {
     matches!(stat.owner, Owner::Container { .. } | Owner::TimeToLive(_))
 }
 
-/// Wall-clock time at which a key expires. Only the command [`Reap`](crate::api::DeleteExpired)
+/// Wall-clock time at which a key expires. Only the command `DeleteExpired`
 /// uses this time, and only old logs contain this command. Leaders measure lifetimes with monotonic
 /// clocks.
-pub(crate) fn wall_clock_expiry(stat: &Stat) -> Option<WallTime> {
+pub(super) fn wall_clock_expiry(stat: &Stat) -> Option<WallTime> {
     let add_millis = |time: WallTime, millis| time.as_millis().saturating_add(millis);
     let expiry_millis = match stat.owner {
         _ if stat.children > 0 => return None,
@@ -41,7 +41,7 @@ pub(crate) fn wall_clock_expiry(stat: &Stat) -> Option<WallTime> {
 }
 
 impl DerivedIndexes {
-    pub(crate) fn add_key(&mut self, key: &Key, stat: &Stat) {
+    pub(super) fn add_key(&mut self, key: &Key, stat: &Stat) {
         if let Owner::Session(session) = stat.owner {
             self.ephemeral_keys.entry(session).or_default().insert(key.clone());
         }
@@ -50,7 +50,7 @@ impl DerivedIndexes {
         }
     }
 
-    pub(crate) fn remove_key(&mut self, key: &Key, stat: &Stat) {
+    pub(super) fn remove_key(&mut self, key: &Key, stat: &Stat) {
         if let Owner::Session(session) = stat.owner
             && let Some(keys) = self.ephemeral_keys.get_mut(&session)
         {
@@ -72,7 +72,9 @@ impl DerivedIndexes {
         previous: Option<Revision>,
         attached_at: Revision,
     ) {
-        previous.map(|previous| self.sessions_by_attachment.remove(&previous));
+        if let Some(previous) = previous {
+            self.sessions_by_attachment.remove(&previous);
+        }
         self.sessions_by_attachment.insert(attached_at, session);
     }
 

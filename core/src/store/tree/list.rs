@@ -44,7 +44,7 @@ impl Store {
         Some(page)
     }
 
-    /// Approximate size in bytes of the answer to a listing or a resumed watch. Stops counting at
+    /// Approximate size in bytes of the response to a listing or a resumed watch. Stops counting at
     /// [`MAX_PAGE_BYTES`].
     #[doc(hidden)]
     pub fn page_bytes(&self, query: &Query) -> usize {

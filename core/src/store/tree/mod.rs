@@ -1,15 +1,15 @@
 //! The tree, and the execution of commands.
 
-pub(crate) mod apply_limits;
-pub(crate) mod cost;
-pub(crate) mod indexes;
-pub(crate) mod list;
-pub(crate) mod node;
+pub(super) mod apply_limits;
+pub(super) mod cost;
+pub(super) mod indexes;
+pub(super) mod list;
+pub(super) mod node;
 mod node_map;
 mod read;
 mod sequential;
 mod txn;
-pub(crate) mod view;
+pub(super) mod view;
 mod write;
 
 use super::codec::command::{self, CommandRef, KeyOp};
@@ -122,7 +122,8 @@ impl Store {
     }
 
     /// Applies a committed command, and returns its result. `meta` is the revision and time of the
-    /// command's log entry. This release must [support](crate::replica::application::Application::supports) the command.
+    /// command's log entry. This release must
+    /// [support](crate::replica::application::Application::supports) the command.
     pub fn apply_command(&mut self, meta: EntryMeta, command: &[u8]) -> Response {
         debug_assert!(meta.revision > self.last_revision, "entries are applied in their order");
         self.last_revision = meta.revision;
@@ -134,7 +135,8 @@ impl Store {
         match command::decode_trusted(command) {
             Ok((None, decoded)) => self.dispatch(meta, decoded, None),
             Ok((Some(seq), decoded)) => self.apply_sequenced(meta, seq, decoded),
-            // A replica never logs a command that its release does not support: see `zab::CommandFilter`.
+            // A replica never logs a command that its release does not support: see
+            // `zab::CommandFilter`.
             Err(_) => unreachable!("a command was committed that this release does not know"),
         }
     }
@@ -163,7 +165,7 @@ impl Store {
                 self.delete_node(meta, &key, Some(max_keys as usize))
             }
             KeyOp::Clear(max_keys) => self.clear_subtree(meta, &key, max_keys as usize),
-            KeyOp::Reap(created) => self.delete_if_expired(meta, &key, created),
+            KeyOp::DeleteExpired(created) => self.delete_if_expired(meta, &key, created),
         }
     }
 

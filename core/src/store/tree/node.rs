@@ -1,9 +1,10 @@
 //! A node of the tree: its representation in memory, its digest, and its encoding in snapshots and
 //! checkpoints.
 
-use crate::api::{AclRef, Key, Owner, Stat};
-use crate::store::codec::primitives::{DecodeError, MAX_VALUE_BYTES, Reader, put_varint};
-use crate::types::{Digest, Digester, EntryMeta, Payload, Revision, SessionId, WallTime};
+use crate::api::{Key, Owner, Stat};
+use crate::store::codec::primitives::{DecodeError, MAX_VALUE_BYTES, Reader};
+use crate::store::codec::stat::{put_stat, read_stat};
+use crate::types::{Digest, Digester, EntryMeta, Payload, Revision, WallTime};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -11,30 +12,8 @@ use alloc::vec::Vec;
 /// Version of the node format, stored as the first byte of every encoded node.
 const FORMAT_VERSION: u8 = 1;
 
-/// Flags of an encoded stat. Most flags show that optional numbers follow. These numbers are in the
-/// order of the flags.
-mod flag {
-    /// The node has or had children. Followed by `children_version`, `children_changed` and
-    /// `children`.
-    pub(super) const HAS_CHILDREN: u8 = 1;
-    /// The node has a limited lifetime. Followed by the kind of lifetime and its parameter, such as
-    /// the id of the session.
-    pub(super) const HAS_OWNER: u8 = 2;
-    /// The node has an access list. Followed by the fields of `AclRef`.
-    pub(super) const HAS_ACL: u8 = 4;
-    /// The node has no value. No numbers follow for this flag.
-    pub(super) const IS_NULL: u8 = 8;
-}
-
-/// Encoded kinds of limited lifetimes.
-mod owner {
-    pub(super) const KIND_SESSION: u64 = 1;
-    pub(super) const KIND_CONTAINER: u64 = 2;
-    pub(super) const KIND_TTL: u64 = 3;
-}
-
 /// Maximum size, in bytes, of a value that is stored in the same buffer as its stat. A larger value
-/// has a buffer of its own, so that answers can share the value instead of copying it.
+/// has a buffer of its own, so that responses can share the value instead of copying it.
 const MAX_INLINE_VALUE_BYTES: usize = 1 << 10;
 
 /// A node, in a form that saves memory and cache misses.
@@ -54,7 +33,7 @@ pub(crate) enum Node {
 pub(crate) struct FullNode {
     digest: Digest,
     stat: Stat,
-    /// The value. Answers share this buffer instead of copying it.
+    /// The value. Responses share this buffer instead of copying it.
     value: Arc<[u8]>,
 }
 
@@ -92,9 +71,9 @@ impl CompactHeader {
     }
 }
 
-/// Splits the buffer of a [`Node::Compact`] into its head and value.
+/// Splits the buffer of a [`Node::Compact`] into its header and value.
 fn split_compact(bytes: &[u8]) -> (CompactHeader, &[u8]) {
-    let (header, value) = bytes.split_first_chunk().expect("a lean node begins with its head");
+    let (header, value) = bytes.split_first_chunk().expect("a compact node begins with its header");
     (CompactHeader::from_bytes(header), value)
 }
 
@@ -121,12 +100,8 @@ impl PackedStat {
         if stat.flags() != 0 || stat.version >> (2 * VERSION_HALF_BITS) != 0 {
             return None;
         }
-        let pack_time = |pack_time: WallTime, half| {
-            pack_bits(
-                pack_time.as_millis(),
-                half & ((1 << VERSION_HALF_BITS) - 1),
-                VERSION_HALF_BITS,
-            )
+        let pack_time = |time: WallTime, half| {
+            pack_bits(time.as_millis(), half & ((1 << VERSION_HALF_BITS) - 1), VERSION_HALF_BITS)
         };
         Some(Self {
             created: stat.created.get(),
@@ -168,7 +143,7 @@ impl Node {
     }
 
     /// A placeholder without a stat or value, which must not be read.
-    pub(crate) fn vacant() -> Self {
+    pub(super) fn vacant() -> Self {
         Self::Compact(Box::default())
     }
 
@@ -202,7 +177,7 @@ impl Node {
         }
     }
 
-    /// Returns the value for an answer. Small values are copied, larger ones are shared.
+    /// Returns the value for a response. Small values are copied, larger ones are shared.
     pub(crate) fn payload(&self) -> Payload {
         match self {
             Self::Compact(bytes) => split_compact(bytes).1.into(),
@@ -248,7 +223,7 @@ impl Node {
     }
 
     /// Replaces the stat. Does not read or copy a large value.
-    pub(crate) fn set_stat(&mut self, key: &[u8], stat: Stat) {
+    pub(super) fn set_stat(&mut self, key: &[u8], stat: Stat) {
         let digest_without_stat = self.digest().minus(stat_digest(key, &self.stat()));
         let digest = digest_without_stat.plus(stat_digest(key, &stat));
         match self {
@@ -257,7 +232,10 @@ impl Node {
                 Some((stat, (header, _))) => *header = CompactHeader { digest, stat }.to_bytes(),
                 None => *self = Self::with_digest(digest, self.value(), stat),
             },
-            Self::Full(full) => (full.digest, full.stat) = (digest, stat),
+            Self::Full(full) => {
+                full.digest = digest;
+                full.stat = stat;
+            }
         }
     }
 
@@ -281,7 +259,7 @@ impl Node {
         if format != FORMAT_VERSION {
             return Err(DecodeError::Format(format));
         }
-        let stat = Stat::decode(&mut reader)?;
+        let stat = read_stat(&mut reader)?;
         if reader.0.len() > MAX_VALUE_BYTES {
             return Err(DecodeError::ValueTooLarge(reader.0.len()));
         }
@@ -297,17 +275,6 @@ pub(crate) fn element_bytes(key: &Key, node: &Node) -> usize {
     /// Size of a map entry in bytes, including unused space in the map's B-tree nodes.
     const MAP_ENTRY_BYTES: usize = 64;
     MAP_ENTRY_BYTES + key.heap_bytes() + node.heap_bytes()
-}
-
-/// Encodes a stat: flags, then numbers.
-pub(crate) fn put_stat(out: &mut Vec<u8>, stat: &Stat) {
-    out.push(stat.flags());
-    stat.encoded_fields().for_each(|number| put_varint(out, number));
-}
-
-/// Reverses [`put_stat`].
-pub(crate) fn read_stat(reader: &mut Reader<'_>) -> Result<Stat, DecodeError> {
-    Stat::decode(reader)
 }
 
 impl PartialEq for Node {
@@ -334,7 +301,7 @@ fn value_digest(key: &[u8], value: &[u8]) -> Digest {
 
 /// Digest of the stat. Zero for a root that was never changed, so that the digest of an empty tree
 /// is zero.
-pub(crate) fn stat_digest(key: &[u8], stat: &Stat) -> Digest {
+fn stat_digest(key: &[u8], stat: &Stat) -> Digest {
     if key.is_empty() && *stat == Stat::default() {
         return Digest::ZERO;
     }
@@ -344,7 +311,7 @@ pub(crate) fn stat_digest(key: &[u8], stat: &Stat) -> Digest {
 
 impl Stat {
     /// Stat of a node that is created at the revision and time `meta`.
-    pub(crate) fn for_new_node(meta: EntryMeta) -> Self {
+    pub(super) fn for_new_node(meta: EntryMeta) -> Self {
         Self {
             created: meta.revision,
             modified: meta.revision,
@@ -354,80 +321,11 @@ impl Stat {
         }
     }
 
-    /// Flags of the encoded stat. Optional numbers get a flag only if they differ from their
-    /// defaults.
-    fn flags(&self) -> u8 {
-        let children = (self.children_version, self.children_changed.get(), self.children);
-        let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
-        flag(children != (0, 0, 0), flag::HAS_CHILDREN)
-            | flag(self.owner != Owner::None, flag::HAS_OWNER)
-            | flag(self.access != AclRef::default(), flag::HAS_ACL)
-            | flag(self.null, flag::IS_NULL)
-    }
-
-    /// Numbers of the encoded stat, in order. Optional numbers are present only if their flag is
-    /// set.
-    fn encoded_fields(&self) -> impl Iterator<Item = u64> {
-        let flags = self.flags();
-        let required = [
-            self.created.get(),
-            self.modified.get(),
-            self.created_at.as_millis(),
-            self.modified_at.as_millis(),
-            self.version,
-        ];
-        let children = [self.children_version, self.children_changed.get(), self.children];
-        let owner = match self.owner {
-            Owner::None => [0, 0],
-            Owner::Session(id) => [owner::KIND_SESSION, id.get()],
-            Owner::Container { used } => [owner::KIND_CONTAINER, used.into()],
-            Owner::TimeToLive(millis) => [owner::KIND_TTL, millis],
-        };
-        let access = [self.access.list.into(), self.access.version.into()];
-        let has_flag = move |flag: u8| flags & flag != 0;
-        let children = has_flag(flag::HAS_CHILDREN).then_some(children);
-        let owner = has_flag(flag::HAS_OWNER).then_some(owner);
-        let access = has_flag(flag::HAS_ACL).then_some(access);
-        let optional = children.into_iter().flatten().chain(owner.into_iter().flatten());
-        required.into_iter().chain(optional).chain(access.into_iter().flatten())
-    }
-
-    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let flags = reader.byte()?;
-        let mut stat = Self {
-            created: reader.revision()?,
-            modified: reader.revision()?,
-            created_at: reader.time()?,
-            modified_at: reader.time()?,
-            version: reader.varint()?,
-            null: flags & flag::IS_NULL != 0,
-            ..Self::default()
-        };
-        if flags & flag::HAS_CHILDREN != 0 {
-            stat.children_version = reader.varint()?;
-            stat.children_changed = reader.revision()?;
-            stat.children = reader.varint()?;
-        }
-        if flags & flag::HAS_OWNER != 0 {
-            stat.owner = match (reader.varint()?, reader.varint()?) {
-                (owner::KIND_SESSION, id) if id != 0 => Owner::Session(SessionId::new(id)),
-                (owner::KIND_CONTAINER, used @ 0..=1) => Owner::Container { used: used == 1 },
-                (owner::KIND_TTL, millis) => Owner::TimeToLive(millis),
-                _ => return Err(DecodeError::Number),
-            };
-        }
-        if flags & flag::HAS_ACL != 0 {
-            let mut number = || u32::try_from(reader.varint()?).map_err(|_| DecodeError::Number);
-            stat.access = AclRef { list: number()?, version: number()? };
-        }
-        // Refuses unknown flags, and flags whose numbers are all defaults.
-        if stat.flags() == flags { Ok(stat) } else { Err(DecodeError::Kind(flags)) }
-    }
-
     /// True if `children` and `children_version` are consistent. Each addition and each deletion of
     /// a child increases the version by one.
     pub(crate) fn has_consistent_child_count(&self) -> bool {
-        let (version, children) = (self.children_version, self.children);
+        let version = self.children_version;
+        let children = self.children;
         version >= children && (version - children).is_multiple_of(2)
     }
 
@@ -437,7 +335,7 @@ impl Stat {
     }
 
     /// Returns the stat that the node has after its value is set.
-    pub(crate) const fn after_set(mut self, meta: EntryMeta) -> Self {
+    pub(super) const fn after_set(mut self, meta: EntryMeta) -> Self {
         self.modified = meta.revision;
         self.modified_at = meta.time;
         self.version = self.version.saturating_add(1);
@@ -446,7 +344,7 @@ impl Stat {
     }
 
     /// Returns the stat that the node has after children are added or deleted.
-    pub(crate) const fn with_child_count(mut self, revision: Revision, children: u64) -> Self {
+    pub(super) const fn with_child_count(mut self, revision: Revision, children: u64) -> Self {
         let changes = self.children.abs_diff(children);
         if let Owner::Container { used: false } = self.owner
             && children > 0
@@ -463,6 +361,8 @@ impl Stat {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::AclRef;
+    use crate::types::SessionId;
     use alloc::vec;
     use proptest::prelude::*;
 
@@ -546,9 +446,9 @@ mod tests {
         let others = values.clone();
         for (before, after) in values.iter().flat_map(|a| others.iter().map(move |b| (a, b))) {
             let mut node = Node::new("a", before, stat);
-            let answer = node.payload();
+            let response = node.payload();
             node.set(b"a", after, stat.after_set(entry_meta(2, 8)));
-            assert_eq!((answer.as_slice(), node.value()), (&**before, &**after));
+            assert_eq!((response.as_slice(), node.value()), (&**before, &**after));
             node.set_stat(b"a", stat);
             assert_eq!(node, Node::new("a", after, stat));
         }

@@ -31,7 +31,7 @@ fn children_ever_created(stat: &Stat) -> u64 {
 
 impl Store {
     /// Path of the next sequential child.
-    pub(crate) fn next_sequential_path(
+    pub(super) fn next_sequential_path(
         &mut self,
         meta: EntryMeta,
         parent_path: &Path,
@@ -68,7 +68,7 @@ impl Store {
 
     /// Highest number that follows the prefix in the name of an existing child. Adds the examined
     /// names without a suitable number to `skipped_names`.
-    pub(crate) fn highest_suffix(
+    pub(super) fn highest_suffix(
         &self,
         parent: &str,
         prefix: &str,

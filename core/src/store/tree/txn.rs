@@ -50,7 +50,7 @@ impl CreateMode {
 
 impl Store {
     /// Executes a transaction completely or not at all.
-    pub(crate) fn apply_txn(
+    pub(super) fn apply_txn(
         &mut self,
         meta: EntryMeta,
         txn: &TxnRef<'_>,
@@ -168,7 +168,8 @@ impl Store {
         Ok(StepResult::Written(stat))
     }
 
-    /// Fails if the policy requires an existing parent, and the key that `parent` returns is missing.
+    /// Fails if the policy requires an existing parent, and the key that `parent` returns is
+    /// missing.
     fn check_parent<'k>(
         &self,
         policy: ParentPolicy,

@@ -57,7 +57,7 @@ impl Store {
     }
 
     /// Replaces the stat of an existing node.
-    pub(crate) fn set_stat(&mut self, key: &Key, after: Stat) {
+    pub(super) fn set_stat(&mut self, key: &Key, after: Stat) {
         let Some(node) = self.nodes.get_mut(key) else { return };
         let before = node.stat();
         let needs_copy = needs_undo_copy(self.undo_log.as_ref(), self.last_revision, Some(&before))
@@ -101,12 +101,7 @@ impl Store {
     }
 
     /// Updates the derived indexes after an element was added, changed or removed.
-    pub(crate) fn update_indexes(
-        &mut self,
-        key: &Key,
-        before: Option<&Stat>,
-        after: Option<&Stat>,
-    ) {
+    fn update_indexes(&mut self, key: &Key, before: Option<&Stat>, after: Option<&Stat>) {
         let has_owner = |stat: &Option<&Stat>| stat.is_some_and(|stat| stat.owner != Owner::None);
         if has_owner(&before) || has_owner(&after) {
             if let Some(stat) = before {
@@ -185,7 +180,7 @@ impl Store {
     }
 
     /// Adds a changed key to the next checkpoint, unless the checkpoint already includes the key.
-    pub(crate) fn mark_dirty(&mut self, key: &Key, before: Option<&Stat>) {
+    pub(super) fn mark_dirty(&mut self, key: &Key, before: Option<&Stat>) {
         if before.is_none_or(|before| before.last_change() <= self.checkpoint_revision) {
             self.dirty_keys.push(key.clone());
         }

@@ -1,8 +1,8 @@
-//! Older changes of quiet subtrees, kept after they have left the [`History`](super::history).
+//! Older changes of cold subtrees, kept after they have left the [`History`](super::history).
 //!
 //! Under full load, the history covers less than a second, but a client may need several seconds to
 //! notice that its node hangs. Keeping all changes for that long would take hundreds of megabytes.
-//! So the replica gives up only the changes of the busiest subtrees, and keeps all others.
+//! So the replica gives up only the changes of the hottest subtrees, and keeps all others.
 
 use super::history_block::HistoryBlock;
 use crate::api::{Path, SEPARATOR, Watch};
@@ -12,19 +12,20 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 /// Maximum memory of the changes in bytes.
-pub(crate) const MAX_COLD_HISTORY_BYTES: usize = 256 << 10;
-/// Time in milliseconds for which changes are kept, unless their subtree is too busy.
-pub(crate) const RETENTION_MILLIS: u64 = 20_000;
-/// Maximum number of busy subtrees. If more are needed, the whole tree counts as busy.
+const MAX_COLD_HISTORY_BYTES: usize = 256 << 10;
+/// Time in milliseconds for which changes are kept, unless their subtree is too hot.
+const RETENTION_MILLIS: u64 = 20_000;
+/// Maximum number of hot subtrees. If more are needed, the whole tree counts as hot.
 const MAX_HOT_SUBTREES: usize = 32;
-/// Maximum depth of a busy subtree's top.
+/// Maximum depth of a hot subtree's top.
 const MAX_HOT_SUBTREE_DEPTH: usize = 8;
-/// A subtree is busy if it takes at least `1 / SHARE` of the memory when the memory is used up.
+/// A subtree is hot if it takes at least `1 / HOT_SHARE_DIVISOR` of the memory when the memory is
+/// used up.
 const HOT_SHARE_DIVISOR: usize = 16;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ColdHistory {
-    /// All changes after this revision are known, except those of busy subtrees.
+    /// All changes after this revision are known, except those of hot subtrees.
     base_revision: Revision,
     /// The changes, oldest first, each with the time at which it left the history.
     blocks: VecDeque<(WallTime, HistoryBlock)>,
@@ -45,7 +46,7 @@ struct HotSubtree {
 
 impl ColdHistory {
     /// Creates an empty record, which begins after the revision `base_revision`.
-    pub(crate) fn empty_after(base_revision: Revision) -> Self {
+    pub(super) fn empty_after(base_revision: Revision) -> Self {
         Self { base_revision, ..Self::default() }
     }
 
@@ -55,20 +56,20 @@ impl ColdHistory {
     }
 
     /// True if the watch may have missed a change after this revision that is no longer known.
-    pub(crate) fn may_lack_changes(&self, watch: &Watch, after: Revision) -> bool {
+    pub(super) fn may_lack_changes(&self, watch: &Watch, after: Revision) -> bool {
         let affects_watch = |hot: &HotSubtree| {
             hot.last_dropped > after && watch.overlaps(&Path::from_key(&hot.root))
         };
         after < self.base_revision || self.hot_subtrees.iter().any(affects_watch)
     }
 
-    /// The parts with changes after this revision, oldest first.
-    pub(crate) fn blocks_after(&self, after: Revision) -> impl Iterator<Item = &HistoryBlock> {
+    /// The blocks with changes after this revision, oldest first.
+    pub(super) fn blocks_after(&self, after: Revision) -> impl Iterator<Item = &HistoryBlock> {
         let first = self.blocks.partition_point(|(_, block)| block.last_revision <= after);
         self.blocks.range(first..).map(|(_, block)| block)
     }
 
-    /// Takes over the changes of a part that leaves the history at the time `now`.
+    /// Takes over the changes of a block that leaves the history at the time `now`.
     pub(crate) fn add(&mut self, now: WallTime, block: &HistoryBlock) {
         let retained = without_hot_changes(block, &mut self.hot_subtrees, now);
         if !retained.is_empty() {
@@ -86,7 +87,7 @@ impl ColdHistory {
     }
 
     /// Forgets everything up to a revision.
-    pub(crate) fn discard_through(&mut self, revision: Revision) {
+    pub(super) fn discard_through(&mut self, revision: Revision) {
         self.base_revision = self.base_revision.max(revision);
         while let Some((_, block)) =
             self.blocks.pop_front_if(|(_, block)| block.last_revision <= revision)
@@ -95,7 +96,7 @@ impl ColdHistory {
         }
     }
 
-    /// Drops all changes of the busiest subtree, and marks the subtree as busy.
+    /// Drops all changes of the hottest subtree, and marks the subtree as hot.
     fn drop_hottest_subtree(&mut self, now: WallTime) {
         let active = self.hot_subtrees.iter().filter(|it| it.hot_until > now).count();
         let root = if active < MAX_HOT_SUBTREES { self.hottest_subtree() } else { String::new() };
@@ -118,7 +119,7 @@ impl ColdHistory {
         self.bytes = self.blocks.iter().map(|(_, block)| block.memory_bytes()).sum();
     }
 
-    /// Descends from the root to the child with the most changes, as long as that child is busy.
+    /// Descends from the root to the child with the most changes, as long as that child is hot.
     /// Returns the key at which the descent ends.
     fn hottest_subtree(&self) -> String {
         let changes = self.blocks.iter().flat_map(|(_, block)| block.encoded_changes());
@@ -143,14 +144,14 @@ fn retention_deadline(time: WallTime) -> WallTime {
     WallTime::from_millis(time.as_millis().saturating_add(RETENTION_MILLIS))
 }
 
-/// Copies the changes that belong to no busy subtree, and records in `hot_subtrees` what was
+/// Copies the changes that belong to no hot subtree, and records in `hot_subtrees` what was
 /// dropped.
 fn without_hot_changes(
     block: &HistoryBlock,
     hot_subtrees: &mut [HotSubtree],
     now: WallTime,
 ) -> HistoryBlock {
-    // Under full load, most parts contain only changes of one busy subtree.
+    // Under full load, most blocks contain only changes of one hot subtree.
     let covers_block =
         |hot: &&mut HotSubtree| hot.hot_until > now && block.is_below(hot.root.as_bytes());
     if let Some(subtree) = hot_subtrees.iter_mut().find(covers_block) {
@@ -161,7 +162,9 @@ fn without_hot_changes(
         let found = hot_subtrees
             .iter_mut()
             .find(|it| it.hot_until > now && subtree_contains(it.root.as_bytes(), key));
-        found.map(|it| it.last_dropped = it.last_dropped.max(revision)).is_none()
+        let Some(subtree) = found else { return true };
+        subtree.last_dropped = subtree.last_dropped.max(revision);
+        false
     })
 }
 
@@ -193,7 +196,7 @@ mod tests {
         Effect::new(&Path::parse(key).unwrap(), (Some(0), Some(1)), Some(vec![7; bytes].into()))
     }
 
-    /// Adds a part with one log entry.
+    /// Adds a block with one log entry.
     fn add(cold: &mut ColdHistory, millis: u64, revision: u64, effects: &[Effect]) {
         let mut block = HistoryBlock::empty_after(Revision::new(revision - 1));
         block.add(Revision::new(revision), effects);
@@ -209,7 +212,8 @@ mod tests {
         watch: &Watch,
         after: u64,
     ) -> Option<Vec<(u64, Effect)>> {
-        let (after, root) = (Revision::new(after), watch.path.to_key());
+        let after = Revision::new(after);
+        let root = watch.path.to_key();
         let entries = cold.blocks_after(after).flat_map(|block| block.iter_after(after));
         let all = entries.flat_map(|entry| {
             let covered = entry.effects.into_iter().filter(|it| watch.reach.covers(&root, &it.key));
@@ -219,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_subtree_does_not_displace_its_sibling() {
+    fn a_hot_subtree_does_not_displace_its_sibling() {
         let mut cold = ColdHistory::default();
         add(&mut cold, 0, 1, &[change("app/config", 10), change("app/jobs/first", 10)]);
         for n in 2..2_000 {
@@ -270,7 +274,9 @@ mod tests {
             ),
             watches in prop::collection::vec(("([a-h]{1,2}(/[a-h])?)?", 0..3usize, 0..400u64), 60),
         ) {
-            let (mut cold, mut all, mut millis) = (ColdHistory::default(), Vec::new(), 0);
+            let mut cold = ColdHistory::default();
+            let mut all = Vec::new();
+            let mut millis = 0;
             for (revision, (pause, changes)) in (1..).zip(entries) {
                 let effects: Vec<_> = changes.iter().map(|(key, bits)| change(key, 1 << bits)).collect();
                 millis += pause;

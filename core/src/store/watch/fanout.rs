@@ -24,11 +24,11 @@ const MAX_MESSAGE_BYTES: usize = 64 << 10;
 /// A change is cheap to match with the watches if at most this number of its ancestors can be
 /// watched.
 const MAX_CHEAP_ANCESTORS: usize = 16;
-/// Maximum number of searches in the index for expensive changes, in one turn of the event loop. A
+/// Maximum number of searches in the index for expensive changes, in one loop iteration. A
 /// search counts once more for every [`KEY_BYTES_PER_SEARCH`] of the key.
 const MAX_SEARCHES_PER_ITERATION: usize = 50_000;
 const KEY_BYTES_PER_SEARCH: usize = 256;
-/// Number of subtrees whose watches are ended separately in one turn of the event loop. Each takes
+/// Number of subtrees whose watches are ended separately in one loop iteration. Each takes
 /// a visit to all topics, so a further subtree ends all watches.
 const MAX_ENDED_SUBTREES: usize = 4;
 
@@ -42,9 +42,9 @@ pub struct WatchFanout<T> {
     /// Size of the changes in all topics, in bytes.
     bytes: usize,
     watcher_count: usize,
-    /// Searches for expensive changes in this turn of the event loop.
+    /// Searches for expensive changes in this loop iteration.
     search_count: usize,
-    /// Subtrees whose watches have all been ended in this turn of the event loop.
+    /// Subtrees whose watches have all been ended in this loop iteration.
     ended_subtrees: Vec<Path>,
 }
 
@@ -58,12 +58,17 @@ struct PendingTopics {
 }
 
 impl PendingTopics {
-    /// Adds a topic, if `round` is the revision of a round that has just begun.
-    fn add(&mut self, id: u64, round: Option<Revision>) {
-        if let Some(round) = round {
-            self.by_revision.insert((round, id));
-            self.queue.push_back(id);
+    /// Begins a round of visits to all watches of a topic. If a round is still in progress,
+    /// schedules another round after it.
+    fn begin_round<T: Copy>(&mut self, id: u64, topic: &mut Topic<T>, revision: Revision) {
+        if !topic.unvisited.is_empty() {
+            topic.next_round_revision.get_or_insert(revision);
+            return;
         }
+        topic.unvisited.extend(topic.watchers.keys());
+        topic.round_revision = revision;
+        self.by_revision.insert((revision, id));
+        self.queue.push_back(id);
     }
 }
 
@@ -169,7 +174,9 @@ impl<T: Copy + Ord> WatchFanout<T> {
         if exceeds_event_limits(effects)
             || searches > 0 && self.search_count > MAX_SEARCHES_PER_ITERATION
         {
-            return mutant!(HideLargeChange, self.end_watches_below(common_ancestor(effects), revision) => ());
+            mutant!(HideLargeChange => return);
+            self.end_watches_below(common_ancestor(effects), revision);
+            return;
         }
         for (ids, matched) in self.index.matching(effects) {
             // Copies the values, since a shared value would keep the whole command in memory.
@@ -177,14 +184,15 @@ impl<T: Copy + Ord> WatchFanout<T> {
             let with_values: Arc<[Effect]> = matched.map(Effect::with_unshared_value).collect();
             for id in ids {
                 let Some(topic) = self.topics.get_mut(id) else { continue };
-                let effects = match topic.watch.values {
-                    true => with_values.clone(),
-                    false => with_values.iter().map(Effect::without_value).collect(),
+                let effects = if topic.watch.values {
+                    with_values.clone()
+                } else {
+                    with_values.iter().map(Effect::without_value).collect()
                 };
                 self.bytes -= topic.bytes;
                 topic.push(RevisionChanges { revision, effects });
                 self.bytes += topic.bytes;
-                self.pending.add(*id, topic.begin_round(revision));
+                self.pending.begin_round(*id, topic, revision);
             }
         }
     }
@@ -209,7 +217,7 @@ impl<T: Copy + Ord> WatchFanout<T> {
         }
     }
 
-    /// Renews the limits for one turn of the event loop.
+    /// Renews the limits for one loop iteration.
     pub fn end_iteration(&mut self) {
         self.search_count = 0;
         self.ended_subtrees.clear();
@@ -230,7 +238,7 @@ impl<T: Copy + Ord> WatchFanout<T> {
             && let Some((id, topic)) = topics.pop()
         {
             self.bytes -= topic.clear();
-            self.pending.add(*id, topic.begin_round(revision));
+            self.pending.begin_round(*id, topic, revision);
         }
     }
 
@@ -241,7 +249,7 @@ impl<T: Copy + Ord> WatchFanout<T> {
             self.bytes -= topic.bytes;
             topic.push(RevisionChanges { revision, effects: Arc::default() });
             self.bytes += topic.bytes;
-            self.pending.add(*id, topic.begin_round(revision));
+            self.pending.begin_round(*id, topic, revision);
         }
     }
 
@@ -251,7 +259,7 @@ impl<T: Copy + Ord> WatchFanout<T> {
         for (id, topic) in &mut self.topics {
             if is_affected(&topic.watch) {
                 self.bytes -= topic.clear();
-                self.pending.add(*id, topic.begin_round(revision));
+                self.pending.begin_round(*id, topic, revision);
             }
         }
     }
@@ -270,13 +278,9 @@ impl<T: Copy + Ord> WatchFanout<T> {
             let next = topic.unvisited.pop();
             if topic.unvisited.is_empty() {
                 self.pending.by_revision.remove(&(topic.round_revision, id));
-                self.pending.add(
-                    id,
-                    topic
-                        .next_round_revision
-                        .take()
-                        .and_then(|revision| topic.begin_round(revision)),
-                );
+                if let Some(revision) = topic.next_round_revision.take() {
+                    self.pending.begin_round(id, topic, revision);
+                }
             } else {
                 self.pending.queue.push_back(id);
             }
@@ -306,16 +310,14 @@ impl<T: Copy + Ord> WatchFanout<T> {
 
 impl<T: Copy + Ord> Topic<T> {
     fn new(watch: Watch) -> Self {
-        let (watchers, changes, unvisited) = (BTreeMap::new(), VecDeque::new(), Vec::new());
-        let round = Revision::ZERO;
         Self {
             watch,
-            watchers,
-            changes,
+            watchers: BTreeMap::new(),
+            changes: VecDeque::new(),
             first_sequence: 1,
             bytes: 0,
-            unvisited,
-            round_revision: round,
+            unvisited: Vec::new(),
+            round_revision: Revision::ZERO,
             next_round_revision: None,
         }
     }
@@ -335,8 +337,8 @@ impl<T: Copy + Ord> Topic<T> {
     }
 
     fn push(&mut self, entry: RevisionChanges) {
-        let (bytes, unreported_watchers) =
-            (total_effect_bytes(&entry.effects), self.watchers.len());
+        let bytes = total_effect_bytes(&entry.effects);
+        let unreported_watchers = self.watchers.len();
         while self.bytes + bytes > MAX_TOPIC_BYTES
             && let Some(oldest) = self.changes.pop_front()
         {
@@ -345,19 +347,6 @@ impl<T: Copy + Ord> Topic<T> {
         }
         self.bytes += bytes;
         self.changes.push_back(QueuedChange { entry, bytes, unreported_watchers });
-    }
-
-    /// Begins a round of visits to all watches of the topic. Returns the revision under which the
-    /// caller must add the topic to `WatchFanout::pending`. If a round is still in progress,
-    /// schedules another round after it, and returns `None`.
-    fn begin_round(&mut self, revision: Revision) -> Option<Revision> {
-        if !self.unvisited.is_empty() {
-            self.next_round_revision.get_or_insert(revision);
-            return None;
-        }
-        self.unvisited.extend(self.watchers.keys());
-        self.round_revision = revision;
-        Some(revision)
     }
 
     /// Index in `changes` of the change with the number `next`.
@@ -374,7 +363,8 @@ impl<T: Copy + Ord> Topic<T> {
         max_bytes: usize,
         target_bytes: usize,
     ) -> Option<Vec<RevisionChanges>> {
-        let (mut changes, mut bytes) = (Vec::new(), 0_usize);
+        let mut changes = Vec::new();
+        let mut bytes = 0_usize;
         for change in self.changes.iter().skip(self.index_of(next)) {
             bytes = bytes.saturating_add(change.bytes);
             if bytes > max_bytes && changes.is_empty() {
@@ -405,13 +395,11 @@ impl<T: Copy + Ord> Topic<T> {
 
 impl<T: Copy + Ord> Default for WatchFanout<T> {
     fn default() -> Self {
-        let (index, topics, pending) =
-            (WatchIndex::new(), BTreeMap::new(), PendingTopics::default());
         Self {
-            index,
-            topics,
+            index: WatchIndex::new(),
+            topics: BTreeMap::new(),
             last_topic_id: 0,
-            pending,
+            pending: PendingTopics::default(),
             bytes: 0,
             watcher_count: 0,
             search_count: 0,

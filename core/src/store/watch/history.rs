@@ -1,9 +1,9 @@
 //! History of recent changes, from which an interrupted watch can report the changes it missed.
 //!
-//! Each replica keeps its own history, which is not part of the replicated state. Installing a
+//! Each replica keeps its own history, which is not block of the replicated state. Installing a
 //! snapshot clears the history. Checkpoints contain its end, so that it survives a restart.
 //!
-//! The history has all of the latest changes. [`ColdHistory`] keeps older changes of quiet
+//! The history has all of the latest changes. [`ColdHistory`] keeps older changes of cold
 //! subtrees.
 
 use super::cold_history::ColdHistory;
@@ -43,11 +43,11 @@ pub(crate) const MAX_EVENTS_PER_ENTRY: usize = 10_000;
 /// further gap lets the history begin after the oldest one.
 const MAX_GAPS: usize = 100;
 
-/// Approximate maximum number of changes that the replica examines for one answer to a watch.
-pub(crate) const MAX_SCANNED_PER_ANSWER: usize = 1 << 10;
+/// Approximate maximum number of changes that the replica examines for one response to a watch.
+pub(crate) const MAX_SCANNED_PER_RESPONSE: usize = 1 << 10;
 
-/// Approximate maximum size of the changes in one answer to a watch, in bytes.
-const MAX_ANSWER_BYTES: usize = 64 << 10;
+/// Approximate maximum size of the changes in one response to a watch, in bytes.
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 /// Recent changes, stored in a few large buffers. So adding a change rarely needs an allocation.
 #[derive(Clone, Debug, Default)]
@@ -56,22 +56,28 @@ pub(crate) struct History {
     cold: ColdHistory,
     /// Time of the log entry that was applied last.
     pub(crate) last_entry_time: WallTime,
-    /// Complete parts of the history, oldest first.
+    /// Complete blocks of the history, oldest first.
     sealed_blocks: VecDeque<Arc<HistoryBlock>>,
-    /// Total size of the complete parts in bytes.
+    /// Total size of the complete blocks in bytes.
     sealed_bytes: usize,
-    /// The newest part of the history, to which changes are added.
+    /// The newest block of the history, to which changes are added.
     open_block: HistoryBlock,
-    /// Gaps: log entries whose changes were too large to keep. Each gap has the revision of the
-    /// entry, and the deepest path whose subtree contains all its changes.
-    gaps: Vec<(Revision, Path)>,
+    gaps: Vec<Gap>,
     /// Changes that are being written to a checkpoint.
     checkpoint_writer: Option<HistoryWriter>,
     /// Number of history elements in the last checkpoint.
     checkpointed_blocks: u16,
-    /// Parts of the history that were loaded from a checkpoint, each with its index. Empty once the
-    /// loading is complete.
+    /// Blocks of the history that were loaded from a checkpoint, each with its index. Empty once
+    /// the loading is complete.
     loaded_blocks: Vec<(u16, HistoryBlock)>,
+}
+
+/// A log entry whose changes were too large to keep.
+#[derive(Clone, Debug)]
+struct Gap {
+    revision: Revision,
+    /// The deepest path whose subtree contains all changes of the entry.
+    subtree: Path,
 }
 
 impl History {
@@ -79,8 +85,9 @@ impl History {
     pub(crate) fn reset_after(&mut self, revision: Revision) {
         self.sealed_blocks.clear();
         self.gaps.clear();
-        (self.sealed_bytes, self.open_block, self.cold) =
-            (0, HistoryBlock::empty_after(revision), ColdHistory::empty_after(revision));
+        self.sealed_bytes = 0;
+        self.open_block = HistoryBlock::empty_after(revision);
+        self.cold = ColdHistory::empty_after(revision);
     }
 
     /// Revision after which the history begins.
@@ -89,13 +96,14 @@ impl History {
         self.cold.start_revision()
     }
 
-    /// Begins to save the newest parts of the history in a checkpoint, up to about
+    /// Begins to save the newest blocks of the history in a checkpoint, up to about
     /// [`CHECKPOINT_HISTORY_BYTES`]. Leaves out everything before the last gap. A gap is a log
     /// entry whose changes were too large to keep.
     pub(crate) fn begin_checkpoint(&mut self) {
         let open_block = (!self.open_block.is_empty()).then(|| Arc::new(self.open_block.clone()));
-        let last_gap = self.gaps.last().map_or(Revision::ZERO, |(revision, _)| *revision);
-        let (mut blocks, mut bytes) = (VecDeque::new(), 0);
+        let last_gap = self.gaps.last().map_or(Revision::ZERO, |gap| gap.revision);
+        let mut blocks = VecDeque::new();
+        let mut bytes = 0;
         for block in open_block.into_iter().chain(self.sealed_blocks.iter().rev().cloned()) {
             if bytes >= CHECKPOINT_HISTORY_BYTES || block.base_revision < last_gap {
                 break;
@@ -148,16 +156,17 @@ impl History {
             }
             self.open_block = block;
         }
-        match self.open_block.last_revision > revision {
-            true => Err(LoadError::Inconsistent("a change is later than the state")),
-            false => Ok(()),
+        if self.open_block.last_revision > revision {
+            return Err(LoadError::Inconsistent("a change is later than the state"));
         }
+        Ok(())
     }
 
     /// Adds the changes that the log entry at this revision made.
     pub(crate) fn add(&mut self, revision: Revision, effects: &[Effect]) {
         if exceeds_event_limits(effects) {
-            return self.record_gap(revision, common_ancestor(effects));
+            self.record_gap(revision, common_ancestor(effects));
+            return;
         }
         if !self.open_block.has_space_for(effects) {
             self.seal_block();
@@ -172,14 +181,15 @@ impl History {
             self.seal_block();
         }
         self.open_block.skip_to(revision);
-        self.gaps.push((revision, subtree));
+        self.gaps.push(Gap { revision, subtree });
         if self.gaps.len() > MAX_GAPS {
-            self.cold.discard_through(self.gaps.remove(0).0);
+            let oldest = self.gaps.remove(0);
+            self.cold.discard_through(oldest.revision);
         }
     }
 
-    /// Completes the newest part of the history, and begins the next one. Retires the oldest parts
-    /// as long as the remaining parts have at least [`HISTORY_BYTES`].
+    /// Completes the newest block of the history, and begins the next one. Retires the oldest
+    /// blocks as long as the remaining blocks have at least [`HISTORY_BYTES`].
     fn seal_block(&mut self) {
         self.sealed_bytes += self.open_block.len();
         let mut recycled = None;
@@ -202,7 +212,7 @@ impl History {
         let Some(after) = after else {
             return WatchReport { changes: Vec::new(), status: WatchStatus::Live };
         };
-        let affects_watch = |gap: &(Revision, Path)| gap.0 > after && watch.overlaps(&gap.1);
+        let affects_watch = |gap: &Gap| gap.revision > after && watch.overlaps(&gap.subtree);
         if self.cold.may_lack_changes(watch, after) || self.gaps.iter().any(affects_watch) {
             return WatchReport { changes: Vec::new(), status: WatchStatus::ChangesLost };
         }
@@ -212,7 +222,9 @@ impl History {
             self.sealed_blocks.range(first..).map(|block| &**block).chain([&self.open_block]);
         let blocks =
             self.cold.blocks_after(after).chain(blocks.filter(|block| block.last_revision > after));
-        let (mut changes, mut scanned, mut bytes) = (Vec::new(), 0, 0);
+        let mut changes = Vec::new();
+        let mut scanned = 0;
+        let mut bytes = 0;
         for entry in blocks.flat_map(|block| block.iter_after(after)) {
             scanned += entry.effects.len();
             let covered = entry
@@ -222,15 +234,15 @@ impl History {
             let effects: Vec<Effect> =
                 covered.map(|effect| effect.into_effect(watch.values)).collect();
             bytes += total_effect_bytes(&effects);
-            // If the limit of examined changes is reached, the answer contains the last examined
+            // If the limit of examined changes is reached, the response contains the last examined
             // revision, even if the watch covers none of its changes. The client can then continue
             // after this revision.
-            if !effects.is_empty() || scanned >= MAX_SCANNED_PER_ANSWER {
+            if !effects.is_empty() || scanned >= MAX_SCANNED_PER_RESPONSE {
                 changes.push(RevisionChanges { revision: entry.revision, effects: effects.into() });
             }
             // Check the limits before the iterator decodes the next entry, which may be large.
             let is_last = entry.revision >= self.open_block.last_revision;
-            if !is_last && (scanned >= MAX_SCANNED_PER_ANSWER || bytes >= MAX_ANSWER_BYTES) {
+            if !is_last && (scanned >= MAX_SCANNED_PER_RESPONSE || bytes >= MAX_RESPONSE_BYTES) {
                 return WatchReport { changes, status: WatchStatus::MustResume };
             }
         }

@@ -6,11 +6,11 @@ use crate::store::codec::primitives::{DecodeError, Reader, put_bytes, put_varint
 use crate::types::{Payload, Revision};
 use alloc::vec::Vec;
 
-/// Maximum size of a part of the history, in bytes. Only a part with a single log entry can be
+/// Maximum size of a block of the history, in bytes. Only a block with a single log entry can be
 /// larger.
-pub(crate) const MAX_BLOCK_BYTES: usize = 64 << 10;
+const MAX_BLOCK_BYTES: usize = 64 << 10;
 
-/// Version of the format in which checkpoints store a part of the history.
+/// Version of the format in which checkpoints store a block of the history.
 const FORMAT_VERSION: u8 = 1;
 
 /// Typical size of an encoded change in bytes, without its key and value.
@@ -20,11 +20,11 @@ const CHANGE_OVERHEAD_BYTES: usize = 8;
 /// decodes at most about this many bytes before it finds its entry.
 const SEEK_INTERVAL_BYTES: usize = 1 << 10;
 
-/// A part of the history: the changes of consecutive log entries after the revision
+/// A block of the history: the changes of consecutive log entries after the revision
 /// `base_revision`, up to `last_revision`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct HistoryBlock {
-    pub(crate) base_revision: Revision,
+    pub(super) base_revision: Revision,
     pub(crate) last_revision: Revision,
     bytes: Vec<u8>,
     /// Revisions and offsets of some log entries, from which a search can start.
@@ -39,7 +39,7 @@ pub(crate) struct EntryChanges<'a> {
     pub(crate) effects: Vec<EffectRef<'a>>,
 }
 
-/// A decoded change, with references into the encoded part.
+/// A decoded change, with references into the encoded block.
 pub(crate) struct EffectRef<'a> {
     pub(crate) key: Key,
     old_version: Option<u64>,
@@ -57,8 +57,8 @@ pub(crate) struct EncodedChange<'a> {
 }
 
 impl HistoryBlock {
-    /// Creates an empty part, which begins after the revision `base_revision`.
-    pub(crate) const fn empty_after(base_revision: Revision) -> Self {
+    /// Creates an empty block, which begins after the revision `base_revision`.
+    pub(super) const fn empty_after(base_revision: Revision) -> Self {
         Self {
             base_revision,
             last_revision: base_revision,
@@ -68,11 +68,11 @@ impl HistoryBlock {
         }
     }
 
-    /// Creates the part that follows this one, and releases this part's unused memory.
+    /// Creates the block that follows this one, and releases this block's unused memory.
     ///
-    /// Reuses the buffers of the discarded part `recycled` if possible, since allocating large
+    /// Reuses the buffers of the discarded block `recycled` if possible, since allocating large
     /// buffers is expensive.
-    pub(crate) fn start_next(&mut self, recycled: Option<Self>) -> Self {
+    pub(super) fn start_next(&mut self, recycled: Option<Self>) -> Self {
         if self.bytes.capacity() - self.bytes.len() > MAX_BLOCK_BYTES / 8 {
             self.bytes.shrink_to_fit();
         }
@@ -94,11 +94,12 @@ impl HistoryBlock {
         }
     }
 
-    /// True if the part has space for these changes. An empty part accepts any changes.
-    pub(crate) fn has_space_for(&self, effects: &[Effect]) -> bool {
-        let value = |effect: &Effect| effect.value.as_ref().map_or(0, |value| value.len());
-        let size =
-            |effect: &Effect| effect.key.as_bytes().len() + value(effect) + CHANGE_OVERHEAD_BYTES;
+    /// True if the block has space for these changes. An empty block accepts any changes.
+    pub(super) fn has_space_for(&self, effects: &[Effect]) -> bool {
+        let value_bytes = |effect: &Effect| effect.value.as_ref().map_or(0, |value| value.len());
+        let size = |effect: &Effect| {
+            effect.key.as_bytes().len() + value_bytes(effect) + CHANGE_OVERHEAD_BYTES
+        };
         self.is_empty() || self.len() + effects.iter().map(size).sum::<usize>() <= MAX_BLOCK_BYTES
     }
 
@@ -107,7 +108,7 @@ impl HistoryBlock {
         self.bytes.len()
     }
 
-    /// Approximate memory of a part without spare capacity, in bytes.
+    /// Approximate memory of a block without spare capacity, in bytes.
     pub(crate) const fn memory_bytes(&self) -> usize {
         2 * size_of::<Self>() + self.bytes.len()
     }
@@ -124,10 +125,11 @@ impl HistoryBlock {
     }
 
     /// Shortens the prefix until these keys begin with it. `is_first` is true for the keys of the
-    /// part's first entry.
+    /// block's first entry.
     fn narrow_prefix<'a>(&mut self, mut is_first: bool, keys: impl Iterator<Item = &'a Key>) {
         for key in keys.map(Key::as_bytes) {
-            if core::mem::take(&mut is_first) {
+            if is_first {
+                is_first = false;
                 self.common_prefix = key.to_vec();
             } else if !key.starts_with(&self.common_prefix) {
                 let common = self.common_prefix.iter().zip(key).take_while(|(a, b)| a == b).count();
@@ -149,10 +151,11 @@ impl HistoryBlock {
         self.last_revision = revision;
     }
 
-    /// Moves the beginning of an empty part to a later revision.
-    pub(crate) fn skip_to(&mut self, revision: Revision) {
+    /// Moves the beginning of an empty block to a later revision.
+    pub(super) fn skip_to(&mut self, revision: Revision) {
         debug_assert!(self.is_empty(), "its changes would be lost");
-        (self.base_revision, self.last_revision) = (revision, revision);
+        self.base_revision = revision;
+        self.last_revision = revision;
     }
 
     /// Adds the revision and offset of an entry to `seek_points`, if the last element of
@@ -168,28 +171,32 @@ impl HistoryBlock {
     }
 
     /// Changes of the entries after this revision, in order.
-    pub(crate) fn iter_after(&self, after: Revision) -> impl Iterator<Item = EntryChanges<'_>> {
+    pub(super) fn iter_after(&self, after: Revision) -> impl Iterator<Item = EntryChanges<'_>> {
         let earlier_points = self.seek_points.partition_point(|(revision, _)| *revision <= after);
         let first = earlier_points.checked_sub(1).and_then(|index| self.seek_points.get(index));
         let first = first.map_or(0, |(_, offset)| *offset);
         let mut reader = Reader(self.bytes.get(first..).unwrap_or_default());
         let entries = core::iter::from_fn(move || {
             let has_more = reader.expect_end().is_err();
-            has_more
-                .then(|| EntryChanges::read(&mut reader).expect("it was written here, or checked"))
+            has_more.then(|| {
+                EntryChanges::read(&mut reader).expect("blocks are validated when they are loaded")
+            })
         });
         entries.skip_while(move |entry| entry.revision <= after)
     }
 
     /// All changes, in order. Much faster than [`HistoryBlock::iter_after`].
-    pub(crate) fn encoded_changes(&self) -> impl Iterator<Item = EncodedChange<'_>> {
-        let (mut reader, mut revision, mut remaining) = (Reader(&self.bytes), Revision::ZERO, 0);
+    pub(super) fn encoded_changes(&self) -> impl Iterator<Item = EncodedChange<'_>> {
+        let mut reader = Reader(&self.bytes);
+        let mut revision = Revision::ZERO;
+        let mut remaining = 0;
         let mut next = move || -> Result<_, DecodeError> {
             while remaining == 0 {
                 if reader.expect_end().is_ok() {
                     return Ok(None);
                 }
-                (revision, remaining) = (reader.revision()?, reader.varint()?);
+                revision = reader.revision()?;
+                remaining = reader.varint()?;
             }
             remaining -= 1;
             let start = reader.0;
@@ -201,11 +208,11 @@ impl HistoryBlock {
             let (bytes, _) = start.split_at(start.len() - reader.0.len());
             Ok(Some(EncodedChange { revision, key, bytes }))
         };
-        core::iter::from_fn(move || next().expect("it was written here, or checked"))
+        core::iter::from_fn(move || next().expect("blocks are validated when they are loaded"))
     }
 
     /// Copies the changes for whose revision and key `keep` returns true.
-    pub(crate) fn filtered(&self, mut keep: impl FnMut(Revision, &[u8]) -> bool) -> Self {
+    pub(super) fn filtered(&self, mut keep: impl FnMut(Revision, &[u8]) -> bool) -> Self {
         let retained: Vec<_> =
             self.encoded_changes().filter(|it| keep(it.revision, it.key)).collect();
         let mut block = Self::empty_after(self.base_revision);
@@ -218,7 +225,7 @@ impl HistoryBlock {
         block
     }
 
-    /// Encodes the part as the value of an element in a checkpoint.
+    /// Encodes the block as the value of an element in a checkpoint.
     pub(crate) fn encode(&self) -> Payload {
         let mut value = Vec::with_capacity(self.bytes.len() + 11);
         value.push(FORMAT_VERSION);
@@ -275,7 +282,7 @@ impl<'a> EffectRef<'a> {
     }
 
     /// Converts the change to an [`Effect`], with its value only if `with_value` is true.
-    pub(crate) fn into_effect(self, with_value: bool) -> Effect {
+    pub(super) fn into_effect(self, with_value: bool) -> Effect {
         let Self { key, old_version, new_version, acl_id, .. } = self;
         let value = self.value.filter(|_| with_value).map(Payload::from);
         Effect { key, before: old_version, after: new_version, access: acl_id, value }

@@ -26,7 +26,7 @@ impl HistoryWriter {
 
     /// Returns the next change to write, or `None` at the end. If the previous checkpoint had more
     /// history elements, the last changes delete the surplus ones.
-    pub(crate) fn next_change(&mut self) -> Option<ItemChange> {
+    pub(super) fn next_change(&mut self) -> Option<ItemChange> {
         let index = self.next_index;
         let value = self.unwritten.pop_front().map(|block| block.encode());
         if value.is_none() && index >= self.previous_count {
@@ -40,7 +40,7 @@ impl HistoryWriter {
     }
 
     /// Number of history elements written to this checkpoint. Deletions do not count.
-    pub(crate) const fn written_count(&self) -> u16 {
+    pub(super) const fn written_count(&self) -> u16 {
         self.written_count
     }
 }

@@ -77,7 +77,9 @@ impl<T: Copy + Ord> WatchIndex<T> {
                     WatchScope::Subtree => true,
                 };
                 for (scope, watchers) in by_scope.iter().filter(|(scope, _)| covers(scope)) {
-                    matches.entry((key, *scope)).or_insert((watchers, Vec::new())).1.push(index);
+                    let (_, positions) =
+                        matches.entry((key, *scope)).or_insert((watchers, Vec::new()));
+                    positions.push(index);
                 }
             }
         }
@@ -102,7 +104,8 @@ impl<T: Copy + Ord> WatchIndex<T> {
                     bound = parent_key(key.get(..found.len()).unwrap_or_default());
                     return Some((found, by_scope));
                 }
-                bound = mutant!(SearchEveryLevel, Some(common_ancestor_key(key, found)) => parent_key(upper));
+                bound = Some(common_ancestor_key(key, found));
+                mutant!(SearchEveryLevel => bound = parent_key(upper));
             }
             None
         })
