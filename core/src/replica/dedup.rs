@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 /// Commands in progress, and the requests that wait for each.
 #[derive(Clone, Debug)]
 pub(super) struct InFlightCommands<Id> {
-    /// The request ids that wait for each command. Only the request with the first request id was
+    /// The requests that wait for each command. Only the first of them was
     /// passed to the consensus node.
     waiters: BTreeMap<Id, Vec<RequestId>>,
     command_ids: BTreeMap<RequestId, Id>,

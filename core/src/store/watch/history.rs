@@ -1,6 +1,6 @@
 //! History of recent changes, from which an interrupted watch can report the changes it missed.
 //!
-//! Each replica keeps its own history, which is not block of the replicated state. Installing a
+//! Each replica keeps its own history, which is not part of the replicated state. Installing a
 //! snapshot clears the history. Checkpoints contain its end, so that it survives a restart.
 //!
 //! The history has all of the latest changes. [`ColdHistory`] keeps older changes of cold
