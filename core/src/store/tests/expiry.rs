@@ -75,8 +75,7 @@ fn wall_clock_jumps_do_not_affect_ttl() {
 fn a_new_leader_knows_the_age_of_keys_despite_its_clock() {
     let mut fixture = TreeFixture::new();
     let leader = SkewedReplica::default();
-    let mut follower = SkewedReplica::default();
-    follower.skew_millis = HOUR_MILLIS;
+    let mut follower = SkewedReplica { skew_millis: HOUR_MILLIS, ..SkewedReplica::default() };
     follower.step_as_follower(&fixture, 500);
     leader.apply_as_leader(&mut fixture, &create_with_ttl("a", 60_000), 1_000);
     follower.step_as_follower(&fixture, 1_050);

@@ -641,7 +641,7 @@ fn load_rejects_elements_of_a_missing_session() {
         tree.finish_load(Revision::new(9))
     };
     assert_eq!(load(0), Ok(()));
-    assert!(load(2).is_err() && load(3).is_err(), "the session, or its answer, is missing");
+    assert!(load(2).is_err() && load(3).is_err(), "the session, or its result, is missing");
     assert_eq!(SessionId::new(1), attachment.session);
 }
 
