@@ -4,4 +4,5 @@ mod bad_input;
 mod clients;
 mod ensemble;
 mod example;
+mod options;
 mod support;

@@ -1,0 +1,26 @@
+//! Starts nodes from the text of a configuration file.
+
+use crate::support::{STEP_TIMEOUT, TestEnsemble, addrs_of, get_op, value_of};
+use zabkeeper_runtime_mio::config::ServerOptions;
+use zabkeeper_runtime_mio::server::{Server, Sockets};
+
+#[test]
+fn a_learner_joins_the_ensemble_in_its_options() {
+    let ensemble = TestEnsemble::start(1, |_| {});
+    ensemble.set(0, "k", b"v");
+    let free_addrs = addrs_of(&Sockets::loopback().unwrap());
+    let file = serde_json::json!({
+        "Host": {
+            "ElectionAddr": free_addrs.election,
+            "MessageAddr": free_addrs.message,
+            "RequestAddr": free_addrs.request,
+        },
+        "Join": [ensemble.addrs[0].request],
+        "DataDir": ensemble.dir.path().join("learner"),
+    });
+    let options = ServerOptions::parse("learner.json", &file.to_string()).unwrap();
+    let learner = Server::start_with_options(options.with_learner(true)).unwrap();
+    assert_eq!(value_of(learner.handle().execute(get_op("k"), STEP_TIMEOUT)).unwrap(), b"v");
+    drop(learner);
+    ensemble.stop();
+}
