@@ -4,9 +4,9 @@
 //! macro expands to nothing, or to the correct value:
 //!
 //! ```text
-//! mutant!(SkipTruncation => return Ok(Next::Stay));          executes wrong code
-//! mutant!(LeadThoughBehind: ahead = false);                  replaces the value of a variable
-//! mutant!(OldCommit, follower.told => follower.ack.commit)   correct value => wrong value
+//! mutant!(SkipTruncation => return Ok(Transition::Stay));    executes wrong code
+//! mutant!(LeadThoughBehind: is_ahead = false);               replaces the value of a variable
+//! mutant!(OldCommit, commit_sent => epoch_ack.commit)        correct value => wrong value
 //! ```
 //!
 //! A thread enables one bug at a time (`mutants.rs`). Longer pieces of wrong code are in separate

@@ -95,7 +95,8 @@ mod tests {
     #[test]
     fn slots_are_reused_but_ids_are_not() {
         let mut table = ConnTable::default();
-        let (a, b) = (table.insert('a'), table.insert('b'));
+        let a = table.insert('a');
+        let b = table.insert('b');
         assert_eq!((slot_index(a), slot_index(b), table.len()), (0, 1, 2));
         assert_eq!(table.remove(a), Some('a'));
         assert_eq!(table.remove(a), None);

@@ -171,7 +171,8 @@ mod tests {
 
     #[test]
     fn set_digest_is_independent_of_order() {
-        let (a, b) = (Digest::new(u64::MAX), Digest::new(17));
+        let a = Digest::new(u64::MAX);
+        let b = Digest::new(17);
         assert_eq!(Digest::ZERO.plus(a).plus(b), Digest::ZERO.plus(b).plus(a));
         assert_eq!(Digest::ZERO.plus(a).plus(b).minus(a), b);
     }

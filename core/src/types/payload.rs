@@ -29,7 +29,8 @@ impl Payload {
     pub fn subslice(&self, part: &[u8]) -> Option<Self> {
         let start = part.as_ptr().addr().checked_sub(self.bytes.as_ptr().addr())?;
         let end = start.checked_add(part.len()).filter(|end| *end <= self.end as usize)?;
-        let (start, end) = (u32::try_from(start).ok()?, u32::try_from(end).ok()?);
+        let start = u32::try_from(start).ok()?;
+        let end = u32::try_from(end).ok()?;
         (start >= self.start).then(|| Self { bytes: self.bytes.clone(), start, end })
     }
 
@@ -38,10 +39,7 @@ impl Payload {
     /// that are kept for a long time.
     #[must_use]
     pub fn compacted(&self) -> Self {
-        match self.bytes.len() > 2 * self.len() {
-            true => self.as_slice().into(),
-            false => self.clone(),
-        }
+        if self.bytes.len() > 2 * self.len() { self.as_slice().into() } else { self.clone() }
     }
 }
 

@@ -41,7 +41,8 @@ impl Instant {
     /// The earliest of the given times. `None` if all are `None`.
     #[inline]
     pub fn earliest<const N: usize>(times: [Option<Self>; N]) -> Option<Self> {
-        // Event loops call this several times per turn. `flatten` and `min` compile to more code.
+        // Event loops call this several times per iteration. `flatten` and `min` compile to more
+        // code.
         let earliest = times.iter().fold(u64::MAX, |min, at| at.map_or(min, |at| min.min(at.0)));
         times.iter().any(Option::is_some).then_some(Self(earliest))
     }

@@ -75,9 +75,10 @@ impl VersionRange {
 
 impl fmt::Display for VersionRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.oldest == self.newest {
-            true => write!(f, "{}", self.oldest),
-            false => write!(f, "{} to {}", self.oldest, self.newest),
+        if self.oldest == self.newest {
+            write!(f, "{}", self.oldest)
+        } else {
+            write!(f, "{} to {}", self.oldest, self.newest)
         }
     }
 }
@@ -98,7 +99,8 @@ mod tests {
             ((2, 3), (3, 9), Some(3)),
             ((1, 2), (3, 4), None),
         ] {
-            let (ours, theirs) = (versions(ours.0, ours.1), versions(theirs.0, theirs.1));
+            let ours = versions(ours.0, ours.1);
+            let theirs = versions(theirs.0, theirs.1);
             assert_eq!(ours.common(theirs), common.map(Version));
             assert_eq!(theirs.common(ours), common.map(Version));
         }

@@ -29,14 +29,21 @@ pub(crate) struct ElectionBackoff {
     /// Until this time, this node asks not to be elected, because no quorum joined it after an
     /// earlier election.
     abstain_until: Option<Instant>,
-    /// A leader that asked this node to wait, with its epoch and the end of the wait.
-    rejoin_delay: Option<(NodeId, Epoch, Instant)>,
+    rejoin_delay: Option<RejoinDelay>,
     /// A counter that grows whenever entries or a part of a snapshot are sent to the disk.
     progress_count: u64,
-    /// The value of the counter `stored` at the start of the current attempt.
+    /// The value of `progress_count` at the start of the current attempt.
     progress_at_start: u64,
     /// The time at which the node began to serve clients in the current attempt.
     serving_since: Option<Instant>,
+}
+
+/// A leader's request that this node waits before it connects again.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct RejoinDelay {
+    leader: NodeId,
+    epoch: Epoch,
+    until: Instant,
 }
 
 impl ElectionBackoff {
@@ -84,24 +91,24 @@ impl ElectionBackoff {
         self.backoff_until = self.backoff_until.max(now.after(self.last_backoff));
     }
 
-    /// Records that a leader does not accept this node before `span` has passed.
+    /// Records that a leader does not accept this node before `delay` has passed.
     pub(crate) fn delay_rejoin(
         &mut self,
         leader: NodeId,
         epoch: Epoch,
         now: Instant,
-        span: Micros,
+        delay: Micros,
     ) {
-        self.rejoin_delay = Some((leader, epoch, now.after(span.min(MAX_REJOIN_DELAY))));
+        let until = now.after(delay.min(MAX_REJOIN_DELAY));
+        self.rejoin_delay = Some(RejoinDelay { leader, epoch, until });
     }
 
     /// The time at which `leader` will accept this node again, if that time is in the future. The
     /// wait does not delay elections.
     pub(crate) fn rejoin_at(&self, leader: NodeId, epoch: Epoch, now: Instant) -> Option<Instant> {
-        let delay = self
-            .rejoin_delay
-            .filter(|(delayed_by, in_epoch, _)| (*delayed_by, *in_epoch) == (leader, epoch));
-        delay.map(|(_, _, until)| until).filter(|until| *until > now)
+        let delay = self.rejoin_delay?;
+        let applies = delay.leader == leader && delay.epoch == epoch && delay.until > now;
+        applies.then_some(delay.until)
     }
 
     /// The end of this node's back-off; `None` if the back-off is over.
@@ -139,11 +146,11 @@ impl ElectionBackoff {
     pub(crate) fn rebase(&mut self, rebase: crate::zab::testing::rebase::Rebase) {
         rebase.shift_instant(&mut self.backoff_until);
         self.avoided_until.values_mut().for_each(|at| rebase.shift_instant(at));
-        self.rejoin_delay.iter_mut().for_each(|(_, _, at)| rebase.shift_instant(at));
+        self.rejoin_delay.iter_mut().for_each(|delay| rebase.shift_instant(&mut delay.until));
         self.abstain_until.iter_mut().for_each(|at| rebase.shift_instant(at));
         self.serving_since.iter_mut().for_each(|at| rebase.shift_instant(at));
-        (self.progress_count, self.progress_at_start) =
-            (self.progress_count.wrapping_sub(self.progress_at_start), 0);
+        self.progress_count = self.progress_count.wrapping_sub(self.progress_at_start);
+        self.progress_at_start = 0;
     }
 }
 
@@ -198,7 +205,8 @@ mod tests {
 
     #[test]
     fn candidate_is_avoided_until_service_is_stable() {
-        let (mut backoff, node) = (ElectionBackoff::default(), NodeId::new(2));
+        let mut backoff = ElectionBackoff::default();
+        let node = NodeId::new(2);
         backoff.avoid_candidate(node, at(30_000));
         for (served_ms, is_avoided) in [(999, true), (1000, false)] {
             backoff.begin_attempt();
@@ -211,11 +219,12 @@ mod tests {
     #[test]
     fn rejoin_delay_is_capped_and_bound_to_epoch() {
         let mut backoff = ElectionBackoff::default();
-        let (leader, epoch) = (NodeId::new(3), Epoch::new(7));
+        let leader = NodeId::new(3);
+        let epoch = Epoch::new(7);
         backoff.delay_rejoin(leader, epoch, at(0), Micros::new(u64::MAX));
         assert_eq!(backoff.rejoin_at(leader, epoch, at(0)), Some(at(60_000)));
         assert_eq!(backoff.rejoin_at(leader, epoch, at(60_000)), None);
-        assert_eq!(backoff.rejoin_at(leader, Epoch::new(8), at(0)), None, "another reign");
+        assert_eq!(backoff.rejoin_at(leader, Epoch::new(8), at(0)), None, "another epoch");
         assert_eq!(backoff.backoff_deadline(at(0)), None, "an election does not wait");
     }
 }

@@ -10,6 +10,8 @@ use crate::zab::history::record::LogBase;
 /// The random number `Checkpointer::jitter` is less than this value. So it lowers the limits that
 /// trigger a checkpoint by less than a quarter (64/256).
 const MAX_JITTER: u64 = 64;
+/// The jitter counts in fractions of a limit with this denominator.
+const JITTER_DENOMINATOR: usize = 256;
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Checkpointer {
@@ -71,7 +73,7 @@ impl Checkpointer {
     /// free space. In that case, the checkpoint begins at once, because only a checkpoint frees the
     /// space of deleted data.
     pub(crate) fn is_due(&self, limits: &Limits, is_disk_low: bool) -> bool {
-        let with_jitter = |limit: usize| limit - limit / 256 * self.jitter;
+        let with_jitter = |limit: usize| limit - limit / JITTER_DENOMINATOR * self.jitter;
         let has_enough_bytes = self.bytes_since_checkpoint >= with_jitter(limits.checkpoint_bytes);
         let has_enough_entries =
             self.entries_since_checkpoint >= with_jitter(limits.checkpoint_entries);
@@ -90,7 +92,8 @@ impl Checkpointer {
             entry_bytes: self.bytes_since_checkpoint,
             bytes_written: 0,
         });
-        (self.bytes_since_checkpoint, self.entries_since_checkpoint) = (0, 0);
+        self.bytes_since_checkpoint = 0;
+        self.entries_since_checkpoint = 0;
     }
 
     /// Records that the state store has written more bytes.
@@ -110,8 +113,10 @@ impl Checkpointer {
     /// Records that a snapshot has replaced the state. Keeps `running`, because the state store may
     /// still be writing a checkpoint of the old state.
     pub(crate) fn on_snapshot_installed(&mut self, at: Txid) {
-        (self.checkpointed_upto, self.log_start) = (at, at);
-        (self.bytes_since_checkpoint, self.entries_since_checkpoint) = (0, 0);
+        self.checkpointed_upto = at;
+        self.log_start = at;
+        self.bytes_since_checkpoint = 0;
+        self.entries_since_checkpoint = 0;
     }
 
     /// Flow control: the size in bytes of the entries that can be applied now. `limit` is the
@@ -147,7 +152,8 @@ impl Checkpointer {
     /// progress first.
     pub(crate) fn stall_deadline(&self, timeout: Micros) -> Option<Instant> {
         let running = self.running.as_ref()?;
-        let last_progress_at = mutant!(HaltByTime, self.last_progress_at.max(running.started_at) => running.started_at);
+        let last_progress_at = self.last_progress_at.max(running.started_at);
+        mutant!(HaltByTime: last_progress_at = running.started_at);
         Some(last_progress_at.after(timeout))
     }
 }
@@ -198,8 +204,10 @@ mod tests {
         // 100 times as much.
         for rate in [10_000, 100_000, 1_000_000] {
             let mut checkpointer = Checkpointer::new(Txid::ZERO, Txid::ZERO, Incarnation::new(1));
-            let (mut bytes_to_save, mut unsaved, mut written, mut idle_ticks) =
-                (0_u64, 0, 0_u64, 0);
+            let mut bytes_to_save = 0_u64;
+            let mut unsaved = 0;
+            let mut written = 0_u64;
+            let mut idle_ticks = 0;
             let ticks = 400_000_000 / rate;
             for tick in 1..ticks {
                 let now = at(tick);
@@ -220,10 +228,8 @@ mod tests {
                     checkpointer.finish(now);
                 }
                 if checkpointer.is_due(&limits, false) {
-                    (bytes_to_save, unsaved) = (
-                        checkpointer.bytes_since_checkpoint as u64,
-                        checkpointer.bytes_since_checkpoint,
-                    );
+                    bytes_to_save = checkpointer.bytes_since_checkpoint as u64;
+                    unsaved = checkpointer.bytes_since_checkpoint;
                     checkpointer.begin(base(tick), now, Incarnation::new(1));
                 }
             }
@@ -248,7 +254,8 @@ mod tests {
             });
             checkpoint_starts.collect::<alloc::vec::Vec<u64>>()
         };
-        let (first, second) = (checkpoint_starts(1), checkpoint_starts(2));
+        let first = checkpoint_starts(1);
+        let second = checkpoint_starts(2);
         assert!((5..=8).contains(&first.len()) && (5..=8).contains(&second.len()));
         assert!(first.iter().all(|counter| !second.contains(counter)), "{first:?} {second:?}");
     }

@@ -45,7 +45,8 @@ impl Timeouts {
     /// How long the leader and the follower keep an interrupted snapshot transfer, so that it can
     /// resume.
     pub(crate) fn snapshot_resume_timeout(&self) -> Micros {
-        Micros::new(self.init.get().saturating_mul(10))
+        const RESUME_INIT_TIMEOUTS: u64 = 10;
+        Micros::new(self.init.get().saturating_mul(RESUME_INIT_TIMEOUTS))
     }
 }
 
@@ -173,7 +174,8 @@ impl Limits {
     /// message to the leader. Runtimes send much longer messages in pieces, which takes more
     /// processor time.
     pub(crate) fn write_message_bytes(&self) -> usize {
-        self.message_bytes.min(48 << 10)
+        const MAX_WRITE_MESSAGE_BYTES: usize = 48 << 10;
+        self.message_bytes.min(MAX_WRITE_MESSAGE_BYTES)
     }
 }
 

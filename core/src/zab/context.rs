@@ -12,7 +12,7 @@ use crate::zab::membership::boot_tokens::BootTokens;
 use crate::zab::membership::quorum::Ensemble;
 use crate::zab::message::{FollowerInfo, Message, Vote};
 use crate::zab::note::{LeaveReason, Note};
-use crate::zab::state::NodeState;
+use crate::zab::state::{DurableEpochs, NodeState};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -39,6 +39,16 @@ pub(crate) enum Transition {
     /// Follow the node to which a leader transferred its leadership.
     FollowSuccessor(NodeId),
     Halt(HaltReason),
+}
+
+impl Transition {
+    /// Runs `next_step` only if the node stays in its role.
+    pub(crate) fn or_else(self, next_step: impl FnOnce() -> Self) -> Self {
+        match self {
+            Self::Stay => next_step(),
+            transition => transition,
+        }
+    }
 }
 
 impl Context<'_> {
@@ -69,9 +79,8 @@ impl Context<'_> {
         self.state.cfg.client_addr.clone()
     }
 
-    /// Returns false if the disk of `node` is an old copy. `boot_tokens` are the start ids on that
-    /// disk (see [`Lives`]). An old copy lacks the latest start id that this node's log contains
-    /// for `node`.
+    /// Returns false if the disk of `node`, which holds `boot_tokens`, is an old copy: it lacks the
+    /// latest token that this node's log records for `node`.
     pub(crate) fn verify_boot_tokens(&mut self, node: NodeId, boot_tokens: &BootTokens) -> bool {
         let recorded = self.state.ensemble.boot_token_of(node);
         let is_current = recorded.is_none_or(|recorded| boot_tokens.is_consistent_with(recorded));
@@ -81,7 +90,8 @@ impl Context<'_> {
         // The planted bug `WipedNodeCounts` accepts wiped disks. This check would reject them, so
         // the bug skips it.
         mutant!(WipedNodeCounts => return true);
-        mutant!(OldDiskCounts, is_current => true)
+        mutant!(OldDiskCounts => return true);
+        is_current
     }
 
     pub(crate) fn persist(&mut self, record: Record) -> WriteId {
@@ -97,8 +107,8 @@ impl Context<'_> {
             "a promise below {}",
             self.state.accepted_epoch()
         );
-        self.state.promise = Some(promise);
-        self.state.pending_epoch_write = Some(self.persist(Record::Promise(promise)));
+        self.state.epochs.promise = Some(promise);
+        self.state.epochs.pending_write = Some(self.persist(Record::Promise(promise)));
         self.state.io.after_flush(AfterFlush::EpochPromised);
     }
 
@@ -106,11 +116,11 @@ impl Context<'_> {
     /// the log.
     pub(crate) fn enter_epoch(&mut self, epoch: Epoch) {
         assert!(
-            epoch >= self.state.current_epoch && epoch <= self.state.accepted_epoch(),
+            epoch >= self.state.epochs.current && epoch <= self.state.accepted_epoch(),
             "{epoch} was not promised"
         );
-        self.state.current_epoch = epoch;
-        self.state.pending_epoch_write = Some(self.persist(Record::Enter(epoch)));
+        self.state.epochs.current = epoch;
+        self.state.epochs.pending_write = Some(self.persist(Record::Enter(epoch)));
         self.state.io.after_flush(AfterFlush::EpochEntered);
     }
 
@@ -124,7 +134,8 @@ impl Context<'_> {
                     // A leader proposes a membership only after the previous one is committed. So
                     // the arrival of a new membership proves that the previous one is committed.
                     let previous = self.state.ensemble.pending().map(|pending| pending.version());
-                    self.state.commit = self.state.commit.max(previous.unwrap_or_default());
+                    self.state.commit.index =
+                        self.state.commit.index.max(previous.unwrap_or_default());
                     self.state.ensemble.append_membership(membership.clone(), prev_txid);
                 }
                 EntryBody::Lives(boot_tokens) => {
@@ -142,7 +153,7 @@ impl Context<'_> {
         }
         // Each append record contains the commit index, so a separate record of the commit index
         // can wait.
-        if let Some(at) = &mut self.state.commit_flush_at {
+        if let Some(at) = &mut self.state.commit.flush_at {
             *at = self.now.at.after(self.state.cfg.timeouts.settle);
         }
         self.state.io.after_flush(AfterFlush::EntriesLogged(self.state.log.last().txid));
@@ -151,10 +162,10 @@ impl Context<'_> {
     /// Truncates the log to `to`, which must not be below the commit index.
     pub(crate) fn truncate(&mut self, to: Position) {
         assert!(
-            to.txid >= self.state.commit,
+            to.txid >= self.state.commit.index,
             "{} would cut committed {}",
             to.txid,
-            self.state.commit
+            self.state.commit.index
         );
         let from = self.state.log.last().txid;
         self.state.log.truncate(to);
@@ -183,26 +194,30 @@ impl Context<'_> {
         let at = base.at;
         let version = base.membership.version();
         let id = self.persist(Record::Install { base, stage: stage_id, digest });
-        self.state.pending_membership_write = Some((id, version));
-        self.state.pending_install = Some((id, at));
+        self.state.commit.pending_membership_write = Some((id, version));
+        self.state.snapshot.pending_install = Some((id, at));
         self.state.io.after_flush(AfterFlush::EntriesLogged(at.txid));
     }
 
     /// Records that all disk writes up to `upto` are complete, and updates the state that does not
-    /// depend on the role. The caller then performs the duties of the current role.
+    /// depend on the role. The caller then performs the `AfterFlush` tasks of its role.
     pub(crate) fn on_writes_durable(&mut self, upto: WriteId) {
-        let durable_upto = mutant!(CompletionCoversAll, upto => self.state.io.last_issued());
+        let durable_upto = upto;
+        mutant!(CompletionCoversAll: durable_upto = self.state.io.last_issued());
         self.state.io.complete_writes(durable_upto, self.now.at);
         if let Some((_, version)) =
-            self.state.pending_membership_write.take_if(|(id, _)| *id <= upto)
+            self.state.commit.pending_membership_write.take_if(|(id, _)| *id <= upto)
         {
-            self.state.durable_membership = version;
+            self.state.commit.durable_membership = version;
         }
-        if self.state.pending_epoch_write.take_if(|id| *id <= upto).is_some() {
-            self.state.durable_epochs = (self.state.accepted_epoch(), self.state.current_epoch);
+        if self.state.epochs.pending_write.take_if(|id| *id <= upto).is_some() {
+            self.state.epochs.durable = DurableEpochs {
+                accepted: self.state.accepted_epoch(),
+                current: self.state.epochs.current,
+            };
         }
-        if let Some((_, at)) = self.state.pending_install.take_if(|(id, _)| *id <= upto) {
-            self.state.commit = self.state.commit.max(at.txid);
+        if let Some((_, at)) = self.state.snapshot.pending_install.take_if(|(id, _)| *id <= upto) {
+            self.state.commit.index = self.state.commit.index.max(at.txid);
             self.state.applied = at;
             self.state.durable_txid = self.state.durable_txid.max(at.txid);
             self.state.checkpointer.on_snapshot_installed(at.txid);
@@ -224,15 +239,17 @@ impl Context<'_> {
 
     /// Raises the commit index, and applies the committed entries that are on disk.
     pub(crate) fn commit(&mut self, upto: Txid) {
-        self.state.commit = self.state.commit.max(upto);
+        self.state.commit.index = self.state.commit.index.max(upto);
         let pending = self.state.ensemble.pending().map(|membership| membership.version());
-        self.state.ensemble.commit(self.state.commit);
-        if let Some(version) = pending.filter(|version| *version <= self.state.commit) {
+        self.state.ensemble.commit(self.state.commit.index);
+        if let Some(version) = pending.filter(|version| *version <= self.state.commit.index) {
             self.persist_commit();
             self.note(Note::MembershipCommitted(version));
         }
-        if self.state.commit > self.state.commit_written && self.state.commit_flush_at.is_none() {
-            self.state.commit_flush_at = Some(self.now.at.after(self.state.cfg.timeouts.settle));
+        if self.state.commit.index > self.state.commit.written
+            && self.state.commit.flush_at.is_none()
+        {
+            self.state.commit.flush_at = Some(self.now.at.after(self.state.cfg.timeouts.settle));
         }
         self.apply_committed();
     }
@@ -259,12 +276,12 @@ impl Context<'_> {
     /// Writes the commit index to disk after a burst of entries, once the disk is idle. On a busy
     /// disk, this record would delay the next entries.
     pub(crate) fn persist_commit_if_idle(&mut self) {
-        if self.state.commit_flush_at.take_if(|at| *at <= self.now.at).is_none() {
+        if self.state.commit.flush_at.take_if(|at| *at <= self.now.at).is_none() {
             return;
         }
         if !self.state.io.is_flushed() {
-            self.state.commit_flush_at = Some(self.now.at.after(self.state.cfg.timeouts.settle));
-        } else if self.state.commit > self.state.commit_written {
+            self.state.commit.flush_at = Some(self.now.at.after(self.state.cfg.timeouts.settle));
+        } else if self.state.commit.index > self.state.commit.written {
             self.persist_commit();
         }
     }
@@ -275,8 +292,8 @@ impl Context<'_> {
         if !self.state.is_serving && !self.state.is_catching_up {
             return;
         }
-        let upto = self.state.commit.min(self.state.durable_txid);
-        mutant!(ApplyBeforeDurable: upto = self.state.commit);
+        let upto = self.state.commit.index.min(self.state.durable_txid);
+        mutant!(ApplyBeforeDurable: upto = self.state.commit.index);
         self.apply(upto);
     }
 
@@ -302,8 +319,8 @@ impl Context<'_> {
 
     pub(crate) fn checkpoint_if_due(&mut self) {
         // While a snapshot is being installed, a checkpoint of the old state is useless.
-        if self.state.pending_install.is_some()
-            || !self.state.checkpointer.is_due(&self.state.cfg.limits, self.state.is_disk_low)
+        if self.state.snapshot.pending_install.is_some()
+            || !self.state.checkpointer.is_due(&self.state.cfg.limits, self.state.space.is_disk_low)
         {
             return;
         }
@@ -385,7 +402,9 @@ fn split_into_records(entries: Vec<Entry>, max_bytes: usize) -> Vec<Vec<Entry>> 
     if entries.iter().map(Entry::size).sum::<usize>() <= max_bytes {
         return alloc::vec![entries];
     }
-    let (mut batches, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut batches = Vec::new();
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     for entry in entries {
         if !batch.is_empty() && bytes + entry.size() > max_bytes {
             batches.push(core::mem::take(&mut batch));

@@ -195,8 +195,8 @@ pub enum RestoreError {
     Unpromised(Txid),
     /// The log contains a command that this release does not support.
     Unsupported(Txid),
-    /// The runtime has not written a new [`Life`](crate::types::Life) to disk for this start.
-    /// Without it, other nodes could not distinguish the disk from an old copy.
+    /// The runtime has not written a new [`BootToken`](crate::types::BootToken) to disk for this
+    /// start. Without it, other nodes could not distinguish the disk from an old copy.
     NoLife,
     /// The configuration and the data directory contain different node ids.
     Node { configured: NodeId, stored: NodeId },

@@ -19,7 +19,8 @@ use alloc::vec::Vec;
 /// them and have not reported them. The leader must consider this before it ends a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeepaliveGrace {
-    /// How long a node continues to serve clients without hearing from its leader.
+    /// The follower timeout: how long a node continues to serve clients without hearing from its
+    /// leader.
     pub silence: Micros,
     /// Until this time, another node can accept client keepalives without reporting them to this
     /// leader.
@@ -29,7 +30,7 @@ pub struct KeepaliveGrace {
 /// A write that a client of this node requests.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Submission {
-    /// Identifies the request when its outcome is reported.
+    /// The request id, which identifies the request when its outcome is reported.
     pub ticket: RequestId,
     /// The command, which only the application interprets.
     pub body: Payload,
@@ -47,7 +48,7 @@ pub enum Event {
     /// Time has passed. The node runs the timers that have expired. An early or unnecessary tick is
     /// harmless.
     Tick,
-    /// An election datagram arrived.
+    /// A vote arrived.
     Notified(Vote),
     /// Another process has connected to this node.
     Accepted(ConnId),
@@ -62,7 +63,7 @@ pub enum Event {
     /// The other host refused the connection that [`Action::Connect`] asked for, because no process
     /// listens at the address.
     ConnectRefused(NodeId),
-    /// A datagram, which may be forged, says that this node does not belong to the ensemble. The
+    /// A rejection, which may be forged, says that this node does not belong to the ensemble. The
     /// value is the alleged sender.
     Denied(NodeId),
     /// A datagram contains a newer membership than this node knows. The datagram may be forged.
@@ -121,11 +122,11 @@ pub enum Event {
     /// Clients of this node request linearizable reads, each with a deadline. [`Upcall::Readable`]
     /// follows for each read that can be answered.
     Read(Vec<(RequestId, Instant)>),
-    /// Clients request reads of this node's own state. Each read has a deadline, and the lowest
-    /// revision at which it can be answered. [`Upcall::Readable`] follows for each read that can be
-    /// answered.
+    /// Local reads: clients request reads of this node's own state. Each read has a deadline, and
+    /// the lowest revision at which it can be answered. [`Upcall::Readable`] follows for each read
+    /// that can be answered.
     Await(Vec<(RequestId, Instant, Revision)>),
-    /// The clients of these requests no longer wait for an answer.
+    /// Cancels these requests: their clients no longer wait for a response.
     Forget(Vec<RequestId>),
     /// The application has frozen its current state for reading, as [`Upcall::OpenSnapshot`]
     /// requested.
@@ -161,11 +162,11 @@ pub enum Event {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[allow(missing_docs, reason = "the names describe the fields")]
 pub enum Action {
-    /// Send a datagram, which may be lost, to each of the node's
+    /// Send a vote, which may be lost, to each of the node's
     /// [election addresses](crate::zab::Ensemble::election_addresses).
     Notify { to: NodeId, vote: Vote },
-    /// Tell a node why its datagrams are rejected, or that the membership has changed. Transports
-    /// that cannot do this ignore the action.
+    /// Send a rejection: tell a node why its datagrams are rejected, or that the membership has
+    /// changed. Transports that cannot do this ignore the action.
     NotifyRejected { to: NodeId, why: Rejection },
     /// Open a connection; answer with [`Event::Connected`], [`Event::ConnectFailed`] or
     /// [`Event::ConnectRefused`].
@@ -187,9 +188,9 @@ pub enum Action {
     },
     /// Write a record to the journal; answer with [`Event::Persisted`] after a flush.
     Persist { id: WriteId, record: Record },
-    /// Set which old log entries stay on disk for followers, although this node does not need them
-    /// for a restart. The runtime must keep the order of this action and all [`Action::Persist`]
-    /// actions.
+    /// Set the retention: which old log entries stay on disk for followers, although this node does
+    /// not need them for a restart. The runtime must keep the order of this action and all
+    /// [`Action::Persist`] actions.
     KeepLog(Retention),
     /// Read log entries from disk; answer with [`Event::LogRead`]. The requested entries are
     /// committed and durable. Each connection has at most one pending request.
@@ -255,13 +256,17 @@ pub enum Upcall {
     Deliver {
         at: Position,
         body: EntryBody,
-        /// The client request at this node that waits for the outcome, if there is one.
+        /// The id of the request at this node that waits for the result, if there is one.
         ticket: Option<RequestId>,
     },
     /// Answer this read now: everything that it must see is applied.
     Readable(RequestId),
     /// Refuse this request: it was not executed, and never will be.
-    Refuse { ticket: RequestId, why: RefuseReason },
+    Refuse {
+        /// The request id.
+        ticket: RequestId,
+        why: RefuseReason,
+    },
     /// Report the outcome of this request as unknown: it may have been executed, or may be executed
     /// later.
     Unknown(RequestId),

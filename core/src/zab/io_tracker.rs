@@ -1,12 +1,12 @@
 //! Disk writes in flight, and the messages that wait for them.
 //!
-//! A message that relies on durable data must wait for the disk. Each such message is planned as a
+//! A message that relies on durable data must wait for the disk. Each such message is planned as an
 //! [`AfterFlush`], which waits until all writes issued before it are durable.
 
 use crate::types::{Instant, Micros, Txid, WriteId};
 use alloc::collections::VecDeque;
 
-/// A task to perform once a write is durable. Duties are dropped when the role that created them
+/// A task to perform once a write is durable. Tasks are dropped when the role that created them
 /// ends. They are also dropped when the log is truncated or replaced by a snapshot: the messages
 /// that they send would describe the old log.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -22,7 +22,7 @@ pub(crate) enum AfterFlush {
     EpochEntered,
 }
 
-/// The disk writes in flight, and the duties that wait for them.
+/// The disk writes in flight, and the tasks that wait for them.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct IoTracker {
     last_issued: WriteId,
@@ -67,7 +67,7 @@ impl IoTracker {
         }
     }
 
-    /// Adds a duty that waits until all writes so far are durable.
+    /// Adds a task that waits until all writes so far are durable.
     pub(crate) fn after_flush(&mut self, task: AfterFlush) {
         self.after_flush.push_back((self.last_issued, task));
     }
@@ -87,7 +87,7 @@ impl IoTracker {
         while self.writes_in_flight.pop_front_if(|(id, _)| *id <= upto).is_some() {}
     }
 
-    /// Removes and returns the next duty whose write is durable.
+    /// Removes and returns the next task whose write is durable.
     pub(crate) fn pop_ready(&mut self) -> Option<AfterFlush> {
         let last_durable = self.last_durable;
         self.after_flush.pop_front_if(|(id, _)| *id <= last_durable).map(|(_, task)| task)

@@ -77,6 +77,7 @@ pub struct Vote {
     pub list: MemberListDigest,
     /// The id of the sender's disk.
     pub incarnation: Incarnation,
+    /// The peer state: whether the sender is looking, following or leading.
     pub stance: PeerState,
     pub round: Round,
     /// The candidate that the sender votes for, as that candidate described itself.
@@ -92,8 +93,8 @@ pub struct Vote {
     pub hears: bool,
     /// The version of the newest membership that the sender knows to be committed.
     pub membership: Txid,
-    /// The lives of the sender's disk (see [`BootTokens`]), which show whether the disk is an old
-    /// copy. [`BootTokens::drawn`] is empty if the list would not fit in the datagram.
+    /// The boot tokens of the sender's disk (see [`BootTokens`]), which show whether the disk is an
+    /// old copy. [`BootTokens::drawn`] is empty if the list would not fit in the datagram.
     pub lives: BootTokens,
     /// Replay protection: distinguishes a current vote from an old or forged one.
     pub stamp: ReplayStamp,
@@ -110,6 +111,7 @@ pub struct FollowerInfo {
     pub list: MemberListDigest,
     /// The id of the sender's disk.
     pub incarnation: Incarnation,
+    /// The boot tokens of the sender's disk, which show whether the disk is an old copy.
     pub lives: BootTokens,
     /// The highest epoch that the sender has promised.
     pub accepted: Epoch,
@@ -215,7 +217,7 @@ pub enum Rejection {
     /// since protocol version 3.
     Redirect {
         /// The newest membership in the rejecting node's log. It omits the
-        /// [`Life`](crate::types::Life) of each member, which only members may learn.
+        /// [`BootToken`](crate::types::BootToken) of each member, which only members may learn.
         members: Arc<Membership>,
     },
     /// The two nodes have no protocol version in common.
@@ -250,7 +252,10 @@ pub enum Message {
     /// A follower promises the epoch, and describes its log.
     EpochAck(EpochAck),
     /// A follower refuses the epoch, because it has promised a higher one.
-    EpochNack { accepted: Epoch },
+    EpochNack {
+        /// The highest epoch that the follower has promised.
+        accepted: Epoch,
+    },
     /// The leader tells a follower to truncate its log.
     Truncate {
         /// The new end of the follower's log, which is the last position that both logs can share.
@@ -271,6 +276,7 @@ pub enum Message {
         /// The offset of this part in the stream.
         from: u64,
         bytes: Payload,
+        /// True for the last part of the stream.
         last: bool,
     },
     /// A follower acknowledges the snapshot's stream up to this offset. Its state store has stored
@@ -298,7 +304,7 @@ pub enum Message {
     NewLeaderAck {
         epoch: Epoch,
         end: Txid,
-        /// True if the follower's disk or memory has no room for more data.
+        /// True if the follower's disk or memory has no space for more data.
         full: bool,
     },
     /// The leader reports that it is established, and allows the follower to serve clients.
@@ -306,8 +312,8 @@ pub enum Message {
         epoch: Epoch,
         /// The current commit index, which may have grown since the synchronisation began.
         commit: Txid,
-        /// True if the ensemble is full: the connected voters with room for more data do not form a
-        /// quorum.
+        /// True if the ensemble is full: the connected voters with space for more data do not form
+        /// a quorum.
         full: bool,
     },
     /// The leader proposes new entries.
@@ -327,8 +333,8 @@ pub enum Message {
         /// Identifies the heartbeat round.
         nonce: u64,
         commit: Txid,
-        /// True if the ensemble is full: the connected voters with room for more data do not form a
-        /// quorum.
+        /// True if the ensemble is full: the connected voters with space for more data do not form
+        /// a quorum.
         full: bool,
     },
     /// A follower answers a heartbeat. The answer confirms that the follower has promised no higher
@@ -340,7 +346,7 @@ pub enum Message {
         /// Flow control: the size in bytes of the entries that the follower can accept before its
         /// disk catches up. `None` if no limit is needed.
         room: Option<u64>,
-        /// True if the follower's disk or memory has no room for more data.
+        /// True if the follower's disk or memory has no space for more data.
         full: bool,
         /// The newest membership that the follower's disk records as committed. Available since
         /// protocol version 3.
@@ -371,7 +377,11 @@ pub enum Message {
         requests: Vec<ForwardedWrite>,
     },
     /// The leader refuses writes that were not logged and never will be.
-    ForwardRefused { seqs: Vec<RequestOrigin>, why: RefuseReason },
+    ForwardRefused {
+        /// The origins of the refused writes.
+        seqs: Vec<RequestOrigin>,
+        why: RefuseReason,
+    },
     /// A follower asks which entry it must apply before it answers its waiting linearizable reads.
     ReadIndex {
         /// Identifies this message. The answer contains the same id.

@@ -166,8 +166,8 @@ pub enum Note {
     },
     /// A vote or connection was refused: the sender's disk is an old copy.
     OldDisk(NodeId),
-    /// The leader proposed an entry that records the current [`Life`](crate::types::Life) of one or
-    /// more nodes. The value is the number of nodes.
+    /// The leader proposed an entry that records the current [`BootToken`](crate::types::BootToken)
+    /// of one or more nodes. The value is the number of nodes.
     LivesProposed(usize),
     /// Another node uses this node's id.
     DuplicateId(NodeId),

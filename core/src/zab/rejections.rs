@@ -54,7 +54,7 @@ impl Rejections {
     /// not a member.
     pub(crate) fn likely_removal(&self, ensemble: &Ensemble) -> Option<Arc<Membership>> {
         let rejects = |node| matches!(self.reasons.get(&node), Some(Rejection::NotMember { .. }));
-        self.removal_membership.clone().filter(|_| ensemble.is_majority(rejects))
+        if ensemble.is_majority(rejects) { self.removal_membership.clone() } else { None }
     }
 
     /// True if the ensemble no longer needs this node: a majority of the voters of a membership
@@ -112,7 +112,8 @@ mod tests {
 
     #[test]
     fn only_membership_named_in_rejection_proves_removal() {
-        let (ensemble, last_included) = (Ensemble::new(members(3, 5)), Some(version(3)));
+        let ensemble = Ensemble::new(members(3, 5));
+        let last_included = Some(version(3));
         let mut rejections = rejected_by(2, &ensemble);
         rejections.record_removal(NodeId::new(1), &members(8, 3));
         rejections.record_removal(NodeId::new(3), &members(9, 3));

@@ -14,7 +14,7 @@ use crate::zab::config::Config;
 use crate::zab::message::ReplayStamp;
 use alloc::collections::BTreeMap;
 
-/// The maximum number of replies to one member within the time `span` (see
+/// The maximum number of replies to one member within one window (see
 /// [`ReplayGuard::try_acquire_reply`]). This limit prevents forged datagrams from causing a flood
 /// of replies.
 const MAX_REPLIES_PER_WINDOW: u32 = 32;
@@ -106,7 +106,8 @@ impl ReplayGuard {
             return ReplayStamp::default();
         }
         self.last_seq += 1;
-        let (process_id, seq) = (self.process_id, self.last_seq);
+        let process_id = self.process_id;
+        let seq = self.last_seq;
         let peer = self.peer_mut(to);
         ReplayStamp {
             boot: process_id,
@@ -161,7 +162,8 @@ impl ReplayGuard {
     pub(crate) fn try_acquire_reply(&mut self, to: NodeId, now: Instant, window: Micros) -> bool {
         let peer = self.peer_mut(to);
         if now >= peer.window_start.after(window) {
-            (peer.window_start, peer.replies_in_window) = (now, 0);
+            peer.window_start = now;
+            peer.replies_in_window = 0;
         }
         peer.replies_in_window = peer.replies_in_window.saturating_add(1);
         peer.replies_in_window <= MAX_REPLIES_PER_WINDOW
@@ -192,7 +194,8 @@ mod tests {
 
     /// Two processes that trust each other, because each has answered the other's challenge.
     fn verified_pair() -> (ReplayGuard, ReplayGuard) {
-        let (mut a, mut b) = (new_guard(1), new_guard(2));
+        let mut a = new_guard(1);
+        let mut b = new_guard(2);
         let hello = a.next_stamp(B, None);
         assert_eq!(b.check_stamp(A, hello, at(0), RESET_AFTER), Freshness::Unverified);
         let reply = b.next_stamp(A, Some(hello.asks));

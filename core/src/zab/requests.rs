@@ -1,6 +1,6 @@
 //! The requests of this node's clients, from arrival to answer.
 //!
-//! A write is *held* until there is a leader that can log it, and then *sent* to that leader. The
+//! A write is *queued* until there is a leader that can log it, and then *sent* to that leader. The
 //! client gets its answer when this node applies the write's entry, whichever leader committed the
 //! entry.
 //!
@@ -62,14 +62,15 @@ pub(crate) struct PendingRequests {
     first_unsent_seq: u64,
     writes: QueueMap<u64, PendingWrite>,
     reads: QueueMap<RequestId, (ReadState, ReadDeadlines)>,
-    /// The reads in the state [`Read::Queued`], so that [`PendingRequests::start_read_index`] need
-    /// not search all reads.
+    /// The reads in the state [`ReadState::Queued`], so that [`PendingRequests::start_read_index`]
+    /// need not search all reads.
     queued_reads: BTreeSet<RequestId>,
     /// The unanswered read-index requests, with the reads that wait for each.
     read_index_batches: BTreeMap<u64, Vec<RequestId>>,
-    /// The reads in the state [`Read::AwaitingApply`], in the order in which they can be answered.
+    /// The reads in the state [`ReadState::AwaitingApply`], in the order in which they can be
+    /// answered.
     reads_by_index: BTreeSet<(Txid, RequestId)>,
-    /// The reads in the state [`Read::AwaitingRevision`], in the order in which they can be
+    /// The reads in the state [`ReadState::AwaitingRevision`], in the order in which they can be
     /// answered.
     reads_by_revision: BTreeSet<(Revision, RequestId)>,
     deadlines: QueueMap<(Instant, RequestKey), ()>,
@@ -151,19 +152,16 @@ impl PendingRequests {
         self.write_bytes += body.len();
         let next_check_at = deadline.min(leader_deadline);
         self.deadlines.insert((next_check_at, RequestKey::Write(seq)), ());
-        let (request_id, is_sent, is_overdue) = (Some(request_id), false, false);
-        self.writes.insert(
-            seq,
-            PendingWrite {
-                request_id,
-                body,
-                deadline,
-                next_check_at,
-                is_sent,
-                grows_state,
-                is_overdue,
-            },
-        );
+        let write = PendingWrite {
+            request_id: Some(request_id),
+            body,
+            deadline,
+            next_check_at,
+            is_sent: false,
+            grows_state,
+            is_overdue: false,
+        };
+        self.writes.insert(seq, write);
     }
 
     /// The size in bytes of the writes that were sent but are not answered yet.
@@ -214,7 +212,7 @@ impl PendingRequests {
     ) -> usize {
         let process_id = self.process_id;
         let logged: BTreeSet<u64> =
-            logged.filter(|o| o.boot == process_id).map(|o| o.seq).collect();
+            logged.filter(|origin| origin.boot == process_id).map(|origin| origin.seq).collect();
         let mut requeued = 0;
         let lost: Vec<u64> = self
             .writes
@@ -226,7 +224,7 @@ impl PendingRequests {
         // count as sent. So the lost writes get new numbers. The writes that were never sent get
         // new numbers after them, so that no write overtakes an earlier one of the same client.
         let unsent: Vec<u64> =
-            self.writes.iter().filter(|(_, w)| !w.is_sent).map(|(seq, _)| *seq).collect();
+            self.writes.iter().filter(|(_, write)| !write.is_sent).map(|(seq, _)| *seq).collect();
         self.first_unsent_seq = self.next_seq;
         for seq in lost.iter().chain(&unsent) {
             let Some(mut write) = self.writes.remove(*seq) else {
@@ -250,7 +248,7 @@ impl PendingRequests {
         requeued
     }
 
-    /// Removes the write of an applied entry, and returns the ticket of its client.
+    /// Removes the write of an applied entry, and returns its request id.
     pub(crate) fn on_applied(&mut self, origin: RequestOrigin) -> Option<RequestId> {
         if origin.boot != self.process_id {
             return None;
@@ -278,7 +276,7 @@ impl PendingRequests {
     /// log entries that would show it.
     pub(crate) fn fail_sent_as_unknown(&mut self, out: &mut Actions) {
         let sent: Vec<u64> =
-            self.writes.iter().filter(|(_, w)| w.is_sent).map(|(s, _)| *s).collect();
+            self.writes.iter().filter(|(_, write)| write.is_sent).map(|(seq, _)| *seq).collect();
         for seq in sent {
             if let Some(request_id) = self.remove_write(seq).and_then(|write| write.request_id) {
                 out.upcall(Upcall::Unknown(request_id));
@@ -352,10 +350,12 @@ impl PendingRequests {
     /// Releases the reads that can be answered, because all entries up to `applied` are applied.
     pub(crate) fn release_ready_reads(&mut self, applied: Position, out: &mut Actions) {
         let next_by_index = |requests: &Self| {
-            requests.reads_by_index.first().filter(|it| it.0 <= applied.txid).map(|it| it.1)
+            let &(index, request_id) = requests.reads_by_index.first()?;
+            (index <= applied.txid).then_some(request_id)
         };
         let next_by_revision = |requests: &Self| {
-            requests.reads_by_revision.first().filter(|it| it.0 <= applied.revision).map(|it| it.1)
+            let &(revision, request_id) = requests.reads_by_revision.first()?;
+            (revision <= applied.revision).then_some(request_id)
         };
         while let Some(request_id) = next_by_index(self).or_else(|| next_by_revision(self)) {
             self.remove_read(request_id);
@@ -370,9 +370,9 @@ impl PendingRequests {
         let unsent = self.writes.range_from(self.first_unsent_seq);
         for seq in unsent.map(|(seq, _)| *seq).collect::<Vec<_>>() {
             let request_id = self.remove_write(seq).and_then(|write| write.request_id);
-            request_id
-                .into_iter()
-                .for_each(|request_id| out.upcall(Upcall::Refuse { ticket: request_id, why }));
+            if let Some(request_id) = request_id {
+                out.upcall(Upcall::Refuse { ticket: request_id, why });
+            }
         }
         let is_waiting =
             |read: &ReadState| matches!(read, ReadState::Queued | ReadState::AwaitingApply(_));
@@ -383,16 +383,16 @@ impl PendingRequests {
         }
     }
 
-    /// Refuses waiting writes that make the state grow, because there is no room for more data.
+    /// Refuses waiting writes that make the state grow, because there is no space for more data.
     pub(crate) fn refuse_growing_writes(&mut self, out: &mut Actions) {
         let unsent =
             self.writes.range_from(self.first_unsent_seq).filter(|(_, write)| write.grows_state);
         for seq in unsent.map(|(seq, _)| *seq).collect::<Vec<_>>() {
             let request_id = self.remove_write(seq).and_then(|write| write.request_id);
             let why = RefuseReason::NoSpace;
-            request_id
-                .into_iter()
-                .for_each(|request_id| out.upcall(Upcall::Refuse { ticket: request_id, why }));
+            if let Some(request_id) = request_id {
+                out.upcall(Upcall::Refuse { ticket: request_id, why });
+            }
         }
     }
 
@@ -436,7 +436,8 @@ impl PendingRequests {
                 RequestKey::Write(seq) => {
                     let Some(write) = self.writes.get_mut(seq) else { continue };
                     if write.deadline <= now && write.is_sent && has_leader && !write.is_overdue {
-                        (write.is_overdue, write.deadline) = (true, now.after(linger));
+                        write.is_overdue = true;
+                        write.deadline = now.after(linger);
                         if let Some(request_id) = write.request_id.take() {
                             out.upcall(Upcall::Unknown(request_id));
                         }

@@ -25,13 +25,13 @@ impl NodeState {
     /// without waiting for the store.
     pub(crate) fn store_stall_deadline(&self) -> Option<Instant> {
         let timeout = Micros::new(self.cfg.timeouts.disk.get().saturating_mul(2));
-        let deadline = self.checkpointer.stall_deadline(timeout);
-        deadline.filter(|_| self.checkpointer.apply_budget(self.max_unsaved_bytes()) == 0)
+        let deadline = self.checkpointer.stall_deadline(timeout)?;
+        self.is_store_lagging().then_some(deadline)
     }
 
-    /// True if this node's disk or memory has no room for more data.
+    /// True if this node's disk or memory has no space for more data.
     pub(crate) fn is_out_of_space(&self) -> bool {
-        self.is_disk_low || self.is_state_full
+        self.space.is_disk_low || self.space.is_state_full
     }
 
     /// The size in bytes of the new entries that this node can accept now. The size depends on the
@@ -107,7 +107,8 @@ impl Context<'_> {
     /// Handles a finished checkpoint: the state store has everything up to `upto`.
     pub(crate) fn on_checkpointed(&mut self, upto: Txid, hold: Option<RetentionHold>) {
         let base = self.state.checkpointer.finish(self.now.at);
-        if upto < self.state.checkpointer.log_start || self.state.pending_install.is_some() {
+        if upto < self.state.checkpointer.log_start || self.state.snapshot.pending_install.is_some()
+        {
             return; // This checkpoint began before the last snapshot was installed.
         }
         self.state.checkpointer.checkpointed_upto =
@@ -126,8 +127,8 @@ impl Context<'_> {
     ) {
         let Checkpointer { checkpointed_upto, log_start, .. } = self.state.checkpointer;
         let memory_base = self.state.log.base();
-        let is_memory_base_saved =
-            mutant!(PruneUnsaved, memory_base.at.txid <= checkpointed_upto => true);
+        let is_memory_base_saved = memory_base.at.txid <= checkpointed_upto;
+        mutant!(PruneUnsaved: is_memory_base_saved = true);
         let base = match checkpoint_base {
             _ if is_memory_base_saved => memory_base.clone(),
             Some(checkpoint_base) if checkpoint_base.at.txid <= checkpointed_upto => {
@@ -138,7 +139,7 @@ impl Context<'_> {
         if base.at.txid > log_start {
             self.state.checkpointer.log_start = base.at.txid;
             self.note(Note::Pruned(base.at.txid));
-            self.state.last_retention = None;
+            self.state.space.last_retention = None;
             self.update_retention(hold);
             self.persist(Record::Prune(base));
         }
@@ -148,8 +149,10 @@ impl Context<'_> {
     /// short, the disk removes the other old entries.
     pub(crate) fn update_retention(&mut self, hold: Option<RetentionHold>) {
         let retention = self.state.retention(hold);
-        if let Some(retention) = retention.filter(|_| retention != self.state.last_retention) {
-            self.state.last_retention = Some(retention);
+        if let Some(retention) = retention
+            && Some(retention) != self.state.space.last_retention
+        {
+            self.state.space.last_retention = Some(retention);
             self.out.push(Action::KeepLog(retention));
         }
     }
@@ -159,13 +162,16 @@ impl Context<'_> {
     /// unless the log is larger than [`NodeState::max_memory_log_bytes`].
     pub(crate) fn trim_memory_log(&mut self, hold: impl FnOnce() -> Option<RetentionHold>) {
         let limits = &self.state.cfg.limits;
-        let (mut bytes, mut entries) = (self.state.log.bytes(), self.state.log.len());
-        if bytes <= limits.retain_bytes / 8 * 9 && entries <= limits.retain_entries / 8 * 9 {
+        let mut bytes = self.state.log.bytes();
+        let mut entries = self.state.log.len();
+        let with_slack = |limit: usize| limit / 8 * 9;
+        if bytes <= with_slack(limits.retain_bytes) && entries <= with_slack(limits.retain_entries)
+        {
             return;
         }
-        let max_hold_bytes =
-            mutant!(FollowerPinsLog, self.state.max_memory_log_bytes() => usize::MAX);
-        let hold = hold().filter(|_| bytes <= max_hold_bytes);
+        let max_hold_bytes = self.state.max_memory_log_bytes();
+        mutant!(FollowerPinsLog: max_hold_bytes = usize::MAX);
+        let hold = if bytes <= max_hold_bytes { hold() } else { None };
         let applied = self.state.applied.txid;
         let limit = hold.map_or(applied, |hold| hold.after).min(applied);
         let mut to = self.state.log.base().at;

@@ -11,7 +11,7 @@ use crate::zab::checkpoint::Checkpointer;
 use crate::zab::config::Config;
 use crate::zab::history::entry::{Entry, Position};
 use crate::zab::history::log::{Log, entry_boot_tokens, entry_membership};
-use crate::zab::history::record::{EpochPromise, Identity, Retention};
+use crate::zab::history::record::{EpochPromise, Identity, RecoveredState, Retention};
 use crate::zab::io_tracker::IoTracker;
 use crate::zab::membership::boot_tokens::BootTokens;
 use crate::zab::membership::change_status::ReachableMembers;
@@ -31,32 +31,14 @@ pub(crate) struct NodeState {
     /// Random numbers, one for each start of this node (see [`BootTokens`]). They prove to other
     /// nodes that its disk is not an old copy.
     pub(crate) boot_tokens: BootTokens,
-    /// The last epoch promise that was sent to the disk. It may not be durable yet.
-    pub(crate) promise: Option<EpochPromise>,
-    /// The last `current_epoch` that was sent to the disk. It may not be durable yet.
-    pub(crate) current_epoch: Epoch,
-    /// The promised epoch and the current epoch that are durable, for status reports.
-    pub(crate) durable_epochs: (Epoch, Epoch),
-    /// The write that makes the latest change of the promised or current epoch durable.
-    pub(crate) pending_epoch_write: Option<WriteId>,
+    pub(crate) epochs: EpochState,
     pub(crate) log: Log,
     pub(crate) ensemble: Ensemble,
     pub(crate) io: IoTracker,
     /// The end of the log on disk. Votes and acknowledgements report this position, because a crash
     /// would remove the entries that are only in memory.
     pub(crate) durable_txid: Txid,
-    pub(crate) commit: Txid,
-    /// The last commit index sent to the disk.
-    pub(crate) commit_written: Txid,
-    /// The version of the newest membership that this node's disk records as committed. After a
-    /// restart, the node uses this membership or a newer one.
-    pub(crate) durable_membership: Txid,
-    /// The pending disk write that records a newer membership as committed, and the version of that
-    /// membership.
-    pub(crate) pending_membership_write: Option<(WriteId, Txid)>,
-    /// The time at which the commit index is written to disk, if it has changed. New entries
-    /// postpone this write, because their records contain the commit index.
-    pub(crate) commit_flush_at: Option<Instant>,
+    pub(crate) commit: CommitState,
     pub(crate) applied: Position,
     /// The size in bytes of the applied entries in memory. They are kept only to synchronise other
     /// nodes.
@@ -84,20 +66,9 @@ pub(crate) struct NodeState {
     /// The last time that this node, as an established leader, stepped down to readmit a node that
     /// had promised a higher epoch. Such a node cannot follow a leader with a lower epoch.
     last_readmission_at: Option<Instant>,
-    /// The pending disk write that installs a snapshot, and the snapshot's position.
-    pub(crate) pending_install: Option<(WriteId, Position)>,
-    /// The received data of a snapshot whose transfer was interrupted. With it, a leader can resume
-    /// the transfer.
-    pub(crate) suspended_snapshot: Option<SnapshotReceiver>,
-    /// The id of the last snapshot that this node began to receive. Starts at a random value.
-    pub(crate) last_stage_id: u64,
+    pub(crate) snapshot: SnapshotState,
     pub(crate) checkpointer: Checkpointer,
-    pub(crate) is_disk_low: bool,
-    /// The last [`Retention`] that was sent to the disk. It specifies which old log entries the
-    /// disk keeps for followers.
-    pub(crate) last_retention: Option<Retention>,
-    /// True while the application's state has reached its size limit.
-    pub(crate) is_state_full: bool,
+    pub(crate) space: SpaceState,
     /// The runtime's last report on the ports of the members. `None` if it does not probe them.
     pub(crate) reachable_members: Option<ReachableMembers>,
     /// The application's unsent reports to the leader about client keepalives.
@@ -108,6 +79,65 @@ pub(crate) struct NodeState {
     /// Inbound connections from nodes that have not identified themselves yet, each with the time
     /// at which it was accepted.
     pub(crate) unidentified_peers: BTreeMap<ConnId, Instant>,
+}
+
+/// The promised epoch and the current epoch, and how far they are durable.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct EpochState {
+    /// The last epoch promise that was sent to the disk. It may not be durable yet.
+    pub(crate) promise: Option<EpochPromise>,
+    /// The last `current_epoch` that was sent to the disk. It may not be durable yet.
+    pub(crate) current: Epoch,
+    pub(crate) durable: DurableEpochs,
+    /// The write that makes the latest change of the promised or current epoch durable.
+    pub(crate) pending_write: Option<WriteId>,
+}
+
+/// The commit index, and how much of it the disk records.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct CommitState {
+    pub(crate) index: Txid,
+    /// The last commit index sent to the disk.
+    pub(crate) written: Txid,
+    /// The version of the newest membership that this node's disk records as committed. After a
+    /// restart, the node uses this membership or a newer one.
+    pub(crate) durable_membership: Txid,
+    /// The pending disk write that records a newer membership as committed, and the version of that
+    /// membership.
+    pub(crate) pending_membership_write: Option<(WriteId, Txid)>,
+    /// The time at which the commit index is written to disk, if it has changed. New entries
+    /// postpone this write, because their records contain the commit index.
+    pub(crate) flush_at: Option<Instant>,
+}
+
+/// The state of incoming snapshots that outlasts a connection.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct SnapshotState {
+    /// The pending disk write that installs a snapshot, and the snapshot's position.
+    pub(crate) pending_install: Option<(WriteId, Position)>,
+    /// The received data of a snapshot whose transfer was interrupted. With it, a leader can resume
+    /// the transfer.
+    pub(crate) suspended: Option<SnapshotReceiver>,
+    /// The id of the last snapshot that this node began to receive. Starts at a random value.
+    pub(crate) last_stage_id: u64,
+}
+
+/// The use of disk space and memory.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub(crate) struct SpaceState {
+    pub(crate) is_disk_low: bool,
+    /// The last [`Retention`] that was sent to the disk. It specifies which old log entries the
+    /// disk keeps for followers.
+    pub(crate) last_retention: Option<Retention>,
+    /// True while the application's state has reached its size limit.
+    pub(crate) is_state_full: bool,
+}
+
+/// The promised epoch and the current epoch on disk, for status reports.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub(crate) struct DurableEpochs {
+    pub(crate) accepted: Epoch,
+    pub(crate) current: Epoch,
 }
 
 /// The log entries that this node must keep until a follower is synchronised.
@@ -133,15 +163,17 @@ impl RetentionHold {
 }
 
 impl NodeState {
-    pub(crate) fn new(
-        cfg: Config,
-        identity: Identity,
-        (promise, current_epoch): (Option<EpochPromise>, Epoch),
-        log: Log,
-        boot_tokens: BootTokens,
-        (applied, committed): (Position, Txid),
-        seed: u64,
-    ) -> Self {
+    /// `log` is the verified log of `recovered`.
+    pub(crate) fn new(cfg: Config, recovered: RecoveredState, log: Log, seed: u64) -> Self {
+        let RecoveredState {
+            identity,
+            promise,
+            current: current_epoch,
+            lives: boot_tokens,
+            applied,
+            committed,
+            ..
+        } = recovered;
         let commit = applied.txid.max(committed);
         let mut ensemble = Ensemble::new(log.membership_at(commit));
         let durable_membership = ensemble.committed().version();
@@ -161,21 +193,31 @@ impl NodeState {
             log.iter().take_while(|it| it.txid <= applied.txid).map(Entry::size).sum();
         let last = log.last().txid;
         Self {
-            promise,
-            current_epoch,
-            durable_epochs: (promise.map_or(Epoch::ZERO, |promise| promise.epoch), current_epoch),
-            pending_epoch_write: None,
+            epochs: EpochState {
+                promise,
+                current: current_epoch,
+                durable: DurableEpochs {
+                    accepted: promise.map_or(Epoch::ZERO, |promise| promise.epoch),
+                    current: current_epoch,
+                },
+                pending_write: None,
+            },
             durable_txid: last,
             log,
             ensemble,
             io: IoTracker::default(),
-            commit,
+            commit: CommitState {
+                index: commit,
+                written: committed,
+                durable_membership,
+                pending_membership_write: None,
+                flush_at: None,
+            },
             applied,
             applied_bytes,
             is_serving: false,
             is_catching_up: false,
             requests: PendingRequests::new(rng.split(1).next_u64()),
-            last_stage_id: rng.split(2).next_u64(),
             rng: rng.split(3),
             round: Round::default(),
             own_candidate: Candidate { epoch: current_epoch, txid: last, node: identity.node },
@@ -185,20 +227,17 @@ impl NodeState {
             probed_membership: Txid::ZERO,
             epoch_floor: Epoch::ZERO,
             last_readmission_at: None,
-            pending_install: None,
-            suspended_snapshot: None,
+            snapshot: SnapshotState {
+                pending_install: None,
+                suspended: None,
+                last_stage_id: rng.split(2).next_u64(),
+            },
             checkpointer: Checkpointer::new(applied.txid, log_start, identity.incarnation),
-            is_disk_low: false,
-            last_retention: None,
-            is_state_full: false,
+            space: SpaceState::default(),
             reachable_members: None,
             keepalive_reports: Vec::new(),
             state_bytes: None,
             unidentified_peers: BTreeMap::new(),
-            commit_written: committed,
-            commit_flush_at: None,
-            durable_membership,
-            pending_membership_write: None,
             boot_tokens,
             cfg,
             identity,
@@ -232,7 +271,8 @@ impl NodeState {
     /// members may still be needed for a quorum.
     pub(crate) fn stable_membership_version(&self) -> Option<Txid> {
         let version = self.ensemble.committed().version();
-        let is_stable = self.ensemble.pending().is_none() && self.durable_membership >= version;
+        let is_stable =
+            self.ensemble.pending().is_none() && self.commit.durable_membership >= version;
         is_stable.then_some(version)
     }
 
@@ -240,10 +280,12 @@ impl NodeState {
     /// newer membership as committed. If so, remembers the write until it is durable.
     pub(crate) fn track_membership_write(&mut self, id: WriteId, commit: Txid) {
         let version = self.ensemble.committed().version();
-        let known =
-            self.pending_membership_write.map_or(self.durable_membership, |(_, version)| version);
+        let known = self
+            .commit
+            .pending_membership_write
+            .map_or(self.commit.durable_membership, |(_, version)| version);
         if version > known && version <= commit {
-            self.pending_membership_write = Some((id, version));
+            self.commit.pending_membership_write = Some((id, version));
         }
     }
 
@@ -252,19 +294,20 @@ impl NodeState {
         self.rng = Rng::new(0);
         // The durable epochs only appear in status reports, so states that differ only in them are
         // equivalent.
-        (self.durable_epochs, self.pending_epoch_write) = Default::default();
+        self.epochs.durable = DurableEpochs::default();
+        self.epochs.pending_write = None;
         self.replay_guard.rebase();
         self.backoff.rebase(rebase);
         self.io.rebase(rebase);
         self.requests.rebase(rebase);
-        for (id, _) in self.pending_install.iter_mut() {
+        for (id, _) in self.snapshot.pending_install.iter_mut() {
             rebase.renumber_write(id);
         }
-        for (id, _) in self.pending_membership_write.iter_mut() {
+        for (id, _) in self.commit.pending_membership_write.iter_mut() {
             rebase.renumber_write(id);
         }
         self.checkpointer.rebase(rebase);
-        let instants = self.last_readmission_at.iter_mut().chain(&mut self.commit_flush_at);
+        let instants = self.last_readmission_at.iter_mut().chain(&mut self.commit.flush_at);
         instants
             .chain(self.unidentified_peers.values_mut())
             .for_each(|at| rebase.shift_instant(at));
@@ -272,7 +315,7 @@ impl NodeState {
 
     /// The highest epoch that this node has promised: ZooKeeper's `acceptedEpoch`.
     pub(crate) fn accepted_epoch(&self) -> Epoch {
-        self.promise.map_or(Epoch::ZERO, |promise| promise.epoch)
+        self.epochs.promise.map_or(Epoch::ZERO, |promise| promise.epoch)
     }
 
     /// True if an established leader may step down now, to readmit a node that has promised a
@@ -288,8 +331,8 @@ impl NodeState {
     /// Returns the commit index and marks it as written. The caller must send it to the disk.
     pub(crate) fn take_commit_to_write(&mut self) -> Txid {
         mutant!(ForgetActivation => return Txid::ZERO);
-        self.commit_written = self.commit;
-        self.commit
+        self.commit.written = self.commit.index;
+        self.commit.index
     }
 
     /// The remaining time until an established leader may step down again to readmit a node.
@@ -302,7 +345,7 @@ impl NodeState {
 
     /// True while the disk write that installs a snapshot is pending.
     pub(crate) fn is_installing(&self) -> bool {
-        self.pending_install.is_some()
+        self.snapshot.pending_install.is_some()
     }
 
     /// True if the nodes for which `includes` returns true form a quorum.

@@ -80,8 +80,8 @@ pub enum HealthIssue {
     /// The state has reached its size limit on this node: writes that make the state grow are
     /// refused.
     StateFull,
-    /// The voters with room for more data do not form a quorum: writes that make the state grow are
-    /// refused.
+    /// The voters with space for more data do not form a quorum: writes that make the state grow
+    /// are refused.
     EnsembleFull,
 }
 
@@ -149,9 +149,9 @@ pub struct Status {
     pub membership: Arc<Membership>,
     /// The size in bytes of the log in memory.
     pub log_bytes: usize,
-    /// The number of waiting client requests.
+    /// The number of pending client requests.
     pub waiting: usize,
-    /// How old the node's data may be: the time since the node, as an up-to-date follower, last
+    /// The staleness of the node's data: the time since the node, as an up-to-date follower, last
     /// heard from its leader. Local reads may miss the writes of this period. Zero on an
     /// established leader; `None` if the node has not been up to date since its start.
     pub led: Option<Micros>,
@@ -163,7 +163,7 @@ pub struct Status {
     pub strays: Vec<MisaddressedVotes>,
     /// The followers of the node, if it leads.
     pub followers: Vec<FollowerStatus>,
-    /// The reasons why the node does not serve clients, or is slow.
+    /// The health issues: the reasons why the node does not serve clients, or is slow.
     pub obstacles: Vec<HealthIssue>,
 }
 

@@ -57,7 +57,8 @@ impl Context<'_> {
     pub(crate) fn try_acquire_reply(&mut self, to: NodeId) -> bool {
         let window = self.state.cfg.timeouts.resend_min;
         let allowed = self.state.replay_guard.try_acquire_reply(to, self.now.at, window);
-        mutant!(AnswerWithoutEnd, allowed => true)
+        mutant!(AnswerWithoutEnd => return true);
+        allowed
     }
 
     /// Sends the memberships in force to a node that may have missed membership changes. Without
@@ -156,11 +157,13 @@ impl Context<'_> {
 
 /// Returns this node as a candidate, with the current epoch and the last entry on its disk.
 pub(crate) fn own_candidate(state: &NodeState) -> Candidate {
-    let txid = mutant!(VoteUnflushed, state.durable_txid => state.log.last().txid);
-    let epoch = mutant!(VoteByLastEntry, state.current_epoch => txid.epoch());
+    let txid = state.durable_txid;
+    mutant!(VoteUnflushed: txid = state.log.last().txid);
+    let epoch = state.epochs.current;
+    mutant!(VoteByLastEntry: epoch = txid.epoch());
     Candidate { epoch, txid, node: state.node() }
 }
 
-/// The maximum number of lives (see [`BootTokens`]) in a vote, so that the vote fits in one
+/// The maximum number of boot tokens (see [`BootTokens`]) in a vote, so that the vote fits in one
 /// datagram. A longer list is omitted completely.
 const MAX_BOOT_TOKENS_PER_VOTE: usize = 16;

@@ -136,18 +136,19 @@ impl Entry {
         origin: Option<RequestOrigin>,
         body: EntryBody,
     ) -> Self {
-        let (revision, time) = (after.revision.next(), after.time.max(clock));
-        let chain_digest = Digest::ZERO;
+        let revision = after.revision.next();
+        let time = after.time.max(clock);
+
         let mut entry =
-            Self { txid, prev: after.txid, revision, time, origin, body, chain: chain_digest };
+            Self { txid, prev: after.txid, revision, time, origin, body, chain: Digest::ZERO };
         entry.chain = entry.chain_digest_after(after.chain);
         entry
     }
 
     /// The position of this entry.
     pub fn position(&self) -> Position {
-        let Self { txid, revision, time, chain: chain_digest, .. } = *self;
-        Position { txid, revision, time, chain: chain_digest }
+        let Self { txid, revision, time, chain, .. } = *self;
+        Position { txid, revision, time, chain }
     }
 
     /// Checks that this entry continues the history that ends at `after`, without a gap and with a

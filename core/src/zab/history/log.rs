@@ -64,17 +64,16 @@ impl Log {
     /// `max_bytes`, unless the first entry alone is larger.
     pub fn copy_batch(&self, from: Txid, upto: Txid, max_bytes: usize) -> Vec<Entry> {
         let mut budget = max_bytes;
-        let mut is_first = true;
-        self.entries_after(from)
-            .take_while(|entry| entry.txid <= upto)
-            .take_while(|entry| {
-                let fits = is_first || entry.size() <= budget;
-                is_first = false;
-                budget = budget.saturating_sub(entry.size());
-                fits
-            })
-            .cloned()
-            .collect()
+        let mut batch = Vec::new();
+        for entry in self.entries_after(from) {
+            let fits = batch.is_empty() || entry.size() <= budget;
+            if entry.txid > upto || !fits {
+                break;
+            }
+            budget = budget.saturating_sub(entry.size());
+            batch.push(entry.clone());
+        }
+        batch
     }
 
     /// The position of `txid`, if it is the start of the log or one of its entries.
@@ -134,7 +133,9 @@ impl Log {
         let before = self.entries.len().checked_sub(2).and_then(|index| self.entries.get(index));
         let end = before.map_or(self.base.at, Entry::position);
         assert_eq!(last.check_follows(end), Ok(()), "the log has a hole");
-        if let Some(first) = self.entries.front().filter(|_| before.is_some()) {
+        if before.is_some()
+            && let Some(first) = self.entries.front()
+        {
             assert_eq!(
                 first.check_follows(self.base.at),
                 Ok(()),

@@ -156,7 +156,7 @@ pub struct RecoveredState {
     pub current: Epoch,
     /// A lower bound on the commit index.
     pub committed: Txid,
-    /// The lives of this disk, including the life that began with this start.
+    /// The boot tokens of this disk, including that of this start.
     pub lives: BootTokens,
     /// The start of the log.
     pub base: LogBase,

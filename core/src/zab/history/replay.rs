@@ -17,11 +17,11 @@ pub struct JournalState {
     pub current: Epoch,
     /// A lower bound on the commit index.
     pub committed: Txid,
-    /// The lives of this disk: random numbers, one for each start of the node. They distinguish the
-    /// disk from older copies.
+    /// The boot tokens of this disk: random numbers, one for each start of the node. They
+    /// distinguish the disk from older copies.
     pub lives: BootTokens,
     /// True if the node has entered an epoch since its last start. In that case, a leader may have
-    /// recorded the current life in its log.
+    /// recorded the current boot token in its log.
     pub entered: bool,
     /// The log: all entries after the last pruned position or installed snapshot.
     pub log: Log,
@@ -148,8 +148,8 @@ impl JournalState {
         Ok(())
     }
 
-    /// Creates the record that begins the node's next life. `boot_token` must be a new random
-    /// number. The record must be durable before the node sends anything.
+    /// Creates the record that holds the boot token of the node's next start. `boot_token` must be
+    /// a new random number. The record must be durable before the node sends anything.
     pub fn boot_record(&self, node: NodeId, boot_token: BootToken) -> Record {
         let membership = self.log.membership_at(self.committed);
         let recorded = membership.members().get(&node).and_then(|member| member.life);

@@ -1,57 +1,56 @@
 //! Detection of old copies of a disk.
 //!
-//! At each start, a node chooses a random number, its *life*, and writes it to disk before it sends
-//! anything. An established leader records the current life of each voter in the log.
+//! At each start, a node chooses a random number, its *boot token*, and writes it to disk before it
+//! sends anything. An established leader records the current boot token of each voter in the log.
 //!
-//! A node presents the lives on its disk to its peers. If a peer's log records a later life, the
-//! disk is an old copy, which may lack promises and acknowledged entries.
+//! A node presents the boot tokens on its disk to its peers. If a peer's log records a later boot
+//! token, the disk is an old copy, which may lack promises and acknowledged entries.
 //! `docs/internals/decisions/0004-a-disk-proves-itself.md` has the full argument.
 
 use crate::types::{BootToken, Txid};
 use alloc::vec::Vec;
 
-/// A life of a node, as recorded by a log entry.
+/// A boot token of a node, as recorded by a log entry.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct RecordedToken {
-    /// The log entry that records the life.
+    /// The log entry that records the boot token.
     pub at: Txid,
-    /// The random number that identifies the life.
+    /// The boot token.
     pub life: BootToken,
 }
 
-/// The lives of a disk: the last one that is known to be in the log, and the later ones that may be
-/// in the log, too.
+/// The boot tokens of a disk: the last one that is known to be in the log, and the later ones that
+/// may be in the log, too.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct BootTokens {
-    /// The last life of this disk that was known to be in the log when the current life began.
-    /// `None` if no life of this disk was known to be in the log.
+    /// The last boot token of this disk that was known to be in the log when the node last started.
+    /// `None` if no boot token of this disk was known to be in the log.
     pub recorded: Option<RecordedToken>,
-    /// The lives after `recorded`, oldest first. The logs of other nodes may contain some of them.
-    /// The last element is the current life.
+    /// The boot tokens after `recorded`, oldest first. The logs of other nodes may contain some of
+    /// them. The last element is the current boot token.
     pub drawn: Vec<BootToken>,
 }
 
 impl BootTokens {
-    /// The maximum length of [`BootTokens::drawn`]. If there are more lives, the oldest are
+    /// The maximum length of [`BootTokens::drawn`]. If there are more boot tokens, the oldest are
     /// dropped. A valid disk may then be rejected, but an old copy is never accepted.
     pub const MAX_RECENT: usize = 1024;
 
-    /// The lives of a disk that was just initialised.
+    /// The boot tokens of a disk that was just initialised.
     pub fn first(token: BootToken) -> Self {
         Self { recorded: None, drawn: alloc::vec![token] }
     }
 
-    /// The current life, which began with the latest start of the node. `None` before the first
-    /// start.
+    /// The token of the latest start of the node. `None` before the first start.
     pub fn current(&self) -> Option<BootToken> {
         self.drawn.last().copied()
     }
 
-    /// Returns the lives of this disk after the node has started again and begun the new life
-    /// `token`. `recorded` is the last life of this disk that is known to be in the log.
+    /// Returns the boot tokens of this disk after the node has started again and chosen
+    /// `token`. `recorded` is the last boot token of this disk that is known to be in the log.
     ///
-    /// `has_entered_epoch` is false if the node entered no epoch in its previous life. In that case
-    /// no leader has recorded the previous life, so it is dropped.
+    /// `has_entered_epoch` is false if the node entered no epoch since its previous start. In that
+    /// case no leader has recorded the previous boot token, so it is dropped.
     #[must_use]
     pub fn after_boot(
         &self,
@@ -74,11 +73,12 @@ impl BootTokens {
         next
     }
 
-    /// Checks the lives that another node presents. Returns false if the disk of that node is an
-    /// old copy.
+    /// Checks the boot tokens that another node presents. Returns false if the disk of that node is
+    /// an old copy.
     ///
-    /// `known` is the last life of that node in this node's log. The disk is not an old copy if its
-    /// lives contain `known`, or if [`Self::recorded`] is a later life than `known`.
+    /// `known` is the last boot token of that node in this node's log. The disk is not an old copy
+    /// if its boot tokens contain `known`, or if [`Self::recorded`] is a later boot token than
+    /// `known`.
     pub fn is_consistent_with(&self, known: RecordedToken) -> bool {
         let own_recorded = self.recorded.map(|recorded| recorded.life);
         let has_later_record = self.recorded_at() > Some(known.at);
@@ -108,13 +108,13 @@ mod tests {
     fn disk_stays_valid_after_many_boots_without_leader() {
         let mut tokens = BootTokens::first(token(1));
         let known = recorded(1, 1);
-        // In its first life, the node entered an epoch, but never learned whether that life was
-        // recorded. In all later lives, it found no leader.
+        // After its first start, the node entered an epoch, but never learned whether that boot
+        // token was recorded. After all later starts, it found no leader.
         for start in 2..=101 {
             tokens = tokens.after_boot(None, start == 2, token(start));
         }
         assert!(tokens.is_consistent_with(known));
-        assert_eq!(tokens.drawn, [token(1), token(101)], "lives that joined nobody are not kept");
+        assert_eq!(tokens.drawn, [token(1), token(101)], "unrecorded tokens are not kept");
     }
 
     #[test]
@@ -135,7 +135,8 @@ mod tests {
 
     #[test]
     fn a_lagging_node_accepts_a_disk_with_a_later_record() {
-        let (first, second) = (recorded(1, 1), recorded(7, 2));
+        let first = recorded(1, 1);
+        let second = recorded(7, 2);
         let tokens = BootTokens::first(token(1)).after_boot(Some(first), true, token(2));
         let tokens = tokens.after_boot(Some(second), true, token(3));
         assert_eq!(tokens.drawn, [token(3)], "what came before is not needed any more");
@@ -145,15 +146,17 @@ mod tests {
 
     proptest! {
         /// Simulates a random sequence of node restarts and of log entries that record the node's
-        /// current life. The node's disk must pass the check against every recorded life. An old
-        /// copy of the disk must fail the check against every life that was recorded after the copy
-        /// was made.
+        /// current boot token. The node's disk must pass the check against every recorded boot
+        /// token. An old copy of the disk must fail the check against every boot token that was
+        /// recorded after the copy was made.
         #[test]
         fn healthy_disk_is_consistent_with_every_recorded_token(
             steps in prop::collection::vec((0..4u8, any::<bool>()), 1..60),
         ) {
             let mut tokens = BootTokens::first(token(1));
-            let (mut next_token, mut has_entered_epoch, mut counter) = (2, false, 0);
+            let mut next_token = 2;
+            let mut has_entered_epoch = false;
+            let mut counter = 0;
             let mut records: Vec<RecordedToken> = Vec::new();
             let mut committed: Option<RecordedToken> = None;
             let mut copy: Option<(BootTokens, usize)> = None;
@@ -163,7 +166,8 @@ mod tests {
                         copy = Some((tokens.clone(), records.len()));
                         let known = committed.filter(|_| is_committed);
                         tokens = tokens.after_boot(known, has_entered_epoch, token(next_token));
-                        (next_token, has_entered_epoch) = (next_token + 1, false);
+                        next_token += 1;
+                        has_entered_epoch = false;
                     }
                     1 => has_entered_epoch = true,
                     _ if has_entered_epoch => {

@@ -12,7 +12,7 @@ use crate::zab::membership::change_status::{
     ChangeOutcome, ChangeRecord, MemberChanges, TargetRole,
 };
 use crate::zab::membership::config::Membership;
-use crate::zab::membership::member::{Addresses, Member, MemberKind};
+use crate::zab::membership::member::{Addresses, Endpoint, Member, MemberKind};
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -192,48 +192,18 @@ impl Membership {
         if request.base != self.version() {
             return Err(ChangeError::Stale(self.version()));
         }
-        let (mut members, mut changes) = (self.members().clone(), self.changes().clone());
+        let mut members = self.members().clone();
+        let mut changes = self.changes().clone();
         let highest = members.last_key_value().map_or(NodeId::default(), |(node, _)| *node);
         changes.last_id = changes.last_id.max(highest);
         let running = changes.recent.pop_if(|last| last.outcome == ChangeOutcome::Running);
-        let mut added = None;
-        for step in &request.steps {
-            match step {
-                ChangeStep::Add { directory, addresses, kind } => {
-                    let node = add_learner(&mut members, &mut changes, *directory, addresses)?;
-                    added = added.or(Some(node));
-                    if *kind == MemberKind::Voter {
-                        changes.targets.insert(node, TargetRole::Voter);
-                    }
-                }
-                ChangeStep::SetRole { node, role } => {
-                    let member = members.get(node).ok_or(ChangeError::Unknown(*node))?;
-                    match *role == role_of(member.kind) {
-                        true => drop(changes.targets.remove(node)),
-                        false => drop(changes.targets.insert(*node, *role)),
-                    }
-                }
-                ChangeStep::SetAddresses { node, addresses } => {
-                    let member = members.get_mut(node).ok_or(ChangeError::Unknown(*node))?;
-                    // If the running change has released the addresses of this member, refuse new
-                    // ones. They would overwrite the released addresses, which must be restored if
-                    // the running change is cancelled.
-                    if let Some(running) = running.filter(|_| member.election_addr().is_empty()) {
-                        return Err(ChangeError::Running(running.id));
-                    }
-                    member.addresses = addresses.clone();
-                    mutant!(AddressChangeResetsRole => member.kind = MemberKind::Learner);
-                }
-            }
-        }
+        let added = apply_steps(&mut members, &mut changes, &request.steps, running)?;
         let sets_roles = changes.targets != self.changes().targets;
         if members == *self.members() && !sets_roles {
             return Err(ChangeError::NoEffect);
         }
-        let outcome = match sets_roles {
-            true => ChangeOutcome::Running,
-            false => ChangeOutcome::Applied(version),
-        };
+        let outcome =
+            if sets_roles { ChangeOutcome::Running } else { ChangeOutcome::Applied(version) };
         changes.recent.push(ChangeRecord { id: request.id, added, outcome });
         // The running change must be the last element of `recent`.
         changes.recent.extend(running);
@@ -252,12 +222,15 @@ impl Membership {
     /// Returns the membership for the log entry `version`, which applies all target roles.
     #[must_use]
     pub fn finish_change(&self, version: Txid) -> Self {
-        let (mut members, mut changes) = (self.members().clone(), self.changes().clone());
+        let mut members = self.members().clone();
+        let mut changes = self.changes().clone();
         for (node, role) in core::mem::take(&mut changes.targets) {
             match role {
                 TargetRole::Voter => set_kind(&mut members, node, MemberKind::Voter),
                 TargetRole::Learner => set_kind(&mut members, node, MemberKind::Learner),
-                TargetRole::Removed => drop(members.remove(&node)),
+                TargetRole::Removed => {
+                    members.remove(&node);
+                }
             }
         }
         set_last_outcome(&mut changes, ChangeOutcome::Applied(version));
@@ -269,7 +242,8 @@ impl Membership {
     pub fn cancel_change(&self, version: Txid, id: ChangeId) -> Result<Self, ChangeError> {
         let running = self.changes().running().filter(|running| running.id == id);
         let running = *running.ok_or(ChangeError::NotRunning(id))?;
-        let (mut members, mut changes) = (self.members().clone(), self.changes().clone());
+        let mut members = self.members().clone();
+        let mut changes = self.changes().clone();
         members.retain(|node, _| running.added.is_none_or(|added| *node < added));
         members.values_mut().for_each(|member| member.addresses.reclaim());
         changes.targets.clear();
@@ -285,6 +259,50 @@ impl Membership {
         let unchanged = self.next_version(version, self.members().clone(), self.changes().clone());
         Ok(unchanged.with_level(level))
     }
+}
+
+/// Applies the steps of a change. `running` is an earlier change that is still running. Returns the
+/// id of the first added member.
+fn apply_steps(
+    members: &mut BTreeMap<NodeId, Member>,
+    changes: &mut MemberChanges,
+    steps: &[ChangeStep],
+    running: Option<ChangeRecord>,
+) -> Result<Option<NodeId>, ChangeError> {
+    let mut added = None;
+    for step in steps {
+        match step {
+            ChangeStep::Add { directory, addresses, kind } => {
+                let node = add_learner(members, changes, *directory, addresses)?;
+                added = added.or(Some(node));
+                if *kind == MemberKind::Voter {
+                    changes.targets.insert(node, TargetRole::Voter);
+                }
+            }
+            ChangeStep::SetRole { node, role } => {
+                let member = members.get(node).ok_or(ChangeError::Unknown(*node))?;
+                if *role == role_of(member.kind) {
+                    changes.targets.remove(node);
+                } else {
+                    changes.targets.insert(*node, *role);
+                }
+            }
+            ChangeStep::SetAddresses { node, addresses } => {
+                let member = members.get_mut(node).ok_or(ChangeError::Unknown(*node))?;
+                // If the running change has released the addresses of this member, refuse new
+                // ones. They would overwrite the released addresses, which must be restored if
+                // the running change is cancelled.
+                if let Some(running) = running
+                    && member.election_addr().is_empty()
+                {
+                    return Err(ChangeError::Running(running.id));
+                }
+                member.addresses = addresses.clone();
+                mutant!(AddressChangeResetsRole => member.kind = MemberKind::Learner);
+            }
+        }
+    }
+    Ok(added)
 }
 
 fn role_of(kind: MemberKind) -> TargetRole {
@@ -322,7 +340,8 @@ fn add_learner(
     // node.
     for (node, role) in &changes.targets {
         mutant!(DuplicateAddress => break);
-        if let Some(removed) = members.get_mut(node).filter(|_| *role == TargetRole::Removed)
+        if *role == TargetRole::Removed
+            && let Some(removed) = members.get_mut(node)
             && !removed.election_addr().is_empty()
             && removed.addresses.conflicts_with(addresses)
         {
@@ -334,7 +353,8 @@ fn add_learner(
     let next = last.get().checked_add(1).ok_or(ChangeError::NoIds)?;
     let node = NodeId::new(next);
     changes.last_id = node;
-    let (kind, addresses) = (MemberKind::Learner, addresses.clone());
+    let kind = MemberKind::Learner;
+    let addresses = addresses.clone();
     members.insert(node, Member { kind, addresses, incarnation: Some(directory), life: None });
     Ok(node)
 }
@@ -366,14 +386,14 @@ fn validate_change(at_start: &Membership) -> Result<(), ChangeError> {
                 return Err(ChangeError::Address(address.to_string()));
             }
         }
-        let mut member_addresses: Vec<(bool, &str)> =
+        let mut member_addresses: Vec<Endpoint<'_>> =
             member.addresses.exclusive_addresses().collect();
         member_addresses.sort_unstable();
         member_addresses.dedup();
         for endpoint in member_addresses {
             mutant!(DuplicateAddress => break);
             if !used_addresses.insert(endpoint) {
-                return Err(ChangeError::DuplicateAddress(endpoint.1.to_string()));
+                return Err(ChangeError::DuplicateAddress(endpoint.address.to_string()));
             }
         }
     }

@@ -122,7 +122,8 @@ fn a_replaced_member_keeps_addresses_that_the_new_one_does_not_use() {
     let addresses = Member::initial("m3:2", "m3:3").addresses;
     let directory = Incarnation::new(100);
     let add = ChangeStep::Add { directory, addresses, kind: MemberKind::Voter };
-    let (id, base) = (ChangeId::new(1), current.version());
+    let id = ChangeId::new(1);
+    let base = current.version();
     let request = ChangeRequest { id, base, steps: alloc::vec![remove, add] };
     let started = current.begin_change(version(2), &request).unwrap();
     assert_eq!(started.members()[&replaced].election_addr(), "m3:1");
@@ -175,15 +176,18 @@ fn relocate(
     machine: u64,
 ) -> Result<Membership, ChangeError> {
     let step = ChangeStep::SetAddresses { node: NodeId::new(node), addresses: addresses(machine) };
-    let (id, base) = (ChangeId::new(counter), current.version());
+    let id = ChangeId::new(counter);
+    let base = current.version();
     current.begin_change(version(counter), &ChangeRequest { id, base, steps: Vec::from([step]) })
 }
 
 #[test]
 fn addresses_that_are_set_during_a_change_remain_when_it_ends() {
-    let (directory, kind) = (Incarnation::new(4), MemberKind::Voter);
+    let directory = Incarnation::new(4);
+    let kind = MemberKind::Voter;
     let add = ChangeStep::Add { directory, addresses: addresses(4), kind };
-    let (running, moved) = (ChangeId::new(1), NodeId::new(2));
+    let running = ChangeId::new(1);
+    let moved = NodeId::new(2);
     let mut current = begin_test_change(Vec::from([add]));
     for counter in 3..30 {
         current = relocate(&current, counter, 2, 100 + counter).unwrap();
@@ -201,7 +205,8 @@ fn addresses_that_are_set_during_a_change_remain_when_it_ends() {
 #[test]
 fn released_addresses_are_reserved_until_the_change_ends() {
     let remove = ChangeStep::SetRole { node: NodeId::new(3), role: TargetRole::Removed };
-    let (directory, kind) = (Incarnation::new(4), MemberKind::Voter);
+    let directory = Incarnation::new(4);
+    let kind = MemberKind::Voter;
     let add = ChangeStep::Add { directory, addresses: addresses(3), kind };
     let current = relocate(&begin_test_change(Vec::from([remove, add])), 3, 4, 9).unwrap();
     let result = relocate(&current, 4, 2, 3);

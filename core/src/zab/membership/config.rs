@@ -32,14 +32,17 @@ impl Membership {
     /// The initial membership: the members in a node's configuration, before the ensemble has
     /// formed.
     pub fn initial(members: BTreeMap<NodeId, Member>) -> Self {
-        let (version, level, changes) = (Txid::ZERO, Version::FIRST, MemberChanges::default());
+        let version = Txid::ZERO;
+        let level = Version::FIRST;
+        let changes = MemberChanges::default();
         Self { version, cluster: None, members, level, changes }
     }
 
     /// The membership of the ensemble `cluster`, introduced by the entry `version`.
     pub fn new(version: Txid, cluster: ClusterId, members: BTreeMap<NodeId, Member>) -> Self {
         assert!(!version.is_zero(), "an ensemble forms by an entry");
-        let (level, changes) = (Version::FIRST, MemberChanges::default());
+        let level = Version::FIRST;
+        let changes = MemberChanges::default();
         Self { version, cluster: Some(cluster), members, level, changes }
     }
 
@@ -223,9 +226,10 @@ impl Membership {
             Version::FIRST => digester,
             level => digester.number(LEVEL_TAG).number(level.get().into()),
         };
-        match self.changes.is_empty() {
-            true => digester,
-            false => self.changes.add_to_digest(digester.number(CHANGES_TAG)),
+        if self.changes.is_empty() {
+            digester
+        } else {
+            self.changes.add_to_digest(digester.number(CHANGES_TAG))
         }
     }
 }

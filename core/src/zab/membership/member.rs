@@ -15,8 +15,8 @@ pub struct Member {
     /// The id of the disk that the ensemble has recorded for the member; `None` until the ensemble
     /// has formed.
     pub incarnation: Option<Incarnation>,
-    /// The last recorded start of the member (see [`RecordedToken`]); `None` until the log records
-    /// one.
+    /// The last recorded boot token of the member (see [`RecordedToken`]); `None` until the log
+    /// records one.
     pub life: Option<RecordedToken>,
 }
 
@@ -33,6 +33,14 @@ pub enum MemberKind {
 /// the addresses, including those for unknown purposes.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Addresses(BTreeMap<String, String>);
+
+/// An address with its transport. Votes use UDP and everything else uses TCP, so equal addresses
+/// with different transports do not conflict.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Endpoint<'a> {
+    is_udp: bool,
+    pub(super) address: &'a str,
+}
 
 /// Marks a released address: [`Addresses::release`] adds this prefix to the purpose of the address.
 const RELEASED_PREFIX: &str = "released-";
@@ -78,18 +86,16 @@ impl Addresses {
         self.0.values().any(|own| own == address)
     }
 
-    /// The addresses that must be unique among the members, each with a flag that is true if the
-    /// address receives votes. Votes use UDP, and everything else uses TCP, so equal addresses with
-    /// different flags do not conflict.
+    /// The addresses that must be unique among the members.
     ///
     /// Members can share an address for clients, for example the name of a service.
-    pub(super) fn exclusive_addresses(&self) -> impl Iterator<Item = (bool, &str)> {
+    pub(super) fn exclusive_addresses(&self) -> impl Iterator<Item = Endpoint<'_>> {
         let exclusive = self.iter().filter(|(purpose, _)| *purpose != Self::REQUEST);
-        exclusive.map(|(purpose, address)| (purpose == Self::ELECTION, address))
+        exclusive.map(|(purpose, address)| Endpoint { is_udp: purpose == Self::ELECTION, address })
     }
 
-    /// True if two members with these addresses would have an [exclusive](Self::exclusive) address
-    /// in common.
+    /// True if two members with these addresses would have an
+    /// [exclusive](Self::exclusive_addresses) address in common.
     pub(super) fn conflicts_with(&self, other: &Self) -> bool {
         self.exclusive_addresses().any(|own| other.exclusive_addresses().any(|it| it == own))
     }

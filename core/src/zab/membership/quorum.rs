@@ -35,8 +35,8 @@ pub struct Ensemble {
     /// For members with several possible addresses, the index of the latest attempt to connect.
     /// It selects the address (see [`Ensemble::member`]).
     pub(super) dial_attempts: BTreeMap<NodeId, usize>,
-    /// For each node, the last life that the log records, even if that log entry is not committed.
-    /// A life is the random id of one start of a node (see [`RecordedToken`]).
+    /// For each node, the last boot token that the log records, even if that log entry is not
+    /// committed.
     boot_tokens: BTreeMap<NodeId, RecordedToken>,
 }
 
@@ -51,7 +51,8 @@ struct PendingMembership {
 impl Ensemble {
     /// An ensemble without a pending membership.
     pub fn new(committed: Arc<Membership>) -> Self {
-        let (boot_tokens, advertised) = (committed.boot_tokens(), Vec::new());
+        let boot_tokens = committed.boot_tokens();
+        let advertised = Vec::new();
         Self { committed, pending: None, advertised, dial_attempts: BTreeMap::new(), boot_tokens }
     }
 
@@ -77,9 +78,10 @@ impl Ensemble {
             return false;
         }
         let known = self.advertised.iter().position(|known| *known == membership);
-        match known {
-            Some(index) => drop(self.advertised.remove(index)),
-            None => self.advertised.truncate(MAX_ADVERTISED_MEMBERSHIPS - 1),
+        if let Some(index) = known {
+            self.advertised.remove(index);
+        } else {
+            self.advertised.truncate(MAX_ADVERTISED_MEMBERSHIPS - 1);
         }
         self.advertised.insert(0, membership);
         known.is_none()
@@ -119,7 +121,7 @@ impl Ensemble {
         }
     }
 
-    /// Updates the last recorded lives when the entry `at`, which contains `boot_tokens`, is
+    /// Updates the last recorded boot tokens when the entry `at`, which contains `boot_tokens`, is
     /// logged.
     pub fn record_boot_tokens(&mut self, at: Txid, boot_tokens: &[(NodeId, BootToken)]) {
         self.boot_tokens.extend(
@@ -135,21 +137,22 @@ impl Ensemble {
         self.replace_boot_tokens(membership, last);
     }
 
-    /// Replaces the recorded lives of all members with those in `membership`. For removed members,
-    /// keeps only the lives that were recorded by the entry `last` or an earlier one.
+    /// Replaces the recorded boot tokens of all members with those in `membership`. For removed
+    /// members, keeps only the boot tokens that were recorded by the entry `last` or an earlier
+    /// one.
     fn replace_boot_tokens(&mut self, membership: &Membership, last: Txid) {
         let members = membership.members();
         self.boot_tokens.retain(|node, known| !members.contains_key(node) && known.at <= last);
         self.boot_tokens.extend(membership.boot_tokens());
     }
 
-    /// The last life that the log records for a node.
+    /// The last boot token that the log records for a node.
     pub fn boot_token_of(&self, node: NodeId) -> Option<RecordedToken> {
         self.boot_tokens.get(&node).copied()
     }
 
-    /// Copies the last recorded lives into the next membership, so that the ensemble continues to
-    /// reject old copies of disks.
+    /// Copies the last recorded boot tokens into the next membership, so that the ensemble
+    /// continues to reject old copies of disks.
     pub fn carry_over_boot_tokens(&self, next: Membership) -> Membership {
         next.with_last_boot_tokens(&self.boot_tokens)
     }
@@ -157,7 +160,8 @@ impl Ensemble {
     /// True if the nodes for which `includes` returns true form a quorum of each membership in
     /// force.
     pub fn is_quorum(&self, includes: impl Fn(NodeId) -> bool) -> bool {
-        self.committed.is_quorum(&includes) && self.pending().is_none_or(|m| m.is_quorum(&includes))
+        self.committed.is_quorum(&includes)
+            && self.pending().is_none_or(|membership| membership.is_quorum(&includes))
     }
 
     /// True if the nodes for which `includes` returns true form a majority of each membership in
@@ -167,7 +171,7 @@ impl Ensemble {
     /// Claiming an epoch and committing entries always require [`Ensemble::is_quorum`].
     pub fn is_majority(&self, includes: impl Fn(NodeId) -> bool) -> bool {
         self.committed.is_majority(&includes)
-            && self.pending().is_none_or(|m| m.is_majority(&includes))
+            && self.pending().is_none_or(|membership| membership.is_majority(&includes))
     }
 
     /// True if `includes` returns true for every voter.
@@ -203,13 +207,14 @@ impl Ensemble {
     /// membership come first.
     pub fn voters(&self) -> impl Iterator<Item = NodeId> + '_ {
         let old = self.committed.voters();
-        let new = self.pending().into_iter().flat_map(|m| m.voters());
+        let new = self.pending().into_iter().flat_map(|membership| membership.voters());
         old.chain(new.filter(|id| !self.committed.is_voter(*id)))
     }
 
     /// True if `node` is a voter of a membership in force.
     pub fn is_voter(&self, node: NodeId) -> bool {
-        self.committed.is_voter(node) || self.pending().is_some_and(|m| m.is_voter(node))
+        self.committed.is_voter(node)
+            || self.pending().is_some_and(|membership| membership.is_voter(node))
     }
 
     /// True if `node` is a voter of a newer membership that another member has reported.
@@ -244,7 +249,10 @@ impl Ensemble {
     /// The version of the newest membership in force that contains `node`.
     pub fn newest_version_containing(&self, node: NodeId) -> Option<Txid> {
         let memberships = self.pending().into_iter().chain([&self.committed]);
-        memberships.into_iter().find(|m| m.members().contains_key(&node)).map(|m| m.version())
+        memberships
+            .into_iter()
+            .find(|membership| membership.members().contains_key(&node))
+            .map(|membership| membership.version())
     }
 
     /// True if the nodes for which `includes` returns true form a majority of at least one
@@ -257,8 +265,9 @@ impl Ensemble {
     /// The id of the disk that the ensemble has recorded for a node. `None` if the ensemble has not
     /// formed.
     pub fn incarnation_of(&self, node: NodeId) -> Option<Incarnation> {
-        let incarnation_in =
-            |m: &Membership| m.members().get(&node).and_then(|member| member.incarnation);
+        let incarnation_in = |membership: &Membership| {
+            membership.members().get(&node).and_then(|member| member.incarnation)
+        };
         incarnation_in(self.latest()).or_else(|| incarnation_in(&self.committed))
     }
 }
@@ -283,9 +292,10 @@ mod tests {
         let voters = voters.iter().map(|id| member(id, MemberKind::Voter));
         let learners = learners.iter().map(|id| member(id, MemberKind::Learner));
         let members = voters.chain(learners).collect();
-        Arc::new(match version.is_zero() {
-            true => Membership::initial(members),
-            false => Membership::new(version, ClusterId::new(9), members),
+        Arc::new(if version.is_zero() {
+            Membership::initial(members)
+        } else {
+            Membership::new(version, ClusterId::new(9), members)
         })
     }
 
@@ -306,7 +316,8 @@ mod tests {
     #[test]
     fn reports_of_members_with_different_logs_do_not_replace_each_other() {
         let mut ensemble = Ensemble::new(membership(txid(1), &[1, 2, 3], &[]));
-        let (old, new) = (membership(txid(2), &[1, 3, 4], &[]), membership(txid(9), &[1, 6], &[7]));
+        let old = membership(txid(2), &[1, 3, 4], &[]);
+        let new = membership(txid(9), &[1, 6], &[7]);
         assert!(!ensemble.add_advertised(membership(txid(1), &[1, 2, 3], &[])), "it is not newer");
         assert!(ensemble.add_advertised(new.clone()));
         for round in 0..3 {
@@ -371,7 +382,8 @@ mod tests {
     fn boot_token_does_not_affect_quorum_and_is_undone_by_truncation() {
         let three = membership(txid(1), &[1, 2, 3], &[]);
         let mut ensemble = Ensemble::new(three.clone());
-        let (node, token) = (NodeId::new(2), BootToken::new(7));
+        let node = NodeId::new(2);
+        let token = BootToken::new(7);
         ensemble.record_boot_tokens(txid(2), &[(node, token)]);
         assert_eq!(ensemble.boot_token_of(node), Some(RecordedToken { at: txid(2), life: token }));
         assert!(ensemble.pending().is_none() && ensemble.is_quorum(among(&[1, 2])));
@@ -388,7 +400,8 @@ mod tests {
     #[test]
     fn removed_member_keeps_boot_token_until_removal_commits() {
         let mut ensemble = Ensemble::new(membership(txid(1), &[1, 2, 3], &[]));
-        let (node, token) = (NodeId::new(1), BootToken::new(7));
+        let node = NodeId::new(1);
+        let token = BootToken::new(7);
         ensemble.record_boot_tokens(txid(2), &[(node, token)]);
         let next = membership(txid(5), &[2, 3], &[]);
         ensemble.append_membership(next.clone(), txid(4));

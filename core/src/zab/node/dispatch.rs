@@ -89,7 +89,7 @@ impl Role {
                 self.on_store_progress(cx)
             }
             Event::SpaceShort(is_low) => {
-                cx.state.is_disk_low = is_low;
+                cx.state.space.is_disk_low = is_low;
                 // If disk space is short, begin the next checkpoint at once: only a checkpoint
                 // frees the space of deleted data.
                 cx.checkpoint_if_due();
@@ -205,7 +205,7 @@ impl Role {
         cx.persist_commit_if_idle();
         // During an election, do not let the disk remove old log entries: if this node leads again,
         // its followers may need them.
-        if cx.state.is_disk_low && !matches!(self, Self::Looking(_) | Self::Discovering(_)) {
+        if cx.state.space.is_disk_low && !matches!(self, Self::Looking(_) | Self::Discovering(_)) {
             // Usually, the disk learns after each checkpoint which entries the followers need. But
             // without new entries there is no checkpoint, so tell the disk here, too.
             cx.update_retention(self.retention_hold());
@@ -260,7 +260,8 @@ impl Role {
     /// Replies to a node that looks for a leader. The reply names the leader that this node
     /// follows, or this node if it leads.
     fn reply_to_vote(&self, cx: &mut Context<'_>, vote: &Vote) {
-        let (to, challenge) = (vote.from, vote.stamp.asks);
+        let to = vote.from;
+        let challenge = vote.stamp.asks;
         let vote = match self {
             Self::Following(following) => following.build_vote_reply(cx, vote),
             Self::Discovering(discovering) => discovering.build_vote_reply(cx, to, challenge),

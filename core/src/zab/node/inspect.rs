@@ -11,6 +11,7 @@ use crate::zab::membership::change::{AdminRequest, ChangeError};
 use crate::zab::membership::change_status::{MemberChanges, ReachableMembers};
 use crate::zab::membership::config::Membership;
 use crate::zab::membership::quorum::Ensemble;
+use crate::zab::state::DurableEpochs;
 use crate::zab::status::{HealthIssue, RoleStatus, Status};
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -30,7 +31,8 @@ impl Node {
             let changes = MemberChanges { status, ..membership.changes().clone() };
             membership = Arc::new(Membership::clone(&membership).with_changes(changes));
         }
-        let (accepted_epoch, current_epoch) = state.durable_epochs;
+        let DurableEpochs { accepted: accepted_epoch, current: current_epoch } =
+            state.epochs.durable;
         let (role, leader_addr) = match &self.role {
             Role::Looking(_) => (RoleStatus::Looking, String::new()),
             Role::Following(following) => (
@@ -64,12 +66,12 @@ impl Node {
             accepted: accepted_epoch,
             // The epoch of an established leader is on the disks of a quorum, even if it is not on
             // this node's disk yet.
-            current: if self.is_established() { state.current_epoch } else { current_epoch },
+            current: if self.is_established() { state.epochs.current } else { current_epoch },
             round: state.round,
             base: state.log.base().at.txid,
             last: state.log.last().txid,
             durable: state.durable_txid,
-            committed: state.commit,
+            committed: state.commit.index,
             applied: state.applied.txid,
             revision: state.applied.revision,
             digest: crate::types::Digest::ZERO,
@@ -109,8 +111,8 @@ impl Node {
             Role::Halted => Some(HealthIssue::Halted),
         };
         let space_issues = [
-            (state.is_disk_low, HealthIssue::DiskFull),
-            (state.is_state_full, HealthIssue::StateFull),
+            (state.space.is_disk_low, HealthIssue::DiskFull),
+            (state.space.is_state_full, HealthIssue::StateFull),
             (self.is_out_of_space() && !state.is_out_of_space(), HealthIssue::EnsembleFull),
         ];
         let space_issues =
@@ -134,7 +136,7 @@ impl Node {
 
     /// True while the disk of this node has too little free space.
     pub fn is_disk_full(&self) -> bool {
-        self.state.is_disk_low
+        self.state.space.is_disk_low
     }
 
     /// The last time that this node heard from its leader, or the current time if it is an
@@ -159,7 +161,7 @@ impl Node {
     }
 
     pub(crate) fn set_state_full(&mut self, is_full: bool) {
-        self.state.is_state_full = is_full;
+        self.state.space.is_state_full = is_full;
     }
 
     /// See [`Replica::report_reachable`](crate::replica::Replica::report_reachable).
@@ -304,9 +306,9 @@ impl Node {
         let state = &self.state;
         let last = state.log.last().txid;
         assert!(
-            state.current_epoch <= state.accepted_epoch(),
+            state.epochs.current <= state.accepted_epoch(),
             "{} entered without a promise",
-            state.current_epoch
+            state.epochs.current
         );
         assert!(
             last.epoch() <= state.accepted_epoch(),
@@ -318,8 +320,16 @@ impl Node {
             state.durable_txid
         );
         let applied = state.applied.txid;
-        assert!(applied <= state.commit, "applied {applied} beyond commit {}", state.commit);
-        assert!(state.commit <= last, "commit {} beyond the log's end {last}", state.commit);
+        assert!(
+            applied <= state.commit.index,
+            "applied {applied} beyond commit {}",
+            state.commit.index
+        );
+        assert!(
+            state.commit.index <= last,
+            "commit {} beyond the log's end {last}",
+            state.commit.index
+        );
         if !state.is_installing() {
             assert!(applied <= state.durable_txid, "applied {applied} is not durable");
             assert_eq!(state.log.position_at(applied), Some(state.applied), "not in the log");
@@ -328,7 +338,7 @@ impl Node {
                 state.pruned_upto() <= state.checkpointed_upto(),
                 "pruned beyond the checkpoint"
             );
-            assert!(state.log.base().at.txid <= applied, "forgotten before it was applied");
+            assert!(state.log.base().at.txid <= applied, "pruned before it was applied");
         }
         assert!(
             state.applied_bytes == 0 || state.log.bytes() <= state.max_memory_log_bytes(),

@@ -30,10 +30,16 @@ pub struct Node {
     /// The latest time that the runtime has reported. Earlier times are ignored, so that the node's
     /// clock never goes backwards.
     latest_time: Instant,
-    /// Set while the log's timestamps are ahead of the wall clock: a time on the monotonic clock,
-    /// and the log's last timestamp at that time. [`Self::time`] computes later timestamps from
-    /// these two.
-    clock_skew_anchor: Option<(Instant, WallTime)>,
+    /// Set while the log's timestamps are ahead of the wall clock.
+    clock_skew_anchor: Option<SkewAnchor>,
+}
+
+/// The log's last timestamp at a time on the monotonic clock. [`Node::with_log_timestamp`] computes
+/// later timestamps from it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct SkewAnchor {
+    at: Instant,
+    timestamp: WallTime,
 }
 
 impl Node {
@@ -48,17 +54,7 @@ impl Node {
     ) -> Result<Self, RestoreError> {
         let log = check_recovered(&cfg, &recovered)?;
         let committed = recovered.committed;
-        let applied_and_committed = (recovered.applied, committed);
-        let epochs = (recovered.promise, recovered.current);
-        let state = NodeState::new(
-            cfg,
-            recovered.identity,
-            epochs,
-            log,
-            recovered.lives,
-            applied_and_committed,
-            seed,
-        );
+        let state = NodeState::new(cfg, recovered, log, seed);
         let mut node =
             Self { state, role: Role::Halted, latest_time: now.at, clock_skew_anchor: None };
         let mut cx = Context { state: &mut node.state, out, now };
@@ -104,16 +100,16 @@ impl Node {
     /// measured by them still expire.
     pub(crate) fn with_log_timestamp(&mut self, now: Now) -> Now {
         // Discard the stored timestamp if the log entry that it came from was truncated.
-        self.clock_skew_anchor = self
+        self.clock_skew_anchor.take_if(|anchor| anchor.timestamp > self.state.log.last().time);
+        let anchor = self
             .clock_skew_anchor
-            .filter(|(_, anchor_timestamp)| *anchor_timestamp <= self.state.log.last().time);
-        let (anchor_at, anchor_timestamp) =
-            self.clock_skew_anchor.unwrap_or((now.at, WallTime::default()));
-        let slewed_ms =
-            anchor_timestamp.as_millis().saturating_add(now.at.since(anchor_at).get() / 2_000);
+            .unwrap_or(SkewAnchor { at: now.at, timestamp: WallTime::default() });
+        let elapsed_ms = now.at.since(anchor.at).get() / 1000;
+        let slewed_ms = anchor.timestamp.as_millis().saturating_add(elapsed_ms / 2);
         let last_entry_ms = self.state.log.last().time.as_millis();
         if last_entry_ms > slewed_ms && last_entry_ms > now.wall.as_millis() {
-            self.clock_skew_anchor = Some((now.at, WallTime::from_millis(last_entry_ms)));
+            self.clock_skew_anchor =
+                Some(SkewAnchor { at: now.at, timestamp: WallTime::from_millis(last_entry_ms) });
         } else if slewed_ms <= now.wall.as_millis() {
             self.clock_skew_anchor = None;
         }
@@ -149,13 +145,14 @@ impl Node {
         }
         let identify_deadline =
             state.unidentified_peers.values().min().map(|at| at.after(state.cfg.timeouts.init));
-        let (role, requests) = (self.role.deadline(state), state.requests.deadline());
+        let role = self.role.deadline(state);
+        let requests = state.requests.deadline();
         Instant::earliest([
             role,
             requests,
             state.store_stall_deadline(),
             identify_deadline,
-            state.commit_flush_at,
+            state.commit.flush_at,
         ])
     }
 }

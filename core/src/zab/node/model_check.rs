@@ -65,7 +65,8 @@ mod tests {
 
     #[test]
     fn rebase_makes_nodes_with_different_start_times_equal() {
-        let (mut early, mut late) = (looking_since(5), looking_since(50));
+        let mut early = looking_since(5);
+        let mut late = looking_since(50);
         assert_ne!(early, late);
         early.rebase(at(3).at, 0);
         late.rebase(at(3).at, 0);
@@ -77,10 +78,11 @@ mod tests {
         let mut node = looking_since(5);
         let mut rebased = node.clone();
         rebased.rebase(at(3).at, 0);
-        let (mut out, mut rebased_out) = (Actions::new(), Actions::new());
+        let mut out = Actions::new();
+        let mut rebased_out = Actions::new();
         node.handle(at(16), Event::Tick, &mut out);
         rebased.handle(at(13), Event::Tick, &mut rebased_out);
-        assert!(!out.actions.is_empty(), "it says again for whom it votes");
+        assert!(!out.actions.is_empty(), "the vote is resent");
         assert_eq!(out, rebased_out);
     }
 }

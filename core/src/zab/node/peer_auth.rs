@@ -28,13 +28,13 @@ pub(super) struct VoteCheck {
 /// Learners pass this check because they need to find the leader, too. Their votes are never
 /// counted.
 pub(super) fn verify_voter(cx: &mut Context<'_>, vote: &Vote) -> Option<VoteCheck> {
-    let (to, from) = (vote.from, vote.from);
+    let from = vote.from;
     if !is_of_this_ensemble(cx, vote.cluster, vote.list) {
         cx.note(Note::ForeignVote(from));
         if cx.state.ensemble.member(from).is_some() && from != cx.state.node() {
             let members = cx.state.log.base().membership.clone().without_boot_tokens();
             let why = Rejection::WrongCluster { members };
-            cx.out.push(Action::NotifyRejected { to, why });
+            cx.out.push(Action::NotifyRejected { to: from, why });
         }
         return None;
     }
@@ -53,7 +53,7 @@ pub(super) fn verify_voter(cx: &mut Context<'_>, vote: &Vote) -> Option<VoteChec
     if cx.state.ensemble.member(from).is_none() {
         cx.note(Note::StrangerVote(from));
         if let Some(version) = cx.state.stable_membership_version() {
-            cx.out.push(Action::NotifyRejected { to, why: Rejection::NotMember { version } });
+            cx.out.push(Action::NotifyRejected { to: from, why: Rejection::NotMember { version } });
         }
         return None;
     }
@@ -61,7 +61,7 @@ pub(super) fn verify_voter(cx: &mut Context<'_>, vote: &Vote) -> Option<VoteChec
         && !may_have_reused_id(cx, from, vote.cluster)
     {
         cx.note(Note::WrongDisk { node: from, presents: vote.incarnation });
-        cx.out.push(Action::NotifyRejected { to, why: Rejection::WrongDisk });
+        cx.out.push(Action::NotifyRejected { to: from, why: Rejection::WrongDisk });
         return None;
     }
     // An outdated vote does not count: it comes from an old copy of a disk, or was only delayed.
@@ -69,9 +69,10 @@ pub(super) fn verify_voter(cx: &mut Context<'_>, vote: &Vote) -> Option<VoteChec
     let is_outdated = !vote.lives.drawn.is_empty() && !cx.verify_boot_tokens(from, &vote.lives);
     let reset_after = cx.state.cfg.timeouts.resend_max;
     mutant!(EnsemblesMix: is_outdated = is_outdated && !is_foreign_cluster(cx, vote.cluster));
-    let freshness = match is_outdated {
-        true => Freshness::Unverified,
-        false => cx.state.replay_guard.check_stamp(from, vote.stamp, cx.now.at, reset_after),
+    let freshness = if is_outdated {
+        Freshness::Unverified
+    } else {
+        cx.state.replay_guard.check_stamp(from, vote.stamp, cx.now.at, reset_after)
     };
     Some(VoteCheck { is_outdated, freshness })
 }
@@ -220,7 +221,8 @@ pub(super) fn close_on_violation(cx: &mut Context<'_>, conn: ConnId, fault: Peer
 
 /// Closes connections whose peer has not identified itself in time.
 pub(super) fn close_unidentified(cx: &mut Context<'_>) {
-    let (now, init) = (cx.now.at, cx.state.cfg.timeouts.init);
+    let now = cx.now.at;
+    let init = cx.state.cfg.timeouts.init;
     let expired = cx.state.unidentified_peers.iter().filter(|(_, at)| now >= at.after(init));
     for conn in expired.map(|(conn, _)| *conn).collect::<Vec<_>>() {
         cx.state.unidentified_peers.remove(&conn);

@@ -59,9 +59,10 @@ fn switch_role(cx: &mut Context<'_>, old: Role, next: Transition) -> (Role, Tran
         cx.state.backoff.end_attempt(cx.now.at, &cx.state.cfg.timeouts);
     }
     cx.state.backoff.begin_attempt();
-    (cx.state.is_serving, cx.state.is_catching_up) = (false, false);
+    cx.state.is_serving = false;
+    cx.state.is_catching_up = false;
     mutant!(KeepDuties, cx.state.io.clear_after_flush() => ());
-    cx.state.requests.requeue_reads(cx.state.commit);
+    cx.state.requests.requeue_reads(cx.state.commit.index);
     // The next leader would receive the waiting reports late, and mistake old client keepalives for
     // recent ones. So drop the reports: the application reports all keepalives to each new leader.
     cx.state.keepalive_reports.clear();
@@ -120,17 +121,23 @@ fn leave_role(
         }
         Role::Following(following) => {
             let leader = following.leader;
-            why.into_iter().for_each(|why| cx.note(Note::LeftLeader { leader, why }));
+            if let Some(why) = why {
+                cx.note(Note::LeftLeader { leader, why });
+            }
             following.leave(cx);
         }
         Role::Discovering(discovering) => {
             let epoch = discovering.epoch();
-            why.into_iter().for_each(|why| cx.note(Note::SteppedDown { epoch, why }));
+            if let Some(why) = why {
+                cx.note(Note::SteppedDown { epoch, why });
+            }
             discovering.leave(cx);
         }
         Role::Leading(leading) => {
             let epoch = Some(leading.epoch());
-            why.into_iter().for_each(|why| cx.note(Note::SteppedDown { epoch, why }));
+            if let Some(why) = why {
+                cx.note(Note::SteppedDown { epoch, why });
+            }
             leading.leave(cx);
         }
         Role::Halted => {}

@@ -1,12 +1,11 @@
 //! Tests which side of two ensembles stops.
 
 use super::*;
-use crate::types::{BootToken, Epoch};
+use crate::types::Epoch;
 use crate::zab::config::Config;
 use crate::zab::history::entry::Position;
 use crate::zab::history::log::Log;
-use crate::zab::history::record::{Identity, LogBase};
-use crate::zab::membership::boot_tokens::BootTokens;
+use crate::zab::history::record::{Identity, LogBase, RecoveredState};
 use crate::zab::membership::change_status::MemberChanges;
 use alloc::format;
 use alloc::sync::Arc;
@@ -33,17 +32,11 @@ fn state(membership: Membership, revision: u64) -> NodeState {
     };
     let identity =
         Identity { list: membership.list_digest(), node, incarnation: Incarnation::new(1) };
-    let log = Log::new(LogBase { at, membership: Arc::new(membership) });
-    let boot_tokens = BootTokens::first(BootToken::new(1));
-    NodeState::new(
-        Config::new(node),
-        identity,
-        (None, Epoch::ZERO),
-        log,
-        boot_tokens,
-        (at, at.txid),
-        1,
-    )
+    let fresh = RecoveredState::fresh(identity, Arc::new(membership));
+    let base = LogBase { at, ..fresh.base };
+    let log = Log::new(base.clone());
+    let recovered = RecoveredState { base, applied: at, committed: at.txid, ..fresh };
+    NodeState::new(Config::new(node), recovered, log, 1)
 }
 
 fn foreign_reply(origin: ProbeOrigin, sender: SenderRecord, serving: bool) -> ProbeResult {

@@ -6,6 +6,7 @@
 
 use super::receive::{ReceivePhase, SnapshotReceiver};
 use crate::zab::context::Context;
+use crate::zab::history::record::LogBase;
 
 /// Handles a successful verification by the application: the state store makes the snapshot durable
 /// next.
@@ -23,16 +24,20 @@ pub(crate) fn on_snapshot_sealed(cx: &mut Context<'_>, receiver: &mut SnapshotRe
 /// Writes the journal record that installs the snapshot, if the snapshot is durable and the leader
 /// has sent its last part.
 pub(crate) fn maybe_install(cx: &mut Context<'_>, receiver: &mut SnapshotReceiver) {
-    if let Some((base, stage_id, digest)) = receiver.take_install_record() {
-        cx.install_snapshot(base, stage_id, digest);
+    if receiver.phase != ReceivePhase::Sealed || !receiver.has_last_chunk {
+        return;
     }
+    receiver.phase = ReceivePhase::InstallIssued;
+    let header = &receiver.header;
+    let base = LogBase { at: header.at, membership: header.membership.clone() };
+    cx.install_snapshot(base, receiver.stage_id, header.digest);
 }
 
 impl Context<'_> {
     /// Drops the snapshot of an interrupted transfer, if there is one. The transfer cannot be
     /// resumed afterwards.
     pub(crate) fn abort_suspended_snapshot(&mut self) {
-        if let Some(suspended) = self.state.suspended_snapshot.take() {
+        if let Some(suspended) = self.state.snapshot.suspended.take() {
             suspended.abort(self.out);
         }
     }
@@ -42,14 +47,14 @@ impl Context<'_> {
         let timeout = self.state.cfg.timeouts.snapshot_resume_timeout();
         let is_expired =
             |suspended: &SnapshotReceiver| self.now.at >= suspended.last_report_at.after(timeout);
-        if self.state.suspended_snapshot.as_ref().is_some_and(is_expired) {
+        if self.state.snapshot.suspended.as_ref().is_some_and(is_expired) {
             self.abort_suspended_snapshot();
         }
     }
 
     /// Records that the state store has stored parts of a snapshot whose transfer is interrupted.
     pub(crate) fn on_suspended_staged(&mut self, stage_id: u64, parts: u64) {
-        if let Some(suspended) = &mut self.state.suspended_snapshot {
+        if let Some(suspended) = &mut self.state.snapshot.suspended {
             suspended.on_parts_staged(stage_id, parts);
         }
     }
@@ -59,18 +64,22 @@ impl Context<'_> {
     /// valid one durable.
     pub(crate) fn on_suspended_verified(&mut self, stage_id: u64, is_valid: bool) {
         if !is_valid {
-            let rejected = self.state.suspended_snapshot.take_if(|it| it.is_rejectable(stage_id));
-            return rejected.into_iter().for_each(|suspended| suspended.abort(self.out));
+            let rejected = self.state.snapshot.suspended.take_if(|it| it.is_rejectable(stage_id));
+            if let Some(rejected) = rejected {
+                rejected.abort(self.out);
+            }
+            return;
         }
         let Some(mut suspended) = self
             .state
-            .suspended_snapshot
+            .snapshot
+            .suspended
             .take_if(|it| it.is_in_phase(stage_id, ReceivePhase::Verifying))
         else {
             return;
         };
         on_snapshot_verified(self, &mut suspended);
-        self.state.suspended_snapshot = Some(suspended);
+        self.state.snapshot.suspended = Some(suspended);
     }
 
     /// Records that the snapshot of an interrupted transfer is durable. The snapshot is installed
@@ -78,7 +87,8 @@ impl Context<'_> {
     pub(crate) fn on_suspended_sealed(&mut self, stage_id: u64) {
         if let Some(suspended) = self
             .state
-            .suspended_snapshot
+            .snapshot
+            .suspended
             .as_mut()
             .filter(|it| it.is_in_phase(stage_id, ReceivePhase::Sealing))
         {

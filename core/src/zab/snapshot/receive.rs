@@ -1,9 +1,8 @@
 //! The progress of an incoming snapshot, from its first byte until it is installed.
 
 use super::stream::ItemDecoder;
-use crate::types::{Digest, Instant, Micros, NodeId, Txid};
+use crate::types::{Instant, Micros, NodeId, Txid};
 use crate::zab::event::{Action, Actions, Upcall};
-use crate::zab::history::record::LogBase;
 use crate::zab::message::{SnapshotHeader, SnapshotResumePoint};
 use crate::zab::note::Note;
 use crate::zab::status::HealthIssue;
@@ -29,9 +28,9 @@ pub(crate) enum ReceivePhase {
 /// A snapshot that is being received, or whose interrupted transfer waits to be resumed.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct SnapshotReceiver {
-    pub(crate) head: SnapshotHeader,
+    pub(crate) header: SnapshotHeader,
     pub(crate) stage_id: u64,
-    pub(crate) parser: ItemDecoder,
+    pub(crate) decoder: ItemDecoder,
     pub(crate) bytes_received: u64,
     /// The number of stream bytes that the state store has stored.
     pub(crate) bytes_staged: u64,
@@ -52,16 +51,16 @@ impl SnapshotReceiver {
     /// Prepares the state store and the application to receive a snapshot.
     pub(crate) fn begin(
         stage_id: u64,
-        head: SnapshotHeader,
+        header: SnapshotHeader,
         now: Instant,
         out: &mut Actions,
     ) -> Self {
         out.push(Action::StageOpen(stage_id));
-        out.upcall(Upcall::BeginInstall(head.clone()));
+        out.upcall(Upcall::BeginInstall(header.clone()));
         Self {
-            head,
+            header,
             stage_id,
-            parser: ItemDecoder::default(),
+            decoder: ItemDecoder::default(),
             bytes_received: 0,
             bytes_staged: 0,
             bytes_acked: 0,
@@ -76,12 +75,16 @@ impl SnapshotReceiver {
     /// The progress of the transfer, from which a leader can resume it.
     pub(crate) fn resume_point(&self) -> SnapshotResumePoint {
         let is_complete = matches!(self.phase, ReceivePhase::Sealing | ReceivePhase::Sealed);
-        SnapshotResumePoint { at: self.head.at, received: self.bytes_received, whole: is_complete }
+        SnapshotResumePoint {
+            at: self.header.at,
+            received: self.bytes_received,
+            whole: is_complete,
+        }
     }
 
     /// The last entry contained in the snapshot.
     pub(crate) fn last_txid(&self) -> Txid {
-        self.head.at.txid
+        self.header.at.txid
     }
 
     /// Drops the snapshot, unless it is already being installed.
@@ -162,25 +165,17 @@ impl SnapshotReceiver {
     /// Tells the state store to make the verified snapshot durable.
     pub(crate) fn seal(&mut self, out: &mut Actions) {
         self.phase = ReceivePhase::Sealing;
-        let (stage_id, at, digest) = (self.stage_id, self.head.at, self.head.digest);
+        let stage_id = self.stage_id;
+        let at = self.header.at;
+        let digest = self.header.digest;
         out.push(Action::Seal { stage: stage_id, at, digest });
         out.note(Note::Sealing { at: at.txid, bytes: self.bytes_received });
     }
 
-    /// The content of the journal record that installs the snapshot. `None` until the snapshot is
-    /// durable and the leader has sent its last part.
-    pub(crate) fn take_install_record(&mut self) -> Option<(LogBase, u64, Digest)> {
-        let is_ready = self.phase == ReceivePhase::Sealed && self.has_last_chunk;
-        is_ready.then(|| {
-            self.phase = ReceivePhase::InstallIssued;
-            let base = LogBase { at: self.head.at, membership: self.head.membership.clone() };
-            (base, self.stage_id, self.head.digest)
-        })
-    }
-
     /// The progress of the snapshot, for status reports.
     pub(crate) fn health_issue(&self, leader: NodeId) -> HealthIssue {
-        let (bytes, is_complete) = (self.bytes_received, self.phase != ReceivePhase::Receiving);
+        let bytes = self.bytes_received;
+        let is_complete = self.phase != ReceivePhase::Receiving;
         let total = is_complete.then_some(bytes);
         HealthIssue::Installing { leader, bytes, total, sealing: is_complete }
     }

@@ -42,9 +42,9 @@ impl ItemDecoder {
         let mut items = Vec::new();
         let mut unread = self.partial_item.as_slice();
         while let Some((header, body)) = unread.split_first_chunk::<ITEM_HEADER_BYTES>() {
-            let [a, b, c, d, e, f, g, h] = *header;
-            let key_len = u32::from_be_bytes([a, b, c, d]) as usize;
-            let value_len = u32::from_be_bytes([e, f, g, h]) as usize;
+            let lengths = u64::from_be_bytes(*header);
+            let key_len = (lengths >> 32) as usize;
+            let value_len = lengths as u32 as usize;
             if key_len.saturating_add(value_len) > MAX_ITEM_BYTES {
                 return None;
             }

@@ -16,9 +16,10 @@ impl Context<'_> {
     /// Planted bug: the leader steps down if a removed node looks for a leader.
     pub(crate) fn step_down_for_removed_node(&self, vote: &Vote) -> Transition {
         let is_ours = vote.cluster == self.state.cluster();
-        match is_ours && self.state.ensemble.member(vote.from).is_none() {
-            true => Transition::StartElection(LeaveReason::Silence),
-            false => Transition::Stay,
+        if is_ours && self.state.ensemble.member(vote.from).is_none() {
+            Transition::StartElection(LeaveReason::Silence)
+        } else {
+            Transition::Stay
         }
     }
 
@@ -51,7 +52,7 @@ impl Context<'_> {
 
     /// Planted bug: a new leader truncates its log to its commit index.
     pub(crate) fn truncate_uncommitted(&mut self) {
-        self.truncate(self.state.log.floor(self.state.commit).unwrap_or(Position::ZERO));
+        self.truncate(self.state.log.floor(self.state.commit.index).unwrap_or(Position::ZERO));
     }
 
     /// Planted bug: truncates one entry too many.

@@ -21,9 +21,10 @@ impl LeaderConn {
             FollowerPhase::EnteringEpoch(acked_epoch, _)
             | FollowerPhase::Broadcast { acked_epoch, .. } => {
                 let expected = acked_epoch.params.epoch;
-                match epoch == expected {
-                    true => Ok(acked_epoch),
-                    false => Err(PeerFault::Epoch { got: epoch, expected }),
+                if epoch == expected {
+                    Ok(acked_epoch)
+                } else {
+                    Err(PeerFault::Epoch { got: epoch, expected })
                 }
             }
             FollowerPhase::AwaitingLeaderInfo
@@ -87,7 +88,8 @@ impl LeaderConn {
         cx: &mut Context<'_>,
         epoch: Epoch,
         nonce: u64,
-        (commit, is_ensemble_full): (Txid, bool),
+        commit: Txid,
+        is_ensemble_full: bool,
     ) -> Result<(), PeerFault> {
         if let FollowerPhase::Syncing(acked_epoch, _) = &self.phase
             && epoch == acked_epoch.params.epoch
@@ -99,10 +101,10 @@ impl LeaderConn {
         if matches!(self.phase, FollowerPhase::Broadcast { .. })
             && cx.state.accepted_epoch() == epoch
         {
-            let (write_budget, is_out_of_space) =
-                (cx.state.advertised_budget(), cx.state.is_out_of_space());
+            let write_budget = cx.state.advertised_budget();
+            let is_out_of_space = cx.state.is_out_of_space();
             self.forward_keepalives(cx);
-            let durable_membership = cx.state.durable_membership;
+            let durable_membership = cx.state.commit.durable_membership;
             cx.send(
                 self.conn,
                 Message::Pong {
@@ -207,12 +209,15 @@ impl LeaderConn {
         let mut requests = cx.state.requests.take_writes_to_send(window);
         while !requests.is_empty() {
             let mut budget = cx.state.cfg.limits.write_message_bytes();
-            let batch = requests.iter().take_while(|request| {
-                let had_budget = budget > 0;
+            let mut batch_len = 0;
+            for request in &requests {
+                if budget == 0 {
+                    break;
+                }
                 budget = budget.saturating_sub(request.body.len());
-                had_budget
-            });
-            let rest = requests.split_off(batch.count());
+                batch_len += 1;
+            }
+            let rest = requests.split_off(batch_len);
             cx.send(self.conn, Message::Forward { requests });
             requests = rest;
         }

@@ -20,7 +20,7 @@ impl LeaderConn {
     pub(super) fn on_snapshot(
         &mut self,
         cx: &mut Context<'_>,
-        head: SnapshotHeader,
+        header: SnapshotHeader,
     ) -> Result<(), PeerFault> {
         let FollowerPhase::Syncing(acked_epoch, sync @ SyncState { snapshot: None, .. }) =
             &mut self.phase
@@ -33,24 +33,29 @@ impl LeaderConn {
         // The snapshot's membership must belong to this node's ensemble, and must not be newer than
         // the snapshot.
         let own_cluster = cx.state.cluster();
-        let consistent = head.membership.version() <= head.at.txid
-            && (own_cluster.is_none() || own_cluster == head.membership.cluster());
+        let consistent = header.membership.version() <= header.at.txid
+            && (own_cluster.is_none() || own_cluster == header.membership.cluster());
         if cx.state.is_installing()
-            || head.at.txid.epoch() > acked_epoch.params.epoch
+            || header.at.txid.epoch() > acked_epoch.params.epoch
             || !consistent
         {
             return Err(PeerFault::Unexpected("this SNAPSHOT"));
         }
         // The snapshot must reach beyond the end of this node's log. Installing a shorter one would
         // remove entries that a quorum may need.
-        let is_behind_log = head.at.txid <= cx.state.log.last().txid;
-        if mutant!(SnapshotOfLess, is_behind_log => false) {
-            return Err(PeerFault::OldSnapshot(head.at.txid));
+        let is_behind_log = header.at.txid <= cx.state.log.last().txid;
+        mutant!(SnapshotOfLess: is_behind_log = false);
+        if is_behind_log {
+            return Err(PeerFault::OldSnapshot(header.at.txid));
         }
         cx.abort_suspended_snapshot();
-        cx.state.last_stage_id = cx.state.last_stage_id.wrapping_add(1);
-        sync.snapshot =
-            Some(SnapshotReceiver::begin(cx.state.last_stage_id, head, cx.now.at, cx.out));
+        cx.state.snapshot.last_stage_id = cx.state.snapshot.last_stage_id.wrapping_add(1);
+        sync.snapshot = Some(SnapshotReceiver::begin(
+            cx.state.snapshot.last_stage_id,
+            header,
+            cx.now.at,
+            cx.out,
+        ));
         Ok(())
     }
 
@@ -76,7 +81,7 @@ impl LeaderConn {
                 && receiver.bytes_received == offset
                 && at > cx.state.log.last().txid
         };
-        let Some(mut suspended) = cx.state.suspended_snapshot.take_if(can_resume) else {
+        let Some(mut suspended) = cx.state.snapshot.suspended.take_if(can_resume) else {
             return Err(PeerFault::Unexpected("this SNAPSHOT-RESUME"));
         };
         suspended.bytes_acked = suspended.bytes_acked.max(offset);
@@ -102,13 +107,13 @@ impl LeaderConn {
         if offset != receiver.bytes_received || receiver.has_last_chunk || !is_expected {
             return Err(PeerFault::Chunk(offset));
         }
-        let items = receiver.parser.decode(bytes).ok_or(PeerFault::Chunk(offset))?;
+        let items = receiver.decoder.decode(bytes).ok_or(PeerFault::Chunk(offset))?;
         receiver.bytes_received = receiver.bytes_received.saturating_add(bytes.len() as u64);
-        if is_last && receiver.parser.partial_len() > 0 {
+        if is_last && receiver.decoder.partial_len() > 0 {
             return Err(PeerFault::Chunk(offset));
         }
         if !items.is_empty() {
-            let end = receiver.bytes_received.saturating_sub(receiver.parser.partial_len() as u64);
+            let end = receiver.bytes_received.saturating_sub(receiver.decoder.partial_len() as u64);
             receiver.unstaged_offsets.push_back(end);
             cx.state.backoff.record_progress();
             cx.out.push(Action::Stage { stage: receiver.stage_id, items: items.clone() });
@@ -235,9 +240,10 @@ impl LeaderParams {
     /// Handles an entry that this release does not support. If the entry is committed, the node
     /// halts. Otherwise the node retries later, because the entry may still be truncated.
     pub(super) fn on_unsupported_entry(&self, at: Txid) -> Result<Transition, PeerFault> {
-        match at <= self.committed {
-            true => Ok(Transition::Halt(HaltReason::Unsupported { at })),
-            false => Err(PeerFault::Unsupported(at)),
+        if at <= self.committed {
+            Ok(Transition::Halt(HaltReason::Unsupported { at }))
+        } else {
+            Err(PeerFault::Unsupported(at))
         }
     }
 }

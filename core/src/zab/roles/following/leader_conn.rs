@@ -1,4 +1,4 @@
-//! A follower's connection to its leader: its stages, the dispatch of messages, and the discovery
+//! A follower's connection to its leader: its phases, the dispatch of messages, and the discovery
 //! phase.
 
 use crate::types::{ConnId, Epoch, Instant, Micros, NodeId, Txid};
@@ -28,7 +28,7 @@ pub(super) struct LeaderConn {
     pub(super) phase: FollowerPhase,
 }
 
-/// The stages of the protocol on this connection.
+/// The phases of the protocol on this connection.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[expect(clippy::large_enum_variant, reason = "a node has one")]
 pub(super) enum FollowerPhase {
@@ -61,7 +61,7 @@ pub(super) struct LeaderParams {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct AckedEpoch {
     pub(super) params: LeaderParams,
-    /// True if the leader last reported that the ensemble has no room for more data.
+    /// True if the leader last reported that the ensemble has no space for more data.
     pub(super) is_ensemble_full: bool,
     /// The time at which this node sends the next ALIVE, unless it answers a heartbeat first.
     pub(super) next_alive_at: Instant,
@@ -131,8 +131,8 @@ impl LeaderConn {
         }
     }
 
-    /// Moves the current stage out, so that its content can be reused. The caller must set the next
-    /// stage.
+    /// Moves the current phase out, so that its content can be reused. The caller must set the next
+    /// phase.
     pub(super) const fn take_phase(&mut self) -> FollowerPhase {
         core::mem::replace(&mut self.phase, FollowerPhase::AwaitingLeaderInfo)
     }
@@ -146,7 +146,7 @@ impl LeaderConn {
         if let FollowerPhase::Syncing(_, SyncState { snapshot: Some(receiver), .. }) = self.phase
             && let Some(suspended) = receiver.suspend(cx.now.at)
         {
-            cx.state.suspended_snapshot = Some(suspended);
+            cx.state.snapshot.suspended = Some(suspended);
         }
     }
 
@@ -177,7 +177,7 @@ impl LeaderConn {
             }
             Message::Truncate { to } => return self.on_truncate(cx, to),
             Message::NewLeader { epoch, end } => return self.on_new_leader(cx, epoch, end),
-            Message::Snapshot(head) => self.on_snapshot(cx, head)?,
+            Message::Snapshot(header) => self.on_snapshot(cx, header)?,
             Message::SnapshotResume { at, from: offset } => {
                 self.on_snapshot_resume(cx, at, offset)?
             }
@@ -188,10 +188,10 @@ impl LeaderConn {
             Message::Propose { epoch, entries } => return self.on_propose(cx, epoch, entries),
             Message::Commit { epoch, upto } => self.on_commit(cx, epoch, upto)?,
             Message::UpToDate { epoch, commit, full: is_ensemble_full } => {
-                self.on_up_to_date(cx, epoch, (commit, is_ensemble_full))?;
+                self.on_up_to_date(cx, epoch, commit, is_ensemble_full)?;
             }
             Message::Ping { epoch, nonce, commit, full: is_ensemble_full } => {
-                self.on_ping(cx, epoch, nonce, (commit, is_ensemble_full))?;
+                self.on_ping(cx, epoch, nonce, commit, is_ensemble_full)?;
             }
             Message::LeaderTransfer { epoch, successor } => {
                 return self.on_transfer(cx, epoch, successor);
@@ -262,7 +262,7 @@ impl LeaderConn {
             cx.send(self.conn, Message::EpochNack { accepted: accepted_epoch });
             return Ok(Transition::StartElection(LeaveReason::HigherEpoch(accepted_epoch)));
         }
-        let existing_promise = cx.state.promise.filter(|promise| promise.epoch == epoch);
+        let existing_promise = cx.state.epochs.promise.filter(|promise| promise.epoch == epoch);
         let counts_for_quorum =
             existing_promise.is_none_or(|promise| promise.leader == self.leader);
         mutant!(AckEpochToAnother: counts_for_quorum = true);
@@ -296,18 +296,18 @@ impl LeaderConn {
         let ack = EpochAck {
             epoch,
             counted: counts_for_quorum,
-            current: cx.state.current_epoch,
+            current: cx.state.epochs.current,
             last: cx.state.log.last(),
             base: cx.state.log.base().at.txid,
-            commit: cx.state.commit,
-            staged: cx.state.suspended_snapshot.as_ref().map(SnapshotReceiver::resume_point),
+            commit: cx.state.commit.index,
+            staged: cx.state.snapshot.suspended.as_ref().map(SnapshotReceiver::resume_point),
         };
         let acked_epoch =
             AckedEpoch { params, is_ensemble_full: false, next_alive_at: next_alive_at(cx) };
         self.phase = FollowerPhase::Syncing(acked_epoch, SyncState::default());
         assert_eq!(
             ack.last.txid, cx.state.durable_txid,
-            "an epoch is acknowledged with a quiet disk"
+            "an epoch is acknowledged only when no write is pending"
         );
         cx.send(self.conn, Message::EpochAck(ack));
     }

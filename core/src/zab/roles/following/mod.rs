@@ -129,9 +129,10 @@ impl Following {
         // The connection to a successor must open within the `sync` timeout. After that, the longer
         // `init` timeout applies, because the successor must write its promise to disk before it
         // sends LEADER-INFO.
-        let join_timeout = match self.is_handover && self.leader_conn().is_none() {
-            true => state.cfg.timeouts.sync,
-            false => state.cfg.timeouts.init,
+        let join_timeout = if self.is_handover && self.leader_conn().is_none() {
+            state.cfg.timeouts.sync
+        } else {
+            state.cfg.timeouts.init
         };
         let timeout = serving_params.map_or(join_timeout, |params| params.leader_timeout);
         self.last_contact_at.after(timeout)
@@ -151,7 +152,7 @@ impl Following {
         self.leader_conn().and_then(LeaderConn::params).map_or("", |params| &params.client_addr)
     }
 
-    /// True if the leader last reported that the ensemble has no room for more data.
+    /// True if the leader last reported that the ensemble has no space for more data.
     pub(crate) fn is_ensemble_full(&self) -> bool {
         self.leader_conn()
             .and_then(LeaderConn::acked_epoch)
@@ -172,7 +173,8 @@ impl Following {
 
     /// Creates the reply to the vote of a node that looks for a leader.
     pub(crate) fn build_vote_reply(&self, cx: &mut Context<'_>, vote: &Vote) -> Vote {
-        let (to, challenge) = (vote.from, vote.stamp.asks);
+        let to = vote.from;
+        let challenge = vote.stamp.asks;
         // The reply contains the epoch only if `to` can join the leader now. A learner must wait
         // until the leader is established, but a voter can join earlier.
         let is_voter = cx.state.ensemble.is_voter(to);

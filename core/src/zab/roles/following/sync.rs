@@ -23,9 +23,9 @@ impl LeaderConn {
         if sync.is_prefix_confirmed {
             return Err(PeerFault::Unexpected("TRUNCATE amid the history"));
         }
-        if to.txid < cx.state.commit {
+        if to.txid < cx.state.commit.index {
             return Ok(Transition::Halt(HaltReason::CommittedLost {
-                commit: cx.state.commit,
+                commit: cx.state.commit.index,
                 to: to.txid,
             }));
         }
@@ -33,7 +33,7 @@ impl LeaderConn {
         // already entered the leader's epoch needs no truncation, because the leader has all of the
         // node's entries. If either rule is violated, a log is damaged, and the node halts.
         if cx.state.log.position_at(to.txid) != Some(to)
-            || cx.state.current_epoch == acked_epoch.params.epoch
+            || cx.state.epochs.current == acked_epoch.params.epoch
         {
             return Ok(Transition::Halt(HaltReason::Diverged { at: to.txid }));
         }
@@ -81,7 +81,8 @@ impl LeaderConn {
         &mut self,
         cx: &mut Context<'_>,
         epoch: Epoch,
-        (commit, is_ensemble_full): (Txid, bool),
+        commit: Txid,
+        is_ensemble_full: bool,
     ) -> Result<(), PeerFault> {
         let FollowerPhase::Broadcast { acked_epoch, is_serving: is_serving @ false } =
             &mut self.phase
@@ -95,7 +96,8 @@ impl LeaderConn {
         if commit > cx.state.log.last().txid {
             return Err(PeerFault::Beyond(commit));
         }
-        (*is_serving, acked_epoch.is_ensemble_full) = (true, is_ensemble_full);
+        *is_serving = true;
+        acked_epoch.is_ensemble_full = is_ensemble_full;
         cx.start_serving();
         cx.state.backoff.clear_penalties(self.leader);
         cx.note(Note::Serving { epoch, leader: self.leader });

@@ -34,7 +34,7 @@ pub(super) struct LeaderBase {
 pub(super) struct JoiningPeer {
     pub(super) node: NodeId,
     pub(super) incarnation: Incarnation,
-    /// The node's current life: the random number that it chose at its last start.
+    /// The node's current boot token: the random number that it chose at its last start.
     pub(super) boot_token: Option<BootToken>,
     pub(super) client_addr: String,
     /// The protocol version of the connection.
@@ -217,7 +217,7 @@ pub(super) fn send_leader_info(
     let Timeouts { ping, sync, .. } = cx.state.cfg.timeouts;
     let version = peer.version;
     mutant!(SpeakNewest: version = cx.state.cfg.versions.newest());
-    let commit = cx.state.commit;
+    let commit = cx.state.commit.index;
     cx.send(conn, Message::LeaderInfo { epoch, version, commit, client_addr, ping, sync });
     cx.out.push(Action::Speak { conn, version });
 }

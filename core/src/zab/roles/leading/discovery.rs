@@ -174,10 +174,7 @@ impl Discovering {
         // The followers still have to write their promises to disk, so the `init` timeout starts
         // again.
         self.base.last_progress_at = cx.now.at;
-        match self.offer_epoch(cx, |_| true, epoch) {
-            Transition::Stay => self.maybe_start_leading(cx, epoch),
-            next => next,
-        }
+        self.offer_epoch(cx, |_| true, epoch).or_else(|| self.maybe_start_leading(cx, epoch))
     }
 
     /// Offers the epoch to the connected voters that `is_new` selects. If one of them has promised
@@ -274,7 +271,7 @@ impl Discovering {
         };
         let node = peer.node;
         let is_ahead = ack.counted
-            && (ack.current, ack.last.txid) > (cx.state.current_epoch, cx.state.durable_txid);
+            && (ack.current, ack.last.txid) > (cx.state.epochs.current, cx.state.durable_txid);
         mutant!(LeadThoughBehind: is_ahead = false);
         if !self.base.has_acked_entries(node, &ack, epoch) {
             base::reject_old_disk(cx, conn, node);

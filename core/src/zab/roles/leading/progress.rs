@@ -3,8 +3,8 @@
 //! Each follower has a cursor in the leader's log. The next entries are read from memory or, if
 //! they are too old, from disk.
 //!
-//! The *attach point* is the end of the log when the synchronisation is planned. Entries up to the
-//! attach point are sent as LOG-ENTRIES, followed by NEW-LEADER. Later entries are sent as PROPOSE.
+//! `sync_end` is the end of the log when the synchronisation is planned. Entries up to
+//! `sync_end` are sent as LOG-ENTRIES, followed by NEW-LEADER. Later entries are sent as PROPOSE.
 //!
 //! For flow control, the leader limits the number of bytes that are sent but not yet on the
 //! follower's disk.
@@ -29,7 +29,7 @@ const MAX_SYNC_MESSAGE_BYTES: usize = 8 << 10;
 pub(crate) struct Progress {
     /// The cursor: the last entry sent.
     last_sent: Txid,
-    /// The attach point: the end of the log when the synchronisation was planned.
+    /// The end of the log when the synchronisation was planned.
     sync_end: Position,
     phase: ReplicationPhase,
     log_reader: LogReader,
@@ -57,7 +57,7 @@ enum ReplicationPhase {
     Planning,
     /// The leader sends a snapshot, then the history after it.
     Snapshot(alloc::boxed::Box<SnapshotSender>),
-    /// The leader sends the history up to the attach point.
+    /// The leader sends the history up to `sync_end`.
     History,
     /// The leader has sent NEW-LEADER, and sends proposals. `has_acked_new_leader` is true once the
     /// follower has answered with NEW-LEADER-ACK.
@@ -151,12 +151,14 @@ impl Progress {
     }
 
     fn start_history(&mut self, from: Txid) {
-        (self.last_sent, self.last_acked, self.phase) = (from, from, ReplicationPhase::History);
+        self.last_sent = from;
+        self.last_acked = from;
+        self.phase = ReplicationPhase::History;
     }
 
     fn start_snapshot(&mut self, sender: SnapshotSender) {
-        (self.last_sent, self.phase) =
-            (sender.position().txid, ReplicationPhase::Snapshot(sender.into()));
+        self.last_sent = sender.position().txid;
+        self.phase = ReplicationPhase::Snapshot(sender.into());
     }
 
     /// Handles the result of a disk read. Returns the synchronisation plan if it depended on this
@@ -166,7 +168,8 @@ impl Progress {
         cx: &mut Context<'_>,
         conn: ConnId,
         ack: &EpochAck,
-        (from, entries): (Option<Position>, Vec<Entry>),
+        from: Option<Position>,
+        entries: Vec<Entry>,
     ) -> Result<Option<SyncPlan>, UnreadableLog> {
         if matches!(self.phase, ReplicationPhase::Planning) {
             let floor = self.log_reader.on_first_read(from, entries);
@@ -207,9 +210,12 @@ impl Progress {
     /// the whole history.
     pub(crate) fn lag(&self, last: Position) -> Option<u64> {
         let durable = self.durable_txid();
-        self.is_synced().then(|| match durable.epoch() == last.txid.epoch() {
-            true => last.txid.counter() - durable.counter(),
-            false => last.revision.get() - self.sync_end.revision.get(),
+        self.is_synced().then(|| {
+            if durable.epoch() == last.txid.epoch() {
+                last.txid.counter() - durable.counter()
+            } else {
+                last.revision.get() - self.sync_end.revision.get()
+            }
         })
     }
 
@@ -273,7 +279,7 @@ impl Progress {
     /// The follower rejects a commit index that arrives before the first entries of the history. So
     /// the caller must send entries first.
     fn send_sync_commit(&mut self, cx: &mut Context<'_>, conn: ConnId, epoch: Epoch) {
-        let upto = cx.state.commit.min(self.last_acked);
+        let upto = cx.state.commit.index.min(self.last_acked);
         if upto > self.commit_sent {
             self.commit_sent = upto;
             cx.send(conn, Message::Commit { epoch, upto });
@@ -328,9 +334,9 @@ impl Progress {
         let ReplicationPhase::Snapshot(sender) = &mut self.phase else {
             return false;
         };
-        let Some(is_installed) = sender.on_ack(cx.now.at, upto, is_installed) else {
+        if !sender.on_ack(cx.now.at, upto, is_installed) {
             return false;
-        };
+        }
         sender.clamp_chunk_size(cx.state.cfg.limits.message_bytes);
         self.catch_up_bytes = self.catch_up_bytes.max(upto);
         if is_installed {

@@ -37,7 +37,8 @@ impl ReadIndexQueue {
     /// Adds a read that must see all entries up to `index`. Only a heartbeat round that begins
     /// after this call can confirm the read.
     pub(crate) fn push(&mut self, origin: ReadOrigin, index: Txid) {
-        let round = mutant!(ReadJoinsRound, self.last_round + 1 => self.last_round);
+        let round = self.last_round + 1;
+        mutant!(ReadJoinsRound: round = self.last_round);
         self.pending.push_back(PendingRead { origin, index, round });
     }
 

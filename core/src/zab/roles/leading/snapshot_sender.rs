@@ -1,7 +1,7 @@
 //! Sends a snapshot to one follower.
 //!
 //! The application freezes its state at one log position, and reads the frozen elements in order.
-//! The leader sends the resulting byte stream in parts. It keeps each part in memory until the
+//! The leader sends the resulting byte stream in chunks. It keeps each chunk in memory until the
 //! follower has acknowledged it, so that the transfer can resume after a lost connection.
 
 use crate::types::{ConnId, Digest, Instant, Micros, Payload};
@@ -16,17 +16,17 @@ use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-/// The minimum size of a snapshot part in bytes, unless the message limit is lower.
+/// The minimum size of a snapshot chunk in bytes, unless the message limit is lower.
 const MIN_CHUNK_BYTES: usize = 4 << 10;
-/// The size of each snapshot part in bytes, if the message limit is even lower.
+/// The size of each snapshot chunk in bytes, if the message limit is even lower.
 const CHUNK_BYTES_FLOOR: usize = 64;
 const INITIAL_CHUNK_BYTES: usize = 16 << 10;
-/// If a connection breaks after it has delivered fewer than this number of snapshot parts, the part
-/// size is halved.
+/// If a connection breaks after it has delivered fewer than this number of snapshot chunks, the
+/// chunk size is halved.
 const MIN_CHUNKS_PER_CONN: u64 = 8;
-/// If a snapshot part is acknowledged within this time, the part size doubles.
+/// If a snapshot chunk is acknowledged within this time, the chunk size doubles.
 const FAST_ACK_THRESHOLD: Micros = Micros::millis(100);
-/// If the acknowledgement of a snapshot part takes at least this time, the part size is halved.
+/// If the acknowledgement of a snapshot chunk takes at least this time, the chunk size is halved.
 const SLOW_ACK_THRESHOLD: Micros = Micros::millis(1000);
 
 /// The transfer of one snapshot to a follower.
@@ -44,7 +44,7 @@ pub(crate) struct SnapshotSender {
     unsent: Vec<u8>,
     is_reading: bool,
     is_fully_read: bool,
-    /// Snapshot parts sent but not yet acknowledged, oldest first.
+    /// Snapshot chunks sent but not yet acknowledged, oldest first.
     in_flight: VecDeque<SentChunk>,
     bytes_sent: u64,
     bytes_acked: u64,
@@ -95,8 +95,8 @@ impl SnapshotSender {
     }
 
     /// Resumes a transfer for a follower that already has all bytes of the snapshot. Only an empty
-    /// last part still has to be sent. The caller must have checked that `at` is a position in this
-    /// leader's history.
+    /// last chunk still has to be sent. The caller must have checked that `at` is a position in
+    /// this leader's history.
     pub(crate) fn resume_complete(
         cx: &mut Context<'_>,
         conn: ConnId,
@@ -152,8 +152,8 @@ impl SnapshotSender {
         cx.send(conn, Message::Snapshot(SnapshotHeader { at: self.at, membership, digest, bytes }));
     }
 
-    /// Sends as many snapshot parts as the flow-control window allows. Requests more data from the
-    /// application if there is not enough for the next part.
+    /// Sends as many snapshot chunks as the flow-control window allows. Requests more data from the
+    /// application if there is not enough for the next chunk.
     pub(crate) fn send_pending(&mut self, cx: &mut Context<'_>, conn: ConnId) {
         if !self.is_open {
             return;
@@ -163,7 +163,8 @@ impl SnapshotSender {
             && !self.has_sent_last()
         {
             if self.unsent.len() < self.chunk_bytes && !self.is_fully_read {
-                if !core::mem::replace(&mut self.is_reading, true) {
+                if !self.is_reading {
+                    self.is_reading = true;
                     cx.out.upcall(Upcall::ReadSnapshot { conn: self.id, max_bytes: message_bytes });
                 }
                 return;
@@ -179,13 +180,13 @@ impl SnapshotSender {
         }
     }
 
-    /// True if all snapshot parts sent so far are acknowledged, and the next one waits for the
+    /// True if all snapshot chunks sent so far are acknowledged, and the next one waits for the
     /// application.
     pub(crate) fn is_waiting_for_read(&self) -> bool {
         self.in_flight.is_empty() && (!self.is_open || self.is_reading)
     }
 
-    /// True while the application reads the next part of the snapshot.
+    /// True while the application reads the next chunk of the snapshot.
     pub(crate) fn is_reading(&self) -> bool {
         self.is_reading
     }
@@ -215,14 +216,14 @@ impl SnapshotSender {
         cx.out.upcall(Upcall::CloseSnapshot(self.id));
     }
 
-    /// Handles a cumulative acknowledgement of stream bytes. Returns `None` if it contradicts what
-    /// was sent. Otherwise returns whether the follower has installed the whole snapshot.
-    pub(crate) fn on_ack(&mut self, now: Instant, upto: u64, is_installed: bool) -> Option<bool> {
+    /// Handles a cumulative acknowledgement of stream bytes. Returns false if it contradicts what
+    /// was sent.
+    pub(crate) fn on_ack(&mut self, now: Instant, upto: u64, is_installed: bool) -> bool {
         if upto < self.bytes_acked
             || upto > self.bytes_sent
             || is_installed && !(self.has_sent_last() && upto == self.bytes_sent)
         {
-            return None;
+            return false;
         }
         self.bytes_acked = upto;
         while let Some(chunk) =
@@ -235,10 +236,10 @@ impl SnapshotSender {
                 self.chunk_bytes /= 2;
             }
         }
-        Some(is_installed)
+        true
     }
 
-    /// Keeps the part size between the minimum size of a part and the message limit.
+    /// Keeps the chunk size between the minimum size of a chunk and the message limit.
     pub(crate) fn clamp_chunk_size(&mut self, message_bytes: usize) {
         let max_bytes = message_bytes.max(CHUNK_BYTES_FLOOR);
         self.chunk_bytes = self.chunk_bytes.clamp(MIN_CHUNK_BYTES.min(max_bytes), max_bytes);
@@ -252,8 +253,8 @@ impl SnapshotSender {
     }
 
     /// Resumes the transfer on another connection. Skips the first `bytes_received` bytes, which
-    /// the follower already has. Reduces the part size if the last connection delivered only a few
-    /// parts.
+    /// the follower already has. Reduces the chunk size if the last connection delivered only a few
+    /// chunks.
     pub(crate) fn resume(&mut self, cx: &mut Context<'_>, conn: ConnId, bytes_received: u64) {
         let mut unacked = Vec::new();
         self.in_flight.iter().for_each(|chunk| unacked.extend_from_slice(&chunk.bytes));
@@ -269,8 +270,9 @@ impl SnapshotSender {
             self.chunk_bytes /= 2;
             self.clamp_chunk_size(cx.state.cfg.limits.message_bytes);
         }
-        (self.conn_start_offset, self.bytes_acked, self.bytes_sent) =
-            (bytes_received, bytes_received, bytes_received);
+        self.conn_start_offset = bytes_received;
+        self.bytes_acked = bytes_received;
+        self.bytes_sent = bytes_received;
         cx.send(conn, Message::SnapshotResume { at: self.at.txid, from: bytes_received });
     }
 }

@@ -1,7 +1,7 @@
 //! The connections of a node without a leader. Some come from followers that expect this node to
 //! win the election. Others go to members, to ask whether this node still belongs to the ensemble.
 
-use super::Looking;
+use super::{Looking, MembershipQuery};
 use crate::types::{ConnId, NodeId};
 use crate::zab::context::{Context, Transition};
 use crate::zab::error::CloseReason;
@@ -39,7 +39,8 @@ impl Looking {
         let is_member = cx.state.ensemble.member(member).is_some();
         if member != cx.state.node() && is_member && !self.membership_queries.contains_key(&member)
         {
-            self.membership_queries.insert(member, (None, cx.now.at));
+            self.membership_queries
+                .insert(member, MembershipQuery { conn: None, started_at: cx.now.at });
             cx.connect(member);
         }
     }
@@ -55,8 +56,8 @@ impl Looking {
 
     pub(crate) fn on_connected(&mut self, cx: &mut Context<'_>, conn: ConnId, to: NodeId) {
         match self.membership_queries.get_mut(&to) {
-            Some((query_conn @ None, _)) => {
-                *query_conn = Some(conn);
+            Some(query) if query.conn.is_none() => {
+                query.conn = Some(conn);
                 let info = cx.follower_info();
                 cx.send(conn, Message::FollowerInfo(info));
             }
@@ -65,7 +66,7 @@ impl Looking {
     }
 
     pub(crate) fn is_query_conn(&self, conn: ConnId) -> bool {
-        self.membership_queries.values().any(|(query_conn, _)| *query_conn == Some(conn))
+        self.membership_queries.values().any(|query| query.conn == Some(conn))
     }
 
     /// Handles a member's answer to the question whether this node belongs to the ensemble.
@@ -76,15 +77,13 @@ impl Looking {
         msg: Message,
     ) -> Transition {
         let mut queries = self.membership_queries.iter_mut();
-        let Some((node, (open_conn, _))) =
-            queries.find(|(_, (query_conn, _))| *query_conn == Some(conn))
-        else {
+        let Some((node, query)) = queries.find(|(_, query)| query.conn == Some(conn)) else {
             return Transition::Stay;
         };
         let node = *node;
         // The membership follows this rejection. Then the member closes the connection.
         if !matches!(msg, Message::Rejected(Rejection::NotMember { .. })) {
-            *open_conn = None;
+            query.conn = None;
             cx.close(conn, CloseReason::RoleChange);
         }
         let Message::Rejected(why) = msg else {
@@ -99,12 +98,12 @@ impl Looking {
 
     pub(crate) fn on_closed(&mut self, conn: ConnId) {
         self.early_peers.remove(&conn);
-        // Keep the member in `expired_queries` until the timeout, so that this node does not ask it
-        // again too soon.
-        if let Some((query_conn, _)) =
-            self.membership_queries.values_mut().find(|(query_conn, _)| *query_conn == Some(conn))
+        // Keep the member in `membership_queries` until the timeout, so that this node does not ask
+        // it again too soon.
+        if let Some(query) =
+            self.membership_queries.values_mut().find(|query| query.conn == Some(conn))
         {
-            *query_conn = None;
+            query.conn = None;
         }
     }
 
@@ -118,9 +117,11 @@ impl Looking {
             cx.close(conn, CloseReason::Silent);
         }
         let expired_queries =
-            self.membership_queries.iter().filter(|(_, (_, at))| now >= at.after(init));
+            self.membership_queries.iter().filter(|(_, query)| now >= query.started_at.after(init));
         for node in expired_queries.map(|(node, _)| *node).collect::<Vec<_>>() {
-            if let Some((Some(conn), _)) = self.membership_queries.remove(&node) {
+            if let Some(MembershipQuery { conn: Some(conn), .. }) =
+                self.membership_queries.remove(&node)
+            {
                 cx.close(conn, CloseReason::Silent);
             }
         }
@@ -131,7 +132,7 @@ impl Looking {
         for conn in self.early_peers.into_keys() {
             cx.close(conn, CloseReason::NotLeading);
         }
-        for conn in self.membership_queries.into_values().filter_map(|(conn, _)| conn) {
+        for conn in self.membership_queries.into_values().filter_map(|query| query.conn) {
             cx.close(conn, CloseReason::RoleChange);
         }
     }

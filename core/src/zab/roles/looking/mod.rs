@@ -71,9 +71,8 @@ pub(crate) struct Looking {
     /// Followers that connected before the election ended, each with the time of its arrival. They
     /// stay connected if this node wins.
     pub(crate) early_peers: BTreeMap<ConnId, (IdentifiedPeer, Instant)>,
-    /// Members that were asked over TCP whether this node belongs to the ensemble. The value
-    /// contains the connection, once it is open, and the time of the question.
-    membership_queries: BTreeMap<NodeId, (Option<ConnId>, Instant)>,
+    /// Members that were asked over TCP whether this node belongs to the ensemble.
+    membership_queries: BTreeMap<NodeId, MembershipQuery>,
 }
 
 /// The latest vote of another node in this round.
@@ -92,6 +91,27 @@ struct ReceivedVote {
     sees_majority: bool,
     /// The version of the newest membership that the sender knows to be committed.
     membership_version: Txid,
+}
+
+/// A connection that asks a member whether this node belongs to the ensemble.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+struct MembershipQuery {
+    /// `None` unless the connection is open.
+    conn: Option<ConnId>,
+    started_at: Instant,
+}
+
+/// The rank of a candidate. The derived order compares the fields from first to last.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_electable: bool,
+    has_newest_membership: bool,
+    /// False if the candidate does not hear from a majority, and the election is stuck.
+    may_find_quorum: bool,
+    has_no_penalty: bool,
+    /// Equals `candidate`, except in a planted bug.
+    history: Candidate,
+    candidate: Candidate,
 }
 
 impl Looking {
@@ -128,7 +148,9 @@ impl Looking {
         self.join_at.iter_mut().for_each(|at| rebase.shift_instant(at));
         rebase.shift_instant(&mut self.next_report_at);
         self.early_peers.values_mut().for_each(|(_, at)| rebase.shift_instant(at));
-        self.membership_queries.values_mut().for_each(|(_, at)| rebase.shift_instant(at));
+        self.membership_queries
+            .values_mut()
+            .for_each(|query| rebase.shift_instant(&mut query.started_at));
         self.replied_at.clear();
         self.resends = 0;
         self.resend_at = rebase.now().after(resend);
@@ -139,7 +161,8 @@ impl Looking {
         let init = state.cfg.timeouts.init;
         let timer = if self.can_vote { self.resend_at } else { self.next_report_at };
         let early_deadline = self.early_peers.values().map(|(_, at)| at.after(init)).min();
-        let query_deadline = self.membership_queries.values().map(|(_, at)| at.after(init)).min();
+        let query_deadline =
+            self.membership_queries.values().map(|query| query.started_at.after(init)).min();
         let finalize_at = self.pending_winner.map(|(_, at)| at);
         [Some(timer), finalize_at, self.join_at, early_deadline, query_deadline]
             .into_iter()
@@ -163,7 +186,11 @@ impl Looking {
             return next;
         }
         let is_resend_due = self.resend_at <= cx.now.at;
-        if (self.join_at.take_if(|at| *at <= cx.now.at).is_some() || is_resend_due)
+        let is_join_due = self.join_at.is_some_and(|at| at <= cx.now.at);
+        if is_join_due {
+            self.join_at = None;
+        }
+        if (is_join_due || is_resend_due)
             && let Some(leader) = self.find_active_leader(cx)
         {
             return Transition::Follow(Box::new(leader));
@@ -204,9 +231,10 @@ impl Looking {
         }
         self.next_report_at = cx.now.at.after(cx.state.cfg.timeouts.disk);
         let oldest = cx.state.io.oldest_write_started_at().unwrap_or(cx.now.at);
-        cx.note(Note::Unready(match is_member {
-            true => NotReadyReason::Disk(cx.now.at.since(oldest)),
-            false => NotReadyReason::NotVoter(cx.state.ensemble.committed().version()),
+        cx.note(Note::Unready(if is_member {
+            NotReadyReason::Disk(cx.now.at.since(oldest))
+        } else {
+            NotReadyReason::NotVoter(cx.state.ensemble.committed().version())
         }));
     }
 
@@ -313,17 +341,18 @@ impl Looking {
         let rank = |candidate: Candidate, abstains: bool, sees_majority: bool| {
             let is_penalised = abstains
                 || !self.ignores_refusals && state.backoff.is_avoided(candidate.node, cx.now.at);
-            let by_epoch = mutant!(VoteWithoutEpoch, candidate => cx.without_epoch(candidate));
+            let history = candidate;
+            mutant!(VoteWithoutEpoch: history = cx.without_epoch(candidate));
             let has_newest_membership = candidate.txid >= newest;
             let is_electable = may_lead(state, candidate, abstains, newest);
-            (
+            Rank {
                 is_electable,
                 has_newest_membership,
-                !demote_isolated || sees_majority,
-                !is_penalised,
-                by_epoch,
+                may_find_quorum: !demote_isolated || sees_majority,
+                has_no_penalty: !is_penalised,
+                history,
                 candidate,
-            )
+            }
         };
         let own_rank = rank(
             own_candidate(state),
@@ -334,7 +363,7 @@ impl Looking {
         let others = others.map(|received| {
             rank(received.sender_candidate, received.abstains, received.sees_majority)
         });
-        others.fold(own_rank, Ord::max).5
+        others.fold(own_rank, Ord::max).candidate
     }
 
     /// The version of the newest committed membership known to this node, or to a voter whose vote
@@ -345,7 +374,8 @@ impl Looking {
     }
 
     fn begin_if_ready(&mut self, cx: &mut Context<'_>) {
-        let is_flushed = mutant!(VoteUnflushed, cx.state.io.is_flushed() => true);
+        let is_flushed = cx.state.io.is_flushed();
+        mutant!(VoteUnflushed: is_flushed = true);
         mutant!(KeepDuties: is_flushed = true);
         if self.can_vote || !is_flushed {
             return;
@@ -390,7 +420,10 @@ impl Looking {
     /// The reason why this node has no leader, for status reports. `None` while it waits for its
     /// disk.
     pub(crate) fn health_issue(&self, state: &NodeState) -> Option<HealthIssue> {
-        let mut missing = self.can_vote.then(|| self.missing_voters(state))?;
+        if !self.can_vote {
+            return None;
+        }
+        let mut missing = self.missing_voters(state);
         if state.is_forming() && !self.is_formed {
             return Some(HealthIssue::Forming { missing });
         }
@@ -421,13 +454,14 @@ impl Looking {
         }
         // Jitter prevents the voters from sending at the same time: the wait is 75 to 125 % of the
         // back-off.
-        let span = self.resend_interval.get();
-        let jitter = cx.state.rng.below(span / 2 + 1);
-        self.resend_at = cx.now.at.after(Micros::new(span - span / 4 + jitter));
+        let interval = self.resend_interval.get();
+        let jitter = cx.state.rng.below(interval / 2 + 1);
+        self.resend_at = cx.now.at.after(Micros::new(interval - interval / 4 + jitter));
     }
 
     fn build_vote(&self, cx: &mut Context<'_>, to: NodeId, challenge: Option<u64>) -> Vote {
-        let (round, sees_majority) = (cx.state.round, self.sees_majority(cx.state));
+        let round = cx.state.round;
+        let sees_majority = self.sees_majority(cx.state);
         let vote = Vote {
             hears: sees_majority,
             ..cx.build_vote(to, challenge, PeerState::Looking, round, self.vote)
@@ -447,7 +481,8 @@ impl Looking {
         let min_interval = cx.state.cfg.timeouts.resend_min;
         let is_too_soon =
             self.replied_at.get(&to).is_some_and(|at| cx.now.at < at.after(min_interval));
-        if mutant!(AnswerWithoutEnd, is_too_soon => false) {
+        mutant!(AnswerWithoutEnd: is_too_soon = false);
+        if is_too_soon {
             return;
         }
         self.replied_at.insert(to, cx.now.at);
@@ -460,9 +495,10 @@ impl Looking {
 /// membership that is known to be committed.
 fn is_voter_in_log(state: &NodeState, node: NodeId, committed: Txid) -> bool {
     let latest = state.ensemble.latest();
-    match committed >= latest.version() {
-        true => latest.is_voter(node),
-        false => state.ensemble.is_voter(node),
+    if committed >= latest.version() {
+        latest.is_voter(node)
+    } else {
+        state.ensemble.is_voter(node)
     }
 }
 

@@ -40,7 +40,8 @@ impl Looking {
     /// a wait for better votes. The wait restarts only if the candidate changes or loses its
     /// quorum.
     pub(super) fn tally_votes(&mut self, cx: &mut Context<'_>) -> Transition {
-        let Some(winner) = self.winner(cx.state).filter(|_| self.can_vote) else {
+        let winner = if self.can_vote { self.winner(cx.state) } else { None };
+        let Some(winner) = winner else {
             self.pending_winner = None;
             return Transition::Stay;
         };
@@ -70,7 +71,8 @@ impl Looking {
     /// Considers only two candidates: the one that this node votes for, and this node itself. The
     /// other voters may elect this node if they do not hear from the better candidate.
     fn winner(&self, state: &NodeState) -> Option<Candidate> {
-        let (self_candidate, newest) = (own_candidate(state), self.newest_membership(state));
+        let self_candidate = own_candidate(state);
+        let newest = self.newest_membership(state);
         let is_electable = |candidate: &Candidate| {
             let received = self.round_votes.get(&candidate.node);
             state.ensemble.is_voter(candidate.node)
@@ -135,8 +137,10 @@ impl Looking {
             return None;
         }
         self.out_of_election.values().find_map(|leader| {
-            let epoch = leader_epoch(leader).filter(|_| leader.candidate.node != state.node())?;
-            if state.backoff.rejoin_at(leader.candidate.node, epoch, cx.now.at).is_some() {
+            let epoch = leader_epoch(leader)?;
+            if leader.candidate.node == state.node()
+                || state.backoff.rejoin_at(leader.candidate.node, epoch, cx.now.at).is_some()
+            {
                 return None;
             }
             let follows = |id: NodeId| {

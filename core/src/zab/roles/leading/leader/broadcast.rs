@@ -95,7 +95,8 @@ impl Leading {
     fn broadcast(&mut self, cx: &mut Context<'_>, from: Txid) {
         let epoch = self.epoch;
         let limits = &cx.state.cfg.limits;
-        let (window, max_bytes) = (limits.window_bytes, limits.write_message_bytes());
+        let window = limits.window_bytes;
+        let max_bytes = limits.write_message_bytes();
         let mut cursor = from;
         loop {
             let mut to = Vec::new();
@@ -151,9 +152,9 @@ impl Leading {
         mutant!(RemovedLeaderCountsItself: quorum_txid = {
             cx.state.ensemble.quorum_txid(|id| cx.count_self_as_last_voter(id, durable_txid_of(id)))
         });
-        let is_own_epoch =
-            mutant!(CommitOldEpochByCounting, quorum_txid.epoch() == self.epoch => true);
-        if is_own_epoch && quorum_txid > cx.state.commit {
+        let is_own_epoch = quorum_txid.epoch() == self.epoch;
+        mutant!(CommitOldEpochByCounting: is_own_epoch = true);
+        if is_own_epoch && quorum_txid > cx.state.commit.index {
             let was_pending = cx.state.ensemble.pending().is_some();
             cx.commit(quorum_txid);
             if was_pending && cx.state.ensemble.pending().is_none() {
@@ -170,15 +171,17 @@ impl Leading {
     /// Sends the commit index to each follower, but never beyond the last entry that was sent to
     /// the follower.
     fn broadcast_commit(&mut self, cx: &mut Context<'_>) {
-        let (epoch, commit) = (self.epoch, cx.state.commit);
+        let epoch = self.epoch;
+        let commit = cx.state.commit.index;
         let mut to = Vec::new();
         for (conn, follower) in self.followers.iter_mut().filter(|(_, it)| it.is_ready()) {
             let upto = commit.min(follower.progress.last_sent());
             if upto > follower.commit_sent {
                 follower.commit_sent = upto;
-                match upto == commit {
-                    true => to.push(*conn),
-                    false => cx.send(*conn, Message::Commit { epoch, upto }),
+                if upto == commit {
+                    to.push(*conn);
+                } else {
+                    cx.send(*conn, Message::Commit { epoch, upto });
                 }
             }
         }

@@ -36,7 +36,8 @@ impl Leading {
         cx: &mut Context<'_>,
         conn: ConnId,
         epoch: Epoch,
-        (end, is_out_of_space): (Txid, bool),
+        end: Txid,
+        is_out_of_space: bool,
     ) -> MessageResult {
         let node = self.check_epoch_and_touch(cx, conn, epoch)?;
         let follower = self.follower_mut(conn)?;
@@ -50,10 +51,7 @@ impl Leading {
         if self.established {
             self.send_up_to_date(cx, conn);
             self.send_pending(cx, conn);
-            return Ok(match self.propose_boot_tokens(cx) {
-                Transition::Stay => self.maybe_commit(cx),
-                next => next,
-            });
+            return Ok(self.propose_boot_tokens(cx).or_else(|| self.maybe_commit(cx)));
         }
         Ok(self.maybe_establish(cx))
     }
@@ -75,9 +73,9 @@ impl Leading {
     /// epoch. Once a node has this entry, it rejects a member that runs on an older copy of its
     /// disk.
     ///
-    /// Skips members that have not entered this epoch yet. If a node enters no epoch during a life,
-    /// it deletes that life from its disk at the next start. If the log contained the deleted life,
-    /// the other nodes would wrongly reject the disk as an old copy.
+    /// Skips members that have not entered this epoch yet. If a node enters no epoch after a start,
+    /// it deletes that token from its disk at the next start. If the log contained the deleted
+    /// token, the other nodes would wrongly reject the disk as an old copy.
     pub(super) fn propose_boot_tokens(&mut self, cx: &mut Context<'_>) -> Transition {
         let peers = self
             .synced_followers()
@@ -87,7 +85,8 @@ impl Leading {
         let member_tokens = peers.chain(own).filter(|(node, _)| members.contains_key(node));
         let unrecorded = member_tokens.filter_map(|(node, token)| {
             let known = cx.state.ensemble.boot_token_of(node).map(|recorded| recorded.life);
-            Some((node, token?)).filter(|_| known != token)
+            let token = token?;
+            (known != Some(token)).then_some((node, token))
         });
         let boot_tokens: BTreeMap<NodeId, BootToken> = unrecorded.collect();
         if boot_tokens.is_empty() || self.has_successor() {
@@ -99,11 +98,13 @@ impl Leading {
 
     /// Lets a follower serve clients, and sends it the current commit index.
     fn send_up_to_date(&mut self, cx: &mut Context<'_>, conn: ConnId) {
-        let (epoch, is_ensemble_full) = (self.epoch, self.is_ensemble_full(cx.state));
+        let epoch = self.epoch;
+        let is_ensemble_full = self.is_ensemble_full(cx.state);
         self.no_expiry_before = self.no_expiry_before.max(cx.now.at);
         if let Some(follower) = self.followers.get_mut(&conn) {
-            follower.commit_sent = cx.state.commit.min(follower.progress.last_sent());
-            let commit = mutant!(OldCommit, follower.commit_sent => follower.epoch_ack.commit);
+            follower.commit_sent = cx.state.commit.index.min(follower.progress.last_sent());
+            let commit = follower.commit_sent;
+            mutant!(OldCommit: commit = follower.epoch_ack.commit);
             cx.send(conn, Message::UpToDate { epoch, commit, full: is_ensemble_full });
         }
     }
@@ -155,10 +156,7 @@ impl Leading {
         {
             return next;
         }
-        match self.propose_boot_tokens(cx) {
-            Transition::Stay => self.process_requests(cx),
-            next => next,
-        }
+        self.propose_boot_tokens(cx).or_else(|| self.process_requests(cx))
     }
 
     /// Proposes the first entry of the ensemble: the cluster id, the initial members, and the
@@ -168,24 +166,25 @@ impl Leading {
         let Some(version) = self.next_txid(cx.state) else {
             return Transition::StartElection(LeaveReason::CounterFull);
         };
-        let own = (
-            cx.state.node(),
-            cx.state.identity.incarnation,
-            cx.state.boot_tokens.current(),
-            cx.client_addr(),
-        );
-        let others = self.connected_peers().map(|(_, peer)| {
-            (peer.node, peer.incarnation, peer.boot_token, peer.client_addr.clone())
-        });
-        for (node, incarnation, token, client_addr) in others.chain([own]) {
-            if let Some(member) = members.get_mut(&node) {
+        let mut describe_member =
+            |node, incarnation, token: Option<BootToken>, client_addr: &str| {
+                let Some(member) = members.get_mut(&node) else { return };
                 if !client_addr.is_empty() {
                     member.addresses.set(Addresses::REQUEST, client_addr);
                 }
                 member.incarnation = Some(incarnation);
                 member.life = token.map(|token| RecordedToken { at: version, life: token });
-            }
+            };
+        for (_, peer) in self.connected_peers() {
+            describe_member(peer.node, peer.incarnation, peer.boot_token, &peer.client_addr);
         }
+        let state = &*cx.state;
+        describe_member(
+            state.node(),
+            state.identity.incarnation,
+            state.boot_tokens.current(),
+            &state.cfg.client_addr,
+        );
         let cluster = ClusterId::new(cx.state.rng.split(0).next_u64());
         let supported = self.connected_peers().map(|(_, peer)| peer.version);
         let level = supported.fold(cx.state.cfg.versions.newest(), Version::min);

@@ -12,6 +12,7 @@ use crate::types::{ConnId, NodeId, RefuseReason};
 use crate::zab::context::{Context, Transition};
 use crate::zab::history::entry::{EntryBody, RequestOrigin};
 use crate::zab::message::{ForwardedWrite, Message};
+use crate::zab::roles::leading::forward_queue::QueuedWrite;
 use crate::zab::state::NodeState;
 use alloc::vec::Vec;
 
@@ -20,13 +21,13 @@ impl Leading {
     /// disk or a quorum has stored the writes proposed earlier, or the new writes reach the limit
     /// `batch_bytes`.
     fn is_batching(&self, cx: &Context<'_>) -> bool {
-        let is_stored = cx.state.durable_txid.max(cx.state.commit) >= self.last_client_write;
+        let is_stored = cx.state.durable_txid.max(cx.state.commit.index) >= self.last_client_write;
         let bytes = self.forward_queue.bytes() + cx.state.requests.unsent_bytes();
         !is_stored && bytes < cx.state.cfg.limits.batch_bytes
     }
 
-    /// The number of bytes that the leader can propose now. It is limited by the room on this node,
-    /// and on a quorum of the voters.
+    /// The number of bytes that the leader can propose now. It is limited by the budget of this
+    /// node, and by that of a quorum of the voters.
     fn write_budget(&self, cx: &Context<'_>) -> usize {
         let own_budget = cx.state.write_budget();
         if self.followers.values().all(|follower| follower.write_budget.is_none()) {
@@ -42,7 +43,7 @@ impl Leading {
         own_budget.min(usize::try_from(quorum_budget).unwrap_or(usize::MAX))
     }
 
-    /// True if the ensemble has no room for more data: the connected voters form a quorum, but
+    /// True if the ensemble has no space for more data: the connected voters form a quorum, but
     /// those with free space do not.
     pub(crate) fn is_ensemble_full(&self, state: &NodeState) -> bool {
         let is_available = |id: NodeId, allow_full: bool| {
@@ -74,32 +75,34 @@ impl Leading {
 
     /// Proposes the waiting writes, unless the leader should collect more writes first.
     pub(crate) fn maybe_propose_queued(&mut self, cx: &mut Context<'_>) -> Transition {
-        match self.is_batching(cx) {
-            true => Transition::Stay,
-            false => self.propose_queued(cx),
-        }
+        if self.is_batching(cx) { Transition::Stay } else { self.propose_queued(cx) }
     }
 
     /// Proposes the waiting writes as far as flow control allows. If this node's own clients also
     /// have waiting writes, forwarded writes get only half of the available bytes.
     pub(super) fn propose_queued(&mut self, cx: &mut Context<'_>) -> Transition {
-        if mutant!(ProposeEarly, !self.established => false) {
-            return Transition::Stay;
-        }
-        if mutant!(ProposeAfterTransfer, self.is_transferring() => false) {
+        let may_propose = self.established;
+        mutant!(ProposeEarly: may_propose = true);
+        let is_transferring = self.is_transferring();
+        mutant!(ProposeAfterTransfer: is_transferring = false);
+        if !may_propose || is_transferring {
             return Transition::Stay;
         }
         let mut budget = self.write_budget(cx);
         let reserved = if cx.state.requests.has_unsent_writes() { budget / 2 } else { 0 };
         let mut bodies: Vec<(Option<RequestOrigin>, EntryBody)> = Vec::new();
         while budget > reserved
-            && let Some((_, request)) = self.forward_queue.pop_if(|_| true)
+            && let Some(QueuedWrite { write: request, .. }) = self.forward_queue.pop()
         {
             budget = budget.saturating_sub(request.body.len().max(1));
             bodies.push((Some(request.origin), EntryBody::Command(request.body)));
         }
         let own_writes = cx.state.requests.take_writes_to_send(budget);
-        bodies.extend(own_writes.into_iter().map(|w| (Some(w.origin), EntryBody::Command(w.body))));
+        bodies.extend(
+            own_writes
+                .into_iter()
+                .map(|write| (Some(write.origin), EntryBody::Command(write.body))),
+        );
         self.propose(cx, bodies)
     }
 
@@ -144,8 +147,8 @@ impl Leading {
     /// Refuses forwarded writes that have waited for longer than the `disk` timeout.
     pub(super) fn refuse_expired_forwards(&mut self, cx: &mut Context<'_>) {
         let timeout = cx.state.cfg.timeouts.disk;
-        while let Some((conn, expired)) =
-            self.forward_queue.pop_if(|(_, queued_at, _)| queued_at.after(timeout) <= cx.now.at)
+        while let Some(QueuedWrite { conn, write: expired, .. }) =
+            self.forward_queue.pop_expired(cx.now.at, timeout)
         {
             let origins = alloc::vec![expired.origin];
             cx.send(conn, Message::ForwardRefused { seqs: origins, why: RefuseReason::Busy });

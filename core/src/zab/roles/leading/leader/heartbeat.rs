@@ -1,6 +1,6 @@
 //! Heartbeats, and the linearizable reads that wait for a heartbeat round.
 
-use super::{Leading, MessageResult};
+use super::{FollowerStorage, Leading, MessageResult};
 use crate::types::{ConnId, Epoch, NodeId, Txid};
 use crate::zab::context::{Context, Transition};
 use crate::zab::error::PeerFault;
@@ -19,7 +19,8 @@ impl Leading {
     /// A heartbeat can overtake earlier messages on its connection. So its commit index covers only
     /// entries that the follower has acknowledged.
     pub(super) fn send_heartbeats(&mut self, cx: &mut Context<'_>) {
-        let (epoch, nonce) = (self.epoch, self.read_index.begin_round());
+        let epoch = self.epoch;
+        let nonce = self.read_index.begin_round();
         let is_ensemble_full = self.is_ensemble_full(cx.state);
         let mut conns_by_commit: BTreeMap<Txid, Vec<ConnId>> = BTreeMap::new();
         for (conn, follower) in &self.followers {
@@ -53,13 +54,14 @@ impl Leading {
         conn: ConnId,
         epoch: Epoch,
         nonce: u64,
-        (write_budget, is_out_of_space, durable_membership): (Option<u64>, bool, Txid),
+        storage: FollowerStorage,
     ) -> MessageResult {
         let node = self.check_epoch_and_touch(cx, conn, epoch)?;
         let follower = self.follower_mut(conn)?;
-        (follower.write_budget, follower.is_paused, follower.is_out_of_space) =
-            (write_budget, write_budget == Some(0), is_out_of_space);
-        follower.durable_membership = durable_membership;
+        follower.write_budget = storage.write_budget;
+        follower.is_paused = storage.write_budget == Some(0);
+        follower.is_out_of_space = storage.is_out_of_space;
+        follower.durable_membership = storage.durable_membership;
         self.send_pending(cx, conn);
         if nonce > self.read_index.last_round() {
             return Err(PeerFault::Unexpected("an answer to a round to come"));
@@ -88,7 +90,7 @@ impl Leading {
     }
 
     pub(super) fn queue_read_index(&mut self, cx: &mut Context<'_>, origin: ReadOrigin) {
-        let index = cx.state.commit.max(self.min_read_index);
+        let index = cx.state.commit.index.max(self.min_read_index);
         mutant!(ReadWithoutRound => return self.answer_read(cx, origin, index));
         self.read_index.push(origin, index);
         if self.read_index.needs_round() {

@@ -90,6 +90,13 @@ impl FollowerConn {
     }
 }
 
+/// What a PONG reports about the follower's storage. [`FollowerConn`] describes the fields.
+struct FollowerStorage {
+    write_budget: Option<u64>,
+    is_out_of_space: bool,
+    durable_membership: Txid,
+}
+
 type MessageResult = Result<Transition, PeerFault>;
 
 impl Leading {
@@ -236,15 +243,13 @@ impl Leading {
             self.send_heartbeats(cx);
         }
         self.refuse_expired_forwards(cx);
-        match self.on_transfer_tick(cx) {
-            Transition::Stay => self.continue_change(cx),
-            next => next,
-        }
+        self.on_transfer_tick(cx).or_else(|| self.continue_change(cx))
     }
 
     /// The connections that were silent for too long, or made no progress during synchronisation.
     fn timed_out_conns(&self, cx: &Context<'_>) -> Vec<ConnId> {
-        let (now, timeouts) = (cx.now.at, &cx.state.cfg.timeouts);
+        let now = cx.now.at;
+        let timeouts = &cx.state.cfg.timeouts;
         let joining = self.joining.iter();
         let joining = joining.filter(|(_, peer)| now >= peer.last_contact_at.after(timeouts.init));
         let followers = self.followers.iter().filter(|(_, follower)| {
@@ -380,7 +385,7 @@ impl Leading {
             }
             Message::LogEntriesAck { upto } => self.on_entries_ack(cx, conn, upto),
             Message::NewLeaderAck { epoch, end, full: is_out_of_space } => {
-                self.on_new_leader_ack(cx, conn, epoch, (end, is_out_of_space))
+                self.on_new_leader_ack(cx, conn, epoch, end, is_out_of_space)
             }
             Message::Ack { epoch, upto } => self.on_ack(cx, conn, epoch, upto),
             Message::Alive { epoch, work: progress_count } => {
@@ -397,7 +402,7 @@ impl Leading {
                 conn,
                 epoch,
                 nonce,
-                (write_budget, is_out_of_space, durable_membership),
+                FollowerStorage { write_budget, is_out_of_space, durable_membership },
             ),
             Message::Report { report } => {
                 cx.out.reports.push(report);
@@ -505,7 +510,7 @@ impl Leading {
             match (follower.progress.into_snapshot_sender(), &close_reason) {
                 (Some(sender), Some(CloseReason::Fault(_))) => sender.close(cx),
                 (Some(sender), _) => {
-                    drop(self.suspended_snapshots.insert(node, (sender, cx.now.at)))
+                    self.suspended_snapshots.insert(node, (sender, cx.now.at));
                 }
                 (None, _) => {}
             }

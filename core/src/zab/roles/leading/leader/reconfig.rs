@@ -93,13 +93,16 @@ impl Leading {
             return Err(ChangeError::Unsupported(peer.node));
         }
         let is_ready = |node| {
-            node == state.node() || self.synced_followers().any(|(_, it)| it.peer.node == node)
+            node == state.node()
+                || self.synced_followers().any(|(_, follower)| follower.peer.node == node)
         };
         let absent = state.ensemble.voters().find(|node| !is_ready(*node));
-        match absent.filter(|_| !state.ensemble.is_quorum(is_ready)) {
-            Some(node) => Err(ChangeError::Unsupported(node)),
-            None => Ok(()),
+        if let Some(node) = absent
+            && !state.ensemble.is_quorum(is_ready)
+        {
+            return Err(ChangeError::Unsupported(node));
         }
+        Ok(())
     }
 
     /// Executes an operator's request. An invalid request has no effect.
@@ -152,24 +155,24 @@ impl Leading {
     fn lagging_voters(&self, state: &NodeState) -> Vec<NodeId> {
         let current = state.ensemble.committed();
         let target = current.finish_change(current.version());
-        let (last, window) = (state.log.last().txid, state.cfg.limits.window_bytes);
+        let last = state.log.last().txid;
+        let window = state.cfg.limits.window_bytes;
         let keeps_voters = target.voters().eq(current.voters());
         let is_ready = |node| {
-            let mut ready =
-                self.synced_followers().filter(|(_, it)| it.peer.node == node && !it.is_paused);
+            let mut ready = self
+                .synced_followers()
+                .filter(|(_, follower)| follower.peer.node == node && !follower.is_paused);
             let has_log = node == state.node()
-                || ready.any(|(_, it)| it.progress.can_send_after(last, window));
+                || ready.any(|(_, follower)| follower.progress.can_send_after(last, window));
             has_log && (keeps_voters || is_reachable(state, node))
         };
-        let lagging_new =
-            target.voters().filter(|node| !current.is_voter(*node) && !is_ready(*node));
-        let lagging_new: Vec<NodeId> =
-            mutant!(PromoteBeforeCatchUp, lagging_new.collect() => Vec::new());
-        match lagging_new.is_empty()
-            && !mutant!(PromoteBeforeCatchUp, target.is_quorum(is_ready) => true)
-        {
-            true => target.voters().filter(|node| !is_ready(*node)).collect(),
-            false => lagging_new,
+        mutant!(PromoteBeforeCatchUp => return Vec::new());
+        let lagging = || target.voters().filter(|node| !is_ready(*node));
+        let lagging_new: Vec<NodeId> = lagging().filter(|node| !current.is_voter(*node)).collect();
+        if lagging_new.is_empty() && !target.is_quorum(is_ready) {
+            lagging().collect()
+        } else {
+            lagging_new
         }
     }
 
@@ -178,11 +181,14 @@ impl Leading {
     fn is_membership_durable(&self, state: &NodeState) -> bool {
         let version = state.ensemble.committed().version();
         mutant!(DoneBeforeActivation => return true);
-        state.ensemble.committed().is_quorum(|node| match node == state.node() {
-            true => state.durable_membership >= version,
-            false => self
-                .synced_followers()
-                .any(|(_, it)| it.peer.node == node && it.durable_membership >= version),
+        state.ensemble.committed().is_quorum(|node| {
+            if node == state.node() {
+                state.commit.durable_membership >= version
+            } else {
+                self.synced_followers().any(|(_, follower)| {
+                    follower.peer.node == node && follower.durable_membership >= version
+                })
+            }
         })
     }
 
@@ -214,7 +220,8 @@ impl Leading {
         if let Some(previous) =
             previous.filter(|it| it.id != last.id && !self.is_membership_durable(state))
         {
-            let (id, stage) = (previous.id, ChangeStage::Activating);
+            let id = previous.id;
+            let stage = ChangeStage::Activating;
             return Some(ChangeStatus { id, stage, waiting_for: Vec::new() });
         }
         let (stage, waiting_for) = match last.outcome {

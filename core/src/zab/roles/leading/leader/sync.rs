@@ -66,7 +66,7 @@ impl Leading {
         entries: Vec<Entry>,
     ) {
         let Some(follower) = self.followers.get_mut(&conn) else { return };
-        match follower.progress.on_log_read(cx, conn, &follower.epoch_ack, (from, entries)) {
+        match follower.progress.on_log_read(cx, conn, &follower.epoch_ack, from, entries) {
             Ok(Some(plan)) => {
                 cx.note(Note::SyncPlanned { peer: follower.peer.node, kind: plan.kind() });
             }
@@ -119,7 +119,8 @@ impl Leading {
 
     /// Drops snapshot transfers that were interrupted a long time ago.
     pub(super) fn expire_suspended_snapshots(&mut self, cx: &mut Context<'_>) {
-        let (now, timeout) = (cx.now.at, cx.state.cfg.timeouts.snapshot_resume_timeout());
+        let now = cx.now.at;
+        let timeout = cx.state.cfg.timeouts.snapshot_resume_timeout();
         self.suspended_snapshots.retain(|_, (sender, suspended_at)| {
             let is_expired = now >= suspended_at.after(timeout);
             if is_expired {

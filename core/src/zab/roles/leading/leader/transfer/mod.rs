@@ -20,6 +20,9 @@ const MIN_TRANSFER_VERSION: Version = Version::new(2);
 /// The leader first waits for all followers to be up to date, but at most for the `sync` timeout
 /// divided by this number. After that, one up-to-date follower suffices.
 const WAIT_FOR_ALL_DIVISOR: u64 = 8;
+/// The leader stops waiting for its own disk when the time left is the `sync` timeout divided by
+/// this number.
+const FLUSH_MARGIN_DIVISOR: u64 = 4;
 
 impl Leading {
     /// Transfers the leadership because an operator or a runtime has requested it. Proposes the
@@ -49,10 +52,9 @@ impl Leading {
             return cx.note(Note::TransferFailed { to });
         }
         let sync_timeout = cx.state.cfg.timeouts.sync;
-        let (wait_for_all_until, deadline) = (
-            cx.now.at.after(Micros::new(sync_timeout.get() / WAIT_FOR_ALL_DIVISOR)),
-            cx.now.at.after(sync_timeout),
-        );
+        let wait_for_all_until =
+            cx.now.at.after(Micros::new(sync_timeout.get() / WAIT_FOR_ALL_DIVISOR));
+        let deadline = cx.now.at.after(sync_timeout);
         self.transfer =
             Some(LeaderTransfer { target: to, wait_for_all_until, deadline, successor: None });
         self.maybe_choose_successor(cx);
@@ -124,12 +126,13 @@ impl Leading {
         // Wait until this node's own log is on disk, so that this node can answer its clients, and
         // join its successor at once. Stop waiting shortly before the deadline, because a slow disk
         // must not prevent the transfer.
-        let margin = Micros::new(cx.state.cfg.timeouts.sync.get() / 4);
+        let margin = Micros::new(cx.state.cfg.timeouts.sync.get() / FLUSH_MARGIN_DIVISOR);
         let waits_for_flush = cx.state.durable_txid < last && deadline.since(cx.now.at) > margin;
         let must_wait = waits_for_flush
             || cx.now.at < wait_for_all_until
                 && !self.synced_followers().all(|it| is_caught_up(&it));
-        if mutant!(TransferBeforeCatchUp, must_wait => false) {
+        mutant!(TransferBeforeCatchUp: must_wait = false);
+        if must_wait {
             return;
         }
         let candidates = self.eligible_successors(cx, to).filter(is_caught_up);
@@ -162,9 +165,10 @@ impl Leading {
         cx.send_all(others, Message::LeaderTransfer { epoch, successor });
         cx.note(Note::LeadershipTransferred { epoch, to: successor });
         // A node can join a leader only once the node's own log is on disk.
-        match cx.state.durable_txid < cx.state.log.last().txid {
-            true => Transition::StartElection(LeaveReason::Disconnected),
-            false => Transition::FollowSuccessor(successor),
+        if cx.state.durable_txid < cx.state.log.last().txid {
+            Transition::StartElection(LeaveReason::Disconnected)
+        } else {
+            Transition::FollowSuccessor(successor)
         }
     }
 
@@ -175,10 +179,7 @@ impl Leading {
             return Transition::Stay;
         };
         cx.note(Note::TransferFailed { to: transfer.target });
-        match self.step_down_unless_voter(cx) {
-            Transition::Stay => self.propose_boot_tokens(cx),
-            next => next,
-        }
+        self.step_down_unless_voter(cx).or_else(|| self.propose_boot_tokens(cx))
     }
 
     /// Decides whether this node continues to lead after a transfer has failed. A node that no
