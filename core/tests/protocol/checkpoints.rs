@@ -10,24 +10,42 @@ use zabkeeper_core::types::{Incarnation, Micros, NodeId, Now, RequestId};
 use zabkeeper_core::zab::{Identity, Member, Membership, RecoveredState};
 use zabkeeper_core::{Action, Config, Event, Outputs, Replica};
 
-/// Handles an input and all resulting disk writes. Returns the number of changes that the replica
-/// has read for a checkpoint, and true if the checkpoint is complete.
-fn handle_input(replica: &mut Replica<Store>, now: Now, input: Input<Query>) -> (usize, bool) {
+#[derive(Debug, Default, PartialEq)]
+struct CheckpointProgress {
+    /// The number of changes that the replica has read for a checkpoint.
+    changes: usize,
+    is_complete: bool,
+}
+
+/// Handles an input and all resulting disk writes.
+fn handle_input(replica: &mut Replica<Store>, now: Now, input: Input<Query>) -> CheckpointProgress {
     let mut out = Outputs::new();
     replica.handle(now, input, &mut out);
     complete_writes(replica, now, out)
 }
 
-fn complete_writes(replica: &mut Replica<Store>, now: Now, out: Outputs<Store>) -> (usize, bool) {
-    let results = out.actions.into_iter().map(|action| match action {
-        Action::Persist { id, .. } => {
-            handle_input(replica, now, Input::Event(Event::Persisted(id)))
+fn complete_writes(
+    replica: &mut Replica<Store>,
+    now: Now,
+    out: Outputs<Store>,
+) -> CheckpointProgress {
+    let mut progress = CheckpointProgress::default();
+    for action in out.actions {
+        match action {
+            Action::Persist { id, .. } => {
+                let later = handle_input(replica, now, Input::Event(Event::Persisted(id)));
+                progress.changes += later.changes;
+                progress.is_complete |= later.is_complete;
+            }
+            Action::CheckpointPart { changes, .. } => progress.changes += changes.len(),
+            Action::Checkpoint(checkpoint) => {
+                progress.changes += checkpoint.changes.len();
+                progress.is_complete = true;
+            }
+            _ => {}
         }
-        Action::CheckpointPart { changes, .. } => (changes.len(), false),
-        Action::Checkpoint(checkpoint) => (checkpoint.changes.len(), true),
-        _ => (0, false),
-    });
-    results.fold((0, false), |total, result| (total.0 + result.0, total.1 || result.1))
+    }
+    progress
 }
 
 #[test]
@@ -38,8 +56,10 @@ fn a_paused_checkpoint_continues_after_the_pause() {
     let identity =
         Identity { list: membership.list_digest(), node, incarnation: Incarnation::new(7) };
     let mut config = Config::new(node);
-    (config.limits.checkpoint_entries, config.limits.checkpoint_part) = (20, 2);
-    let (disk, mut now) = (RecoveredState::fresh(identity, membership), Now::default());
+    config.limits.checkpoint_entries = 20;
+    config.limits.checkpoint_part = 2;
+    let disk = RecoveredState::fresh(identity, membership);
+    let mut now = Now::default();
     let (mut replica, out) = Replica::restore(config, disk, Store::empty(), 1, now).unwrap();
     complete_writes(&mut replica, now, out);
     while !replica.node().is_serving() {
@@ -53,16 +73,21 @@ fn a_paused_checkpoint_continues_after_the_pause() {
         let request = Request::Write(Command::Set { path, value: vec![1].into() }.encode());
         let deadline = now.at.after(Micros::millis(1_000));
         let requests = vec![ClientRequest { ticket: RequestId::new(key), deadline, request }];
-        assert_eq!(handle_input(&mut replica, now, Input::Requests(requests)), (0, false));
+        assert_eq!(
+            handle_input(&mut replica, now, Input::Requests(requests)),
+            CheckpointProgress::default()
+        );
     }
     assert!(replica.deadline().is_none_or(|at| at > now.at), "the runtime can sleep");
 
     replica.pause_checkpoints(false);
-    let (mut changes, mut complete) = (0, false);
+    let mut changes = 0;
+    let mut complete = false;
     while !complete {
         assert!(replica.deadline().is_some_and(|at| at <= now.at));
-        let (new_changes, is_last) = handle_input(&mut replica, now, Input::Event(Event::Tick));
-        (changes, complete) = (changes + new_changes, is_last);
+        let progress = handle_input(&mut replica, now, Input::Event(Event::Tick));
+        changes += progress.changes;
+        complete = progress.is_complete;
     }
     assert!(changes >= 10, "{changes}");
 }

@@ -48,8 +48,8 @@ fn journal_with(voters: u32, records: &[Record]) -> JournalState {
     state
 }
 
-/// Starts node 1 for the first time. `seed` becomes its life, the random number that identifies
-/// this start.
+/// Starts node 1 for the first time. `seed` becomes its boot token, the random number that
+/// identifies this start.
 fn start_node(mut state: JournalState, voters: u32, seed: u64, out: &mut Actions) -> Node {
     let node = NodeId::new(1);
     let list_digest = initial_membership(voters).list_digest();
@@ -66,7 +66,8 @@ fn start_node(mut state: JournalState, voters: u32, seed: u64, out: &mut Actions
 fn formation_records() -> Vec<Record> {
     let body = EntryBody::Membership(formed_membership());
     let entry = Entry::new(Position::ZERO, first_txid(), WallTime::default(), None, body);
-    let (epoch, leader) = (Epoch::new(1), NodeId::new(3));
+    let epoch = Epoch::new(1);
+    let leader = NodeId::new(3);
     vec![
         Record::Promise(EpochPromise { epoch, leader }),
         Record::Enter(epoch),
@@ -123,7 +124,8 @@ fn form_single_node(seed: u64) -> (JournalState, ClusterId) {
     let mut out = Actions::new();
     let mut state = journal_with(1, &[]);
     let mut node = start_node(state.clone(), 1, seed, &mut out);
-    while let Some(action) = (!out.actions.is_empty()).then(|| out.actions.remove(0)) {
+    while !out.actions.is_empty() {
+        let action = out.actions.remove(0);
         if let Action::Persist { id, record } = action {
             state.apply(&record).unwrap();
             node.handle(Now::default(), Event::Persisted(id), &mut out);
@@ -138,7 +140,7 @@ fn ensembles_on_same_addresses_get_different_ids() {
     let (journal, cluster) = form_single_node(1);
     assert_ne!(form_single_node(2).1, cluster);
     let restarted = start_node(journal, 1, 3, &mut Actions::new());
-    assert_eq!(restarted.ensemble().committed().cluster(), Some(cluster), "it stays what it is");
+    assert_eq!(restarted.ensemble().committed().cluster(), Some(cluster), "a restart keeps the id");
 }
 
 #[test]
@@ -164,8 +166,8 @@ fn installed_snapshot_sets_cluster_id() {
 
 #[test]
 fn member_list_digests_are_compared_until_formation() {
-    let (list_digest, other) =
-        (initial_membership(3).list_digest(), initial_membership(4).list_digest());
+    let list_digest = initial_membership(3).list_digest();
+    let other = initial_membership(4).list_digest();
     let mut committed = formation_records();
     committed.push(Record::Commit(first_txid()));
     for unformed in [Vec::new(), formation_records()] {

@@ -29,21 +29,21 @@ fn a_killed_leader_is_replaced_within_50_ms() {
 fn forged_vote_causes_at_most_one_resend() {
     // n2 should win the election, but a forged vote claims that n1 has more entries than n2. The
     // forged vote names either the running process of n1 or an earlier one as its sender.
-    for same_boot in [false, true] {
+    for same_process in [false, true] {
         for delay_micros in [200, 1_000, 20_000, 39_000] {
             let mut net = TestNetwork::new(&[2, 2, 0]);
             net.advance(delay_micros);
             let mut vote = net.forge_vote(1, 2, 9);
-            if !same_boot {
+            if !same_process {
                 vote.stamp = ReplayStamp { boot: 77, seq: 5, asks: 6, answers: 7 };
             }
             net.handle_event(2, Event::Notified(vote));
             let (leader, millis) = net.await_leader(2);
-            assert_eq!(leader, 2, "{same_boot} {delay_micros}");
-            assert!(millis <= 200, "{same_boot} {delay_micros}: {millis} ms");
+            assert_eq!(leader, 2, "{same_process} {delay_micros}");
+            assert!(millis <= 200, "{same_process} {delay_micros}: {millis} ms");
             assert!(
                 net.sent_votes.len() < 60,
-                "{same_boot} {delay_micros}: {} datagrams",
+                "{same_process} {delay_micros}: {} datagrams",
                 net.sent_votes.len()
             );
         }
@@ -76,7 +76,8 @@ fn replayed_votes_at_2000_a_second_do_not_stop_an_election() {
     let recorded = net.sent_votes.clone();
     assert!(recorded.iter().any(|(_, vote)| matches!(vote.stance, PeerState::Leading(Some(_)))));
     net.crash(3);
-    let (started_at, before) = (net.now, net.sent_votes.len());
+    let started_at = net.now;
+    let before = net.sent_votes.len();
     let mut replayed = 0;
     while net.leader().is_none() {
         assert!(net.now < started_at + 2 * SECOND, "no leader: {:?}", net.recent_notes());

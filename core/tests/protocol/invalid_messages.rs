@@ -133,7 +133,9 @@ impl NodeHarness {
             }
         }
         self.actions.extend(out.actions);
-        if let Some(upto) = written.filter(|_| !self.defer_writes) {
+        if let Some(upto) = written
+            && !self.defer_writes
+        {
             self.handle_event(Event::Persisted(upto));
         }
     }
@@ -375,7 +377,7 @@ fn a_wiped_node_halts_when_a_majority_rejects_it() {
     harness.handle_event(Event::Connected { conn: CONN1, to: n(1) });
     harness.handle_event(Event::Connected { conn: CONN2, to: n(2) });
     harness.receive(CONN1, Message::Rejected(Rejection::WrongDisk));
-    assert_eq!(harness.role(), RoleStatus::Looking, "one may err");
+    assert_eq!(harness.role(), RoleStatus::Looking, "one rejection proves nothing");
     harness.receive(CONN2, Message::Rejected(Rejection::WrongDisk));
     let why = HaltReason::WrongDisk { ours: Incarnation::new(99) };
     assert!(harness.actions.contains(&Action::Halt(why)));
@@ -469,10 +471,10 @@ fn pings_report_free_space_only_within_their_epoch() {
     let end = harness.node.log().last();
     let ping = |epoch, full| Message::Ping { epoch: e(epoch), nonce: 1, commit: end.txid, full };
     harness.receive(CONN1, ping(2, true));
-    assert!(!harness.node.is_out_of_space(), "it has not the history yet");
+    assert!(!harness.node.is_out_of_space(), "not synchronised yet");
     harness.receive(CONN1, Message::NewLeader { epoch: e(2), end });
     harness.receive(CONN1, Message::UpToDate { epoch: e(2), commit: end.txid, full: true });
-    assert!(harness.node.is_out_of_space(), "it is told before it serves");
+    assert!(harness.node.is_out_of_space(), "UP-TO-DATE reports a full ensemble");
     harness.receive(CONN1, ping(2, false));
     assert!(!harness.node.is_out_of_space());
     harness.receive(CONN1, ping(2, true));
@@ -509,8 +511,13 @@ fn only_too_large_and_unknown_forwarded_requests_are_refused() {
         .collect();
     let expected = [(2, RefuseReason::TooLarge), (3, RefuseReason::Unsupported)];
     assert_eq!(refused, expected.map(|(seq, why)| (vec![RequestOrigin { boot: 5, seq }], why)));
-    let logged: Vec<u64> =
-        harness.node.log().iter().filter_map(|entry| entry.origin).map(|o| o.seq).collect();
+    let logged: Vec<u64> = harness
+        .node
+        .log()
+        .iter()
+        .filter_map(|entry| entry.origin)
+        .map(|origin| origin.seq)
+        .collect();
     assert_eq!(logged, [1, 4]);
 }
 
@@ -525,17 +532,16 @@ fn follower_with_unknown_command(commit: Txid) -> NodeHarness {
     };
     harness.receive(CONN1, Message::LeaderInfo { epoch, version, commit, client_addr, ping, sync });
     let command = |body: &[u8]| EntryBody::Command(body.into());
-    let is_formed = Entry::new(
+    let known = Entry::new(
         harness.node.log().last(),
         t(1, 2),
         WallTime::default(),
         None,
         command(b"known"),
     );
-    let newer =
-        Entry::new(is_formed.position(), t(1, 3), WallTime::default(), None, command(b"newer"));
+    let newer = Entry::new(known.position(), t(1, 3), WallTime::default(), None, command(b"newer"));
     harness.actions.clear();
-    harness.receive(CONN1, Message::LogEntries { entries: vec![is_formed, newer] });
+    harness.receive(CONN1, Message::LogEntries { entries: vec![known, newer] });
     let stored = |action: &Action| matches!(action, Action::Persist { .. });
     assert_eq!(harness.count_actions(stored), 0, "nothing is written");
     harness

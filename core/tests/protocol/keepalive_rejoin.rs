@@ -35,7 +35,8 @@ impl TestNetwork {
         let members = Arc::new(Membership::initial((1..=3).map(member).collect()));
         let mut net = Self::default();
         for id in 1..=3_u32 {
-            let (node, incarnation) = (NodeId::new(id), Incarnation::new(id.into()));
+            let node = NodeId::new(id);
+            let incarnation = Incarnation::new(id.into());
             let identity = Identity { list: members.list_digest(), node, incarnation };
             let disk = RecoveredState::fresh(identity, members.clone());
             let (replica, out) =
@@ -58,15 +59,16 @@ impl TestNetwork {
     }
 
     fn handle(&mut self, node: usize, input: Input<Query>) {
-        let (now, mut out) = (self.clock(), Outputs::new());
+        let now = self.clock();
+        let mut out = Outputs::new();
         self.replicas[node].handle(now, input, &mut out);
         self.execute_outputs(node, out);
     }
 
     fn request(&mut self, node: usize, request: Request<Query>) {
         self.next_id += 1;
-        let (request_id, deadline) =
-            (RequestId::new(self.next_id), Instant::from_micros(self.now + 5_000 * MS));
+        let request_id = RequestId::new(self.next_id);
+        let deadline = Instant::from_micros(self.now + 5_000 * MS);
         self.handle(
             node,
             Input::Requests(vec![ClientRequest { ticket: request_id, deadline, request }]),
@@ -82,10 +84,8 @@ impl TestNetwork {
                     self.schedule(delivery_at, to.get() as usize - 1, Event::Notified(vote))
                 }
                 Action::Connect(to) => {
-                    let (conn, at) = (
-                        ConnId::new(self.next_id + 1),
-                        delivery_at.max(self.connects_blocked_until),
-                    );
+                    let conn = ConnId::new(self.next_id + 1);
+                    let at = delivery_at.max(self.connects_blocked_until);
                     self.conns.insert(conn, (node, to.get() as usize - 1));
                     self.schedule(at, to.get() as usize - 1, Event::Accepted(conn));
                     self.schedule(at, node, Event::Connected { conn, to });
@@ -141,7 +141,8 @@ impl TestNetwork {
 fn is_lease_broken(offset: u64) -> bool {
     let mut net = TestNetwork::new();
     let leader = net.replicas.iter().position(|it| it.node().is_established()).unwrap();
-    let (follower, opened_at) = ((leader + 1) % 3, net.now);
+    let follower = (leader + 1) % 3;
+    let opened_at = net.now;
     let open = SessionCommand::Open {
         secret: Secret::new([1; 16]),
         timeout: SESSION_TIMEOUT_MS,

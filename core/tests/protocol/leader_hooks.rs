@@ -118,7 +118,8 @@ impl SingleNode {
         };
         let members: BTreeMap<_, _> = (1..=nodes).map(member).collect();
         let membership = Arc::new(Membership::initial(members));
-        let (list_digest, node) = (membership.list_digest(), NodeId::new(1));
+        let list_digest = membership.list_digest();
+        let node = NodeId::new(1);
         let identity = Identity { list: list_digest, node, incarnation: Incarnation::new(7) };
         let disk = RecoveredState::fresh(identity, membership);
         let now = Now::default();

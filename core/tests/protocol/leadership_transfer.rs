@@ -129,6 +129,8 @@ fn a_stopping_leader_names_no_successor_if_an_older_release_would_compete() {
     // choose a successor.
     net.handle_event(2, Event::TransferLeadership(None));
     net.advance(LATENCY_MICROS * 10);
+    let is_failure = |note: &Note| *note == Note::TransferFailed { to: None };
+    assert!(net.notes.iter().any(|(_, _, note)| is_failure(note)), "{:?}", net.recent_notes());
     net.crash(2);
     net.await_leader(1);
 }

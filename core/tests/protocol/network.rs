@@ -157,14 +157,15 @@ impl TestNetwork {
             }
             journal
         });
-        let begin = journal.boot_record(n(id), BootToken::new(seed));
-        journal.apply(&begin).unwrap();
+        let boot_record = journal.boot_record(n(id), BootToken::new(seed));
+        journal.apply(&boot_record).unwrap();
         let disk = journal.clone().into_recovered(identity, Position::ZERO);
         self.restore_node(Config::new(n(id)), disk, seed);
     }
 
     fn restore_node(&mut self, mut config: Config, disk: RecoveredState, seed: u64) {
-        let (id, mut out) = (config.node.get(), Actions::new());
+        let id = config.node.get();
+        let mut out = Actions::new();
         if self.legacy_nodes.contains(&id) {
             config.versions = VersionRange::new(Version::FIRST, Version::FIRST).unwrap();
         }
@@ -184,8 +185,8 @@ impl TestNetwork {
         };
         let blank = || JournalState::new(LogBase { at: Position::ZERO, membership });
         let journal = self.disks.entry(id).or_insert_with(blank);
-        let begin = journal.boot_record(n(id), BootToken::new(seed));
-        journal.apply(&begin).unwrap();
+        let boot_record = journal.boot_record(n(id), BootToken::new(seed));
+        journal.apply(&boot_record).unwrap();
         let disk = journal.clone().into_recovered(identity, Position::ZERO);
         self.restore_node(
             Config { joined: JoinInfo::new(known_members), ..Config::new(n(id)) },
@@ -281,9 +282,9 @@ impl TestNetwork {
     pub(crate) fn dial(&mut self, from: u32, to: u32) {
         self.connect_attempts += 1;
         let member = self.nodes[&from].ensemble().member(n(to));
-        let dead_addresses =
+        let address_fault =
             member.and_then(|member| self.dead_addresses.get(member.message_addr()));
-        match dead_addresses.or(self.blocked_tcp.get(&(from, to))) {
+        match address_fault.or(self.blocked_tcp.get(&(from, to))) {
             Some(ConnectFault::Timeout) => {
                 self.send(3 * SECOND, Packet::ConnectFailed { from, to })
             }
@@ -373,7 +374,8 @@ impl TestNetwork {
     /// Waits for a leader, and panics if there is none after `seconds`. Returns the leader and the
     /// elapsed time in milliseconds.
     pub(crate) fn await_leader(&mut self, seconds: u64) -> (u32, u64) {
-        let (started_at, until) = (self.now, self.now + seconds * SECOND);
+        let started_at = self.now;
+        let until = self.now + seconds * SECOND;
         while self.leader().is_none() {
             assert!(self.step(until), "no leader after {seconds} s: {:?}", self.recent_notes());
         }

@@ -84,17 +84,17 @@ impl SingleNode {
     }
 
     /// Handles an input and all steps that follow. Returns the replies of each step.
-    fn answers_per_step(&mut self, input: Input<Query>) -> Vec<Vec<Response>> {
-        let answers = |replies: Vec<(RequestId, ReplicaResult<Response>)>| {
-            let answer = |(_, reply)| match reply {
+    fn responses_per_step(&mut self, input: Input<Query>) -> Vec<Vec<Response>> {
+        let responses = |replies: Vec<(RequestId, ReplicaResult<Response>)>| {
+            let response = |(_, reply)| match reply {
                 ReplicaResult::Done { answer, .. } => answer,
                 other => panic!("{other:?} is no answer to a read"),
             };
-            replies.into_iter().map(answer).collect()
+            replies.into_iter().map(response).collect()
         };
-        let mut steps = vec![answers(self.handle_input(input))];
+        let mut steps = vec![responses(self.handle_input(input))];
         while self.replica.deadline() == Some(Instant::default()) {
-            steps.push(answers(self.handle_input(Input::Event(Event::Tick))));
+            steps.push(responses(self.handle_input(Input::Event(Event::Tick))));
         }
         steps
     }
@@ -111,7 +111,7 @@ fn read_request(query: Query, level: ReadLevel) -> Request<Query> {
 const READ_LEVELS: [ReadLevel; 2] = [ReadLevel::Linearizable, ReadLevel::Local(Revision::ZERO)];
 
 #[test]
-fn read_budget_limits_answers_per_step() {
+fn read_budget_limits_responses_per_step() {
     let mut node = SingleNode::start();
     let set = |n| Command::Set { path: path(&format!("dir/{n}")), value: b"v".as_slice().into() };
     let writes = node.make_requests((0..1_500).map(|n| Request::Write(set(n).encode())));
@@ -123,16 +123,18 @@ fn read_budget_limits_answers_per_step() {
     };
     for level in READ_LEVELS {
         let input = node.make_requests((0..4).map(|_| read_request(list(10_000), level)));
-        let counts: Vec<_> = node.answers_per_step(input).iter().map(Vec::len).collect();
+        let counts: Vec<_> = node.responses_per_step(input).iter().map(Vec::len).collect();
         assert_eq!(counts, [1, 1, 1, 1]);
         let input = node.make_requests((0..100).map(|_| read_request(list(24), level)));
-        let counts: Vec<_> = node.answers_per_step(input).iter().map(Vec::len).collect();
+        let counts: Vec<_> = node.responses_per_step(input).iter().map(Vec::len).collect();
         assert_eq!(counts, [40, 40, 20]);
         let get = |n| Query::Get { path: path(&format!("dir/{n}")) };
         let input = node.make_requests((0..1_500).map(|n| read_request(get(n), level)));
-        let steps = node.answers_per_step(input);
+        let steps = node.responses_per_step(input);
         assert_eq!(steps.iter().map(Vec::len).collect::<Vec<_>>(), [1_000, 500]);
-        assert!(steps.iter().flatten().all(|answer| matches!(answer, Response::KeyValue(Some(_)))));
+        assert!(
+            steps.iter().flatten().all(|response| matches!(response, Response::KeyValue(Some(_))))
+        );
     }
 }
 
@@ -182,7 +184,7 @@ fn step_with_zero_budget_answers_one_read() {
     let get = Query::Get { path: path("dir") };
     let input = node
         .make_requests((0..3).map(|_| read_request(get.clone(), ReadLevel::Local(Revision::ZERO))));
-    let counts: Vec<_> = node.answers_per_step(input).iter().map(Vec::len).collect();
+    let counts: Vec<_> = node.responses_per_step(input).iter().map(Vec::len).collect();
     assert_eq!(counts, [1, 1, 1]);
 }
 
@@ -245,7 +247,7 @@ fn a_cancelled_write_is_not_answered() {
         rest.extend(node.handle_input(Input::Event(Event::Tick)));
     }
     assert!(rest.iter().all(|(request_id, _)| *request_id != last), "{rest:?}");
-    assert_eq!(node.replica.app().len(), 12, "it was done all the same");
+    assert_eq!(node.replica.app().len(), 12, "the write was still executed");
     assert!(answered < 10);
 }
 
@@ -318,8 +320,8 @@ fn a_session_that_is_not_proposed_yet_is_never_opened() {
         let input = node.make_requests([open_session()]);
         node.replica.handle(node.now, input, &mut node.out);
     }
-    let forget = Input::Event(Event::Forget(vec![RequestId::new(node.last_request_id)]));
-    assert_eq!(node.handle_input(forget).len(), 1);
+    let cancel = Input::Event(Event::Forget(vec![RequestId::new(node.last_request_id)]));
+    assert_eq!(node.handle_input(cancel).len(), 1);
     assert_eq!(node.replica.node().applied().revision.get() - before, 1);
 }
 
@@ -333,7 +335,7 @@ fn large_delete_is_applied_in_its_own_step() {
     }
     let delete = Command::Delete { path: path("dir"), recursive: true };
     let input = node.make_requests([delete.encode(), set(1).encode()].map(Request::Write));
-    assert_eq!(node.handle_input(input).len(), 0, "what was said before leaves first");
+    assert_eq!(node.handle_input(input).len(), 0, "earlier outputs are sent first");
     assert_eq!(node.handle_input(Input::Event(Event::Tick)).len(), 1);
     assert_eq!(node.handle_input(Input::Event(Event::Tick)).len(), 1);
 }
@@ -353,7 +355,8 @@ fn unknown_commands_are_refused_before_they_are_logged() {
 
 #[test]
 fn restore_rejects_command_of_newer_release() {
-    let (txid, now) = (Txid::first(Epoch::new(1)), Now::default());
+    let txid = Txid::first(Epoch::new(1));
+    let now = Now::default();
     let newer = EntryBody::Command([2, 1].as_slice().into());
     let newer = Entry::new(Position::ZERO, txid, now.wall, None, newer);
     let disk = RecoveredState { entries: vec![newer], ..fresh_disk() };
@@ -363,7 +366,8 @@ fn restore_rejects_command_of_newer_release() {
 
 #[test]
 fn restore_rejects_newer_feature_level() {
-    let (config, mut disk) = (Config::new(NodeId::new(1)), fresh_disk());
+    let config = Config::new(NodeId::new(1));
+    let mut disk = fresh_disk();
     let newer = Version::new(config.versions.newest().get() + 1);
     disk.base.membership = Arc::new(Membership::clone(&disk.base.membership).with_level(newer));
     let started = Replica::restore(config, disk, Store::empty(), 2, Now::default());

@@ -96,34 +96,38 @@ fn a_changing_tree_is_listed_completely() {
     // The watch starts at a revision whose changes are not stored any more, so it reads the whole
     // state.
     let mut watcher = Watcher::new(Config::new(1), watch, Some(Revision::ZERO), 7, now);
-    let (mut out, mut watch_events) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut watch_events = Vec::new();
     watcher.handle(now, Event::Tick, &mut out, &mut watch_events);
     watcher.handle(now, Event::Connected(ConnId::new(1)), &mut out, &mut watch_events);
-    let (mut client_view, mut synced_at, mut ended_watches) = (BTreeMap::new(), None, 0);
-    let load = NodeBacklog::default();
+    let mut client_view = BTreeMap::new();
+    let mut synced_at = None;
+    let mut ended_watches = 0;
+    let backlog = NodeBacklog::default();
     // The last key of the page that the node has just read.
     let mut last_listed = 0;
     for iteration in 0..400 {
         for action in out.drain(..) {
-            let Action::Send { id, op, timeout: wait, .. } = action else { continue };
+            let Action::Send { id, op, timeout, .. } = action else { continue };
             transport.requests.push_back(InboundRequest {
                 id: id.get(),
-                timeout: wait,
+                timeout,
                 bytes: 100,
                 op: Ok(op),
             });
         }
         service.on_readable(now, conn);
-        service.read_requests(now, load, &mut transport);
+        service.read_requests(now, backlog, &mut transport);
         for request in service.take_requests() {
             let Request::Read { query, .. } = request.request else { unreachable!() };
-            let (revision, answer) = (Revision::new(revision), tree.query(&query));
-            if let Response::List(Some(page)) = &answer
+            let revision = Revision::new(revision);
+            let response = tree.query(&query);
+            if let Response::List(Some(page)) = &response
                 && let Some(key_value) = page.nodes.last()
             {
                 last_listed = key_value.path.as_str().rsplit('/').next().unwrap().parse().unwrap();
             }
-            service.on_result(request.ticket, RequestResult::Done { revision, response: answer });
+            service.on_result(request.ticket, RequestResult::Done { revision, response });
         }
         if synced_at.is_none() {
             // The tree keeps changing until the client has received the whole state.
@@ -149,8 +153,8 @@ fn a_changing_tree_is_listed_completely() {
         // The client is slow: it reads its replies only in every third iteration.
         transport.is_reading = iteration % 3 == 0;
         service.on_writable(conn);
-        for watch_events in watch_events.drain(..) {
-            match watch_events {
+        for event in watch_events.drain(..) {
+            match event {
                 WatchEvent::Lost(_) => client_view.clear(),
                 WatchEvent::State(nodes) => {
                     client_view.extend(nodes.into_iter().map(|it| (it.path, it.stat.version)));
@@ -167,7 +171,7 @@ fn a_changing_tree_is_listed_completely() {
     }
     assert!(
         synced_at.is_some() && ended_watches > 10,
-        "whole in turn {synced_at:?}, {ended_watches} watches ended"
+        "synchronised in step {synced_at:?}, {ended_watches} watches ended"
     );
     assert_eq!(client_view.len() as u64, KEY_COUNT + 1);
     for (path, version) in client_view {

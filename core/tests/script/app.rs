@@ -9,12 +9,12 @@ use zabkeeper_core::zab::{ItemChange, SnapshotItem};
 
 /// The result of a command or a read.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum LinesAnswer {
+pub(crate) enum LinesResponse {
     Applied(String),
     Read(String),
 }
 
-impl fmt::Display for LinesAnswer {
+impl fmt::Display for LinesResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (Self::Applied(text) | Self::Read(text)) = self;
         f.write_str(text)
@@ -30,7 +30,7 @@ pub(crate) struct LinesApp {
 
 impl Application for LinesApp {
     type Query = ();
-    type Response = LinesAnswer;
+    type Response = LinesResponse;
     type Effect = ();
     type LeaderState = ();
     /// The number of client requests since the last report to the leader.
@@ -45,15 +45,15 @@ impl Application for LinesApp {
         !command.starts_with(b"newer ")
     }
 
-    fn apply(&mut self, _: EntryMeta, command: &Payload) -> LinesAnswer {
+    fn apply(&mut self, _: EntryMeta, command: &Payload) -> LinesResponse {
         let text = String::from_utf8_lossy(command).into_owned();
         if let Some(target) = text.strip_prefix("del ") {
             let before = self.lines.len();
             self.lines.retain(|line| line != target);
-            return LinesAnswer::Applied(format!("deleted {}", before - self.lines.len()));
+            return LinesResponse::Applied(format!("deleted {}", before - self.lines.len()));
         }
         self.lines.push(text);
-        LinesAnswer::Applied(format!("line {}", self.lines.len()))
+        LinesResponse::Applied(format!("line {}", self.lines.len()))
     }
 
     fn on_request(&self, requests: &mut usize, _: Now, _: &Request<()>) {
@@ -65,11 +65,11 @@ impl Application for LinesApp {
         (count > 0).then(|| count.to_string().into_bytes().into())
     }
 
-    fn query(&self, (): &()) -> LinesAnswer {
-        LinesAnswer::Read(self.lines.join(" "))
+    fn query(&self, (): &()) -> LinesResponse {
+        LinesResponse::Read(self.lines.join(" "))
     }
 
-    fn response_cost(_: &LinesAnswer) -> usize {
+    fn response_cost(_: &LinesResponse) -> usize {
         1
     }
 

@@ -49,7 +49,7 @@ pub(crate) fn message(msg: &Message) -> String {
         ),
         Message::EpochNack { accepted } => format!("EPOCH-NACK accepted={accepted}"),
         Message::Truncate { to } => format!("TRUNCATE {}", to.txid),
-        Message::Snapshot(head) => format!("SNAPSHOT {}", head.at.txid),
+        Message::Snapshot(header) => format!("SNAPSHOT {}", header.at.txid),
         Message::SnapshotResume { at, from } => format!("SNAPSHOT-RESUME {at} from={from}"),
         Message::SnapshotChunk { from, bytes, last } => {
             format!("CHUNK {from}+{} last={last}", bytes.len())

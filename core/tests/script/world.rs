@@ -2,7 +2,7 @@
 //! controls. Messages arrive in the order in which they were sent, and disks complete writes
 //! immediately unless the script delays the writes.
 
-use crate::app::{LinesAnswer, LinesApp};
+use crate::app::{LinesApp, LinesResponse};
 use crate::archive::LogArchive;
 use crate::format;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -74,6 +74,17 @@ struct Machine {
     checkpoint_changes: Vec<ItemChange>,
 }
 
+impl Machine {
+    /// Makes a record durable.
+    fn apply_record(&mut self, record: Record) {
+        self.disk.apply(&record).expect("the core issues records that follow");
+        self.archive.apply(&record);
+        if let Record::Install { base, .. } = record {
+            self.checkpoint = (base.at, std::mem::take(&mut self.staged));
+        }
+    }
+}
+
 impl ScriptEnv {
     /// Runs a command, and returns its output.
     pub(crate) fn run_command(&mut self, line: &str) -> String {
@@ -84,31 +95,31 @@ impl ScriptEnv {
         match command {
             "cluster" => self.create_cluster(&args),
             "trace" => self.is_tracing = args == ["on"],
-            "start" => parse_nodes(&args).for_each(|n| self.start(n)),
-            "crash" => parse_nodes(&args).for_each(|n| self.crash(n)),
-            "copy" => parse_nodes(&args).for_each(|n| self.back_up_disk(n)),
-            "put_back" => parse_nodes(&args).for_each(|n| self.restore_disk(n)),
-            "wipe" => parse_nodes(&args).for_each(|n| self.wipe(n)),
-            "cut" => parse_nodes(&args).for_each(|n| self.partition(n)),
-            "heal" => parse_nodes(&args).for_each(|n| {
-                self.partitioned.remove(&n);
+            "start" => parse_nodes(&args).for_each(|node| self.start(node)),
+            "crash" => parse_nodes(&args).for_each(|node| self.crash(node)),
+            "copy" => parse_nodes(&args).for_each(|node| self.back_up_disk(node)),
+            "put_back" => parse_nodes(&args).for_each(|node| self.restore_disk(node)),
+            "wipe" => parse_nodes(&args).for_each(|node| self.wipe(node)),
+            "cut" => parse_nodes(&args).for_each(|node| self.partition(node)),
+            "heal" => parse_nodes(&args).for_each(|node| {
+                self.partitioned.remove(&node);
             }),
             "pause" => self.paused.extend(parse_nodes(&args)),
             "resume" => {
-                parse_nodes(&args).for_each(|n| {
-                    self.paused.remove(&n);
+                parse_nodes(&args).for_each(|node| {
+                    self.paused.remove(&node);
                 });
                 self.queue.extend(std::mem::take(&mut self.deferred_packets));
             }
             "forget" => self.corrupt_last_entry(parse_node(args[0]), None),
             "forge" => self.corrupt_last_entry(parse_node(args[0]), Some(args[1])),
-            "hold" => parse_nodes(&args).for_each(|n| self.machine(n).defer_writes = true),
-            "release" => parse_nodes(&args).for_each(|n| self.resume_writes(n)),
+            "hold" => parse_nodes(&args).for_each(|node| self.machine(node).defer_writes = true),
+            "release" => parse_nodes(&args).for_each(|node| self.resume_writes(node)),
             "complete" => self.complete_oldest_write(parse_node(args[0])),
             "hold-state" => {
-                parse_nodes(&args).for_each(|n| self.machine(n).defer_state_store = true)
+                parse_nodes(&args).for_each(|node| self.machine(node).defer_state_store = true)
             }
-            "release-state" => parse_nodes(&args).for_each(|n| self.resume_state_store(n)),
+            "release-state" => parse_nodes(&args).for_each(|node| self.resume_state_store(node)),
             "progress" => {
                 let bytes = args[1].parse().expect("a number of bytes");
                 self.handle_event(parse_node(args[0]), Event::StateProgress(bytes));
@@ -127,9 +138,11 @@ impl ScriptEnv {
             "write" => self.write(parse_node(args[0]), &args[1..].join(" ")),
             "read" => self.read(parse_node(args[0]), ReadLevel::Linearizable),
             "peek" => self.read(parse_node(args[0]), ReadLevel::Local(Revision::ZERO)),
-            "fail" => parse_nodes(&args).for_each(|n| self.handle_event(n, Event::StorageFailed)),
+            "fail" => {
+                parse_nodes(&args).for_each(|node| self.handle_event(node, Event::StorageFailed))
+            }
             "state" => self.print_state(&args),
-            "log" => parse_nodes(&args).for_each(|n| self.print_log(n)),
+            "log" => parse_nodes(&args).for_each(|node| self.print_log(node)),
             other => panic!("unknown command {other:?} in {line:?}"),
         }
         std::mem::take(&mut self.output)
@@ -181,7 +194,8 @@ impl ScriptEnv {
 
     fn start(&mut self, node: NodeId) {
         self.boot_count += 1;
-        let (seed, now) = (self.boot_count, self.clock());
+        let seed = self.boot_count;
+        let now = self.clock();
         let mut config = Config::new(node);
         for (name, value) in &self.config_overrides {
             match name.as_str() {
@@ -203,8 +217,8 @@ impl ScriptEnv {
         for item in items {
             app.load(&item.key, &item.value).expect("stored items load");
         }
-        let begin = machine.disk.boot_record(node, BootToken::new(seed));
-        machine.disk.apply(&begin).expect("a life can always begin");
+        let boot_record = machine.disk.boot_record(node, BootToken::new(seed));
+        machine.disk.apply(&boot_record).expect("a boot record always applies");
         let disk = machine.disk.clone().into_recovered(machine.identity, applied);
         let (mut replica, out) =
             Replica::restore(config, disk, app, seed, now).expect("a clean disk restores");
@@ -245,7 +259,8 @@ impl ScriptEnv {
         let (disk, state) = self.disk_backups[&node].clone();
         let machine = self.machine(node);
         assert!(machine.replica.is_none(), "a directory is replaced while its node is down");
-        (machine.disk, machine.checkpoint) = (disk, state);
+        machine.disk = disk;
+        machine.checkpoint = state;
     }
 
     /// Damages the disk of a stopped node: deletes the last entry, or replaces it with an entry
@@ -287,8 +302,7 @@ impl ScriptEnv {
     fn complete_oldest_write(&mut self, node: NodeId) {
         let machine = self.machine(node);
         let (id, record) = machine.pending_writes.pop_front().expect("something is being written");
-        machine.disk.apply(&record).expect("the core issues records that follow");
-        machine.archive.apply(&record);
+        machine.apply_record(record);
         self.handle_event(node, Event::Persisted(id));
     }
 
@@ -312,11 +326,7 @@ impl ScriptEnv {
         };
         let upto = *upto;
         for (_, record) in std::mem::take(&mut machine.pending_writes) {
-            machine.disk.apply(&record).expect("the core issues records that follow");
-            machine.archive.apply(&record);
-            if let Record::Install { base, .. } = record {
-                machine.checkpoint = (base.at, std::mem::take(&mut machine.staged));
-            }
+            machine.apply_record(record);
         }
         self.handle_event(node, Event::Persisted(upto));
     }
@@ -404,7 +414,8 @@ impl ScriptEnv {
     /// running nodes. Returns false if there is no deadline up to `until`.
     fn tick(&mut self, until: u64) -> bool {
         let awake = self.nodes.iter().filter(|(id, _)| !self.paused.contains(id));
-        let next_deadline = awake.filter_map(|(_, m)| m.replica.as_ref()?.deadline()).min();
+        let next_deadline =
+            awake.filter_map(|(_, machine)| machine.replica.as_ref()?.deadline()).min();
         let Some(at) = next_deadline.map(Instant::as_micros).filter(|at| *at <= until) else {
             return false;
         };
@@ -470,10 +481,10 @@ impl ScriptEnv {
         }
         for (request_id, reply) in out.news.into_iter().filter_map(ClientOutput::into_reply) {
             let text = match reply {
-                ReplicaResult::Done { revision, answer: LinesAnswer::Applied(text) } => {
+                ReplicaResult::Done { revision, answer: LinesResponse::Applied(text) } => {
                     format!("done at {revision}: {text}")
                 }
-                ReplicaResult::Done { revision, answer: LinesAnswer::Read(text) } => {
+                ReplicaResult::Done { revision, answer: LinesResponse::Read(text) } => {
                     format!("at {revision}: [{text}]")
                 }
                 ReplicaResult::Refused(reason) => format!("refused: {reason:?}"),
@@ -495,7 +506,7 @@ impl ScriptEnv {
                 self.queue.push_back(Packet::Denied(to, node));
             }
             Action::Connect(to) => {
-                let is_up = self.nodes.get(&to).is_some_and(|m| m.replica.is_some());
+                let is_up = self.nodes.get(&to).is_some_and(|machine| machine.replica.is_some());
                 if !is_up || !self.can_reach(node, to) {
                     self.queue.push_back(Packet::ConnectFailed(node, to));
                     return;
@@ -553,9 +564,10 @@ impl ScriptEnv {
             }
             Action::Seal { stage, .. } => {
                 let machine = self.machine(node);
-                match machine.defer_state_store {
-                    true => machine.deferred_seal = Some(stage),
-                    false => self.handle_event(node, Event::Sealed(stage)),
+                if machine.defer_state_store {
+                    machine.deferred_seal = Some(stage)
+                } else {
+                    self.handle_event(node, Event::Sealed(stage))
                 }
             }
             Action::CheckpointPart { changes, .. } => {
@@ -570,9 +582,10 @@ impl ScriptEnv {
                 let state = (checkpoint.at, items.collect());
                 let machine = self.machine(node);
                 machine.checkpoint = state;
-                match machine.defer_state_store {
-                    true => machine.deferred_checkpoints.push(upto),
-                    false => self.handle_event(node, Event::Checkpointed(upto)),
+                if machine.defer_state_store {
+                    machine.deferred_checkpoints.push(upto)
+                } else {
+                    self.handle_event(node, Event::Checkpointed(upto))
                 }
             }
             Action::Note(note) => {

@@ -375,6 +375,7 @@ fn a_node_that_missed_its_promotion_finds_the_new_leader() {
 
 #[test]
 fn a_change_that_lost_its_leader_is_continued_by_the_next_one() {
+    let mut continued_changes = 0;
     for delay in [0, 1, 2, 3, 4, 6, 10, 100, 10_000, 30_000, 60_000] {
         let mut cluster = TestCluster::new(3);
         let leader = cluster.leader();
@@ -390,12 +391,15 @@ fn a_change_that_lost_its_leader_is_continued_by_the_next_one() {
         cluster.net.crash(leader);
         cluster.net.await_leader(10);
         cluster.net.advance(10 * SECOND);
-        let changed = cluster.membership().version() > before;
-        assert!(
-            !changed || cluster.voters() == [1, 2, 3, 4, 5] || !cluster.net.nodes.contains_key(&4)
-        );
+        if cluster.net.disks.contains_key(&4) {
+            assert_eq!(cluster.voters(), [1, 2, 3, 4, 5], "after {delay}");
+            continued_changes += 1;
+        } else {
+            assert_eq!(cluster.voters(), [1, 2, 3], "the new nodes never started");
+        }
         cluster.assert_commits_write();
     }
+    assert!(continued_changes > 0);
 }
 
 #[test]

@@ -8,7 +8,8 @@ use zabkeeper_core::zab::{AdminRequest, ChangeStep, Event, Note, TargetRole};
 /// Lets the leader propose a command every 100 ms, as it does while keys expire, until `is_done`
 /// returns true. Returns the elapsed time in milliseconds.
 fn propose_until(cluster: &mut TestCluster, is_done: impl Fn(&TestCluster) -> bool) -> u64 {
-    let (leader, started_at) = (cluster.leader(), cluster.net.now);
+    let leader = cluster.leader();
+    let started_at = cluster.net.now;
     while !is_done(cluster) {
         assert!(
             cluster.net.now < started_at + 20 * SECOND,

@@ -11,7 +11,7 @@ use zabkeeper_core::zab::{
     TargetRole,
 };
 
-/// The number of runs, unless the variable `DEFAULT_SEED_COUNT` sets another one.
+/// The number of runs, unless the variable `SEEDS` sets another one.
 const DEFAULT_SEED_COUNT: u64 = 500;
 /// Runs in which nodes with different logs disagree on whether the best candidate is a voter.
 const REGRESSION_SEEDS: [u64; 2] = [2_852, 21_153];
@@ -206,10 +206,13 @@ impl Scenario {
             (membership.version(), Vec::from_iter(membership.voters()))
         };
         let lines = self.net.nodes.iter().map(|(id, node)| {
-            let (ensemble, status) = (node.ensemble(), node.status());
-            let (committed, pending) =
-                (voters(ensemble.committed()), ensemble.pending().map(voters));
-            let (role, epoch, last) = (status.role, status.current, status.last);
+            let ensemble = node.ensemble();
+            let status = node.status();
+            let committed = voters(ensemble.committed());
+            let pending = ensemble.pending().map(voters);
+            let role = status.role;
+            let epoch = status.current;
+            let last = status.last;
             format!("n{id}: {role:?} in {epoch} at {last}, {committed:?}, pending {pending:?}\n")
         });
         lines.collect()

@@ -96,7 +96,8 @@ fn voter_stays_reachable_after_uncommitted_address_change() {
 fn voter_stays_reachable_after_uncommitted_replacement() {
     let mut cluster = TestCluster::new(3);
     cluster.net.dead_addresses.insert(String::new(), ConnectFault::Refusal);
-    let (directory, kind) = (Incarnation::new(9), MemberKind::Voter);
+    let directory = Incarnation::new(9);
+    let kind = MemberKind::Voter;
     cluster.log_change_and_crash_leader(vec![
         remove_step(2),
         ChangeStep::Add { directory, addresses: addresses(2), kind },
@@ -196,7 +197,7 @@ fn uncommitted_promotion_does_not_make_learner_a_candidate() {
     cluster.net.await_leader(5);
     // Without n1, the new leader cannot repeat the promotion.
     cluster.net.kill(1);
-    // n2 is elected in vain, so it asks not to be elected again.
+    // n2 is elected but gets no quorum, so it asks not to be elected again.
     cluster
         .net
         .blocked_tcp

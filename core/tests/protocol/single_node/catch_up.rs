@@ -9,7 +9,7 @@ const COMMAND_BYTES: usize = 1 << 10;
 /// Returns `count` entries of epoch 1 that follow the membership entry. Each contains a command of
 /// one KiB.
 fn long_history(count: u64) -> Vec<Entry> {
-    let mut after = initial_history(0).1.last().unwrap().position();
+    let mut after = initial_log_end(0);
     let entry = |counter| {
         let body = EntryBody::Command(vec![b'x'; COMMAND_BYTES].into());
         let entry = Entry::new(after, t(1, counter), WallTime::default(), None, body);
@@ -21,7 +21,7 @@ fn long_history(count: u64) -> Vec<Entry> {
 
 impl NodeHarness {
     fn last_delivered(&self) -> Option<Txid> {
-        let txid = |call: &Upcall| match call {
+        let txid = |upcall: &Upcall| match upcall {
             Upcall::Deliver { at, .. } => Some(at.txid),
             _ => None,
         };
@@ -29,7 +29,7 @@ impl NodeHarness {
     }
 
     fn last_checkpoint(&self) -> Option<Txid> {
-        let at = |call: &Upcall| match call {
+        let at = |upcall: &Upcall| match upcall {
             Upcall::Checkpoint(at) => Some(at.txid),
             _ => None,
         };
@@ -86,7 +86,7 @@ fn out_of_order_commit_or_truncate_aborts_sync() {
     // afterwards, so the follower looks for another leader.
     let mut harness = syncing_follower();
     harness.receive(CONN1, Message::LogEntries { entries: long_history(3) });
-    let to = initial_history(0).1.last().unwrap().position();
+    let to = initial_log_end(0);
     harness.receive(CONN1, Message::Truncate { to });
     assert_eq!(harness.role(), RoleStatus::Looking);
     assert_eq!(harness.node.status().last, t(1, 4));
@@ -105,7 +105,7 @@ fn sync_acks_wait_for_the_state_store() {
             break;
         }
     }
-    let unacked = unacked.expect("a history without end");
+    let unacked = unacked.expect("the history is never acknowledged");
     assert!(unacked < t(1, 40), "{unacked}: bounded by the limits, not by the history");
     harness.handle_event(Event::StateProgress(0));
     assert!(!harness.has_acked_entries(unacked), "nothing was saved yet");
@@ -120,7 +120,7 @@ fn leader_sends_commit_index_during_sync() {
     harness.handle_event(Event::Accepted(CONN2));
     harness
         .receive(CONN2, Message::FollowerInfo(FollowerInfo { accepted: e(2), ..follower_info(1) }));
-    let follower_last = initial_history(0).1.last().unwrap().position();
+    let follower_last = initial_log_end(0);
     harness.take_actions();
     harness.receive(
         CONN2,

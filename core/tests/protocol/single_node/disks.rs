@@ -10,7 +10,9 @@ impl NodeHarness {
             Action::Send { msg: Message::Ping { nonce, .. }, .. } => Some(*nonce),
             _ => None,
         });
-        if let Some(nonce) = nonce.filter(|_| self.role() != RoleStatus::Looking) {
+        if let Some(nonce) = nonce
+            && self.role() != RoleStatus::Looking
+        {
             self.receive(
                 CONN1,
                 Message::Pong {
@@ -120,7 +122,9 @@ fn a_stuck_state_store_halts_the_node_at_the_log_limit() {
             Action::Send { msg: Message::Ping { nonce, .. }, .. } => Some(*nonce),
             _ => None,
         });
-        if let Some(nonce) = last_nonce.filter(|_| harness.role() != RoleStatus::Halted) {
+        if let Some(nonce) = last_nonce
+            && harness.role() != RoleStatus::Halted
+        {
             harness.receive(
                 CONN1,
                 Message::Pong {

@@ -86,11 +86,7 @@ fn a_snapshot_is_acknowledged_when_it_is_installed() {
     harness.finish_verification(true);
     harness.handle_event(Event::Sealed(harness.last_stage_id()));
     assert!(!harness.has_acked_chunk(end, true), "{:?}", harness.actions);
-    let write = harness.actions.iter().rev().find_map(|action| match action {
-        Action::Persist { id, .. } => Some(*id),
-        _ => None,
-    });
-    harness.handle_event(Event::Persisted(write.unwrap()));
+    harness.complete_writes();
     assert!(harness.has_acked_chunk(end, true));
 }
 
@@ -200,11 +196,7 @@ fn synced_entries_are_acknowledged_when_durable() {
     harness.receive(CONN1, Message::LogEntries { entries: vec![entry] });
     let acked = |msg: &Message| *msg == Message::LogEntriesAck { upto: t(1, 2) };
     assert!(!harness.has_sent(acked));
-    let write = harness.actions.iter().rev().find_map(|action| match action {
-        Action::Persist { id, .. } => Some(*id),
-        _ => None,
-    });
-    harness.handle_event(Event::Persisted(write.unwrap()));
+    harness.complete_writes();
     assert!(harness.has_sent(acked));
 }
 
@@ -233,7 +225,7 @@ fn entries_received_during_a_flush_share_one_write() {
 
 #[test]
 fn truncate_or_snapshot_after_entries_aborts_sync() {
-    let to = initial_history(0).1.last().unwrap().position();
+    let to = initial_log_end(0);
     for unexpected in [Message::Truncate { to }, snapshot_message(2, 5)] {
         let mut harness = syncing_follower();
         harness.defer_writes = true;
@@ -285,7 +277,7 @@ fn a_partial_snapshot_is_dropped_if_no_leader_resumes_it() {
     assert!(harness.upcalls.contains(&Upcall::AbortInstall));
 }
 
-/// Creates an established leader that sends a snapshot to node 1 on connection C2. Also returns the
+/// Creates an established leader that sends a snapshot to node 1 on `CONN2`. Also returns the
 /// snapshot's position.
 fn leader_sending_snapshot() -> (NodeHarness, Position) {
     let mut config = Config::new(n(3));
@@ -308,7 +300,7 @@ fn connect_follower(harness: &mut NodeHarness, conn: ConnId, staged: Option<Snap
     harness.handle_event(Event::Accepted(conn));
     let accepted = harness.node.status().accepted;
     harness.receive(conn, Message::FollowerInfo(FollowerInfo { accepted, ..follower_info(1) }));
-    let last = initial_history(0).1.last().unwrap().position();
+    let last = initial_log_end(0);
     harness.receive(conn, Message::EpochAck(EpochAck { staged, ..epoch_ack(last) }));
 }
 
@@ -323,18 +315,19 @@ fn leader_resumes_snapshot_at_follower_offset() {
     let sent: u64 = harness.sent_chunks().iter().map(|(_, length)| length).sum();
     assert!(sent > 100_000, "{:?}", harness.sent_chunks());
     harness.handle_event(Event::Closed(CONN2));
-    (harness.actions, harness.upcalls) = Default::default();
-    let c3 = ConnId::new(3);
+    harness.actions.clear();
+    harness.upcalls.clear();
+    let conn3 = ConnId::new(3);
     connect_follower(
         &mut harness,
-        c3,
+        conn3,
         Some(SnapshotResumePoint { at, received: 70_000, whole: false }),
     );
     assert!(harness.has_sent(|msg| *msg == Message::SnapshotResume { at: at.txid, from: 70_000 }));
     let resent = harness.sent_chunks();
     assert_eq!(resent.first().map(|(from, _)| *from), Some(70_000));
     assert!(resent.windows(2).all(|pair| pair[0].0 + pair[0].1 == pair[1].0), "{resent:?}");
-    assert!(!harness.upcalls.iter().any(|call| matches!(call, Upcall::OpenSnapshot(_))));
+    assert!(!harness.upcalls.iter().any(|upcall| matches!(upcall, Upcall::OpenSnapshot(_))));
 }
 
 #[test]
@@ -348,14 +341,22 @@ fn chunk_read_after_disconnect_is_sent_on_reconnect() {
         last: false,
     });
     assert_eq!(harness.sent_chunks(), []);
-    let c3 = ConnId::new(3);
-    connect_follower(&mut harness, c3, Some(SnapshotResumePoint { at, received: 0, whole: false }));
+    let conn3 = ConnId::new(3);
+    connect_follower(
+        &mut harness,
+        conn3,
+        Some(SnapshotResumePoint { at, received: 0, whole: false }),
+    );
     assert_eq!(harness.sent_chunks().first().map(|(from, _)| *from), Some(0));
     // The transfer continues on another connection. The leader still reads the application's state
     // under the id of the connection on which the transfer began.
-    harness.handle_event(Event::Closed(c3));
-    let c4 = ConnId::new(4);
-    connect_follower(&mut harness, c4, Some(SnapshotResumePoint { at, received: 0, whole: false }));
+    harness.handle_event(Event::Closed(conn3));
+    let conn4 = ConnId::new(4);
+    connect_follower(
+        &mut harness,
+        conn4,
+        Some(SnapshotResumePoint { at, received: 0, whole: false }),
+    );
     let sent = harness.sent_chunks().len();
     harness.handle_event(Event::SnapshotRead {
         conn: CONN2,
@@ -370,7 +371,8 @@ fn chunk_read_after_disconnect_is_sent_on_reconnect() {
 fn a_follower_is_not_dropped_while_its_leader_reads_for_it() {
     // The follower has to wait while the leader reads data for it: missing log entries from disk in
     // the first case, and the application's state in the second.
-    let (reading_log, reading_state) = (leader_with_evicted_log().0, leader_sending_snapshot().0);
+    let reading_log = leader_with_evicted_log().0;
+    let reading_state = leader_sending_snapshot().0;
     for (mut harness, joined) in [(reading_log, false), (reading_state, true)] {
         if !joined {
             connect_follower(&mut harness, CONN2, None);
@@ -389,24 +391,27 @@ fn a_follower_is_not_dropped_while_its_leader_reads_for_it() {
 fn a_complete_snapshot_of_another_leader_is_not_sent_again() {
     let (mut harness, at) = leader_sending_snapshot();
     harness.handle_event(Event::Closed(CONN2));
-    let (c3, received) = (ConnId::new(3), 5_000_000);
-    (harness.actions, harness.upcalls) = Default::default();
-    connect_follower(&mut harness, c3, Some(SnapshotResumePoint { at, received, whole: true }));
+    let conn3 = ConnId::new(3);
+    let received = 5_000_000;
+    harness.actions.clear();
+    harness.upcalls.clear();
+    connect_follower(&mut harness, conn3, Some(SnapshotResumePoint { at, received, whole: true }));
     assert!(
         harness.has_sent(|msg| *msg == Message::SnapshotResume { at: at.txid, from: received })
     );
-    assert_eq!(harness.sent_chunks(), [(received, 0)], "that it ends there");
-    assert!(!harness.upcalls.iter().any(|call| matches!(call, Upcall::OpenSnapshot(_))));
-    harness.receive(c3, Message::SnapshotChunkAck { upto: received, done: true });
+    assert_eq!(harness.sent_chunks(), [(received, 0)], "an empty last chunk");
+    assert!(!harness.upcalls.iter().any(|upcall| matches!(upcall, Upcall::OpenSnapshot(_))));
+    harness.receive(conn3, Message::SnapshotChunkAck { upto: received, done: true });
     assert!(harness.has_sent(|msg| matches!(msg, Message::NewLeader { .. })));
     // The follower's complete snapshot belongs to a different history, so the leader must send a
     // new one.
-    harness.handle_event(Event::Closed(c3));
-    (harness.actions, harness.upcalls) = Default::default();
+    harness.handle_event(Event::Closed(conn3));
+    harness.actions.clear();
+    harness.upcalls.clear();
     let at = Position { chain: Digest::new(1), ..at };
-    let c4 = ConnId::new(4);
-    connect_follower(&mut harness, c4, Some(SnapshotResumePoint { at, received, whole: true }));
-    assert!(harness.upcalls.contains(&Upcall::OpenSnapshot(c4)));
+    let conn4 = ConnId::new(4);
+    connect_follower(&mut harness, conn4, Some(SnapshotResumePoint { at, received, whole: true }));
+    assert!(harness.upcalls.contains(&Upcall::OpenSnapshot(conn4)));
 }
 
 #[test]
@@ -417,7 +422,8 @@ fn chunks_shrink_after_short_lived_connections() {
         items: snapshot_items(10, 30_000),
         last: false,
     });
-    let (mut received, mut conn) = (0, CONN2);
+    let mut received = 0;
+    let mut conn = CONN2;
     for conn_id in 3..6 {
         received += 100;
         harness.handle_event(Event::Closed(conn));
@@ -436,15 +442,16 @@ fn chunks_shrink_after_short_lived_connections() {
 fn an_unknown_snapshot_is_sent_from_the_beginning() {
     let (mut harness, at) = leader_sending_snapshot();
     harness.handle_event(Event::Closed(CONN2));
-    (harness.actions, harness.upcalls) = Default::default();
-    let c3 = ConnId::new(3);
+    harness.actions.clear();
+    harness.upcalls.clear();
+    let conn3 = ConnId::new(3);
     connect_follower(
         &mut harness,
-        c3,
+        conn3,
         Some(SnapshotResumePoint { at, received: 70_000, whole: false }),
     );
     assert!(harness.upcalls.contains(&Upcall::CloseSnapshot(CONN2)), "it was never sent so much");
-    assert!(harness.upcalls.contains(&Upcall::OpenSnapshot(c3)));
+    assert!(harness.upcalls.contains(&Upcall::OpenSnapshot(conn3)));
 }
 
 /// Creates a leader that has only its newest log entries in memory, and must read older ones from
@@ -475,7 +482,7 @@ fn requested_log_ranges(harness: &NodeHarness) -> Vec<(Txid, Txid)> {
     harness.actions.iter().filter_map(range).collect()
 }
 
-/// The log entries that were sent to the follower on connection C2 to synchronise it.
+/// The log entries that were sent to the follower on `CONN2` to synchronise it.
 fn synced_txids(harness: &NodeHarness) -> Vec<Txid> {
     let entries = |action: &Action| match action {
         Action::Send { to, msg: Message::LogEntries { entries } } if *to == [CONN2] => {
@@ -493,7 +500,8 @@ fn lagging_follower_gets_old_entries_from_leader_disk() {
     connect_follower(&mut harness, CONN2, None);
     assert_eq!(requested_log_ranges(&harness), [(t(1, 1), base)]);
     assert_eq!(synced_txids(&harness), []);
-    let (from, first) = (Some(all_entries[0].position()), all_entries[1..6].to_vec());
+    let from = Some(all_entries[0].position());
+    let first = all_entries[1..6].to_vec();
     harness.handle_event(Event::LogRead { conn: CONN2, from, entries: first });
     let kind = zabkeeper_core::zab::SyncKind::Diff;
     assert!(harness.has_note(&Note::SyncPlanned { peer: n(1), kind }));
@@ -513,7 +521,7 @@ fn lagging_follower_gets_old_entries_from_leader_disk() {
     assert_eq!(synced_txids(&harness), txids, "the rest comes from memory");
     let end = all_entries.last().unwrap().position();
     assert!(harness.has_sent(|msg| *msg == Message::NewLeader { epoch: e(2), end }));
-    assert!(!harness.upcalls.iter().any(|call| matches!(call, Upcall::OpenSnapshot(_))));
+    assert!(!harness.upcalls.iter().any(|upcall| matches!(upcall, Upcall::OpenSnapshot(_))));
 }
 
 #[test]
@@ -552,7 +560,8 @@ fn a_follower_gets_a_snapshot_if_old_entries_are_gone() {
 fn a_follower_is_dropped_if_the_next_entries_are_gone() {
     let (mut harness, all_entries) = leader_with_evicted_log();
     connect_follower(&mut harness, CONN2, None);
-    let (from, first) = (Some(all_entries[0].position()), all_entries[1..6].to_vec());
+    let from = Some(all_entries[0].position());
+    let first = all_entries[1..6].to_vec();
     harness.handle_event(Event::LogRead { conn: CONN2, from, entries: first });
     harness.handle_event(Event::LogRead { conn: CONN2, from: None, entries: Vec::new() });
     assert!(harness.actions.contains(&Action::Close { conn: CONN2, why: CloseReason::TooSlow }));
@@ -573,7 +582,8 @@ fn the_log_is_kept_for_a_transfer_with_progress() {
     for transferred_bytes in [3_000_000, 1_000_000, 100] {
         let mut config = Config::new(n(3));
         config.limits.retain_entries = 2;
-        (config.limits.retain_bytes, config.limits.checkpoint_bytes) = (1000, 1000);
+        config.limits.retain_bytes = 1000;
+        config.limits.checkpoint_bytes = 1000;
         config.limits.journal_bytes = 5000;
         let mut harness = NodeHarness::established_with(config);
         harness.node.set_state_bytes(1 << 20);
@@ -619,7 +629,7 @@ fn the_log_is_kept_for_a_transfer_with_progress() {
             "{retentions:?}"
         );
         assert!(harness.node.status().log_bytes <= 4100, "{}", harness.node.status().log_bytes);
-        let refused = |call: &Upcall| matches!(call, Upcall::Refuse { .. });
+        let refused = |upcall: &Upcall| matches!(upcall, Upcall::Refuse { .. });
         assert!(!harness.upcalls.iter().any(refused));
         assert!(!harness.actions.iter().any(|action| matches!(action, Action::Close { .. })));
     }
@@ -665,7 +675,7 @@ fn snapshot_chunks_grow_with_follower_throughput() {
 #[test]
 fn partial_message_resets_follower_timeout() {
     let mut harness = syncing_follower();
-    let end = initial_history(0).1.last().unwrap().position();
+    let end = initial_log_end(0);
     harness.receive(CONN1, Message::NewLeader { epoch: e(2), end });
     harness.receive(CONN1, Message::UpToDate { epoch: e(2), commit: end.txid, full: false });
     for _ in 0..10 {
@@ -674,7 +684,7 @@ fn partial_message_resets_follower_timeout() {
     }
     assert_eq!(harness.role(), RoleStatus::Following { leader: n(3), serving: true });
     let alive = |msg: &Message| matches!(msg, Message::Alive { .. });
-    assert!(harness.has_sent(alive), "no heartbeat came, so it says by itself that it lives");
+    assert!(harness.has_sent(alive), "no heartbeat came, so the follower sends ALIVE");
     harness.advance(Micros::millis(900));
     assert_eq!(harness.role(), RoleStatus::Looking);
 }

@@ -13,10 +13,10 @@ fn a_snapshot_behind_the_own_log_is_refused() {
     harness.handle_event(Event::Connected { conn: CONN1, to: n(3) });
     harness.receive(CONN1, leader_info(2));
     assert!(harness.has_sent(|msg| matches!(msg, Message::EpochAck(_))));
-    let at = initial_history(1).1.last().unwrap().position();
+    let at = initial_log_end(1);
     let membership = Arc::new(Membership::new(t(1, 1), CLUSTER, members(true)));
-    let head = SnapshotHeader { at, membership, digest: Digest::ZERO, bytes: 0 };
-    harness.receive(CONN1, Message::Snapshot(head));
+    let header = SnapshotHeader { at, membership, digest: Digest::ZERO, bytes: 0 };
+    harness.receive(CONN1, Message::Snapshot(header));
     let why = CloseReason::Fault(PeerFault::OldSnapshot(t(1, 2)));
     assert!(harness.actions.contains(&Action::Close { conn: CONN1, why }));
     assert_eq!(harness.node.status().last, t(1, 4));
@@ -26,16 +26,16 @@ fn a_snapshot_behind_the_own_log_is_refused() {
 fn a_snapshot_of_another_ensemble_is_refused() {
     let mut harness = syncing_follower();
     let membership = Arc::new(Membership::new(t(1, 1), ClusterId::new(5), members(true)));
-    let head =
+    let header =
         SnapshotHeader { at: foreign_position(2, 5), membership, digest: Digest::ZERO, bytes: 0 };
-    harness.receive(CONN1, Message::Snapshot(head));
+    harness.receive(CONN1, Message::Snapshot(header));
     let why = CloseReason::Fault(PeerFault::Unexpected("this SNAPSHOT"));
     assert!(harness.actions.contains(&Action::Close { conn: CONN1, why }));
 }
 
 #[test]
 fn unexpected_messages_of_a_leader_only_close_the_connection() {
-    let last = initial_history(0).1.last().unwrap().position();
+    let last = initial_log_end(0);
     let wrong_version = Arc::new(Membership::new(t(1, 1), CLUSTER, members(true)));
     let wall = WallTime::default();
     let invalid_entry = Entry::new(last, t(1, 2), wall, None, EntryBody::Membership(wrong_version));
@@ -124,7 +124,7 @@ fn truncation_within_current_epoch_halts_the_node() {
     harness.receive_vote(2, leader, 4, PeerState::Following(Some(e(1))));
     harness.handle_event(Event::Connected { conn: CONN1, to: n(3) });
     harness.receive(CONN1, leader_info(1));
-    let to = initial_history(1).1.last().unwrap().position();
+    let to = initial_log_end(1);
     harness.receive(CONN1, Message::Truncate { to });
     assert!(harness.actions.contains(&Action::Halt(HaltReason::Diverged { at: to.txid })));
 }
@@ -158,12 +158,14 @@ fn has_forwarded(harness: &NodeHarness) -> bool {
 #[test]
 fn expired_write_occupies_window_until_applied() {
     let (mut harness, origin) = follower_with_expired_write();
-    let (last, body) = (harness.node.log().last(), EntryBody::Command(submission(1).body));
+    let last = harness.node.log().last();
+    let body = EntryBody::Command(submission(1).body);
     let entries = vec![Entry::new(last, t(2, 1), WallTime::default(), Some(origin), body)];
     harness.receive(CONN1, Message::Propose { epoch: e(2), entries });
     harness.receive(CONN1, Message::Commit { epoch: e(2), upto: t(2, 1) });
     assert!(has_forwarded(&harness));
-    let answers_client = |call: &Upcall| matches!(call, Upcall::Deliver { ticket: Some(_), .. });
+    let answers_client =
+        |upcall: &Upcall| matches!(upcall, Upcall::Deliver { ticket: Some(_), .. });
     assert!(!harness.upcalls.iter().any(answers_client), "the client already has a result");
 }
 

@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn leader_steps_down_if_follower_has_longer_log() {
     let mut harness = NodeHarness::elected_with_follower();
-    let longer = initial_history(5).1.last().unwrap().position();
+    let longer = initial_log_end(5);
     harness.receive(CONN1, Message::EpochAck(epoch_ack(longer)));
     assert!(
         harness.has_note(&Note::SteppedDown { epoch: Some(e(2)), why: LeaveReason::Behind(n(2)) })
@@ -16,7 +16,7 @@ fn leader_steps_down_if_follower_has_longer_log() {
 #[test]
 fn leader_steps_down_if_follower_has_later_epoch() {
     let mut harness = NodeHarness::elected_with_follower();
-    let shorter = initial_history(0).1.last().unwrap().position();
+    let shorter = initial_log_end(0);
     harness.receive(CONN1, Message::EpochAck(EpochAck { current: e(2), ..epoch_ack(shorter) }));
     assert_eq!(harness.role(), RoleStatus::Looking);
 }
@@ -93,11 +93,11 @@ fn silent_and_invalid_connections_are_closed() {
         action,
         Action::Close { conn: CONN2, why: CloseReason::Fault(PeerFault::Unexpected(_)) }
     )));
-    let c3 = ConnId::new(3);
+    let conn3 = ConnId::new(3);
     let mut harness = NodeHarness::new(3, 1);
-    harness.handle_event(Event::Accepted(c3));
+    harness.handle_event(Event::Accepted(conn3));
     harness.advance(Micros::millis(3100));
-    assert!(harness.actions.contains(&Action::Close { conn: c3, why: CloseReason::Silent }));
+    assert!(harness.actions.contains(&Action::Close { conn: conn3, why: CloseReason::Silent }));
 }
 
 #[test]
@@ -105,8 +105,8 @@ fn leader_learns_from_follower_that_ensemble_has_formed() {
     // Until an ensemble has formed, a leader needs the votes of all voters. The disk of node 3 does
     // not record that the ensemble has formed, but node 2 reports it. So a majority suffices.
     let mut harness = NodeHarness::with_committed(Config::new(n(3)), 1, Txid::ZERO);
-    let me = Candidate { epoch: e(1), txid: t(1, 2), node: n(3) };
-    harness.receive_vote(2, me, 1, PeerState::Looking);
+    let own_candidate = Candidate { epoch: e(1), txid: t(1, 2), node: n(3) };
+    harness.receive_vote(2, own_candidate, 1, PeerState::Looking);
     harness.advance(Micros::millis(60));
     assert_eq!(harness.role(), RoleStatus::Leading { established: false });
     harness.handle_event(Event::Accepted(CONN1));
@@ -145,7 +145,7 @@ fn throttled_follower_gets_no_commit_beyond_sent_entries() {
         match msg {
             Message::Propose { entries, .. } => sent = entries.last().unwrap().txid,
             Message::Commit { upto: commit, .. } | Message::Ping { commit, .. } => {
-                assert!(*commit <= sent, "told {commit}, sent {sent}");
+                assert!(*commit <= sent, "commit {commit}, sent {sent}");
                 commit_messages += 1;
             }
             _ => {}
@@ -165,20 +165,22 @@ fn step_downs_for_higher_accepted_epoch_are_rate_limited() {
     assert_eq!(harness.role(), RoleStatus::Looking);
     // Node 1 has promised epoch 7, so it can only follow a leader with a higher epoch. Node 3 is
     // elected again, and claims epoch 8.
-    let me = Candidate { epoch: e(2), txid: t(1, 2), node: n(3) };
-    harness.receive_vote(2, me, 2, PeerState::Looking);
+    let own_candidate = Candidate { epoch: e(2), txid: t(1, 2), node: n(3) };
+    harness.receive_vote(2, own_candidate, 2, PeerState::Looking);
     harness.advance(Micros::millis(60));
-    let c3 = ConnId::new(3);
-    harness.handle_event(Event::Accepted(c3));
-    harness.receive(c3, Message::FollowerInfo(follower_info(2)));
+    let conn3 = ConnId::new(3);
+    harness.handle_event(Event::Accepted(conn3));
+    harness.receive(conn3, Message::FollowerInfo(follower_info(2)));
     let last = harness.node.log().last();
-    harness
-        .receive(c3, Message::EpochAck(EpochAck { epoch: e(8), current: e(2), ..epoch_ack(last) }));
-    harness.receive(c3, Message::NewLeaderAck { epoch: e(8), end: last.txid, full: false });
+    harness.receive(
+        conn3,
+        Message::EpochAck(EpochAck { epoch: e(8), current: e(2), ..epoch_ack(last) }),
+    );
+    harness.receive(conn3, Message::NewLeaderAck { epoch: e(8), end: last.txid, full: false });
     assert_eq!(harness.role(), RoleStatus::Leading { established: true });
-    let c4 = ConnId::new(4);
-    harness.handle_event(Event::Accepted(c4));
-    harness.receive(c4, Message::FollowerInfo(locked_out(20)));
+    let conn4 = ConnId::new(4);
+    harness.handle_event(Event::Accepted(conn4));
+    harness.receive(conn4, Message::FollowerInfo(locked_out(20)));
     assert_eq!(harness.role(), RoleStatus::Leading { established: true });
     // The rejection states how long the follower has to wait before its next attempt.
     let rejection = harness.actions.iter().find_map(|action| match action {
@@ -188,7 +190,7 @@ fn step_downs_for_higher_accepted_epoch_are_rate_limited() {
         _ => None,
     });
     assert_eq!(rejection, Some((e(8), 29)));
-    assert!(harness.actions.contains(&Action::Close { conn: c4, why: CloseReason::Rejected }));
+    assert!(harness.actions.contains(&Action::Close { conn: conn4, why: CloseReason::Rejected }));
 }
 
 #[test]

@@ -126,7 +126,9 @@ impl NodeHarness {
         for conn in reads {
             self.handle_event(Event::LogRead { conn, from: None, entries: Vec::new() });
         }
-        if let Some(upto) = upto.filter(|_| !self.defer_writes) {
+        if let Some(upto) = upto
+            && !self.defer_writes
+        {
             self.handle_event(Event::Persisted(upto));
         }
     }
@@ -197,8 +199,8 @@ impl NodeHarness {
 
     fn elected_with(config: Config) -> Self {
         let mut harness = Self::with_committed(config, 1, t(1, 1));
-        let me = Candidate { epoch: e(1), txid: t(1, 2), node: n(3) };
-        harness.receive_vote(2, me, 1, PeerState::Looking);
+        let own_candidate = Candidate { epoch: e(1), txid: t(1, 2), node: n(3) };
+        harness.receive_vote(2, own_candidate, 1, PeerState::Looking);
         harness.advance(Micros::millis(60));
         assert_eq!(harness.role(), RoleStatus::Leading { established: false });
         harness.handle_event(Event::Accepted(CONN1));
@@ -281,6 +283,12 @@ fn initial_history(extra_entries: u64) -> (Arc<Membership>, Vec<Entry>) {
     (Arc::new(initial_membership()), entries)
 }
 
+/// The end of the log of [`initial_history`].
+fn initial_log_end(extra_entries: u64) -> Position {
+    let (_, entries) = initial_history(extra_entries);
+    entries.last().unwrap().position()
+}
+
 fn make_vote(from: u32, candidate: Candidate, round: u64, peer_state: PeerState) -> Vote {
     Vote {
         from: n(from),
@@ -314,8 +322,7 @@ fn leader_info(epoch: u64) -> Message {
     }
 }
 
-/// The lives of a node that has not restarted since the ensemble formed. A life is the random
-/// number that a node chooses at each start.
+/// The boot tokens of a node that has not restarted since the ensemble formed.
 fn initial_boot_tokens(id: u32) -> BootTokens {
     BootTokens::first(BootToken::new(u64::from(id)))
 }
@@ -376,7 +383,8 @@ fn snapshot_chunk(from: u64, bytes: &[u8], last: bool) -> Message {
 
 /// A position with an arbitrary digest, which matches no log in these tests.
 fn foreign_position(epoch: u64, counter: u64) -> Position {
-    let (txid, revision) = (t(epoch, counter), Revision::new(counter));
+    let txid = t(epoch, counter);
+    let revision = Revision::new(counter);
     Position { txid, revision, chain: Digest::new(1), ..Position::ZERO }
 }
 

@@ -27,7 +27,7 @@ fn reads_of_future_revisions_have_lower_limit_and_timeout() {
     let mut harness = NodeHarness::established_with(config);
     let never = Instant::from_micros(u64::MAX);
     let refusals = |harness: &NodeHarness, why: RefuseReason| {
-        let refused = |call: &&Upcall| matches!(call, Upcall::Refuse { why: w, .. } if *w == why);
+        let refused = |upcall: &&Upcall| matches!(upcall, Upcall::Refuse { why: reason, .. } if *reason == why);
         harness.upcalls.iter().filter(refused).count()
     };
     // Reads that wait for a future revision may only use a sixteenth of the limit for waiting
@@ -38,7 +38,7 @@ fn reads_of_future_revisions_have_lower_limit_and_timeout() {
     ));
     assert_eq!(refusals(&harness, RefuseReason::Busy), 16);
     harness.handle_event(Event::Submit(vec![submission(40)]));
-    assert_eq!(refusals(&harness, RefuseReason::Busy), 16, "others have theirs");
+    assert_eq!(refusals(&harness, RefuseReason::Busy), 16, "other requests are not refused");
     harness.advance(Micros::new(hold_timeout.get() + 1));
     assert_eq!(refusals(&harness, RefuseReason::NoLeader), 4);
 }
@@ -53,7 +53,7 @@ fn a_read_is_answered_when_a_snapshot_has_its_revision() {
     harness.receive(CONN1, snapshot_chunk(0, b"", true));
     harness.finish_verification(true);
     harness.handle_event(Event::Sealed(harness.last_stage_id()));
-    assert_eq!(harness.upcalls.iter().filter(|c| **c == Upcall::Readable(request_id)).count(), 1);
+    assert_eq!(harness.upcalls.iter().filter(|it| **it == Upcall::Readable(request_id)).count(), 1);
 }
 
 #[test]

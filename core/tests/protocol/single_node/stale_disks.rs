@@ -1,5 +1,6 @@
 //! Nodes that start from an old copy of their disk, which lacks later promises and entries. The
-//! leader detects this by the lives in its log: random numbers that nodes choose at each start.
+//! leader detects this by the boot tokens in its log: random numbers that nodes choose at each
+//! start.
 
 use super::*;
 
@@ -26,8 +27,8 @@ fn reconnect_with(harness: &mut NodeHarness, boot_tokens: BootTokens) -> Option<
 fn only_one_of_two_copies_of_a_disk_is_accepted() {
     let restarted = |token| initial_boot_tokens(2).after_boot(None, true, BootToken::new(token));
     let mut harness = NodeHarness::established();
-    // Node 2 restarts with a new life, the random number that identifies this start. The leader
-    // records the life once node 2 has the leader's history.
+    // Node 2 restarts with a new boot token, the random number that identifies this start. The
+    // leader records the boot token once node 2 has the leader's history.
     assert!(matches!(
         reconnect_with(&mut harness, restarted(20)),
         Some(Message::LeaderInfo { .. })
@@ -39,7 +40,7 @@ fn only_one_of_two_copies_of_a_disk_is_accepted() {
     assert!(harness.has_note(&Note::LivesProposed(1)));
     let refused = Some(Message::Rejected(Rejection::OldDisk));
     // The leader rejects copies of the disk from before this restart: one that records a different
-    // restart (life 21), and one that records none.
+    // restart (boot token 21), and one that records none.
     assert_eq!(reconnect_with(&mut harness, restarted(21)), refused);
     assert_eq!(reconnect_with(&mut harness, initial_boot_tokens(2)), refused);
     // The leader accepts node 2 with its current disk, even after another restart.
@@ -54,14 +55,17 @@ fn only_one_of_two_copies_of_a_disk_is_accepted() {
 #[test]
 fn votes_of_an_old_disk_are_ignored() {
     let mut harness = NodeHarness::new(3, 1);
-    let me = Candidate { epoch: e(1), txid: t(1, 2), node: n(3) };
+    let own_candidate = Candidate { epoch: e(1), txid: t(1, 2), node: n(3) };
     let other = BootTokens::first(BootToken::new(77));
     let before = harness.node.clone();
-    let vote = |boot_tokens| Vote { lives: boot_tokens, ..make_vote(2, me, 1, PeerState::Looking) };
+    let vote = |boot_tokens| Vote {
+        lives: boot_tokens,
+        ..make_vote(2, own_candidate, 1, PeerState::Looking)
+    };
     harness.handle_event(Event::Notified(vote(other)));
     assert_eq!(harness.node, before);
-    // A vote without lives (the random numbers that identify a node's starts) is accepted, because
-    // a datagram may be too small for them.
+    // A vote without boot tokens (the random numbers that identify a node's starts) is accepted,
+    // because a datagram may be too small for them.
     harness.handle_event(Event::Notified(vote(BootTokens::default())));
     assert_ne!(harness.node, before);
 }

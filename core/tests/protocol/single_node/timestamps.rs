@@ -6,8 +6,10 @@ use super::*;
 fn timestamps_advance_at_half_speed_after_clock_jumps_back() {
     let mut harness = NodeHarness::established();
     let mut entry_time = |millis: u64, wall: u64| {
-        let (at, wall) = (Instant::from_micros(millis * 1000), WallTime::from_millis(wall));
-        let (now, mut out) = (Now { at, wall }, Actions::new());
+        let at = Instant::from_micros(millis * 1000);
+        let wall = WallTime::from_millis(wall);
+        let now = Now { at, wall };
+        let mut out = Actions::new();
         harness.node.handle(now, Event::Submit(vec![submission(millis)]), &mut out);
         harness.node.handle(now, Event::Persisted(last_write_id(&out.actions)), &mut out);
         harness.node.log().last().time.as_millis()
@@ -49,10 +51,10 @@ fn timestamp_of_truncated_entry_is_discarded() {
     assert_eq!(harness.node.log().last(), last, "{:?}", harness.role());
     harness.handle_event(Event::Closed(CONN2));
     // Node 3 becomes the leader.
-    let me = Candidate { epoch: e(4), txid: last.txid, node: n(3) };
+    let own_candidate = Candidate { epoch: e(4), txid: last.txid, node: n(3) };
     harness.advance(Micros::millis(100));
-    harness.receive_vote(2, me, 9, PeerState::Looking);
-    harness.receive_vote(1, me, 9, PeerState::Looking);
+    harness.receive_vote(2, own_candidate, 9, PeerState::Looking);
+    harness.receive_vote(1, own_candidate, 9, PeerState::Looking);
     harness.advance(Micros::millis(500));
     assert_eq!(harness.role(), RoleStatus::Leading { established: false });
     harness.handle_event(Event::Accepted(ConnId::new(3)));

@@ -9,10 +9,10 @@ fn an_established_leader_only_answers_votes_of_looking_nodes() {
     harness.receive_vote(1, other, 50, PeerState::Looking);
     harness.receive_vote(2, other, 50, PeerState::Looking);
     assert_eq!(harness.role(), RoleStatus::Leading { established: true });
-    let answers = harness.actions.iter().filter(|action| {
+    let replies = harness.actions.iter().filter(|action| {
         matches!(action, Action::Notify { vote, .. } if vote.stance == PeerState::Leading(Some(e(2))))
     });
-    assert_eq!(answers.count(), 2);
+    assert_eq!(replies.count(), 2);
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn an_unreachable_candidate_is_the_last_choice() {
     assert_eq!(last_voted_for(&harness), Some(n(2)));
     harness.take_actions();
     harness.receive_vote(2, better, 2, PeerState::Looking);
-    assert_ne!(last_voted_for(&harness), Some(n(1)), "it does not waver");
+    assert_ne!(last_voted_for(&harness), Some(n(1)), "no vote for n1 follows");
 }
 
 #[test]
@@ -158,8 +158,8 @@ fn node_votes_for_voter_known_only_from_newer_membership() {
 #[test]
 fn a_candidate_that_lacks_a_committed_membership_gets_no_vote() {
     let mut harness = NodeHarness::new(3, 1);
-    let me = Candidate { epoch: e(1), txid: t(1, 2), node: n(3) };
-    harness.receive_vote(2, me, 1, PeerState::Looking);
+    let own_candidate = Candidate { epoch: e(1), txid: t(1, 2), node: n(3) };
+    harness.receive_vote(2, own_candidate, 1, PeerState::Looking);
     // Node 3 is elected, but no other node joins it. After node 3 has given up its leadership, it
     // asks the others not to elect it for a while.
     harness.advance(Micros::millis(5000));
@@ -172,7 +172,10 @@ fn a_candidate_that_lacks_a_committed_membership_gets_no_vote() {
         _ => None,
     });
     let votes: Vec<Candidate> = votes.collect();
-    assert!(!votes.is_empty() && votes.iter().all(|candidate| *candidate == me), "{votes:?}");
+    assert!(
+        !votes.is_empty() && votes.iter().all(|candidate| *candidate == own_candidate),
+        "{votes:?}"
+    );
 }
 
 #[test]
@@ -255,10 +258,10 @@ fn follower_repeats_vote_in_later_round_of_its_leader() {
     harness.take_actions();
     harness.receive_vote(2, elected, 7, PeerState::Looking);
     harness.receive_vote(3, elected, 7, PeerState::Looking);
-    let answers = harness.take_actions().into_iter().filter_map(|action| match action {
+    let replies = harness.take_actions().into_iter().filter_map(|action| match action {
         Action::Notify { to, vote } => Some((to, vote.candidate.node, vote.round)),
         _ => None,
     });
-    let answers: Vec<_> = answers.collect();
-    assert_eq!(answers, [(n(2), n(2), Round::new(7)), (n(3), n(2), Round::new(1))]);
+    let replies: Vec<_> = replies.collect();
+    assert_eq!(replies, [(n(2), n(2), Round::new(7)), (n(3), n(2), Round::new(1))]);
 }
