@@ -103,7 +103,7 @@ struct MembershipQuery {
 
 /// The rank of a candidate. The derived order compares the fields from first to last.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Rank {
+struct CandidateRank {
     is_electable: bool,
     has_newest_membership: bool,
     /// False if the candidate does not hear from a majority, and the election is stuck.
@@ -345,7 +345,7 @@ impl Looking {
             mutant!(VoteWithoutEpoch: history = cx.without_epoch(candidate));
             let has_newest_membership = candidate.txid >= newest;
             let is_electable = may_lead(state, candidate, abstains, newest);
-            Rank {
+            CandidateRank {
                 is_electable,
                 has_newest_membership,
                 may_find_quorum: !demote_isolated || sees_majority,
