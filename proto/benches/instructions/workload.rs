@@ -1,0 +1,153 @@
+//! The requests that are measured, and the checks of their replies.
+
+use crate::cluster::{ClientConn, Cluster, NODE_COUNT};
+use zabkeeper_core::api::{
+    Check, Command, ExpectedState, Op, ParentPolicy, Path, Query, RequestResult, Response, Step,
+    Txn, Watch, WatchScope, WatchStatus,
+};
+use zabkeeper_core::types::{Payload, ReadLevel, Rng};
+use zabkeeper_proto::client::{self, ClientRequest};
+
+pub(crate) const CLIENT_COUNT: usize = 48;
+const PARENT_KEY: &str = "bench";
+const VALUE: &[u8] = &[7; 256];
+const KEYS_PER_SETUP_TXN: usize = 100;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Workload {
+    Write,
+    LinearizableRead,
+    /// Checks one key, and sets it and another key.
+    Transaction,
+    /// A write that is reported to one watch on each node.
+    WatchedWrite,
+}
+
+impl Workload {
+    /// In the order of execution. The watches are never removed, so their workload comes last.
+    pub(crate) const ALL: [Self; 4] =
+        [Self::Write, Self::LinearizableRead, Self::Transaction, Self::WatchedWrite];
+
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Write => "write",
+            Self::LinearizableRead => "linearizable read",
+            Self::Transaction => "transaction",
+            Self::WatchedWrite => "watched write",
+        }
+    }
+
+    fn random_op(self, rng: &mut Rng, key_count: u64) -> Op {
+        let path = key_path(rng.below(key_count));
+        match self {
+            Self::Write | Self::WatchedWrite => {
+                Op::Write(Command::Set { path, value: VALUE.into() })
+            }
+            Self::LinearizableRead => {
+                Op::Read { query: Query::Get { path }, level: ReadLevel::Linearizable }
+            }
+            Self::Transaction => Op::Write(Command::Txn(Txn {
+                checks: vec![Check { path: path.clone(), expected: ExpectedState::Present }],
+                then: vec![set_step(path), set_step(key_path(rng.below(key_count)))],
+                otherwise: Vec::new(),
+            })),
+        }
+    }
+
+    fn is_success(self, response: &Response) -> bool {
+        match (self, response) {
+            (Self::Write | Self::WatchedWrite, Response::Written(result)) => result.is_ok(),
+            (Self::LinearizableRead, Response::KeyValue(Some(key))) => {
+                key.value.as_deref() == Some(VALUE)
+            }
+            (Self::Transaction, Response::Txn(txn)) => txn.checks_passed && txn.steps.is_ok(),
+            _ => false,
+        }
+    }
+}
+
+/// Creates `key_count` keys, then runs `request_count` requests of each workload on random keys.
+/// Calls `measure` once per workload, with a function that does only the work of the nodes.
+///
+/// Panics unless every request succeeds, and every watch receives every change.
+pub(crate) fn run_all(
+    key_count: u64,
+    request_count: usize,
+    mut measure: impl FnMut(&mut dyn FnMut()),
+) {
+    let mut cluster = Cluster::start();
+    let clients = cluster.connect(CLIENT_COUNT);
+    create_keys(&mut cluster, clients[0], key_count);
+    let mut rng = Rng::new(1);
+    for workload in Workload::ALL {
+        let watchers =
+            if workload == Workload::WatchedWrite { set_watches(&mut cluster) } else { Vec::new() };
+        let requests = encode((0..request_count).map(|_| workload.random_op(&mut rng, key_count)));
+        measure(&mut || cluster.execute(&clients, &requests));
+        check_replies(&mut cluster, &clients, workload, request_count);
+        for watcher in watchers {
+            assert_eq!(count_changes(&mut cluster, watcher), request_count, "changes reported");
+        }
+    }
+}
+
+fn key_path(number: u64) -> Path {
+    Path::parse(&format!("{PARENT_KEY}/k{number:08}")).expect("a valid path")
+}
+
+fn set_step(path: Path) -> Step {
+    Step::Set { path, value: Payload::from(VALUE), parents: ParentPolicy::Make }
+}
+
+fn encode(ops: impl Iterator<Item = Op>) -> Vec<Vec<u8>> {
+    let encode_request = |(id, op)| {
+        let mut bytes = Vec::new();
+        client::encode_request(&ClientRequest { id, timeout_ms: 5_000, op }, &mut bytes);
+        bytes
+    };
+    (1..).zip(ops).map(encode_request).collect()
+}
+
+fn create_keys(cluster: &mut Cluster, client: ClientConn, key_count: u64) {
+    for first in (0..key_count).step_by(KEYS_PER_SETUP_TXN) {
+        let paths = (first..key_count).take(KEYS_PER_SETUP_TXN).map(key_path);
+        let txn = Txn { then: paths.map(set_step).collect(), ..Txn::default() };
+        cluster.execute(&[client], &encode([Op::Write(Command::Txn(txn))].into_iter()));
+        check_replies(cluster, &[client], Workload::Transaction, 1);
+    }
+}
+
+/// Sets a watch for all keys on each node.
+fn set_watches(cluster: &mut Cluster) -> Vec<ClientConn> {
+    let watchers = cluster.connect(NODE_COUNT);
+    let path = Path::parse(PARENT_KEY).expect("a valid path");
+    let watch = Watch { path, reach: WatchScope::Subtree, values: true };
+    let op =
+        Op::Read { query: Query::Watch { watch, after: None }, level: ReadLevel::Linearizable };
+    cluster.execute(&watchers, &encode(watchers.iter().map(|_| op.clone())));
+    watchers
+}
+
+fn check_replies(cluster: &mut Cluster, clients: &[ClientConn], workload: Workload, count: usize) {
+    let mut reply_count = 0;
+    for reply in clients.iter().flat_map(|client| cluster.take_replies(*client)) {
+        match &reply.result {
+            RequestResult::Done { response, .. } if workload.is_success(response) => {}
+            result => panic!("a {} failed: {result:?}", workload.name()),
+        }
+        reply_count += 1;
+    }
+    assert_eq!(reply_count, count, "replies to {workload:?}");
+}
+
+fn count_changes(cluster: &mut Cluster, watcher: ClientConn) -> usize {
+    let mut count = 0;
+    for reply in cluster.take_replies(watcher) {
+        let RequestResult::Done { response: Response::Changes(report), .. } = reply.result else {
+            panic!("a watch failed: {:?}", reply.result);
+        };
+        assert_eq!(report.status, WatchStatus::Live);
+        count += report.changes.iter().map(|changes| changes.effects.len()).sum::<usize>();
+    }
+    count
+}
