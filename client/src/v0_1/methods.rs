@@ -15,12 +15,13 @@ use zabkeeper_core::api::{self, Path};
 use zabkeeper_core::store::{Lasts, Op, Transacted, Txn};
 use zabkeeper_core::types::{Payload, RequestId, Revision};
 
-#[doc(hidden)]
 impl AsyncClient {
+    #[doc(hidden)]
     pub fn create(&self, path: &Path, value: Payload, lasts: Lasts) -> Reply<Written> {
         self.create_with_mode(path, value, lasts.into())
     }
 
+    #[doc(hidden)]
     pub fn create_next(
         &self,
         above: &Path,
@@ -31,6 +32,7 @@ impl AsyncClient {
         self.create_sequential(above, prefix, value, lasts.into())
     }
 
+    #[doc(hidden)]
     pub fn transact(&self, txn: Txn) -> Reply<(Revision, Transacted)> {
         let decode = |completion| {
             let (revision, result) = typed_op::complete_txn_result(completion)?;
@@ -40,52 +42,55 @@ impl AsyncClient {
     }
 }
 
-#[doc(hidden)]
 impl Client {
+    #[doc(hidden)]
     pub fn submit(&mut self, op: Op) -> Result<RequestId, ClientError> {
         self.send(op.into())
     }
 
+    #[doc(hidden)]
     pub fn collect(&mut self) -> Result<Option<Completed>, ClientError> {
         Ok(self.receive()?.map(|(request_id, result)| (request_id, result.map(Done::from))))
     }
 }
 
-#[doc(hidden)]
 impl kv::Watch {
+    #[doc(hidden)]
     #[deprecated = "renamed to `failure`"]
     pub fn trouble(&self) -> Option<kv::Error> {
         self.failure()
     }
 }
 
-#[doc(hidden)]
 impl Lock {
+    #[doc(hidden)]
     #[deprecated = "renamed to `lease_expiry`"]
     pub fn lives_until(&self) -> Option<Instant> {
         self.lease_expiry()
     }
 }
 
-#[doc(hidden)]
 impl SharedClient {
+    #[doc(hidden)]
     pub fn begin(&self, op: Op) -> Asked {
         Asked(self.send(op.into()))
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `lease_expiry`"]
     pub fn lives_until(&self) -> Option<Instant> {
         self.lease_expiry()
     }
 }
 
-#[doc(hidden)]
 impl WatchStream {
+    #[doc(hidden)]
     #[deprecated = "renamed to `failure`"]
     pub fn trouble(&self) -> Option<ClientError> {
         self.failure()
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `last_revision`"]
     pub fn after(&self) -> Option<Revision> {
         self.last_revision()

@@ -10,11 +10,13 @@ use zabkeeper_core::store::Answer;
 use zabkeeper_core::types::{RequestId, Revision};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[doc(hidden)]
 pub struct Done {
     pub revision: Revision,
     pub answer: Answer,
 }
 
+#[doc(hidden)]
 pub type Completed = (RequestId, Result<Done, ClientError>);
 
 impl From<Completion> for Done {
@@ -30,6 +32,7 @@ impl From<Done> for Completion {
 }
 
 #[derive(Debug)]
+#[doc(hidden)]
 pub struct Asked(pub(super) PendingReply);
 
 impl Asked {

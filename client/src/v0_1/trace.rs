@@ -9,6 +9,7 @@ use zabkeeper_core::types::RequestId;
 
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
+#[doc(hidden)]
 pub enum Traced<'a> {
     Begun { request: RequestId, op: &'a Op },
     Retried { request: RequestId, sent: u32 },
@@ -17,8 +18,8 @@ pub enum Traced<'a> {
     Trouble { endpoint: &'a str, why: &'a str },
 }
 
-#[doc(hidden)]
 impl Hook {
+    #[doc(hidden)]
     pub fn new(callback: impl Fn(Traced<'_>) + Send + Sync + 'static) -> Self {
         Self::from_fn(move |event| match event {
             TraceEvent::Started { request_id, op } => {

@@ -9,6 +9,7 @@ use crate::zab::{ItemChange, KeepaliveGrace, SnapshotItem};
 use alloc::vec::Vec;
 use core::fmt;
 
+#[doc(hidden)]
 pub trait App: Clone + fmt::Debug {
     type Query: Clone + fmt::Debug + PartialEq;
     type Answer: Clone + fmt::Debug + PartialEq;

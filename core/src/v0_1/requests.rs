@@ -8,6 +8,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[doc(hidden)]
 pub enum Op {
     Write(Command),
     Read { query: Query, level: ReadLevel },
@@ -15,6 +16,7 @@ pub enum Op {
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[doc(hidden)]
 pub enum Command {
     Add { path: Path, value: Payload },
     Set { path: Path, value: Payload },
@@ -27,6 +29,7 @@ pub enum Command {
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[doc(hidden)]
 pub enum Query {
     Get { path: Path },
     List { path: Path, recursive: bool, after: Option<Path>, limit: u32, values: bool },
@@ -36,6 +39,7 @@ pub enum Query {
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+#[doc(hidden)]
 pub struct Txn {
     pub checks: Vec<Check>,
     pub then: Vec<Step>,
@@ -43,6 +47,7 @@ pub struct Txn {
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[doc(hidden)]
 pub enum Step {
     Check(Check),
     Get(Path),
@@ -53,6 +58,7 @@ pub enum Step {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+#[doc(hidden)]
 pub enum Lasts {
     #[default]
     Always,
@@ -62,6 +68,7 @@ pub enum Lasts {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[doc(hidden)]
 pub struct Number {
     pub by: Attachment,
     pub sequence: u64,
@@ -69,6 +76,7 @@ pub struct Number {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[doc(hidden)]
 pub enum SessionCommand {
     Open { secret: Secret, timeout: u64, keeps: bool },
     Attach { session: SessionId, secret: Secret, timeout: u64, upto: Revision },

@@ -9,6 +9,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[doc(hidden)]
 pub enum Answer {
     Written(Outcome),
     Transacted(Transacted),
@@ -20,15 +21,18 @@ pub enum Answer {
     Changes(Changes),
 }
 
+#[doc(hidden)]
 pub type Outcome = Result<Stat, RejectReason>;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[doc(hidden)]
 pub struct Transacted {
     pub held: bool,
     pub steps: Result<Vec<Stepped>, Failed>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[doc(hidden)]
 pub enum Stepped {
     Held,
     Got(Option<KeyValue>),
@@ -37,18 +41,21 @@ pub enum Stepped {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[doc(hidden)]
 pub struct Failed {
     pub index: u32,
     pub why: RejectReason,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[doc(hidden)]
 pub struct Changes {
     pub told: Vec<RevisionChanges>,
     pub then: Then,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[doc(hidden)]
 pub enum Then {
     Live,
     Ask,

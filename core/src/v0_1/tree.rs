@@ -14,6 +14,7 @@ use crate::zab::{ItemChange, KeepaliveGrace, SnapshotItem};
 use alloc::vec::Vec;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[doc(hidden)]
 pub struct Tree(Store);
 
 impl Tree {

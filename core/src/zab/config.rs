@@ -90,26 +90,26 @@ pub struct Limits {
     /// completes the checkpoint in fewer steps, but makes each step longer.
     pub checkpoint_part: usize,
     /// The maximum total weight of the reads answered in one step, see
-    /// [`Application::response_cost`](crate::replica::Application::response_cost). The last read
-    /// can exceed the limit. Further reads wait for the next step, so that the node stays
+    /// [`Application::response_cost`](crate::replica::application::Application::response_cost). The
+    /// last read can exceed the limit. Further reads wait for the next step, so that the node stays
     /// responsive.
     pub read_part: usize,
     /// The maximum total effort of the commands applied in one step, see
-    /// [`Application::last_apply_cost`](crate::replica::Application::last_apply_cost). The last
-    /// command can exceed the limit. Further commands wait for a later step. Several steps can
-    /// share one limit, see
+    /// [`Application::last_apply_cost`](crate::replica::application::Application::last_apply_cost).
+    /// The last command can exceed the limit. Further commands wait for a later step. Several steps
+    /// can share one limit, see
     /// [`Replica::share_step_limits`](crate::replica::Replica::share_step_limits).
     ///
     /// The total size of these commands is also limited, to `window_bytes`.
     pub apply_part: usize,
     /// The approximate maximum size in bytes of the application's state in memory, see
-    /// [`Application::memory_bytes`](crate::replica::Application::memory_bytes). Above this limit,
-    /// the node refuses new client requests that make the state grow. It still applies all logged
-    /// commands, because every node must apply the same commands.
+    /// [`Application::memory_bytes`](crate::replica::application::Application::memory_bytes). Above
+    /// this limit, the node refuses new client requests that make the state grow. It still applies
+    /// all logged commands, because every node must apply the same commands.
     pub state_bytes: usize,
     /// The approximate maximum number of elements in the application's state, see
-    /// [`Application::element_count`](crate::replica::Application::element_count). Reaching this
-    /// limit has the same effect as reaching `state_bytes`.
+    /// [`Application::element_count`](crate::replica::application::Application::element_count).
+    /// Reaching this limit has the same effect as reaching `state_bytes`.
     pub state_elements: usize,
     /// While earlier writes are being stored, the leader collects new ones. It proposes them
     /// together once the earlier writes are stored, or once the new ones reach this total size in

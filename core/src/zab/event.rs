@@ -308,7 +308,7 @@ pub struct Actions {
     /// Calls to the application.
     pub upcalls: Vec<Upcall>,
     /// Reports that this leader has received from followers, for the application: see
-    /// [`Application::build_keepalive_report`](crate::replica::Application::build_keepalive_report).
+    /// [`Application::build_keepalive_report`](crate::replica::application::Application::build_keepalive_report).
     pub reports: Vec<Payload>,
 }
 

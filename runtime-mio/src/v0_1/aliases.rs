@@ -1,14 +1,17 @@
 //! The former names of public items. Each module here is re-exported, hidden, by its namesake.
 
 pub(crate) mod root {
+    #[doc(hidden)]
     pub use crate::{admin_client as admin, cluster_status as survey};
 }
 
 pub(crate) mod admin_client {
+    #[doc(hidden)]
     pub use crate::admin_client::AdminClient as Admin;
 }
 
 pub(crate) mod backup {
+    #[doc(hidden)]
     pub use crate::backup::{
         BackupHeader as Head, BackupReader as Reader, BackupWriter as Writer,
         EnsembleRecovery as Recovery, FILE_MAGIC as MAGIC, RestoredEnsemble as Restored,
@@ -17,6 +20,7 @@ pub(crate) mod backup {
 }
 
 pub(crate) mod cluster_status {
+    #[doc(hidden)]
     pub use crate::cluster_status::{
         ClusterStatus as Survey, NO_ADDRESS_ERROR as NO_ADDRESS, NodeReport as Asked,
         describe_issue as obstacle, members_json as members, role_name as role,
@@ -24,12 +28,14 @@ pub(crate) mod cluster_status {
 }
 
 pub(crate) mod config {
+    #[doc(hidden)]
     pub use crate::config::{
         ConfigErrorKind as Problem, parse_listen_address as listening_address,
     };
 }
 
 pub(crate) mod exit_code {
+    #[doc(hidden)]
     pub use crate::exit_code::{
         DATA_DAMAGED as DAMAGED, EXIT_CODES as TABLE, ExitCodeRow as Row, INCOMPATIBLE as INVALID,
         NOT_EXECUTED as NOT_DONE, OTHER_FAILURE as OTHER, OUTCOME_UNKNOWN as UNKNOWN,
@@ -39,14 +45,17 @@ pub(crate) mod exit_code {
 }
 
 pub(crate) mod metrics {
+    #[doc(hidden)]
     pub use crate::metrics::{DurationHistogram as Spans, MetricInfo as Meaning, Timer as Span};
 }
 
 pub(crate) mod server {
+    #[doc(hidden)]
     pub use crate::server::{JoiningNode as Joining, NotRunningError as NotRunning};
 }
 
 pub(crate) mod storage {
+    #[doc(hidden)]
     pub use crate::storage::{
         BootstrapConfig as Bootstrap, Corruption as Damage, Generations as States,
         OpenedStorage as Opened, StateIter as Items, StorageCompletion as Completion,
@@ -56,10 +65,12 @@ pub(crate) mod storage {
 }
 
 pub(crate) mod storage_fs {
+    #[doc(hidden)]
     pub use crate::storage::fs::JournalFs as Fs;
 }
 
 pub(crate) mod storage_segment {
+    #[doc(hidden)]
     pub use crate::storage::segment::{
         FORMAT_VERSION as VERSION, FRAME_HEADER_BYTES as FRAME, HEADER_BYTES as HEADER,
         RECORD_ALIGN_BYTES as ALIGN,
@@ -67,5 +78,6 @@ pub(crate) mod storage_segment {
 }
 
 pub(crate) mod text {
+    #[doc(hidden)]
     pub use crate::text::{confusable_hint as hint, json_confusable_hint as json_hint};
 }

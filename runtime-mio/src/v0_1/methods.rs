@@ -21,281 +21,307 @@ use zabkeeper_core::store::{Answer, Op};
 use zabkeeper_core::types::{Digest, NodeId, ReplicaResult, Revision};
 use zabkeeper_core::zab::{Position, Retention, SnapshotItem, Status};
 
-#[doc(hidden)]
 impl AdminConfig {
+    #[doc(hidden)]
     #[deprecated = "renamed to `load_with_default_addr`"]
     pub fn load_with(path: &Path, addr: Option<&str>) -> Result<Option<Self>, ConfigError> {
         Self::load_with_default_addr(path, addr)
     }
 }
 
-#[doc(hidden)]
 impl BackupHeader {
+    #[doc(hidden)]
     #[deprecated = "renamed to `for_running_node`"]
     pub fn of(copy: &StateCopy, status: &Status) -> Self {
         Self::for_running_node(copy, status)
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `for_stopped_node`"]
     pub fn of_stopped(node: &StoppedNode, digest: Digest) -> Self {
         Self::for_stopped_node(node, digest)
     }
 }
 
-#[doc(hidden)]
 impl<R: Read> BackupReader<R> {
+    #[doc(hidden)]
     #[deprecated = "renamed to `header`"]
     pub const fn head(&self) -> &BackupHeader {
         self.header()
     }
 }
 
-#[doc(hidden)]
 impl BackupWriter {
+    #[doc(hidden)]
     #[deprecated = "renamed to `encode_header`"]
     pub fn head(&mut self, header: &BackupHeader) -> Vec<u8> {
         self.encode_header(header)
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `encode_elements`"]
     pub fn elements(&mut self, items: &[SnapshotItem]) -> Vec<u8> {
         self.encode_elements(items)
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `encode_trailer`"]
     pub fn end(&mut self) -> Vec<u8> {
         self.encode_trailer()
     }
 }
 
-#[doc(hidden)]
 impl ClusterStatus {
+    #[doc(hidden)]
     #[deprecated = "renamed to `to_json`"]
     pub fn json(&self) -> Value {
         self.to_json()
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `lost_data_warning`"]
     pub fn lost_disks(&self) -> Option<String> {
         self.lost_data_warning()
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `reports`"]
     pub fn asked(&self) -> &[NodeReport] {
         self.reports()
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `query`"]
     pub fn make(options: &ClientOptions) -> Result<Self, ClientError> {
         Self::query(options)
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `no_leader_reason`"]
     pub fn without_leader(&self) -> &'static str {
         self.no_leader_reason()
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `has_matching_digest`"]
     pub fn same(&self, status: &Status) -> Option<bool> {
         self.has_matching_digest(status)
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `missing_members`"]
     pub fn missing(&self) -> &[NodeId] {
         self.missing_members()
     }
 }
 
-#[doc(hidden)]
 impl<F: JournalFs> DiskStorage<F> {
+    #[doc(hidden)]
     #[deprecated = "renamed to `generations`"]
     pub fn states(&mut self) -> &mut Generations {
         self.generations()
     }
 }
 
-#[doc(hidden)]
 impl EnsembleRecovery {
+    #[doc(hidden)]
     #[deprecated = "renamed to `from_dirs`"]
     pub fn compare<P: AsRef<Path>>(dirs: &[P]) -> Result<Self, RecoveryError> {
         Self::from_dirs(dirs)
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `committed_revision`"]
     pub fn committed(&self) -> Revision {
         self.committed_revision()
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `missing_nodes`"]
     pub fn missing(&self) -> Vec<NodeId> {
         self.missing_nodes()
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `newest_node`"]
     pub const fn newest(&self) -> &StoppedNode {
         self.newest_node()
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `check_preconditions`"]
     pub fn check(&self, config: &ServerConfig) -> Result<(), RecoveryError> {
         self.check_preconditions(config)
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `create_data_dir`"]
     pub fn create(&self, config: &ServerConfig) -> Result<RestoredEnsemble, RecoveryError> {
         self.create_data_dir(config)
     }
 }
 
-#[doc(hidden)]
 impl Generations {
+    #[doc(hidden)]
     #[deprecated = "renamed to `stage_part`"]
     pub fn stage(&mut self, snapshot_id: u64, items: &[SnapshotItem]) -> Result<u64, String> {
         self.stage_part(snapshot_id, items)
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `begin_snapshot`"]
     pub fn stage_open(&mut self, snapshot_id: u64) -> Result<(), String> {
         self.begin_snapshot(snapshot_id)
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `discard_snapshot`"]
     pub fn stage_drop(&mut self, snapshot_id: u64) {
         self.discard_snapshot(snapshot_id)
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `seal_snapshot`"]
     pub fn seal(&mut self, snapshot_id: u64, at: Position, digest: Digest) -> Result<(), String> {
         self.seal_snapshot(snapshot_id, at, digest)
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `adopt_snapshot`"]
     pub fn adopt(&mut self, snapshot_id: u64) -> Result<u64, String> {
         self.adopt_snapshot(snapshot_id)
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `remove_older_than`"]
     pub fn retire(&mut self, current: u64) {
         self.remove_older_than(current)
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `compact_step`"]
     pub fn fold(&mut self) -> Result<bool, StorageFailure> {
         self.compact_step()
     }
 }
 
-#[doc(hidden)]
 impl Handle {
+    #[doc(hidden)]
     pub fn request(&self, op: Op, timeout: Duration) -> ReplicaResult<Answer> {
         self.execute(op.into(), timeout).into()
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `exit_reason`"]
     pub fn exited(&self) -> Option<ExitReason> {
         self.exit_reason()
     }
 }
 
-#[doc(hidden)]
 impl<F: JournalFs> Journal<F> {
+    #[doc(hidden)]
     #[deprecated = "renamed to `set_retention`"]
     pub fn keep(&mut self, retention: Retention) {
         self.set_retention(retention)
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `archive_old_segments`"]
     pub fn trim(&mut self) -> io::Result<()> {
         self.archive_old_segments()
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `unflushed_bytes`"]
     pub fn unflushed(&self) -> usize {
         self.unflushed_bytes()
     }
 }
 
-#[doc(hidden)]
 impl Metrics {
+    #[doc(hidden)]
     #[deprecated = "renamed to `histogram`"]
     pub fn spans(&self, span: Timer) -> DurationHistogram {
         self.histogram(span)
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `record_dropped_log_lines`"]
     pub fn lost_lines(&self, lines: u64) {
         self.record_dropped_log_lines(lines)
     }
 }
 
-#[doc(hidden)]
 impl ServerConfig {
+    #[doc(hidden)]
     #[deprecated = "renamed to `normalize_node_address`"]
     pub fn node_address(text: &str) -> Result<String, &'static str> {
         Self::normalize_node_address(text)
     }
 }
 
-#[doc(hidden)]
 impl StartError {
+    #[doc(hidden)]
     #[deprecated = "renamed to `is_transient`"]
     pub fn may_pass(&self) -> bool {
         self.is_transient()
     }
 }
 
-#[doc(hidden)]
 impl StateCopy {
+    #[doc(hidden)]
     #[deprecated = "renamed to `position`"]
     pub const fn at(&self) -> Position {
         self.position()
     }
 }
 
-#[doc(hidden)]
 impl StoppedNode {
+    #[doc(hidden)]
     #[deprecated = "renamed to `committed_revision`"]
     pub fn committed(&self) -> Revision {
         self.committed_revision()
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `read_keys`"]
     pub fn keys(&self) -> Result<StoredKeys, StoppedNodeError> {
         self.read_keys()
     }
 
+    #[doc(hidden)]
     #[deprecated = "renamed to `last_position`"]
     pub fn last(&self) -> Position {
         self.last_position()
     }
 }
 
-#[doc(hidden)]
 impl StorageHandle {
+    #[doc(hidden)]
     #[deprecated = "renamed to `take_completions`"]
     pub fn completions(&self) -> Vec<StorageCompletion> {
         self.take_completions()
     }
 }
 
-#[doc(hidden)]
 impl Counter {
+    #[doc(hidden)]
     #[deprecated = "renamed to `info`"]
     pub const fn meaning(self) -> &'static MetricInfo {
         self.info()
     }
 }
 
-#[doc(hidden)]
 impl Gauge {
+    #[doc(hidden)]
     #[deprecated = "renamed to `info`"]
     pub const fn meaning(self) -> &'static MetricInfo {
         self.info()
     }
 }
 
-#[doc(hidden)]
 impl Timer {
+    #[doc(hidden)]
     #[deprecated = "renamed to `info`"]
     pub const fn meaning(self) -> &'static MetricInfo {
         self.info()

@@ -3,3 +3,5 @@
 
 pub(crate) mod aliases;
 mod methods;
+#[cfg(test)]
+mod path_tests;
