@@ -6,7 +6,11 @@ on:
 
 jobs:
   run:
-    # Runs the same checks that developers run locally.
+    # Runs the same checks that developers run locally, one stage per machine.
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: [lint, test, sim, package, api]
     runs-on: ubuntu-latest
     timeout-minutes: 60
     steps:
@@ -17,8 +21,8 @@ jobs:
           path: |
             ~/.cargo/registry
             target
-          key: ci-${{ runner.os }}-${{ hashFiles('**/Cargo.lock') }}
-      - run: .ci/run
+          key: ci-${{ matrix.stage }}-${{ runner.os }}-${{ hashFiles('**/Cargo.lock') }}
+      - run: .ci/run ${{ matrix.stage }}
 
   oldest-rust:
     # Checks that all crates compile with the oldest supported compiler, `rust-version` in Cargo.toml.
