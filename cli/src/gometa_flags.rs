@@ -31,12 +31,12 @@ pub(super) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Cli, Err
     Cli::try_parse_from(&args)
         .or_else(|_| Cli::try_parse_from(normalize_long_options(args.clone())))
         .map_err(|error| reject_accidental_help(error, &args))
-        .and_then(|cli| check_separator(cli, &args))
+        .and_then(|cli| check_args_before_double_dash(cli, &args))
 }
 
 /// Refuses a command line in which the first word of the program to run has taken the place of a
 /// missing key or value, as in `lock $UNSET -- nice job`.
-fn check_separator(cli: Cli, words: &[OsString]) -> Result<Cli, Error> {
+fn check_args_before_double_dash(cli: Cli, words: &[OsString]) -> Result<Cli, Error> {
     let (program, expected) = match &cli.command {
         command_line::Command::Lock(lock) | command_line::Command::Elect(lock) => {
             (&lock.program, "the key")
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn the_program_to_run_does_not_fill_a_missing_argument() {
+    fn missing_argument_before_double_dash_is_an_error() {
         for line in [
             "lock -- nice job",
             "elect --wait 1s -- nice job -- x",
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn one_dash_before_a_long_option_is_enough() {
+    fn long_options_accept_a_single_dash() {
         for line in ["zabkeeper server -config=a.json", "zabkeeper server -config a.json"] {
             let command = parse_command(line).unwrap();
             assert!(
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn the_arguments_of_a_program_stay_as_they_are() {
+    fn child_program_arguments_are_not_normalized() {
         let line = "zabkeeper lock key java -jar app.jar -config prod.yml";
         let Ok(Command::Lock(args)) = parse_command(line) else { panic!() };
         assert_eq!(args.program.command, ["java", "-jar", "app.jar", "-config", "prod.yml"]);
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn one_dash_before_another_option_does_not_change_data() {
+    fn option_normalization_leaves_values_unchanged() {
         for line in [
             "zabkeeper cas args new --value -config=/etc/a.json",
             "zabkeeper cas args new -value -config=/etc/a.json -timeout 1s",

@@ -81,7 +81,10 @@ fn main() -> ExitCode {
 }
 
 fn program_syntax() -> ProgramSyntax {
-    ProgramSyntax { command: Cli::command(), is_valid: |line| gometa_flags::parse(line).is_ok() }
+    ProgramSyntax {
+        command: Cli::command(),
+        is_valid_command_line: |line| gometa_flags::parse(line).is_ok(),
+    }
 }
 
 /// Prints the help text or an error in the command line, and returns the exit code.

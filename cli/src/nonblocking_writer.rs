@@ -18,8 +18,8 @@ pub(crate) struct NonblockingWriter {
 #[derive(Debug, Default)]
 struct SharedBuffer {
     state: Mutex<BufferState>,
-    filled: Condvar,
-    emptied: Condvar,
+    data_available: Condvar,
+    buffer_drained: Condvar,
 }
 
 #[derive(Debug, Default)]
@@ -53,7 +53,7 @@ impl NonblockingWriter {
         }
         state.pending.extend_from_slice(lines);
         drop(state);
-        self.shared.filled.notify_one();
+        self.shared.data_available.notify_one();
     }
 
     /// Sets the metrics in which dropped lines are counted.
@@ -70,7 +70,7 @@ impl NonblockingWriter {
             if remaining.is_zero() {
                 return false;
             }
-            let waited = self.shared.emptied.wait_timeout(state, remaining);
+            let waited = self.shared.buffer_drained.wait_timeout(state, remaining);
             state = waited.unwrap_or_else(PoisonError::into_inner).0;
         }
         true
@@ -111,8 +111,8 @@ impl SharedBuffer {
         loop {
             while state.pending.is_empty() {
                 state.is_writing = false;
-                self.emptied.notify_all();
-                state = self.filled.wait(state).unwrap_or_else(PoisonError::into_inner);
+                self.buffer_drained.notify_all();
+                state = self.data_available.wait(state).unwrap_or_else(PoisonError::into_inner);
             }
             state.is_writing = true;
             mem::swap(&mut state.pending, &mut lines);

@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_on_a_terminal_keeps_only_line_breaks() {
+    fn terminal_output_escapes_controls_except_newlines() {
         assert_eq!(escape_for_terminal(b"a\\b\n\tc\x1b[2J\r\n"), "a\\b\n\tc\\u{1b}[2J\\r\n");
         assert_eq!(
             escape_controls("no such key 'a\x1b]0;x\x07\n'"),

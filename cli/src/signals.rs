@@ -67,13 +67,13 @@ impl StopSignals {
 /// Returns the signals that ask this process to stop. Omits signals that were ignored when the
 /// process started, such as SIGHUP under `nohup`.
 pub(crate) fn stop_signals() -> Vec<i32> {
-    without_ignored(&[SIGTERM, SIGINT, SIGHUP])
+    without_ignored_signals(&[SIGTERM, SIGINT, SIGHUP])
 }
 
 /// Like [`stop_signals`], but also returns SIGQUIT, SIGUSR1 and SIGUSR2, for a process that runs a
 /// command. Without a handler, these signals would end this process, but not the command.
 fn forwarded_signals() -> Vec<i32> {
-    without_ignored(&[SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2])
+    without_ignored_signals(&[SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGUSR1, SIGUSR2])
 }
 
 /// Starts a thread that calls `handle` for each signal that the command of this process should
@@ -85,7 +85,7 @@ pub(crate) fn spawn_forwarder(
     extra_signals: &[i32],
     mut handle: impl FnMut(i32, bool) + Send + 'static,
 ) -> io::Result<()> {
-    let signals = forwarded_signals().into_iter().chain(without_ignored(extra_signals));
+    let signals = forwarded_signals().into_iter().chain(without_ignored_signals(extra_signals));
     let mut signals = SignalsInfo::<WithRawSiginfo>::new(signals)?;
     let run = move || {
         for info in signals.forever() {
@@ -100,16 +100,16 @@ pub(crate) fn spawn_forwarder(
 
 /// Keeps the signals of terminals and supervisors from ending or suspending this process. It
 /// installs handlers, because child processes would inherit ignored signals.
-pub(crate) fn discard_signals() -> io::Result<()> {
+pub(crate) fn install_noop_handlers() -> io::Result<()> {
     for signal in
-        forwarded_signals().into_iter().chain(without_ignored(&[SIGTSTP, SIGTTIN, SIGTTOU]))
+        forwarded_signals().into_iter().chain(without_ignored_signals(&[SIGTSTP, SIGTTIN, SIGTTOU]))
     {
         signal_hook::flag::register(signal, Arc::default())?;
     }
     Ok(())
 }
 
-fn without_ignored(signals: &[i32]) -> Vec<i32> {
+fn without_ignored_signals(signals: &[i32]) -> Vec<i32> {
     // Without /proc, assume that no signal is ignored.
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored_mask = parse_ignored_mask(&status);

@@ -261,7 +261,7 @@ impl AsyncWatchStream {
 
     /// Moves a watch to a thread of its own.
     pub fn new(mut stream: WatchStream) -> Result<Self, ClientError> {
-        stream.catch_panics();
+        stream.catch_hook_panics();
         let queue = Arc::new(EventQueue::default());
         let canceller = stream.canceller();
         let position = stream.position();

@@ -18,7 +18,7 @@ use zabkeeper_core::api::{
     Attachment, Command, Op, Refusal, RequestResult, Response, SessionCommand, Step,
 };
 use zabkeeper_core::client::{
-    Action, AnyClient, ENSEMBLE_REPLACED, Event, NodeEnsemble, SessionState,
+    Action, AnyClient, ENSEMBLE_REPLACED_MESSAGE, Event, NodeEnsemble, SessionState,
 };
 use zabkeeper_core::store::MAX_VALUE_BYTES;
 use zabkeeper_core::types::{Instant, Micros, RequestId, Revision, SessionId};
@@ -146,7 +146,7 @@ impl Client {
             // Forget the failures of earlier calls, because the nodes may work again. First process
             // the pending events: they may report that a connection was closed since the last call.
             self.handle_socket_events(Some(Duration::ZERO))?;
-            self.sockets.clear_failures();
+            self.sockets.clear_endpoint_failures();
         }
         let request_id = self.send(op)?;
         let result = self.wait_for_result(request_id, is_write);
@@ -174,7 +174,7 @@ impl Client {
         request_id: RequestId,
         is_write: bool,
     ) -> Result<Completion, ClientError> {
-        let notice = self.options.notice;
+        let notice = self.options.slow_call_notice;
         let mut notify_at = notice.map(|it| self.now().after(to_micros(it.after)));
         loop {
             if let Some(result) = self.results.remove(&request_id) {
@@ -184,7 +184,7 @@ impl Client {
                 && notify_at.is_some_and(|at| at <= self.now())
             {
                 notify_at = None;
-                (notice.tell)(&self.sockets.endpoints().describe_wait(self.options.timeout));
+                (notice.tell)(&self.sockets.endpoints().slow_call_message(self.options.timeout));
             }
             // If waiting fails, the result of a write is unknown, because the write may already
             // have been sent.
@@ -224,7 +224,7 @@ impl Client {
         let traced_op = self.options.hook.is_some().then(|| op.clone());
         self.prefix.add_to_op(&mut op)?;
         let (id, deadline) = self.register_request(timeout, traced_op.as_ref().unwrap_or(&op));
-        self.handle(Event::Submit { id, op, deadline });
+        self.handle_event(Event::Submit { id, op, deadline });
         Ok(id)
     }
 
@@ -246,7 +246,7 @@ impl Client {
     /// Assigns an id and a deadline to a request, and reports its start to the hook.
     fn register_request(&mut self, timeout: Duration, op: &Op) -> (RequestId, Instant) {
         self.last_request_id += 1;
-        self.sockets.suppress_failures = false;
+        self.sockets.suppress_failure_reports = false;
         let request_id = RequestId::new(self.last_request_id);
         self.in_flight.insert(
             request_id,
@@ -268,8 +268,9 @@ impl Client {
         let deadline = self.now().after(MEMBER_REFRESH_TIMEOUT);
         // An open session needs a connection, so report connection failures even if no caller
         // waits.
-        self.sockets.suppress_failures = !matches!(self.session(), Some(SessionState::Open(..)));
-        self.handle(Event::Submit { id, op: Op::Status, deadline });
+        self.sockets.suppress_failure_reports =
+            !matches!(self.session(), Some(SessionState::Open(..)));
+        self.handle_event(Event::Submit { id, op: Op::Status, deadline });
     }
 
     /// Waits until one of the submitted operations has ended, and returns its result. Returns
@@ -293,7 +294,7 @@ impl Client {
         let time_until = |at: Instant| Duration::from_micros(at.since(now).get());
         let timer = self.state_machine.deadline().map(|at| time_until(at).min(MAX_POLL_TIMEOUT));
         self.handle_socket_events(timer.into_iter().chain(deadline.map(time_until)).min())?;
-        self.handle(Event::Tick);
+        self.handle_event(Event::Tick);
         Ok(())
     }
 
@@ -302,7 +303,7 @@ impl Client {
         self.last_poll_at = StdInstant::now();
         for socket_event in events.map_err(ClientError::from_poll_error)? {
             match socket_event {
-                SocketEvent::Event(event) => self.handle(event),
+                SocketEvent::Event(event) => self.handle_event(event),
                 SocketEvent::Progress(conn) => {
                     self.state_machine.on_transfer_progress(self.now(), conn)
                 }
@@ -313,7 +314,7 @@ impl Client {
                     });
                 }
                 SocketEvent::MixedEnsembles(nodes) => {
-                    self.fail_all(&ClientError::MixedEnsembles(nodes))
+                    self.fail_all_requests(&ClientError::MixedEnsembles(nodes))
                 }
             }
         }
@@ -321,7 +322,7 @@ impl Client {
     }
 
     /// Ends all requests with this error, unless they may have been executed.
-    fn fail_all(&mut self, error: &ClientError) {
+    fn fail_all_requests(&mut self, error: &ClientError) {
         let mut actions = Vec::new();
         self.state_machine.expire_all(&mut actions);
         for action in actions {
@@ -354,7 +355,7 @@ impl Client {
         }
     }
 
-    fn handle(&mut self, event: Event<Op, Response>) {
+    fn handle_event(&mut self, event: Event<Op, Response>) {
         self.run_state_machine(|state_machine, now, out| state_machine.handle(now, event, out));
     }
 
@@ -385,7 +386,7 @@ impl Client {
                     // This may be the request of `refresh_members`. Once a node has answered it,
                     // report connection failures again.
                     if matches!(result, RequestResult::Done { .. }) {
-                        self.sockets.suppress_failures = false;
+                        self.sockets.suppress_failure_reports = false;
                     }
                     return;
                 };
@@ -430,7 +431,7 @@ impl Client {
                 Err(self.sockets.endpoints().timeout_error(timeout))
             }
             RequestResult::Refused(reason) => Err(ClientError::Refused(reason.into())),
-            RequestResult::Invalid(reason) if reason == ENSEMBLE_REPLACED => {
+            RequestResult::Invalid(reason) if reason == ENSEMBLE_REPLACED_MESSAGE => {
                 Err(ClientError::EnsembleReplaced)
             }
             RequestResult::Invalid(reason) => Err(ClientError::Invalid(reason)),

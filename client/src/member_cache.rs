@@ -22,9 +22,9 @@ struct CacheState {
     /// The report with the newest membership of the ensemble that the clients use.
     newest_report: Option<NodeReport>,
     /// The members' addresses in the first report.
-    first_addresses: Vec<String>,
+    initial_member_addresses: Vec<String>,
     /// True if the last comparison of the endpoints has found different ensembles.
-    has_conflict: bool,
+    has_mixed_ensembles: bool,
 }
 
 /// What a node has reported about its ensemble.
@@ -34,7 +34,7 @@ pub(crate) struct NodeReport {
     pub(crate) endpoint: String,
     pub(crate) cluster: ClusterId,
     /// The version of the node's committed membership.
-    pub(crate) version: Txid,
+    pub(crate) membership_version: Txid,
     pub(crate) is_serving: bool,
     /// The members' addresses for clients.
     pub(crate) addresses: Vec<String>,
@@ -48,7 +48,7 @@ impl NodeReport {
         Some(Self {
             endpoint,
             cluster: membership.cluster()?,
-            version: membership.version(),
+            membership_version: membership.version(),
             is_serving: status.role.is_serving(),
             addresses: addresses.filter(|it| !it.is_empty()).map(str::to_owned).collect(),
         })
@@ -73,9 +73,9 @@ impl MemberCache {
     /// Makes the ensemble of this node the one that the clients use.
     pub(crate) fn adopt_ensemble(&self, report: &NodeReport) {
         let mut state = self.state();
-        state.has_conflict = false;
+        state.has_mixed_ensembles = false;
         match &state.newest_report {
-            None => state.first_addresses.clone_from(&report.addresses),
+            None => state.initial_member_addresses.clone_from(&report.addresses),
             // Another client may have learned a newer membership in the meantime.
             Some(newest_report) if newest_report.cluster == report.cluster => return,
             Some(_) => {}
@@ -88,7 +88,7 @@ impl MemberCache {
     pub(crate) fn update(&self, report: &NodeReport) {
         if let Some(newest_report) = &mut self.state().newest_report
             && newest_report.cluster == report.cluster
-            && newest_report.version <= report.version
+            && newest_report.membership_version <= report.membership_version
         {
             newest_report.clone_from(report);
         }
@@ -99,17 +99,17 @@ impl MemberCache {
     pub(crate) fn endpoint_with_newer_membership(&self, report: &NodeReport) -> Option<String> {
         let state = self.state();
         let newest_report = state.newest_report.as_ref()?;
-        let is_newer =
-            newest_report.cluster == report.cluster && newest_report.version > report.version;
+        let is_newer = newest_report.cluster == report.cluster
+            && newest_report.membership_version > report.membership_version;
         is_newer.then(|| newest_report.endpoint.clone())
     }
 
-    pub(crate) fn record_conflict(&self) {
-        self.state().has_conflict = true;
+    pub(crate) fn record_mixed_ensembles(&self) {
+        self.state().has_mixed_ensembles = true;
     }
 
-    pub(crate) fn has_conflict(&self) -> bool {
-        self.state().has_conflict
+    pub(crate) fn has_mixed_ensembles(&self) -> bool {
+        self.state().has_mixed_ensembles
     }
 
     /// True if this address belonged to a member at first, and no longer does.
@@ -117,10 +117,10 @@ impl MemberCache {
         let state = self.state();
         let is_member =
             state.newest_report.as_ref().is_some_and(|it| it.addresses.contains(address));
-        state.first_addresses.contains(address) && !is_member
+        state.initial_member_addresses.contains(address) && !is_member
     }
 
-    pub(crate) fn unlisted_members(&self, endpoints: &[String]) -> Vec<String> {
+    pub(crate) fn members_missing_from(&self, endpoints: &[String]) -> Vec<String> {
         let state = self.state();
         let addresses =
             state.newest_report.iter().flat_map(|newest_report| &newest_report.addresses);
@@ -136,7 +136,7 @@ impl MemberCache {
         // endpoints are members, the others were probably replaced before the client started.
         let is_member = |endpoint: &String| addresses.contains(endpoint);
         let is_replaced = endpoints.iter().any(is_member) && !endpoints.iter().all(is_member);
-        if state.first_addresses == *addresses && !is_replaced {
+        if state.initial_member_addresses == *addresses && !is_replaced {
             return Vec::new();
         }
         addresses.iter().filter(|address| !endpoints.contains(address)).cloned().collect()

@@ -30,7 +30,7 @@ pub struct Options {
     pub(crate) prefix: Path,
     pub(crate) timeout: Duration,
     pub(crate) fail_fast: bool,
-    pub(crate) notice: Option<SlowCallNotice>,
+    pub(crate) slow_call_notice: Option<SlowCallNotice>,
     pub(crate) hook: Option<Hook>,
     pub(crate) session: Option<SessionOptions>,
 }
@@ -95,7 +95,7 @@ impl Options {
     /// If a call of a [`Client`](crate::Client) takes longer than `delay`, calls `notify` once with
     /// a sentence that says what the call is waiting for.
     pub const fn on_slow_call(mut self, delay: Duration, notify: fn(&str)) -> Self {
-        self.notice = Some(SlowCallNotice { after: delay, tell: notify });
+        self.slow_call_notice = Some(SlowCallNotice { after: delay, tell: notify });
         self
     }
 
@@ -117,15 +117,32 @@ impl From<ClientOptions> for Options {
     fn from(options: ClientOptions) -> Self {
         let ClientOptions { endpoints, shuffle, prefix, timeout, fail_fast, notice, hook, session } =
             options;
-        Self { endpoints, shuffle, prefix, timeout, fail_fast, notice, hook, session }
+        Self {
+            endpoints,
+            shuffle,
+            prefix,
+            timeout,
+            fail_fast,
+            slow_call_notice: notice,
+            hook,
+            session,
+        }
     }
 }
 
 /// Drops the options for which [`ClientOptions`] has no field.
 impl From<Options> for ClientOptions {
     fn from(options: Options) -> Self {
-        let Options { endpoints, shuffle, prefix, timeout, fail_fast, notice, hook, session } =
-            options;
+        let Options {
+            endpoints,
+            shuffle,
+            prefix,
+            timeout,
+            fail_fast,
+            slow_call_notice: notice,
+            hook,
+            session,
+        } = options;
         Self { endpoints, shuffle, prefix, timeout, fail_fast, notice, hook, session }
     }
 }

@@ -13,7 +13,7 @@ use zabkeeper_core::client::WatchEvent;
 pub(super) struct Prefix(Path);
 
 /// A request with unknown keys must fail, because it could reach keys outside the prefix.
-fn unknown_request() -> ClientError {
+fn unsupported_request_error() -> ClientError {
     ClientError::Options("this request cannot be used with a prefix".to_owned())
 }
 
@@ -35,10 +35,10 @@ impl Prefix {
                 }
                 Query::Watch { watch, .. } => self.add_to_path(&mut watch.path),
                 Query::Session(_) | Query::Sessions { .. } => Ok(()),
-                _ => Err(unknown_request()),
+                _ => Err(unsupported_request_error()),
             },
             Op::Status | Op::Operator(_) => Ok(()),
-            _ => Err(unknown_request()),
+            _ => Err(unsupported_request_error()),
         }
     }
 
@@ -55,7 +55,7 @@ impl Prefix {
             }
             Command::Sequenced(_, command) => self.add_to_command(command),
             Command::Session(_) => Ok(()),
-            _ => Err(unknown_request()),
+            _ => Err(unsupported_request_error()),
         }
     }
 
@@ -67,7 +67,7 @@ impl Prefix {
             | Step::AddSequential { parent: path, .. }
             | Step::Set { path, .. }
             | Step::Delete { path, .. } => self.add_to_path(path),
-            _ => Err(unknown_request()),
+            _ => Err(unsupported_request_error()),
         }
     }
 
@@ -88,7 +88,7 @@ impl Prefix {
         match response {
             _ if self.0.is_root() => {}
             Response::KeyValue(Some(key_value)) => self.strip_from_path(&mut key_value.path),
-            Response::List(Some(page)) => self.strip_from_nodes(&mut page.nodes),
+            Response::List(Some(page)) => self.strip_from_key_values(&mut page.nodes),
             Response::Txn(txn_result) => {
                 for step in txn_result.steps.iter_mut().flatten() {
                     match step {
@@ -123,7 +123,7 @@ impl Prefix {
         match event {
             _ if self.0.is_root() => {}
             WatchEvent::Changes(changes) => self.strip_from_changes(changes),
-            WatchEvent::State(nodes) => self.strip_from_nodes(nodes),
+            WatchEvent::State(nodes) => self.strip_from_key_values(nodes),
             WatchEvent::Upto(_) | WatchEvent::Lost(_) | WatchEvent::Whole => {}
         }
     }
@@ -142,7 +142,7 @@ impl Prefix {
         stripped
     }
 
-    fn strip_from_nodes(&self, nodes: &mut [KeyValue]) {
+    fn strip_from_key_values(&self, nodes: &mut [KeyValue]) {
         for key_value in nodes {
             self.strip_from_path(&mut key_value.path);
         }

@@ -99,7 +99,7 @@ impl SharedClient {
         let options = options.into();
         let timeout = options.timeout;
         let mut client = Client::connect_with(options, cache)?;
-        client.sockets.catch_panics();
+        client.sockets.catch_hook_panics();
         let (job_sender, job_receiver) = channel();
         let client_thread = ClientThread::new(client, job_receiver);
         let client = &client_thread.client;
@@ -134,7 +134,7 @@ impl SharedClient {
     /// The addresses of members that have replaced the nodes in the client's options. A
     /// [`MemberCache`] passes them on to further clients and watches.
     pub fn new_members(&self) -> Vec<String> {
-        self.other_members.replacements()
+        self.other_members.replacement_addresses()
     }
 
     /// Begins an operation without waiting for its result. The operations of each thread are sent
@@ -256,7 +256,7 @@ impl ClientThread {
             let queue_status = self.accept_jobs();
             // Publish the session's new state before the client sends the request that ends the
             // session. Once this request is sent, no thread may rely on the session.
-            self.publish_session();
+            self.publish_session_state();
             if queue_status == JobQueueStatus::Closed && self.reply_senders.is_empty() {
                 return;
             }
@@ -278,7 +278,7 @@ impl ClientThread {
             let results = std::mem::take(&mut self.client.results);
             // Callers may read the session's state as soon as they have their results, so publish
             // it first.
-            self.publish_session();
+            self.publish_session_state();
             for (request_id, result) in results {
                 if let Some(reply_sender) = self.reply_senders.remove(&request_id) {
                     reply_sender.send(result);
@@ -304,7 +304,7 @@ impl ClientThread {
         }
     }
 
-    fn publish_session(&self) {
+    fn publish_session_state(&self) {
         *self.session_state.lock().unwrap_or_else(PoisonError::into_inner) = self.client.session();
     }
 
@@ -323,7 +323,7 @@ impl ClientThread {
                     let request_id = self.client.submit_end_session(timeout);
                     // The request to end the session may be sent while the next job is submitted,
                     // so publish the session's new state first.
-                    self.publish_session();
+                    self.publish_session_state();
                     Ok(request_id)
                 }
             };

@@ -123,7 +123,7 @@ impl fmt::Debug for Hook {
 
 impl Tracer {
     /// Makes the client ignore panics of the hook, which would otherwise end the client's thread.
-    pub(super) fn catch_panics(&mut self) {
+    pub(super) fn catch_hook_panics(&mut self) {
         self.hook = self.hook.take().map(Hook::ignoring_panics);
     }
 

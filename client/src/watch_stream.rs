@@ -19,9 +19,9 @@ use zabkeeper_core::client::{Action, Event, Position, WatchEvent, Watcher};
 use zabkeeper_core::types::{ClusterId, Instant, Micros, Revision};
 
 /// While a watch is not connected, each pause between two calls of [`WatchStream::next_within`]
-/// counts as at most 1 / `PAUSE_LIMIT_DIVISOR` of the time limit for opening a connection. So the
-/// watch can connect even if its caller makes only short calls with long pauses.
-const PAUSE_LIMIT_DIVISOR: u64 = 5;
+/// counts as at most 1 / `CALLER_PAUSE_LIMIT_DIVISOR` of the time limit for opening a connection.
+/// So the watch can connect even if its caller makes only short calls with long pauses.
+const CALLER_PAUSE_LIMIT_DIVISOR: u64 = 5;
 
 /// If no message has arrived for this time, the watch may be outdated. Nodes send a heartbeat every
 /// two seconds.
@@ -61,10 +61,10 @@ pub struct WatchStream {
     last_call_ended_at: Instant,
     /// While the watch is not connected, a pause between two calls advances the clock of the state
     /// machine by at most this time.
-    max_counted_pause: Micros,
+    max_counted_caller_pause: Micros,
     /// Total time that is excluded from the clock of the state machine. See
-    /// [`WatchStream::skip_pause`].
-    skipped_time: Micros,
+    /// [`WatchStream::exclude_caller_pause_from_clock`].
+    excluded_pause_time: Micros,
     /// The time at which the last wait for events ended.
     last_poll_at: Instant,
     /// Earliest time at which the last message can have arrived. The exact time is unknown.
@@ -133,7 +133,8 @@ impl WatchStream {
         let config = options.state_machine_config();
         let prefix = Prefix::new(options.prefix);
         prefix.add_to_path(&mut watch.path)?;
-        let max_counted_pause = Micros::new(config.connect_timeout.get() / PAUSE_LIMIT_DIVISOR);
+        let max_counted_pause =
+            Micros::new(config.connect_timeout.get() / CALLER_PAUSE_LIMIT_DIVISOR);
         let seed = random::new_rng().random();
         let now = Instant::default();
         let watcher = match position {
@@ -151,8 +152,8 @@ impl WatchStream {
             last_call_ended_at: now,
             last_poll_at: now,
             last_message_at: now,
-            max_counted_pause,
-            skipped_time: Micros::default(),
+            max_counted_caller_pause: max_counted_pause,
+            excluded_pause_time: Micros::default(),
         })
     }
 
@@ -193,7 +194,7 @@ impl WatchStream {
     /// Waits up to `timeout` for the next event. Returns `None` if there is none in this time.
     /// Fails if the endpoints belong to different ensembles.
     pub fn next_within(&mut self, timeout: Duration) -> Result<Option<WatchEvent>, ClientError> {
-        self.skip_pause();
+        self.exclude_caller_pause_from_clock();
         let result = self.wait_for_event(timeout);
         self.last_call_ended_at = self.now();
         result
@@ -211,8 +212,8 @@ impl WatchStream {
     }
 
     /// Makes the watch ignore panics of the hook. See [`Hook`](super::Hook).
-    pub(super) fn catch_panics(&mut self) {
-        self.sockets.catch_panics();
+    pub(super) fn catch_hook_panics(&mut self) {
+        self.sockets.catch_hook_panics();
     }
 
     /// Excludes most of the pause since the last call from the clock of the state machine, unless
@@ -220,18 +221,18 @@ impl WatchStream {
     /// limit included the pauses, a caller with long pauses between short calls would never be
     /// connected. Once the watch is connected, the whole pause counts, because heartbeats also
     /// arrive during a pause.
-    fn skip_pause(&mut self) {
+    fn exclude_caller_pause_from_clock(&mut self) {
         if !self.is_live() {
             let pause = self.now().since(self.last_call_ended_at).get();
-            let skipped = pause.saturating_sub(self.max_counted_pause.get());
-            self.skipped_time = Micros::new(self.skipped_time.get() + skipped);
+            let skipped = pause.saturating_sub(self.max_counted_caller_pause.get());
+            self.excluded_pause_time = Micros::new(self.excluded_pause_time.get() + skipped);
         }
     }
 
     /// The current time of the state machine, which does not include the skipped pauses.
     fn now(&self) -> Instant {
         let micros = self.clock.monotonic().as_micros();
-        Instant::from_micros(micros.saturating_sub(self.skipped_time.get()))
+        Instant::from_micros(micros.saturating_sub(self.excluded_pause_time.get()))
     }
 
     fn wait_for_event(&mut self, timeout: Duration) -> Result<Option<WatchEvent>, ClientError> {

@@ -182,7 +182,7 @@ impl Ensemble {
     }
 }
 
-fn writes(count: usize) -> Vec<Request<Query>> {
+fn write_requests(count: usize) -> Vec<Request<Query>> {
     let value: &[u8] = &[7; 256];
     let write = |key| {
         let path = Path::parse(&format!("bench/k{key:08}")).expect("a path");
@@ -193,7 +193,7 @@ fn writes(count: usize) -> Vec<Request<Query>> {
 
 fn measure(bencher: Bencher<'_, '_>, nodes: u32, requests: &[Request<Query>]) {
     let (mut ensemble, leader) = Ensemble::new(nodes);
-    assert_eq!(ensemble.send_requests(leader, &writes(1)).len(), 1);
+    assert_eq!(ensemble.send_requests(leader, &write_requests(1)).len(), 1);
     bencher.counter(divan::counter::ItemsCount::new(requests.len())).bench_local(|| {
         let replies = ensemble.send_requests(leader, requests);
         assert_eq!(replies.len(), requests.len());
@@ -205,13 +205,13 @@ fn measure(bencher: Bencher<'_, '_>, nodes: u32, requests: &[Request<Query>]) {
 /// application and reply.
 #[divan::bench(args = [1, 64])]
 fn writes_through_three_replicas(bencher: Bencher<'_, '_>, count: usize) {
-    measure(bencher, 3, &writes(count));
+    measure(bencher, 3, &write_requests(count));
 }
 
 /// Like [`writes_through_three_replicas`], but with a single replica, which is a quorum by itself.
 #[divan::bench(args = [1, 64])]
 fn writes_through_one_replica(bencher: Bencher<'_, '_>, count: usize) {
-    measure(bencher, 1, &writes(count));
+    measure(bencher, 1, &write_requests(count));
 }
 
 /// Measures a batch of reads, including the round of heartbeats that confirms that the leader still

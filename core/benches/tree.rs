@@ -24,7 +24,7 @@ fn entry_meta(revision: u64) -> EntryMeta {
     EntryMeta { revision: Revision::new(revision), time: WallTime::from_millis(1) }
 }
 
-fn set(key: u64) -> Payload {
+fn encode_set_command(key: u64) -> Payload {
     let value: &[u8] = &[7; 100];
     Command::Set { path: path(key), value: value.into() }.encode()
 }
@@ -33,7 +33,7 @@ fn set(key: u64) -> Payload {
 fn build_tree(keys: u64) -> (Store, u64) {
     let mut tree = Store::empty();
     for key in 0..keys {
-        let response = tree.apply_command(entry_meta(key + 1), &set(key));
+        let response = tree.apply_command(entry_meta(key + 1), &encode_set_command(key));
         assert!(matches!(response, Response::Written(Ok(_))));
     }
     drop(checkpoint_changes(&mut tree));
@@ -55,7 +55,7 @@ fn next_random_key(key: &mut u64, keys: u64) -> u64 {
 fn set_a_key(bencher: Bencher<'_, '_>, keys: u64) {
     let (mut tree, mut revision) = build_tree(keys);
     let commands: Vec<Payload> =
-        (0..keys.min(10_000)).map(|n| set(n * keys / keys.min(10_000))).collect();
+        (0..keys.min(10_000)).map(|n| encode_set_command(n * keys / keys.min(10_000))).collect();
     let mut state = 1;
     bencher.bench_local(|| {
         revision += 1;
@@ -90,9 +90,9 @@ fn list_a_hundred_keys(bencher: Bencher<'_, '_>, keys: u64) {
 }
 
 #[divan::bench(args = TREE_SIZES)]
-fn take_ten_thousand_changes(bencher: Bencher<'_, '_>, keys: u64) {
+fn checkpoint_ten_thousand_changes(bencher: Bencher<'_, '_>, keys: u64) {
     let (mut tree, mut revision) = build_tree(keys);
-    let commands: Vec<Payload> = (0..keys.min(10_000)).map(set).collect();
+    let commands: Vec<Payload> = (0..keys.min(10_000)).map(encode_set_command).collect();
     bencher.bench_local(|| {
         for command in &commands {
             revision += 1;

@@ -45,7 +45,7 @@ pub fn reached_transitions(input: &[u8]) -> BTreeSet<String> {
 struct NodeDriver {
     replica: Replica<Store>,
     generator: MessageGenerator,
-    now: u64,
+    now_micros: u64,
     /// Open connections, each with the number of messages received on it.
     conns: BTreeMap<ConnId, u8>,
     pending_connects: VecDeque<NodeId>,
@@ -95,7 +95,7 @@ impl NodeDriver {
         let mut driver = Self {
             replica,
             generator: MessageGenerator::new(membership),
-            now: 1,
+            now_micros: 1,
             conns: BTreeMap::new(),
             pending_connects: VecDeque::new(),
             last_conn: 0,
@@ -114,16 +114,16 @@ impl NodeDriver {
 
     fn step(&mut self, input: &mut FuzzInput<'_>) {
         match input.next_below(20) {
-            0 => self.now += input.next_number().min(10_000_000),
+            0 => self.now_micros += input.next_number().min(10_000_000),
             1 => self.tick(),
             2 | 3 => self.complete_random_writes(input),
-            4 if !self.pending_log_reads.is_empty() => self.answer_log_read(),
+            4 if !self.pending_log_reads.is_empty() => self.complete_log_read(),
             4 => {
                 if let Some(at) = self.pending_checkpoints.pop_front() {
                     self.handle_event(Event::Checkpointed(at));
                 }
             }
-            5 => self.accept(),
+            5 => self.accept_conn(),
             6 => self.finish_connect(input),
             7 => {
                 if let Some(conn) = self.pick_conn(input) {
@@ -176,7 +176,8 @@ impl NodeDriver {
     /// Advances the time to the node's next deadline, but by at most one hour.
     fn tick(&mut self) {
         if let Some(at) = self.replica.deadline() {
-            self.now = self.now.max(at.as_micros().min(self.now + 3_600_000_000));
+            self.now_micros =
+                self.now_micros.max(at.as_micros().min(self.now_micros + 3_600_000_000));
         }
         self.handle_event(Event::Tick);
     }
@@ -193,7 +194,7 @@ impl NodeDriver {
 
     /// Answers a read of the log. The answer is empty if the journal has discarded the start of the
     /// requested range.
-    fn answer_log_read(&mut self) {
+    fn complete_log_read(&mut self) {
         let Some((conn, after, upto)) = self.pending_log_reads.pop_front() else { return };
         let from = self.journal.log.floor(after);
         let entries = match from {
@@ -216,7 +217,7 @@ impl NodeDriver {
         }
     }
 
-    fn accept(&mut self) {
+    fn accept_conn(&mut self) {
         let conn = self.new_conn();
         self.handle_event(Event::Accepted(conn));
     }
@@ -235,7 +236,7 @@ impl NodeDriver {
     }
 
     fn submit_requests(&mut self, input: &mut FuzzInput<'_>) {
-        let deadline = Instant::from_micros(self.now)
+        let deadline = Instant::from_micros(self.now_micros)
             .after(Micros::new(input.next_number().saturating_mul(1000)));
         let count = 1 + input.next_below(3);
         let requests = (0..count).map(|_| {
@@ -260,7 +261,7 @@ impl NodeDriver {
             ClientRequest { ticket: request_id, deadline, request }
         });
         let requests = requests.collect();
-        self.input(zabkeeper_core::replica::Input::Requests(requests));
+        self.handle_input(zabkeeper_core::replica::Input::Requests(requests));
     }
 
     fn new_conn(&mut self) -> ConnId {
@@ -280,13 +281,13 @@ impl NodeDriver {
     }
 
     fn handle_event(&mut self, event: Event) {
-        self.input(zabkeeper_core::replica::Input::Event(event));
+        self.handle_input(zabkeeper_core::replica::Input::Event(event));
     }
 
-    fn input(&mut self, input: zabkeeper_core::replica::Input<Query>) {
-        self.now += 1;
-        let wall = WallTime::from_millis(self.now / 1000);
-        let now = Now { at: Instant::from_micros(self.now), wall };
+    fn handle_input(&mut self, input: zabkeeper_core::replica::Input<Query>) {
+        self.now_micros += 1;
+        let wall = WallTime::from_millis(self.now_micros / 1000);
+        let now = Now { at: Instant::from_micros(self.now_micros), wall };
         let mut out = Outputs::default();
         self.replica.handle(now, input, &mut out);
         self.process_outputs(out);

@@ -90,15 +90,15 @@ type SeedFiles = Vec<(String, Vec<u8>)>;
 
 fn seed_corpus() -> BTreeMap<&'static str, SeedFiles> {
     BTreeMap::from([
-        ("datagrams", datagrams()),
-        ("peer_frames", peer_frames()),
-        ("client_frames", client_frames()),
-        ("journal_records", journal_records()),
-        ("journal_files", journal_files()),
-        ("configuration", configuration()),
-        ("snapshots", snapshots()),
-        ("tree_commands", tree_commands()),
-        ("node_events", node_events()),
+        ("datagrams", datagram_seeds()),
+        ("peer_frames", peer_frame_seeds()),
+        ("client_frames", client_frame_seeds()),
+        ("journal_records", journal_record_seeds()),
+        ("journal_files", journal_file_seeds()),
+        ("configuration", configuration_seeds()),
+        ("snapshots", snapshot_seeds()),
+        ("tree_commands", tree_command_seeds()),
+        ("node_events", node_event_seeds()),
     ])
 }
 
@@ -151,12 +151,12 @@ fn tree() -> Store {
     tree
 }
 
-fn number_files(kind: &str, all: Vec<Vec<u8>>) -> SeedFiles {
+fn numbered_seed_files(kind: &str, all: Vec<Vec<u8>>) -> SeedFiles {
     let name = |number| format!("{kind}-{number:02}");
     all.into_iter().enumerate().map(|(number, bytes)| (name(number), bytes)).collect()
 }
 
-fn datagrams() -> SeedFiles {
+fn datagram_seeds() -> SeedFiles {
     let vote = |peer_state| Vote {
         from: NodeId::new(2),
         cluster: Some(ClusterId::new(6)),
@@ -182,10 +182,11 @@ fn datagrams() -> SeedFiles {
     ];
     let raw = all.iter().map(|datagram| [&[0][..], &encode_datagram(datagram)].concat());
     let bodies = all.iter().map(|datagram| [&[1][..], &encode_datagram(datagram)[10..]].concat());
-    [number_files("raw", raw.collect()), number_files("body", bodies.collect())].concat()
+    [numbered_seed_files("raw", raw.collect()), numbered_seed_files("body", bodies.collect())]
+        .concat()
 }
 
-fn peer_frames() -> SeedFiles {
+fn peer_frame_seeds() -> SeedFiles {
     let (epoch, end) = (Epoch::new(1), entries().last().unwrap().position());
     let at = entries()[2].position();
     let mut tree = tree();
@@ -238,10 +239,10 @@ fn peer_frames() -> SeedFiles {
         raw.push([&[0][..], &bytes].concat());
     }
     raw[0].insert(0, 0);
-    [number_files("raw", raw), number_files("body", bodies)].concat()
+    [numbered_seed_files("raw", raw), numbered_seed_files("body", bodies)].concat()
 }
 
-fn client_frames() -> SeedFiles {
+fn client_frame_seeds() -> SeedFiles {
     let path = Path::parse("a/b").unwrap();
     let list = Query::List {
         path: Path::root(),
@@ -278,8 +279,8 @@ fn client_frames() -> SeedFiles {
         let raw = frames.iter().map(|bytes| [&[mode, 0][..], bytes].concat());
         raw.chain(frames.iter().map(|b| [&[mode, 1][..], &b[10..]].concat())).collect()
     };
-    let requests = number_files("request", raw_and_body_inputs(0, requests.collect()));
-    [requests, number_files("reply", raw_and_body_inputs(1, replies.collect()))].concat()
+    let requests = numbered_seed_files("request", raw_and_body_inputs(0, requests.collect()));
+    [requests, numbered_seed_files("reply", raw_and_body_inputs(1, replies.collect()))].concat()
 }
 
 fn records() -> Vec<Record> {
@@ -297,7 +298,7 @@ fn records() -> Vec<Record> {
     ]
 }
 
-fn journal_records() -> SeedFiles {
+fn journal_record_seeds() -> SeedFiles {
     let bytes = |record: &Record| {
         let mut bytes = Vec::new();
         record::encode(record, &mut bytes);
@@ -330,13 +331,13 @@ fn journal_records() -> SeedFiles {
     let singles =
         singles.iter().map(|record| [&head_bytes[..], &with_length(&bytes(record))].concat());
     [
-        number_files("all", vec![[&head_bytes[..], &all].concat()]),
-        number_files("one", singles.collect()),
+        numbered_seed_files("all", vec![[&head_bytes[..], &all].concat()]),
+        numbered_seed_files("one", singles.collect()),
     ]
     .concat()
 }
 
-fn journal_files() -> SeedFiles {
+fn journal_file_seeds() -> SeedFiles {
     let dir = tempfile::tempdir().unwrap();
     let options = Options { journal: JournalOptions { segment_bytes: 16 << 10 }, free_bytes: 0 };
     let bootstrap = BootstrapConfig {
@@ -364,10 +365,10 @@ fn journal_files() -> SeedFiles {
     files.push(read_newest_segment());
     store.close().unwrap();
     files.push(read_newest_segment());
-    number_files("file", files)
+    numbered_seed_files("file", files)
 }
 
-fn configuration() -> SeedFiles {
+fn configuration_seeds() -> SeedFiles {
     let server = |peers: &str| {
         format!(
             r#"{{"Host": {{"ElectionAddr": "localhost:5001", "MessageAddr": "localhost:5002",
@@ -382,14 +383,14 @@ fn configuration() -> SeedFiles {
         r#"{"Peer": [{"RequestAddr": "localhost:5003"}, {"RequestAddr": "[::1]:6003"}]}"#.into(),
         r#"{"Host": 7, "Peer": {}, "x": [null, true, 1e400, "\ud800"]}"#.into(),
     ];
-    number_files("file", texts.into_iter().map(String::into_bytes).collect())
+    numbered_seed_files("file", texts.into_iter().map(String::into_bytes).collect())
 }
 
 fn length_prefixed(bytes: &[u8]) -> Vec<u8> {
     [&[u8::try_from(bytes.len()).unwrap()][..], bytes].concat()
 }
 
-fn snapshots() -> SeedFiles {
+fn snapshot_seeds() -> SeedFiles {
     let mut tree = tree();
     tree.open_snapshot(ConnId::new(1));
     let (items, _) = tree.read_snapshot(ConnId::new(1), 10_000);
@@ -399,23 +400,24 @@ fn snapshots() -> SeedFiles {
         .collect();
     let mut backwards = all.clone();
     backwards.reverse();
-    number_files("tree", vec![all.concat(), backwards.concat(), all[1..].concat()])
+    numbered_seed_files("tree", vec![all.concat(), backwards.concat(), all[1..].concat()])
 }
 
-fn tree_commands() -> SeedFiles {
+fn tree_command_seeds() -> SeedFiles {
     let all: Vec<Vec<u8>> =
         commands().iter().map(|command| length_prefixed(&command.encode())).collect();
     let mut inputs = all.clone();
     inputs.push(all.concat());
-    number_files("commands", inputs)
+    numbered_seed_files("commands", inputs)
 }
 
-/// Creates random inputs for the target `node_events`, which derives its events from the input.
-fn node_events() -> SeedFiles {
+/// Creates random inputs for the target `node_event_seeds`, which derives its events from the
+/// input.
+fn node_event_seeds() -> SeedFiles {
     let mut rng = Rng::new(1);
     let inputs = (0..24).map(|number| {
         let length = 100 << (number % 5);
         (0..length).map(|_| rng.next_u64() as u8).collect()
     });
-    number_files("random", inputs.collect())
+    numbered_seed_files("random", inputs.collect())
 }

@@ -8,11 +8,11 @@ use std::io::{self, ErrorKind, Read, Write};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct InFlightRequest {
     pub(crate) op: Op,
-    pub(crate) key: u32,
+    pub(crate) key_index: u32,
     /// The time at which the request was due. The latency is measured from this time.
-    pub(crate) scheduled_at: u64,
+    pub(crate) scheduled_at_micros: u64,
     /// The time at which the request was sent.
-    pub(crate) sent_at: u64,
+    pub(crate) sent_at_micros: u64,
 }
 
 /// The phase that a connection has reached.
@@ -31,13 +31,13 @@ pub(crate) enum ConnState {
 #[derive(Debug)]
 pub(crate) struct Conn<D> {
     /// Index of the server's address in the list of endpoints.
-    pub(crate) endpoint: usize,
+    pub(crate) endpoint_index: usize,
     stream: Option<TcpStream>,
     pub(crate) state: ConnState,
     driver: D,
     /// The time at which the connection was last opened, in microseconds since the start of the
     /// generator.
-    opened_at: u64,
+    opened_at_micros: u64,
     /// One slot for each simultaneous request. A slot contains its request until the answer
     /// arrives.
     in_flight: Vec<Option<InFlightRequest>>,
@@ -45,14 +45,14 @@ pub(crate) struct Conn<D> {
     free_slots: Vec<u32>,
     /// Number of free slots that cannot be used until the server's flow control allows more
     /// requests.
-    pub(crate) blocked_slots: usize,
+    pub(crate) blocked_slot_count: usize,
     /// Encoded data to send. The socket has already accepted the first `written_len` bytes.
     outgoing: Vec<u8>,
     written_len: usize,
     /// The first part of an answer that has not arrived completely.
     incoming: Vec<u8>,
     /// True if the connection is in the engine's list of connections with data to write.
-    pub(crate) is_dirty: bool,
+    pub(crate) needs_flush: bool,
 }
 
 impl<D: Driver> Conn<D> {
@@ -60,18 +60,18 @@ impl<D: Driver> Conn<D> {
     pub(crate) fn new(endpoint: usize, max_in_flight: u32, driver: D) -> Self {
         let slot_count = usize::try_from(max_in_flight).unwrap_or(usize::MAX);
         Self {
-            endpoint,
+            endpoint_index: endpoint,
             stream: None,
             state: ConnState::Closed,
             driver,
-            opened_at: 0,
+            opened_at_micros: 0,
             in_flight: vec![None; slot_count],
             free_slots: (0..max_in_flight).rev().collect(),
-            blocked_slots: 0,
+            blocked_slot_count: 0,
             outgoing: Vec::new(),
             written_len: 0,
             incoming: Vec::new(),
-            is_dirty: false,
+            needs_flush: false,
         }
     }
 
@@ -80,14 +80,14 @@ impl<D: Driver> Conn<D> {
         self.stream = Some(stream);
         self.state = ConnState::Connecting;
         self.driver = driver;
-        self.opened_at = now;
+        self.opened_at_micros = now;
     }
 
     /// Closes the connection. Calls `on_lost` for each request without an answer.
     pub(crate) fn close(&mut self, mut on_lost: impl FnMut(InFlightRequest)) {
         self.stream = None;
         self.state = ConnState::Closed;
-        self.blocked_slots = 0;
+        self.blocked_slot_count = 0;
         self.outgoing.clear();
         self.written_len = 0;
         self.incoming.clear();
@@ -140,7 +140,7 @@ impl<D: Driver> Conn<D> {
         if let Some(slot) = self.free_slots.pop()
             && let Some(entry) = self.in_flight.get_mut(usize::try_from(slot).unwrap_or(usize::MAX))
         {
-            self.driver.encode_request(slot, request.op, request.key, &mut self.outgoing);
+            self.driver.encode_request(slot, request.op, request.key_index, &mut self.outgoing);
             *entry = Some(request);
         }
     }
@@ -148,11 +148,13 @@ impl<D: Driver> Conn<D> {
     /// The time since which the client has been waiting for the server. If the connection is not
     /// ready for requests, this is the time at which it was opened. Otherwise, it is the time at
     /// which the oldest unanswered request was sent.
-    pub(crate) fn waiting_since(&self) -> Option<u64> {
+    pub(crate) fn waiting_since_micros(&self) -> Option<u64> {
         match self.state {
             ConnState::Closed => None,
-            ConnState::Connecting | ConnState::Handshaking => Some(self.opened_at),
-            ConnState::Open => self.in_flight.iter().flatten().map(|request| request.sent_at).min(),
+            ConnState::Connecting | ConnState::Handshaking => Some(self.opened_at_micros),
+            ConnState::Open => {
+                self.in_flight.iter().flatten().map(|request| request.sent_at_micros).min()
+            }
         }
     }
 

@@ -37,7 +37,7 @@ pub struct LoadPlan {
     pub connections: u32,
     /// Maximum number of unanswered requests on each connection.
     pub max_in_flight: u32,
-    pub keys: u32,
+    pub key_count: u32,
     /// The share of writes, from 0 to 1. The rest are reads.
     pub write_share: f64,
     /// Time after which an unanswered request is treated as lost. Its connection is then closed,
@@ -78,9 +78,10 @@ pub struct Engine<D: Driver> {
     pub(crate) is_measuring: bool,
     /// If this is set, the engine waits for the first acknowledgement of a write that was sent
     /// after this time.
-    failure_at: Option<u64>,
-    /// Arrival time of the first acknowledgement of a write that was sent after `failure_at`.
-    recovered_at: Option<u64>,
+    failure_at_micros: Option<u64>,
+    /// Arrival time of the first acknowledgement of a write that was sent after
+    /// `failure_at_micros`.
+    recovered_at_micros: Option<u64>,
 }
 
 impl<D: Driver> Engine<D> {
@@ -98,7 +99,7 @@ impl<D: Driver> Engine<D> {
             conns: (0..count).map(conn).collect(),
             driver,
             request_mix: RequestMix {
-                keys: plan.keys,
+                key_count: plan.key_count,
                 write_share: plan.write_share,
                 rng: XorShiftRng::new(),
             },
@@ -114,8 +115,8 @@ impl<D: Driver> Engine<D> {
             plan,
             stats: RequestStats::default(),
             is_measuring: false,
-            failure_at: None,
-            recovered_at: None,
+            failure_at_micros: None,
+            recovered_at_micros: None,
         };
         for index in 0..count {
             engine.dial(index);
@@ -124,11 +125,11 @@ impl<D: Driver> Engine<D> {
     }
 
     /// Microseconds since the start of the generator.
-    pub(crate) fn now(&self) -> u64 {
+    pub(crate) fn now_micros(&self) -> u64 {
         to_micros(self.started_at.elapsed())
     }
 
-    pub(crate) fn connections(&self) -> u32 {
+    pub(crate) fn connection_count(&self) -> u32 {
         self.plan.connections
     }
 
@@ -142,12 +143,12 @@ impl<D: Driver> Engine<D> {
     pub fn start(&mut self, rate: Option<u32>) {
         self.workload = Workload::Random;
         self.schedule =
-            rate.map_or(Schedule::ClosedLoop, |rate| Schedule::open_loop(self.now(), rate));
+            rate.map_or(Schedule::ClosedLoop, |rate| Schedule::open_loop(self.now_micros(), rate));
     }
 
     /// Number of requests of an open loop that were due before `now`, but were not sent.
-    pub(crate) fn backlog(&self, now: u64) -> u64 {
-        self.schedule.backlog(now)
+    pub(crate) fn overdue_request_count(&self, now: u64) -> u64 {
+        self.schedule.overdue_request_count(now)
     }
 
     /// Writes every key once.
@@ -155,10 +156,10 @@ impl<D: Driver> Engine<D> {
         self.workload = Workload::create_keys();
         self.schedule = Schedule::ClosedLoop;
         let mut last_created = 0;
-        let mut last_progress_at = self.now();
-        while self.workload.created_count() != Some(self.request_mix.keys) {
-            self.run_until(self.now() + MAX_CHECK_INTERVAL_MICROS)?;
-            let now = self.now();
+        let mut last_progress_at = self.now_micros();
+        while self.workload.created_count() != Some(self.request_mix.key_count) {
+            self.run_until(self.now_micros() + MAX_CHECK_INTERVAL_MICROS)?;
+            let now = self.now_micros();
             let created = self.workload.created_count().unwrap_or(0);
             if created > last_created {
                 last_created = created;
@@ -180,16 +181,16 @@ impl<D: Driver> Engine<D> {
     pub(crate) fn drain(&mut self) -> Result<(), Error> {
         self.workload = Workload::Idle;
         let awaits_reply =
-            |conn: &Conn<D>| conn.state == ConnState::Open && conn.waiting_since().is_some();
+            |conn: &Conn<D>| conn.state == ConnState::Open && conn.waiting_since_micros().is_some();
         while self.conns.iter().any(awaits_reply) && !self.is_stopped() {
-            self.run_until(self.now() + 1_000)?;
+            self.run_until(self.now_micros() + 1_000)?;
         }
         Ok(())
     }
 
     /// Runs the load for this time.
     pub fn run_for(&mut self, duration: Duration) -> Result<(), Error> {
-        self.run_until(self.now() + to_micros(duration))
+        self.run_until(self.now_micros() + to_micros(duration))
     }
 
     /// Calls `inject_failure` to cause a failure, and measures how long writes are interrupted. The
@@ -201,14 +202,16 @@ impl<D: Driver> Engine<D> {
         timeout: Duration,
         inject_failure: impl FnOnce() -> Result<(), E>,
     ) -> Result<Option<Duration>, E> {
-        self.recovered_at = None;
-        let failure_at = self.now();
+        self.recovered_at_micros = None;
+        let failure_at = self.now_micros();
         inject_failure()?;
-        self.failure_at = Some(failure_at);
+        self.failure_at_micros = Some(failure_at);
         let run_result = self.run_until(failure_at + to_micros(timeout));
-        self.failure_at = None;
+        self.failure_at_micros = None;
         run_result?;
-        Ok(self.recovered_at.map(|recovered_at| Duration::from_micros(recovered_at - failure_at)))
+        Ok(self
+            .recovered_at_micros
+            .map(|recovered_at| Duration::from_micros(recovered_at - failure_at)))
     }
 
     /// Sends and receives until the given time. Returns earlier if `create_keys` has written all
@@ -217,7 +220,7 @@ impl<D: Driver> Engine<D> {
     pub(crate) fn run_until(&mut self, deadline: u64) -> Result<(), Error> {
         let mut next_check_at = 0;
         loop {
-            let now = self.now();
+            let now = self.now_micros();
             if now >= next_check_at {
                 next_check_at =
                     now + MAX_CHECK_INTERVAL_MICROS.min(self.request_timeout_micros / 10);
@@ -225,8 +228,9 @@ impl<D: Driver> Engine<D> {
             }
             self.queue_due_requests(now);
             self.flush()?;
-            let has_recovered = self.failure_at.is_some() && self.recovered_at.is_some();
-            let has_all_keys = self.workload.created_count() == Some(self.request_mix.keys);
+            let has_recovered =
+                self.failure_at_micros.is_some() && self.recovered_at_micros.is_some();
+            let has_all_keys = self.workload.created_count() == Some(self.request_mix.key_count);
             if now >= deadline || has_recovered || has_all_keys || self.is_stopped() {
                 return Ok(());
             }
@@ -253,10 +257,10 @@ impl<D: Driver> Engine<D> {
         }
         if matches!(self.workload, Workload::Random)
             && !self.free_slots.is_empty()
-            && let Some(scheduled_at) = self.schedule.next_due_at()
+            && let Some(scheduled_at) = self.schedule.next_due_micros()
         {
             wake_at = wake_at.min(scheduled_at);
-            self.timer.set(scheduled_at.saturating_sub(now))?;
+            self.timer.arm(scheduled_at.saturating_sub(now))?;
         }
         let timeout = Duration::from_micros(wake_at.saturating_sub(now));
         match self.poll.poll(&mut self.events, Some(timeout)) {
@@ -279,7 +283,7 @@ impl<D: Driver> Engine<D> {
                 continue;
             };
             if !conn.has_send_window() {
-                conn.blocked_slots += 1;
+                conn.blocked_slot_count += 1;
                 self.free_slots.pop_front();
                 continue;
             }
@@ -294,7 +298,12 @@ impl<D: Driver> Engine<D> {
                 return;
             };
             self.free_slots.pop_front();
-            conn.queue_request(InFlightRequest { op, key, scheduled_at, sent_at: now });
+            conn.queue_request(InFlightRequest {
+                op,
+                key_index: key,
+                scheduled_at_micros: scheduled_at,
+                sent_at_micros: now,
+            });
             self.mark_dirty(index);
         }
     }
@@ -302,9 +311,9 @@ impl<D: Driver> Engine<D> {
     /// Adds a connection to the list of connections with data to write.
     fn mark_dirty(&mut self, index: usize) {
         if let Some(conn) = self.conns.get_mut(index)
-            && !conn.is_dirty
+            && !conn.needs_flush
         {
-            conn.is_dirty = true;
+            conn.needs_flush = true;
             self.dirty_conns.push(index);
         }
     }
@@ -313,7 +322,7 @@ impl<D: Driver> Engine<D> {
     fn flush(&mut self) -> Result<(), Error> {
         while let Some(index) = self.dirty_conns.pop() {
             if let Some(conn) = self.conns.get_mut(index) {
-                conn.is_dirty = false;
+                conn.needs_flush = false;
                 if conn.flush().is_err() {
                     self.on_conn_error(index, ConnError::Closed)?;
                 }
@@ -348,21 +357,26 @@ impl<D: Driver> Engine<D> {
             }
             if outcome == RequestOutcome::Success {
                 if self.is_measuring {
-                    self.stats.record_success(request.op, now.saturating_sub(request.scheduled_at));
+                    self.stats.record_success(
+                        request.op,
+                        now.saturating_sub(request.scheduled_at_micros),
+                    );
                 }
                 if request.op != Op::Read
-                    && self.failure_at.is_some_and(|failure_at| request.sent_at > failure_at)
+                    && self
+                        .failure_at_micros
+                        .is_some_and(|failure_at| request.sent_at_micros > failure_at)
                 {
-                    self.recovered_at.get_or_insert(now);
+                    self.recovered_at_micros.get_or_insert(now);
                 }
             }
             self.stats.errors.record(outcome);
-            self.workload.record_outcome(request.key, outcome);
+            self.workload.record_outcome(request.key_index, outcome);
         });
         if let Err(error) = flush_result.map_err(|_| ConnError::Closed).and(read_result) {
             return self.on_conn_error(index, error);
         }
-        if was_refused && conn.waiting_since().is_none() && self.plan.endpoints.len() > 1 {
+        if was_refused && conn.waiting_since_micros().is_none() && self.plan.endpoints.len() > 1 {
             self.switch_endpoint(index);
             return Ok(());
         }
@@ -370,8 +384,8 @@ impl<D: Driver> Engine<D> {
             let max_in_flight = usize::try_from(self.plan.max_in_flight).unwrap_or(usize::MAX);
             self.free_slots.extend(repeat_n(index, max_in_flight));
         }
-        if conn.blocked_slots > 0 && conn.has_send_window() {
-            self.free_slots.extend(repeat_n(index, std::mem::take(&mut conn.blocked_slots)));
+        if conn.blocked_slot_count > 0 && conn.has_send_window() {
+            self.free_slots.extend(repeat_n(index, std::mem::take(&mut conn.blocked_slot_count)));
         }
         if conn.has_outgoing_data() {
             self.mark_dirty(index);
@@ -391,13 +405,13 @@ impl<D: Driver> Engine<D> {
         let was_open = conn.state == ConnState::Open;
         conn.close(|request| {
             self.stats.errors.record(RequestOutcome::Lost);
-            self.workload.record_outcome(request.key, RequestOutcome::Lost);
+            self.workload.record_outcome(request.key_index, RequestOutcome::Lost);
         });
-        conn.endpoint = (conn.endpoint + 1) % self.plan.endpoints.len().max(1);
+        conn.endpoint_index = (conn.endpoint_index + 1) % self.plan.endpoints.len().max(1);
         if was_open {
             self.dial(index);
         } else {
-            self.pending_reconnects.push_back((self.now() + RETRY_DELAY_MICROS, index));
+            self.pending_reconnects.push_back((self.now_micros() + RETRY_DELAY_MICROS, index));
         }
         Ok(())
     }
@@ -405,10 +419,10 @@ impl<D: Driver> Engine<D> {
     /// Moves a connection to the next endpoint because the node refuses requests. Real clients do
     /// the same.
     fn switch_endpoint(&mut self, index: usize) {
-        let reconnect_at = self.now() + RETRY_DELAY_MICROS;
+        let reconnect_at = self.now_micros() + RETRY_DELAY_MICROS;
         if let Some(conn) = self.conns.get_mut(index) {
             conn.close(|_| {});
-            conn.endpoint = (conn.endpoint + 1) % self.plan.endpoints.len().max(1);
+            conn.endpoint_index = (conn.endpoint_index + 1) % self.plan.endpoints.len().max(1);
             self.pending_reconnects.push_back((reconnect_at, index));
         }
     }
@@ -416,7 +430,7 @@ impl<D: Driver> Engine<D> {
     /// Closes connections whose server has exceeded the time limit for an answer.
     fn close_timed_out_conns(&mut self, now: u64) {
         for index in 0..self.conns.len() {
-            let waiting_since = self.conns.get(index).and_then(Conn::waiting_since);
+            let waiting_since = self.conns.get(index).and_then(Conn::waiting_since_micros);
             if waiting_since.is_some_and(|waiting_since| {
                 now.saturating_sub(waiting_since) > self.request_timeout_micros
             }) {
@@ -427,11 +441,11 @@ impl<D: Driver> Engine<D> {
     }
 
     fn dial(&mut self, index: usize) {
-        let now = self.now();
+        let now = self.now_micros();
         let Some(conn) = self.conns.get_mut(index) else {
             return;
         };
-        let Some(addr) = self.plan.endpoints.get(conn.endpoint) else {
+        let Some(addr) = self.plan.endpoints.get(conn.endpoint_index) else {
             return;
         };
         let opened = TcpStream::connect(*addr).and_then(|mut stream| {
@@ -442,7 +456,7 @@ impl<D: Driver> Engine<D> {
         match opened {
             Ok(stream) => conn.open(stream, self.driver.clone(), now),
             Err(_) => {
-                conn.endpoint = (conn.endpoint + 1) % self.plan.endpoints.len().max(1);
+                conn.endpoint_index = (conn.endpoint_index + 1) % self.plan.endpoints.len().max(1);
                 self.pending_reconnects.push_back((now + RETRY_DELAY_MICROS, index));
             }
         }

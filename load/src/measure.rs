@@ -13,7 +13,7 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug)]
 pub struct MeasurementTiming {
     /// Requests per second in an open loop. `None` for a closed loop.
-    pub rate: Option<u32>,
+    pub requests_per_second: Option<u32>,
     /// Time for which the load runs before the measurement.
     pub warmup: Duration,
     /// Duration of the measurement, without the warm-up.
@@ -34,14 +34,14 @@ pub struct NodeProcess {
 pub struct Measurement {
     pub connections: u32,
     /// Requests per second in an open loop. `None` for a closed loop.
-    pub rate: Option<u32>,
+    pub target_requests_per_second: Option<u32>,
     /// Duration of the measurement in microseconds.
     pub duration_micros: u64,
     pub stats: RequestStats,
     /// Number of requests of an open loop that were due, but not yet sent at the end.
-    pub backlog: u64,
+    pub overdue_request_count: u64,
     /// CPU time of the generator.
-    pub generator_cpu: Duration,
+    pub generator_cpu_time: Duration,
     /// Resources that the nodes used. Nodes whose processes cannot be inspected are omitted.
     pub nodes: Vec<NodeUsage>,
 }
@@ -52,12 +52,12 @@ pub struct NodeUsage {
     /// The name of the node, as in [`NodeProcess::name`].
     pub name: String,
     /// CPU time, in user and kernel mode.
-    pub cpu: Duration,
+    pub cpu_time: Duration,
     /// Resident memory at the end, in bytes.
-    pub rss: u64,
+    pub rss_bytes: u64,
     /// Proportional set size (PSS) at the end, in bytes: memory that several processes share is
     /// divided among them. `None` if the kernel does not report it.
-    pub pss: Option<u64>,
+    pub pss_bytes: Option<u64>,
 }
 
 impl<D: Driver> Engine<D> {
@@ -68,37 +68,37 @@ impl<D: Driver> Engine<D> {
         nodes: &[NodeProcess],
         print_progress: &dyn Fn(fmt::Arguments<'_>),
     ) -> Result<Measurement, Error> {
-        self.start(timing.rate);
+        self.start(timing.requests_per_second);
         self.run_for(timing.warmup)?;
         let mut stats = RequestStats::default();
         stats.merge(&self.stats);
         self.stats.reset();
         let (cpu_before, generator_cpu_before) = (cpu_times(nodes), usage::own_cpu_time());
-        let begin = self.now();
+        let begin = self.now_micros();
         self.run_measured_phase(
             begin,
             begin + to_micros(timing.duration),
             &mut stats,
             print_progress,
         )?;
-        let end = self.now();
-        let backlog = self.backlog(end);
+        let end = self.now_micros();
+        let backlog = self.overdue_request_count(end);
         let generator_cpu = usage::own_cpu_time().saturating_sub(generator_cpu_before);
         let nodes = usage_since(nodes, &cpu_before);
         // In an open loop, also record the latencies of requests that are answered after the end of
         // the measurement, so that a stall at the end is included.
-        self.is_measuring = timing.rate.is_some();
+        self.is_measuring = timing.requests_per_second.is_some();
         self.drain()?;
         stats.merge(&self.stats);
         self.stats.reset();
         self.is_measuring = false;
         Ok(Measurement {
-            connections: self.connections(),
-            rate: timing.rate,
+            connections: self.connection_count(),
+            target_requests_per_second: timing.requests_per_second,
             duration_micros: end - begin,
             stats,
-            backlog,
-            generator_cpu,
+            overdue_request_count: backlog,
+            generator_cpu_time: generator_cpu,
             nodes,
         })
     }
@@ -115,7 +115,7 @@ impl<D: Driver> Engine<D> {
         let mut interval_start = begin;
         while interval_start < end && !self.is_stopped() {
             self.run_until(end.min(interval_start + 1_000_000))?;
-            let now = self.now();
+            let now = self.now_micros();
             report_progress(&self.stats, now - begin, now - interval_start, print_progress);
             total.merge(&self.stats);
             self.stats.reset();
@@ -157,7 +157,7 @@ fn usage_since(nodes: &[NodeProcess], cpu_before: &[Option<Duration>]) -> Vec<No
     let node_usage = |(node, cpu_before): (&NodeProcess, &Option<Duration>)| {
         let cpu = usage::process_cpu_time(node.pid)?.saturating_sub((*cpu_before)?);
         let (rss, pss) = usage::memory_usage(node.pid)?;
-        Some(NodeUsage { name: node.name.clone(), cpu, rss, pss })
+        Some(NodeUsage { name: node.name.clone(), cpu_time: cpu, rss_bytes: rss, pss_bytes: pss })
     };
     nodes.iter().zip(cpu_before).filter_map(node_usage).collect()
 }
@@ -177,7 +177,7 @@ impl Measurement {
 
     /// CPU time of all nodes.
     pub fn total_node_cpu(&self) -> Duration {
-        self.nodes.iter().map(|node| node.cpu).sum()
+        self.nodes.iter().map(|node| node.cpu_time).sum()
     }
 
     /// The complete result as JSON. Times are in microseconds, and memory is in bytes.
@@ -185,22 +185,25 @@ impl Measurement {
         let mut fields = Map::new();
         let mut put = |name: &str, value: Value| fields.insert(name.to_owned(), value);
         put("connections", self.connections.into());
-        put("rate", self.rate.into());
+        put("rate", self.target_requests_per_second.into());
         put("micros", self.duration_micros.into());
         put("ops", self.stats.success_count().into());
         put("per_second", round_to_hundredths(self.ops_per_second()));
         put("errors", self.stats.errors.to_json());
-        put("backlog", self.backlog.into());
+        put("backlog", self.overdue_request_count.into());
         put("latency", self.stats.to_json());
-        put("generator_cpu_per_op", round_to_hundredths(self.micros_per_op(self.generator_cpu)));
+        put(
+            "generator_cpu_per_op",
+            round_to_hundredths(self.micros_per_op(self.generator_cpu_time)),
+        );
         if !self.nodes.is_empty() {
             put("nodes_cpu_per_op", round_to_hundredths(self.micros_per_op(self.total_node_cpu())));
             let node = |node: &NodeUsage| {
                 json!({
                     "node": node.name,
-                    "cpu_micros": to_micros(node.cpu),
-                    "rss": node.rss,
-                    "pss": node.pss,
+                    "cpu_micros": to_micros(node.cpu_time),
+                    "rss": node.rss_bytes,
+                    "pss": node.pss_bytes,
                 })
             };
             put("nodes", self.nodes.iter().map(node).collect());

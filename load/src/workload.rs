@@ -23,7 +23,7 @@ pub(crate) enum Workload {
 /// The keys of a load, and the operations on them.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestMix {
-    pub(crate) keys: u32,
+    pub(crate) key_count: u32,
     /// The share of writes, from 0 to 1. The rest are reads.
     pub(crate) write_share: f64,
     pub(crate) rng: XorShiftRng,
@@ -31,7 +31,7 @@ pub(crate) struct RequestMix {
 
 impl RequestMix {
     fn random_request(&mut self) -> (Op, u32) {
-        let key = self.rng.below(self.keys);
+        let key = self.rng.below(self.key_count);
         let is_write = self.write_share >= 1.0
             || self.write_share > 0.0
                 && f64::from(self.rng.below(u32::MAX)) < self.write_share * f64::from(u32::MAX);
@@ -50,7 +50,7 @@ impl Workload {
             Self::Idle => None,
             Self::Random => Some(mix.random_request()),
             Self::CreateKeys { next_key, retry_keys, .. } => {
-                let new_key = (*next_key < mix.keys).then_some(*next_key);
+                let new_key = (*next_key < mix.key_count).then_some(*next_key);
                 let key = retry_keys.pop().or_else(|| {
                     *next_key += u32::from(new_key.is_some());
                     new_key
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn requests_follow_write_share_and_keys_are_uniform() {
-        let mut mix = RequestMix { keys: 10, write_share: 0.25, rng: XorShiftRng::new() };
+        let mut mix = RequestMix { key_count: 10, write_share: 0.25, rng: XorShiftRng::new() };
         let (mut writes, mut keys) = (0, [0; 10]);
         for _ in 0..10_000 {
             let (op, key) = Workload::Random.next_request(&mut mix).unwrap();
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn failed_key_creation_is_retried() {
-        let mut mix = RequestMix { keys: 2, write_share: 1.0, rng: XorShiftRng::new() };
+        let mut mix = RequestMix { key_count: 2, write_share: 1.0, rng: XorShiftRng::new() };
         let mut workload = Workload::create_keys();
         assert_eq!(workload.next_request(&mut mix), Some((Op::Create, 0)));
         assert_eq!(workload.next_request(&mut mix), Some((Op::Create, 1)));

@@ -79,7 +79,7 @@ fn engine(endpoints: Vec<SocketAddr>, outstanding: u32) -> Engine<BytePairDriver
         endpoints,
         connections: 1,
         max_in_flight: outstanding,
-        keys: 100,
+        key_count: 100,
         write_share: 1.0,
         request_timeout: Duration::from_secs(10),
         stop_flag: std::sync::Arc::default(),
@@ -115,7 +115,7 @@ fn all_keys_are_created_despite_reordered_and_refused_replies() {
 }
 
 /// Answers `reply_count` requests, reads one more, and closes the connection without answering it.
-fn answer_then_close(mut stream: TcpStream, reply_count: u64) {
+fn reply_then_close(mut stream: TcpStream, reply_count: u64) {
     let mut request = [0; 2];
     for _ in 0..reply_count {
         if stream.read_exact(&mut request).is_err() {
@@ -129,11 +129,11 @@ fn answer_then_close(mut stream: TcpStream, reply_count: u64) {
 
 #[test]
 fn closed_connection_counts_in_flight_requests_as_lost() {
-    let (first, first_thread) = start_server(|stream| answer_then_close(stream, 10));
-    let (second, second_thread) = start_server(|stream| answer_then_close(stream, u64::MAX));
+    let (first, first_thread) = start_server(|stream| reply_then_close(stream, 10));
+    let (second, second_thread) = start_server(|stream| reply_then_close(stream, u64::MAX));
     let mut engine = engine(vec![first, second], 1);
     let timing = MeasurementTiming {
-        rate: None,
+        requests_per_second: None,
         warmup: Duration::ZERO,
         duration: Duration::from_millis(100),
     };

@@ -36,12 +36,12 @@ pub(crate) struct EtcdDriver {
     serializable: bool,
     /// Value that all writes use.
     value: Vec<u8>,
-    next_stream: u32,
+    next_stream_id: u32,
     /// Unanswered requests by HTTP/2 stream: the slot in the load generator, the operation, and the
     /// number of bytes received so far.
     in_flight: HashMap<u32, (u32, Op, usize)>,
     /// Number of bytes that the server's flow control still allows the client to send.
-    send_window: i64,
+    send_window_bytes: i64,
     /// Number of bytes received since the last window update.
     bytes_since_window_update: u32,
     /// Buffer for the message of a request.
@@ -55,9 +55,9 @@ impl EtcdDriver {
         Self {
             serializable,
             value,
-            next_stream: 1,
+            next_stream_id: 1,
             in_flight: HashMap::new(),
-            send_window: i64::from(DEFAULT_WINDOW_BYTES),
+            send_window_bytes: i64::from(DEFAULT_WINDOW_BYTES),
             bytes_since_window_update: 0,
             message: Vec::new(),
         }
@@ -77,7 +77,7 @@ impl EtcdDriver {
             DATA => {
                 self.bytes_since_window_update =
                     self.bytes_since_window_update.saturating_add(body.len() as u32);
-                if let Some((.., bytes)) = self.in_flight.get_mut(&header.stream) {
+                if let Some((.., bytes)) = self.in_flight.get_mut(&header.stream_id) {
                     *bytes += body.len();
                 }
             }
@@ -86,8 +86,8 @@ impl EtcdDriver {
                 on_message(ServerMessage::Ready);
             }
             PING if needs_ack => put_frame(out, PING, ACK, 0, body),
-            WINDOW_UPDATE if header.stream == 0 => {
-                self.send_window += i64::from(
+            WINDOW_UPDATE if header.stream_id == 0 => {
+                self.send_window_bytes += i64::from(
                     read_i32(body, 0)
                         .ok_or_else(|| ConnError::ProtocolViolation("a short frame".to_owned()))?,
                 );
@@ -98,7 +98,7 @@ impl EtcdDriver {
         }
         let ends_stream = matches!(header.kind, DATA | HEADERS) && header.flags & END_STREAM != 0;
         if (ends_stream || header.kind == RST_STREAM)
-            && let Some((slot, op, bytes)) = self.in_flight.remove(&header.stream)
+            && let Some((slot, op, bytes)) = self.in_flight.remove(&header.stream_id)
         {
             let outcome = match bytes
                 .checked_sub(GRPC_HEADER_BYTES)
@@ -135,13 +135,13 @@ impl Driver for EtcdDriver {
     }
 
     fn has_send_window(&self) -> bool {
-        usize::try_from(self.send_window)
+        usize::try_from(self.send_window_bytes)
             .is_ok_and(|send_window| send_window >= self.value.len() + PUT_OVERHEAD_BYTES)
     }
 
     fn encode_request(&mut self, slot: u32, op: Op, key_index: u32, out: &mut Vec<u8>) {
-        let stream = self.next_stream;
-        self.next_stream += 2;
+        let stream = self.next_stream_id;
+        self.next_stream_id += 2;
         self.in_flight.insert(stream, (slot, op, 0));
         let path: &[u8] = match op {
             Op::Read => b"/etcdserverpb.KV/Range",
@@ -159,7 +159,7 @@ impl Driver for EtcdDriver {
         }
         let len = (message.len() - GRPC_HEADER_BYTES) as u32;
         message[1..GRPC_HEADER_BYTES].copy_from_slice(&len.to_be_bytes());
-        self.send_window -= message.len() as i64;
+        self.send_window_bytes -= message.len() as i64;
         let mut parts = message.chunks(MAX_FRAME_BYTES).peekable();
         while let Some(part) = parts.next() {
             let flags = if parts.peek().is_none() { END_STREAM } else { 0 };
@@ -193,7 +193,7 @@ struct FrameHeader {
     len: usize,
     kind: u8,
     flags: u8,
-    stream: u32,
+    stream_id: u32,
 }
 
 impl FrameHeader {
@@ -204,7 +204,7 @@ impl FrameHeader {
             len: u32::from_be_bytes([0, l0, l1, l2]) as usize,
             kind,
             flags,
-            stream: u32::from_be_bytes([s0, s1, s2, s3]) & MAX_WINDOW_BYTES,
+            stream_id: u32::from_be_bytes([s0, s1, s2, s3]) & MAX_WINDOW_BYTES,
         })
     }
 }

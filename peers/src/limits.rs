@@ -68,11 +68,11 @@ fn write_and_sync(paths: &[PathBuf], seconds: f64) -> AnyResult<Value> {
     }
     let measurement = Measurement {
         connections: 1,
-        rate: None,
+        target_requests_per_second: None,
         duration_micros: u64::try_from((now - started_at).as_micros())?,
         stats,
-        backlog: 0,
-        generator_cpu: own_cpu_time() - cpu_before,
+        overdue_request_count: 0,
+        generator_cpu_time: own_cpu_time() - cpu_before,
         nodes: Vec::new(),
     };
     Ok(measurement.to_json().into())
@@ -111,7 +111,7 @@ pub(crate) fn measure_echo(servers: usize, connections: u32, args: &LoadArgs) ->
         endpoints: (0..servers).map(|_| start_echo_server()).collect::<AnyResult<_>>()?,
         connections,
         max_in_flight: 1,
-        keys: 1,
+        key_count: 1,
         write_share: 1.0,
         request_timeout: Duration::from_secs(10),
         stop_flag: Arc::default(),

@@ -177,7 +177,7 @@ impl TargetArgs {
             endpoints: self.nodes.clone(),
             connections: self.connections,
             max_in_flight: self.outstanding,
-            keys: self.keys,
+            key_count: self.keys,
             write_share,
             request_timeout,
             stop_flag: Arc::default(),
@@ -197,7 +197,7 @@ impl TargetArgs {
 impl LoadArgs {
     fn measure<D: Driver>(&self, engine: &mut Engine<D>) -> AnyResult<Value> {
         let timing = MeasurementTiming {
-            rate: None,
+            requests_per_second: None,
             warmup: Duration::try_from_secs_f64(self.warmup)?,
             duration: Duration::try_from_secs_f64(self.seconds)?,
         };

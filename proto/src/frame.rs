@@ -25,7 +25,7 @@ pub use crate::v0_1::aliases::frame::*;
 /// Size of the header in bytes.
 pub const HEADER_BYTES: usize = 10;
 /// Position of the first byte that the checksum covers.
-const CHECKSUMMED_FROM: usize = 8;
+const CHECKSUM_COVERAGE_OFFSET: usize = 8;
 
 /// Maximum size of the body of a message between nodes, in bytes. Large enough for the largest log
 /// entry, and for one message that refuses all unanswered requests of a node.
@@ -174,7 +174,7 @@ impl Header {
 
 /// The CRC32C of all bytes of a frame after its checksum field.
 fn checksum(frame: &[u8]) -> u32 {
-    crc32c::crc32c(frame.get(CHECKSUMMED_FROM..).unwrap_or_default())
+    crc32c::crc32c(frame.get(CHECKSUM_COVERAGE_OFFSET..).unwrap_or_default())
 }
 
 fn split_header(buf: &[u8]) -> Option<(Header, &[u8])> {

@@ -84,7 +84,7 @@ impl TryFrom<wire::Status> for Status {
             revision: Revision::new(wire.revision),
             digest: Digest::new(wire.digest),
             membership: decode_required(
-                wire.membership.map(with_known_kinds),
+                wire.membership.map(replace_unknown_member_kinds),
                 "status.membership",
             )?,
             log_bytes: decode_usize(wire.log_bytes, "status.log_bytes")?,
@@ -93,7 +93,7 @@ impl TryFrom<wire::Status> for Status {
             longest_turn: Micros::new(wire.longest_turn_us),
             strays: decode_repeated(wire.strays)?,
             followers: decode_repeated(wire.followers)?,
-            obstacles: known_health_issues(wire.obstacles)?,
+            obstacles: decode_known_health_issues(wire.obstacles)?,
         })
     }
 }
@@ -102,7 +102,7 @@ impl TryFrom<wire::Status> for Status {
 ///
 /// This replacement is only safe in a status that a client reads. Nodes must know the real kinds,
 /// because these determine the quorum.
-fn with_known_kinds(mut membership: wire::Membership) -> wire::Membership {
+fn replace_unknown_member_kinds(mut membership: wire::Membership) -> wire::Membership {
     for member in &mut membership.members {
         if wire::MemberKind::try_from(member.kind).is_err() {
             member.kind = wire::MemberKind::Learner.into();
@@ -113,7 +113,7 @@ fn with_known_kinds(mut membership: wire::Membership) -> wire::Membership {
 
 /// Converts the health issues (the reasons why a node is slow or does not serve clients) from their
 /// protobuf form. Skips kinds that only newer releases know.
-fn known_health_issues(list: Vec<wire::Obstacle>) -> Result<Vec<HealthIssue>, DecodeError> {
+fn decode_known_health_issues(list: Vec<wire::Obstacle>) -> Result<Vec<HealthIssue>, DecodeError> {
     list.into_iter().filter_map(|issue| issue.kind).map(HealthIssue::try_from).collect()
 }
 

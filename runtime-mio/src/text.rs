@@ -68,7 +68,7 @@ pub fn decode_utf8(bytes: &[u8]) -> Result<String, TextError> {
 
 /// Describes the first misleading character in `text`: one that is invisible, or that looks like
 /// another character.
-fn describe_confusable(text: &str) -> Option<String> {
+fn describe_confusable_char(text: &str) -> Option<String> {
     text.chars().find_map(|c| {
         let name = match c {
             '\0' => "a NUL character, as in UTF-16 without a byte order mark",
@@ -90,7 +90,7 @@ fn describe_confusable(text: &str) -> Option<String> {
 /// Returns a hint to append to an error message. The hint describes the first character in `text`
 /// that is invisible, or that looks like another character. Empty if there is no such character.
 pub fn confusable_hint(text: &str) -> String {
-    describe_confusable(text).map(|hint| format!("; {hint}")).unwrap_or_default()
+    describe_confusable_char(text).map(|hint| format!("; {hint}")).unwrap_or_default()
 }
 
 /// Like [`confusable_hint`], but only checks the character at which the JSON parser has failed.
@@ -274,8 +274,11 @@ mod tests {
             ("−5", "\\u{2212}, a typographic dash"),
             ("a\u{3000}b", "\\u{3000}, a special space"),
         ] {
-            assert!(describe_confusable(text).is_some_and(|hint| hint.contains(name)), "{text:?}");
+            assert!(
+                describe_confusable_char(text).is_some_and(|hint| hint.contains(name)),
+                "{text:?}"
+            );
         }
-        assert_eq!(describe_confusable("then set a 'zwei Wörter'\t日本語\n"), None);
+        assert_eq!(describe_confusable_char("then set a 'zwei Wörter'\t日本語\n"), None);
     }
 }

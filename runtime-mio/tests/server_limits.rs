@@ -10,8 +10,8 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use support::{
-    RawClient, TestEnsemble, encode_request, eventually, local_get_op, rerun_alone, resident_bytes,
-    set_op, value_of,
+    RawClient, TestEnsemble, encode_request, eventually, local_get_op, rerun_test_in_own_process,
+    resident_bytes, set_op, value_of,
 };
 use zabkeeper_core::api::{
     Command, Op, ParentPolicy, Path, Query, Refusal, RejectReason, RequestResult, Response, Step,
@@ -135,7 +135,7 @@ fn incomplete_request_times_out() {
 
 #[test]
 fn incomplete_requests_stay_within_the_memory_limit() {
-    if rerun_alone() {
+    if rerun_test_in_own_process() {
         return;
     }
     let ensemble = TestEnsemble::start(1, |config| config.net.clients_memory = 8 << 20);
@@ -237,7 +237,7 @@ fn large_recursive_deletes_start_one_after_another() {
 
 #[test]
 fn unread_listings_stay_within_the_memory_limit() {
-    if rerun_alone() {
+    if rerun_test_in_own_process() {
         return;
     }
     let ensemble = TestEnsemble::start(1, |config| {

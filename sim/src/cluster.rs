@@ -89,8 +89,8 @@ use zabkeeper_core::zab::{RoleStatus, Status};
 #[derive(Debug)]
 pub struct Cluster {
     world: World,
-    timeout: u64,
-    cuts: BTreeSet<(NodeId, NodeId)>,
+    call_timeout_micros: u64,
+    cut_links: BTreeSet<(NodeId, NodeId)>,
 }
 
 /// Client that makes a call. Different values stand for different clients. Partitions separate
@@ -163,12 +163,12 @@ impl Cluster {
             world.clients.open_client(node.get(), vec![*node]);
         }
         world.clients.open_client(ANY_NODE_CLIENT_ID, nodes);
-        Self { world, timeout: 5_000_000, cuts: BTreeSet::new() }
+        Self { world, call_timeout_micros: 5_000_000, cut_links: BTreeSet::new() }
     }
 
     /// Sets how long subsequent calls wait for an answer. The default is 5 s.
     pub fn set_timeout(&mut self, timeout: Duration) {
-        self.timeout = to_micros(timeout);
+        self.call_timeout_micros = to_micros(timeout);
     }
 
     /// Virtual time since the start of the ensemble.
@@ -446,14 +446,14 @@ impl Cluster {
     /// Blocks all traffic from one node to another, in this direction only.
     pub fn cut(&mut self, from: u32, to: u32) {
         let link = (NodeId::new(from), NodeId::new(to));
-        if self.cuts.insert(link) {
+        if self.cut_links.insert(link) {
             self.world.net.cut(link.0, link.1);
         }
     }
 
     /// Restores all links.
     pub fn heal(&mut self) {
-        for (from, to) in std::mem::take(&mut self.cuts) {
+        for (from, to) in std::mem::take(&mut self.cut_links) {
             self.world.net.heal(from, to, self.world.now, &mut self.world.queue);
         }
     }
@@ -475,8 +475,9 @@ impl Cluster {
             Via::Any => (ANY_NODE_CLIENT_ID, 1),
         };
         let at = self.world.now;
-        let timeout = self.timeout;
-        let op = PlannedOp { at, client, node, kind, key: 0, size: 0, timeout };
+        let timeout = self.call_timeout_micros;
+        let op =
+            PlannedOp { at, client, node, kind, key: 0, value_bytes: 0, timeout_micros: timeout };
         let call = self.world.history.add_custom(op, query, command);
         self.world.queue.push(at, WorldEvent::StartCalls(vec![call]));
         CallId(call)

@@ -13,7 +13,7 @@ thread_local! {
 }
 
 /// Suppresses the output of panics during runs, because the reports of the runs contain them.
-pub fn catch_panics() {
+pub fn suppress_panic_output() {
     let previous_hook = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
         if !CATCHING_PANICS.get() {

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 use zabkeeper_sim::mutants;
-use zabkeeper_sim::panics::catch_panics;
+use zabkeeper_sim::panics::suppress_panic_output;
 use zabkeeper_sim::plan::Plan;
 use zabkeeper_sim::run::mutant_search::find_killing_seed;
 use zabkeeper_sim::run::shrink::shrink;
@@ -14,8 +14,8 @@ const JOBS: usize = 2;
 
 #[test]
 fn no_seed_breaks_an_invariant() {
-    catch_panics();
-    let options = SweepOptions { first_seed: 1, seeds: 60, jobs: JOBS, max_failures: 1 };
+    suppress_panic_output();
+    let options = SweepOptions { first_seed: 1, seed_count: 60, jobs: JOBS, max_failures: 1 };
     let summary = sweep(&options, |seed| run(&Plan::generate(seed), false), |_| {});
     if let Some(report) = summary.failures.values().next() {
         panic!("seed {}: {}", report.seed, report.violation.as_ref().expect("it failed"));
@@ -38,19 +38,19 @@ fn no_seed_breaks_an_invariant() {
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
-    catch_panics();
+    suppress_panic_output();
     for seed in [3, 14, 159, 2653] {
         let plan = Plan::generate(seed);
         let first = run(&plan, false);
         let second = run(&plan, true);
-        assert_eq!(first.hash, second.hash, "seed {seed}");
+        assert_eq!(first.trace_hash, second.trace_hash, "seed {seed}");
         assert_eq!(first.steps, second.steps, "seed {seed}");
     }
 }
 
 #[test]
 fn trace_hashes_match_recorded_hashes() {
-    catch_panics();
+    suppress_panic_output();
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("hashes.txt");
     if std::env::var_os("UPDATE").is_some() {
         let text = hashes::to_text(&hashes::compute(20, JOBS));
@@ -64,7 +64,7 @@ fn trace_hashes_match_recorded_hashes() {
 
 #[test]
 fn regression_plans_pass() {
-    catch_panics();
+    suppress_panic_output();
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("regressions");
     let mut files: Vec<_> = std::fs::read_dir(folder)
         .expect("the folder is there")
@@ -83,13 +83,13 @@ fn regression_plans_pass() {
 
 #[test]
 fn canary_mutant_is_detected() {
-    catch_panics();
+    suppress_panic_output();
     assert!(find_killing_seed(mutants::CANARY_MUTANT, 1, 20, JOBS).detection.is_some());
 }
 
 #[test]
 fn mutants_are_detected_within_a_few_seeds() {
-    catch_panics();
+    suppress_panic_output();
     for name in [
         "LeaderCountsUnflushed",
         "TruncateTooFar",
@@ -150,13 +150,13 @@ fn assert_shrinks_to_short_plan(name: &str) {
 
 #[test]
 fn failing_plans_of_storage_mutants_shrink() {
-    catch_panics();
+    suppress_panic_output();
     STORAGE_MUTANTS.into_iter().for_each(assert_shrinks_to_short_plan);
 }
 
 #[test]
 fn seed_dependent_failure_shrinks_with_other_seeds() {
-    catch_panics();
+    suppress_panic_output();
     // A shorter plan may reveal this bug only with another seed, so shrinking must try several
     // seeds.
     assert_shrinks_to_short_plan("FailOnStepDown");

@@ -54,7 +54,7 @@ pub(crate) fn run(args: &ExportArgs) -> Result<(), Failure> {
     };
     // A listing contains only the keys below its path.
     let top = client.get(&listing.path, ReadLevel::Linearizable)?.answer;
-    if let Some(top) = top.filter(|top| !is_implied(top)) {
+    if let Some(top) = top.filter(|top| !is_created_implicitly_by_import(top)) {
         print(&top)?;
     }
     let revisions = list::for_each_key(&mut client, listing, ReadLevel::Linearizable, print)?;
@@ -71,7 +71,7 @@ pub(crate) fn run(args: &ExportArgs) -> Result<(), Failure> {
 
 /// True if the top key of an export needs no line, because an import creates it anyway. A line
 /// would erase the value that the key may have in the other ensemble.
-fn is_implied(top: &KeyValue) -> bool {
+fn is_created_implicitly_by_import(top: &KeyValue) -> bool {
     let is_empty = top.value.as_ref().is_none_or(|value| value.is_empty());
     is_empty && top.stat.owner == Owner::None && (top.path.is_root() || top.stat.children > 0)
 }

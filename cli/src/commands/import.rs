@@ -131,7 +131,9 @@ pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
     for number in 1_u64.. {
         let line_error = |reason: String| {
             let file = args.file.display();
-            batch.with_progress(Failure::usage(format_args!("{file}, line {number}: {reason}")))
+            batch.add_progress_to_failure(Failure::usage(format_args!(
+                "{file}, line {number}: {reason}"
+            )))
         };
         line.clear();
         let read = input.by_ref().take(MAX_LINE_BYTES as u64 + 1).read_until(b'\n', &mut line);
@@ -146,7 +148,7 @@ pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
             // would ever delete the imported keys.
             Some(LineOwner { session: Some(_), .. }) => ephemeral_count += 1,
             Some(LineOwner { time_to_live_ms: Some(millis), .. }) => {
-                batch.add_expiring(step, Duration::from_millis(millis))?;
+                batch.write_with_ttl(step, Duration::from_millis(millis))?;
             }
             Some(LineOwner { container: Some(true), .. }) => batch.add_container(step)?,
             _ => batch.add(step, line.len())?,
@@ -155,7 +157,7 @@ pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
             last_report_at = Instant::now();
             output::print_stderr(format_args!(
                 "zabkeeper: {}",
-                pluralize(batch.written_keys, "key")
+                pluralize(batch.written_key_count, "key")
             ));
         }
     }
@@ -174,18 +176,18 @@ fn print_summary(
             pluralize(ephemeral_count, "ephemeral key")
         ));
     }
-    if batch.ttl_not_set > 0 {
-        let keys = pluralize(batch.ttl_not_set, "existing key");
+    if batch.ttl_failure_count > 0 {
+        let keys = pluralize(batch.ttl_failure_count, "existing key");
         output::print_stderr(format_args!(
             "zabkeeper: {keys} with children did not get a time to live"
         ));
     }
-    if batch.lifetime_kept > 0 {
-        let keys = pluralize(batch.lifetime_kept, "existing key");
+    if batch.still_expiring_key_count > 0 {
+        let keys = pluralize(batch.still_expiring_key_count, "existing key");
         let remedy = "to make a key permanent, delete it before the import";
         output::print_stderr(format_args!("zabkeeper: {keys} kept a limited lifetime; {remedy}"));
     }
-    let written_keys = batch.written_keys;
+    let written_keys = batch.written_key_count;
     match format {
         OutputFormat::Text => output::print_stderr(format_args!(
             "zabkeeper: imported {}",
@@ -200,13 +202,13 @@ fn print_summary(
 struct BatchWriter {
     client: Client,
     steps: Vec<Step>,
-    bytes: usize,
-    written_keys: usize,
+    batch_bytes: usize,
+    written_key_count: usize,
     /// Number of keys whose time to live could not be set.
-    ttl_not_set: usize,
+    ttl_failure_count: usize,
     /// Number of keys that are permanent in the file, but already exist in the ensemble with a
     /// limited lifetime.
-    lifetime_kept: usize,
+    still_expiring_key_count: usize,
 }
 
 impl BatchWriter {
@@ -214,27 +216,27 @@ impl BatchWriter {
         Self {
             client,
             steps: Vec::new(),
-            bytes: 0,
-            written_keys: 0,
-            ttl_not_set: 0,
-            lifetime_kept: 0,
+            batch_bytes: 0,
+            written_key_count: 0,
+            ttl_failure_count: 0,
+            still_expiring_key_count: 0,
         }
     }
 
     /// Adds a key to the batch. `bytes` is the length of the key's line. If the batch is full,
     /// first writes the collected keys.
     fn add(&mut self, step: Step, bytes: usize) -> Result<(), Failure> {
-        if self.steps.len() >= MAX_BATCH_KEYS || self.bytes + bytes > MAX_BATCH_BYTES {
+        if self.steps.len() >= MAX_BATCH_KEYS || self.batch_bytes + bytes > MAX_BATCH_BYTES {
             self.flush()?;
         }
-        self.bytes += bytes;
+        self.batch_bytes += bytes;
         self.steps.push(step);
         Ok(())
     }
 
     /// Writes the collected keys first. Then writes the key of `step`, with a time to live if
     /// possible.
-    fn add_expiring(&mut self, step: Step, time_to_live: Duration) -> Result<(), Failure> {
+    fn write_with_ttl(&mut self, step: Step, time_to_live: Duration) -> Result<(), Failure> {
         self.flush()?;
         if let Step::Set { path, value, .. } = step {
             let written = self.client.set_with_ttl(&path, value.clone(), time_to_live);
@@ -242,13 +244,14 @@ impl BatchWriter {
                 // Only a new key can get a time to live. This key has children, so it cannot be
                 // deleted and created again: only set its value.
                 Err(ClientError::Rejected(RejectReason::HasChildren)) => {
-                    self.ttl_not_set += 1;
+                    self.ttl_failure_count += 1;
                     self.client.set(&path, value)
                 }
                 written => written,
             };
-            written.map_err(|error| self.with_progress(keys::key_failure(&path, error)))?;
-            self.written_keys += 1;
+            written
+                .map_err(|error| self.add_progress_to_failure(keys::key_failure(&path, error)))?;
+            self.written_key_count += 1;
         }
         Ok(())
     }
@@ -265,25 +268,26 @@ impl BatchWriter {
                     }
                     written => written,
                 };
-            written.map_err(|error| self.with_progress(keys::key_failure(&path, error)))?;
-            self.written_keys += 1;
+            written
+                .map_err(|error| self.add_progress_to_failure(keys::key_failure(&path, error)))?;
+            self.written_key_count += 1;
         }
         Ok(())
     }
 
     /// Adds the number of imported keys to an error.
-    fn with_progress(&self, Failure { code, message: text }: Failure) -> Failure {
-        let code = keys::partial_failure_code(self.written_keys, code);
-        let verb = if self.written_keys == 1 { "was" } else { "were" };
+    fn add_progress_to_failure(&self, Failure { code, message: text }: Failure) -> Failure {
+        let code = keys::partial_failure_code(self.written_key_count, code);
+        let verb = if self.written_key_count == 1 { "was" } else { "were" };
         Failure::new(
             code,
-            format_args!("{text}; {} {verb} imported", pluralize(self.written_keys, "key")),
+            format_args!("{text}; {} {verb} imported", pluralize(self.written_key_count, "key")),
         )
     }
 
     fn flush(&mut self) -> Result<(), Failure> {
         let steps = std::mem::take(&mut self.steps);
-        self.bytes = 0;
+        self.batch_bytes = 0;
         // If the batch exceeds the ensemble's limit for a transaction, write each key in its own
         // transaction.
         if !steps.is_empty() && !self.transact(&steps)? {
@@ -300,12 +304,12 @@ impl BatchWriter {
         let txn = Txn { checks: Vec::new(), then: steps.to_vec(), otherwise: Vec::new() };
         let failure = match self.client.run_txn(txn).map(|(_, results)| results.steps) {
             Ok(Ok(results)) => {
-                self.written_keys += steps.len();
+                self.written_key_count += steps.len();
                 let has_owner = |result: &&StepResult| match result {
                     StepResult::Written(stat) => stat.owner != Owner::None,
                     _ => false,
                 };
-                self.lifetime_kept += results.iter().filter(has_owner).count();
+                self.still_expiring_key_count += results.iter().filter(has_owner).count();
                 return Ok(true);
             }
             Ok(Err(failed)) => {
@@ -323,6 +327,6 @@ impl BatchWriter {
                 _ => error.into(),
             },
         };
-        Err(self.with_progress(failure))
+        Err(self.add_progress_to_failure(failure))
     }
 }

@@ -67,7 +67,7 @@ pub(crate) fn run(args: &UpgradeArgs) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     match args.connect.output {
         OutputFormat::Text => {
-            writeln!(out, "feature level {}: {}", level.get(), describe_level(level))?;
+            writeln!(out, "feature level {}: {}", level.get(), describe_feature_level(level))?;
             if level < newest {
                 let newest = newest.get();
                 writeln!(
@@ -84,7 +84,7 @@ pub(crate) fn run(args: &UpgradeArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-fn describe_level(level: Version) -> &'static str {
+fn describe_feature_level(level: Version) -> &'static str {
     if level < MIN_RECONFIG_LEVEL {
         "the members cannot change"
     } else {

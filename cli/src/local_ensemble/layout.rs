@@ -236,7 +236,7 @@ fn parse_metadata(bytes: &[u8]) -> Option<EnsembleMetadata> {
 
 fn node_spec(dir: &Path, base: u16, node: u8) -> NodeSpec {
     let name = format!("n{node}");
-    let NodePorts { request, admin, .. } = node_ports(base, node);
+    let NodePorts { request_port: request, admin_port: admin, .. } = node_ports(base, node);
     NodeSpec {
         endpoint: format!("127.0.0.1:{request}"),
         admin_addr: format!("127.0.0.1:{admin}"),
@@ -251,7 +251,9 @@ fn node_spec(dir: &Path, base: u16, node: u8) -> NodeSpec {
 /// directory can be moved.
 fn render_configs(base: u16, nodes: u8, settings: &[Setting]) -> Vec<String> {
     let address = |node: u8| {
-        let NodePorts { election, message, request, .. } = node_ports(base, node);
+        let NodePorts {
+            election_port: election, message_port: message, request_port: request, ..
+        } = node_ports(base, node);
         serde_json::json!({
             "Id": node,
             "ElectionAddr": format!("127.0.0.1:{election}"),

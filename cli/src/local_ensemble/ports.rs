@@ -43,7 +43,12 @@ fn try_reserve_ports(base: u16, nodes: u8) -> Result<TcpListener, (u16, io::Erro
     let local = Ipv4Addr::LOCALHOST;
     let lock = TcpListener::bind((local, base)).map_err(|error| (base, error))?;
     for node in 1..=nodes {
-        let NodePorts { election, message, request, admin } = node_ports(base, node);
+        let NodePorts {
+            election_port: election,
+            message_port: message,
+            request_port: request,
+            admin_port: admin,
+        } = node_ports(base, node);
         UdpSocket::bind((local, election)).map_err(|error| (election, error))?;
         for port in [message, request, admin] {
             TcpListener::bind((local, port)).map_err(|error| (port, error))?;
@@ -54,13 +59,18 @@ fn try_reserve_ports(base: u16, nodes: u8) -> Result<TcpListener, (u16, io::Erro
 
 /// The UDP port for elections, and the TCP ports of a node.
 pub(super) struct NodePorts {
-    pub(super) election: u16,
-    pub(super) message: u16,
-    pub(super) request: u16,
-    pub(super) admin: u16,
+    pub(super) election_port: u16,
+    pub(super) message_port: u16,
+    pub(super) request_port: u16,
+    pub(super) admin_port: u16,
 }
 
 pub(super) fn node_ports(base: u16, node: u8) -> NodePorts {
     let first = base + 10 * u16::from(node - 1);
-    NodePorts { election: first + 1, message: first + 2, request: first + 3, admin: first + 4 }
+    NodePorts {
+        election_port: first + 1,
+        message_port: first + 2,
+        request_port: first + 3,
+        admin_port: first + 4,
+    }
 }

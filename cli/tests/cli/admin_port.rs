@@ -59,7 +59,7 @@ fn start_node(dir: &Path, host: &Value, peers: &Value) -> (TestProcess, String) 
 }
 
 /// The names of all metrics that occur in a text, without the suffixes of histograms.
-fn metrics_in(text: &str) -> BTreeSet<String> {
+fn metric_names_in(text: &str) -> BTreeSet<String> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     let names = words.filter(|word| word.starts_with("zabkeeper_"));
     let strip_suffix = |name: &str| {
@@ -94,11 +94,11 @@ fn metrics_are_documented_and_alerts_and_charts_use_them() {
     } else {
         assert_eq!(current, expected, "run this test with UPDATE=1 to write docs/metrics.md again");
     }
-    let existing = metrics_in(&text);
+    let existing = metric_names_in(&text);
     for name in
         ["contrib/prometheus-alerts.yml", "contrib/grafana-dashboard.json", "docs/monitoring.md"]
     {
-        let used = metrics_in(&fs::read_to_string(repository_root().join(name)).unwrap());
+        let used = metric_names_in(&fs::read_to_string(repository_root().join(name)).unwrap());
         let missing: Vec<_> = used.difference(&existing).collect();
         assert!(!used.is_empty() && missing.is_empty(), "{name} uses {missing:?}");
     }

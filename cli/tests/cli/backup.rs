@@ -303,7 +303,7 @@ fn backup_from_mock(file: &Path, options: &[&str]) -> (TestProcess, TcpStream) {
 }
 
 #[test]
-fn a_backup_that_the_node_does_not_finish_can_be_tried_again() {
+fn truncated_backup_download_is_retryable() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("backup");
     for head in

@@ -152,7 +152,7 @@ fn run_against(endpoints: &[&str], args: &[&str]) -> RunOutput {
 }
 
 #[test]
-fn a_write_without_an_answer_is_unknown_and_never_resent() {
+fn write_without_response_has_unknown_result_and_is_not_resent() {
     let closing = MockNode::on_request(close_connection);
     let healthy = MockNode::on_request(reply_ok);
     let output = run_against(&[&closing.addr, &healthy.addr], &["set", "key", "value"]);
@@ -432,7 +432,7 @@ fn leader_move_timeout_is_unknown_only_with_other_voters() {
 }
 
 #[test]
-fn an_operators_request_succeeds_if_its_goal_was_reached_meanwhile() {
+fn admin_request_succeeds_if_already_in_effect() {
     let old = leader_status(3, Version::FIRST);
     let newest = SUPPORTED_VERSIONS.newest();
     let node = start_refusing_leader(

@@ -109,7 +109,7 @@ fn status_finds_all_nodes_from_one_and_names_missing_ones() {
 }
 
 #[test]
-fn nodes_that_were_started_again_are_stopped_too() {
+fn dev_shutdown_also_stops_restarted_nodes() {
     let dev = DevEnsemble::start(&[]);
     send_signal(dev.pids()[2], "KILL");
     dev.process.wait_for_line(|line| line.contains("\"ended\""));
@@ -200,7 +200,7 @@ fn reused_data_dir_keeps_data_and_ports() {
 }
 
 #[test]
-fn two_first_starts_cannot_use_the_same_directory() {
+fn two_new_ensembles_cannot_share_a_data_dir() {
     let dir = tempfile::tempdir().unwrap();
     // Simulate a first `dev` that has locked the directory, but has not written any file yet.
     let first = std::fs::File::open(dir.path()).unwrap();
@@ -300,7 +300,7 @@ fn the_interactive_client_works_through_a_pipe() {
 }
 
 #[test]
-fn a_host_can_be_chosen_by_its_number() {
+fn interactive_client_selects_a_host_by_index() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
     let dead = format!("127.0.0.1:{}", crate::cli_support::free_port());
     let both = format!("{dead},{}", dev.endpoints());

@@ -70,9 +70,9 @@ fn read_document(name: &str) -> String {
 
 /// Process groups that commands have left running in the background. Dropping this value kills
 /// them.
-struct BackgroundGroups(Vec<u32>);
+struct BackgroundProcessGroups(Vec<u32>);
 
-impl Drop for BackgroundGroups {
+impl Drop for BackgroundProcessGroups {
     fn drop(&mut self) {
         for group in &self.0 {
             // An error means that the group has already ended.
@@ -87,7 +87,7 @@ fn run_commands(commands: &[DocCommand]) {
     let bin = program.parent().expect("a directory").to_owned();
     let path = std::env::var("PATH").unwrap_or_default();
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let mut background = BackgroundGroups(Vec::new());
+    let mut background = BackgroundProcessGroups(Vec::new());
     for doc_command in commands {
         let mut shell = Command::new("sh");
         shell

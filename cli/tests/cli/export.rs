@@ -5,13 +5,13 @@ use serde_json::json;
 use zabkeeper_core::store::MAX_VALUE_BYTES;
 
 #[test]
-fn exported_keys_are_imported_as_they_were() {
+fn export_and_import_round_trip() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
     root_is_exported_only_if_it_has_a_value(&dev);
-    containers_remain_containers(&dev);
+    import_preserves_container_keys(&dev);
     partial_import_reports_the_imported_count(&dev);
     subtree_export_includes_its_root(&dev);
-    other_formats_are_explained(&dev);
+    import_rejects_other_formats_with_a_hint(&dev);
     import_limits_the_line_length(&dev);
 }
 
@@ -25,7 +25,7 @@ fn subtree_export_includes_its_root(dev: &DevEnsemble) {
     assert_eq!(dev.run(&["export", "db"]).stdout, line("/db", "primary") + &port);
 }
 
-fn other_formats_are_explained(dev: &DevEnsemble) {
+fn import_rejects_other_formats_with_a_hint(dev: &DevEnsemble) {
     let long_key = json!({"key": "k".repeat(100_000), "value": ""}).to_string();
     for (input, advice) in [
         (&b"{\n  \"key\": \"a\",\n  \"value\": \"\"\n}\n"[..], "per line, as `jq -c .` does"),
@@ -65,7 +65,7 @@ fn root_is_exported_only_if_it_has_a_value(dev: &DevEnsemble) {
     assert_eq!(dev.run(&["get", "/"]).stdout, "old\n");
 }
 
-fn containers_remain_containers(dev: &DevEnsemble) {
+fn import_preserves_container_keys(dev: &DevEnsemble) {
     assert_eq!(dev.run(&["add", "app/workers", "--container"]).exit_code, 0);
     assert_eq!(dev.run(&["set", "app/workers/1", "busy"]).exit_code, 0);
     let exported = dev.run(&["export", "app"]).stdout;
@@ -124,7 +124,7 @@ fn listed_keys_can_be_imported_elsewhere() {
     let listed = source.run(&["list", "--recursive", "--values", "--output", "json"]).stdout;
     assert_eq!(target.run_with_input(&["import", "-"], listed.as_bytes()).exit_code, 0);
     assert_eq!(target.run(&["export"]).stdout, exported);
-    invalid_lines_are_located(&target);
+    import_errors_name_the_line(&target);
     large_values_are_split_and_refusals_name_the_key(&target);
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("keys.json");
@@ -149,7 +149,7 @@ fn import_keeps_ttl_and_skips_ephemeral_keys(target: &DevEnsemble) {
     assert_eq!(target.run(&["delete", "o", "--recursive"]).exit_code, 0);
 }
 
-fn invalid_lines_are_located(target: &DevEnsemble) {
+fn import_errors_name_the_line(target: &DevEnsemble) {
     for (line, expected_error) in [
         ("{\"key\": \"a\"}", "line 2: \"value\" is missing"),
         ("nonsense", "line 2: expected"),

@@ -37,7 +37,7 @@ fn each_command_has_a_man_page_with_its_examples() {
 }
 
 #[test]
-fn a_directory_that_cannot_be_created_is_named() {
+fn directory_creation_error_names_the_path() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().join("man1");
     let output = run(&["man-pages", path.to_str().unwrap()]);

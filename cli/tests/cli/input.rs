@@ -28,11 +28,11 @@ fn common_input_variants_are_accepted() {
     all_text_encodings_are_read(&dev);
     lookalike_characters_are_reported(&dev);
     an_empty_key_can_be_read_but_not_written(&dev);
-    variables_may_be_empty_or_in_quotes(&dev);
+    env_vars_may_be_empty_or_quoted(&dev);
     binary_values_round_trip(&dev);
     cas_reports_a_trailing_newline_mismatch(&dev);
     a_renewal_keeps_the_time_to_live(&dev);
-    many_changes_at_a_terminal_are_confirmed(&dev);
+    bulk_writes_at_a_terminal_need_confirmation(&dev);
 }
 
 fn all_text_encodings_are_read(dev: &DevEnsemble) {
@@ -93,7 +93,7 @@ fn an_empty_key_can_be_read_but_not_written(dev: &DevEnsemble) {
     }
 }
 
-fn variables_may_be_empty_or_in_quotes(dev: &DevEnsemble) {
+fn env_vars_may_be_empty_or_quoted(dev: &DevEnsemble) {
     let get = |name: &str, value: &str, args: &[&str]| -> RunOutput {
         let mut command = zabkeeper_command(&[&["get", "a"], args].concat());
         command.env("ZABKEEPER_ENDPOINTS", dev.endpoints()).env(name, value);
@@ -185,7 +185,7 @@ fn type_into_client(dev: &DevEnsemble, input: &str) -> String {
     reader.join().unwrap()
 }
 
-fn many_changes_at_a_terminal_are_confirmed(dev: &DevEnsemble) {
+fn bulk_writes_at_a_terminal_need_confirmation(dev: &DevEnsemble) {
     let input = "Set ports 80 443\nn\nSet few x 2\nSet many x 5\nyes\nDelete many 4\nno\n\
                  cas few-1 y --value x-1\nget few-1\nquit\n";
     let screen = type_into_client(dev, input);

@@ -227,7 +227,7 @@ fn a_service_is_registered_while_it_runs() {
 }
 
 #[test]
-fn a_service_finds_its_key_when_it_starts() {
+fn register_creates_the_key_before_starting_the_service() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
     let get = [env!("CARGO_BIN_EXE_zabkeeper"), "get", "web/1"];
     for _ in 0..5 {
@@ -258,7 +258,7 @@ fn a_service_that_ends_before_its_registration_leaves_a_warning() {
 }
 
 #[test]
-fn a_service_runs_without_the_ensemble() {
+fn register_starts_the_service_if_the_ensemble_is_down() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let endpoint = listener.local_addr().expect("its address").to_string();
     // The endpoint accepts connections, but never replies.

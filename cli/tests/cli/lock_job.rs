@@ -15,7 +15,7 @@ const KEY_HOLDING_COMMANDS: [&[&str]; 3] =
 /// Starts a daemon: an orphan in a session of its own. It prints its id when it is ready.
 const DAEMON_SCRIPT: &str = "(setsid sh -c 'echo $$; exec sleep 90' &)";
 /// Like [`DAEMON_SCRIPT`], but only SIGKILL ends it.
-const STUBBORN_DAEMON_SCRIPT: &str =
+const SIGNAL_IGNORING_DAEMON_SCRIPT: &str =
     "(setsid sh -c 'trap \"\" TERM INT HUP QUIT; echo $$; exec sleep 90' &)";
 
 /// A process that holds the key `a`, and leads its own session and process group.
@@ -96,9 +96,9 @@ fn ctrl_c_and_a_closed_terminal_end_processes_that_ignore_their_signals() {
 }
 
 #[test]
-fn a_command_is_killed_with_its_holder() {
+fn command_is_killed_when_the_lock_holder_dies() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
-    let script = format!("{STUBBORN_DAEMON_SCRIPT}; exec sleep 90");
+    let script = format!("{SIGNAL_IGNORING_DAEMON_SCRIPT}; exec sleep 90");
     for command in ["lock", "elect", "register"] {
         for (at_terminal, whole_group) in [(false, false), (false, true), (true, true)] {
             // The key of a killed holder remains for a while, so each case has its own.
@@ -122,7 +122,7 @@ fn a_command_is_killed_with_its_holder() {
 #[test]
 fn a_command_is_killed_before_the_key_of_a_suspended_holder_expires() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
-    let script = format!("{STUBBORN_DAEMON_SCRIPT}; exec sleep 90");
+    let script = format!("{SIGNAL_IGNORING_DAEMON_SCRIPT}; exec sleep 90");
     for at_terminal in [false, true] {
         let mut holder =
             KeyHolder::start(&dev, &["lock", "a", "--session", "2s"], &script, at_terminal);
@@ -134,9 +134,9 @@ fn a_command_is_killed_before_the_key_of_a_suspended_holder_expires() {
 }
 
 #[test]
-fn a_command_is_killed_with_its_guard() {
+fn command_is_killed_when_its_guard_process_dies() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
-    let script = format!("{STUBBORN_DAEMON_SCRIPT}; read line; echo $PPID; exec sleep 90");
+    let script = format!("{SIGNAL_IGNORING_DAEMON_SCRIPT}; read line; echo $PPID; exec sleep 90");
     let mut holder = KeyHolder::start(&dev, &["lock", "a"], &script, false);
     holder.close_stdin();
     send_signal(holder.process.wait_for_line(|_| true).parse().unwrap(), "KILL");
@@ -159,7 +159,7 @@ fn background_processes_are_stopped_when_the_command_ends() {
 #[test]
 fn background_processes_that_ignore_sigterm_are_killed() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
-    let script = format!("{STUBBORN_DAEMON_SCRIPT}; exec sleep 90");
+    let script = format!("{SIGNAL_IGNORING_DAEMON_SCRIPT}; exec sleep 90");
     let mut holder = KeyHolder::start(&dev, &["lock", "a"], &script, false);
     // Without a terminal, SIGHUP is no request to stop, but it ends the first process.
     holder.process.signal("HUP");

@@ -17,11 +17,11 @@ use std::thread;
 /// saves time, because a test mostly waits for the disk.
 const PARALLEL_CASES: usize = 4;
 
-/// The data directories of nodes that were stopped one after another. `last_keys[i]` is the number
-/// of the last key that node `i` has stored.
+/// The data directories of nodes that were stopped one after another. `last_key_indexes[i]` is the
+/// number of the last key that node `i` has stored.
 struct StoppedNodes {
     dirs: Vec<PathBuf>,
-    last_keys: Vec<usize>,
+    last_key_indexes: Vec<usize>,
 }
 
 /// Writes a key, stops a node, writes the next key, and so on, until there is no majority.
@@ -45,7 +45,7 @@ fn stop_nodes_one_by_one(node_count: usize, dir: &Path) -> StoppedNodes {
     wait_until("all nodes have stopped", || !dev.pids().into_iter().any(is_alive));
     StoppedNodes {
         dirs: (1..=node_count).map(|node| dir.join(format!("n{node}"))).collect(),
-        last_keys: (0..node_count).map(|node| node.min(minority)).collect(),
+        last_key_indexes: (0..node_count).map(|node| node.min(minority)).collect(),
     }
 }
 
@@ -122,19 +122,19 @@ fn recover_and_check(stopped: &StoppedNodes, present: Vec<usize>, new: &Path) {
     let node = TestProcess::start(&mut zabkeeper_command(&["server", "--config", &config]));
     node.wait_for_line(|line| line.starts_with("ready "));
     let keys = run(&["list", "written", "--endpoints", &endpoint]).stdout;
-    let last = present.iter().map(|node| stopped.last_keys[*node]).max().unwrap();
+    let last = present.iter().map(|node| stopped.last_key_indexes[*node]).max().unwrap();
     let expected: String = (0..=last).map(|key| format!("/written/{key}\n")).collect();
     assert_eq!(keys, expected, "recovered from {present:?}");
     assert_eq!(run(&["set", "new", "1", "--endpoints", &endpoint]).exit_code, 0);
 }
 
 #[test]
-fn three_nodes_are_recovered_from_any_of_them() {
+fn three_node_ensemble_recovers_from_any_data_dirs() {
     recover_every_combination(3);
 }
 
 #[test]
-fn five_nodes_are_recovered_from_any_one_or_two_of_them() {
+fn five_node_ensemble_recovers_from_one_or_two_data_dirs() {
     recover_every_combination(5);
 }
 

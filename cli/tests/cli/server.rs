@@ -105,7 +105,7 @@ fn a_running_node_sends_keepalives_to_the_watchdog_of_systemd() {
 }
 
 #[test]
-fn a_check_warns_of_likely_mistakes() {
+fn config_check_warns_of_likely_mistakes() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("node.json");
     let peer =
@@ -190,7 +190,7 @@ fn an_invalid_log_filter_is_reported_and_ignored() {
 }
 
 #[test]
-fn a_file_can_be_checked_without_starting_anything() {
+fn config_check_has_no_side_effects() {
     let dir = tempfile::tempdir().unwrap();
     let (file, request_addr) = write_single_node_config(dir.path());
     let output = run(&["server", "--check", "--config", &file]);
@@ -207,7 +207,7 @@ fn a_file_can_be_checked_without_starting_anything() {
 }
 
 #[test]
-fn a_check_shows_the_ensemble_size_and_directory_problems() {
+fn config_check_shows_ensemble_size_and_data_dir_problems() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("node.json");
     let blocking_file = dir.path().join("taken");
@@ -230,7 +230,7 @@ fn a_check_shows_the_ensemble_size_and_directory_problems() {
 }
 
 #[test]
-fn a_node_with_a_blocked_log_serves_and_stops() {
+fn blocked_log_output_does_not_block_serving_or_shutdown() {
     let dir = tempfile::tempdir().unwrap();
     let (file, request_addr) = write_single_node_config(dir.path());
     // The node's stderr is a pipe that is already full, so every write to it blocks.
@@ -363,7 +363,7 @@ fn missing_nodes_are_named_at_the_first_start() {
 }
 
 #[test]
-fn data_is_private_and_beside_the_configuration_file() {
+fn default_data_dir_is_private_and_next_to_the_config() {
     let dir = tempfile::tempdir().unwrap();
     let elsewhere = tempfile::tempdir().unwrap();
     let (file, request_addr) = write_single_node_config(dir.path());

@@ -78,7 +78,7 @@ fn invalid_member_address_is_explained_and_exits_with_2() {
 }
 
 #[test]
-fn without_any_node_nothing_was_done_and_the_exit_code_is_3() {
+fn unreachable_ensemble_exits_with_3() {
     let endpoint = format!("127.0.0.1:{}", free_port());
     for args in [
         &["set", "key", "value"][..],
@@ -99,7 +99,7 @@ fn without_any_node_nothing_was_done_and_the_exit_code_is_3() {
 }
 
 /// The device `/dev/full`, which behaves like a full disk.
-fn dev_full() -> Stdio {
+fn open_dev_full() -> Stdio {
     Stdio::from(File::options().write(true).open("/dev/full").unwrap())
 }
 
@@ -119,23 +119,24 @@ fn exit_codes_do_not_depend_on_a_reader_of_stderr() {
         (&["server", "--config", "/dev/null"][..], 2),
         (&["bench", "--local", "0"][..], 2),
     ] {
-        for err in [dev_full as fn() -> Stdio, closed_pipe] {
+        for err in [open_dev_full as fn() -> Stdio, closed_pipe] {
             assert_eq!(exit_code_of(args, Stdio::null(), err()), Some(expected_code), "{args:?}");
         }
     }
-    let script =
-        || exit_code_with_input(zabkeeper_command(&["client"]).stderr(dev_full()), b"\xff\nSet\n");
+    let script = || {
+        exit_code_with_input(zabkeeper_command(&["client"]).stderr(open_dev_full()), b"\xff\nSet\n")
+    };
     assert_eq!(script(), Some(2));
 }
 
 #[test]
 fn unwritable_output_exits_with_6_but_a_closed_pipe_does_not() {
     for args in [&["--help"][..], &["--version"], &["set", "--help"]] {
-        assert_eq!(exit_code_of(args, dev_full(), Stdio::null()), Some(6), "{args:?}");
+        assert_eq!(exit_code_of(args, open_dev_full(), Stdio::null()), Some(6), "{args:?}");
         assert_eq!(exit_code_of(args, closed_pipe(), Stdio::null()), Some(0), "{args:?}");
     }
     let mut help = zabkeeper_command(&["client", "--endpoints", "127.0.0.1:1"]);
-    assert_eq!(exit_code_with_input(help.stdout(dev_full()), b"help\n"), Some(6));
+    assert_eq!(exit_code_with_input(help.stdout(open_dev_full()), b"help\n"), Some(6));
     // The exit code must depend on the result, even if nobody reads the output.
     assert_eq!(
         exit_code_of(&["status", "--endpoints", "127.0.0.1:1"], closed_pipe(), Stdio::null()),

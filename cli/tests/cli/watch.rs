@@ -74,7 +74,7 @@ fn a_watch_stops_and_continues_between_revisions() {
 }
 
 #[test]
-fn a_command_ends_with_its_watch() {
+fn stopping_a_watch_stops_its_exec_command() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
     for (signal, number) in [("TERM", 15), ("INT", 2), ("HUP", 1), ("USR1", 10)] {
         let start_revision = dev.run_json(&["set", "conf", "old"])["revision"].to_string();
@@ -103,7 +103,7 @@ fn a_command_ends_with_its_watch() {
 }
 
 #[test]
-fn a_command_can_ask_the_user_at_the_terminal() {
+fn exec_command_can_read_from_the_terminal() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
     let start_revision = set_three_keys(&dev, "jobs");
     let command = "read answer < /dev/tty; echo $ZABKEEPER_KEY $answer";
@@ -155,7 +155,7 @@ fn a_watch_reports_failed_commands() {
 }
 
 #[test]
-fn a_watch_sees_how_its_commands_end_even_if_its_parent_ignores_sigchld() {
+fn watch_gets_exit_statuses_if_parent_ignores_sigchld() {
     let dev = DevEnsemble::start(&["--nodes", "1"]);
     let start_revision = set_three_keys(&dev, "jobs");
     let watch = zabkeeper_command(&[

@@ -67,7 +67,7 @@ impl BackgroundWriter {
 
     /// Stops the thread, and returns the numbers of the acknowledged keys that earlier calls have
     /// not returned.
-    fn finish(self) -> Vec<u32> {
+    fn stop_and_collect_acks(self) -> Vec<u32> {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().expect("the client got no unexpected error");
         self.acked.into_iter().map(|(number, _)| number).collect()
@@ -118,7 +118,7 @@ fn a_client_gets_correct_results_when_the_leader_is_killed() {
     acked.extend(writer.wait_for_acks(50));
     ensemble.spawn(leader);
     acked.extend(writer.wait_for_acks(50));
-    acked.extend(writer.finish());
+    acked.extend(writer.stop_and_collect_acks());
     for node in 0..3 {
         assert_keys_exist(&mut ensemble.client(&[node]), &acked);
     }
@@ -136,7 +136,7 @@ fn killing_all_nodes_loses_no_acknowledged_write() {
         for node in 0..3 {
             ensemble.kill(node);
         }
-        acked.extend(writer.finish());
+        acked.extend(writer.stop_and_collect_acks());
         for node in 0..3 {
             ensemble.spawn(node);
         }
@@ -273,7 +273,7 @@ fn unix_seconds() -> f64 {
 
 #[test]
 #[ignore = "needs strace"]
-fn writes_are_flushed_on_a_quorum_before_they_are_answered() {
+fn writes_are_flushed_on_a_quorum_before_the_response() {
     assert!(is_installed("strace"), "strace is not installed");
     let mut ensemble = Ensemble::start_traced();
     ensemble.wait_until_converged(&[0, 1, 2]);

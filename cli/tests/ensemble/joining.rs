@@ -124,7 +124,7 @@ fn messages_explain_how_to_grow_a_single_node() {
 }
 
 #[test]
-fn without_a_leader_a_command_says_which_nodes_have_answered() {
+fn no_leader_error_lists_the_responding_nodes() {
     let mut ensemble = Ensemble::start("");
     ensemble.kill(1);
     ensemble.kill(2);

@@ -166,7 +166,7 @@ fn a_lost_registration_is_created_again() {
 }
 
 #[test]
-fn a_program_can_replace_a_registration_that_it_has_seen_lost() {
+fn registration_can_be_replaced_after_its_loss_is_reported() {
     let ensemble = Ensemble::start("");
     let client = connect(&ensemble);
     let mut first = client.register("web", "first").unwrap();
@@ -189,7 +189,7 @@ fn a_lock_fails_at_the_time_limit_if_no_node_runs() {
 }
 
 #[test]
-fn a_standby_outlasts_an_outage_that_is_longer_than_its_time_limit() {
+fn elect_keeps_waiting_through_an_outage_beyond_its_timeout() {
     let mut ensemble = Ensemble::start("");
     let holder = connect(&ensemble).with_timeout(TEST_TIMEOUT).lock("leader").unwrap();
     let (sender, outcomes) = mpsc::channel();

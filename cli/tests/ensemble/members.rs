@@ -111,7 +111,7 @@ fn all_nodes_are_replaced_and_the_new_ones_survive_kill_9() {
 }
 
 #[test]
-fn a_learner_serves_reads_and_replaces_no_voter() {
+fn learner_serves_reads_but_does_not_count_for_quorum() {
     let mut ensemble = Ensemble::start("");
     let endpoints = ensemble.endpoint(0);
     let mut learner = TestMachine::new();
@@ -243,7 +243,7 @@ fn a_node_keeps_its_address_if_join_no_longer_resolves() {
 }
 
 #[test]
-fn a_node_that_moves_with_its_data_needs_no_command() {
+fn moved_node_updates_its_address_automatically() {
     let mut ensemble = Ensemble::start("");
     let writer = CountingWriter::start(ensemble.client(&[0, 1]));
     ensemble.kill(2);
@@ -306,7 +306,7 @@ fn a_copy_of_a_running_node_does_not_replace_its_addresses() {
 }
 
 #[test]
-fn a_node_waits_to_be_added_and_mistakes_are_explained() {
+fn new_node_waits_and_invalid_member_commands_are_refused() {
     let ensemble = Ensemble::start("");
     let endpoints = ensemble.endpoint(0);
     let assert_refused = |args: &[&str], code, text: &str| {

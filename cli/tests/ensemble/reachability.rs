@@ -176,7 +176,7 @@ fn a_voter_that_cannot_be_reached_makes_stops_and_removals_unsafe() {
 }
 
 #[test]
-fn the_id_of_an_earlier_change_is_refused_for_another_one() {
+fn reused_change_id_is_refused() {
     let ensemble = Ensemble::start("");
     let endpoints = ensemble.endpoint(0);
     let learner = HttpNode::start(&endpoints);

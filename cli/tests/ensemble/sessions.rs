@@ -29,7 +29,7 @@ fn start_session_client(
 }
 
 /// Returns a write that creates the next numbered key below `q`, with `number` as its value.
-fn create_next_op(number: usize) -> Op {
+fn sequential_create_op(number: usize) -> Op {
     let value = number.to_string().into_bytes().into();
     let parents = ParentPolicy::Make;
     let mode = CreateMode::Persistent;
@@ -46,10 +46,12 @@ fn pipelined_writes_stay_in_order_while_leaders_are_killed() {
     for _ in 0..5 {
         let leader = ensemble.wait_for_leader(&[0, 1, 2]);
         let first = pending.len();
-        pending.extend((first..first + 300).map(|number| client.send(create_next_op(number))));
+        pending
+            .extend((first..first + 300).map(|number| client.send(sequential_create_op(number))));
         ensemble.kill(leader);
         let first = pending.len();
-        pending.extend((first..first + 300).map(|number| client.send(create_next_op(number))));
+        pending
+            .extend((first..first + 300).map(|number| client.send(sequential_create_op(number))));
         ensemble.spawn(leader);
     }
     for (number, reply) in pending.into_iter().enumerate() {
@@ -74,7 +76,7 @@ fn pipelined_writes_stay_in_order_while_leaders_are_killed() {
 }
 
 #[test]
-fn a_client_that_retries_to_open_a_session_leaves_only_one() {
+fn retried_session_open_leaves_only_one_session() {
     // With this timeout, the leader keeps leading while its followers are paused.
     let ensemble = Ensemble::start(r#""Timeouts": {"SyncMs": 60000, "InitMs": 60000}"#);
     let leader = ensemble.wait_for_leader(&[0, 1, 2]);
@@ -86,7 +88,7 @@ fn a_client_that_retries_to_open_a_session_leaves_only_one() {
         ensemble.pause(*node);
     }
     let (client, _) = start_session_client(&ensemble, &[leader], 10 * TEST_TIMEOUT);
-    let write = client.send(create_next_op(0));
+    let write = client.send(sequential_create_op(0));
     wait_until("the client has tried again", || last_counter() >= before + 2);
     for node in &followers {
         ensemble.resume(*node);

@@ -106,7 +106,7 @@ fn first_node_of_a_grown_ensemble_stops_on_an_outdated_copy() {
 }
 
 #[test]
-fn a_backup_that_is_restored_on_every_node_serves_on_one() {
+fn only_one_node_serves_if_all_restore_the_same_backup() {
     let (_source, file) = create_backup();
     let mut machines = [TestMachine::new(), TestMachine::new(), TestMachine::new()];
     let peers = json!({"Peer": machines.iter().map(addresses).collect::<Vec<_>>()});
@@ -136,7 +136,7 @@ fn a_node_with_data_stops_if_join_names_another_ensemble() {
 }
 
 #[test]
-fn a_member_stops_if_join_is_edited_to_name_another_ensemble_but_not_if_it_is_outdated() {
+fn member_stops_on_foreign_join_address_only_if_edited() {
     let mut first = start_single_node();
     let mut added = add_voters(&first, 2);
     run_admin_ok(&added[0].address, &["member", "remove", "n1"]);

@@ -15,9 +15,9 @@ use zabkeeper_runtime_mio::client::{Client, ClientOptions, Operations};
 
 #[derive(Clone, Copy)]
 struct NodePorts {
-    election: u16,
-    message: u16,
-    request: u16,
+    election_port: u16,
+    message_port: u16,
+    request_port: u16,
 }
 
 /// An ensemble of real processes, which are killed when this value is dropped.
@@ -85,15 +85,16 @@ impl Ensemble {
 
     fn config(&self, node: usize) -> String {
         let addr = |port: u16| format!("\"127.0.0.1:{port}\"");
-        let entry = |NodePorts { election, message, .. }: &NodePorts| {
-            let election = addr(*election);
-            let message = addr(*message);
-            format!("\"ElectionAddr\": {election}, \"MessageAddr\": {message}")
-        };
+        let entry =
+            |NodePorts { election_port: election, message_port: message, .. }: &NodePorts| {
+                let election = addr(*election);
+                let message = addr(*message);
+                format!("\"ElectionAddr\": {election}, \"MessageAddr\": {message}")
+            };
         let peers = (0..3).filter(|other| *other != node);
         let peers: Vec<String> =
             peers.map(|other| format!("{{{}}}", entry(&self.ports[other]))).collect();
-        let request = addr(self.ports[node].request);
+        let request = addr(self.ports[node].request_port);
         let extra_config = if self.extra_config.is_empty() {
             String::new()
         } else {
@@ -170,7 +171,7 @@ impl Ensemble {
     }
 
     pub(crate) fn endpoint(&self, node: usize) -> String {
-        format!("127.0.0.1:{}", self.ports[node].request)
+        format!("127.0.0.1:{}", self.ports[node].request_port)
     }
 
     /// Returns a client that tries these nodes in this order.
@@ -230,15 +231,19 @@ fn free_ports(nodes: usize) -> Vec<NodePorts> {
             return next;
         }
     };
-    (0..nodes).map(|_| NodePorts { election: port(), message: port(), request: port() }).collect()
+    (0..nodes)
+        .map(|_| NodePorts { election_port: port(), message_port: port(), request_port: port() })
+        .collect()
 }
 
 /// Finds three consecutive free ports, and returns the last one.
 pub(crate) fn free_consecutive_ports() -> u16 {
     let mut candidates = std::iter::repeat_with(|| free_ports(1)[0]);
-    let ports = candidates
-        .find(|ports| ports.message == ports.election + 1 && ports.request == ports.election + 2);
-    ports.expect("there are always more").request
+    let ports = candidates.find(|ports| {
+        ports.message_port == ports.election_port + 1
+            && ports.request_port == ports.election_port + 2
+    });
+    ports.expect("there are always more").request_port
 }
 
 /// True if `program --version` succeeds, which means that the program is installed.

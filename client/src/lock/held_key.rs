@@ -40,7 +40,7 @@ pub(super) struct HeldKey {
     is_lost: bool,
     /// True if the key must be read, because the events of the watch do not show whether the lock
     /// is lost.
-    needs_read: bool,
+    needs_ownership_check: bool,
     /// The time at which the last read of the key ended.
     last_read_at: Option<Instant>,
 }
@@ -109,7 +109,7 @@ impl HeldKey {
         match watch_key(options, path, Some(position), cache) {
             Ok(watch_stream) => {
                 let mut key = Self::new(client, watch_stream, path.clone(), token);
-                key.wait_for_watch();
+                key.wait_until_watch_connected();
                 Ok(key)
             }
             Err(error) => {
@@ -132,14 +132,14 @@ impl HeldKey {
             path,
             fencing_token,
             is_lost: false,
-            needs_read: false,
+            needs_ownership_check: false,
             last_read_at: None,
         }
     }
 
     /// Waits for the first event of the watch, so that the watch is connected. Later calls of
     /// [`HeldKey::is_held`] then need not read the key.
-    fn wait_for_watch(&mut self) {
+    fn wait_until_watch_connected(&mut self) {
         if let Ok(Some(event)) = self.watch_stream.next_within(WATCH_CONNECT_TIMEOUT) {
             self.on_watch_event(&event);
         }
@@ -178,13 +178,15 @@ impl HeldKey {
                 }
                 Ok(None) => {}
                 Err(_) => {
-                    self.needs_read = true;
+                    self.needs_ownership_check = true;
                     std::thread::sleep(remaining);
                 }
             }
             // If the session may have expired during the wait, the lock counts as lost, and the key
             // need not be read.
-            if self.lease_expiry().is_some() && (self.needs_read || self.may_have_missed_change()) {
+            if self.lease_expiry().is_some()
+                && (self.needs_ownership_check || self.may_have_missed_change())
+            {
                 self.verify_key();
             }
             if deadline.is_some_and(|deadline| deadline <= Instant::now()) {
@@ -194,7 +196,7 @@ impl HeldKey {
         self.lease_expiry().is_some()
     }
 
-    /// Updates `is_lost` and `needs_read` after an event of the watch.
+    /// Updates `is_lost` and `needs_ownership_check` after an event of the watch.
     fn on_watch_event(&mut self, event: &WatchEvent) {
         match event {
             // The first event is the creation of the key.
@@ -204,11 +206,11 @@ impl HeldKey {
             }
             // The change may be a transaction that deleted the key and created it again. So the key
             // must be read.
-            WatchEvent::Changes(_) => self.needs_read = true,
+            WatchEvent::Changes(_) => self.needs_ownership_check = true,
             // After the watch has missed changes, it reports the current state. An empty event has
             // two possible reasons: the key does not exist, or the watch has already reported a
             // newer change of the key. So the key must be read.
-            WatchEvent::State(keys) if keys.is_empty() => self.needs_read = true,
+            WatchEvent::State(keys) if keys.is_empty() => self.needs_ownership_check = true,
             WatchEvent::State(keys) => {
                 if !keys.iter().any(|it| self.is_own_key(it)) {
                     self.is_lost = true;
@@ -238,7 +240,7 @@ impl HeldKey {
             if !read.answer.is_some_and(|it| self.is_own_key(&it)) {
                 self.is_lost = true;
             }
-            self.needs_read = false;
+            self.needs_ownership_check = false;
         }
         self.last_read_at = Some(Instant::now());
     }
@@ -431,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_state_does_not_prove_that_the_lock_is_lost() {
+    fn empty_watch_state_does_not_mark_the_lock_lost() {
         let key = |created| {
             let stat = Stat { created: Revision::new(created), ..Stat::default() };
             KeyValue { path: Path::root(), value: None, stat }
@@ -442,7 +444,7 @@ mod tests {
             lock.on_watch_event(&WatchEvent::State(Vec::new()));
             assert!(!lock.is_lost);
             lock.verify_key();
-            assert!(!lock.needs_read);
+            assert!(!lock.needs_ownership_check);
             assert_eq!(lock.is_lost, expect_lost);
         }
     }

@@ -13,7 +13,7 @@ use zabkeeper_core::api::Path;
 use zabkeeper_core::types::{Payload, Revision};
 
 /// Interval at which the lease is checked, and failed attempts are repeated.
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The registrations of this process. A program that notices the loss of its key may register again
 /// before it drops the earlier registration. That one must then give up the key, or the call would
@@ -39,7 +39,7 @@ struct SharedRegistration {
     instance: ServiceInstance,
     state: Mutex<KeyState>,
     /// Notified when the key is lost, or the registration is stopped.
-    changed: Condvar,
+    state_changed: Condvar,
 }
 
 #[derive(Debug)]
@@ -82,7 +82,7 @@ impl Registration {
     ) -> Result<Option<Self>, ClientError> {
         // A panic of the hook would otherwise end the thread.
         instance.options.hook = instance.options.hook.map(Hook::ignoring_panics);
-        stop_predecessors(&instance);
+        stop_lost_registrations_of_key(&instance);
         let Some(key) = instance.acquire(keep_waiting)? else { return Ok(None) };
         let state = Mutex::new(KeyState {
             client: Some(key.client().clone()),
@@ -90,12 +90,13 @@ impl Registration {
             is_stopped: false,
             is_loss_reported: false,
         });
-        let shared = Arc::new(SharedRegistration { instance, state, changed: Condvar::new() });
+        let shared =
+            Arc::new(SharedRegistration { instance, state, state_changed: Condvar::new() });
         let registration = Self(Arc::clone(&shared));
         registrations().push(Arc::downgrade(&shared));
         thread::Builder::new()
             .name("zabkeeper registration".to_owned())
-            .spawn(move || shared.run(key))
+            .spawn(move || shared.keep_registered(key))
             .map_err(ClientError::from_spawn_error)?;
         Ok(Some(registration))
     }
@@ -117,7 +118,7 @@ impl Registration {
                 return true;
             }
             let lease = lease_expiry.saturating_duration_since(Instant::now());
-            state = self.0.wait(state, remaining.min(lease).min(CHECK_INTERVAL));
+            state = self.0.wait(state, remaining.min(lease).min(LEASE_CHECK_INTERVAL));
         }
         false
     }
@@ -161,7 +162,7 @@ impl SharedRegistration {
         state: MutexGuard<'a, KeyState>,
         timeout: Duration,
     ) -> MutexGuard<'a, KeyState> {
-        self.changed.wait_timeout(state, timeout).unwrap_or_else(PoisonError::into_inner).0
+        self.state_changed.wait_timeout(state, timeout).unwrap_or_else(PoisonError::into_inner).0
     }
 
     fn is_stopped(&self) -> bool {
@@ -172,11 +173,11 @@ impl SharedRegistration {
     fn stop(&self) -> Option<SharedClient> {
         let mut state = self.state();
         state.is_stopped = true;
-        self.changed.notify_all();
+        self.state_changed.notify_all();
         state.client.take()
     }
 
-    fn run(&self, first_key: HeldKey) {
+    fn keep_registered(&self, first_key: HeldKey) {
         let mut next = Some(first_key);
         while let Some(key) = next {
             self.watch_until_lost(key);
@@ -189,12 +190,12 @@ impl SharedRegistration {
         while !key.is_lost() && !self.is_stopped() {
             // If only the lease has expired, the session may survive the outage, and with it the
             // key.
-            if !key.is_held(CHECK_INTERVAL) && !key.is_lost() {
-                drop(self.wait(self.state(), CHECK_INTERVAL));
+            if !key.is_held(LEASE_CHECK_INTERVAL) && !key.is_lost() {
+                drop(self.wait(self.state(), LEASE_CHECK_INTERVAL));
             }
         }
         self.state().client = None;
-        self.changed.notify_all();
+        self.state_changed.notify_all();
     }
 
     /// Waits until the key can be created. Returns `None` once the registration is stopped.
@@ -210,7 +211,7 @@ impl SharedRegistration {
                     return Some(key);
                 }
                 // Clients may still need the service, and an operator may remove the cause.
-                Ok(None) | Err(_) => drop(self.wait(state, CHECK_INTERVAL)),
+                Ok(None) | Err(_) => drop(self.wait(state, LEASE_CHECK_INTERVAL)),
             }
         }
         None
@@ -223,7 +224,7 @@ fn registrations() -> MutexGuard<'static, Vec<Weak<SharedRegistration>>> {
 
 /// Stops the registrations of the same key that the program considers lost. Their threads release
 /// the key.
-fn stop_predecessors(instance: &ServiceInstance) {
+fn stop_lost_registrations_of_key(instance: &ServiceInstance) {
     let mut registrations = registrations();
     registrations.retain(|shared| shared.strong_count() > 0);
     for shared in registrations.iter().filter_map(Weak::upgrade) {

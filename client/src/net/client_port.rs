@@ -73,7 +73,7 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(60);
 
-    fn identify() -> Op {
+    fn identify_op() -> Op {
         Op::Operator(Box::new(OperatorRequest::Identify))
     }
 
@@ -93,26 +93,26 @@ mod tests {
                 Some(RequestResult::Refused(Refusal::Busy))
             });
         });
-        let result = request_once(&endpoint, identify(), TIMEOUT).unwrap();
+        let result = request_once(&endpoint, identify_op(), TIMEOUT).unwrap();
         assert_eq!(result, RequestResult::Refused(Refusal::Busy));
-        assert_eq!(received.iter().collect::<Vec<_>>(), [identify()]);
+        assert_eq!(received.iter().collect::<Vec<_>>(), [identify_op()]);
     }
 
     #[test]
     fn a_connection_that_is_closed_before_the_reply_is_an_error() {
         let (listener, endpoint) = listen();
         thread::spawn(move || {
-            let mut request = encode(identify());
+            let mut request = encode(identify_op());
             listener.accept().unwrap().0.read_exact(&mut request).unwrap();
         });
-        let error = request_once(&endpoint, identify(), TIMEOUT).unwrap_err();
+        let error = request_once(&endpoint, identify_op(), TIMEOUT).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::UnexpectedEof);
     }
 
     #[test]
     fn a_silent_node_times_out() {
         let (_listener, endpoint) = listen();
-        let error = request_once(&endpoint, identify(), Duration::from_millis(50)).unwrap_err();
+        let error = request_once(&endpoint, identify_op(), Duration::from_millis(50)).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::TimedOut);
     }
 
@@ -120,7 +120,7 @@ mod tests {
     fn a_closed_port_is_reported_as_refused() {
         // No other test uses this IP address, so the port stays free.
         let addr = TcpListener::bind("127.0.0.80:0").unwrap().local_addr().unwrap();
-        let error = request_once(&addr.to_string(), identify(), TIMEOUT).unwrap_err();
+        let error = request_once(&addr.to_string(), identify_op(), TIMEOUT).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::ConnectionRefused);
     }
 }

@@ -65,13 +65,13 @@ pub enum ReadStatus {
 #[derive(Debug)]
 struct ReceiveBuffer {
     bytes: Vec<u8>,
-    /// The unread bytes are at `start..end` in `bytes`.
-    start: usize,
-    end: usize,
+    /// The unread bytes are at `start_offset..end_offset` in `bytes`.
+    start_offset: usize,
+    end_offset: usize,
     /// Buffer space to provide for the next read, in bytes.
-    read_size: usize,
+    next_read_bytes: usize,
     /// Size in bytes of the next message, if it is known to be large. Zero otherwise.
-    expected_len: usize,
+    expected_message_bytes: usize,
     /// True if reads must continue until the socket reports that it is empty. See
     /// [`Conn::on_event`].
     read_until_would_block: bool,
@@ -80,9 +80,9 @@ struct ReceiveBuffer {
 #[derive(Debug)]
 struct SendBuffer {
     bytes: Vec<u8>,
-    start: usize,
+    unsent_offset: usize,
     /// Number of bytes that the socket has accepted for sending since the connection began.
-    total_written: u64,
+    total_written_bytes: u64,
 }
 
 impl Conn {
@@ -103,13 +103,13 @@ impl Conn {
             peer,
             input: ReceiveBuffer {
                 bytes: Vec::new(),
-                start: 0,
-                end: 0,
-                read_size: MIN_READ_BYTES,
-                expected_len: 0,
+                start_offset: 0,
+                end_offset: 0,
+                next_read_bytes: MIN_READ_BYTES,
+                expected_message_bytes: 0,
                 read_until_would_block: false,
             },
-            output: SendBuffer { bytes: Vec::new(), start: 0, total_written: 0 },
+            output: SendBuffer { bytes: Vec::new(), unsent_offset: 0, total_written_bytes: 0 },
         })
     }
 
@@ -184,13 +184,14 @@ impl Conn {
             match self.stream.read(space) {
                 Ok(0) => return Ok(ReadStatus::Eof),
                 Ok(count) => {
-                    self.input.end += count;
+                    self.input.end_offset += count;
                     bytes_read += count;
                     if self.input.has_expected_message() {
                         return Ok(ReadStatus::MaybeMore);
                     }
                     if count == space_len {
-                        self.input.read_size = (self.input.read_size * 2).min(MAX_READ_BYTES);
+                        self.input.next_read_bytes =
+                            (self.input.next_read_bytes * 2).min(MAX_READ_BYTES);
                     } else if !self.input.read_until_would_block {
                         // A short read means that the socket is empty. When new data arrives or the
                         // peer stops sending, the socket reports another event (see epoll(7) about
@@ -212,16 +213,17 @@ impl Conn {
 
     /// Bytes that were received but not consumed yet.
     pub fn unread(&self) -> &[u8] {
-        self.input.bytes.get(self.input.start..self.input.end).unwrap_or_default()
+        self.input.bytes.get(self.input.start_offset..self.input.end_offset).unwrap_or_default()
     }
 
     /// Removes the first `count` unread bytes.
     pub fn consume(&mut self, count: usize) {
-        self.input.start = self.input.start.saturating_add(count).min(self.input.end);
-        self.input.expected_len = 0;
-        if self.input.start == self.input.end {
-            self.input.start = 0;
-            self.input.end = 0;
+        self.input.start_offset =
+            self.input.start_offset.saturating_add(count).min(self.input.end_offset);
+        self.input.expected_message_bytes = 0;
+        if self.input.start_offset == self.input.end_offset {
+            self.input.start_offset = 0;
+            self.input.end_offset = 0;
             if self.input.bytes.len() > MAX_IDLE_BUFFER_BYTES {
                 self.input.bytes = Vec::new();
             }
@@ -235,12 +237,12 @@ impl Conn {
 
     /// Number of bytes in the send buffer that the socket has not accepted yet.
     pub fn unsent_len(&self) -> usize {
-        self.output.bytes.len() - self.output.start
+        self.output.bytes.len() - self.output.unsent_offset
     }
 
     /// Number of bytes that the socket has accepted for sending since the connection began.
     pub fn total_written(&self) -> u64 {
-        self.output.total_written
+        self.output.total_written_bytes
     }
 
     /// Memory that both buffers occupy, in bytes.
@@ -251,13 +253,13 @@ impl Conn {
     /// Sets the size of the next message to receive, in bytes. The receive buffer then grows to
     /// exactly this size.
     pub fn expect_message(&mut self, bytes: usize) {
-        self.input.expected_len = bytes;
+        self.input.expected_message_bytes = bytes;
     }
 
     /// Frees the memory of empty buffers.
     pub fn free_empty_buffers(&mut self) {
-        self.input.read_size = MIN_READ_BYTES;
-        if self.input.start == self.input.end {
+        self.input.next_read_bytes = MIN_READ_BYTES;
+        if self.input.start_offset == self.input.end_offset {
             self.input.bytes = Vec::new();
         }
         if self.unsent_len() == 0 {
@@ -268,12 +270,14 @@ impl Conn {
     /// Writes as much of the send buffer as the socket accepts.
     pub fn write(&mut self) -> io::Result<()> {
         let output = &mut self.output;
-        while let Some(unsent) = output.bytes.get(output.start..).filter(|rest| !rest.is_empty()) {
+        while let Some(unsent) =
+            output.bytes.get(output.unsent_offset..).filter(|rest| !rest.is_empty())
+        {
             match self.stream.write(unsent) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(count) => {
-                    output.start += count;
-                    output.total_written += count as u64;
+                    output.unsent_offset += count;
+                    output.total_written_bytes += count as u64;
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     output.compact();
@@ -283,7 +287,7 @@ impl Conn {
                 Err(error) => return Err(error),
             }
         }
-        output.start = 0;
+        output.unsent_offset = 0;
         output.bytes.clear();
         if output.bytes.capacity() > MAX_IDLE_BUFFER_BYTES {
             output.bytes = Vec::new();
@@ -306,32 +310,34 @@ impl Conn {
 impl ReceiveBuffer {
     /// True if the message whose size was set with `Conn::expect_message` has arrived completely.
     fn has_expected_message(&self) -> bool {
-        self.expected_len > 0 && self.end - self.start >= self.expected_len
+        self.expected_message_bytes > 0
+            && self.end_offset - self.start_offset >= self.expected_message_bytes
     }
 
     /// Returns free buffer space for the next read. Its size is at most `max_len` bytes, unless a
     /// large message is expected.
     fn spare_space(&mut self, max_len: usize) -> &mut [u8] {
-        let missing_len = self.expected_len.saturating_sub(self.end - self.start);
+        let missing_len =
+            self.expected_message_bytes.saturating_sub(self.end_offset - self.start_offset);
         let read_size = if missing_len > 0 {
-            self.read_size.min(missing_len)
+            self.next_read_bytes.min(missing_len)
         } else {
-            self.read_size.min(max_len)
+            self.next_read_bytes.min(max_len)
         };
-        if self.bytes.len() - self.end < read_size {
-            self.bytes.copy_within(self.start..self.end, 0);
-            self.end -= self.start;
-            self.start = 0;
-            if self.bytes.len() - self.end < read_size {
+        if self.bytes.len() - self.end_offset < read_size {
+            self.bytes.copy_within(self.start_offset..self.end_offset, 0);
+            self.end_offset -= self.start_offset;
+            self.start_offset = 0;
+            if self.bytes.len() - self.end_offset < read_size {
                 let new_len = match missing_len {
-                    0 => (self.end + read_size).next_power_of_two(),
-                    _ => self.expected_len,
+                    0 => (self.end_offset + read_size).next_power_of_two(),
+                    _ => self.expected_message_bytes,
                 };
                 self.bytes.reserve_exact(new_len - self.bytes.len());
                 self.bytes.resize(new_len, 0);
             }
         }
-        let free = self.bytes.get_mut(self.end..).unwrap_or_default();
+        let free = self.bytes.get_mut(self.end_offset..).unwrap_or_default();
         let max_len = if missing_len > 0 { free.len() } else { free.len().min(max_len) };
         free.get_mut(..max_len).unwrap_or_default()
     }
@@ -340,9 +346,9 @@ impl ReceiveBuffer {
 impl SendBuffer {
     /// Removes the sent data from the buffer if this data occupies more than half of the buffer.
     fn compact(&mut self) {
-        if self.start > self.bytes.len() / 2 {
-            self.bytes.drain(..self.start);
-            self.start = 0;
+        if self.unsent_offset > self.bytes.len() / 2 {
+            self.bytes.drain(..self.unsent_offset);
+            self.unsent_offset = 0;
         }
     }
 }

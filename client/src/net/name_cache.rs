@@ -16,8 +16,8 @@ use zabkeeper_core::types::{Instant, Micros};
 /// this causes a warning.
 const CACHE_TTL: Micros = Micros::millis(5_000);
 /// First pause between two warnings that a name cannot be resolved. It doubles each time.
-const MIN_WARNING_PAUSE: Micros = Micros::millis(30_000);
-const MAX_WARNING_PAUSE: Micros = Micros::millis(1_800_000);
+const MIN_WARNING_INTERVAL: Micros = Micros::millis(30_000);
+const MAX_WARNING_INTERVAL: Micros = Micros::millis(1_800_000);
 /// Maximum number of simultaneous lookups. Each name has at most one.
 const MAX_CONCURRENT_LOOKUPS: usize = 32;
 
@@ -33,7 +33,7 @@ pub type ResolveFn = dyn Fn(&str) -> io::Result<SocketAddr> + Send + Sync;
 pub struct NameCache {
     entries: BTreeMap<String, CacheEntry>,
     resolver: Arc<ResolveFn>,
-    notify: Arc<dyn Fn() + Send + Sync>,
+    on_lookup_done: Arc<dyn Fn() + Send + Sync>,
     result_sender: Sender<CompletedLookup>,
     result_receiver: Receiver<CompletedLookup>,
     lookups_in_flight: usize,
@@ -85,7 +85,7 @@ impl NameCache {
         Self {
             entries: BTreeMap::new(),
             resolver: Arc::new(resolver),
-            notify: Arc::new(notify),
+            on_lookup_done: Arc::new(notify),
             result_sender,
             result_receiver,
             lookups_in_flight: 0,
@@ -117,7 +117,7 @@ impl NameCache {
             let resolver = Arc::clone(&self.resolver);
             let lookup =
                 move || CompletedLookup { result: resolver(&owned_host), host: owned_host };
-            let notify = Arc::clone(&self.notify);
+            let notify = Arc::clone(&self.on_lookup_done);
             match spawn_lookup(lookup, self.result_sender.clone(), move || notify()) {
                 Ok(()) => {
                     entry.is_lookup_pending = true;
@@ -193,20 +193,22 @@ impl NameCache {
 struct WarningBackoff {
     last_warning_at: Option<Instant>,
     /// The pause after the last warning.
-    pause: Micros,
+    interval: Micros,
 }
 
 impl WarningBackoff {
     fn maybe_warn(&mut self, now: Instant, host: &str, reason: &dyn fmt::Display) {
-        if self.try_acquire(now) {
+        if self.try_acquire_warning_permit(now) {
             log::warn!("{host} cannot be resolved: {reason}; retrying");
         }
     }
 
-    fn try_acquire(&mut self, now: Instant) -> bool {
-        self.pause = match self.last_warning_at {
-            None => MIN_WARNING_PAUSE,
-            Some(at) if now.since(at) >= self.pause => self.pause.doubled(MAX_WARNING_PAUSE),
+    fn try_acquire_warning_permit(&mut self, now: Instant) -> bool {
+        self.interval = match self.last_warning_at {
+            None => MIN_WARNING_INTERVAL,
+            Some(at) if now.since(at) >= self.interval => {
+                self.interval.doubled(MAX_WARNING_INTERVAL)
+            }
             Some(_) => return false,
         };
         self.last_warning_at = Some(now);
@@ -283,8 +285,9 @@ mod tests {
     #[test]
     fn unresolved_name_warnings_back_off() {
         let mut warning_backoff = WarningBackoff::default();
-        let warned_at: Vec<u64> =
-            (0..3600).filter(|s| warning_backoff.try_acquire(at_second(*s))).collect();
+        let warned_at: Vec<u64> = (0..3600)
+            .filter(|s| warning_backoff.try_acquire_warning_permit(at_second(*s)))
+            .collect();
         assert_eq!(warned_at, [0, 30, 90, 210, 450, 930, 1890]);
     }
 

@@ -24,7 +24,7 @@ const LOOKUP_FALLBACK_DELAY: Duration = Duration::from_millis(250);
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct LookupKey {
-    endpoint: usize,
+    endpoint_index: usize,
     /// The endpoint's own name, or that of another member that the client tries in its place.
     name: String,
 }
@@ -38,9 +38,9 @@ struct CompletedLookup {
 
 /// A connection that waits for a lookup.
 #[derive(Clone, Copy, Debug)]
-struct Waiter {
+struct LookupWaiter {
     conn: ConnId,
-    since: Instant,
+    waiting_since: Instant,
 }
 
 /// The lookups in progress and their results.
@@ -51,7 +51,7 @@ pub(crate) struct Resolver {
     result_sender: Sender<CompletedLookup>,
     result_receiver: Receiver<CompletedLookup>,
     /// The waiter is `None` if its connection was closed, or continues with earlier addresses.
-    pending_lookups: BTreeMap<LookupKey, Option<Waiter>>,
+    pending_lookups: BTreeMap<LookupKey, Option<LookupWaiter>>,
     /// Results for later attempts to connect: the results of lookups for which no connection waited
     /// any more, and addresses that an earlier attempt did not try. Each result expires after the
     /// time [`RESULT_TTL`].
@@ -104,13 +104,13 @@ impl Resolver {
         if let Ok(addr) = name.parse::<SocketAddr>() {
             return Some(Ok(VecDeque::from([addr])));
         }
-        let key = LookupKey { endpoint, name: name.to_owned() };
+        let key = LookupKey { endpoint_index: endpoint, name: name.to_owned() };
         if let Some((result, resolved_at)) = self.unclaimed_results.remove(&key)
             && resolved_at.elapsed() < RESULT_TTL
         {
             return Some(result);
         }
-        let waiter = Some(Waiter { conn, since: Instant::now() });
+        let waiter = Some(LookupWaiter { conn, waiting_since: Instant::now() });
         if let Some(existing) = self.pending_lookups.get_mut(&key) {
             // An earlier attempt has already waited for this lookup. Its result is used later.
             if let Some(addrs) = self.last_good_addrs.get(name) {
@@ -152,7 +152,7 @@ impl Resolver {
                 Err(error) => self.last_good_addrs.get(&key.name).cloned().ok_or(error),
             };
             match self.pending_lookups.remove(&key).flatten() {
-                Some(waiter) => results.push((waiter.conn, key.endpoint, result)),
+                Some(waiter) => results.push((waiter.conn, key.endpoint_index, result)),
                 None => {
                     self.unclaimed_results.insert(key, (result, resolved_at));
                 }
@@ -160,11 +160,11 @@ impl Resolver {
         }
         for (key, waiter) in &mut self.pending_lookups {
             if let Some(addrs) = self.last_good_addrs.get(&key.name)
-                && let Some(Waiter { conn, since }) = *waiter
+                && let Some(LookupWaiter { conn, waiting_since: since }) = *waiter
                 && since.elapsed() >= LOOKUP_FALLBACK_DELAY
             {
                 *waiter = None;
-                results.push((conn, key.endpoint, Ok(addrs.clone())));
+                results.push((conn, key.endpoint_index, Ok(addrs.clone())));
             }
         }
         results
@@ -178,7 +178,7 @@ impl Resolver {
             .iter()
             .filter(|(key, _)| self.last_good_addrs.contains_key(&key.name));
         let waiting_since =
-            with_fallback.filter_map(|(_, waiter)| waiter.map(|it| it.since)).min()?;
+            with_fallback.filter_map(|(_, waiter)| waiter.map(|it| it.waiting_since)).min()?;
         Some(LOOKUP_FALLBACK_DELAY.saturating_sub(waiting_since.elapsed()))
     }
 
@@ -192,7 +192,7 @@ impl Resolver {
     ) {
         if !untried.is_empty() {
             // If a lookup has ended since the attempt began, its result is newer than `untried`.
-            let key = LookupKey { endpoint, name: name.to_owned() };
+            let key = LookupKey { endpoint_index: endpoint, name: name.to_owned() };
             self.unclaimed_results.entry(key).or_insert_with(|| (Ok(untried), Instant::now()));
         }
     }
@@ -203,7 +203,7 @@ impl Resolver {
         for (key, waiter) in &mut self.pending_lookups {
             if waiter.is_some_and(|it| it.conn == conn) {
                 *waiter = None;
-                return Some(key.endpoint);
+                return Some(key.endpoint_index);
             }
         }
         None

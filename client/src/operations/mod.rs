@@ -188,7 +188,7 @@ pub trait Operations {
     #[doc(hidden)]
     fn step(&mut self, step: Step) -> Result<(Revision, StepResult), ClientError> {
         let (revision, txn_result) = self.run_txn(Txn { then: vec![step], ..Txn::default() })?;
-        Ok((revision, typed_op::last_step(txn_result)?))
+        Ok((revision, typed_op::last_step_result(txn_result)?))
     }
 
     /// Lists the sessions that were opened after the session `after`, oldest first. The second
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deletion_that_fails_halfway_ends_as_unknown() {
+    fn partially_failed_delete_has_unknown_outcome() {
         let rejected = ClientError::Rejected;
         let unreachable = || ClientError::Unreachable(FailedEndpoints::default());
         for last in [unreachable(), rejected(RejectReason::NotFound)] {

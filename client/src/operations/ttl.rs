@@ -139,7 +139,7 @@ mod tests {
             }
         }
 
-        fn renew(&mut self, key: &str, value: &str) -> Result<Written, ClientError> {
+        fn set_key_with_ttl(&mut self, key: &str, value: &str) -> Result<Written, ClientError> {
             self.set_with_ttl(&path(key), value.as_bytes().into(), TTL)
         }
 
@@ -177,19 +177,19 @@ mod tests {
     fn a_key_is_created_and_renewed_with_its_time_to_live() {
         let mut client = InMemoryClient::new();
         for version in 0..3 {
-            let stat = client.renew("services/web", "up").unwrap().stat;
+            let stat = client.set_key_with_ttl("services/web", "up").unwrap().stat;
             assert_eq!((stat.owner, stat.version), (TTL_OWNER, version));
         }
         // A key with children can be renewed, as long as its time to live stays the same.
         client.add(&path("services/web/port"), b"80".as_slice().into()).unwrap();
-        assert_eq!(client.renew("services/web", "up").unwrap().stat.version, 3);
+        assert_eq!(client.set_key_with_ttl("services/web", "up").unwrap().stat.version, 3);
     }
 
     #[test]
     fn key_with_other_ttl_is_recreated_in_one_revision() {
         let mut client = InMemoryClient::new();
         client.apply(&set_command("a"));
-        let written = client.renew("a", "b").unwrap();
+        let written = client.set_key_with_ttl("a", "b").unwrap();
         assert_eq!((written.stat.owner, written.stat.created), (TTL_OWNER, written.revision));
         assert_eq!(client.revision.get(), 2, "one entry");
         assert_eq!(client.read_key("a").unwrap().value.unwrap().as_slice(), b"b");
@@ -200,13 +200,13 @@ mod tests {
         let mut client = InMemoryClient::new();
         client.apply(&set_command("a/b"));
         let before = client.read_key("a");
-        let refused = client.renew("a", "b").unwrap_err();
+        let refused = client.set_key_with_ttl("a", "b").unwrap_err();
         assert_eq!(refused, ClientError::Rejected(RejectReason::HasChildren));
         assert_eq!(client.read_key("a"), before);
     }
 
     #[test]
-    fn a_change_between_reading_and_writing_is_noticed() {
+    fn ttl_write_detects_concurrent_change() {
         let delete = || Command::Delete { path: path("a"), recursive: false };
         for (before, concurrent_commands) in [
             (vec![], vec![set_command("a")]),
@@ -218,13 +218,13 @@ mod tests {
                 client.apply(command);
             }
             client.concurrent_commands = concurrent_commands;
-            assert_eq!(client.renew("a", "b").unwrap().stat.owner, TTL_OWNER);
+            assert_eq!(client.set_key_with_ttl("a", "b").unwrap().stat.owner, TTL_OWNER);
         }
         // The key expires between the read and the write, so the client creates it again.
         let mut client = InMemoryClient::new();
-        client.renew("a", "b").unwrap();
+        client.set_key_with_ttl("a", "b").unwrap();
         client.concurrent_commands = vec![delete()];
-        assert_eq!(client.renew("a", "b").unwrap().stat.owner, TTL_OWNER);
+        assert_eq!(client.set_key_with_ttl("a", "b").unwrap().stat.owner, TTL_OWNER);
     }
 
     #[test]

@@ -195,10 +195,10 @@ pub(crate) fn decode_txn_result(
 /// The result of the last step of a transaction.
 fn decode_last_step(completion: Completion) -> Result<(Revision, StepResult), ClientError> {
     let (revision, txn_result) = decode_txn_result(completion)?;
-    Ok((revision, last_step(txn_result)?))
+    Ok((revision, last_step_result(txn_result)?))
 }
 
-pub(super) fn last_step(txn_result: TxnResult) -> Result<StepResult, ClientError> {
+pub(super) fn last_step_result(txn_result: TxnResult) -> Result<StepResult, ClientError> {
     match txn_result.steps {
         Ok(mut steps) => steps.pop().ok_or(ClientError::Unknown),
         Err(failure) => Err(ClientError::Rejected(failure.error.into())),
@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_with_a_response_of_the_wrong_type_may_have_been_executed() {
+    fn wrong_response_type_makes_write_outcome_unknown() {
         let path = Path::parse("a").unwrap();
         let responses = [
             Response::KeyValue(None),

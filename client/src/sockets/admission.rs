@@ -18,9 +18,9 @@ use std::time::Duration;
 use zabkeeper_core::types::ConnId;
 
 /// Maximum time for which endpoints that do not answer can delay the first request.
-const MAX_PROBE_TIME: Duration = Duration::from_millis(500);
+const MAX_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The probe gets at most this fraction of the time limit for a request.
-const PROBE_TIME_DIVISOR: u32 = 3;
+const PROBE_TIMEOUT_DIVISOR: u32 = 3;
 
 /// A node that has answered on a new connection, and has not been accepted yet.
 #[derive(Debug)]
@@ -67,12 +67,12 @@ struct EnsembleComparison {
 
 impl NodeAdmission {
     pub(super) fn new(cache: MemberCache, request_timeout: Duration) -> Self {
-        let probe_timeout = MAX_PROBE_TIME.min(request_timeout / PROBE_TIME_DIVISOR);
+        let probe_timeout = MAX_PROBE_TIMEOUT.min(request_timeout / PROBE_TIMEOUT_DIVISOR);
         Self { cache, probe_timeout, comparison: None }
     }
 
     /// The time after which [`NodeAdmission::decide`] no longer returns [`AdmissionVerdict::Wait`].
-    pub(super) fn remaining_time(&self) -> Option<Duration> {
+    pub(super) fn remaining_probe_time(&self) -> Option<Duration> {
         let EnsembleComparison { endpoint_probe, member_probe, .. } = self.comparison.as_ref()?;
         endpoint_probe.iter().chain(member_probe).map(StatusProbe::remaining_time).max()
     }
@@ -94,13 +94,13 @@ impl NodeAdmission {
                 _ => {}
             }
             let comparison = self.comparison.take();
-            let mut comparison =
-                comparison.unwrap_or_else(|| self.start_comparison(candidate, endpoints, resolver));
+            let mut comparison = comparison
+                .unwrap_or_else(|| self.start_ensemble_comparison(candidate, endpoints, resolver));
             if !comparison.poll(&self.cache) {
                 self.comparison = Some(comparison);
                 return AdmissionVerdict::Wait;
             }
-            if let Some(conflict) = self.finish_comparison(comparison) {
+            if let Some(conflict) = self.finish_ensemble_comparison(comparison) {
                 return conflict;
             }
         }
@@ -117,14 +117,15 @@ impl NodeAdmission {
         }
     }
 
-    fn start_comparison(
+    fn start_ensemble_comparison(
         &self,
         candidate: &CandidateNode,
         endpoints: &Endpoints,
         resolver: &Resolver,
     ) -> EnsembleComparison {
         // Once the client has seen two ensembles, it no longer relies on the member list of either.
-        let distrusts_member_list = self.cache.cluster().is_some() || self.cache.has_conflict();
+        let distrusts_member_list =
+            self.cache.cluster().is_some() || self.cache.has_mixed_ensembles();
         let listed =
             if distrusts_member_list { &[] } else { candidate.report.addresses.as_slice() };
         let start_probe = |targets: ProbeTargets| {
@@ -141,13 +142,13 @@ impl NodeAdmission {
         let addrs = resolver.cached_addresses(&candidate.name);
         let members = endpoints
             .other_members()
-            .all_unlisted()
+            .unlisted_addresses()
             .into_iter()
             .map(ProbeEndpoint::unresolved)
             .collect();
         EnsembleComparison {
             candidate: candidate.report.clone(),
-            endpoint_probe: start_probe(unlisted_targets(
+            endpoint_probe: start_probe(unlisted_probe_targets(
                 candidate,
                 addrs,
                 endpoints.names(),
@@ -155,7 +156,7 @@ impl NodeAdmission {
             )),
             member_probe: start_probe(ProbeTargets {
                 endpoints: members,
-                excluded: vec![candidate.addr],
+                excluded_addrs: vec![candidate.addr],
             }),
             reports: Vec::new(),
         }
@@ -163,7 +164,10 @@ impl NodeAdmission {
 
     /// Adopts the ensemble of the compared node, or returns the verdict if there are several
     /// ensembles.
-    fn finish_comparison(&self, comparison: EnsembleComparison) -> Option<AdmissionVerdict> {
+    fn finish_ensemble_comparison(
+        &self,
+        comparison: EnsembleComparison,
+    ) -> Option<AdmissionVerdict> {
         let EnsembleComparison { candidate, mut reports, .. } = comparison;
         if reports.iter().all(|report| report.cluster == candidate.cluster) {
             self.cache.adopt_ensemble(&candidate);
@@ -172,7 +176,7 @@ impl NodeAdmission {
             }
             return None;
         }
-        self.cache.record_conflict();
+        self.cache.record_mixed_ensembles();
         let current_cluster = self.cache.cluster();
         if let Some(member) = reports.iter().find(|report| Some(report.cluster) == current_cluster)
         {
@@ -207,7 +211,7 @@ impl EnsembleComparison {
 
 /// The nodes that the member addresses in `listed` do not account for. `addrs` are the addresses of
 /// the name by which the candidate was reached.
-fn unlisted_targets(
+fn unlisted_probe_targets(
     candidate: &CandidateNode,
     mut addrs: Vec<SocketAddr>,
     endpoints: &[String],
@@ -224,7 +228,7 @@ fn unlisted_targets(
     if addrs.len() > members_with_name && addrs.iter().any(|addr| !excluded.contains(addr)) {
         targets.push(ProbeEndpoint { name: candidate.name.clone(), addrs: Some(addrs) });
     }
-    ProbeTargets { endpoints: targets, excluded }
+    ProbeTargets { endpoints: targets, excluded_addrs: excluded }
 }
 
 #[cfg(test)]

@@ -37,13 +37,17 @@ pub(crate) struct OtherMembers {
 }
 
 impl OtherMembers {
-    pub(crate) fn replacements(&self) -> Vec<String> {
+    pub(crate) fn replacement_addresses(&self) -> Vec<String> {
         if self.follows_members { self.cache.new_members(&self.endpoints) } else { Vec::new() }
     }
 
-    /// Like [`OtherMembers::replacements`], but even if no member has been replaced.
-    pub(crate) fn all_unlisted(&self) -> Vec<String> {
-        if self.follows_members { self.cache.unlisted_members(&self.endpoints) } else { Vec::new() }
+    /// Like [`OtherMembers::replacement_addresses`], but even if no member has been replaced.
+    pub(crate) fn unlisted_addresses(&self) -> Vec<String> {
+        if self.follows_members {
+            self.cache.members_missing_from(&self.endpoints)
+        } else {
+            Vec::new()
+        }
     }
 }
 
@@ -53,7 +57,7 @@ struct Endpoint {
     last_failure: Option<EndpointFailure>,
     /// The address to which the client last tried to connect: the endpoint itself, or another
     /// member.
-    last_target: String,
+    last_target_address: String,
     failure_count: usize,
     /// The addresses that the client has tried. The most recently tried one is the last.
     tried_addrs: Vec<SocketAddr>,
@@ -87,7 +91,7 @@ impl Endpoints {
             Endpoint {
                 name: name.clone(),
                 last_failure: None,
-                last_target: name.clone(),
+                last_target_address: name.clone(),
                 failure_count,
                 tried_addrs: Vec::new(),
             }
@@ -112,16 +116,16 @@ impl Endpoints {
     /// The address to try next for an endpoint. If the members have changed, the node at the
     /// endpoint may have been removed. So after a failure, the attempts alternate between another
     /// member and the endpoint.
-    pub(crate) fn next_target(&mut self, index: usize) -> Option<String> {
-        let other_members = self.other_members.replacements();
+    pub(crate) fn next_target_address(&mut self, index: usize) -> Option<String> {
+        let other_members = self.other_members.replacement_addresses();
         let endpoint = self.list.get_mut(index)?;
         let member_index = self.first_member_index + endpoint.failure_count / 2 + index;
         let target = match other_members.get(member_index % other_members.len().max(1)) {
             Some(member) if endpoint.failure_count % 2 == 1 => member,
             _ => &endpoint.name,
         };
-        endpoint.last_target.clone_from(target);
-        Some(endpoint.last_target.clone())
+        endpoint.last_target_address.clone_from(target);
+        Some(endpoint.last_target_address.clone())
     }
 
     /// Sorts the addresses of an endpoint's name: untried addresses come first, and the most
@@ -150,8 +154,8 @@ impl Endpoints {
     }
 
     /// The address of the last attempt.
-    pub(crate) fn last_target(&self, index: usize) -> &str {
-        self.list.get(index).map_or("", |endpoint| &endpoint.last_target)
+    pub(crate) fn last_target_address(&self, index: usize) -> &str {
+        self.list.get(index).map_or("", |endpoint| &endpoint.last_target_address)
     }
 
     pub(crate) fn clear_failures(&mut self) {
@@ -167,7 +171,7 @@ impl Endpoints {
     }
 
     /// Makes the next attempt use another address, because the node answers but cannot serve.
-    pub(crate) fn rotate_target(&mut self, index: usize) {
+    pub(crate) fn rotate_target_address(&mut self, index: usize) {
         if let Some(endpoint) = self.list.get_mut(index) {
             endpoint.failure_count += 1;
         }
@@ -178,7 +182,7 @@ impl Endpoints {
             endpoint.failure_count += 1;
             // Keep the endpoint's own error rather than the error of another member, because the
             // user has configured only the endpoint.
-            if endpoint.last_target == endpoint.name || endpoint.last_failure.is_none() {
+            if endpoint.last_target_address == endpoint.name || endpoint.last_failure.is_none() {
                 endpoint.last_failure = Some(failure);
             }
         }
@@ -195,7 +199,7 @@ impl Endpoints {
     }
 
     /// Describes what a request is waiting for. `timeout` is its time limit.
-    pub(crate) fn describe_wait(&self, timeout: Duration) -> String {
+    pub(crate) fn slow_call_message(&self, timeout: Duration) -> String {
         let failed = self.failed_endpoints();
         if failed.0.is_empty() {
             format!("waiting for an answer for up to {timeout:?}")
@@ -247,7 +251,7 @@ mod tests {
         let report = NodeReport {
             endpoint: String::new(),
             cluster: ClusterId::new(1),
-            version: Txid::ZERO,
+            membership_version: Txid::ZERO,
             is_serving: true,
             addresses: addresses.iter().map(ToString::to_string).collect(),
         };
@@ -256,9 +260,9 @@ mod tests {
     }
 
     /// Makes five attempts that all fail. Returns the addresses that were tried.
-    fn failing_attempts(endpoints: &mut Endpoints) -> Vec<String> {
+    fn addresses_of_failed_attempts(endpoints: &mut Endpoints) -> Vec<String> {
         let attempt = |_| {
-            let next = endpoints.next_target(0).unwrap();
+            let next = endpoints.next_target_address(0).unwrap();
             endpoints.record_failure(0, EndpointFailure::Connect(String::new()));
             next
         };
@@ -270,12 +274,12 @@ mod tests {
         let cache = MemberCache::new();
         let mut endpoints = endpoints(&["a:1"], true, &cache);
         report_members(&cache, &["a:1", "b:1"]);
-        assert_eq!(failing_attempts(&mut endpoints), ["a:1"; 5], "nothing has changed");
+        assert_eq!(addresses_of_failed_attempts(&mut endpoints), ["a:1"; 5], "nothing has changed");
         let published = endpoints.other_members().clone();
-        assert!(published.replacements().is_empty());
+        assert!(published.replacement_addresses().is_empty());
         report_members(&cache, &["b:1", "c:1"]);
-        assert_eq!(published.replacements(), ["b:1", "c:1"]);
-        let targets = failing_attempts(&mut endpoints);
+        assert_eq!(published.replacement_addresses(), ["b:1", "c:1"]);
+        let targets = addresses_of_failed_attempts(&mut endpoints);
         assert!(["a:1", "b:1", "c:1"].iter().all(|it| targets.iter().any(|name| name == it)));
     }
 
@@ -295,12 +299,12 @@ mod tests {
     }
 
     #[test]
-    fn members_that_replaced_an_endpoint_before_the_start_are_tried() {
+    fn client_tries_replacement_members_cached_before_its_start() {
         let targets_for = |members: &[&str]| {
             let cache = MemberCache::new();
             let mut endpoints = endpoints(&["a:1", "b:1"], true, &cache);
             report_members(&cache, members);
-            failing_attempts(&mut endpoints)
+            addresses_of_failed_attempts(&mut endpoints)
         };
         assert_eq!(targets_for(&["b:1", "c:1"]), ["a:1", "c:1", "a:1", "c:1", "a:1"]);
         assert_eq!(targets_for(&["a:1", "b:1", "c:1"]), ["a:1"; 5], "no endpoint was replaced");
@@ -308,12 +312,15 @@ mod tests {
     }
 
     #[test]
-    fn a_later_client_begins_with_the_member_that_has_replaced_its_endpoint() {
+    fn new_client_tries_replacement_member_first() {
         let cache = MemberCache::new();
         report_members(&cache, &["a:1"]);
         report_members(&cache, &["b:1"]);
         let mut endpoints = endpoints(&["a:1"], true, &cache);
-        assert_eq!(failing_attempts(&mut endpoints), ["b:1", "a:1", "b:1", "a:1", "b:1"]);
+        assert_eq!(
+            addresses_of_failed_attempts(&mut endpoints),
+            ["b:1", "a:1", "b:1", "a:1", "b:1"]
+        );
     }
 
     #[test]
@@ -322,6 +329,6 @@ mod tests {
         let mut endpoints = endpoints(&["a:1"], false, &cache);
         report_members(&cache, &["a:1"]);
         report_members(&cache, &["b:1"]);
-        assert_eq!(failing_attempts(&mut endpoints), ["a:1"; 5]);
+        assert_eq!(addresses_of_failed_attempts(&mut endpoints), ["a:1"; 5]);
     }
 }

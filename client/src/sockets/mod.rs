@@ -76,7 +76,7 @@ pub(super) struct SocketSet {
     owner_pid: u32,
     /// True while connection failures are not reported, because the client only looks for new
     /// members and no caller waits.
-    pub(super) suppress_failures: bool,
+    pub(super) suppress_failure_reports: bool,
 }
 
 impl SocketSet {
@@ -112,7 +112,7 @@ impl SocketSet {
             pending_events: Vec::new(),
             tracer,
             owner_pid: std::process::id(),
-            suppress_failures: false,
+            suppress_failure_reports: false,
         })
     }
 
@@ -125,9 +125,9 @@ impl SocketSet {
         &self.tracer
     }
 
-    /// Makes the client ignore panics of the hook. See [`Tracer::catch_panics`].
-    pub(super) fn catch_panics(&mut self) {
-        self.tracer.catch_panics();
+    /// Makes the client ignore panics of the hook. See [`Tracer::catch_hook_panics`].
+    pub(super) fn catch_hook_panics(&mut self) {
+        self.tracer.catch_hook_panics();
     }
 
     /// True if a connection is open, and the node has answered on it.
@@ -142,11 +142,11 @@ impl SocketSet {
 
     /// Starts to open a connection. [`SocketSet::wait`] reports the result.
     pub(super) fn connect(&mut self, conn: ConnId, endpoint: usize) {
-        let Some(name) = self.endpoints.next_target(endpoint) else {
+        let Some(name) = self.endpoints.next_target_address(endpoint) else {
             return;
         };
         match self.resolver.resolve(&name, conn, endpoint) {
-            Some(Ok(addrs)) => self.connect_sorted(conn, endpoint, addrs),
+            Some(Ok(addrs)) => self.connect_least_recently_tried(conn, endpoint, addrs),
             Some(Err(error)) => {
                 self.connect_next_addr(conn, endpoint, VecDeque::new(), Some(error))
             }
@@ -155,7 +155,12 @@ impl SocketSet {
         }
     }
 
-    fn connect_sorted(&mut self, conn: ConnId, endpoint: usize, mut addrs: VecDeque<SocketAddr>) {
+    fn connect_least_recently_tried(
+        &mut self,
+        conn: ConnId,
+        endpoint: usize,
+        mut addrs: VecDeque<SocketAddr>,
+    ) {
         self.endpoints.sort_by_least_recently_tried(endpoint, &mut addrs);
         self.connect_next_addr(conn, endpoint, addrs, None);
     }
@@ -189,7 +194,7 @@ impl SocketSet {
             let reason = "its name was not resolved in time".to_owned();
             self.record_failure(endpoint, EndpointFailure::Connect(reason));
         }
-        self.drop_candidate(conn);
+        self.drop_candidate_node(conn);
         let Some(socket) = self.conns.remove(&conn) else {
             return;
         };
@@ -204,14 +209,14 @@ impl SocketSet {
                     let _ = socket.conn.reset_on_drop();
                 }
                 if protocol.has_unanswered_requests() || !socket.is_serving {
-                    self.endpoints.rotate_target(socket.endpoint);
+                    self.endpoints.rotate_target_address(socket.endpoint_index);
                 }
                 return;
             }
         };
-        self.record_failure(socket.endpoint, EndpointFailure::Connect(reason.to_owned()));
-        let name = self.endpoints.last_target(socket.endpoint);
-        self.resolver.save_untried_addrs(socket.endpoint, name, socket.untried_addrs);
+        self.record_failure(socket.endpoint_index, EndpointFailure::Connect(reason.to_owned()));
+        let name = self.endpoints.last_target_address(socket.endpoint_index);
+        self.resolver.save_untried_addrs(socket.endpoint_index, name, socket.untried_addrs);
     }
 
     /// Queues a request. The next [`SocketSet::wait`] sends it.
@@ -234,7 +239,7 @@ impl SocketSet {
         // After a fork, both processes would read from the same connections, and get each other's
         // replies.
         check_not_forked(self.owner_pid)?;
-        self.refresh_status();
+        self.refresh_node_status();
         let with_unsent_data = |(conn, socket): (&ConnId, &NodeSocket)| {
             (socket.protocol.is_some() && socket.conn.unsent_len() > 0).then_some(*conn)
         };
@@ -258,11 +263,11 @@ impl SocketSet {
         for conn in ready_conns {
             self.on_ready(conn);
         }
-        self.decide_on_candidate();
-        self.connect_resolved();
+        self.decide_node_admission();
+        self.connect_to_resolved_addrs();
         self.try_other_addresses();
         for (conn, socket) in &mut self.conns {
-            if socket.take_progress() {
+            if socket.take_transfer_progress() {
                 self.pending_events.push(SocketEvent::Progress(*conn));
             }
         }
@@ -275,11 +280,12 @@ impl SocketSet {
             return Some(Duration::ZERO);
         }
         let attempts = self.conns.values().filter_map(NodeSocket::time_until_next_attempt);
-        let probe_timeout = self.candidate.as_ref().and_then(|_| self.admission.remaining_time());
+        let probe_timeout =
+            self.candidate.as_ref().and_then(|_| self.admission.remaining_probe_time());
         attempts.chain(self.resolver.time_until_fallback()).chain(probe_timeout).min()
     }
 
-    fn refresh_status(&mut self) {
+    fn refresh_node_status(&mut self) {
         for socket in self.conns.values_mut() {
             if socket.is_open() && socket.last_status_request_at.elapsed() > STATUS_REFRESH_INTERVAL
             {
@@ -290,14 +296,14 @@ impl SocketSet {
 
     /// Forgets earlier failures, so that [`Endpoints::fail_fast_error`] considers only later
     /// attempts.
-    pub(super) fn clear_failures(&mut self) {
+    pub(super) fn clear_endpoint_failures(&mut self) {
         self.endpoints.clear_failures();
     }
 
-    fn connect_resolved(&mut self) {
+    fn connect_to_resolved_addrs(&mut self) {
         for (conn, endpoint, result) in self.resolver.take_results() {
             match result {
-                Ok(addrs) => self.connect_sorted(conn, endpoint, addrs),
+                Ok(addrs) => self.connect_least_recently_tried(conn, endpoint, addrs),
                 Err(error) => self.connect_next_addr(conn, endpoint, VecDeque::new(), Some(error)),
             }
         }
@@ -310,21 +316,21 @@ impl SocketSet {
             // Ignore errors: an address to which no attempt can start is treated like one that does
             // not answer.
             if let Ok(attempt) = client_port::dial(addr, conn_token(*conn), self.poll.registry()) {
-                socket.add_attempt(attempt);
+                socket.add_connect_attempt(attempt);
             }
         }
     }
 
     fn on_ready(&mut self, conn: ConnId) {
         for _ in 0..self.conns.get(&conn).map_or(0, NodeSocket::attempt_count) {
-            self.poll_attempt(conn);
+            self.poll_connect_attempt(conn);
             if let Some(socket) = self.conns.get_mut(&conn) {
-                socket.rotate_attempts();
+                socket.rotate_connect_attempts();
             }
         }
     }
 
-    fn poll_attempt(&mut self, conn: ConnId) {
+    fn poll_connect_attempt(&mut self, conn: ConnId) {
         match self.conns.get(&conn).map(|socket| socket.protocol.is_some()) {
             Some(false) => self.finish_connect(conn),
             Some(true) => {}
@@ -381,7 +387,7 @@ impl SocketSet {
                 io::Error::other(failure.reason().to_owned()),
             );
         }
-        self.record_failure(socket.endpoint, failure);
+        self.record_failure(socket.endpoint_index, failure);
         // If the state machine has not been told yet that the connection is open, tell it that the
         // attempt to connect has failed. No request was sent on this connection.
         let unreported_index = self.pending_events.iter().position(
@@ -390,7 +396,7 @@ impl SocketSet {
         if let Some(index) = unreported_index {
             self.pending_events.remove(index);
         }
-        let was_candidate = self.drop_candidate(conn);
+        let was_candidate = self.drop_candidate_node(conn);
         let was_reported_open = socket.is_open() && unreported_index.is_none() && !was_candidate;
         let event =
             if was_reported_open { Event::Closed(conn) } else { Event::ConnectFailed(conn) };
@@ -398,7 +404,7 @@ impl SocketSet {
     }
 
     /// Returns true if the node of this connection was waiting to be accepted.
-    fn drop_candidate(&mut self, conn: ConnId) -> bool {
+    fn drop_candidate_node(&mut self, conn: ConnId) -> bool {
         self.candidate.take_if(|candidate| candidate.conn == conn).is_some()
     }
 
@@ -407,13 +413,13 @@ impl SocketSet {
         if socket.replace_failed_attempt() {
             self.conns.insert(conn, socket);
         } else {
-            self.connect_next_addr(conn, socket.endpoint, socket.untried_addrs, Some(error))
+            self.connect_next_addr(conn, socket.endpoint_index, socket.untried_addrs, Some(error))
         }
     }
 
     fn record_failure(&mut self, endpoint: usize, failure: EndpointFailure) {
-        if !self.suppress_failures {
-            let target = self.endpoints.last_target(endpoint);
+        if !self.suppress_failure_reports {
+            let target = self.endpoints.last_target_address(endpoint);
             self.tracer
                 .emit(TraceEvent::ConnectionFailed { endpoint: target, reason: failure.reason() });
         }

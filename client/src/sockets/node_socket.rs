@@ -20,7 +20,7 @@ pub(crate) const MEMBERS_NOTIFICATION_ID: u64 = u64::MAX;
 
 /// Maximum pause before the client tries the next address of a name. If there are many addresses,
 /// the pause is shorter, so that the client tries all of them within the time limit.
-const MAX_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+const MAX_CONNECT_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// Maximum amount of unsent data in the kernel, in bytes. With this limit, the kernel accepts more
 /// data only after it has sent earlier data. So the client notices whether a large request makes
@@ -37,7 +37,7 @@ const MAX_KERNEL_DRAIN_TIME: Duration = Duration::from_secs(4);
 /// connection.
 #[derive(Debug)]
 pub(crate) struct NodeSocket {
-    pub(crate) endpoint: usize,
+    pub(crate) endpoint_index: usize,
     pub(crate) conn: Conn,
     /// The state of the protocol with the node. `None` until TCP is connected.
     pub(crate) protocol: Option<ClientConnection>,
@@ -57,7 +57,7 @@ pub(crate) struct NodeSocket {
     pub(crate) untried_addrs: VecDeque<SocketAddr>,
     /// The other attempts in progress, besides `conn`.
     other_attempts: VecDeque<ConnectAttempt>,
-    attempt_delay: Duration,
+    connect_attempt_delay: Duration,
     next_attempt_at: Instant,
 }
 
@@ -79,12 +79,12 @@ impl NodeSocket {
         connect_timeout: Duration,
     ) -> Self {
         let divisor = u32::try_from(untried_addrs.len()).unwrap_or(u32::MAX).saturating_add(2);
-        let attempt_delay = MAX_ATTEMPT_DELAY.min(connect_timeout / divisor);
+        let attempt_delay = MAX_CONNECT_ATTEMPT_DELAY.min(connect_timeout / divisor);
         let next_attempt_at = Instant::now() + attempt_delay;
         let other_attempts = VecDeque::new();
         let last_status_request_at = Instant::now();
         Self {
-            endpoint,
+            endpoint_index: endpoint,
             conn,
             protocol: None,
             is_serving: true,
@@ -94,7 +94,7 @@ impl NodeSocket {
             blocked_since: None,
             untried_addrs,
             other_attempts,
-            attempt_delay,
+            connect_attempt_delay: attempt_delay,
             next_attempt_at,
         }
     }
@@ -131,12 +131,12 @@ impl NodeSocket {
         if self.time_until_next_attempt() != Some(Duration::ZERO) {
             return None;
         }
-        self.next_attempt_at = Instant::now() + self.attempt_delay;
+        self.next_attempt_at = Instant::now() + self.connect_attempt_delay;
         self.untried_addrs.pop_front()
     }
 
     /// Adds an attempt at another address.
-    pub(crate) fn add_attempt(&mut self, conn: Conn) {
+    pub(crate) fn add_connect_attempt(&mut self, conn: Conn) {
         self.other_attempts.push_back(ConnectAttempt { conn, protocol: None });
     }
 
@@ -152,17 +152,17 @@ impl NodeSocket {
 
     /// If a node has answered, ends all other attempts. Otherwise, makes the next attempt the
     /// current one, so that repeated calls reach all attempts in turn.
-    pub(crate) fn rotate_attempts(&mut self) {
+    pub(crate) fn rotate_connect_attempts(&mut self) {
         if self.is_open() {
             self.other_attempts.clear();
         } else if let Some(next) = self.other_attempts.pop_front() {
-            let previous = self.switch_attempt(next);
+            let previous = self.switch_connect_attempt(next);
             self.other_attempts.push_back(previous);
         }
     }
 
     /// Makes `next` the current attempt, and returns the previous one.
-    fn switch_attempt(&mut self, next: ConnectAttempt) -> ConnectAttempt {
+    fn switch_connect_attempt(&mut self, next: ConnectAttempt) -> ConnectAttempt {
         ConnectAttempt {
             conn: mem::replace(&mut self.conn, next.conn),
             protocol: mem::replace(&mut self.protocol, next.protocol),
@@ -174,7 +174,7 @@ impl NodeSocket {
     pub(crate) fn replace_failed_attempt(&mut self) -> bool {
         self.next_attempt_at = Instant::now();
         let Some(next) = self.other_attempts.pop_front() else { return false };
-        self.switch_attempt(next);
+        self.switch_connect_attempt(next);
         true
     }
 
@@ -214,14 +214,14 @@ impl NodeSocket {
 
     /// Clears the recorded progress after a complete reply, because the reply itself shows that the
     /// node works.
-    pub(crate) fn clear_progress(&mut self) {
+    pub(crate) fn clear_transfer_progress(&mut self) {
         self.has_unreported_progress = false;
         self.kernel_sending_until = None;
     }
 
     /// True if a transfer has made progress since the last call, or if the kernel may still be
     /// sending the last bytes of a large request.
-    pub(crate) fn take_progress(&mut self) -> bool {
+    pub(crate) fn take_transfer_progress(&mut self) -> bool {
         let is_kernel_sending =
             self.kernel_sending_until.is_some_and(|until| Instant::now() < until);
         mem::take(&mut self.has_unreported_progress) || is_kernel_sending

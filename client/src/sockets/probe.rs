@@ -20,7 +20,7 @@ const MAX_ADDRESSES_PER_NAME: usize = 32;
 pub(super) struct ProbeTargets {
     pub(super) endpoints: Vec<ProbeEndpoint>,
     /// Addresses that are not asked, even if a name resolves to them.
-    pub(super) excluded: Vec<SocketAddr>,
+    pub(super) excluded_addrs: Vec<SocketAddr>,
 }
 
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl StatusProbe {
         let deadline = Instant::now() + timeout;
         let worker = ProbeWorker { deadline, sender, _guard: Arc::new(WakeGuard(waker)) };
         for ProbeEndpoint { name, addrs } in targets.endpoints {
-            let excluded = targets.excluded.clone();
+            let excluded = targets.excluded_addrs.clone();
             worker.spawn(move |worker| {
                 let mut addrs = addrs.unwrap_or_else(|| resolve(&name).unwrap_or_default().into());
                 addrs.retain(|addr| !excluded.contains(addr));

@@ -45,7 +45,7 @@ impl SocketSet {
         let size = frame.encoded_len();
         socket.conn.consume(size);
         self.tracer.counters.bytes_received.add(size);
-        let endpoint = socket.endpoint;
+        let endpoint = socket.endpoint_index;
         let mut report = None;
         if let (
             HANDSHAKE_ID | MEMBERS_NOTIFICATION_ID,
@@ -54,7 +54,7 @@ impl SocketSet {
         {
             socket.is_serving = status.role.is_serving();
             report = NodeReport::new(
-                node_label(self.endpoints.last_target(endpoint), socket.conn.peer()),
+                node_label(self.endpoints.last_target_address(endpoint), socket.conn.peer()),
                 status,
             );
         }
@@ -70,7 +70,7 @@ impl SocketSet {
         if id == MEMBERS_NOTIFICATION_ID {
             return Ok(true);
         }
-        socket.clear_progress();
+        socket.clear_transfer_progress();
         let Some(protocol) = &mut socket.protocol else { return Ok(false) };
         match protocol.on_reply(id, result) {
             None => {
@@ -97,25 +97,27 @@ impl SocketSet {
         // The other addresses may be dead. Record them last, so that the next attempt does not
         // begin with them.
         for tried_addr in iter::once(addr).chain(socket.other_attempt_addrs()) {
-            self.endpoints.record_attempt(socket.endpoint, tried_addr);
+            self.endpoints.record_attempt(socket.endpoint_index, tried_addr);
         }
         match report {
             Some(report) => {
-                let name = self.endpoints.last_target(socket.endpoint).to_owned();
+                let name = self.endpoints.last_target_address(socket.endpoint_index).to_owned();
                 self.candidate = Some(CandidateNode { conn, report, name, addr });
             }
-            None => self.accept(conn, None),
+            None => self.admit_connection(conn, None),
         }
     }
 
     /// Decides about the node that waits to be accepted, if there is one.
-    pub(super) fn decide_on_candidate(&mut self) {
+    pub(super) fn decide_node_admission(&mut self) {
         let Some(candidate) = &self.candidate else { return };
         let conn = candidate.conn;
         match self.admission.decide(candidate, &self.endpoints, &self.resolver) {
             AdmissionVerdict::Wait => {}
-            AdmissionVerdict::Accept => self.accept(conn, None),
-            AdmissionVerdict::StatusOnly => self.accept(conn, Some(NodeEnsemble::Unformed)),
+            AdmissionVerdict::Accept => self.admit_connection(conn, None),
+            AdmissionVerdict::StatusOnly => {
+                self.admit_connection(conn, Some(NodeEnsemble::Unformed))
+            }
             AdmissionVerdict::Skip(reason) => {
                 self.close_with_failure(conn, EndpointFailure::Lost(reason))
             }
@@ -128,13 +130,14 @@ impl SocketSet {
     }
 
     /// Reports a connection as open. `ensemble` replaces the ensemble that the node has reported.
-    fn accept(&mut self, conn: ConnId, ensemble: Option<NodeEnsemble>) {
+    fn admit_connection(&mut self, conn: ConnId, ensemble: Option<NodeEnsemble>) {
         self.candidate = None;
         let Some(socket) = self.conns.get(&conn) else { return };
         let Some(protocol) = &socket.protocol else { return };
         self.pending_events
             .push(SocketEvent::Connected(conn, ensemble.unwrap_or(protocol.ensemble())));
-        self.tracer
-            .emit(TraceEvent::Connected { endpoint: self.endpoints.last_target(socket.endpoint) });
+        self.tracer.emit(TraceEvent::Connected {
+            endpoint: self.endpoints.last_target_address(socket.endpoint_index),
+        });
     }
 }

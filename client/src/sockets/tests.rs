@@ -66,7 +66,7 @@ pub(crate) fn serve_with(
 }
 
 #[test]
-fn all_addresses_of_a_name_are_tried_in_time() {
+fn all_addresses_of_a_hostname_are_tried_before_timeout() {
     let listener = || TcpListener::bind("127.0.0.1:0").unwrap();
     let address = |listener: &TcpListener| listener.local_addr().unwrap();
     // The name has five addresses: two accept connections but never answer, one refuses
@@ -157,14 +157,14 @@ fn next_event(sockets: &mut SocketSet) -> SocketEvent {
 }
 
 #[test]
-fn the_next_attempt_does_not_begin_with_an_address_that_did_not_answer() {
+fn reconnect_does_not_start_with_unresponsive_address() {
     let [silent, node] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let [dead, alive] = [&silent, &node].map(|listener| listener.local_addr().unwrap());
     thread::spawn(move || node.incoming().flatten().for_each(serve));
     let options = Options::from_endpoints(vec!["name:1".to_owned()]);
     let mut sockets = SocketSet::open(&options, &MemberCache::new()).unwrap();
     let mut addrs = VecDeque::from([dead, alive]);
-    sockets.connect_sorted(CONN_ID, 0, addrs.clone());
+    sockets.connect_least_recently_tried(CONN_ID, 0, addrs.clone());
     assert!(matches!(next_event(&mut sockets), SocketEvent::Connected(CONN_ID, _)));
     sockets.endpoints.sort_by_least_recently_tried(0, &mut addrs);
     assert_eq!(addrs, [alive, dead]);
@@ -237,7 +237,7 @@ fn requests_are_sent_while_the_caller_submits_more() {
 }
 
 #[test]
-fn a_client_that_fails_fast_notices_that_its_node_is_back() {
+fn fail_fast_client_reconnects_when_node_recovers() {
     // No other test uses this IP address, so the port stays free.
     let addr = TcpListener::bind("127.0.0.77:0").unwrap().local_addr().unwrap();
     let mut client = fail_fast_client(&[addr]);
@@ -249,7 +249,7 @@ fn a_client_that_fails_fast_notices_that_its_node_is_back() {
 }
 
 #[test]
-fn a_client_that_fails_fast_replaces_a_connection_that_was_closed_while_it_was_idle() {
+fn fail_fast_client_reopens_connection_closed_while_idle() {
     let node = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut client = fail_fast_client(&[node.local_addr().unwrap()]);
     let (sender, accepted) = channel();

@@ -9,18 +9,18 @@ use crate::types::{Instant, Micros};
 /// Time for which a slow reply extends the timeout.
 const EXTENSION_DURATION: Micros = Micros::millis(10_000);
 /// The extended timeout is this multiple of the silence before a slow reply.
-const SILENCE_MULTIPLIER: u64 = 3;
+const TIMEOUT_TO_SILENCE_RATIO: u64 = 3;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct AdaptiveTimeout {
     /// Time after which no extended timeout lasts. A session sets it, so that the client can still
     /// reach another node before the session ends.
     pub(super) max_deadline: Instant,
-    extension: Option<Extension>,
+    extension: Option<TimeoutExtension>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Extension {
+struct TimeoutExtension {
     timeout: Micros,
     expires_at: Instant,
 }
@@ -29,9 +29,10 @@ impl AdaptiveTimeout {
     /// Records that a node has answered a write after this silence.
     pub(super) fn record_reply(&mut self, config: &Config, now: Instant, silence: Micros) {
         if silence > config.attempt_timeout {
-            let timeout = Micros::new(silence.get().saturating_mul(SILENCE_MULTIPLIER));
+            let timeout = Micros::new(silence.get().saturating_mul(TIMEOUT_TO_SILENCE_RATIO));
             let timeout = self.timeout_at(now).map_or(timeout, |earlier| earlier.max(timeout));
-            self.extension = Some(Extension { timeout, expires_at: now.after(EXTENSION_DURATION) });
+            self.extension =
+                Some(TimeoutExtension { timeout, expires_at: now.after(EXTENSION_DURATION) });
         }
     }
 

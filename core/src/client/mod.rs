@@ -45,7 +45,7 @@ pub use connection::{ClientConnection, HANDSHAKE_TIMEOUT, NodeEnsemble, ReplyAct
 pub use position::{Position, PositionError};
 pub use session::{Session, SessionConfig, SessionState};
 pub use sessionless::Client;
-pub use sessionless::ensemble::ENSEMBLE_REPLACED;
+pub use sessionless::ensemble::ENSEMBLE_REPLACED_MESSAGE;
 pub use types::{Action, Config, Event};
 pub use watch::{WatchEvent, Watcher};
 

@@ -135,7 +135,7 @@ fn requests_share_a_connection_and_are_answered_in_order() {
 }
 
 #[test]
-fn a_lost_connection_makes_only_sent_writes_unknown() {
+fn connection_loss_gives_unknown_outcome_only_to_sent_writes() {
     run_script(
         3,
         "0 write t1 9000 : connect c1 e0
@@ -246,7 +246,7 @@ fn refused_requests_are_retried_elsewhere_until_the_deadline() {
 }
 
 #[test]
-fn the_only_endpoint_gets_a_new_connection_if_its_node_cannot_serve() {
+fn client_reconnects_to_sole_endpoint_if_node_cannot_serve() {
     for reason in ["no-leader", "stopping", "full", "unknown"] {
         run_script(
             1,
@@ -363,7 +363,7 @@ fn replies_keep_a_connection_alive() {
 }
 
 #[test]
-fn a_connection_that_transfers_a_large_reply_is_not_silent() {
+fn large_reply_transfer_prevents_silence_timeout() {
     run_script(
         2,
         "0 read t1 9000 : connect c1 e0
@@ -410,7 +410,7 @@ fn transfer_for_expired_request_counts_as_silence() {
 }
 
 #[test]
-fn at_the_deadline_only_sent_writes_are_unknown() {
+fn timeout_gives_unknown_outcome_only_to_sent_writes() {
     run_script(
         2,
         "0 write t1 100 : connect c1 e0

@@ -76,15 +76,15 @@ pub struct Watcher {
     rng: Rng,
     now: Instant,
     conn: WatchConn,
-    endpoint: usize,
+    endpoint_index: usize,
     last_conn_id: u64,
     last_request_id: u64,
     /// Number of times that the watch has given up on an endpoint since the last success.
-    endpoint_failures: usize,
+    endpoint_failure_count: usize,
     /// Number of times that the watch has given up on a silent node since the last success.
-    silence_timeouts: usize,
+    silence_timeout_count: usize,
     /// Number of attempts to connect that have timed out since the last successful attempt.
-    connect_timeouts: usize,
+    connect_timeout_count: usize,
     backoff: Backoff,
     /// While the watch is connected or connecting to a node: the time at which it gives up on this
     /// node. Otherwise, the time at which it connects to the next node.
@@ -94,10 +94,10 @@ pub struct Watcher {
     needs_resync: bool,
     /// If set, the response to the read in progress must be ignored, and this part of the current
     /// state is read next.
-    replacement_read: Option<StateRead>,
+    superseding_state_read: Option<StateRead>,
     /// Changes that were reported since the read in progress was sent: the keys, and the revisions
     /// of their last changes. The response to the read may be older than these changes.
-    changed_during_read: BTreeMap<Path, Revision>,
+    keys_changed_during_read: BTreeMap<Path, Revision>,
     /// The last reason why a node refused the watch. `None` once a node accepts it.
     last_refusal: Option<RequestResult<Response>>,
 }
@@ -122,17 +122,17 @@ impl Watcher {
             rng: Rng::new(seed),
             now,
             conn: WatchConn::None,
-            endpoint: 0,
+            endpoint_index: 0,
             last_conn_id: 0,
             last_request_id: 0,
-            endpoint_failures: 0,
-            silence_timeouts: 0,
-            connect_timeouts: 0,
+            endpoint_failure_count: 0,
+            silence_timeout_count: 0,
+            connect_timeout_count: 0,
             deadline: now,
             read_in_flight: None,
             needs_resync: false,
-            replacement_read: None,
-            changed_during_read: BTreeMap::new(),
+            superseding_state_read: None,
+            keys_changed_during_read: BTreeMap::new(),
             last_refusal: None,
         }
     }
@@ -191,7 +191,7 @@ impl Watcher {
         match event {
             Event::Connected(conn) if self.conn == WatchConn::Connecting(conn) => {
                 self.conn = WatchConn::Open(conn);
-                self.connect_timeouts = 0;
+                self.connect_timeout_count = 0;
                 self.send_watch_request(conn, out);
             }
             Event::Received { conn, result } if self.conn == WatchConn::Open(conn) => {
@@ -204,9 +204,9 @@ impl Watcher {
             Event::Tick if self.deadline <= self.now => {
                 if let WatchConn::Connecting(conn) | WatchConn::Open(conn) = self.conn {
                     if self.conn == WatchConn::Open(conn) {
-                        self.silence_timeouts += 1;
+                        self.silence_timeout_count += 1;
                     } else {
-                        self.connect_timeouts += 1;
+                        self.connect_timeout_count += 1;
                     }
                     out.push(Action::Close(conn));
                     self.switch_endpoint();
@@ -270,7 +270,8 @@ impl Watcher {
 
     /// Maximum silence of a node. It doubles each time that all endpoints were silent for too long.
     fn silence_timeout(&self) -> Micros {
-        let doublings = (self.silence_timeouts / self.config.endpoints).min(MAX_TIMEOUT_DOUBLINGS);
+        let doublings =
+            (self.silence_timeout_count / self.config.endpoints).min(MAX_TIMEOUT_DOUBLINGS);
         Micros::new((self.config.attempt_timeout.get() * SILENCE_TIMEOUT_MULTIPLIER) << doublings)
     }
 
@@ -278,8 +279,9 @@ impl Watcher {
         self.last_conn_id += 1;
         let conn = ConnId::new(self.last_conn_id);
         self.conn = WatchConn::Connecting(conn);
-        self.deadline = self.now.after(self.config.scaled_connect_timeout(self.connect_timeouts));
-        out.push(Action::Connect { conn, endpoint: self.endpoint });
+        self.deadline =
+            self.now.after(self.config.scaled_connect_timeout(self.connect_timeout_count));
+        out.push(Action::Connect { conn, endpoint: self.endpoint_index });
     }
 
     /// Switches to the next endpoint. Pauses first if all endpoints have failed.
@@ -289,11 +291,11 @@ impl Watcher {
             self.read_in_flight = None;
             self.needs_resync = true;
         }
-        self.replacement_read = None;
-        self.endpoint = (self.endpoint + 1) % self.config.endpoints;
-        self.endpoint_failures += 1;
+        self.superseding_state_read = None;
+        self.endpoint_index = (self.endpoint_index + 1) % self.config.endpoints;
+        self.endpoint_failure_count += 1;
         self.deadline = self.now;
-        if self.endpoint_failures.is_multiple_of(self.config.endpoints) {
+        if self.endpoint_failure_count.is_multiple_of(self.config.endpoints) {
             self.deadline = self.now.after(self.backoff.next_pause(&self.config, &mut self.rng));
         }
     }
@@ -337,9 +339,9 @@ impl Watcher {
         };
         self.last_refusal = None;
         if matches!(response, Response::KeyValue(_) | Response::List(_))
-            && let Some(replacement) = self.replacement_read.take()
+            && let Some(replacement) = self.superseding_state_read.take()
         {
-            return self.read_next_part(Some(replacement), conn, out, events);
+            return self.read_next_state_part(Some(replacement), conn, out, events);
         }
         match response {
             Response::Changes(changes) => self.on_changes(conn, revision, changes, out, events),
@@ -350,15 +352,20 @@ impl Watcher {
                     self.without_outdated_keys(revision, key_value.into_iter().collect()),
                 ));
                 match self.watch.reach {
-                    WatchScope::Node => self.read_next_part(None, conn, out, events),
-                    _ => self.read_next_part(Some(StateRead::KeysBelow(None)), conn, out, events),
+                    WatchScope::Node => self.read_next_state_part(None, conn, out, events),
+                    _ => self.read_next_state_part(
+                        Some(StateRead::KeysBelow(None)),
+                        conn,
+                        out,
+                        events,
+                    ),
                 }
             }
             Response::List(page) => {
                 let Page { nodes, more } = page.unwrap_or(Page { nodes: Vec::new(), more: false });
                 let last = nodes.last().map(|key_value| key_value.path.clone()).filter(|_| more);
                 events.push(WatchEvent::State(self.without_outdated_keys(revision, nodes)));
-                self.read_next_part(
+                self.read_next_state_part(
                     last.map(|last| StateRead::KeysBelow(Some(last))),
                     conn,
                     out,
@@ -370,8 +377,8 @@ impl Watcher {
         // The backoff is reset only after the whole current state was read. Otherwise, a watch that
         // fails halfway each time would start again without a pause.
         if self.read_in_flight.is_none() && !self.needs_resync {
-            self.endpoint_failures = 0;
-            self.silence_timeouts = 0;
+            self.endpoint_failure_count = 0;
+            self.silence_timeout_count = 0;
             self.backoff = Backoff::new(&self.config);
         }
     }
@@ -380,7 +387,7 @@ impl Watcher {
     /// already has newer changes of these keys.
     fn without_outdated_keys(&self, revision: Revision, mut nodes: Vec<KeyValue>) -> Vec<KeyValue> {
         nodes.retain(|key_value| {
-            self.changed_during_read
+            self.keys_changed_during_read
                 .get(&key_value.path)
                 .is_none_or(|changed_at| *changed_at <= revision)
         });
@@ -388,7 +395,7 @@ impl Watcher {
     }
 
     /// The part of the current state that the watch reads first.
-    const fn first_read(&self) -> StateRead {
+    const fn first_state_read(&self) -> StateRead {
         match self.watch.reach {
             WatchScope::Node | WatchScope::Subtree => StateRead::WatchedKey,
             WatchScope::Children => StateRead::KeysBelow(None),
@@ -409,7 +416,7 @@ impl Watcher {
                 if self.read_in_flight.is_some() {
                     let changed =
                         changes.effects.iter().map(|effect| (effect.path(), changes.revision));
-                    self.changed_during_read.extend(changed);
+                    self.keys_changed_during_read.extend(changed);
                 }
                 events.push(WatchEvent::Changes(changes));
             }
@@ -420,8 +427,8 @@ impl Watcher {
                 // already contain changes that the new watch reports later. The caller could then
                 // get an old value of a key after a newer one. So the client ignores the response,
                 // and repeats the read.
-                self.replacement_read =
-                    self.replacement_read.take().or_else(|| self.read_in_flight.clone());
+                self.superseding_state_read =
+                    self.superseding_state_read.take().or_else(|| self.read_in_flight.clone());
                 self.send_watch_request(conn, out);
             }
             WatchStatus::Live if !self.needs_resync => {
@@ -447,15 +454,16 @@ impl Watcher {
         self.needs_resync = false;
         events.push(WatchEvent::Lost(self.last_revision.unwrap_or_default()));
         // If a read is in progress, the watch waits for its response before it sends the next read.
-        self.replacement_read = self.read_in_flight.is_some().then(|| self.first_read());
-        if self.replacement_read.is_none() {
-            self.read_next_part(Some(self.first_read()), conn, out, events);
+        self.superseding_state_read =
+            self.read_in_flight.is_some().then(|| self.first_state_read());
+        if self.superseding_state_read.is_none() {
+            self.read_next_state_part(Some(self.first_state_read()), conn, out, events);
         }
     }
 
     /// Requests the part `next` of the current state. If `next` is `None`, reports that the state
     /// is complete.
-    fn read_next_part(
+    fn read_next_state_part(
         &mut self,
         next: Option<StateRead>,
         conn: ConnId,
@@ -478,7 +486,7 @@ impl Watcher {
             }),
         };
         self.read_in_flight = next;
-        self.changed_during_read.clear();
+        self.keys_changed_during_read.clear();
         if let Some(query) = query {
             self.send_query(
                 conn,

@@ -14,7 +14,7 @@ impl<A: Application> Replica<A> {
     /// the end of a copy.
     pub fn begin_backup(&mut self, id: ConnId) -> (Position, Digest) {
         self.app.open_snapshot(id);
-        (self.applied, self.app.digest())
+        (self.applied_position, self.app.digest())
     }
 
     /// Reads the next elements of a copy: about `max_bytes` in total. Returns true if these are the

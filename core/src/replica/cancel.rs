@@ -24,7 +24,7 @@ impl<A: Application> Replica<A> {
             if self.orphaned_writes.contains(&request_id) {
                 continue;
             }
-            let has_other_waiters = self.in_flight.cancel(request_id);
+            let has_other_waiters = self.in_flight_commands.cancel(request_id);
             if !has_other_waiters {
                 self.pending_reads.remove(request_id);
                 request_ids.push(request_id);

@@ -15,7 +15,7 @@ pub(super) struct InFlightCommands<Id> {
     waiters: BTreeMap<Id, Vec<RequestId>>,
     command_ids: BTreeMap<RequestId, Id>,
     /// Ids of answered requests for which the consensus node has not reported a result yet.
-    answered_early: BTreeSet<RequestId>,
+    early_answered_requests: BTreeSet<RequestId>,
 }
 
 impl<Id: Ord + Clone> InFlightCommands<Id> {
@@ -23,12 +23,12 @@ impl<Id: Ord + Clone> InFlightCommands<Id> {
         Self {
             waiters: BTreeMap::new(),
             command_ids: BTreeMap::new(),
-            answered_early: BTreeSet::new(),
+            early_answered_requests: BTreeSet::new(),
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.command_ids.is_empty() && self.answered_early.is_empty()
+        self.command_ids.is_empty() && self.early_answered_requests.is_empty()
     }
 
     /// True if the command that `command_id` identifies is in progress.
@@ -52,7 +52,7 @@ impl<Id: Ord + Clone> InFlightCommands<Id> {
             self.command_ids.remove(request_id);
         }
         if let Some(submitted) = waiters.first() {
-            self.answered_early.insert(*submitted);
+            self.early_answered_requests.insert(*submitted);
         }
         waiters
     }
@@ -60,13 +60,13 @@ impl<Id: Ord + Clone> InFlightCommands<Id> {
     /// Handles the result that the consensus node reports for a request id. Returns all request ids
     /// to answer.
     pub(super) fn on_result(&mut self, request_id: RequestId) -> Vec<RequestId> {
-        if self.answered_early.remove(&request_id) {
+        if self.early_answered_requests.remove(&request_id) {
             return Vec::new();
         }
         match self.command_ids.get(&request_id).cloned() {
             Some(command_id) => {
                 let waiters = self.complete(&command_id);
-                self.answered_early.remove(&request_id);
+                self.early_answered_requests.remove(&request_id);
                 waiters
             }
             None => alloc::vec![request_id],
@@ -76,7 +76,7 @@ impl<Id: Ord + Clone> InFlightCommands<Id> {
     /// Cancels a request. Returns true if the consensus node must continue to process it, because
     /// other requests wait for the same command.
     pub(super) fn cancel(&mut self, request_id: RequestId) -> bool {
-        self.answered_early.remove(&request_id);
+        self.early_answered_requests.remove(&request_id);
         let Some(command_id) = self.command_ids.get(&request_id).cloned() else { return false };
         let is_first =
             self.waiters.get(&command_id).is_some_and(|it| it.first() == Some(&request_id));

@@ -40,7 +40,7 @@ use incoming_snapshot::IncomingSnapshot;
 pub use crate::v0_1::aliases::replica::*;
 
 /// Limits the reports of keepalives in one step, in case an application always has another one.
-const MAX_REPORTS_PER_STEP: usize = 256;
+const MAX_KEEPALIVE_REPORTS_PER_STEP: usize = 256;
 
 /// A consensus node together with its application.
 #[derive(Clone, Debug)]
@@ -49,11 +49,11 @@ pub struct Replica<A: Application> {
     app: A,
     /// The position of the last entry that the application has applied. Later committed entries may
     /// wait in `pending_upcalls`.
-    applied: Position,
+    applied_position: Position,
     pending_reads: QueueMap<RequestId, PendingRead<A::Query>>,
     /// The arrival time of the latest linearizable read that was answered. The state contains every
     /// write that was acknowledged before this time.
-    fresh_as_of: Option<Now>,
+    state_fresh_as_of: Option<Now>,
     /// The last time at which this node heard from its leader, or was an established leader itself.
     last_leader_contact: Option<Instant>,
     /// Calls to the application that were postponed, because earlier steps had reached their
@@ -81,9 +81,9 @@ pub struct Replica<A: Application> {
     /// The keepalives from this node's clients.
     keepalives: A::Keepalives,
     /// The connection on which all keepalives were last reported to a leader.
-    keepalives_reported_on: Option<ConnId>,
+    keepalive_report_conn: Option<ConnId>,
     /// Commands in progress that clients may send more than once.
-    in_flight: InFlightCommands<A::CommandId>,
+    in_flight_commands: InFlightCommands<A::CommandId>,
     /// Cancelled writes that must be undone once they are applied. See
     /// [`Application::needs_undo_if_unanswered`].
     orphaned_writes: BTreeSet<RequestId>,
@@ -130,9 +130,9 @@ impl<A: Application> Replica<A> {
         let mut replica = Self {
             node,
             app,
-            applied,
+            applied_position: applied,
             pending_reads: QueueMap::new(),
-            fresh_as_of: None,
+            state_fresh_as_of: None,
             last_leader_contact: None,
             pending_upcalls: VecDeque::new(),
             deferred_reads: VecDeque::new(),
@@ -143,8 +143,8 @@ impl<A: Application> Replica<A> {
             next_leader_step_at: None,
             is_caught_up: false,
             keepalives: A::Keepalives::default(),
-            keepalives_reported_on: None,
-            in_flight: InFlightCommands::new(),
+            keepalive_report_conn: None,
+            in_flight_commands: InFlightCommands::new(),
             orphaned_writes: BTreeSet::new(),
             known_results: Vec::new(),
             active_checkpoint: None,
@@ -171,7 +171,7 @@ impl<A: Application> Replica<A> {
                 if let Event::Received { conn, msg: Message::UpToDate { .. } } = &event
                     && self.node.is_leader_conn(*conn)
                 {
-                    mutant!(ReportAfterRequests, self.queue_reports(now, *conn) => ());
+                    mutant!(ReportAfterRequests, self.queue_keepalive_reports(now, *conn) => ());
                 }
                 self.node.handle(now, event, &mut actions);
             }
@@ -258,7 +258,7 @@ impl<A: Application> Replica<A> {
                     .and_then(|incoming| incoming.estimate_total_bytes(*bytes));
             }
         }
-        let Position { txid: applied, revision, .. } = self.applied;
+        let Position { txid: applied, revision, .. } = self.applied_position;
         let since_leader_contact =
             self.last_leader_contact.map(|at| self.node.latest_time().since(at));
         Status { digest: self.app.digest(), applied, revision, led: since_leader_contact, ..status }
@@ -302,13 +302,13 @@ impl<A: Application> Replica<A> {
     /// another copy of it is being processed.
     fn deduplicate_write(&mut self, request_id: RequestId, body: &[u8]) -> bool {
         let Some(command_id) = A::command_id(body) else { return false };
-        match self.app.known_response(body, |previous| self.in_flight.contains(previous)) {
+        match self.app.known_response(body, |previous| self.in_flight_commands.contains(previous)) {
             Some((revision, response)) => {
                 self.known_results
                     .push((request_id, ReplicaResult::Done { revision, answer: response }));
                 true
             }
-            None => self.in_flight.add_waiter(command_id, request_id),
+            None => self.in_flight_commands.add_waiter(command_id, request_id),
         }
     }
 
@@ -369,8 +369,9 @@ impl<A: Application> Replica<A> {
                         ReadLevel::Linearizable => None,
                         ReadLevel::Local(seen) => Some(seen),
                         ReadLevel::Recent { within, seen } => {
-                            let is_fresh =
-                                self.fresh_as_of.is_some_and(|at| is_age_within(at, now, within));
+                            let is_fresh = self
+                                .state_fresh_as_of
+                                .is_some_and(|at| is_age_within(at, now, within));
                             is_fresh.then_some(seen)
                         }
                     };
@@ -422,7 +423,7 @@ impl<A: Application> Replica<A> {
             let delays_reads = commands.iter().any(|command| self.app.delays_reads(command));
             self.node.handle(now, Event::Propose(commands), actions);
             if delays_reads {
-                self.node.delay_reads();
+                self.node.delay_reads_until_log_applied();
             }
             self.queue_upcalls(actions);
         }
@@ -434,14 +435,14 @@ impl<A: Application> Replica<A> {
         if self.is_caught_up {
             self.app.update_timers(&mut self.keepalives, now);
         }
-        self.queue_reports(now, leader);
+        self.queue_keepalive_reports(now, leader);
     }
 
     /// Queues all keepalives that the leader at the other end of `leader` has not received.
-    fn queue_reports(&mut self, now: Now, leader: ConnId) {
-        for _ in 0..MAX_REPORTS_PER_STEP {
-            let include_all = self.keepalives_reported_on != Some(leader);
-            self.keepalives_reported_on = Some(leader);
+    fn queue_keepalive_reports(&mut self, now: Now, leader: ConnId) {
+        for _ in 0..MAX_KEEPALIVE_REPORTS_PER_STEP {
+            let include_all = self.keepalive_report_conn != Some(leader);
+            self.keepalive_report_conn = Some(leader);
             let Some(report) =
                 self.app.build_keepalive_report(&mut self.keepalives, now, include_all)
             else {

@@ -10,7 +10,7 @@ use crate::zab::{Action, Actions, Checkpoint, EntryBody, Event, Position, Upcall
 use core::mem;
 
 /// Number of commands that one call of [`Application::prefetch`] announces.
-const PREFETCH_COMMANDS: usize = 32;
+const PREFETCH_COMMAND_COUNT: usize = 32;
 
 impl<A: Application> Replica<A> {
     /// True if the next [`Event::Tick`] applies a command that may take long.
@@ -51,9 +51,9 @@ impl<A: Application> Replica<A> {
         while self.budget.read_cost > 0
             && let Some(request_id) = self.deferred_reads.pop_front()
         {
-            self.answer_read(request_id, out);
+            self.reply_to_read(request_id, out);
         }
-        mutant!(RaiseBeforeCommit => self.enter_proposed_level());
+        mutant!(RaiseBeforeCommit => self.apply_uncommitted_feature_level());
         self.drain_upcalls(now, is_tick, &mut actions, out);
         let is_delivery = |upcall: &Upcall| matches!(upcall, Upcall::Deliver { .. });
         self.is_caught_up |=
@@ -93,10 +93,12 @@ impl<A: Application> Replica<A> {
             if let Upcall::Deliver { body, .. } = &upcall {
                 self.budget.apply_bytes = self.budget.apply_bytes.saturating_sub(body.size());
                 if prefetched == 0 && !self.pending_upcalls.is_empty() {
-                    let next =
-                        [&upcall].into_iter().chain(&self.pending_upcalls).take(PREFETCH_COMMANDS);
+                    let next = [&upcall]
+                        .into_iter()
+                        .chain(&self.pending_upcalls)
+                        .take(PREFETCH_COMMAND_COUNT);
                     self.app.prefetch(next.filter_map(command_of));
-                    prefetched = PREFETCH_COMMANDS;
+                    prefetched = PREFETCH_COMMAND_COUNT;
                 }
                 prefetched = prefetched.saturating_sub(1);
                 let event = self.run_upcall(now, upcall, actions, out);
@@ -137,7 +139,7 @@ impl<A: Application> Replica<A> {
         }
         self.active_checkpoint = None;
         let stamp = (position, digest);
-        mutant!(StampCheckpointLate: stamp = self.late_checkpoint_stamp(position));
+        mutant!(StampCheckpointLate: stamp = self.position_and_digest_at_checkpoint_end(position));
         let (position, digest) = stamp;
         actions.actions.push(Action::Checkpoint(Checkpoint { at: position, digest, changes }));
     }
@@ -157,7 +159,7 @@ impl<A: Application> Replica<A> {
             }
             Upcall::Readable(request_id) => {
                 if self.budget.read_cost > 0 {
-                    self.answer_read(request_id, out);
+                    self.reply_to_read(request_id, out);
                 } else if self.deferred_reads.len() < self.node.limits().pending_requests {
                     self.deferred_reads.push_back(request_id);
                 } else if self.pending_reads.remove(request_id).is_some() {
@@ -197,14 +199,17 @@ impl<A: Application> Replica<A> {
                     .then_some(Event::SnapshotVerified { stage, good: false });
             }
             Upcall::VerifyInstall(stage) => {
-                return Some(Event::SnapshotVerified { stage, good: self.verify_incoming() });
+                return Some(Event::SnapshotVerified {
+                    stage,
+                    good: self.verify_incoming_snapshot(),
+                });
             }
             Upcall::FinishInstall => {
                 if let Some(incoming) = self.incoming_snapshot.take() {
                     self.app = incoming.app;
                     self.app.set_feature_level(incoming.header.membership.level());
-                    self.applied = incoming.header.at;
-                    out.news.push(ClientOutput::Installed(self.applied.revision));
+                    self.applied_position = incoming.header.at;
+                    out.news.push(ClientOutput::Installed(self.applied_position.revision));
                 }
             }
             Upcall::AbortInstall => self.incoming_snapshot = None,
@@ -227,7 +232,7 @@ impl<A: Application> Replica<A> {
         actions: &mut Actions,
         out: &mut Outputs<A>,
     ) {
-        self.applied = position;
+        self.applied_position = position;
         let command = match body {
             EntryBody::Command(command) => command,
             EntryBody::Membership(membership) => {
@@ -274,26 +279,26 @@ impl<A: Application> Replica<A> {
     }
 
     /// Answers a read, unless it was cancelled.
-    fn answer_read(&mut self, request_id: RequestId, out: &mut Outputs<A>) {
+    fn reply_to_read(&mut self, request_id: RequestId, out: &mut Outputs<A>) {
         if let Some(PendingRead { query, received_at }) = self.pending_reads.remove(request_id) {
             if let Some(received) = received_at
                 && self
-                    .fresh_as_of
+                    .state_fresh_as_of
                     .is_none_or(|fresh| (fresh.at, fresh.wall) <= (received.at, received.wall))
             {
-                self.fresh_as_of = Some(received);
+                self.state_fresh_as_of = Some(received);
             }
             let response = self.app.query(&query);
             self.budget.read_cost =
                 self.budget.read_cost.saturating_sub(A::response_cost(&response));
             out.reply(
                 request_id,
-                ReplicaResult::Done { revision: self.applied.revision, answer: response },
+                ReplicaResult::Done { revision: self.applied_position.revision, answer: response },
             );
         }
     }
 
-    fn verify_incoming(&mut self) -> bool {
+    fn verify_incoming_snapshot(&mut self) -> bool {
         let Some(incoming) = &mut self.incoming_snapshot else { return false };
         if !incoming.is_valid || incoming.app.finish_load(incoming.header.at.revision).is_err() {
             return false;
@@ -309,11 +314,11 @@ impl<A: Application> Replica<A> {
         result: ReplicaResult<A::Response>,
         out: &mut Outputs<A>,
     ) {
-        if self.in_flight.is_empty() {
+        if self.in_flight_commands.is_empty() {
             out.reply(request_id, result);
             return;
         }
-        for request_id in self.in_flight.on_result(request_id) {
+        for request_id in self.in_flight_commands.on_result(request_id) {
             out.reply(request_id, result.clone());
         }
     }
@@ -321,11 +326,11 @@ impl<A: Application> Replica<A> {
     /// Answers all requests at this node that wait for the write `command`. Called after a copy of
     /// this write from another node was applied.
     fn reply_to_duplicates(&mut self, command: &[u8], out: &mut Outputs<A>) {
-        if !self.in_flight.is_empty()
+        if !self.in_flight_commands.is_empty()
             && let Some(command_id) = A::command_id(command)
             && let Some((revision, response)) = self.app.known_response(command, |_| true)
         {
-            for request_id in self.in_flight.complete(&command_id) {
+            for request_id in self.in_flight_commands.complete(&command_id) {
                 out.reply(request_id, ReplicaResult::Done { revision, answer: response.clone() });
             }
         }

@@ -4,7 +4,7 @@ use super::Service;
 use super::WatcherId;
 use super::budget::MAX_UNRESERVED_BYTES;
 use super::conn::{
-    BlockedOn, Conn, GrantOrder, MAX_EXEMPT_TXN_STEPS, PendingRequest, ReceivedRequest,
+    BlockedOn, Conn, MAX_UNTHROTTLED_TXN_STEPS, MemoryGrantOrder, PendingRequest, ReceivedRequest,
     ServiceLevel,
 };
 use super::limits::NodeBacklog;
@@ -15,10 +15,10 @@ use alloc::boxed::Box;
 
 /// Work of measuring a page, in small requests. It also limits the pages per loop iteration that
 /// could outgrow their reservations before the replica reads them.
-const PAGE_MEASUREMENT_WORK: usize = 16;
+const PAGE_SIZING_WORK_UNITS: usize = 16;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum StartOutcome {
+pub(super) enum RequestStartOutcome {
     /// The request is in its connection's pipeline, possibly with a refusal as its result.
     Started,
     Blocked,
@@ -28,7 +28,7 @@ pub(super) enum StartOutcome {
 #[derive(Clone, Copy, Debug, Default)]
 struct WriteCost {
     txn_steps: usize,
-    implicit_keys: usize,
+    implicit_key_count: usize,
 }
 
 impl Service {
@@ -38,12 +38,12 @@ impl Service {
         conn_id: ConnId,
         mut request: ReceivedRequest,
         transport: &mut impl Transport,
-    ) -> StartOutcome {
+    ) -> RequestStartOutcome {
         let op = request.inbound.op.as_ref().ok();
         if !op.is_some_and(Op::is_about_node) {
             self.try_upgrade_status_only(conn_id);
         }
-        let Some(conn) = self.conns.get_mut(conn_id) else { return StartOutcome::Blocked };
+        let Some(conn) = self.conns.get_mut(conn_id) else { return RequestStartOutcome::Blocked };
         let session = op.and_then(Op::session);
         if session.is_some() {
             conn.session = session;
@@ -59,19 +59,19 @@ impl Service {
             Ok(cost) => cost,
             Err(reason) => {
                 self.block_conn(conn_id, reason, Some(request));
-                return StartOutcome::Blocked;
+                return RequestStartOutcome::Blocked;
             }
         };
         // This sends the connection to the end of the queue, so that costly clients alternate.
-        self.work_done += cost.implicit_keys;
+        self.work_units_done += cost.implicit_key_count;
 
         let mut pending = PendingRequest {
             wire_id: request.inbound.id,
             request_id: self.outbox.last_request_id(),
             session,
-            bytes: request.inbound.bytes,
+            memory_bytes: request.inbound.bytes,
             txn_steps: cost.txn_steps,
-            implicit_keys: cost.implicit_keys,
+            implicit_key_count: cost.implicit_key_count,
             ..PendingRequest::default()
         };
         self.dispatch(conn_id, request, &mut pending, transport);
@@ -81,10 +81,10 @@ impl Service {
         if let Some(conn) = self.conns.get_mut(conn_id) {
             conn.add_request(pending);
         }
-        if cost.implicit_keys > 0 {
-            self.update_charge(conn_id);
+        if cost.implicit_key_count > 0 {
+            self.update_resource_charge(conn_id);
         }
-        StartOutcome::Started
+        RequestStartOutcome::Started
     }
 
     /// Gives a status-only connection a client slot, if one is free. So its client need not
@@ -96,7 +96,7 @@ impl Service {
         }
         if self.slots.try_acquire(conn.client_ip) {
             conn.level = ServiceLevel::Full;
-            self.status_only.retain(|other| *other != conn_id);
+            self.status_only_conns.retain(|other| *other != conn_id);
         }
     }
 
@@ -140,7 +140,7 @@ impl Service {
             Ok(Op::Read { query, level }) if query.is_paged() => {
                 // Reserve memory last, so that none is occupied during the wait for a leader.
                 self.require_fresh_state(conn_id, query.effective_level(*level), request.deadline)?;
-                self.reserve_page(conn_id, query, transport)?;
+                self.reserve_page_memory(conn_id, query, transport)?;
                 Ok(WriteCost::default())
             }
             _ => Ok(WriteCost::default()),
@@ -159,13 +159,13 @@ impl Service {
         let txn_steps = command.txn_element_count();
         let pending_steps =
             self.conns.get(conn_id).map_or(0, |conn| conn.pipeline.unanswered_txn_steps());
-        let is_large_txn = txn_steps > 0 && pending_steps + txn_steps > MAX_EXEMPT_TXN_STEPS;
+        let is_large_txn = txn_steps > 0 && pending_steps + txn_steps > MAX_UNTHROTTLED_TXN_STEPS;
         mutant!(AdmitAllSteps: is_large_txn = false);
         if is_large_txn && !self.admits_all_writes(self.backlog) {
             return Err(BlockedOn::Disk);
         }
         let implicit_keys = self.admit_write_keys(conn_id, command, transport)?;
-        Ok(WriteCost { txn_steps, implicit_keys })
+        Ok(WriteCost { txn_steps, implicit_key_count: implicit_keys })
     }
 
     /// True if no write must wait. Every node applies writes in the order of the log, so each
@@ -202,7 +202,7 @@ impl Service {
         Err(BlockedOn::FreshState(request_id))
     }
 
-    fn reserve_page(
+    fn reserve_page_memory(
         &mut self,
         conn_id: ConnId,
         query: &Query,
@@ -214,18 +214,18 @@ impl Service {
             return Err(BlockedOn::UnsentReplies);
         }
         let full_page_bytes = self.limits.page_reservation_bytes();
-        if conn.memory.reply_reservation() >= full_page_bytes {
+        if conn.memory.reply_reservation_bytes() >= full_page_bytes {
             conn.memory.shrink_reply_reservation(full_page_bytes);
             return Ok(());
         }
         if self.memory_waiters.is_empty() && self.budget.may_reserve(full_page_bytes) {
-            conn.memory.reserve_for_reply(full_page_bytes, GrantOrder::InOrder);
+            conn.memory.reserve_for_reply(full_page_bytes, MemoryGrantOrder::InOrder);
             return Ok(());
         }
         // Most pages are far smaller than a full one, and need not wait behind large requests.
-        self.work_done += PAGE_MEASUREMENT_WORK;
+        self.work_units_done += PAGE_SIZING_WORK_UNITS;
         let page_bytes = transport.page_bytes(query).max(MAX_UNRESERVED_BYTES).min(full_page_bytes);
-        if conn.memory.reply_reservation() >= page_bytes {
+        if conn.memory.reply_reservation_bytes() >= page_bytes {
             return Ok(());
         }
         // An earlier reservation is too small if the page has grown. Keeping it while waiting for
@@ -267,11 +267,11 @@ impl Service {
             Ok(Op::Write(command)) => {
                 // The size of a write does not count towards the connection's memory usage, since
                 // the total size of pending writes has a limit of its own.
-                pending.bytes = 0;
+                pending.memory_bytes = 0;
                 pending.request_id = self.outbox.submit_write(slot, request.deadline, &command);
             }
             Ok(Op::Read { query, level }) => {
-                pending.is_page = query.is_paged();
+                pending.has_paged_reply = query.is_paged();
                 if let Query::Watch { watch, .. } = &query {
                     pending.starts_watch = true;
                     let watcher = WatcherId { conn_id, wire_id: pending.wire_id };

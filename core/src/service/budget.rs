@@ -18,7 +18,7 @@ pub(super) const MAX_UNRESERVED_BYTES: usize = 4 << 10;
 
 /// A reservation that overtakes others gets at most `1 / OVERTAKING_DIVISOR` of the remaining
 /// memory. So however many reservations of one size there are, there is memory for smaller ones.
-const OVERTAKING_DIVISOR: usize = 8;
+const OUT_OF_ORDER_GRANT_DIVISOR: usize = 8;
 
 /// Memory that a connection uses, in bytes, and its transactions in progress.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -37,7 +37,7 @@ pub(super) struct ResourceCharge {
     /// Number of checks and steps in unanswered transactions, or 0 if they are few.
     pub(super) txn_steps: usize,
     /// Number of keys that unanswered costly writes touch, or 0 if they are few.
-    pub(super) costly_keys: usize,
+    pub(super) costly_write_key_count: usize,
 }
 
 /// The memory budget and its current use, in bytes.
@@ -65,7 +65,8 @@ impl MemoryBudget {
         total.unencoded_reply_bytes =
             total.unencoded_reply_bytes - old.unencoded_reply_bytes + new.unencoded_reply_bytes;
         total.txn_steps = total.txn_steps - old.txn_steps + new.txn_steps;
-        total.costly_keys = total.costly_keys - old.costly_keys + new.costly_keys;
+        total.costly_write_key_count =
+            total.costly_write_key_count - old.costly_write_key_count + new.costly_write_key_count;
     }
 
     /// Number of bytes that are free for large data. A quarter of the budget is kept for small
@@ -76,14 +77,14 @@ impl MemoryBudget {
 
     /// Size in bytes of the largest reservation that may overtake others. An eighth of the budget
     /// is kept for requests that need no reservation.
-    pub(super) const fn max_overtaking_bytes(&self) -> usize {
+    pub(super) const fn max_out_of_order_grant_bytes(&self) -> usize {
         (self.limit_bytes - self.limit_bytes / 8).saturating_sub(self.used_bytes())
-            / OVERTAKING_DIVISOR
+            / OUT_OF_ORDER_GRANT_DIVISOR
     }
 
     /// Size in bytes of the changes that a watch may report in one message.
-    pub(super) fn max_report_bytes(&self) -> usize {
-        self.free_bytes().max(self.max_overtaking_bytes()).max(MAX_UNRESERVED_BYTES)
+    pub(super) fn max_watch_report_bytes(&self) -> usize {
+        self.free_bytes().max(self.max_out_of_order_grant_bytes()).max(MAX_UNRESERVED_BYTES)
     }
 
     /// True if there is enough free memory to encode a reply of this size. For a very large reply,
@@ -117,7 +118,7 @@ impl MemoryBudget {
 
     /// Size at which a connection's buffer counts as full, in bytes: `max_bytes`, or only
     /// [`MAX_UNRESERVED_BYTES`] under memory pressure.
-    pub(super) const fn buffer_limit(&self, max_bytes: usize) -> usize {
+    pub(super) const fn buffer_limit_bytes(&self, max_bytes: usize) -> usize {
         if self.is_under_pressure() { MAX_UNRESERVED_BYTES } else { max_bytes }
     }
 
@@ -147,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn large_data_leaves_a_quarter_of_the_budget() {
+    fn large_allocations_leave_a_quarter_of_the_budget_free() {
         let mut budget = MemoryBudget::new(100);
         let charge = |used, reserved| ResourceCharge {
             used_bytes: used,

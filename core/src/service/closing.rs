@@ -18,12 +18,12 @@ const MAX_REQUESTS_BEFORE_CLOSE: usize = 8;
 /// The connections that need attention after a sweep has inspected all of them.
 #[derive(Default)]
 struct SweepFindings {
-    faulty: Vec<(ConnId, ClientFault)>,
+    faulty_conns: Vec<(ConnId, ClientFault)>,
     /// Number of the faulty connections and of their watches.
-    closing_work: usize,
+    conn_and_watch_close_count: usize,
     /// Connections whose waiting request was refused, because its deadline has passed.
-    timed_out: Vec<ConnId>,
-    needing_write_probe: Vec<ConnId>,
+    timed_out_conns: Vec<ConnId>,
+    conns_to_probe: Vec<ConnId>,
 }
 
 impl Service {
@@ -61,19 +61,19 @@ impl Service {
         self.last_sweep_at = now;
 
         let findings = self.inspect_conns();
-        if findings.closing_work >= MAX_CLOSED_PER_SWEEP {
+        if findings.conn_and_watch_close_count >= MAX_CLOSED_PER_SWEEP {
             // Some connections may not have been checked, so the next sweep must be soon.
             self.next_idle_check_at = now;
         } else if self.next_idle_check_at <= now {
             self.next_idle_check_at =
                 now.after(Micros::new(self.limits.idle_timeout.get() / 8 + 1));
         }
-        self.resume_timed_out(&findings.timed_out);
-        for conn_id in findings.needing_write_probe {
+        self.resume_timed_out_conns(&findings.timed_out_conns);
+        for conn_id in findings.conns_to_probe {
             self.queue_for_writing(conn_id);
         }
         let evicted = self.eviction_candidates(transport);
-        for (conn_id, fault) in findings.faulty {
+        for (conn_id, fault) in findings.faulty_conns {
             self.close_with_fault(conn_id, fault, transport);
         }
         for conn_id in evicted {
@@ -103,26 +103,26 @@ impl Service {
         let mut findings = SweepFindings::default();
         for (conn_id, conn) in self.conns.iter_mut() {
             if conn.input.refuse_if_overdue(self.now) {
-                findings.timed_out.push(conn_id);
+                findings.timed_out_conns.push(conn_id);
             }
-            if conn.output.begin_probe_if_due(self.now, &self.limits) {
-                findings.needing_write_probe.push(conn_id);
+            if conn.output.begin_write_probe_if_due(self.now, &self.limits) {
+                findings.conns_to_probe.push(conn_id);
                 continue;
             }
             // Look for a fault only if the connection can be closed in this sweep, because the same
             // fault may not be reported again.
-            if findings.closing_work < MAX_CLOSED_PER_SWEEP
+            if findings.conn_and_watch_close_count < MAX_CLOSED_PER_SWEEP
                 && let Some(fault) = conn.detect_fault(self.now, &self.limits)
             {
-                findings.closing_work += 1 + conn.watches.len();
-                findings.faulty.push((conn_id, fault));
+                findings.conn_and_watch_close_count += 1 + conn.watches.len();
+                findings.faulty_conns.push((conn_id, fault));
             }
         }
         findings
     }
 
     /// Ends the waits of these connections, so that their refusals are sent.
-    fn resume_timed_out(&mut self, conn_ids: &[ConnId]) {
+    fn resume_timed_out_conns(&mut self, conn_ids: &[ConnId]) {
         let timed_out: BTreeSet<ConnId> = conn_ids.iter().copied().collect();
         self.disk_waiters.retain(|conn_id| !timed_out.contains(conn_id));
         self.throttle.waiters.retain(|conn_id| !timed_out.contains(conn_id));
@@ -188,9 +188,9 @@ impl Service {
     }
 
     /// Closes the oldest status-only connections if there are too many.
-    pub(super) fn close_surplus_status_only(&mut self, transport: &mut impl Transport) {
-        while self.status_only.len() > self.limits.status_only
-            && let Some(oldest) = self.status_only.front().copied()
+    pub(super) fn close_excess_status_only_conns(&mut self, transport: &mut impl Transport) {
+        while self.status_only_conns.len() > self.limits.status_only
+            && let Some(oldest) = self.status_only_conns.front().copied()
         {
             self.close_with_fault(oldest, ClientFault::TooManyStatusOnly, transport);
         }

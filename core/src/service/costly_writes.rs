@@ -9,8 +9,9 @@ use core::mem;
 
 impl Service {
     pub(super) fn admits_costly_writes(&self) -> bool {
-        let keys = self.budget.total.costly_keys + self.throttle.lingering_keys(self.now);
-        keys <= self.limits.max_costly_keys()
+        let keys =
+            self.budget.total.costly_write_key_count + self.throttle.cooldown_key_count(self.now);
+        keys <= self.limits.max_costly_write_keys()
     }
 
     /// Returns the number of keys that a write touches beyond those that it names, unless the write
@@ -23,9 +24,10 @@ impl Service {
     ) -> Result<usize, BlockedOn> {
         let has_capacity = self.admits_costly_writes();
         mutant!(AdmitAllDeletes: has_capacity = true);
-        let exempt_keys = self.limits.max_exempt_keys();
+        let exempt_keys = self.limits.max_unthrottled_write_keys();
         // Counting takes time too, and a higher count would not change any decision.
-        let count_limit = if has_capacity { self.limits.max_costly_keys() } else { exempt_keys };
+        let count_limit =
+            if has_capacity { self.limits.max_costly_write_keys() } else { exempt_keys };
         let keys = transport.implicit_key_count(command, count_limit + 1);
         let pending_keys =
             self.conns.get(conn_id).map_or(0, |conn| conn.pipeline.unanswered_implicit_keys());

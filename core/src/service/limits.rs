@@ -71,7 +71,7 @@ impl Limits {
     }
 
     /// The work that one connection gets in a loop iteration, if `queued_count` are queued.
-    pub(super) fn fair_share(&self, queued_count: usize) -> usize {
+    pub(super) fn work_units_per_conn(&self, queued_count: usize) -> usize {
         let min_share = self.work_per_iteration / 256 + 1;
         (self.work_per_iteration / queued_count.max(1)).max(min_share)
     }
@@ -83,13 +83,13 @@ impl Limits {
     }
 
     /// Number of keys that costly writes in progress may touch before further ones must wait.
-    pub(super) const fn max_costly_keys(&self) -> usize {
+    pub(super) const fn max_costly_write_keys(&self) -> usize {
         2 * self.work_per_iteration
     }
 
     /// Number of keys that the unanswered writes of one connection may touch without counting as
     /// costly.
-    pub(super) const fn max_exempt_keys(&self) -> usize {
+    pub(super) const fn max_unthrottled_write_keys(&self) -> usize {
         self.work_per_iteration / 2
     }
 

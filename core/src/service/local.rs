@@ -2,7 +2,7 @@
 //! immediately, and do not count against the memory budget.
 
 use super::Service;
-use super::outbox::LOCAL_SLOT;
+use super::outbox::LOCAL_REQUEST_SLOT;
 use super::transport::{InboundRequest, status_result};
 use crate::api::{Op, RequestResult, Response, WatchStatus};
 use crate::types::{Instant, RequestId};
@@ -26,11 +26,12 @@ impl Service {
         }
         match request.op {
             Ok(Op::Write(command)) => {
-                let request_id = self.outbox.submit_write(LOCAL_SLOT, deadline, &command);
+                let request_id = self.outbox.submit_write(LOCAL_REQUEST_SLOT, deadline, &command);
                 self.local_requests.insert(request_id, caller_id);
             }
             Ok(Op::Read { query, level }) => {
-                let request_id = self.outbox.submit_read(LOCAL_SLOT, deadline, query, level);
+                let request_id =
+                    self.outbox.submit_read(LOCAL_REQUEST_SLOT, deadline, query, level);
                 self.local_requests.insert(request_id, caller_id);
             }
             Ok(Op::Status) => {

@@ -83,7 +83,7 @@ pub struct Service {
     conns: ConnTable<Conn>,
     slots: ClientSlots,
     /// Status-only connections, oldest first.
-    status_only: VecDeque<ConnId>,
+    status_only_conns: VecDeque<ConnId>,
     budget: MemoryBudget,
     /// Connections that wait for memory for their next request or reply.
     memory_waiters: VecDeque<ConnId>,
@@ -96,7 +96,7 @@ pub struct Service {
     write_queue: VecDeque<ConnId>,
     /// Connections whose watches have a backlog of changes. They have a queue of their own, so that
     /// other clients do not wait behind them.
-    lagging_queue: VecDeque<ConnId>,
+    watch_backlog_queue: VecDeque<ConnId>,
     /// Watches and the changes that they must report.
     fanout: WatchFanout<WatcherId>,
     /// Time of the next heartbeat to all watches.
@@ -118,7 +118,7 @@ pub struct Service {
     backlog: NodeBacklog,
     /// Amount of work since the last call of [`Service::take_requests`], measured in small
     /// requests.
-    work_done: usize,
+    work_units_done: usize,
     outbox: ReplicaOutbox,
     /// Unanswered requests from this process itself, by request id, with the ids that the caller
     /// gave them.
@@ -154,9 +154,9 @@ impl Service {
         let level = if has_slot { ServiceLevel::Full } else { ServiceLevel::StatusOnly };
         let conn_id = self.conns.insert(Conn::new(addr, level, now));
         if !has_slot {
-            self.status_only.push_back(conn_id);
+            self.status_only_conns.push_back(conn_id);
         }
-        self.update_charge(conn_id);
+        self.update_resource_charge(conn_id);
         (conn_id, has_slot)
     }
 
@@ -165,19 +165,19 @@ impl Service {
         let Some(conn) = self.conns.remove(conn_id) else { return };
         match conn.level {
             ServiceLevel::Full => self.release_slot(conn.client_ip),
-            ServiceLevel::StatusOnly => self.status_only.retain(|other| *other != conn_id),
+            ServiceLevel::StatusOnly => self.status_only_conns.retain(|other| *other != conn_id),
         }
         for (wire_id, watch) in conn.watches.iter() {
             self.fanout.remove(watch.topic_id(), WatcherId { conn_id, wire_id });
         }
-        for request in conn.pipeline.unanswered() {
+        for request in conn.pipeline.unanswered_requests() {
             self.outbox.cancel(request.request_id);
         }
         if let Some(BlockedOn::FreshState(request_id)) = conn.input.blocked_on() {
             self.outbox.cancel(request_id);
         }
         self.outbox.discard_requests_of(slot_index(conn_id));
-        self.throttle.on_abandoned(conn.memory.charge().costly_keys, self.now);
+        self.throttle.on_abandoned(conn.memory.charge().costly_write_key_count, self.now);
         conn.memory.release(&mut self.budget);
         self.grant_reservations();
     }
@@ -229,19 +229,19 @@ impl Service {
             !self.throttle.waiters.is_empty() && self.admits_costly_writes();
         let has_queued_conns = !self.read_queue.is_empty()
             || !self.write_queue.is_empty()
-            || !self.lagging_queue.is_empty();
+            || !self.watch_backlog_queue.is_empty();
         can_resume_writes
             || can_resume_costly_writes
             || has_queued_conns
             || self.outbox.has_work()
             || !self.local_replies.is_empty()
             || self.fanout.has_pending()
-            || self.status_only.len() > self.limits.status_only
+            || self.status_only_conns.len() > self.limits.status_only
     }
 
     /// Takes the requests for the replica, in order.
     pub fn take_requests(&mut self) -> Vec<ClientRequest<Query>> {
-        self.work_done = 0;
+        self.work_units_done = 0;
         self.outbox.take_requests()
     }
 

@@ -11,10 +11,10 @@ use core::mem;
 const SLOT_BITS: u32 = 21;
 const SLOT_MASK: u64 = (1 << SLOT_BITS) - 1;
 /// Stands for this process itself, in place of the slot of a connection.
-pub(super) const LOCAL_SLOT: usize = SLOT_MASK as usize;
+pub(super) const LOCAL_REQUEST_SLOT: usize = SLOT_MASK as usize;
 
-/// The slot of the connection that has sent a request, or [`LOCAL_SLOT`].
-pub(super) const fn slot_of(request_id: RequestId) -> usize {
+/// The slot of the connection that has sent a request, or [`LOCAL_REQUEST_SLOT`].
+pub(super) const fn conn_slot_of(request_id: RequestId) -> usize {
     (request_id.get() & SLOT_MASK) as usize
 }
 
@@ -22,7 +22,7 @@ pub(super) const fn slot_of(request_id: RequestId) -> usize {
 pub(super) struct ReplicaOutbox {
     requests: Vec<ClientRequest<Query>>,
     last_request_id: RequestId,
-    cancelled: Vec<RequestId>,
+    cancelled_request_ids: Vec<RequestId>,
     keepalives: Vec<SessionId>,
     encode_buffer: Vec<u8>,
 }
@@ -69,12 +69,12 @@ impl ReplicaOutbox {
     }
 
     pub(super) fn cancel(&mut self, request_id: RequestId) {
-        self.cancelled.push(request_id);
+        self.cancelled_request_ids.push(request_id);
     }
 
     /// Drops the requests of a closed connection that the replica has not received yet.
     pub(super) fn discard_requests_of(&mut self, slot: usize) {
-        self.requests.retain(|request| slot_of(request.ticket) != slot);
+        self.requests.retain(|request| conn_slot_of(request.ticket) != slot);
     }
 
     /// Records a keepalive, if the connection has a session.
@@ -86,7 +86,7 @@ impl ReplicaOutbox {
 
     /// True if there are requests or cancellations. Keepalives can wait for the next iteration.
     pub(super) const fn has_work(&self) -> bool {
-        !self.requests.is_empty() || !self.cancelled.is_empty()
+        !self.requests.is_empty() || !self.cancelled_request_ids.is_empty()
     }
 
     pub(super) fn take_requests(&mut self) -> Vec<ClientRequest<Query>> {
@@ -95,7 +95,7 @@ impl ReplicaOutbox {
     }
 
     pub(super) fn take_cancelled(&mut self) -> Vec<RequestId> {
-        mem::take(&mut self.cancelled)
+        mem::take(&mut self.cancelled_request_ids)
     }
 
     pub(super) fn take_keepalives(&mut self) -> Vec<SessionId> {

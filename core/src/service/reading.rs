@@ -5,7 +5,7 @@
 //! other clients have started.
 
 use super::Service;
-use super::admission::StartOutcome;
+use super::admission::RequestStartOutcome;
 use super::budget::MAX_UNRESERVED_BYTES;
 use super::conn::{BlockedOn, Conn, ReadState, ReceivedRequest};
 use super::limits::NodeBacklog;
@@ -22,7 +22,7 @@ const MAX_READ_BYTES: usize = 256 << 10;
 
 /// Why the service stops reading a connection in this iteration of the event loop.
 #[derive(Clone, Copy, Debug)]
-enum ReadStop {
+enum ReadStopReason {
     /// The connection has had its share, and may have further requests.
     ShareUsed,
     /// The connection waits for data, or is blocked.
@@ -79,17 +79,17 @@ impl Service {
         self.resume_disk_waiters();
         self.resume_costly_writes();
         self.grant_reservations();
-        self.close_surplus_status_only(transport);
+        self.close_excess_status_only_conns(transport);
         let queued_count = self.read_queue.len();
         for index in 0..queued_count {
-            if self.work_done + backlog.deferred_reads >= self.limits.work_per_iteration {
+            if self.work_units_done + backlog.deferred_reads >= self.limits.work_per_iteration {
                 break;
             }
             if index > 0 && transport.is_out_of_time() {
                 break;
             }
             if let Some((conn_id, _)) = self.read_queue.pop_front() {
-                self.read_conn(conn_id, self.limits.fair_share(queued_count), transport);
+                self.read_conn(conn_id, self.limits.work_units_per_conn(queued_count), transport);
             }
         }
         self.grant_reservations();
@@ -117,9 +117,9 @@ impl Service {
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
         conn.input.mark_dequeued();
         match self.start_requests(conn_id, share, transport) {
-            ReadStop::ShareUsed => self.queue_for_reading(conn_id),
-            ReadStop::Waiting => {}
-            ReadStop::Broken => {
+            ReadStopReason::ShareUsed => self.queue_for_reading(conn_id),
+            ReadStopReason::Waiting => {}
+            ReadStopReason::Broken => {
                 self.close(conn_id, None, transport);
                 return;
             }
@@ -136,19 +136,19 @@ impl Service {
         conn_id: ConnId,
         share: usize,
         transport: &mut impl Transport,
-    ) -> ReadStop {
-        let work_limit = self.work_done + share;
+    ) -> ReadStopReason {
+        let work_limit = self.work_units_done + share;
         let mut has_read_socket = false;
         loop {
-            let Some(conn) = self.conns.get_mut(conn_id) else { return ReadStop::Broken };
-            let must_pause = conn.must_pause(&self.limits, self.budget.is_under_pressure());
+            let Some(conn) = self.conns.get_mut(conn_id) else { return ReadStopReason::Broken };
+            let must_pause = conn.must_pause_reading(&self.limits, self.budget.is_under_pressure());
             mutant!(TakeAll: must_pause = false);
             if must_pause {
                 conn.input.block(BlockedOn::UnsentReplies, None);
-                return ReadStop::Waiting;
+                return ReadStopReason::Waiting;
             }
-            if self.work_done >= work_limit {
-                return ReadStop::ShareUsed;
+            if self.work_units_done >= work_limit {
+                return ReadStopReason::ShareUsed;
             }
             let is_new = !conn.input.has_waiting_request();
             let request = match conn.input.take_waiting_request() {
@@ -158,15 +158,19 @@ impl Service {
                         ReceivedRequest { deadline: inbound.deadline(self.now), inbound }
                     }
                     NextRequest::Partial(total_bytes) => {
-                        let flow =
-                            self.receive_more(conn_id, total_bytes, has_read_socket, transport);
+                        let flow = self.read_rest_of_request(
+                            conn_id,
+                            total_bytes,
+                            has_read_socket,
+                            transport,
+                        );
                         if let ControlFlow::Break(stop) = flow {
                             return stop;
                         }
                         has_read_socket = true;
                         continue;
                     }
-                    NextRequest::Invalid => return ReadStop::Broken,
+                    NextRequest::Invalid => return ReadStopReason::Broken,
                 },
             };
             conn.input.stop_receive_timer();
@@ -176,56 +180,56 @@ impl Service {
             let coding_work = request.inbound.bytes / BYTES_PER_WORK_UNIT;
             mutant!(CountEveryRequestOnce: coding_work = 0);
             let outcome = self.start_request(conn_id, request, transport);
-            self.work_done += 1;
+            self.work_units_done += 1;
             // A request that continues to wait is neither decoded nor encoded.
-            if is_new || outcome == StartOutcome::Started {
-                self.work_done += coding_work;
+            if is_new || outcome == RequestStartOutcome::Started {
+                self.work_units_done += coding_work;
             }
-            if outcome == StartOutcome::Blocked {
-                return ReadStop::Waiting;
+            if outcome == RequestStartOutcome::Blocked {
+                return ReadStopReason::Waiting;
             }
         }
     }
 
     /// Reads from the socket of a connection whose next request is incomplete, if it may.
     /// `total_bytes` is the number in [`NextRequest::Partial`].
-    fn receive_more(
+    fn read_rest_of_request(
         &mut self,
         conn_id: ConnId,
         total_bytes: usize,
         has_read_socket: bool,
         transport: &mut impl Transport,
-    ) -> ControlFlow<ReadStop> {
+    ) -> ControlFlow<ReadStopReason> {
         let Some(conn) = self.conns.get_mut(conn_id) else {
-            return ControlFlow::Break(ReadStop::Broken);
+            return ControlFlow::Break(ReadStopReason::Broken);
         };
         if total_bytes > 0 {
             conn.input.start_receive_timer(self.now);
         } else {
             conn.input.stop_receive_timer();
         }
-        let reserved_bytes = conn.memory.request_reservation();
+        let reserved_bytes = conn.memory.request_reservation_bytes();
         let large_bytes = self.limits.large_request_bytes();
-        let max_unreserved_bytes = self.budget.buffer_limit(large_bytes).min(large_bytes);
+        let max_unreserved_bytes = self.budget.buffer_limit_bytes(large_bytes).min(large_bytes);
         if total_bytes > max_unreserved_bytes && total_bytes > reserved_bytes {
             self.block_conn(conn_id, BlockedOn::Memory(total_bytes), None);
-            return ControlFlow::Break(ReadStop::Waiting);
+            return ControlFlow::Break(ReadStopReason::Waiting);
         }
         if !conn.input.may_have_unread_data() {
-            return ControlFlow::Break(ReadStop::Waiting);
+            return ControlFlow::Break(ReadStopReason::Waiting);
         }
         if has_read_socket {
-            return ControlFlow::Break(ReadStop::ShareUsed);
+            return ControlFlow::Break(ReadStopReason::ShareUsed);
         }
 
         let max_bytes = if reserved_bytes > 0 {
             MAX_READ_BYTES
         } else {
             let chunk_bytes = self.limits.memory_bytes / 16;
-            self.budget.buffer_limit(chunk_bytes.clamp(MAX_UNRESERVED_BYTES, MAX_READ_BYTES))
+            self.budget.buffer_limit_bytes(chunk_bytes.clamp(MAX_UNRESERVED_BYTES, MAX_READ_BYTES))
         };
         let Some(read) = transport.read(conn_id, max_bytes, reserved_bytes) else {
-            return ControlFlow::Break(ReadStop::Broken);
+            return ControlFlow::Break(ReadStopReason::Broken);
         };
         conn.input.on_read(read);
         if read.bytes > 0 {

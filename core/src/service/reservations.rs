@@ -2,7 +2,7 @@
 //! are in `budget.rs`.
 
 use super::Service;
-use super::conn::{Conn, GrantOrder};
+use super::conn::{Conn, MemoryGrantOrder};
 use super::transport::Transport;
 use crate::types::ConnId;
 
@@ -14,7 +14,7 @@ impl Service {
         for _ in 0..self.memory_waiters.len() {
             let Some(conn_id) = self.memory_waiters.pop_front() else { break };
             let Some(waiter) = self.conns.get(conn_id) else { continue };
-            if let Some(order) = self.grantable_order(waiter, is_first_in_line) {
+            if let Some(order) = self.allowed_memory_grant_order(waiter, is_first_in_line) {
                 self.grant_memory(conn_id, order);
             } else {
                 is_first_in_line = false;
@@ -24,20 +24,24 @@ impl Service {
     }
 
     /// How a connection can get its memory now. `None` if it must continue to wait.
-    fn grantable_order(&self, waiter: &Conn, is_first_in_line: bool) -> Option<GrantOrder> {
+    fn allowed_memory_grant_order(
+        &self,
+        waiter: &Conn,
+        is_first_in_line: bool,
+    ) -> Option<MemoryGrantOrder> {
         let missing_bytes = waiter.wanted_memory().missing_bytes;
-        let reply_fits =
-            waiter.memory.is_reply_waiting() && self.budget.has_space_for_reply(missing_bytes);
+        let reply_fits = waiter.memory.is_reply_waiting_for_memory()
+            && self.budget.has_space_for_reply(missing_bytes);
         if is_first_in_line && (reply_fits || self.budget.may_reserve(missing_bytes)) {
-            return Some(GrantOrder::InOrder);
+            return Some(MemoryGrantOrder::InOrder);
         }
-        let may_overtake = missing_bytes <= self.budget.max_overtaking_bytes();
+        let may_overtake = missing_bytes <= self.budget.max_out_of_order_grant_bytes();
         mutant!(ReserveStrictlyInOrder: may_overtake = false);
-        may_overtake.then_some(GrantOrder::Overtaking)
+        may_overtake.then_some(MemoryGrantOrder::Overtaking)
     }
 
-    fn grant_memory(&mut self, conn_id: ConnId, order: GrantOrder) {
-        if order == GrantOrder::InOrder {
+    fn grant_memory(&mut self, conn_id: ConnId, order: MemoryGrantOrder) {
+        if order == MemoryGrantOrder::InOrder {
             self.memory_pressure_since = None;
         }
         let Some(waiter) = self.conns.get_mut(conn_id) else { return };
@@ -46,28 +50,28 @@ impl Service {
             // The wait has ended in another way, for example with a timeout.
             return;
         }
-        if waiter.memory.is_reply_waiting() {
+        if waiter.memory.is_reply_waiting_for_memory() {
             waiter.memory.reserve_for_reply(bytes, order);
             self.queue_for_writing(conn_id);
         } else {
-            waiter.grant_to_request(bytes, order, self.now);
+            waiter.grant_request_memory(bytes, order, self.now);
             self.queue_for_reading(conn_id);
         }
-        self.update_charge(conn_id);
+        self.update_resource_charge(conn_id);
     }
 
     /// Updates the amount of memory that the budget counts for a connection.
-    pub(super) fn update_charge(&mut self, conn_id: ConnId) {
+    pub(super) fn update_resource_charge(&mut self, conn_id: ConnId) {
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
         let charge = conn.compute_charge(&self.limits);
         conn.memory.set_charge(charge, &mut self.budget);
     }
 
-    /// Like [`Self::update_charge`], but first measures the connection's buffers.
+    /// Like [`Self::update_resource_charge`], but first measures the connection's buffers.
     pub(super) fn update_buffer_charge(&mut self, conn_id: ConnId, transport: &mut impl Transport) {
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
         let should_trim = self.budget.is_under_pressure();
         conn.memory.set_buffer_bytes(transport.buffer_bytes(conn_id, should_trim));
-        self.update_charge(conn_id);
+        self.update_resource_charge(conn_id);
     }
 }

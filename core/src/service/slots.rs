@@ -12,8 +12,8 @@ const RESERVED_SLOTS_DIVISOR: usize = 16;
 pub(super) struct ClientSlots {
     pub(super) capacity: usize,
     max_per_addr: usize,
-    pub(super) in_use: usize,
-    by_addr: BTreeMap<IpAddr, usize>,
+    pub(super) used_slot_count: usize,
+    slot_count_by_addr: BTreeMap<IpAddr, usize>,
 }
 
 impl ClientSlots {
@@ -22,27 +22,27 @@ impl ClientSlots {
         let capacity = capacity.max(1);
         let max_per_addr =
             max_per_addr.unwrap_or(capacity - capacity / RESERVED_SLOTS_DIVISOR).clamp(1, capacity);
-        Self { capacity, max_per_addr, in_use: 0, by_addr: BTreeMap::new() }
+        Self { capacity, max_per_addr, used_slot_count: 0, slot_count_by_addr: BTreeMap::new() }
     }
 
     /// Takes a slot for this address. Returns false if the address cannot get another slot.
     pub(super) fn try_acquire(&mut self, addr: IpAddr) -> bool {
-        let addr_count = self.by_addr.get(&addr).copied().unwrap_or_default();
-        if self.in_use >= self.capacity || addr_count >= self.max_per_addr {
+        let addr_count = self.slot_count_by_addr.get(&addr).copied().unwrap_or_default();
+        if self.used_slot_count >= self.capacity || addr_count >= self.max_per_addr {
             return false;
         }
-        self.by_addr.insert(addr, addr_count + 1);
-        self.in_use += 1;
+        self.slot_count_by_addr.insert(addr, addr_count + 1);
+        self.used_slot_count += 1;
         true
     }
 
     /// Frees a slot of this address.
     pub(super) fn release(&mut self, addr: IpAddr) {
-        self.in_use = self.in_use.saturating_sub(1);
-        if let Some(addr_count) = self.by_addr.get_mut(&addr) {
+        self.used_slot_count = self.used_slot_count.saturating_sub(1);
+        if let Some(addr_count) = self.slot_count_by_addr.get_mut(&addr) {
             *addr_count -= 1;
             if *addr_count == 0 {
-                self.by_addr.remove(&addr);
+                self.slot_count_by_addr.remove(&addr);
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use super::Service;
 use super::conn::{BlockedOn, Conn, ReadState};
-use super::outbox::slot_of;
+use super::outbox::conn_slot_of;
 use crate::types::{ConnId, RequestId};
 use alloc::format;
 use alloc::string::String;
@@ -14,8 +14,8 @@ impl Service {
         if let Some(id) = self.local_requests.get(&request_id) {
             return Some((None, *id));
         }
-        let conn_id = self.conns.id_at_slot(slot_of(request_id))?;
-        let mut unanswered = self.conns.get(conn_id)?.pipeline.unanswered();
+        let conn_id = self.conns.id_at_slot(conn_slot_of(request_id))?;
+        let mut unanswered = self.conns.get(conn_id)?.pipeline.unanswered_requests();
         let request = unanswered.find(|request| request.request_id == request_id)?;
         Some((Some(conn_id), request.wire_id))
     }
@@ -62,7 +62,7 @@ impl Service {
         assert_eq!(self.budget.total.used_bytes, charges, "the budget counts what connections use");
 
         let with_slot = conns().filter(|conn| !conn.is_status_only()).count();
-        let taken = self.slots.in_use;
+        let taken = self.slots.used_slot_count;
         let capacity = self.slots.capacity;
         assert!(
             with_slot == taken && taken <= capacity,
@@ -107,11 +107,11 @@ impl Service {
 
         let is_reading = input.awaits_rest_of_request() || input.state() != ReadState::AwaitingData;
         assert!(
-            memory.request_reservation() == 0 || is_reading,
+            memory.request_reservation_bytes() == 0 || is_reading,
             "memory is reserved for no request: {conn:?}"
         );
         assert!(
-            memory.reply_reservation() == 0 || conn.needs_reply_reservation(),
+            memory.reply_reservation_bytes() == 0 || conn.needs_reply_reservation(),
             "memory is reserved for no reply: {conn:?}"
         );
 
@@ -121,7 +121,7 @@ impl Service {
         assert!(!misses_keepalive, "the session of a waiting client ends: {conn:?}");
 
         let will_send =
-            output.is_queued() || memory.is_reply_waiting() || output.has_unsent_bytes();
+            output.is_queued() || memory.is_reply_waiting_for_memory() || output.has_unsent_bytes();
         assert!(will_send || !pipeline.has_ready_reply(), "a reply waits for nothing");
     }
 }

@@ -92,13 +92,13 @@ fn node_status() -> Status {
 #[derive(Debug, Default)]
 struct FakeClient {
     /// Requests that the client has sent, but the transport has not read.
-    in_socket: VecDeque<InboundRequest>,
+    requests_in_socket: VecDeque<InboundRequest>,
     /// Requests that the transport has read, but the service has not taken.
-    received: VecDeque<InboundRequest>,
+    buffered_requests: VecDeque<InboundRequest>,
     /// Size in bytes of the incomplete request that follows the complete requests.
-    partial_bytes: usize,
+    partial_request_bytes: usize,
     /// Number of bytes of the incomplete request that the transport has read.
-    partial_read: usize,
+    partial_request_bytes_read: usize,
     is_read_closed: bool,
     /// Number of bytes that the client's socket accepts in each write. `None` means no limit.
     bytes_per_write: Option<usize>,
@@ -108,7 +108,8 @@ struct FakeClient {
 
 impl FakeClient {
     fn has_complete_upload(&self) -> bool {
-        self.partial_bytes > 0 && self.partial_read == self.partial_bytes
+        self.partial_request_bytes > 0
+            && self.partial_request_bytes_read == self.partial_request_bytes
     }
 }
 
@@ -123,7 +124,7 @@ struct SentReply {
 #[derive(Debug, Default)]
 struct FakeTransport {
     clients: BTreeMap<ConnId, FakeClient>,
-    closed: Vec<(ConnId, Option<ClientFault>)>,
+    closed_conns: Vec<(ConnId, Option<ClientFault>)>,
     /// Largest total size of all buffers so far, in bytes.
     peak_bytes: usize,
     /// True if a loop iteration has time for only one connection of each queue.
@@ -137,8 +138,8 @@ struct FakeTransport {
 
 impl FakeTransport {
     fn buffer_bytes_of(client: &FakeClient) -> usize {
-        let requests: usize = client.received.iter().map(|request| request.bytes).sum();
-        requests + client.partial_read + client.unsent_bytes
+        let requests: usize = client.buffered_requests.iter().map(|request| request.bytes).sum();
+        requests + client.partial_request_bytes_read + client.unsent_bytes
     }
 }
 
@@ -147,26 +148,29 @@ impl Transport for FakeTransport {
         let client = self.clients.get_mut(&conn)?;
         let mut bytes = 0;
         while bytes < max_bytes
-            && let Some(request) = client.in_socket.pop_front()
+            && let Some(request) = client.requests_in_socket.pop_front()
         {
             bytes += request.bytes;
-            client.received.push_back(request);
+            client.buffered_requests.push_back(request);
         }
-        if client.in_socket.is_empty() {
-            let rest =
-                (client.partial_bytes - client.partial_read).min(max_bytes.saturating_sub(bytes));
-            client.partial_read += rest;
+        if client.requests_in_socket.is_empty() {
+            let rest = (client.partial_request_bytes - client.partial_request_bytes_read)
+                .min(max_bytes.saturating_sub(bytes));
+            client.partial_request_bytes_read += rest;
             bytes += rest;
         }
-        let has_more = !client.in_socket.is_empty() || client.partial_read < client.partial_bytes;
+        let has_more = !client.requests_in_socket.is_empty()
+            || client.partial_request_bytes_read < client.partial_request_bytes;
         Some(SocketReadResult { bytes, has_more, is_eof: client.is_read_closed })
     }
 
     fn next_request(&mut self, conn: ConnId) -> NextRequest {
         let Some(client) = self.clients.get_mut(&conn) else { return NextRequest::Invalid };
-        match client.received.pop_front() {
+        match client.buffered_requests.pop_front() {
             Some(request) => NextRequest::Request(request),
-            None if client.partial_read > 0 => NextRequest::Partial(client.partial_bytes),
+            None if client.partial_request_bytes_read > 0 => {
+                NextRequest::Partial(client.partial_request_bytes)
+            }
             None => NextRequest::Partial(0),
         }
     }
@@ -197,7 +201,7 @@ impl Transport for FakeTransport {
 
     fn close(&mut self, conn: ConnId, fault: Option<ClientFault>) {
         self.clients.remove(&conn);
-        self.closed.push((conn, fault));
+        self.closed_conns.push((conn, fault));
     }
 
     fn status(&mut self) -> Status {
@@ -268,28 +272,28 @@ impl ServiceHarness {
 
     fn send(&mut self, conn: ConnId, id: u64, op: Op) {
         let request = InboundRequest { id, timeout: Micros::millis(5_000), bytes: 100, op: Ok(op) };
-        self.client(conn).in_socket.push_back(request);
+        self.client(conn).requests_in_socket.push_back(request);
         self.service.on_readable(at_millis(self.now_millis), conn);
     }
 
     /// Sends the first part of a request of `bytes` bytes.
     fn begin_upload(&mut self, conn: ConnId, bytes: usize) {
-        self.client(conn).partial_bytes = bytes;
+        self.client(conn).partial_request_bytes = bytes;
         self.service.on_readable(at_millis(self.now_millis), conn);
     }
 
     /// Completes the request that [`ServiceHarness::begin_upload`] has started.
     fn complete_upload(&mut self, conn: ConnId, op: Op) {
         let client = self.client(conn);
-        let bytes = mem::take(&mut client.partial_bytes);
-        client.partial_read = 0;
+        let bytes = mem::take(&mut client.partial_request_bytes);
+        client.partial_request_bytes_read = 0;
         let request = InboundRequest { id: 1, timeout: Micros::millis(5_000), bytes, op: Ok(op) };
-        client.received.push_back(request);
+        client.buffered_requests.push_back(request);
         self.service.on_readable(at_millis(self.now_millis), conn);
     }
 
     /// Reads requests as in one iteration of the event loop. Returns the requests for the replica.
-    fn read(&mut self) -> Vec<ClientRequest<Query>> {
+    fn read_requests(&mut self) -> Vec<ClientRequest<Query>> {
         self.service.read_requests(at_millis(self.now_millis), self.backlog, &mut self.transport);
         self.service.check_invariants();
         self.service.take_requests()
@@ -297,20 +301,20 @@ impl ServiceHarness {
 
     /// Reads until no connection is queued for reading.
     fn read_all(&mut self) -> Vec<ClientRequest<Query>> {
-        let mut all = self.read();
+        let mut all = self.read_requests();
         while !self.service.read_queue.is_empty() {
-            all.extend(self.read());
+            all.extend(self.read_requests());
         }
         all
     }
 
-    fn answer(&mut self, request: &ClientRequest<Query>, result: RequestResult<Response>) {
+    fn deliver_result(&mut self, request: &ClientRequest<Query>, result: RequestResult<Response>) {
         self.service.on_result(request.ticket, result);
     }
 
     /// Writes to the clients until nothing more can be sent. Returns the connections and the ids of
     /// the replies and events.
-    fn write(&mut self) -> Vec<(ConnId, u64)> {
+    fn flush_replies(&mut self) -> Vec<(ConnId, u64)> {
         while self.write_queue_len() > 0 || self.service.fanout.has_pending() {
             let before = self.write_queue_len();
             self.service.write_replies(at_millis(self.now_millis), &mut self.transport);
@@ -332,21 +336,25 @@ impl ServiceHarness {
     }
 
     /// Answers each request with `result`.
-    fn answer_all(&mut self, requests: &[ClientRequest<Query>], result: &RequestResult<Response>) {
+    fn deliver_result_to_all(
+        &mut self,
+        requests: &[ClientRequest<Query>],
+        result: &RequestResult<Response>,
+    ) {
         for request in requests {
-            self.answer(request, result.clone());
+            self.deliver_result(request, result.clone());
         }
     }
 
     /// Reads all requests, and answers each with `result`.
     fn read_and_answer_all(&mut self, result: &RequestResult<Response>) {
         let requests = self.read_all();
-        self.answer_all(&requests, result);
+        self.deliver_result_to_all(&requests, result);
     }
 
     /// Number of connections that are queued for writing.
     fn write_queue_len(&self) -> usize {
-        self.service.write_queue.len() + self.service.lagging_queue.len()
+        self.service.write_queue.len() + self.service.watch_backlog_queue.len()
     }
 
     fn advance_and_sweep(&mut self, millis: u64) -> Vec<(ConnId, Option<ClientFault>)> {
@@ -359,7 +367,7 @@ impl ServiceHarness {
             self.service.sweep(at_millis(self.now_millis), &mut self.transport);
         }
         self.service.check_invariants();
-        mem::take(&mut self.transport.closed)
+        mem::take(&mut self.transport.closed_conns)
     }
 }
 
@@ -374,18 +382,18 @@ fn replies_are_sent_in_the_order_of_the_requests() {
     for (id, op) in [(7, get()), (8, set()), (9, get())] {
         harness.send(conn, id, op);
     }
-    let requests = harness.read();
+    let requests = harness.read_requests();
     assert_eq!(requests.len(), 3);
     assert_eq!(harness.service.request_origin(requests[1].ticket), Some((Some(conn), 8)));
-    harness.answer(&requests[1], write_reply());
-    assert_eq!(harness.write(), []);
-    harness.answer(&requests[0], ok_reply(Response::KeyValue(None)));
-    assert_eq!(harness.write(), [(conn, 7), (conn, 8)]);
-    harness.answer(&requests[2], RequestResult::Refused(Refusal::NoLeader));
-    assert_eq!(harness.write(), [(conn, 9)]);
+    harness.deliver_result(&requests[1], write_reply());
+    assert_eq!(harness.flush_replies(), []);
+    harness.deliver_result(&requests[0], ok_reply(Response::KeyValue(None)));
+    assert_eq!(harness.flush_replies(), [(conn, 7), (conn, 8)]);
+    harness.deliver_result(&requests[2], RequestResult::Refused(Refusal::NoLeader));
+    assert_eq!(harness.flush_replies(), [(conn, 9)]);
     // A second answer to the same request is dropped.
-    harness.answer(&requests[2], RequestResult::Unknown);
-    assert_eq!(harness.write(), []);
+    harness.deliver_result(&requests[2], RequestResult::Unknown);
+    assert_eq!(harness.flush_replies(), []);
     assert!(harness.service.is_drained() && !harness.service.has_work(NO_BACKLOG));
 }
 
@@ -403,9 +411,9 @@ fn requests_of_a_closed_connection_are_cancelled() {
     assert_eq!(slot_index(next), slot_index(conn));
     assert_eq!(harness.service.take_cancelled().len(), 2);
     harness.send(next, 1, get());
-    harness.read();
-    harness.answer(&requests[0], ok_reply(Response::KeyValue(None)));
-    assert_eq!(harness.write(), []);
+    harness.read_requests();
+    harness.deliver_result(&requests[0], ok_reply(Response::KeyValue(None)));
+    assert_eq!(harness.flush_replies(), []);
     harness.service.on_closed(next);
     harness.service.check_invariants();
     assert_eq!((harness.service.used_bytes(), harness.service.is_empty()), (0, true));
@@ -420,12 +428,12 @@ fn each_client_gets_a_share_of_a_loop_iteration() {
             harness.send(conn, id, get());
         }
     }
-    assert_eq!(harness.read().len(), 6);
+    assert_eq!(harness.read_requests().len(), 6);
     assert!(harness.service.has_work(NO_BACKLOG));
     harness.backlog = NodeBacklog { deferred_reads: 6, ..NO_BACKLOG };
-    assert_eq!(harness.read().len(), 0, "the replica has postponed enough reads");
+    assert_eq!(harness.read_requests().len(), 0, "the replica has postponed enough reads");
     harness.backlog = NO_BACKLOG;
-    assert_eq!(harness.read().len(), 6);
+    assert_eq!(harness.read_requests().len(), 6);
 }
 
 #[test]
@@ -437,12 +445,12 @@ fn each_client_gets_a_share_of_the_replies() {
     }
     harness.send(conns[1], 9, get());
     for request in harness.read_all() {
-        harness.answer(&request, ok_reply(Response::KeyValue(None)));
+        harness.deliver_result(&request, ok_reply(Response::KeyValue(None)));
     }
     harness.service.write_replies(at_millis(0), &mut harness.transport);
     let sent = conns.map(|conn| harness.client(conn).replies.len());
     assert_eq!(sent, [3, 1], "the second client does not wait for all replies of the first one");
-    assert_eq!(harness.write().len(), 10);
+    assert_eq!(harness.flush_replies().len(), 10);
 }
 
 #[test]
@@ -453,11 +461,11 @@ fn large_request_uses_more_of_the_work_budget() {
         for id in 0..2 {
             let request =
                 InboundRequest { id, timeout: Micros::millis(5_000), bytes: 40_000, op: Ok(set()) };
-            harness.client(*conn).in_socket.push_back(request);
+            harness.client(*conn).requests_in_socket.push_back(request);
         }
         harness.service.on_readable(at_millis(0), *conn);
     }
-    assert_eq!(harness.read().len(), 2);
+    assert_eq!(harness.read_requests().len(), 2);
     assert_eq!(harness.read_all().len(), 6);
 }
 
@@ -470,34 +478,34 @@ fn a_client_with_too_many_requests_is_read_again_after_replies() {
     }
     let requests = harness.read_all();
     assert_eq!(requests.len(), 2);
-    harness.answer_all(&requests, &ok_reply(Response::KeyValue(None)));
-    harness.write();
+    harness.deliver_result_to_all(&requests, &ok_reply(Response::KeyValue(None)));
+    harness.flush_replies();
     assert_eq!(harness.read_all().len(), 2);
 }
 
 #[test]
-fn writes_wait_for_the_disk_while_others_read() {
+fn disk_backlog_blocks_writes_but_not_reads() {
     let mut harness = ServiceHarness::new(|_| ());
     let (writer, reader) = (harness.connect(), harness.connect());
     harness.send(writer, 1, set());
     harness.send(reader, 1, get());
     harness.backlog = DISK_BACKLOG;
-    assert_eq!(harness.read().len(), 1);
+    assert_eq!(harness.read_requests().len(), 1);
     assert!(!harness.service.has_work(DISK_BACKLOG) && harness.service.has_work(NO_BACKLOG));
     harness.backlog = NO_BACKLOG;
-    let first = harness.read();
+    let first = harness.read_requests();
     assert_eq!(first.len(), 1);
     // A write that cannot start in time is refused, so that the client knows that the write had no
     // effect.
     harness.send(writer, 2, set());
     harness.backlog = DISK_BACKLOG;
-    harness.read();
+    harness.read_requests();
     harness.advance_and_sweep(4_999);
     assert_eq!(harness.read_all(), []);
     harness.advance_and_sweep(1);
     assert_eq!(harness.read_all(), []);
-    harness.answer(&first[0], write_reply());
-    assert_eq!(harness.write(), [(writer, 1), (writer, 2)]);
+    harness.deliver_result(&first[0], write_reply());
+    assert_eq!(harness.flush_replies(), [(writer, 1), (writer, 2)]);
 }
 
 #[test]
@@ -510,9 +518,9 @@ fn listings_without_a_leader_are_refused_together() {
     harness.backlog = NodeBacklog { is_leaderless: true, ..NO_BACKLOG };
     let requests = harness.read_all();
     assert!(requests.len() == 1 && !is_page_request(&requests[0]), "it first asks for the state");
-    harness.answer(&requests[0], RequestResult::Refused(Refusal::NoLeader));
+    harness.deliver_result(&requests[0], RequestResult::Refused(Refusal::NoLeader));
     assert_eq!(harness.read_all(), []);
-    assert_eq!(harness.write(), [1, 2, 3, 4].map(|id| (conn, id)));
+    assert_eq!(harness.flush_replies(), [1, 2, 3, 4].map(|id| (conn, id)));
 }
 
 #[test]
@@ -524,7 +532,8 @@ fn listing_waits_until_the_state_is_fresh() {
     let requests = harness.read_all();
     assert_eq!(requests.len(), 1, "the next request waits behind it");
     let response = Response::Sessions { sessions: Vec::new(), has_more: false };
-    harness.answer(&requests[0], RequestResult::Done { revision: Revision::new(7), response });
+    harness
+        .deliver_result(&requests[0], RequestResult::Done { revision: Revision::new(7), response });
     let requests = harness.read_all();
     let Request::Read { level, .. } = &requests[0].request else { unreachable!() };
     assert_eq!((requests.len(), *level), (2, ReadLevel::Local(Revision::new(7))));
@@ -539,12 +548,12 @@ fn clients_without_a_slot_only_get_the_status() {
     harness.connect();
     let late = harness.connect();
     harness.send(late, 1, get());
-    assert_eq!(harness.read(), []);
+    assert_eq!(harness.read_requests(), []);
     harness.service.write_replies(at_millis(0), &mut harness.transport);
     assert_eq!(harness.client(late).replies[0].result, RequestResult::Refused(Refusal::Full));
     let later = harness.connect();
-    harness.read();
-    assert_eq!(harness.transport.closed, [(late, Some(ClientFault::TooManyStatusOnly))]);
+    harness.read_requests();
+    assert_eq!(harness.transport.closed_conns, [(late, Some(ClientFault::TooManyStatusOnly))]);
     assert_eq!(harness.advance_and_sweep(6_000)[1..], [(later, Some(ClientFault::Idle))]);
 }
 
@@ -555,19 +564,19 @@ fn a_client_without_a_slot_gets_the_next_free_one() {
     let late = harness.connect();
     harness.service.on_closed(first);
     harness.send(late, 1, get());
-    assert_eq!(harness.read().len(), 1);
+    assert_eq!(harness.read_requests().len(), 1);
     assert_eq!(harness.advance_and_sweep(6_000), []);
 }
 
 #[test]
-fn requests_of_this_process_are_answered_separately() {
+fn local_requests_use_separate_reply_queue() {
     let mut harness = ServiceHarness::new(|_| ());
     let inbound = |id, op| InboundRequest { id, timeout: Micros::millis(10), bytes: 0, op: Ok(op) };
 
     harness.service.submit_local(at_millis(0), inbound(5, get()), node_status);
     let request = harness.service.take_requests().remove(0);
     assert_eq!(request.deadline, at_millis(10));
-    harness.answer(&request, ok_reply(Response::KeyValue(None)));
+    harness.deliver_result(&request, ok_reply(Response::KeyValue(None)));
     assert_eq!(harness.service.next_local_reply(), Some((5, ok_reply(Response::KeyValue(None)))));
     harness.service.submit_local(at_millis(0), inbound(6, get()), node_status);
     let request = harness.service.take_requests().remove(0);
@@ -590,24 +599,24 @@ fn refusals_are_sent_in_order_too() {
     harness.send(conn, 2, Op::Write(large));
     let invalid = Err(RequestResult::Invalid("no".into()).into());
     let request = InboundRequest { id: 3, timeout: Micros::new(0), bytes: 9, op: invalid };
-    harness.client(conn).in_socket.push_back(request);
-    let requests = harness.read();
-    assert_eq!((requests.len(), harness.write()), (1, vec![]));
-    harness.answer(&requests[0], ok_reply(Response::KeyValue(None)));
-    assert_eq!(harness.write(), [(conn, 1), (conn, 2), (conn, 3)]);
+    harness.client(conn).requests_in_socket.push_back(request);
+    let requests = harness.read_requests();
+    assert_eq!((requests.len(), harness.flush_replies()), (1, vec![]));
+    harness.deliver_result(&requests[0], ok_reply(Response::KeyValue(None)));
+    assert_eq!(harness.flush_replies(), [(conn, 1), (conn, 2), (conn, 3)]);
 }
 
 #[test]
-fn a_client_that_has_closed_its_side_gets_all_its_replies() {
+fn half_closed_client_gets_all_replies() {
     let mut harness = ServiceHarness::new(|_| ());
     let conn = harness.connect();
     harness.send(conn, 1, get());
     harness.client(conn).is_read_closed = true;
-    let requests = harness.read();
-    assert_eq!((harness.write(), harness.transport.closed.len()), (vec![], 0));
-    harness.answer(&requests[0], ok_reply(Response::KeyValue(None)));
+    let requests = harness.read_requests();
+    assert_eq!((harness.flush_replies(), harness.transport.closed_conns.len()), (vec![], 0));
+    harness.deliver_result(&requests[0], ok_reply(Response::KeyValue(None)));
     harness.service.write_replies(at_millis(0), &mut harness.transport);
-    assert_eq!(harness.transport.closed, [(conn, None)]);
+    assert_eq!(harness.transport.closed_conns, [(conn, None)]);
 }
 
 #[test]
@@ -615,8 +624,8 @@ fn connection_that_ends_mid_request_is_closed() {
     let mut harness = ServiceHarness::new(|_| ());
     let conn = harness.connect();
     harness.begin_upload(conn, 50);
-    harness.client(conn).partial_read = 0;
+    harness.client(conn).partial_request_bytes_read = 0;
     harness.client(conn).is_read_closed = true;
     harness.read_all();
-    assert_eq!(harness.transport.closed, [(conn, None)]);
+    assert_eq!(harness.transport.closed_conns, [(conn, None)]);
 }

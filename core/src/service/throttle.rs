@@ -22,20 +22,20 @@ pub(super) struct WriteThrottle {
     /// Time at which the last costly write started.
     pub(super) last_start_at: Instant,
     /// Keys of the costly writes that were answered since the last [`WriteThrottle::begin_pause`].
-    answered_keys: usize,
+    completed_write_key_count: usize,
     /// Keys of writes that still count although they are answered or abandoned.
-    lingering_keys: usize,
-    lingering_until: Instant,
+    cooldown_key_count: usize,
+    cooldown_until: Instant,
 }
 
 impl WriteThrottle {
     /// Records writes that may still be applied, although nobody waits for their results.
     pub(super) fn on_abandoned(&mut self, keys: usize, now: Instant) {
-        self.keep_counting(keys, now, ABANDONED_WRITE_DELAY);
+        self.add_cooldown_keys(keys, now, ABANDONED_WRITE_DELAY);
     }
 
     pub(super) fn on_answered(&mut self, keys: usize) {
-        self.answered_keys += keys;
+        self.completed_write_key_count += keys;
     }
 
     /// Lets answered writes count for as long again as they took. Without this pause, a node that
@@ -43,21 +43,21 @@ impl WriteThrottle {
     ///
     /// `now` must have been measured after the writes were applied.
     pub(super) fn begin_pause(&mut self, now: Instant) {
-        let keys = mem::take(&mut self.answered_keys);
+        let keys = mem::take(&mut self.completed_write_key_count);
         let duration = now.since(self.last_start_at);
         if duration >= MIN_PAUSE {
-            self.keep_counting(keys, now, duration.min(MAX_PAUSE));
+            self.add_cooldown_keys(keys, now, duration.min(MAX_PAUSE));
         }
     }
 
-    fn keep_counting(&mut self, keys: usize, now: Instant, duration: Micros) {
+    fn add_cooldown_keys(&mut self, keys: usize, now: Instant, duration: Micros) {
         if keys > 0 {
-            self.lingering_keys = self.lingering_keys(now) + keys;
-            self.lingering_until = now.after(duration).max(self.lingering_until);
+            self.cooldown_key_count = self.cooldown_key_count(now) + keys;
+            self.cooldown_until = now.after(duration).max(self.cooldown_until);
         }
     }
 
-    pub(super) fn lingering_keys(&self, now: Instant) -> usize {
-        if now < self.lingering_until { self.lingering_keys } else { 0 }
+    pub(super) fn cooldown_key_count(&self, now: Instant) -> usize {
+        if now < self.cooldown_until { self.cooldown_key_count } else { 0 }
     }
 }

@@ -56,7 +56,7 @@ impl Service {
             return Some(RequestResult::Refused(Refusal::Full));
         }
         conn.watches.insert(watcher.wire_id, active);
-        self.update_charge(watcher.conn_id);
+        self.update_resource_charge(watcher.conn_id);
         None
     }
 
@@ -81,7 +81,11 @@ impl Service {
 
     /// Lets a watch report changes. The first reply of the watch must already be in the send
     /// buffer.
-    pub(super) fn start_reporting(&mut self, watcher: WatcherId, transport: &mut impl Transport) {
+    pub(super) fn start_watch_notifications(
+        &mut self,
+        watcher: WatcherId,
+        transport: &mut impl Transport,
+    ) {
         let Some(conn) = self.conns.get_mut(watcher.conn_id) else { return };
         if let Some(active) = conn.watches.get_mut(watcher.wire_id) {
             active.start_reporting();
@@ -124,7 +128,8 @@ impl Service {
         while let Some(conn) = self.conns.get_mut(watcher.conn_id)
             && let Some(topic_id) = conn.watches.reporting_topic(watcher.wire_id)
         {
-            if conn.output.unsent_bytes() >= self.budget.buffer_limit(self.limits.max_unsent_bytes)
+            if conn.output.unsent_bytes()
+                >= self.budget.buffer_limit_bytes(self.limits.max_unsent_bytes)
             {
                 conn.watches.set_has_backlog(true);
                 mutant!(SkipSlowWatcher => {
@@ -133,21 +138,22 @@ impl Service {
                 });
                 break;
             }
-            let max_bytes = self.budget.max_report_bytes();
+            let max_bytes = self.budget.max_watch_report_bytes();
             mutant!(ReportWithoutMemory: max_bytes = usize::MAX);
             match self.fanout.take_changes(topic_id, watcher, max_bytes) {
                 Some((_, changes)) if changes.is_empty() => break,
                 Some((revision, mut changes)) => {
                     changes.retain(|entry| !entry.effects.is_empty());
                     let report = WatchReport { changes, status: WatchStatus::Live };
-                    reported_bytes += self.encode_report(watcher, revision, report, transport);
+                    reported_bytes +=
+                        self.encode_watch_report(watcher, revision, report, transport);
                 }
                 // A change was dropped, or there is no memory to report it. So the watch ends,
                 // and the client must set it again to get the missed changes.
                 None => {
                     let report =
                         WatchReport { changes: Vec::new(), status: WatchStatus::MustResume };
-                    self.encode_report(watcher, self.applied_revision, report, transport);
+                    self.encode_watch_report(watcher, self.applied_revision, report, transport);
                     self.remove_watch(watcher);
                 }
             }
@@ -156,7 +162,7 @@ impl Service {
     }
 
     /// Appends a report to the send buffer. Returns the size of its changes in bytes.
-    fn encode_report(
+    fn encode_watch_report(
         &mut self,
         watcher: WatcherId,
         revision: Revision,

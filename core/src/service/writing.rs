@@ -2,7 +2,7 @@
 
 use super::budget::MAX_UNRESERVED_BYTES;
 use super::conn::{BlockedOn, PendingRequest};
-use super::outbox::{LOCAL_SLOT, slot_of};
+use super::outbox::{LOCAL_REQUEST_SLOT, conn_slot_of};
 use super::transport::{Reply, Transport};
 use super::{Service, WatcherId};
 use crate::api::{RequestResult, Response, SessionError};
@@ -14,8 +14,8 @@ impl Service {
         if let RequestResult::Done { revision, .. } = &result {
             self.applied_revision = self.applied_revision.max(*revision);
         }
-        let slot = slot_of(request_id);
-        if slot == LOCAL_SLOT {
+        let slot = conn_slot_of(request_id);
+        if slot == LOCAL_REQUEST_SLOT {
             self.on_local_result(request_id, result);
             return;
         }
@@ -38,8 +38,13 @@ impl Service {
         result: RequestResult<Response>,
     ) {
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
-        let Some(&PendingRequest { wire_id, session, starts_watch, implicit_keys, .. }) =
-            conn.pipeline.find_unanswered(request_id)
+        let Some(&PendingRequest {
+            wire_id,
+            session,
+            starts_watch,
+            implicit_key_count: implicit_keys,
+            ..
+        }) = conn.pipeline.find_unanswered(request_id)
         else {
             return;
         };
@@ -48,7 +53,7 @@ impl Service {
         if reports_lost_session(&result) && conn.session == session {
             conn.session = None;
         }
-        if implicit_keys > self.limits.max_exempt_keys() {
+        if implicit_keys > self.limits.max_unthrottled_write_keys() {
             self.on_costly_write_result(implicit_keys, &result);
         }
         if starts_watch {
@@ -61,7 +66,7 @@ impl Service {
         } else {
             // This reply must wait until an earlier one is sent. In the meantime, its size counts
             // towards the connection's memory usage.
-            self.update_charge(conn_id);
+            self.update_resource_charge(conn_id);
         }
     }
 
@@ -79,7 +84,7 @@ impl Service {
         }
         conn.output.mark_queued();
         if conn.watches.has_backlog() {
-            self.lagging_queue.push_back(conn_id);
+            self.watch_backlog_queue.push_back(conn_id);
         } else {
             self.write_queue.push_back(conn_id);
         }
@@ -104,19 +109,19 @@ impl Service {
                 break;
             }
             let Some(conn_id) = self.write_queue.pop_front() else { break };
-            self.write_conn(conn_id, self.limits.fair_share(queued_count), transport);
+            self.write_conn(conn_id, self.limits.work_units_per_conn(queued_count), transport);
         }
     }
 
     fn serve_lagging_queue(&mut self, transport: &mut impl Transport) {
-        let queued_count = self.lagging_queue.len();
+        let queued_count = self.watch_backlog_queue.len();
         for index in 0..queued_count {
             if index > 0 && transport.is_out_of_time() {
                 break;
             }
-            let Some(conn_id) = self.lagging_queue.pop_front() else { break };
+            let Some(conn_id) = self.watch_backlog_queue.pop_front() else { break };
             self.report_conn_changes(conn_id, transport);
-            self.write_conn(conn_id, self.limits.fair_share(queued_count), transport);
+            self.write_conn(conn_id, self.limits.work_units_per_conn(queued_count), transport);
         }
     }
 
@@ -162,16 +167,18 @@ impl Service {
     /// memory for the reply, the connection starts to wait for memory.
     fn admit_next_reply(&mut self, conn_id: ConnId) -> bool {
         let Some(conn) = self.conns.get_mut(conn_id) else { return false };
-        let is_buffer_full =
-            conn.output.unsent_bytes() >= self.budget.buffer_limit(self.limits.max_unsent_bytes);
-        if is_buffer_full || conn.memory.is_reply_waiting() || conn.watches.has_backlog() {
+        let is_buffer_full = conn.output.unsent_bytes()
+            >= self.budget.buffer_limit_bytes(self.limits.max_unsent_bytes);
+        if is_buffer_full || conn.memory.is_reply_waiting_for_memory() || conn.watches.has_backlog()
+        {
             return false;
         }
         let Some((request, _)) = conn.pipeline.ready_reply() else { return false };
-        let bytes = request.bytes;
-        let is_small = bytes <= MAX_UNRESERVED_BYTES.max(self.budget.max_overtaking_bytes());
-        let is_reserved =
-            conn.memory.reply_reservation() >= bytes.min(self.limits.page_reservation_bytes());
+        let bytes = request.memory_bytes;
+        let is_small =
+            bytes <= MAX_UNRESERVED_BYTES.max(self.budget.max_out_of_order_grant_bytes());
+        let is_reserved = conn.memory.reply_reservation_bytes()
+            >= bytes.min(self.limits.page_reservation_bytes());
         if is_small || is_reserved || self.budget.has_space_for_reply(bytes) {
             return true;
         }
@@ -183,20 +190,26 @@ impl Service {
     fn encode_next_reply(&mut self, conn_id: ConnId, transport: &mut impl Transport) {
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
         let Some((request, result)) = conn.pipeline.ready_reply() else { return };
-        let PendingRequest { wire_id, starts_watch, is_page, bytes, .. } = *request;
+        let PendingRequest {
+            wire_id,
+            starts_watch,
+            has_paged_reply: is_page,
+            memory_bytes: bytes,
+            ..
+        } = *request;
         let unsent_bytes = transport.reply(conn_id, Reply { id: wire_id, result, is_event: false });
         conn.output.on_encoded(unsent_bytes);
         conn.pipeline.remove_ready_reply();
 
         let is_large = is_page || bytes > MAX_UNRESERVED_BYTES;
         let has_unneeded_reservation =
-            conn.memory.reply_reservation() > 0 && !conn.needs_reply_reservation();
+            conn.memory.reply_reservation_bytes() > 0 && !conn.needs_reply_reservation();
         if is_large || has_unneeded_reservation {
             conn.memory.consume_reply_reservation();
             self.update_buffer_charge(conn_id, transport);
         }
         if starts_watch {
-            self.start_reporting(WatcherId { conn_id, wire_id }, transport);
+            self.start_watch_notifications(WatcherId { conn_id, wire_id }, transport);
         }
     }
 
@@ -206,7 +219,8 @@ impl Service {
             self.close(conn_id, None, transport);
             return;
         }
-        let can_write = !conn.output.has_unsent_bytes() && !conn.memory.is_reply_waiting();
+        let can_write =
+            !conn.output.has_unsent_bytes() && !conn.memory.is_reply_waiting_for_memory();
         let has_output = conn.watches.has_backlog() || conn.pipeline.has_ready_reply();
         let can_resume_reading = conn.input.blocked_on() == Some(BlockedOn::UnsentReplies)
             && conn.may_start_request(&self.limits, self.budget.is_under_pressure());

@@ -8,7 +8,7 @@ use super::snapshot::checkpoint::CheckpointCursor;
 use super::snapshot::format::ElementKind;
 use super::snapshot::frozen::FrozenSnapshot;
 use super::tree::Store;
-use super::watch::history::MAX_SCANNED_PER_RESPONSE;
+use super::watch::history::MAX_CHANGES_SCANNED_PER_RESPONSE;
 use crate::api::{Attachment, Command, Effect, Key, Query, Response, SessionCommand};
 use crate::replica::application::Application;
 use crate::replica::{LoadError, Request};
@@ -25,7 +25,7 @@ const MIN_KEYS_OF_SLOW_SESSION_END: usize = 1_000;
 
 /// While there are fewer open sessions than this, clients can open further ones even if the state
 /// has reached its memory limit.
-const MAX_SESSIONS_WHEN_FULL: usize = 10_000;
+const MAX_SESSIONS_WHEN_STORE_FULL: usize = 10_000;
 
 impl Application for Store {
     type Query = Query;
@@ -82,9 +82,11 @@ impl Application for Store {
             Response::Txn(result) => 1 + result.steps.as_ref().map_or(0, Vec::len),
             Response::List(Some(page)) => 1 + page.nodes.len(),
             // The unit of cost is one reported change. The replica also examines up to
-            // `MAX_SCANNED_PER_RESPONSE` changes, and examining 64 changes costs about as much as
-            // reporting one.
-            Response::Changes(report) => MAX_SCANNED_PER_RESPONSE / 64 + report.changes.len(),
+            // `MAX_CHANGES_SCANNED_PER_RESPONSE` changes, and examining 64 changes costs about as
+            // much as reporting one.
+            Response::Changes(report) => {
+                MAX_CHANGES_SCANNED_PER_RESPONSE / 64 + report.changes.len()
+            }
         }
     }
 
@@ -104,11 +106,11 @@ impl Application for Store {
         command: &[u8],
         is_in_flight: impl Fn(&(Attachment, u64)) -> bool,
     ) -> Option<(Revision, Response)> {
-        self.known_result(command::peek_session_seq(command)?, is_in_flight)
+        self.result_without_logging(command::peek_session_seq(command)?, is_in_flight)
     }
 
     fn original_revision(&self) -> Option<Revision> {
-        self.original_revision
+        self.duplicate_of_revision
     }
 
     fn needs_undo_if_unanswered(command: &[u8]) -> bool {
@@ -134,7 +136,7 @@ impl Application for Store {
 
     fn update_timers(&self, keepalives: &mut Keepalives, now: Now) {
         keepalives.key_timers.update(&self.indexes, self.all_elements(), now);
-        keepalives.earlier_leases.update(&self.earlier_timeouts, now.at);
+        keepalives.earlier_leases.start_new_timers(&self.earlier_timeouts, now.at);
     }
 
     fn build_keepalive_report(
@@ -165,7 +167,7 @@ impl Application for Store {
     }
 
     fn last_apply_cost(&self) -> usize {
-        self.apply_cost
+        self.apply_cost_in_nodes
     }
 
     fn is_slow_to_apply(&self, command: &[u8]) -> bool {
@@ -216,7 +218,7 @@ impl Application for Store {
             // there are many sessions already.
             Ok(CommandRef::Session(command)) => {
                 matches!(command, SessionCommand::Open { .. })
-                    && self.indexes.session_count() >= MAX_SESSIONS_WHEN_FULL
+                    && self.indexes.session_count() >= MAX_SESSIONS_WHEN_STORE_FULL
             }
             // An invalid command is refused, so the state does not grow.
             Err(_) => false,
@@ -298,6 +300,6 @@ impl Application for Store {
         self.mark_loaded(revision);
         mutant!(ForgetGap, self.history.finish_load(revision)? => ());
         mutant!(ForgetAnswers => self.history.reset_after(revision));
-        self.build_from_loaded()
+        self.build_from_loaded_elements()
     }
 }

@@ -12,40 +12,40 @@ const RETAINED_CAPACITY: usize = 1 << 10;
 pub(crate) struct QueueMap<K, V> {
     /// Elements that a change out of order has moved out of `queue`. Their keys are smaller than
     /// all keys in `queue`.
-    spilled: BTreeMap<K, V>,
+    overflow_map: BTreeMap<K, V>,
     queue: VecDeque<(K, V)>,
 }
 
 impl<K: Ord + Copy, V> QueueMap<K, V> {
     pub(crate) const fn new() -> Self {
-        Self { spilled: BTreeMap::new(), queue: VecDeque::new() }
+        Self { overflow_map: BTreeMap::new(), queue: VecDeque::new() }
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.spilled.len() + self.queue.len()
+        self.overflow_map.len() + self.queue.len()
     }
 
     /// The smallest key.
     pub(crate) fn first_key(&self) -> Option<K> {
-        let spilled = self.spilled.first_key_value().map(|(key, _)| *key);
+        let spilled = self.overflow_map.first_key_value().map(|(key, _)| *key);
         spilled.or_else(|| self.queue.front().map(|(key, _)| *key))
     }
 
     /// Adds an element, or replaces the value of an existing key.
     pub(crate) fn insert(&mut self, key: K, value: V) {
         let last = self.queue.back().map(|(last, _)| last);
-        let last = last.or_else(|| self.spilled.last_key_value().map(|(last, _)| last));
+        let last = last.or_else(|| self.overflow_map.last_key_value().map(|(last, _)| last));
         if last.is_none_or(|last| *last < key) {
             return self.queue.push_back((key, value));
         }
-        self.spill_while(|other| other <= key);
-        self.spilled.insert(key, value);
+        self.move_to_overflow_while(|other| other <= key);
+        self.overflow_map.insert(key, value);
     }
 
     pub(crate) fn remove(&mut self, key: K) -> Option<V> {
-        self.spill_while(|other| other < key);
+        self.move_to_overflow_while(|other| other < key);
         let Some((_, value)) = self.queue.pop_front_if(|(first, _)| *first == key) else {
-            return self.spilled.remove(&key);
+            return self.overflow_map.remove(&key);
         };
         if self.queue.is_empty() {
             self.queue.shrink_to(RETAINED_CAPACITY);
@@ -56,33 +56,33 @@ impl<K: Ord + Copy, V> QueueMap<K, V> {
     pub(crate) fn get_mut(&mut self, key: K) -> Option<&mut V> {
         match self.queue.binary_search_by_key(&key, |(key, _)| *key) {
             Ok(index) => self.queue.get_mut(index).map(|(_, value)| value),
-            Err(_) => self.spilled.get_mut(&key),
+            Err(_) => self.overflow_map.get_mut(&key),
         }
     }
 
     /// All elements, in the order of their keys.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
-        self.spilled.iter().chain(self.queue.iter().map(|(key, value)| (key, value)))
+        self.overflow_map.iter().chain(self.queue.iter().map(|(key, value)| (key, value)))
     }
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> {
-        self.spilled.iter_mut().chain(self.queue.iter_mut().map(|(key, value)| (&*key, value)))
+        self.overflow_map.iter_mut().chain(self.queue.iter_mut().map(|(key, value)| (&*key, value)))
     }
 
     /// The elements whose keys are at least `from`, in order.
     pub(crate) fn range_from(&self, from: K) -> impl Iterator<Item = (&K, &V)> {
         let queued = self.queue.range(self.index_of(from)..);
-        self.spilled.range(from..).chain(queued.map(|(key, value)| (key, value)))
+        self.overflow_map.range(from..).chain(queued.map(|(key, value)| (key, value)))
     }
 
     pub(crate) fn range_from_mut(&mut self, from: K) -> impl Iterator<Item = (&K, &mut V)> {
         let queued = self.queue.range_mut(self.index_of(from)..);
-        self.spilled.range_mut(from..).chain(queued.map(|(key, value)| (&*key, value)))
+        self.overflow_map.range_mut(from..).chain(queued.map(|(key, value)| (&*key, value)))
     }
 
     /// Removes all elements, and returns them in the order of their keys.
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = (K, V)> + use<K, V> {
-        let Self { spilled, queue } = core::mem::replace(self, Self::new());
+        let Self { overflow_map: spilled, queue } = core::mem::replace(self, Self::new());
         spilled.into_iter().chain(queue)
     }
 
@@ -93,9 +93,9 @@ impl<K: Ord + Copy, V> QueueMap<K, V> {
         }
     }
 
-    fn spill_while(&mut self, should_spill: impl Fn(K) -> bool) {
+    fn move_to_overflow_while(&mut self, should_spill: impl Fn(K) -> bool) {
         while let Some((key, value)) = self.queue.pop_front_if(|(key, _)| should_spill(*key)) {
-            self.spilled.insert(key, value);
+            self.overflow_map.insert(key, value);
         }
     }
 }
@@ -128,7 +128,7 @@ mod tests {
         }
         for key in 0..10 * RETAINED_CAPACITY {
             assert_eq!(map.remove(key), Some(()));
-            assert!(map.spilled.is_empty());
+            assert!(map.overflow_map.is_empty());
         }
         assert!(map.queue.capacity() < 2 * RETAINED_CAPACITY);
     }

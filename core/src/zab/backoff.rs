@@ -10,9 +10,9 @@ use alloc::collections::BTreeMap;
 /// The maximum back-off, as a multiple of the first back-off.
 const MAX_BACKOFF_FACTOR: u64 = 50;
 /// The back-off is also limited to the `init` timeout divided by this number.
-const INIT_TIMEOUT_DIVISOR: u64 = 3;
+const INIT_TIMEOUT_TO_MAX_BACKOFF_RATIO: u64 = 3;
 /// An attempt counts as successful once the node has served clients for this long.
-const MIN_STABLE_SERVICE: Micros = Micros::millis(1000);
+const MIN_STABLE_SERVING_TIME: Micros = Micros::millis(1000);
 /// The maximum time for which a leader can ask a node to wait.
 const MAX_REJOIN_DELAY: Micros = Micros::millis(60_000);
 
@@ -31,9 +31,9 @@ pub(crate) struct ElectionBackoff {
     abstain_until: Option<Instant>,
     rejoin_delay: Option<RejoinDelay>,
     /// A counter that grows whenever entries or a part of a snapshot are sent to the disk.
-    progress_count: u64,
-    /// The value of `progress_count` at the start of the current attempt.
-    progress_at_start: u64,
+    sync_progress_count: u64,
+    /// The value of `sync_progress_count` at the start of the current attempt.
+    sync_progress_at_attempt_start: u64,
     /// The time at which the node began to serve clients in the current attempt.
     serving_since: Option<Instant>,
 }
@@ -49,7 +49,7 @@ struct RejoinDelay {
 impl ElectionBackoff {
     /// Records progress: entries or a part of a snapshot were sent to the disk.
     pub(crate) fn record_progress(&mut self) {
-        self.progress_count = self.progress_count.wrapping_add(1);
+        self.sync_progress_count = self.sync_progress_count.wrapping_add(1);
     }
 
     /// Records that the node has begun to serve clients.
@@ -58,13 +58,13 @@ impl ElectionBackoff {
     }
 
     pub(crate) fn begin_attempt(&mut self) {
-        self.progress_at_start = self.progress_count;
+        self.sync_progress_at_attempt_start = self.sync_progress_count;
         self.serving_since = None;
     }
 
     /// Counts this attempt as one without progress, because the leader broke the protocol. The next
     /// attempt is likely to fail in the same way, so the node must wait before it tries again.
-    pub(crate) fn mark_failed(&mut self) {
+    pub(crate) fn mark_attempt_failed(&mut self) {
         self.begin_attempt();
     }
 
@@ -72,20 +72,22 @@ impl ElectionBackoff {
     /// back-off, up to a limit. Without the limit, one waiting node could delay the formation of an
     /// ensemble for a long time.
     pub(crate) fn end_attempt(&mut self, now: Instant, timeouts: &Timeouts) {
-        let was_stable =
-            self.serving_since.take().is_some_and(|since| now >= since.after(MIN_STABLE_SERVICE));
+        let was_stable = self
+            .serving_since
+            .take()
+            .is_some_and(|since| now >= since.after(MIN_STABLE_SERVING_TIME));
         if was_stable {
             // After a successful attempt, elections need not avoid any node.
             mutant!(ShunForever, self.avoided_until.clear() => ());
         }
-        if was_stable || self.progress_count != self.progress_at_start {
+        if was_stable || self.sync_progress_count != self.sync_progress_at_attempt_start {
             self.last_backoff = Micros::default();
             return;
         }
         let min_backoff = timeouts.redial;
         let max_backoff = Micros::new(min_backoff.get().saturating_mul(MAX_BACKOFF_FACTOR));
         let max_backoff = max_backoff
-            .min(Micros::new(timeouts.init.get() / INIT_TIMEOUT_DIVISOR))
+            .min(Micros::new(timeouts.init.get() / INIT_TIMEOUT_TO_MAX_BACKOFF_RATIO))
             .max(min_backoff);
         self.last_backoff = self.last_backoff.doubled(max_backoff).max(min_backoff);
         self.backoff_until = self.backoff_until.max(now.after(self.last_backoff));
@@ -149,8 +151,9 @@ impl ElectionBackoff {
         self.rejoin_delay.iter_mut().for_each(|delay| rebase.shift_instant(&mut delay.until));
         self.abstain_until.iter_mut().for_each(|at| rebase.shift_instant(at));
         self.serving_since.iter_mut().for_each(|at| rebase.shift_instant(at));
-        self.progress_count = self.progress_count.wrapping_sub(self.progress_at_start);
-        self.progress_at_start = 0;
+        self.sync_progress_count =
+            self.sync_progress_count.wrapping_sub(self.sync_progress_at_attempt_start);
+        self.sync_progress_at_attempt_start = 0;
     }
 }
 

@@ -7,9 +7,9 @@ use crate::types::{Incarnation, Instant, Micros, Rng, Txid};
 use crate::zab::config::Limits;
 use crate::zab::history::record::LogBase;
 
-/// The random number `Checkpointer::jitter` is less than this value. So it lowers the limits that
-/// trigger a checkpoint by less than a quarter (64/256).
-const MAX_JITTER: u64 = 64;
+/// The random number `Checkpointer::jitter_numerator` is less than this value. So it lowers the
+/// limits that trigger a checkpoint by less than a quarter (64/256).
+const MAX_JITTER_NUMERATOR: u64 = 64;
 /// The jitter counts in fractions of a limit with this denominator.
 const JITTER_DENOMINATOR: usize = 256;
 
@@ -27,9 +27,9 @@ pub(crate) struct Checkpointer {
     entries_since_checkpoint: usize,
     last_progress_at: Instant,
     /// For the next checkpoint, the limits `checkpoint_bytes` and `checkpoint_entries` are lowered
-    /// by `jitter`/256 of their value. `jitter` is random, so that the nodes do not all write
-    /// checkpoints at the same time.
-    jitter: usize,
+    /// by `jitter_numerator`/256 of their value. `jitter_numerator` is random, so that the nodes do
+    /// not all write checkpoints at the same time.
+    jitter_numerator: usize,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -45,7 +45,7 @@ pub(super) struct RunningCheckpoint {
 
 impl Checkpointer {
     pub(crate) fn new(checkpointed_upto: Txid, log_start: Txid, incarnation: Incarnation) -> Self {
-        let jitter = Rng::new(incarnation.get()).below(MAX_JITTER);
+        let jitter = Rng::new(incarnation.get()).below(MAX_JITTER_NUMERATOR);
         Self {
             checkpointed_upto,
             log_start,
@@ -53,7 +53,7 @@ impl Checkpointer {
             bytes_since_checkpoint: 0,
             entries_since_checkpoint: 0,
             last_progress_at: Instant::default(),
-            jitter: usize::try_from(jitter).unwrap_or(0),
+            jitter_numerator: usize::try_from(jitter).unwrap_or(0),
         }
     }
 
@@ -73,7 +73,7 @@ impl Checkpointer {
     /// free space. In that case, the checkpoint begins at once, because only a checkpoint frees the
     /// space of deleted data.
     pub(crate) fn is_due(&self, limits: &Limits, is_disk_low: bool) -> bool {
-        let with_jitter = |limit: usize| limit - limit / JITTER_DENOMINATOR * self.jitter;
+        let with_jitter = |limit: usize| limit - limit / JITTER_DENOMINATOR * self.jitter_numerator;
         let has_enough_bytes = self.bytes_since_checkpoint >= with_jitter(limits.checkpoint_bytes);
         let has_enough_entries =
             self.entries_since_checkpoint >= with_jitter(limits.checkpoint_entries);
@@ -85,7 +85,8 @@ impl Checkpointer {
     /// Begins a checkpoint of the current state.
     pub(crate) fn begin(&mut self, base: LogBase, now: Instant, incarnation: Incarnation) {
         let seed = incarnation.get() ^ base.at.txid.counter();
-        self.jitter = usize::try_from(Rng::new(seed).below(MAX_JITTER)).unwrap_or(0);
+        self.jitter_numerator =
+            usize::try_from(Rng::new(seed).below(MAX_JITTER_NUMERATOR)).unwrap_or(0);
         self.running = Some(RunningCheckpoint {
             started_at: now,
             base,
@@ -125,7 +126,7 @@ impl Checkpointer {
     ///
     /// During a checkpoint, the result grows as the state store makes progress. So writes slow down
     /// to the speed of the state store, instead of stopping until the checkpoint ends.
-    pub(crate) fn apply_budget(&self, limit: usize) -> usize {
+    pub(crate) fn apply_budget_bytes(&self, limit: usize) -> usize {
         let base_budget = limit / 4;
         let progress_budget = self.running.as_ref().map_or(base_budget, |running| {
             let total_bytes = (running.entry_bytes as u64).max(1);
@@ -197,8 +198,8 @@ mod tests {
     }
 
     #[test]
-    fn writes_slow_down_for_the_state_store_but_never_stop() {
-        const LIMIT: usize = 64 << 20;
+    fn checkpoint_throttles_writes_without_blocking_them() {
+        const LIMIT_BYTES: usize = 64 << 20;
         let limits = Limits::default();
         // `rate` is the number of bytes that the state store writes per tick. Clients try to write
         // 100 times as much.
@@ -211,7 +212,8 @@ mod tests {
             let ticks = 400_000_000 / rate;
             for tick in 1..ticks {
                 let now = at(tick);
-                let accepted_bytes = checkpointer.apply_budget(LIMIT).min(rate as usize * 100);
+                let accepted_bytes =
+                    checkpointer.apply_budget_bytes(LIMIT_BYTES).min(rate as usize * 100);
                 checkpointer.on_applied(accepted_bytes);
                 unsaved += accepted_bytes;
                 written += accepted_bytes as u64;
@@ -220,7 +222,7 @@ mod tests {
                     idle_ticks <= 1_000_000 / rate + 2,
                     "{rate}: nothing for {idle_ticks} ticks"
                 );
-                assert!(unsaved <= LIMIT, "{unsaved} bytes are unsaved");
+                assert!(unsaved <= LIMIT_BYTES, "{unsaved} bytes are unsaved");
                 let step = rate.min(bytes_to_save);
                 bytes_to_save -= step;
                 checkpointer.on_store_progress(step, now);

@@ -45,8 +45,8 @@ impl Timeouts {
     /// How long the leader and the follower keep an interrupted snapshot transfer, so that it can
     /// resume.
     pub(crate) fn snapshot_resume_timeout(&self) -> Micros {
-        const RESUME_INIT_TIMEOUTS: u64 = 10;
-        Micros::new(self.init.get().saturating_mul(RESUME_INIT_TIMEOUTS))
+        const INIT_TIMEOUT_MULTIPLIER: u64 = 10;
+        Micros::new(self.init.get().saturating_mul(INIT_TIMEOUT_MULTIPLIER))
     }
 }
 

@@ -101,7 +101,7 @@ impl Context<'_> {
     }
 
     /// Promises an epoch. Each promise must be for a higher epoch than the one before.
-    pub(crate) fn promise(&mut self, promise: EpochPromise) {
+    pub(crate) fn promise_epoch(&mut self, promise: EpochPromise) {
         assert!(
             promise.epoch > self.state.accepted_epoch(),
             "a promise below {}",
@@ -109,7 +109,7 @@ impl Context<'_> {
         );
         self.state.epochs.promise = Some(promise);
         self.state.epochs.pending_write = Some(self.persist(Record::Promise(promise)));
-        self.state.io.after_flush(AfterFlush::EpochPromised);
+        self.state.io.schedule_after_flush(AfterFlush::EpochPromised);
     }
 
     /// Enters an epoch. The caller must have appended the complete initial history of the epoch to
@@ -121,7 +121,7 @@ impl Context<'_> {
         );
         self.state.epochs.current = epoch;
         self.state.epochs.pending_write = Some(self.persist(Record::Enter(epoch)));
-        self.state.io.after_flush(AfterFlush::EpochEntered);
+        self.state.io.schedule_after_flush(AfterFlush::EpochEntered);
     }
 
     /// Appends entries to the log. The caller must have checked that the entries continue the log.
@@ -156,7 +156,7 @@ impl Context<'_> {
         if let Some(at) = &mut self.state.commit.flush_at {
             *at = self.now.at.after(self.state.cfg.timeouts.settle);
         }
-        self.state.io.after_flush(AfterFlush::EntriesLogged(self.state.log.last().txid));
+        self.state.io.schedule_after_flush(AfterFlush::EntriesLogged(self.state.log.last().txid));
     }
 
     /// Truncates the log to `to`, which must not be below the commit index.
@@ -172,7 +172,7 @@ impl Context<'_> {
         let membership = self.state.log.membership_at(to.txid);
         self.state.ensemble.truncate(to.txid, &membership);
         self.state.durable_txid = self.state.durable_txid.min(to.txid);
-        self.state.io.clear_after_flush();
+        self.state.io.clear_after_flush_tasks();
         self.persist(Record::Truncate(to));
         self.note(Note::Truncated { from, to: to.txid });
     }
@@ -189,14 +189,14 @@ impl Context<'_> {
         self.state.log = Log::new(base.clone());
         self.state.applied_bytes = 0;
         self.state.ensemble = Ensemble::new(base.membership.clone());
-        self.state.io.clear_after_flush();
+        self.state.io.clear_after_flush_tasks();
         self.state.backoff.record_progress();
         let at = base.at;
         let version = base.membership.version();
         let id = self.persist(Record::Install { base, stage: stage_id, digest });
         self.state.commit.pending_membership_write = Some((id, version));
         self.state.snapshot.pending_install = Some((id, at));
-        self.state.io.after_flush(AfterFlush::EntriesLogged(at.txid));
+        self.state.io.schedule_after_flush(AfterFlush::EntriesLogged(at.txid));
     }
 
     /// Records that all disk writes up to `upto` are complete, and updates the state that does not
@@ -208,7 +208,7 @@ impl Context<'_> {
         if let Some((_, version)) =
             self.state.commit.pending_membership_write.take_if(|(id, _)| *id <= upto)
         {
-            self.state.commit.durable_membership = version;
+            self.state.commit.durable_membership_version = version;
         }
         if self.state.epochs.pending_write.take_if(|id| *id <= upto).is_some() {
             self.state.epochs.durable = DurableEpochs {
@@ -246,7 +246,7 @@ impl Context<'_> {
             self.persist_commit();
             self.note(Note::MembershipCommitted(version));
         }
-        if self.state.commit.index > self.state.commit.written
+        if self.state.commit.index > self.state.commit.last_written_index
             && self.state.commit.flush_at.is_none()
         {
             self.state.commit.flush_at = Some(self.now.at.after(self.state.cfg.timeouts.settle));
@@ -281,7 +281,7 @@ impl Context<'_> {
         }
         if !self.state.io.is_flushed() {
             self.state.commit.flush_at = Some(self.now.at.after(self.state.cfg.timeouts.settle));
-        } else if self.state.commit.index > self.state.commit.written {
+        } else if self.state.commit.index > self.state.commit.last_written_index {
             self.persist_commit();
         }
     }
@@ -320,7 +320,10 @@ impl Context<'_> {
     pub(crate) fn checkpoint_if_due(&mut self) {
         // While a snapshot is being installed, a checkpoint of the old state is useless.
         if self.state.snapshot.pending_install.is_some()
-            || !self.state.checkpointer.is_due(&self.state.cfg.limits, self.state.space.is_disk_low)
+            || !self
+                .state
+                .checkpointer
+                .is_due(&self.state.cfg.limits, self.state.space_usage.is_disk_low)
         {
             return;
         }
@@ -355,22 +358,22 @@ impl Context<'_> {
     /// Makes this node prefer other candidates to `node` in the next elections, because `node`
     /// refused connections.
     pub(crate) fn avoid_candidate(&mut self, node: NodeId) {
-        let until = self.penalty_deadline();
+        let until = self.election_penalty_deadline();
         self.state.backoff.avoid_candidate(node, until);
     }
 
     /// Makes this node ask other nodes not to elect it for a while, because no quorum joined it.
     pub(crate) fn abstain(&mut self) {
-        let until = self.penalty_deadline();
+        let until = self.election_penalty_deadline();
         self.state.backoff.abstain(until);
     }
 
     /// The time until which a failed attempt to lead or follow affects elections. This period is
     /// long enough for several more attempts.
-    fn penalty_deadline(&self) -> Instant {
-        const PENALTY_INIT_TIMEOUTS: u64 = 10;
+    fn election_penalty_deadline(&self) -> Instant {
+        const INIT_TIMEOUT_MULTIPLIER: u64 = 10;
         let init = self.state.cfg.timeouts.init.get();
-        self.now.at.after(Micros::new(init.saturating_mul(PENALTY_INIT_TIMEOUTS)))
+        self.now.at.after(Micros::new(init.saturating_mul(INIT_TIMEOUT_MULTIPLIER)))
     }
 
     pub(crate) fn follower_info(&self) -> FollowerInfo {

@@ -28,7 +28,7 @@ pub(crate) struct IoTracker {
     last_issued: WriteId,
     last_durable: WriteId,
     writes_in_flight: VecDeque<(WriteId, Instant)>,
-    after_flush: VecDeque<(WriteId, AfterFlush)>,
+    after_flush_tasks: VecDeque<(WriteId, AfterFlush)>,
     /// The start times of the pending disk reads.
     reads_in_flight: VecDeque<Instant>,
     last_write_done_at: Instant,
@@ -44,7 +44,7 @@ impl IoTracker {
             rebase.renumber_write(id);
             rebase.shift_instant(at);
         }
-        self.after_flush.iter_mut().for_each(|(id, _)| rebase.renumber_write(id));
+        self.after_flush_tasks.iter_mut().for_each(|(id, _)| rebase.renumber_write(id));
         self.reads_in_flight.iter_mut().for_each(|at| rebase.shift_instant(at));
         rebase.shift_instant(&mut self.last_write_done_at);
         rebase.shift_instant(&mut self.last_io_done_at);
@@ -68,8 +68,8 @@ impl IoTracker {
     }
 
     /// Adds a task that waits until all writes so far are durable.
-    pub(crate) fn after_flush(&mut self, task: AfterFlush) {
-        self.after_flush.push_back((self.last_issued, task));
+    pub(crate) fn schedule_after_flush(&mut self, task: AfterFlush) {
+        self.after_flush_tasks.push_back((self.last_issued, task));
     }
 
     /// Records the completion of all writes up to `upto`. Panics if there is no such write.
@@ -88,9 +88,9 @@ impl IoTracker {
     }
 
     /// Removes and returns the next task whose write is durable.
-    pub(crate) fn pop_ready(&mut self) -> Option<AfterFlush> {
+    pub(crate) fn pop_ready_task(&mut self) -> Option<AfterFlush> {
         let last_durable = self.last_durable;
-        self.after_flush.pop_front_if(|(id, _)| *id <= last_durable).map(|(_, task)| task)
+        self.after_flush_tasks.pop_front_if(|(id, _)| *id <= last_durable).map(|(_, task)| task)
     }
 
     #[cfg(any(test, feature = "mutants"))]
@@ -98,8 +98,8 @@ impl IoTracker {
         self.last_issued
     }
 
-    pub(crate) fn clear_after_flush(&mut self) {
-        self.after_flush.clear();
+    pub(crate) fn clear_after_flush_tasks(&mut self) {
+        self.after_flush_tasks.clear();
     }
 
     /// True if all writes are durable.
@@ -152,16 +152,16 @@ mod tests {
         let mut tracker = IoTracker::default();
         let txid = Txid::first(Epoch::new(1));
         let first = tracker.start_write(Instant::default());
-        tracker.after_flush(AfterFlush::EntriesLogged(txid));
+        tracker.schedule_after_flush(AfterFlush::EntriesLogged(txid));
         let second = tracker.start_write(Instant::default());
-        tracker.after_flush(AfterFlush::EpochEntered);
-        assert_eq!(tracker.pop_ready(), None);
+        tracker.schedule_after_flush(AfterFlush::EpochEntered);
+        assert_eq!(tracker.pop_ready_task(), None);
         tracker.complete_writes(first, Instant::default());
-        assert_eq!(tracker.pop_ready(), Some(AfterFlush::EntriesLogged(txid)));
-        assert_eq!(tracker.pop_ready(), None);
+        assert_eq!(tracker.pop_ready_task(), Some(AfterFlush::EntriesLogged(txid)));
+        assert_eq!(tracker.pop_ready_task(), None);
         assert!(!tracker.is_flushed());
         tracker.complete_writes(second, Instant::default());
-        assert_eq!(tracker.pop_ready(), Some(AfterFlush::EpochEntered));
+        assert_eq!(tracker.pop_ready_task(), Some(AfterFlush::EpochEntered));
         assert!(tracker.is_flushed());
     }
 
@@ -169,15 +169,15 @@ mod tests {
     fn cleared_task_does_not_run_when_its_write_completes() {
         let mut tracker = IoTracker::default();
         let write = tracker.start_write(Instant::default());
-        tracker.after_flush(AfterFlush::EpochPromised);
-        tracker.clear_after_flush();
+        tracker.schedule_after_flush(AfterFlush::EpochPromised);
+        tracker.clear_after_flush_tasks();
         tracker.complete_writes(write, Instant::default());
-        assert_eq!(tracker.pop_ready(), None);
+        assert_eq!(tracker.pop_ready_task(), None);
         assert!(tracker.is_flushed());
     }
 
     #[test]
-    fn completions_are_watermarks_and_may_repeat() {
+    fn write_completions_are_cumulative_and_idempotent() {
         let mut tracker = IoTracker::default();
         tracker.start_write(Instant::from_micros(1));
         let second = tracker.start_write(Instant::from_micros(2));

@@ -137,19 +137,19 @@ impl NodeState {
     /// True if the ensemble has committed a membership that this node's log lacks.
     pub(crate) fn lacks_committed_membership(&self) -> bool {
         mutant!(OutdatedTwinServes => return false);
-        self.probed_membership > self.ensemble.latest().version()
+        self.probed_membership_version > self.ensemble.latest().version()
     }
 
     /// The reason to halt, if the replies show that this node belongs to the wrong ensemble.
     pub(crate) fn ensemble_conflict(&self, results: &[ProbeResult]) -> Option<HaltReason> {
-        let foreign = || results.iter().filter(|result| self.is_foreign(&result.reply));
+        let foreign = || results.iter().filter(|result| self.is_foreign_ensemble(&result.reply));
         if let Some(result) = foreign().find(|result| self.is_duplicate_of_member(&result.reply)) {
             return Some(HaltReason::TwinOfMember { peer: result.peer.clone() });
         }
         let serving = || foreign().filter(|result| result.reply.serving);
         let is_foreign_member = |node| serving().any(|it| it.origin == ProbeOrigin::Member(node));
         // An ensemble forms only with all its voters, so one foreign voter is enough to prevent it.
-        let has_foreign_voters = if self.is_blank() {
+        let has_foreign_voters = if self.has_never_joined() {
             self.ensemble.voters().any(is_foreign_member)
         } else {
             !self.is_serving && self.ensemble.is_majority(is_foreign_member)
@@ -193,14 +193,14 @@ impl NodeState {
         reply.cluster.is_some() && reply.cluster == self.recorded_cluster()
     }
 
-    fn is_foreign(&self, reply: &ProbeReply) -> bool {
+    fn is_foreign_ensemble(&self, reply: &ProbeReply) -> bool {
         // A founder with entries but without a cluster id may only have missed the first commit.
-        let is_decidable = self.recorded_cluster().is_some() || self.is_blank();
+        let is_decidable = self.recorded_cluster().is_some() || self.has_never_joined();
         is_decidable && reply.cluster.is_some() && !self.is_own_ensemble(reply)
     }
 
     /// True if this node has never been part of an ensemble.
-    fn is_blank(&self) -> bool {
+    fn has_never_joined(&self) -> bool {
         self.is_forming() && self.log.last().txid.is_zero()
     }
 }

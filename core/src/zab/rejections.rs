@@ -46,7 +46,7 @@ impl Rejections {
     }
 
     /// True if a majority has recorded another disk for this node.
-    pub(crate) fn prove_wrong_disk(&self, ensemble: &Ensemble) -> bool {
+    pub(crate) fn is_wrong_disk_proven(&self, ensemble: &Ensemble) -> bool {
         ensemble.is_majority(|node| self.reasons.get(&node) == Some(&Rejection::WrongDisk))
     }
 
@@ -63,7 +63,11 @@ impl Rejections {
     ///
     /// The voters of an older membership prove nothing, because they may be a minority of the
     /// present voters.
-    pub(crate) fn prove_removal(&self, last_included: Option<Txid>, ensemble: &Ensemble) -> bool {
+    pub(crate) fn is_removal_proven(
+        &self,
+        last_included: Option<Txid>,
+        ensemble: &Ensemble,
+    ) -> bool {
         self.removal_membership.iter().chain([ensemble.committed()]).any(|members| {
             let removes = Some(members.version()) > last_included;
             members.is_majority(|node| match self.reasons.get(&node) {
@@ -106,8 +110,8 @@ mod tests {
     fn membership_older_than_admission_does_not_prove_removal() {
         let ensemble = Ensemble::new(members(3, 3));
         let rejections = rejected_by(2, &ensemble);
-        assert!(rejections.prove_removal(Some(version(2)), &ensemble));
-        assert!(!rejections.prove_removal(Some(version(4)), &ensemble));
+        assert!(rejections.is_removal_proven(Some(version(2)), &ensemble));
+        assert!(!rejections.is_removal_proven(Some(version(4)), &ensemble));
     }
 
     #[test]
@@ -117,8 +121,8 @@ mod tests {
         let mut rejections = rejected_by(2, &ensemble);
         rejections.record_removal(NodeId::new(1), &members(8, 3));
         rejections.record_removal(NodeId::new(3), &members(9, 3));
-        assert!(!rejections.prove_removal(last_included, &ensemble));
+        assert!(!rejections.is_removal_proven(last_included, &ensemble));
         rejections.record_removal(NodeId::new(1), &members(9, 3));
-        assert!(rejections.prove_removal(last_included, &ensemble));
+        assert!(rejections.is_removal_proven(last_included, &ensemble));
     }
 }

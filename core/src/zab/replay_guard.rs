@@ -15,8 +15,8 @@ use crate::zab::message::ReplayStamp;
 use alloc::collections::BTreeMap;
 
 /// The maximum number of replies to one member within one window (see
-/// [`ReplayGuard::try_acquire_reply`]). This limit prevents forged datagrams from causing a flood
-/// of replies.
+/// [`ReplayGuard::try_acquire_reply_permit`]). This limit prevents forged datagrams from causing a
+/// flood of replies.
 const MAX_REPLIES_PER_WINDOW: u32 = 32;
 
 /// The state of replay protection for this process's own datagrams, and for those of the other
@@ -159,7 +159,12 @@ impl ReplayGuard {
 
     /// Counts a reply to a member. Returns false if the reply must not be sent, because it would
     /// exceed the limit of [`MAX_REPLIES_PER_WINDOW`] within the time `window`.
-    pub(crate) fn try_acquire_reply(&mut self, to: NodeId, now: Instant, window: Micros) -> bool {
+    pub(crate) fn try_acquire_reply_permit(
+        &mut self,
+        to: NodeId,
+        now: Instant,
+        window: Micros,
+    ) -> bool {
         let peer = self.peer_mut(to);
         if now >= peer.window_start.after(window) {
             peer.window_start = now;
@@ -180,89 +185,116 @@ impl ReplayGuard {
 mod tests {
     use super::*;
 
-    const A: NodeId = NodeId::new(1);
-    const B: NodeId = NodeId::new(2);
+    const NODE_A: NodeId = NodeId::new(1);
+    const NODE_B: NodeId = NodeId::new(2);
     const RESET_AFTER: Micros = Micros::millis(500);
 
-    fn at(millis: u64) -> Instant {
+    fn at_millis(millis: u64) -> Instant {
         Instant::from_micros(millis * 1000)
     }
 
     fn new_guard(seed: u64) -> ReplayGuard {
-        ReplayGuard::new(&Config::new(A), Rng::new(seed))
+        ReplayGuard::new(&Config::new(NODE_A), Rng::new(seed))
     }
 
     /// Two processes that trust each other, because each has answered the other's challenge.
     fn verified_pair() -> (ReplayGuard, ReplayGuard) {
         let mut a = new_guard(1);
         let mut b = new_guard(2);
-        let hello = a.next_stamp(B, None);
-        assert_eq!(b.check_stamp(A, hello, at(0), RESET_AFTER), Freshness::Unverified);
-        let reply = b.next_stamp(A, Some(hello.asks));
-        assert_eq!(a.check_stamp(B, reply, at(0), RESET_AFTER), Freshness::NewlyVerified);
-        let proof = a.next_stamp(B, None);
-        assert_eq!(b.check_stamp(A, proof, at(0), RESET_AFTER), Freshness::NewlyVerified);
+        let hello = a.next_stamp(NODE_B, None);
+        assert_eq!(b.check_stamp(NODE_A, hello, at_millis(0), RESET_AFTER), Freshness::Unverified);
+        let reply = b.next_stamp(NODE_A, Some(hello.asks));
+        assert_eq!(
+            a.check_stamp(NODE_B, reply, at_millis(0), RESET_AFTER),
+            Freshness::NewlyVerified
+        );
+        let proof = a.next_stamp(NODE_B, None);
+        assert_eq!(
+            b.check_stamp(NODE_A, proof, at_millis(0), RESET_AFTER),
+            Freshness::NewlyVerified
+        );
         (a, b)
     }
 
     #[test]
     fn verified_process_is_accepted_only_with_rising_seq() {
         let (mut a, mut b) = verified_pair();
-        let old = b.next_stamp(A, None);
-        let new = b.next_stamp(A, None);
-        assert_eq!(a.check_stamp(B, new, at(1), RESET_AFTER), Freshness::Fresh);
-        assert_eq!(a.check_stamp(B, new, at(1), RESET_AFTER), Freshness::Stale, "twice");
-        assert_eq!(a.check_stamp(B, old, at(1), RESET_AFTER), Freshness::Stale, "late");
+        let old = b.next_stamp(NODE_A, None);
+        let new = b.next_stamp(NODE_A, None);
+        assert_eq!(a.check_stamp(NODE_B, new, at_millis(1), RESET_AFTER), Freshness::Fresh);
+        assert_eq!(
+            a.check_stamp(NODE_B, new, at_millis(1), RESET_AFTER),
+            Freshness::Stale,
+            "twice"
+        );
+        assert_eq!(a.check_stamp(NODE_B, old, at_millis(1), RESET_AFTER), Freshness::Stale, "late");
     }
 
     #[test]
     fn stamps_from_before_a_restart_are_rejected() {
         let (mut a, mut b) = verified_pair();
-        let recorded: [ReplayStamp; 3] = core::array::from_fn(|_| b.next_stamp(A, None));
+        let recorded: [ReplayStamp; 3] = core::array::from_fn(|_| b.next_stamp(NODE_A, None));
         for stamp in recorded {
-            a.check_stamp(B, stamp, at(1), RESET_AFTER);
+            a.check_stamp(NODE_B, stamp, at_millis(1), RESET_AFTER);
         }
         // Node B restarts, and A accepts its new process.
         let mut restarted_b = new_guard(3);
-        let hello = restarted_b.next_stamp(A, None);
-        assert_eq!(a.check_stamp(B, hello, at(2), RESET_AFTER), Freshness::Unverified);
-        let reply = a.next_stamp(B, Some(hello.asks));
-        assert_eq!(restarted_b.check_stamp(A, reply, at(2), RESET_AFTER), Freshness::NewlyVerified);
-        let proof = restarted_b.next_stamp(A, None);
-        assert_eq!(a.check_stamp(B, proof, at(2), RESET_AFTER), Freshness::NewlyVerified);
+        let hello = restarted_b.next_stamp(NODE_A, None);
+        assert_eq!(a.check_stamp(NODE_B, hello, at_millis(2), RESET_AFTER), Freshness::Unverified);
+        let reply = a.next_stamp(NODE_B, Some(hello.asks));
+        assert_eq!(
+            restarted_b.check_stamp(NODE_A, reply, at_millis(2), RESET_AFTER),
+            Freshness::NewlyVerified
+        );
+        let proof = restarted_b.next_stamp(NODE_A, None);
+        assert_eq!(
+            a.check_stamp(NODE_B, proof, at_millis(2), RESET_AFTER),
+            Freshness::NewlyVerified
+        );
         for stamp in recorded {
-            assert_eq!(a.check_stamp(B, stamp, at(3), RESET_AFTER), Freshness::Unverified);
+            assert_eq!(
+                a.check_stamp(NODE_B, stamp, at_millis(3), RESET_AFTER),
+                Freshness::Unverified
+            );
         }
         // Node A restarts too, and still rejects the stamps of B's first process.
         let mut restarted = new_guard(4);
         for stamp in recorded {
-            assert_eq!(restarted.check_stamp(B, stamp, at(3), RESET_AFTER), Freshness::Unverified);
+            assert_eq!(
+                restarted.check_stamp(NODE_B, stamp, at_millis(3), RESET_AFTER),
+                Freshness::Unverified
+            );
         }
     }
 
     #[test]
     fn forged_high_seq_blocks_peer_only_until_reset() {
         let (mut a, mut b) = verified_pair();
-        let forged = ReplayStamp { seq: u64::MAX, ..b.next_stamp(A, None) };
-        assert_eq!(a.check_stamp(B, forged, at(10), RESET_AFTER), Freshness::Fresh);
+        let forged = ReplayStamp { seq: u64::MAX, ..b.next_stamp(NODE_A, None) };
+        assert_eq!(a.check_stamp(NODE_B, forged, at_millis(10), RESET_AFTER), Freshness::Fresh);
         // The forged datagram has the highest possible sequence number, so A ignores the honest
         // datagrams of B. But each datagram from A contains a challenge. Once `RESET_AFTER` has
         // passed, A accepts a datagram from B that answers the challenge.
-        let stamp_from_a = a.next_stamp(B, None);
-        b.check_stamp(A, stamp_from_a, at(11), RESET_AFTER);
-        let honest = b.next_stamp(A, None);
-        assert_eq!(a.check_stamp(B, honest, at(12), RESET_AFTER), Freshness::Stale);
-        let honest = b.next_stamp(A, None);
-        assert_eq!(a.check_stamp(B, honest, at(510), RESET_AFTER), Freshness::NewlyVerified);
-        let honest = b.next_stamp(A, None);
-        assert_eq!(a.check_stamp(B, honest, at(511), RESET_AFTER), Freshness::Fresh);
+        let stamp_from_a = a.next_stamp(NODE_B, None);
+        b.check_stamp(NODE_A, stamp_from_a, at_millis(11), RESET_AFTER);
+        let honest = b.next_stamp(NODE_A, None);
+        assert_eq!(a.check_stamp(NODE_B, honest, at_millis(12), RESET_AFTER), Freshness::Stale);
+        let honest = b.next_stamp(NODE_A, None);
+        assert_eq!(
+            a.check_stamp(NODE_B, honest, at_millis(510), RESET_AFTER),
+            Freshness::NewlyVerified
+        );
+        let honest = b.next_stamp(NODE_A, None);
+        assert_eq!(a.check_stamp(NODE_B, honest, at_millis(511), RESET_AFTER), Freshness::Fresh);
     }
 
     #[test]
     fn replies_to_a_flood_are_rate_limited() {
         let mut a = new_guard(1);
         let window = Micros::millis(50);
-        let answered = (0..10_000).filter(|i| a.try_acquire_reply(B, at(i / 100), window)).count();
+        let answered = (0..10_000)
+            .filter(|i| a.try_acquire_reply_permit(NODE_B, at_millis(i / 100), window))
+            .count();
         assert_eq!(answered, 2 * MAX_REPLIES_PER_WINDOW as usize);
     }
 }

@@ -25,13 +25,13 @@ struct PendingWrite {
     body: Payload,
     /// The time at which the client stops waiting.
     deadline: Instant,
-    /// The time at which [`PendingRequests::expire`] next checks the write. This is the deadline,
-    /// or an earlier time at which the write is refused if there is no leader.
+    /// The time at which [`PendingRequests::expire_requests`] next checks the write. This is the
+    /// deadline, or an earlier time at which the write is refused if there is no leader.
     next_check_at: Instant,
     is_sent: bool,
     grows_state: bool,
     /// True if the write was sent, and its client's deadline has passed. See
-    /// [`PendingRequests::expire`].
+    /// [`PendingRequests::expire_requests`].
     is_overdue: bool,
 }
 
@@ -56,7 +56,7 @@ pub(crate) struct PendingRequests {
     next_read_index_id: u64,
     write_bytes: usize,
     /// The size in bytes of the writes that were sent but are not answered yet.
-    sent_bytes: usize,
+    in_flight_bytes: usize,
     /// The number of the first write that was not sent to a leader yet. All writes with lower
     /// numbers were sent.
     first_unsent_seq: u64,
@@ -78,7 +78,7 @@ pub(crate) struct PendingRequests {
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct ReadDeadlines {
-    /// The time at which [`PendingRequests::expire`] next checks the read.
+    /// The time at which [`PendingRequests::expire_requests`] next checks the read.
     next_check_at: Instant,
     /// The time at which the read is refused even if there is a leader.
     deadline: Instant,
@@ -97,7 +97,7 @@ impl PendingRequests {
             next_seq: 1,
             next_read_index_id: 1,
             write_bytes: 0,
-            sent_bytes: 0,
+            in_flight_bytes: 0,
             first_unsent_seq: 1,
             writes: QueueMap::new(),
             reads: QueueMap::new(),
@@ -165,8 +165,8 @@ impl PendingRequests {
     }
 
     /// The size in bytes of the writes that were sent but are not answered yet.
-    pub(crate) fn sent_bytes(&self) -> usize {
-        self.sent_bytes
+    pub(crate) fn in_flight_bytes(&self) -> usize {
+        self.in_flight_bytes
     }
 
     /// The writes that were sent to a leader, and whose clients wait for an answer.
@@ -177,7 +177,7 @@ impl PendingRequests {
 
     /// The total size in bytes of the writes that wait to be sent to a leader.
     pub(crate) fn unsent_bytes(&self) -> usize {
-        self.write_bytes - self.sent_bytes
+        self.write_bytes - self.in_flight_bytes
     }
 
     pub(crate) fn has_unsent_writes(&self) -> bool {
@@ -195,7 +195,7 @@ impl PendingRequests {
             }
             budget = budget.saturating_sub(write.body.len().max(1));
             write.is_sent = true;
-            self.sent_bytes += write.body.len();
+            self.in_flight_bytes += write.body.len();
             self.first_unsent_seq = seq + 1;
             let origin = RequestOrigin { boot: process_id, seq: *seq };
             batch.push(ForwardedWrite { origin, body: write.body.clone() });
@@ -231,7 +231,7 @@ impl PendingRequests {
                 continue;
             };
             if write.is_sent {
-                self.sent_bytes -= write.body.len();
+                self.in_flight_bytes -= write.body.len();
             }
             self.deadlines.remove((write.next_check_at, RequestKey::Write(*seq)));
             if write.request_id.is_none() {
@@ -365,7 +365,7 @@ impl PendingRequests {
 
     /// Refuses the writes that wait for a leader, and the waiting linearizable reads, because this
     /// node cannot serve them.
-    pub(crate) fn refuse_queued(&mut self, out: &mut Actions) {
+    pub(crate) fn refuse_queued_requests(&mut self, out: &mut Actions) {
         let why = RefuseReason::NoLeader;
         let unsent = self.writes.range_from(self.first_unsent_seq);
         for seq in unsent.map(|(seq, _)| *seq).collect::<Vec<_>>() {
@@ -384,7 +384,7 @@ impl PendingRequests {
     }
 
     /// Refuses waiting writes that make the state grow, because there is no space for more data.
-    pub(crate) fn refuse_growing_writes(&mut self, out: &mut Actions) {
+    pub(crate) fn refuse_state_growing_writes(&mut self, out: &mut Actions) {
         let unsent =
             self.writes.range_from(self.first_unsent_seq).filter(|(_, write)| write.grows_state);
         for seq in unsent.map(|(seq, _)| *seq).collect::<Vec<_>>() {
@@ -422,7 +422,7 @@ impl PendingRequests {
     /// With a leader, an overdue write that was sent still counts towards the flow-control window
     /// for up to `linger`, because it may still be on its way. Otherwise, clients with short
     /// timeouts could fill a slow link, and this node's acknowledgements would wait behind them.
-    pub(crate) fn expire(
+    pub(crate) fn expire_requests(
         &mut self,
         now: Instant,
         has_leader: bool,
@@ -516,7 +516,7 @@ impl PendingRequests {
         let write = self.writes.remove(seq)?;
         self.write_bytes -= write.body.len();
         if write.is_sent {
-            self.sent_bytes -= write.body.len();
+            self.in_flight_bytes -= write.body.len();
         }
         self.deadlines.remove((write.next_check_at, RequestKey::Write(seq)));
         Some(write)

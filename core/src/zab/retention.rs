@@ -31,20 +31,23 @@ impl NodeState {
 
     /// True if this node's disk or memory has no space for more data.
     pub(crate) fn is_out_of_space(&self) -> bool {
-        self.space.is_disk_low || self.space.is_state_full
+        self.space_usage.is_disk_low || self.space_usage.is_state_full
     }
 
     /// The size in bytes of the new entries that this node can accept now. The size depends on the
     /// backlogs of the node's journal, application and state store.
-    pub(crate) fn write_budget(&self) -> usize {
+    pub(crate) fn write_budget_bytes(&self) -> usize {
         let limit = self.max_unsaved_bytes();
-        self.checkpointer.apply_budget(limit).min(limit / 4).saturating_sub(self.unapplied_bytes())
+        self.checkpointer
+            .apply_budget_bytes(limit)
+            .min(limit / 4)
+            .saturating_sub(self.unapplied_bytes())
     }
 
     /// True if the node should receive no more history for now, because too many applied entries
     /// are not saved in the state store yet.
     pub(crate) fn is_store_lagging(&self) -> bool {
-        self.checkpointer.apply_budget(self.max_unsaved_bytes()) == 0
+        self.checkpointer.apply_budget_bytes(self.max_unsaved_bytes()) == 0
     }
 
     fn unapplied_bytes(&self) -> usize {
@@ -53,10 +56,10 @@ impl NodeState {
 
     /// Flow control: the size in bytes of the entries that this node can accept, as reported to its
     /// leader. `None` if no limit is needed.
-    pub(crate) fn advertised_budget(&self) -> Option<u64> {
+    pub(crate) fn advertised_budget_bytes(&self) -> Option<u64> {
         let budget = self
             .checkpointer
-            .apply_budget(self.max_unsaved_bytes())
+            .apply_budget_bytes(self.max_unsaved_bytes())
             .saturating_sub(self.unapplied_bytes());
         (budget < self.max_unsaved_bytes() / 4).then_some(budget as u64)
     }
@@ -75,10 +78,10 @@ impl NodeState {
     /// A follower that needs older entries gets a snapshot, which is cheaper. For a follower that
     /// is connected, the limit is higher, and grows with the follower's progress. But it never
     /// exceeds the size of a large state, so that a slow follower cannot fill this node's disk.
-    fn retention(&self, hold: Option<RetentionHold>) -> Option<Retention> {
+    fn log_retention(&self, hold: Option<RetentionHold>) -> Option<Retention> {
         const STATE_TO_RETAINED_RATIO: usize = 3;
         /// The limit for a connected follower if the state is smaller than this.
-        const MIN_HOLD_BYTES: usize = 96 << 20;
+        const MIN_RETENTION_HOLD_BYTES: usize = 96 << 20;
         let limits = &self.cfg.limits;
         let state_bytes = self.state_bytes?;
         let retained_bytes = (state_bytes / STATE_TO_RETAINED_RATIO)
@@ -86,7 +89,7 @@ impl NodeState {
             .min(limits.journal_bytes);
         mutant!(KeepNothing: hold = None);
         let credit_bytes = hold.map_or(0, |hold| hold.credit_bytes.min(state_bytes));
-        let max_lag_bytes = limits.journal_bytes.min(state_bytes.max(MIN_HOLD_BYTES));
+        let max_lag_bytes = limits.journal_bytes.min(state_bytes.max(MIN_RETENTION_HOLD_BYTES));
         let max_hold_bytes = max_lag_bytes.max(self.max_unsaved_bytes() / 2).max(credit_bytes);
         Some(Retention {
             after: hold.map(|hold| hold.after),
@@ -139,7 +142,7 @@ impl Context<'_> {
         if base.at.txid > log_start {
             self.state.checkpointer.log_start = base.at.txid;
             self.note(Note::Pruned(base.at.txid));
-            self.state.space.last_retention = None;
+            self.state.space_usage.last_retention = None;
             self.update_retention(hold);
             self.persist(Record::Prune(base));
         }
@@ -148,11 +151,11 @@ impl Context<'_> {
     /// Tells the disk which old log entries the followers need, if that has changed. While space is
     /// short, the disk removes the other old entries.
     pub(crate) fn update_retention(&mut self, hold: Option<RetentionHold>) {
-        let retention = self.state.retention(hold);
+        let retention = self.state.log_retention(hold);
         if let Some(retention) = retention
-            && Some(retention) != self.state.space.last_retention
+            && Some(retention) != self.state.space_usage.last_retention
         {
-            self.state.space.last_retention = Some(retention);
+            self.state.space_usage.last_retention = Some(retention);
             self.out.push(Action::KeepLog(retention));
         }
     }

@@ -59,7 +59,7 @@ pub(crate) struct NodeState {
     pub(crate) backoff: ElectionBackoff,
     pub(crate) rejections: Rejections,
     /// The version of the newest membership that a probed node has reported as committed.
-    pub(crate) probed_membership: Txid,
+    pub(crate) probed_membership_version: Txid,
     /// The highest epoch that another voter is known to have promised. If this node is elected, it
     /// must claim a higher epoch.
     pub(crate) epoch_floor: Epoch,
@@ -68,7 +68,7 @@ pub(crate) struct NodeState {
     last_readmission_at: Option<Instant>,
     pub(crate) snapshot: SnapshotState,
     pub(crate) checkpointer: Checkpointer,
-    pub(crate) space: SpaceState,
+    pub(crate) space_usage: SpaceState,
     /// The runtime's last report on the ports of the members. `None` if it does not probe them.
     pub(crate) reachable_members: Option<ReachableMembers>,
     /// The application's unsent reports to the leader about client keepalives.
@@ -98,10 +98,10 @@ pub(crate) struct EpochState {
 pub(crate) struct CommitState {
     pub(crate) index: Txid,
     /// The last commit index sent to the disk.
-    pub(crate) written: Txid,
+    pub(crate) last_written_index: Txid,
     /// The version of the newest membership that this node's disk records as committed. After a
     /// restart, the node uses this membership or a newer one.
-    pub(crate) durable_membership: Txid,
+    pub(crate) durable_membership_version: Txid,
     /// The pending disk write that records a newer membership as committed, and the version of that
     /// membership.
     pub(crate) pending_membership_write: Option<(WriteId, Txid)>,
@@ -208,8 +208,8 @@ impl NodeState {
             io: IoTracker::default(),
             commit: CommitState {
                 index: commit,
-                written: committed,
-                durable_membership,
+                last_written_index: committed,
+                durable_membership_version: durable_membership,
                 pending_membership_write: None,
                 flush_at: None,
             },
@@ -224,7 +224,7 @@ impl NodeState {
             replay_guard: ReplayGuard::new(&cfg, rng.split(4)),
             backoff: ElectionBackoff::default(),
             rejections: Rejections::default(),
-            probed_membership: Txid::ZERO,
+            probed_membership_version: Txid::ZERO,
             epoch_floor: Epoch::ZERO,
             last_readmission_at: None,
             snapshot: SnapshotState {
@@ -233,7 +233,7 @@ impl NodeState {
                 last_stage_id: rng.split(2).next_u64(),
             },
             checkpointer: Checkpointer::new(applied.txid, log_start, identity.incarnation),
-            space: SpaceState::default(),
+            space_usage: SpaceState::default(),
             reachable_members: None,
             keepalive_reports: Vec::new(),
             state_bytes: None,
@@ -272,7 +272,7 @@ impl NodeState {
     pub(crate) fn stable_membership_version(&self) -> Option<Txid> {
         let version = self.ensemble.committed().version();
         let is_stable =
-            self.ensemble.pending().is_none() && self.commit.durable_membership >= version;
+            self.ensemble.pending().is_none() && self.commit.durable_membership_version >= version;
         is_stable.then_some(version)
     }
 
@@ -283,7 +283,7 @@ impl NodeState {
         let known = self
             .commit
             .pending_membership_write
-            .map_or(self.commit.durable_membership, |(_, version)| version);
+            .map_or(self.commit.durable_membership_version, |(_, version)| version);
         if version > known && version <= commit {
             self.commit.pending_membership_write = Some((id, version));
         }
@@ -331,7 +331,7 @@ impl NodeState {
     /// Returns the commit index and marks it as written. The caller must send it to the disk.
     pub(crate) fn take_commit_to_write(&mut self) -> Txid {
         mutant!(ForgetActivation => return Txid::ZERO);
-        self.commit.written = self.commit.index;
+        self.commit.last_written_index = self.commit.index;
         self.commit.index
     }
 
@@ -344,7 +344,7 @@ impl NodeState {
     }
 
     /// True while the disk write that installs a snapshot is pending.
-    pub(crate) fn is_installing(&self) -> bool {
+    pub(crate) fn is_installing_snapshot(&self) -> bool {
         self.snapshot.pending_install.is_some()
     }
 

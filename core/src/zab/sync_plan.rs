@@ -92,7 +92,7 @@ mod tests {
         log
     }
 
-    fn ack(follower: &Log) -> EpochAck {
+    fn epoch_ack_for(follower: &Log) -> EpochAck {
         EpochAck {
             epoch: Epoch::new(9),
             counted: true,
@@ -105,7 +105,7 @@ mod tests {
     }
 
     fn plan_of(follower: &Log, leader: &Log) -> SyncPlan {
-        let ack = ack(follower);
+        let ack = epoch_ack_for(follower);
         plan_sync(&ack, leader.floor(ack.last.txid))
     }
 

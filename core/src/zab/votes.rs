@@ -54,9 +54,9 @@ impl Context<'_> {
 
     /// Returns true if the rate limit allows another answer to the member `to` now, and counts this
     /// answer.
-    pub(crate) fn try_acquire_reply(&mut self, to: NodeId) -> bool {
+    pub(crate) fn try_acquire_reply_permit(&mut self, to: NodeId) -> bool {
         let window = self.state.cfg.timeouts.resend_min;
-        let allowed = self.state.replay_guard.try_acquire_reply(to, self.now.at, window);
+        let allowed = self.state.replay_guard.try_acquire_reply_permit(to, self.now.at, window);
         mutant!(AnswerWithoutEnd => return true);
         allowed
     }
@@ -145,9 +145,9 @@ impl Context<'_> {
 
     fn halt_if_rejected(&self) -> Transition {
         let NodeState { rejections, ensemble, identity, .. } = &*self.state;
-        if rejections.prove_wrong_disk(ensemble) {
+        if rejections.is_wrong_disk_proven(ensemble) {
             Transition::Halt(HaltReason::WrongDisk { ours: identity.incarnation })
-        } else if rejections.prove_removal(self.last_membership_with_self(), ensemble) {
+        } else if rejections.is_removal_proven(self.last_membership_with_self(), ensemble) {
             Transition::Halt(HaltReason::NotMember)
         } else {
             Transition::Stay

@@ -13,7 +13,7 @@ use zabkeeper_core::{Action, Config, Event, Outputs, Replica};
 #[derive(Debug, Default, PartialEq)]
 struct CheckpointProgress {
     /// The number of changes that the replica has read for a checkpoint.
-    changes: usize,
+    change_count: usize,
     is_complete: bool,
 }
 
@@ -34,12 +34,12 @@ fn complete_writes(
         match action {
             Action::Persist { id, .. } => {
                 let later = handle_input(replica, now, Input::Event(Event::Persisted(id)));
-                progress.changes += later.changes;
+                progress.change_count += later.change_count;
                 progress.is_complete |= later.is_complete;
             }
-            Action::CheckpointPart { changes, .. } => progress.changes += changes.len(),
+            Action::CheckpointPart { changes, .. } => progress.change_count += changes.len(),
             Action::Checkpoint(checkpoint) => {
-                progress.changes += checkpoint.changes.len();
+                progress.change_count += checkpoint.changes.len();
                 progress.is_complete = true;
             }
             _ => {}
@@ -86,7 +86,7 @@ fn a_paused_checkpoint_continues_after_the_pause() {
     while !complete {
         assert!(replica.deadline().is_some_and(|at| at <= now.at));
         let progress = handle_input(&mut replica, now, Input::Event(Event::Tick));
-        changes += progress.changes;
+        changes += progress.change_count;
         complete = progress.is_complete;
     }
     assert!(changes >= 10, "{changes}");

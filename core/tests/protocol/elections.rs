@@ -1,7 +1,7 @@
 //! Elections with several nodes and a faulty network: forged and replayed votes, broken
 //! connections, and failing candidates.
 
-use crate::network::{ConnectFault, Packet, SECOND, TestNetwork, n, t};
+use crate::network::{ConnectFault, MICROS_PER_SECOND, Packet, TestNetwork, n, t};
 use zabkeeper_core::types::{Epoch, Round};
 use zabkeeper_core::zab::{
     Candidate, Event, LeaveReason, Message, Note, PeerState, ReplayStamp, Vote,
@@ -19,7 +19,7 @@ fn an_election_takes_a_few_round_trips() {
 fn a_killed_leader_is_replaced_within_50_ms() {
     let mut net = TestNetwork::new(&[2, 2, 2]);
     net.await_leader(1);
-    net.advance(5 * SECOND);
+    net.advance(5 * MICROS_PER_SECOND);
     net.crash(3);
     let (leader, millis) = net.await_leader(1);
     assert!(leader == 2 && millis <= 50, "n{leader} after {millis} ms");
@@ -70,23 +70,31 @@ fn replayed_votes_at_2000_a_second_do_not_stop_an_election() {
     // The test also needs votes of an established leader. A leader only sends votes to nodes that
     // look for a leader, so n1 restarts and becomes such a node.
     net.crash(1);
-    net.advance(SECOND);
-    net.start(1, 3, 2, 11);
-    net.advance(5 * SECOND);
+    net.advance(MICROS_PER_SECOND);
+    net.start_node(1, 3, 2, 11);
+    net.advance(5 * MICROS_PER_SECOND);
     let recorded = net.sent_votes.clone();
     assert!(recorded.iter().any(|(_, vote)| matches!(vote.stance, PeerState::Leading(Some(_)))));
     net.crash(3);
-    let started_at = net.now;
+    let started_at = net.now_micros;
     let before = net.sent_votes.len();
     let mut replayed = 0;
     while net.leader().is_none() {
-        assert!(net.now < started_at + 2 * SECOND, "no leader: {:?}", net.recent_notes());
+        assert!(
+            net.now_micros < started_at + 2 * MICROS_PER_SECOND,
+            "no leader: {:?}",
+            net.recent_notes()
+        );
         let (to, vote) = recorded[replayed % recorded.len()].clone();
         replayed += 1;
         net.handle_event(to, Event::Notified(vote));
         net.advance(500);
     }
-    assert!(net.now - started_at < SECOND / 2, "{} us", net.now - started_at);
+    assert!(
+        net.now_micros - started_at < MICROS_PER_SECOND / 2,
+        "{} us",
+        net.now_micros - started_at
+    );
     assert!(
         net.sent_votes.len() - before < 2 * replayed,
         "{} for {replayed}",
@@ -108,7 +116,7 @@ fn huge_election_round_is_not_adopted() {
 }
 
 #[test]
-fn lost_datagrams_cost_a_resend() {
+fn election_recovers_quickly_from_lost_votes() {
     let mut net = TestNetwork::new(&[2, 2, 0]);
     net.blocked_udp.insert((1, 2));
     net.advance(10_000);
@@ -127,7 +135,7 @@ fn an_unreachable_candidate_is_tried_last() {
         assert_eq!(leader, 2);
         assert!(millis <= limit, "{millis} ms");
         // The elected leader must not lose its leadership.
-        net.advance(60 * SECOND);
+        net.advance(60 * MICROS_PER_SECOND);
         assert_eq!(net.nodes[&2].status().current, net.nodes[&1].status().current);
         assert!(net.nodes[&2].is_established());
     }
@@ -141,12 +149,12 @@ fn a_refused_connection_does_not_slow_down_the_next_fail_over() {
     net.crash(3);
     let refused = |note: &Note| matches!(note, Note::LeftLeader { why: LeaveReason::Refused, .. });
     while !net.notes.iter().any(|(_, id, note)| *id == 1 && refused(note)) {
-        assert!(net.step(10 * SECOND), "n1 does not try n2");
+        assert!(net.step(10 * MICROS_PER_SECOND), "n1 does not try n2");
     }
     net.blocked_tcp.clear();
-    net.start(3, 3, 2, 13);
+    net.start_node(3, 3, 2, 13);
     assert_eq!(net.await_leader(1).0, 3);
-    net.advance(5 * SECOND);
+    net.advance(5 * MICROS_PER_SECOND);
     net.crash(3);
     let (leader, millis) = net.await_leader(5);
     assert!(leader == 2 && millis <= 50, "n{leader} after {millis} ms");
@@ -186,7 +194,7 @@ fn hub_of_star_topology_wins_despite_shorter_log() {
 fn a_dead_elected_node_is_replaced_within_half_a_second() {
     let mut net = TestNetwork::new(&[2, 2, 2]);
     while !net.notes.iter().any(|(_, _, note)| matches!(note, Note::Elected { .. })) {
-        net.step(SECOND);
+        net.step(MICROS_PER_SECOND);
     }
     net.crash(3);
     let (leader, millis) = net.await_leader(2);
@@ -199,12 +207,12 @@ fn restarted_node_finds_leader_without_new_election() {
     let mut net = TestNetwork::new(&[2, 2, 2]);
     net.await_leader(1);
     net.crash(2);
-    net.advance(SECOND);
+    net.advance(MICROS_PER_SECOND);
     let epoch = net.nodes[&3].status().current;
     net.crash(1);
     net.advance(20_000);
-    net.start(1, 3, 2, 12);
-    net.advance(SECOND);
+    net.start_node(1, 3, 2, 12);
+    net.advance(MICROS_PER_SECOND);
     assert!(net.nodes[&3].is_established());
     assert_eq!(net.nodes[&3].status().current, epoch, "no election for that");
     assert_eq!(net.nodes[&1].status().current, epoch);
@@ -215,7 +223,7 @@ fn a_voter_joins_a_leader_that_waits_for_a_slow_follower() {
     for (voters, entries) in [(3, 1), (3, 2), (3, 3), (5, 2)] {
         let late_voter = if voters == 3 { 3 } else { 5 };
         let mut net = TestNetwork::new(&vec![0; voters as usize]);
-        (1..=voters / 2 + 1).for_each(|id| net.start(id, voters, 2, u64::from(id)));
+        (1..=voters / 2 + 1).for_each(|id| net.start_node(id, voters, 2, u64::from(id)));
         // The network drops the NEW-LEADER-ACK messages of n1, so n1 does not count towards the
         // leader's quorum.
         let step = |net: &mut TestNetwork, until: u64| {
@@ -225,10 +233,10 @@ fn a_voter_joins_a_leader_that_waits_for_a_slow_follower() {
             });
             net.step(until)
         };
-        while step(&mut net, SECOND) {}
+        while step(&mut net, MICROS_PER_SECOND) {}
         assert_eq!(net.leader(), None);
-        net.start(late_voter, voters, entries, u64::from(late_voter));
-        let until = net.now + SECOND / 10;
+        net.start_node(late_voter, voters, entries, u64::from(late_voter));
+        let until = net.now_micros + MICROS_PER_SECOND / 10;
         while net.leader().is_none() {
             assert!(
                 step(&mut net, until),
@@ -261,10 +269,10 @@ fn a_leader_that_no_follower_can_join_is_replaced() {
             });
             net.step(until)
         };
-        while step(&mut net, offset * SECOND * 3 / 10) {}
-        net.start(2, 3, 2, 2);
+        while step(&mut net, offset * MICROS_PER_SECOND * 3 / 10) {}
+        net.start_node(2, 3, 2, 2);
         while net.leader().is_none() {
-            assert!(step(&mut net, 20 * SECOND), "{offset}: {:?}", net.recent_notes());
+            assert!(step(&mut net, 20 * MICROS_PER_SECOND), "{offset}: {:?}", net.recent_notes());
         }
         assert_ne!(net.leader(), Some(3));
     }

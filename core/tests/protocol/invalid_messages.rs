@@ -20,7 +20,7 @@ const CONN2: ConnId = ConnId::new(2);
 /// The cluster id of the ensemble in these tests.
 const CLUSTER: ClusterId = ClusterId::new(9);
 
-fn n(id: u32) -> NodeId {
+fn node_id(id: u32) -> NodeId {
     NodeId::new(id)
 }
 
@@ -36,7 +36,7 @@ fn t(epoch: u64, counter: u64) -> Txid {
 /// `defer_writes` is true.
 struct NodeHarness {
     node: Node,
-    now: u64,
+    now_micros: u64,
     actions: Vec<Action>,
     challenges: BTreeMap<NodeId, u64>,
     vote_seq: u64,
@@ -50,7 +50,7 @@ fn membership(is_formed: bool, voters: &[u32]) -> Membership {
             .then(|| RecordedToken { at: t(1, 1), life: BootToken::new(u64::from(*id)) }),
         ..Member::initial(format!("host{id}:1"), format!("host{id}:2"))
     };
-    let members = voters.iter().map(|id| (n(*id), member(id))).collect();
+    let members = voters.iter().map(|id| (node_id(*id), member(id))).collect();
     if is_formed {
         Membership::new(t(1, 1), CLUSTER, members)
     } else {
@@ -70,11 +70,11 @@ impl NodeHarness {
         let entry = Entry::new(Position::ZERO, t(1, 1), WallTime::default(), None, formed);
         let identity = Identity {
             list: initial.list_digest(),
-            node: n(id),
+            node: node_id(id),
             incarnation: Incarnation::new(u64::from(id)),
         };
         let disk = RecoveredState {
-            promise: Some(EpochPromise { epoch: e(1), leader: n(3) }),
+            promise: Some(EpochPromise { epoch: e(1), leader: node_id(3) }),
             current: e(1),
             committed: t(1, 1),
             entries: vec![entry],
@@ -85,11 +85,11 @@ impl NodeHarness {
 
     /// Creates a node whose disk was wiped. The other nodes reject it for that reason, but it has
     /// not received a rejection yet.
-    fn wiped(id: u32) -> Self {
+    fn with_wiped_disk(id: u32) -> Self {
         let initial = membership(false, &[1, 2, 3]);
         let identity = Identity {
             list: initial.list_digest(),
-            node: n(id),
+            node: node_id(id),
             incarnation: Incarnation::new(99),
         };
         Self::from_disk(RecoveredState::fresh(identity, Arc::new(initial)))
@@ -104,7 +104,7 @@ impl NodeHarness {
         let node = Node::restore(config, disk, 7, clock_at(0), &mut out).unwrap();
         let mut harness = Self {
             node,
-            now: 0,
+            now_micros: 0,
             actions: Vec::new(),
             challenges: BTreeMap::new(),
             vote_seq: 0,
@@ -116,7 +116,7 @@ impl NodeHarness {
 
     fn handle_event(&mut self, event: Event) {
         let mut out = Actions::new();
-        self.node.handle(clock_at(self.now), event, &mut out);
+        self.node.handle(clock_at(self.now_micros), event, &mut out);
         self.node.assert_invariants();
         self.record_actions(out);
     }
@@ -141,12 +141,12 @@ impl NodeHarness {
     }
 
     fn advance_millis(&mut self, millis: u64) {
-        let until = self.now + millis * 1000;
+        let until = self.now_micros + millis * 1000;
         while let Some(at) = self.node.deadline().filter(|at| at.as_micros() <= until) {
-            self.now = self.now.max(at.as_micros());
+            self.now_micros = self.now_micros.max(at.as_micros());
             self.handle_event(Event::Tick);
         }
-        self.now = until;
+        self.now_micros = until;
     }
 
     fn receive(&mut self, conn: ConnId, msg: Message) {
@@ -155,9 +155,9 @@ impl NodeHarness {
 
     fn receive_vote(&mut self, from: u32, leader: u32, round: u64, peer_state: PeerState) {
         self.vote_seq += 1;
-        let claim = |id| Candidate { epoch: e(1), txid: t(1, 1), node: n(id) };
+        let claim = |id| Candidate { epoch: e(1), txid: t(1, 1), node: node_id(id) };
         let vote = Vote {
-            from: n(from),
+            from: node_id(from),
             cluster: Some(CLUSTER),
             list: membership(false, &[1, 2, 3]).list_digest(),
             incarnation: Incarnation::new(u64::from(from)),
@@ -173,14 +173,14 @@ impl NodeHarness {
                 boot: u64::from(from),
                 seq: self.vote_seq,
                 asks: 1,
-                answers: self.challenges.get(&n(from)).copied().unwrap_or_default(),
+                answers: self.challenges.get(&node_id(from)).copied().unwrap_or_default(),
             },
         };
         self.handle_event(Event::Notified(vote));
     }
 
     /// Node 3 as an established leader, with node 2 as a follower that is up to date.
-    fn established() -> Self {
+    fn established_leader() -> Self {
         let mut harness = Self::new(3);
         harness.receive_vote(2, 3, 1, PeerState::Looking);
         harness.advance_millis(60);
@@ -195,10 +195,10 @@ impl NodeHarness {
     }
 
     /// Node 1 while it joins node 3, which leads epoch 2.
-    fn joining() -> Self {
+    fn joining_follower() -> Self {
         let mut harness = Self::new(1);
         harness.receive_leader_votes();
-        harness.handle_event(Event::Connected { conn: CONN1, to: n(3) });
+        harness.handle_event(Event::Connected { conn: CONN1, to: node_id(3) });
         harness
     }
 
@@ -222,7 +222,7 @@ fn clock_at(micros: u64) -> Now {
 
 fn follower_info(id: u32) -> FollowerInfo {
     FollowerInfo {
-        node: n(id),
+        node: node_id(id),
         cluster: Some(CLUSTER),
         list: membership(false, &[1, 2, 3]).list_digest(),
         incarnation: Incarnation::new(u64::from(id)),
@@ -260,7 +260,7 @@ fn leader_info(epoch: u64, ping: u64, sync: u64) -> Message {
 #[test]
 fn implausible_epoch_only_closes_its_connection() {
     for accepted in [u64::MAX, u64::MAX - 1, 1 << 40, 1 << 21] {
-        let mut harness = NodeHarness::established();
+        let mut harness = NodeHarness::established_leader();
         harness.handle_event(Event::Accepted(CONN2));
         harness.receive(
             CONN2,
@@ -276,14 +276,14 @@ fn implausible_epoch_only_closes_its_connection() {
     }
     // A follower rejects an epoch near the maximum, because no higher epochs would remain for later
     // leaders.
-    let mut harness = NodeHarness::joining();
+    let mut harness = NodeHarness::joining_follower();
     harness.receive(CONN1, leader_info(u64::MAX, 100, 800));
     assert_eq!(harness.node.status().accepted, e(1));
 }
 
 #[test]
 fn an_impossible_history_only_closes_its_connection() {
-    let mut harness = NodeHarness::established();
+    let mut harness = NodeHarness::established_leader();
     harness.handle_event(Event::Accepted(CONN2));
     harness.receive(CONN2, Message::FollowerInfo(follower_info(1)));
     let last = Position { txid: t(9, 1), ..Position::ZERO };
@@ -303,7 +303,7 @@ fn nodes_use_the_newest_common_protocol_version() {
         })
     };
     for (peer_newest, chosen) in [(1, 1), (2, 2), (9, 3)] {
-        let mut harness = NodeHarness::established();
+        let mut harness = NodeHarness::established_leader();
         harness.handle_event(Event::Accepted(CONN2));
         let versions = VersionRange::upto(Version::new(peer_newest));
         harness
@@ -314,7 +314,7 @@ fn nodes_use_the_newest_common_protocol_version() {
 
 #[test]
 fn follower_disconnects_on_unsupported_protocol_version() {
-    let mut harness = NodeHarness::joining();
+    let mut harness = NodeHarness::joining_follower();
     let version = Version::new(4);
     let Message::LeaderInfo { epoch, commit, client_addr, ping, sync, .. } =
         leader_info(2, 100, 800)
@@ -328,7 +328,7 @@ fn follower_disconnects_on_unsupported_protocol_version() {
 
 #[test]
 fn rejections_leak_neither_disk_ids_nor_members() {
-    let mut harness = NodeHarness::established();
+    let mut harness = NodeHarness::established_leader();
     let invalid_peers = [
         FollowerInfo { cluster: None, list: MemberListDigest::new(5), ..follower_info(1) },
         FollowerInfo { cluster: Some(ClusterId::new(5)), ..follower_info(1) },
@@ -364,18 +364,18 @@ fn rejections_leak_neither_disk_ids_nor_members() {
 
 #[test]
 fn a_wiped_node_halts_when_a_majority_rejects_it() {
-    let mut harness = NodeHarness::wiped(3);
+    let mut harness = NodeHarness::with_wiped_disk(3);
     // A datagram that rejects this node may be forged. So the node does not halt, but occasionally
     // connects to the members to ask for a confirmation.
     for _ in 0..100 {
-        harness.handle_event(Event::Denied(n(1)));
-        harness.handle_event(Event::Denied(n(2)));
-        harness.handle_event(Event::Denied(n(3)));
-        harness.handle_event(Event::Denied(n(8)));
+        harness.handle_event(Event::Denied(node_id(1)));
+        harness.handle_event(Event::Denied(node_id(2)));
+        harness.handle_event(Event::Denied(node_id(3)));
+        harness.handle_event(Event::Denied(node_id(8)));
     }
     assert_eq!(harness.count_actions(|action| matches!(action, Action::Connect(_))), 2);
-    harness.handle_event(Event::Connected { conn: CONN1, to: n(1) });
-    harness.handle_event(Event::Connected { conn: CONN2, to: n(2) });
+    harness.handle_event(Event::Connected { conn: CONN1, to: node_id(1) });
+    harness.handle_event(Event::Connected { conn: CONN2, to: node_id(2) });
     harness.receive(CONN1, Message::Rejected(Rejection::WrongDisk));
     assert_eq!(harness.role(), RoleStatus::Looking, "one rejection proves nothing");
     harness.receive(CONN2, Message::Rejected(Rejection::WrongDisk));
@@ -386,13 +386,13 @@ fn a_wiped_node_halts_when_a_majority_rejects_it() {
 #[test]
 fn no_single_peer_halts_a_node() {
     for why in [Rejection::WrongDisk, Rejection::NotMember { version: t(5, 5) }] {
-        let mut harness = NodeHarness::joining();
+        let mut harness = NodeHarness::joining_follower();
         harness.receive(CONN1, Message::Rejected(why.clone()));
         assert_eq!(harness.role(), RoleStatus::Looking, "{why:?}");
         for conn in 10..20 {
             harness.advance_millis(2_000);
             harness.receive_leader_votes();
-            harness.handle_event(Event::Connected { conn: ConnId::new(conn), to: n(3) });
+            harness.handle_event(Event::Connected { conn: ConnId::new(conn), to: node_id(3) });
             harness.receive(ConnId::new(conn), Message::Rejected(why.clone()));
         }
         assert_eq!(harness.count_actions(|action| matches!(action, Action::Halt(_))), 0, "{why:?}");
@@ -418,13 +418,16 @@ fn failed_joins_back_off_exponentially() {
         let mut harness = NodeHarness::new(1);
         let mut join_times = Vec::new();
         let mut last_conn = 0;
-        while harness.now < 10_000_000 {
+        while harness.now_micros < 10_000_000 {
             harness.receive_leader_votes();
             if let RoleStatus::Following { .. } = harness.role() {
                 last_conn += 1;
-                harness.handle_event(Event::Connected { conn: ConnId::new(last_conn), to: n(3) });
+                harness.handle_event(Event::Connected {
+                    conn: ConnId::new(last_conn),
+                    to: node_id(3),
+                });
                 fail(&mut harness, ConnId::new(last_conn));
-                join_times.push(harness.now / 1000);
+                join_times.push(harness.now_micros / 1000);
             }
             harness.advance_millis(1);
         }
@@ -435,7 +438,7 @@ fn failed_joins_back_off_exponentially() {
 
 #[test]
 fn a_rejected_voter_returns_after_the_announced_time() {
-    let mut harness = NodeHarness::joining();
+    let mut harness = NodeHarness::joining_follower();
     let why = Rejection::NotBefore { epoch: e(2), wait: Micros::millis(20_000) };
     harness.receive(CONN1, Message::Rejected(why));
     harness.actions.clear();
@@ -453,20 +456,20 @@ fn a_rejected_voter_returns_after_the_announced_time() {
 
 #[test]
 fn follower_adopts_the_timeout_of_its_leader() {
-    let mut harness = NodeHarness::joining();
+    let mut harness = NodeHarness::joining_follower();
     harness.receive(CONN1, leader_info(2, 2_000, 6_000));
     let end = harness.node.log().last();
     harness.receive(CONN1, Message::NewLeader { epoch: e(2), end });
     harness.receive(CONN1, Message::UpToDate { epoch: e(2), commit: end.txid, full: false });
     harness.advance_millis(5_900);
-    assert_eq!(harness.role(), RoleStatus::Following { leader: n(3), serving: true });
+    assert_eq!(harness.role(), RoleStatus::Following { leader: node_id(3), serving: true });
     harness.advance_millis(200);
     assert_eq!(harness.role(), RoleStatus::Looking);
 }
 
 #[test]
 fn pings_report_free_space_only_within_their_epoch() {
-    let mut harness = NodeHarness::joining();
+    let mut harness = NodeHarness::joining_follower();
     harness.receive(CONN1, leader_info(2, 100, 800));
     let end = harness.node.log().last();
     let ping = |epoch, full| Message::Ping { epoch: e(epoch), nonce: 1, commit: end.txid, full };
@@ -487,7 +490,7 @@ fn pings_report_free_space_only_within_their_epoch() {
 
 #[test]
 fn only_too_large_and_unknown_forwarded_requests_are_refused() {
-    let mut harness = NodeHarness::established();
+    let mut harness = NodeHarness::established_leader();
     let request = |seq: u64, body: &[u8]| ForwardedWrite {
         origin: RequestOrigin { boot: 5, seq },
         body: body.into(),
@@ -524,7 +527,7 @@ fn only_too_large_and_unknown_forwarded_requests_are_refused() {
 /// A synchronising follower that has received a command of a newer release. `commit` is the
 /// leader's commit index.
 fn follower_with_unknown_command(commit: Txid) -> NodeHarness {
-    let mut harness = NodeHarness::joining();
+    let mut harness = NodeHarness::joining_follower();
     let Message::LeaderInfo { epoch, version, client_addr, ping, sync, .. } =
         leader_info(2, 100, 800)
     else {
@@ -556,7 +559,7 @@ fn an_unknown_uncommitted_command_closes_the_connection() {
     assert_eq!(harness.role(), RoleStatus::Looking, "it does not come back at once");
     harness.advance_millis(100);
     harness.receive_leader_votes();
-    assert_eq!(harness.role(), RoleStatus::Following { leader: n(3), serving: false });
+    assert_eq!(harness.role(), RoleStatus::Following { leader: node_id(3), serving: false });
 }
 
 #[test]
@@ -568,7 +571,7 @@ fn a_committed_command_of_a_newer_release_stops_the_node() {
 #[test]
 fn a_node_that_cannot_vote_reports_the_reason() {
     // This node cannot vote because its disk hangs.
-    let mut harness = NodeHarness::established();
+    let mut harness = NodeHarness::established_leader();
     harness.defer_writes = true;
     let body = b"a".as_slice().into();
     let deadline = Instant::from_micros(u64::MAX);
@@ -606,7 +609,7 @@ fn silent_connection_before_election_is_closed() {
 
 #[test]
 fn the_cost_of_a_batch_of_reads_is_independent_of_waiting_ones() {
-    let mut harness = NodeHarness::joining();
+    let mut harness = NodeHarness::joining_follower();
     harness.receive(CONN1, leader_info(2, 100, 800));
     let end = harness.node.log().last();
     harness.receive(CONN1, Message::NewLeader { epoch: e(2), end });
@@ -619,7 +622,7 @@ fn the_cost_of_a_batch_of_reads_is_independent_of_waiting_ones() {
             let read = vec![(request_id, Instant::from_micros(u64::MAX))];
             let started_at = std::time::Instant::now();
             let mut out = Actions::new();
-            harness.node.handle(clock_at(harness.now), Event::Read(read), &mut out);
+            harness.node.handle(clock_at(harness.now_micros), Event::Read(read), &mut out);
             assert_eq!(out.actions.len(), 1, "the leader is asked");
             started_at.elapsed()
         });

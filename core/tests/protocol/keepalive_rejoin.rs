@@ -11,8 +11,8 @@ use zabkeeper_core::types::{
 };
 use zabkeeper_core::zab::{Action, Config, Event, Identity, Member, Membership, RecoveredState};
 
-const MS: u64 = 1_000;
-const LATENCY_MICROS: u64 = 5 * MS;
+const MICROS_PER_MILLI: u64 = 1_000;
+const LATENCY_MICROS: u64 = 5 * MICROS_PER_MILLI;
 const SESSION_TIMEOUT_MS: u64 = 2_000;
 
 /// Three replicas with instant disks and a network without losses.
@@ -22,8 +22,8 @@ struct TestNetwork {
     events: BTreeMap<(u64, u64), (usize, Event)>,
     conns: BTreeMap<ConnId, (usize, usize)>,
     /// No new connection opens before this time.
-    connects_blocked_until: u64,
-    now: u64,
+    connects_blocked_until_micros: u64,
+    now_micros: u64,
     next_id: u64,
     replies: Vec<ReplicaResult<Response>>,
 }
@@ -45,12 +45,15 @@ impl TestNetwork {
             net.replicas.push(replica);
             net.execute_outputs(id as usize - 1, out);
         }
-        net.run_until(2_000 * MS);
+        net.run_until(2_000 * MICROS_PER_MILLI);
         net
     }
 
     fn clock(&self) -> Now {
-        Now { at: Instant::from_micros(self.now), wall: WallTime::from_millis(1 + self.now / MS) }
+        Now {
+            at: Instant::from_micros(self.now_micros),
+            wall: WallTime::from_millis(1 + self.now_micros / MICROS_PER_MILLI),
+        }
     }
 
     fn schedule(&mut self, at: u64, node: usize, event: Event) {
@@ -68,7 +71,7 @@ impl TestNetwork {
     fn request(&mut self, node: usize, request: Request<Query>) {
         self.next_id += 1;
         let request_id = RequestId::new(self.next_id);
-        let deadline = Instant::from_micros(self.now + 5_000 * MS);
+        let deadline = Instant::from_micros(self.now_micros + 5_000 * MICROS_PER_MILLI);
         self.handle(
             node,
             Input::Requests(vec![ClientRequest { ticket: request_id, deadline, request }]),
@@ -76,7 +79,7 @@ impl TestNetwork {
     }
 
     fn execute_outputs(&mut self, node: usize, out: Outputs<Store>) {
-        let delivery_at = self.now + LATENCY_MICROS;
+        let delivery_at = self.now_micros + LATENCY_MICROS;
         let peer = |ends: (usize, usize)| if ends.0 == node { ends.1 } else { ends.0 };
         for action in out.actions {
             match action {
@@ -85,7 +88,7 @@ impl TestNetwork {
                 }
                 Action::Connect(to) => {
                     let conn = ConnId::new(self.next_id + 1);
-                    let at = delivery_at.max(self.connects_blocked_until);
+                    let at = delivery_at.max(self.connects_blocked_until_micros);
                     self.conns.insert(conn, (node, to.get() as usize - 1));
                     self.schedule(at, to.get() as usize - 1, Event::Accepted(conn));
                     self.schedule(at, node, Event::Connected { conn, to });
@@ -106,7 +109,9 @@ impl TestNetwork {
                         self.schedule(delivery_at, peer(ends), Event::Closed(conn));
                     }
                 }
-                Action::Persist { id, .. } => self.schedule(self.now, node, Event::Persisted(id)),
+                Action::Persist { id, .. } => {
+                    self.schedule(self.now_micros, node, Event::Persisted(id))
+                }
                 _ => {}
             }
         }
@@ -122,7 +127,7 @@ impl TestNetwork {
             };
             let (tick, node) = self.replicas.iter().enumerate().filter_map(timer).min().unwrap();
             let packet = self.events.keys().next().map_or(u64::MAX, |(at, _)| *at);
-            self.now = self.now.max(tick.min(packet).min(until));
+            self.now_micros = self.now_micros.max(tick.min(packet).min(until));
             if tick.min(packet) > until {
                 return;
             }
@@ -142,33 +147,33 @@ fn is_lease_broken(offset: u64) -> bool {
     let mut net = TestNetwork::new();
     let leader = net.replicas.iter().position(|it| it.node().is_established()).unwrap();
     let follower = (leader + 1) % 3;
-    let opened_at = net.now;
+    let opened_at = net.now_micros;
     let open = SessionCommand::Open {
         secret: Secret::new([1; 16]),
         timeout: SESSION_TIMEOUT_MS,
         stores_results: true,
     };
     net.request(follower, Request::Write(Command::Session(open).encode()));
-    net.run_until(opened_at + 2_500 * MS);
+    net.run_until(opened_at + 2_500 * MICROS_PER_MILLI);
     let Some(ReplicaResult::Done { answer: Response::Session(Ok(info)), .. }) = net.replies.pop()
     else {
         panic!("the session was not opened")
     };
 
-    net.connects_blocked_until = opened_at + offset;
+    net.connects_blocked_until_micros = opened_at + offset;
     let (conn, _) = net.conns.iter().find(|(_, ends)| **ends == (follower, leader)).unwrap();
     let conn = *conn;
     net.conns.remove(&conn);
-    net.schedule(net.now, follower, Event::Closed(conn));
-    net.schedule(net.now, leader, Event::Closed(conn));
+    net.schedule(net.now_micros, follower, Event::Closed(conn));
+    net.schedule(net.now_micros, leader, Event::Closed(conn));
     net.run_until(opened_at + offset);
 
-    let requested_at = net.now;
+    let requested_at = net.now_micros;
     net.request(
         follower,
         Request::Read { query: Query::Session(info.attachment), level: ReadLevel::Linearizable },
     );
-    net.run_until(requested_at + 300 * MS);
+    net.run_until(requested_at + 300 * MICROS_PER_MILLI);
     let confirmed = matches!(
         net.replies.pop(),
         Some(ReplicaResult::Done { answer: Response::Session(Ok(_)), .. })
@@ -179,7 +184,7 @@ fn is_lease_broken(offset: u64) -> bool {
 #[test]
 fn a_confirmed_keepalive_keeps_the_session_for_its_timeout() {
     let broken: Vec<u64> =
-        (4_700..5_200).step_by(3).filter(|ms| is_lease_broken(ms * MS)).collect();
+        (4_700..5_200).step_by(3).filter(|ms| is_lease_broken(ms * MICROS_PER_MILLI)).collect();
     assert!(
         broken.is_empty(),
         "confirmed, and ended within 300 ms, if the follower returns after {broken:?} ms"

@@ -1,6 +1,6 @@
 //! Leadership transfers with several nodes.
 
-use crate::network::{LATENCY_MICROS, SECOND, TestNetwork, n};
+use crate::network::{LATENCY_MICROS, MICROS_PER_SECOND, TestNetwork, n};
 use zabkeeper_core::types::{Instant, NodeId, RequestId};
 use zabkeeper_core::zab::{Event, Note, Submission};
 
@@ -9,7 +9,7 @@ use zabkeeper_core::zab::{Event, Note, Submission};
 fn net_with_leader(entries: &[u64]) -> TestNetwork {
     let mut net = TestNetwork::new(entries);
     net.await_leader(1);
-    net.advance(5 * SECOND);
+    net.advance(5 * MICROS_PER_SECOND);
     net.notes.clear();
     net
 }
@@ -27,12 +27,16 @@ fn submit_writes(count: u64) -> Event {
 /// Asks `from` to transfer its leadership to `to`. Returns the next leader, and the duration of the
 /// transfer in microseconds.
 fn transfer_leadership(net: &mut TestNetwork, from: u32, to: Option<NodeId>) -> (u32, u64) {
-    let started_at = net.now;
+    let started_at = net.now_micros;
     net.handle_event(from, Event::TransferLeadership(to));
     while net.leader().is_none_or(|leader| leader == from) {
-        assert!(net.step(started_at + 5 * SECOND), "nobody takes over: {:?}", net.recent_notes());
+        assert!(
+            net.step(started_at + 5 * MICROS_PER_SECOND),
+            "nobody takes over: {:?}",
+            net.recent_notes()
+        );
     }
-    (net.leader().unwrap(), net.now - started_at)
+    (net.leader().unwrap(), net.now_micros - started_at)
 }
 
 fn count_elections(net: &TestNetwork) -> usize {
@@ -46,7 +50,7 @@ fn a_successor_leads_without_an_election() {
         let (leader, micros) = transfer_leadership(&mut net, 3, to);
         assert_eq!(n(leader), to.unwrap_or(n(2)), "an election would choose n2, too");
         assert!(micros <= 20 * LATENCY_MICROS, "{micros} us");
-        net.advance(5 * SECOND);
+        net.advance(5 * MICROS_PER_SECOND);
         assert_eq!(count_elections(&net), 0, "{:?}", net.recent_notes());
         let commit_indexes = net.nodes.values().map(|node| node.status().committed);
         assert_eq!(commit_indexes.collect::<std::collections::BTreeSet<_>>().len(), 1);
@@ -63,7 +67,7 @@ fn a_transfer_commits_earlier_writes_and_delays_later_ones() {
     net.handle_event(3, Event::TransferLeadership(None));
     net.handle_event(3, submit_writes(50));
     assert_eq!(net.nodes[&3].status().last, proposed);
-    net.advance(SECOND);
+    net.advance(MICROS_PER_SECOND);
     assert_eq!((net.leader(), count_elections(&net)), (Some(2), 0));
     assert_eq!(net.nodes[&2].status().revision.get() - before.counter(), 100);
 }
@@ -76,15 +80,15 @@ fn transfer_works_with_one_node_down() {
 }
 
 #[test]
-fn a_leader_continues_without_a_successor() {
+fn leader_keeps_leading_if_no_successor_is_available() {
     let mut net = net_with_leader(&[2, 2, 2]);
     net.crash(1);
-    net.advance(SECOND);
+    net.advance(MICROS_PER_SECOND);
     // n1 is down, so it cannot take over.
     net.handle_event(3, Event::TransferLeadership(Some(n(1))));
     assert!(!net.nodes[&3].is_transferring(), "n1 is not there");
     net.handle_event(3, submit_writes(1));
-    net.advance(SECOND);
+    net.advance(MICROS_PER_SECOND);
     assert_eq!((net.leader(), count_elections(&net)), (Some(3), 0));
 }
 
@@ -94,14 +98,18 @@ fn crash_of_successor_triggers_an_election() {
     net.handle_event(3, Event::TransferLeadership(None));
     net.advance(LATENCY_MICROS);
     net.crash(2);
-    let started_at = net.now;
+    let started_at = net.now_micros;
     while net.leader().is_none_or(|leader| leader == 2) || net.nodes[&3].is_transferring() {
-        assert!(net.step(started_at + 5 * SECOND), "no leader: {:?}", net.recent_notes());
+        assert!(
+            net.step(started_at + 5 * MICROS_PER_SECOND),
+            "no leader: {:?}",
+            net.recent_notes()
+        );
     }
     assert!(
-        net.now - started_at <= 400_000,
+        net.now_micros - started_at <= 400_000,
         "{} us: {:?}",
-        net.now - started_at,
+        net.now_micros - started_at,
         net.recent_notes()
     );
 }
@@ -122,8 +130,8 @@ fn a_leader_that_dies_during_a_transfer_is_replaced() {
 fn a_stopping_leader_names_no_successor_if_an_older_release_would_compete() {
     let mut net = net_with_leader(&[2, 2, 0]);
     net.legacy_nodes.insert(3);
-    net.start(3, 3, 2, 3);
-    net.advance(SECOND);
+    net.start_node(3, 3, 2, 3);
+    net.advance(MICROS_PER_SECOND);
     // n3 runs an older release, so it can neither take over nor learn who takes over. If n2 chose
     // n1 as its successor, n3 would still vote for itself and compete with n1. So n2 must not
     // choose a successor.

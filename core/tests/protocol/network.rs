@@ -14,7 +14,7 @@ use zabkeeper_core::zab::{
 
 /// Time from sending a packet to its delivery, in microseconds.
 pub(crate) const LATENCY_MICROS: u64 = 100;
-pub(crate) const SECOND: u64 = 1_000_000;
+pub(crate) const MICROS_PER_SECOND: u64 = 1_000_000;
 
 pub(crate) fn n(id: u32) -> NodeId {
     NodeId::new(id)
@@ -51,7 +51,7 @@ pub(crate) struct TestNetwork {
     pub(crate) disks: BTreeMap<u32, JournalState>,
     /// The time that each disk write takes, in microseconds.
     pub(crate) flush_micros: u64,
-    pub(crate) now: u64,
+    pub(crate) now_micros: u64,
     pub(crate) packets: BTreeMap<(u64, u64), Packet>,
     pub(crate) packet_seq: u64,
     pub(crate) conns: BTreeMap<ConnId, (u32, u32)>,
@@ -64,9 +64,9 @@ pub(crate) struct TestNetwork {
     pub(crate) sent_votes: Vec<(u32, Vote)>,
     pub(crate) connect_attempts: u64,
     pub(crate) notes: Vec<(u64, u32, Note)>,
-    /// The nodes that have halted. Nodes outside of `may_halt` must not halt.
-    pub(crate) halted: BTreeMap<u32, HaltReason>,
-    pub(crate) may_halt: BTreeSet<u32>,
+    /// The nodes that have halted. Nodes outside of `nodes_allowed_to_halt` must not halt.
+    pub(crate) halt_reasons: BTreeMap<u32, HaltReason>,
+    pub(crate) nodes_allowed_to_halt: BTreeSet<u32>,
     /// The nodes that support only the protocol version of release 0.1.0.
     pub(crate) legacy_nodes: BTreeSet<u32>,
 }
@@ -111,7 +111,7 @@ impl TestNetwork {
             nodes: BTreeMap::new(),
             disks: BTreeMap::new(),
             flush_micros: 0,
-            now: 0,
+            now_micros: 0,
             packets: BTreeMap::new(),
             packet_seq: 0,
             conns: BTreeMap::new(),
@@ -121,8 +121,8 @@ impl TestNetwork {
             sent_votes: Vec::new(),
             connect_attempts: 0,
             notes: Vec::new(),
-            halted: BTreeMap::new(),
-            may_halt: BTreeSet::new(),
+            halt_reasons: BTreeMap::new(),
+            nodes_allowed_to_halt: BTreeSet::new(),
             legacy_nodes: BTreeSet::new(),
         };
         for (a, b, fault) in blocked_tcp {
@@ -135,13 +135,13 @@ impl TestNetwork {
         }
         for (id, count) in (1..).zip(entries) {
             if *count > 0 {
-                net.start(id, entries.len() as u32, *count, u64::from(id));
+                net.start_node(id, entries.len() as u32, *count, u64::from(id));
             }
         }
         net
     }
 
-    pub(crate) fn start(&mut self, id: u32, voters: u32, count: u64, seed: u64) {
+    pub(crate) fn start_node(&mut self, id: u32, voters: u32, count: u64, seed: u64) {
         let (membership, entries) = initial_history(voters, count);
         let identity = Identity {
             list: membership.list_digest(),
@@ -217,12 +217,12 @@ impl TestNetwork {
     }
 
     pub(crate) fn clock(&self) -> Now {
-        Now { at: Instant::from_micros(self.now), wall: WallTime::default() }
+        Now { at: Instant::from_micros(self.now_micros), wall: WallTime::default() }
     }
 
     pub(crate) fn send(&mut self, delay: u64, packet: Packet) {
         self.packet_seq += 1;
-        self.packets.insert((self.now + delay, self.packet_seq), packet);
+        self.packets.insert((self.now_micros + delay, self.packet_seq), packet);
     }
 
     pub(crate) fn execute_actions(&mut self, id: u32, out: Actions) {
@@ -263,9 +263,9 @@ impl TestNetwork {
                     disk.apply(&record).expect("records follow each other");
                     self.send(self.flush_micros, Packet::Persisted(id, write));
                 }
-                Action::Note(note) => self.notes.push((self.now, id, note)),
-                Action::Halt(reason) if self.may_halt.contains(&id) => {
-                    self.halted.insert(id, reason);
+                Action::Note(note) => self.notes.push((self.now_micros, id, note)),
+                Action::Halt(reason) if self.nodes_allowed_to_halt.contains(&id) => {
+                    self.halt_reasons.insert(id, reason);
                     return self.crash(id);
                 }
                 Action::Halt(reason) => panic!("n{id} halts: {reason}"),
@@ -286,7 +286,7 @@ impl TestNetwork {
             member.and_then(|member| self.dead_addresses.get(member.message_addr()));
         match address_fault.or(self.blocked_tcp.get(&(from, to))) {
             Some(ConnectFault::Timeout) => {
-                self.send(3 * SECOND, Packet::ConnectFailed { from, to })
+                self.send(3 * MICROS_PER_SECOND, Packet::ConnectFailed { from, to })
             }
             Some(ConnectFault::Refusal) => {
                 self.send(2 * LATENCY_MICROS, Packet::ConnectRefused { from, to })
@@ -348,10 +348,10 @@ impl TestNetwork {
         let tick = self.nodes.values().filter_map(deadline_of).min();
         let next = packet.into_iter().chain(tick).min().filter(|at| *at <= until);
         let Some(at) = next else {
-            self.now = until;
+            self.now_micros = until;
             return false;
         };
-        self.now = self.now.max(at);
+        self.now_micros = self.now_micros.max(at);
         if packet == Some(at) {
             let (_, packet) = self.packets.pop_first().unwrap();
             self.deliver(packet);
@@ -363,7 +363,7 @@ impl TestNetwork {
     }
 
     pub(crate) fn advance(&mut self, micros: u64) {
-        let until = self.now + micros;
+        let until = self.now_micros + micros;
         while self.step(until) {}
     }
 
@@ -374,12 +374,12 @@ impl TestNetwork {
     /// Waits for a leader, and panics if there is none after `seconds`. Returns the leader and the
     /// elapsed time in milliseconds.
     pub(crate) fn await_leader(&mut self, seconds: u64) -> (u32, u64) {
-        let started_at = self.now;
-        let until = self.now + seconds * SECOND;
+        let started_at = self.now_micros;
+        let until = self.now_micros + seconds * MICROS_PER_SECOND;
         while self.leader().is_none() {
             assert!(self.step(until), "no leader after {seconds} s: {:?}", self.recent_notes());
         }
-        (self.leader().unwrap(), (self.now - started_at) / 1000)
+        (self.leader().unwrap(), (self.now_micros - started_at) / 1000)
     }
 
     pub(crate) fn recent_notes(&self) -> &[(u64, u32, Note)] {

@@ -303,7 +303,7 @@ fn a_session_ends_if_its_client_leaves_before_it_is_applied() {
 }
 
 #[test]
-fn a_session_stays_if_its_client_leaves_after_the_answer() {
+fn session_survives_disconnect_after_open_response() {
     let mut node = SingleNode::start();
     let input = node.make_requests([open_session()]);
     assert_eq!(node.handle_input(input).len(), 1);

@@ -33,7 +33,7 @@ fn set_key(tree: &mut Store, revision: u64, key_index: u64) -> Vec<Effect> {
 struct FakeTransport {
     requests: VecDeque<InboundRequest>,
     replies: Vec<RequestResult<Response>>,
-    backlog: usize,
+    unsent_bytes: usize,
     /// True if the client reads its replies.
     is_reading: bool,
 }
@@ -49,18 +49,18 @@ impl Transport for FakeTransport {
 
     fn reply(&mut self, _: ConnId, reply: Reply<'_>) -> usize {
         self.replies.push(reply.result.clone());
-        self.backlog += 10_000;
-        self.backlog
+        self.unsent_bytes += 10_000;
+        self.unsent_bytes
     }
 
     fn write(&mut self, _: ConnId) -> Option<SocketWriteResult> {
-        let bytes = if self.is_reading { self.backlog } else { 0 };
-        self.backlog -= bytes;
-        Some(SocketWriteResult { bytes, unsent: self.backlog })
+        let bytes = if self.is_reading { self.unsent_bytes } else { 0 };
+        self.unsent_bytes -= bytes;
+        Some(SocketWriteResult { bytes, unsent: self.unsent_bytes })
     }
 
     fn buffer_bytes(&mut self, _: ConnId, _: bool) -> usize {
-        self.backlog
+        self.unsent_bytes
     }
 
     fn close(&mut self, _: ConnId, why: Option<ClientFault>) {

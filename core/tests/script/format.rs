@@ -2,7 +2,7 @@
 
 use zabkeeper_core::zab::{Entry, EntryBody, Message, PeerState, Record, Vote};
 
-pub(crate) fn vote(vote: &Vote) -> String {
+pub(crate) fn format_vote(vote: &Vote) -> String {
     let peer_state = match vote.stance {
         PeerState::Looking => "looking".to_owned(),
         PeerState::Following(epoch) => format!("following{}", epoch_suffix(epoch)),
@@ -19,7 +19,7 @@ fn epoch_suffix(epoch: Option<zabkeeper_core::types::Epoch>) -> String {
     epoch.map_or_else(|| "(no epoch)".to_owned(), |epoch| format!("({epoch})"))
 }
 
-pub(crate) fn entries(list: &[Entry]) -> String {
+pub(crate) fn format_entries(list: &[Entry]) -> String {
     let format_entry = |entry: &Entry| match &entry.body {
         EntryBody::Command(payload) => {
             format!("{}={}", entry.txid, String::from_utf8_lossy(payload.as_slice()))
@@ -33,7 +33,7 @@ pub(crate) fn entries(list: &[Entry]) -> String {
     format!("[{}]", list.iter().map(format_entry).collect::<Vec<_>>().join(" "))
 }
 
-pub(crate) fn message(msg: &Message) -> String {
+pub(crate) fn format_message(msg: &Message) -> String {
     match msg {
         Message::FollowerInfo(info) => format!("FOLLOWER-INFO accepted={}", info.accepted),
         Message::Rejected(reason) => format!("REJECTED {reason:?}"),
@@ -55,7 +55,7 @@ pub(crate) fn message(msg: &Message) -> String {
             format!("CHUNK {from}+{} last={last}", bytes.len())
         }
         Message::SnapshotChunkAck { upto, done } => format!("CHUNK-ACK {upto} done={done}"),
-        Message::LogEntries { entries: list } => format!("LOG-ENTRIES {}", entries(list)),
+        Message::LogEntries { entries: list } => format!("LOG-ENTRIES {}", format_entries(list)),
         Message::LogEntriesAck { upto } => format!("LOG-ENTRIES-ACK {upto}"),
         Message::NewLeader { epoch, end } => format!("NEW-LEADER {epoch} end={}", end.txid),
         Message::NewLeaderAck { epoch, end, full } => {
@@ -66,7 +66,9 @@ pub(crate) fn message(msg: &Message) -> String {
             let full = if *full { " full" } else { "" };
             format!("UP-TO-DATE {epoch} commit={commit}{full}")
         }
-        Message::Propose { epoch, entries: list } => format!("PROPOSE {epoch} {}", entries(list)),
+        Message::Propose { epoch, entries: list } => {
+            format!("PROPOSE {epoch} {}", format_entries(list))
+        }
         Message::Ack { epoch, upto } => format!("ACK {epoch} {upto}"),
         Message::Commit { epoch, upto } => format!("COMMIT {epoch} {upto}"),
         Message::Ping { epoch, nonce, commit, full } => {
@@ -99,11 +101,11 @@ pub(crate) fn message(msg: &Message) -> String {
     }
 }
 
-pub(crate) fn record(record: &Record) -> String {
+pub(crate) fn format_record(record: &Record) -> String {
     match record {
         Record::Promise(promise) => format!("promise {} to {}", promise.epoch, promise.leader),
         Record::Append { entries: list, commit } => {
-            format!("append {} commit={commit}", entries(list))
+            format!("append {} commit={commit}", format_entries(list))
         }
         Record::Truncate(to) => format!("truncate {}", to.txid),
         Record::Enter(epoch) => format!("enter {epoch}"),

@@ -25,15 +25,15 @@ pub(crate) struct ScriptEnv {
     disk_backups: BTreeMap<NodeId, (JournalState, (Position, Vec<SnapshotItem>))>,
     membership: Option<Arc<Membership>>,
     config_overrides: Vec<(String, u64)>,
-    now: u64,
+    now_micros: u64,
     conns: BTreeMap<ConnId, (NodeId, NodeId)>,
     next_conn: u64,
     next_request_id: u64,
     boot_count: u64,
-    partitioned: BTreeSet<NodeId>,
-    paused: BTreeSet<NodeId>,
+    partitioned_nodes: BTreeSet<NodeId>,
+    paused_nodes: BTreeSet<NodeId>,
     deferred_packets: Vec<Packet>,
-    queue: VecDeque<Packet>,
+    packet_queue: VecDeque<Packet>,
     is_tracing: bool,
     output: String,
 }
@@ -69,7 +69,7 @@ struct Machine {
     deferred_seal: Option<u64>,
     defer_state_store: bool,
     checkpoint: (Position, Vec<SnapshotItem>),
-    staged: Vec<SnapshotItem>,
+    staged_items: Vec<SnapshotItem>,
     staged_parts: u64,
     checkpoint_changes: Vec<ItemChange>,
 }
@@ -80,7 +80,7 @@ impl Machine {
         self.disk.apply(&record).expect("the core issues records that follow");
         self.archive.apply(&record);
         if let Record::Install { base, .. } = record {
-            self.checkpoint = (base.at, std::mem::take(&mut self.staged));
+            self.checkpoint = (base.at, std::mem::take(&mut self.staged_items));
         }
     }
 }
@@ -102,14 +102,14 @@ impl ScriptEnv {
             "wipe" => parse_nodes(&args).for_each(|node| self.wipe(node)),
             "cut" => parse_nodes(&args).for_each(|node| self.partition(node)),
             "heal" => parse_nodes(&args).for_each(|node| {
-                self.partitioned.remove(&node);
+                self.partitioned_nodes.remove(&node);
             }),
-            "pause" => self.paused.extend(parse_nodes(&args)),
+            "pause" => self.paused_nodes.extend(parse_nodes(&args)),
             "resume" => {
                 parse_nodes(&args).for_each(|node| {
-                    self.paused.remove(&node);
+                    self.paused_nodes.remove(&node);
                 });
-                self.queue.extend(std::mem::take(&mut self.deferred_packets));
+                self.packet_queue.extend(std::mem::take(&mut self.deferred_packets));
             }
             "forget" => self.corrupt_last_entry(parse_node(args[0]), None),
             "forge" => self.corrupt_last_entry(parse_node(args[0]), Some(args[1])),
@@ -186,7 +186,7 @@ impl ScriptEnv {
             deferred_seal: None,
             defer_state_store: false,
             checkpoint: (Position::ZERO, Vec::new()),
-            staged: Vec::new(),
+            staged_items: Vec::new(),
             staged_parts: 0,
             checkpoint_changes: Vec::new(),
         }
@@ -235,7 +235,7 @@ impl ScriptEnv {
         machine.defer_state_store = false;
         machine.deferred_checkpoints.clear();
         machine.deferred_seal = None;
-        machine.staged.clear();
+        machine.staged_items.clear();
         machine.checkpoint_changes.clear();
         self.break_conns(node);
     }
@@ -278,7 +278,7 @@ impl ScriptEnv {
     }
 
     fn partition(&mut self, node: NodeId) {
-        self.partitioned.insert(node);
+        self.partitioned_nodes.insert(node);
         self.break_conns(node);
     }
 
@@ -288,8 +288,8 @@ impl ScriptEnv {
         let broken: Vec<_> = broken.map(|(conn, ends)| (*conn, *ends)).collect();
         for (conn, (a, b)) in broken {
             self.conns.remove(&conn);
-            self.queue.push_back(Packet::Closed(conn, a));
-            self.queue.push_back(Packet::Closed(conn, b));
+            self.packet_queue.push_back(Packet::Closed(conn, a));
+            self.packet_queue.push_back(Packet::Closed(conn, b));
         }
     }
 
@@ -337,7 +337,7 @@ impl ScriptEnv {
             let is_applying = |machine: &Machine| {
                 machine.replica.as_ref().is_some_and(|replica| replica.is_applying())
             };
-            if let Some(packet) = self.queue.pop_front() {
+            if let Some(packet) = self.packet_queue.pop_front() {
                 self.deliver(packet);
             } else if let Some(node) = self.nodes.iter().find(|(_, it)| is_applying(it)) {
                 self.handle_event(*node.0, Event::Tick);
@@ -353,12 +353,12 @@ impl ScriptEnv {
         for _ in 0..100_000 {
             let is_target = |packet: &Packet| match packet {
                 Packet::Message(_, to, msg) => {
-                    *to == node && format::message(msg).starts_with(name)
+                    *to == node && format::format_message(msg).starts_with(name)
                 }
                 _ => false,
             };
-            match self.queue.pop_front() {
-                Some(packet) if is_target(&packet) => return self.queue.push_front(packet),
+            match self.packet_queue.pop_front() {
+                Some(packet) if is_target(&packet) => return self.packet_queue.push_front(packet),
                 Some(packet) => self.deliver(packet),
                 None => assert!(self.tick(u64::MAX), "nothing will ever happen"),
             }
@@ -367,7 +367,7 @@ impl ScriptEnv {
     }
 
     fn deliver(&mut self, packet: Packet) {
-        if self.paused.contains(&packet.recipient()) {
+        if self.paused_nodes.contains(&packet.recipient()) {
             self.deferred_packets.push(packet);
             return;
         }
@@ -402,25 +402,25 @@ impl ScriptEnv {
     fn advance(&mut self, args: &[&str]) {
         let millis: u64 =
             args[0].strip_suffix("ms").and_then(|n| n.parse().ok()).expect("advance 250ms");
-        let until = self.now + Micros::millis(millis).get();
+        let until = self.now_micros + Micros::millis(millis).get();
         self.deliver_all();
         while self.tick(until) {
             self.deliver_all();
         }
-        self.now = until;
+        self.now_micros = until;
     }
 
     /// Advances the clock to the earliest deadline of any running node, and sends a tick to all
     /// running nodes. Returns false if there is no deadline up to `until`.
     fn tick(&mut self, until: u64) -> bool {
-        let awake = self.nodes.iter().filter(|(id, _)| !self.paused.contains(id));
+        let awake = self.nodes.iter().filter(|(id, _)| !self.paused_nodes.contains(id));
         let next_deadline =
             awake.filter_map(|(_, machine)| machine.replica.as_ref()?.deadline()).min();
         let Some(at) = next_deadline.map(Instant::as_micros).filter(|at| *at <= until) else {
             return false;
         };
-        self.now = self.now.max(at);
-        let ids = self.nodes.keys().copied().filter(|id| !self.paused.contains(id));
+        self.now_micros = self.now_micros.max(at);
+        let ids = self.nodes.keys().copied().filter(|id| !self.paused_nodes.contains(id));
         for id in ids.collect::<Vec<_>>() {
             self.handle_event(id, Event::Tick);
         }
@@ -438,7 +438,7 @@ impl ScriptEnv {
     fn request(&mut self, node: NodeId, request: Request<()>) {
         self.next_request_id += 1;
         let request_id = RequestId::new(self.next_request_id);
-        let deadline = Instant::from_micros(self.now).after(Micros::millis(5000));
+        let deadline = Instant::from_micros(self.now_micros).after(Micros::millis(5000));
         let now = self.clock();
         let Some(replica) = self.machine(node).replica.as_mut() else {
             return;
@@ -454,10 +454,15 @@ impl ScriptEnv {
         if self.is_tracing {
             match &event {
                 Event::Received { msg, .. } => {
-                    let _ = writeln!(self.output, "{node} <- {}", format::message(msg));
+                    let _ = writeln!(self.output, "{node} <- {}", format::format_message(msg));
                 }
                 Event::Notified(vote) => {
-                    let _ = writeln!(self.output, "{node} <- {} {}", vote.from, format::vote(vote));
+                    let _ = writeln!(
+                        self.output,
+                        "{node} <- {} {}",
+                        vote.from,
+                        format::format_vote(vote)
+                    );
                 }
                 Event::Persisted(upto) => {
                     let _ = writeln!(self.output, "{node} persisted {upto}");
@@ -498,29 +503,29 @@ impl ScriptEnv {
 
     fn execute_action(&mut self, node: NodeId, action: Action) {
         match action {
-            Action::Notify { to, vote } => self.queue.push_back(Packet::Vote(to, vote)),
+            Action::Notify { to, vote } => self.packet_queue.push_back(Packet::Vote(to, vote)),
             // The scripts never change the members, so invitations tell no node anything new.
             Action::NotifyRejected { why: Rejection::Redirect { .. }, .. } => {}
             Action::NotifyRejected { to, why: reason } => {
                 let _ = writeln!(self.output, "{node} rejects {to}: {reason:?}");
-                self.queue.push_back(Packet::Denied(to, node));
+                self.packet_queue.push_back(Packet::Denied(to, node));
             }
             Action::Connect(to) => {
                 let is_up = self.nodes.get(&to).is_some_and(|machine| machine.replica.is_some());
                 if !is_up || !self.can_reach(node, to) {
-                    self.queue.push_back(Packet::ConnectFailed(node, to));
+                    self.packet_queue.push_back(Packet::ConnectFailed(node, to));
                     return;
                 }
                 self.next_conn += 1;
                 let conn = ConnId::new(self.next_conn);
                 self.conns.insert(conn, (node, to));
-                self.queue.push_back(Packet::Connected(conn, node, to));
+                self.packet_queue.push_back(Packet::Connected(conn, node, to));
             }
             Action::Send { to, msg } => {
                 for conn in to {
                     if let Some((a, b)) = self.conns.get(&conn) {
                         let other = if *a == node { *b } else { *a };
-                        self.queue.push_back(Packet::Message(conn, other, msg.clone()));
+                        self.packet_queue.push_back(Packet::Message(conn, other, msg.clone()));
                     }
                 }
             }
@@ -529,7 +534,7 @@ impl ScriptEnv {
                 // receives them.
                 if let Some((a, b)) = self.conns.get(&conn).copied() {
                     let other = if a == node { b } else { a };
-                    self.queue.push_back(Packet::Closed(conn, other));
+                    self.packet_queue.push_back(Packet::Closed(conn, other));
                     if self.is_tracing {
                         let _ = writeln!(self.output, "{node} closes to {other}: {reason:?}");
                     }
@@ -537,7 +542,7 @@ impl ScriptEnv {
             }
             Action::Persist { id, record } => {
                 if self.is_tracing {
-                    let text = format::record(&record);
+                    let text = format::format_record(&record);
                     let _ = writeln!(self.output, "{node} persist {id} {text}");
                 }
                 self.machine(node).pending_writes.push_back((id, record));
@@ -551,13 +556,13 @@ impl ScriptEnv {
             }
             Action::StageOpen(_) | Action::StageDrop(_) => {
                 let machine = self.machine(node);
-                machine.staged.clear();
+                machine.staged_items.clear();
                 machine.staged_parts = 0;
                 machine.deferred_seal = None;
             }
             Action::Stage { stage, items } => {
                 let machine = self.machine(node);
-                machine.staged.extend(items);
+                machine.staged_items.extend(items);
                 machine.staged_parts += 1;
                 let parts = machine.staged_parts;
                 self.handle_event(node, Event::Staged { stage, parts });
@@ -638,15 +643,18 @@ impl ScriptEnv {
             return;
         };
         let list: Vec<_> = replica.node().log().iter().cloned().collect();
-        let _ = writeln!(self.output, "{node} {}", format::entries(&list));
+        let _ = writeln!(self.output, "{node} {}", format::format_entries(&list));
     }
 
     fn can_reach(&self, a: NodeId, b: NodeId) -> bool {
-        !self.partitioned.contains(&a) && !self.partitioned.contains(&b)
+        !self.partitioned_nodes.contains(&a) && !self.partitioned_nodes.contains(&b)
     }
 
     fn clock(&self) -> Now {
-        Now { at: Instant::from_micros(self.now), wall: WallTime::from_millis(self.now / 1000) }
+        Now {
+            at: Instant::from_micros(self.now_micros),
+            wall: WallTime::from_millis(self.now_micros / 1000),
+        }
     }
 
     fn machine(&mut self, node: NodeId) -> &mut Machine {

@@ -9,7 +9,7 @@ fn code_spans(text: &str) -> Vec<&str> {
 }
 
 /// True if the source code `text` defines a function or a type called `name`.
-fn defines(text: &str, name: &str) -> bool {
+fn defines_item(text: &str, name: &str) -> bool {
     ["fn ", "struct ", "enum ", "trait "].iter().any(|kind| {
         text.match_indices(&format!("{kind}{name}")).any(|(at, found)| {
             let after = text[at + found.len()..].chars().next();
@@ -34,7 +34,7 @@ fn check_references(document: &str, folders: &[&str]) -> usize {
         let found = folders.iter().map(|dir| root().join(dir).join(file)).find(|p| p.exists());
         let path = found.unwrap_or_else(|| panic!("{document} names {file}, which is not there"));
         assert!(
-            name.is_empty() || defines(&read(&path), name),
+            name.is_empty() || defines_item(&read(&path), name),
             "{document} names {name}, which is not in {file}"
         );
         checked += 1;
@@ -91,7 +91,7 @@ fn references_in_contributing_guide_exist() {
 
 /// The anchors of a document's headings: in lower case, with hyphens for spaces, and without
 /// punctuation.
-fn anchors(text: &str) -> impl Iterator<Item = String> + '_ {
+fn heading_anchors(text: &str) -> impl Iterator<Item = String> + '_ {
     text.lines().filter(|line| line.starts_with('#')).map(|line| {
         let title = line.trim_start_matches('#').trim().to_lowercase();
         let kept = title.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c));
@@ -118,7 +118,8 @@ fn links_between_documents_are_valid() {
             let folder = document.parent().unwrap();
             let target = if file.is_empty() { document.clone() } else { folder.join(file) };
             assert!(target.exists(), "{} links to {link}", document.display());
-            let found = heading.is_empty() || anchors(&read(&target)).any(|it| it == heading);
+            let found =
+                heading.is_empty() || heading_anchors(&read(&target)).any(|it| it == heading);
             assert!(found, "{} links to {link}: no such heading", document.display());
         }
     }

@@ -14,7 +14,7 @@ pub(crate) fn import_graph(src: &str) -> ImportGraph {
     let mut graph = ImportGraph::new();
     for (module, code) in &modules {
         let paths = used_paths(code);
-        let targets = paths.iter().filter_map(|path| resolve(path, module, &modules));
+        let targets = paths.iter().filter_map(|path| resolve_module(path, module, &modules));
         // A module must re-export its former names, which in turn refer to the module.
         let targets = targets.filter(|target| target != module && target != "v0_1::aliases");
         graph.insert(module.clone(), targets.collect());
@@ -85,7 +85,7 @@ fn is_visibility(text: &str) -> bool {
 }
 
 /// The module in which `path` ends, if it is used in `module`. `None` for other crates.
-fn resolve(path: &str, module: &str, modules: &BTreeMap<String, String>) -> Option<String> {
+fn resolve_module(path: &str, module: &str, modules: &BTreeMap<String, String>) -> Option<String> {
     let mut target: Vec<&str> = module.split("::").filter(|name| !name.is_empty()).collect();
     for (index, segment) in path.split("::").enumerate() {
         match segment {

@@ -15,12 +15,12 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("client", &["types", "api", "store"]),
 ];
 /// The root, the planted bugs and the compatibility layer, which may use every layer.
-const OUTSIDE_LAYERS: &[&str] = &["", "mutant", "mutants", "v0_1"];
+const UNLAYERED_MODULES: &[&str] = &["", "mutant", "mutants", "v0_1"];
 /// The only module inside a layer that other layers may name.
 const PUBLIC_SUBMODULE: &str = "replica::application";
 const MAX_FILES_PER_FOLDER: usize = 20;
 
-fn layer(module: &str) -> &str {
+fn layer_of(module: &str) -> &str {
     module.split("::").next().unwrap()
 }
 
@@ -28,15 +28,17 @@ fn layer(module: &str) -> &str {
 fn each_layer_of_the_core_uses_only_lower_layers() {
     let mut checked = 0;
     for (from, targets) in import_graph("core/src") {
-        if OUTSIDE_LAYERS.contains(&layer(&from)) {
+        if UNLAYERED_MODULES.contains(&layer_of(&from)) {
             continue;
         }
-        let Some((_, allowed)) = LAYERS.iter().find(|(name, _)| *name == layer(&from)) else {
+        let Some((_, allowed)) = LAYERS.iter().find(|(name, _)| *name == layer_of(&from)) else {
             panic!("{from} is in no layer");
         };
-        for to in targets.iter().filter(|to| layer(to) != layer(&from) && layer(to) != "mutants") {
-            assert!(allowed.contains(&layer(to)), "{from} uses {to}");
-            let is_public = to == layer(to) || to == PUBLIC_SUBMODULE;
+        for to in
+            targets.iter().filter(|to| layer_of(to) != layer_of(&from) && layer_of(to) != "mutants")
+        {
+            assert!(allowed.contains(&layer_of(to)), "{from} uses {to}");
+            let is_public = to == layer_of(to) || to == PUBLIC_SUBMODULE;
             assert!(is_public, "{from} uses a module inside another layer: {to}");
             checked += 1;
         }

@@ -4,13 +4,14 @@ use crate::imports::used_paths;
 use crate::sources::{read, rust_files, strip_comments_and_strings};
 use std::collections::BTreeSet;
 
-/// Variants and public fields of released types, which cannot have aliases, and so keep their names.
+/// Variants and public fields of released types, which cannot have aliases, and so keep their
+/// names.
 const RELEASED_MEMBERS: &[&str] = &["blind", "room"];
 
 struct FormerName {
     folder: &'static str,
     name: &'static str,
-    successor: &'static str,
+    new_name: &'static str,
 }
 
 fn former_names() -> Vec<FormerName> {
@@ -20,7 +21,7 @@ fn former_names() -> Vec<FormerName> {
         let [folder, name, successor] = row.split(' ').collect::<Vec<_>>()[..] else {
             panic!("not three words: {row}");
         };
-        FormerName { folder, name, successor }
+        FormerName { folder, name, new_name: successor }
     })
     .collect()
 }
@@ -44,13 +45,13 @@ fn declared_types(code: &str) -> BTreeSet<&str> {
 }
 
 #[test]
-fn former_names_do_not_return() {
+fn former_names_are_not_reintroduced() {
     let former_names = former_names();
     let mut found = Vec::new();
     for (path, code) in current_code() {
         let types = declared_types(&code);
         let words: BTreeSet<&str> = identifiers(&code).into_iter().collect();
-        for FormerName { folder, name, successor } in &former_names {
+        for FormerName { folder, name, new_name: successor } in &former_names {
             let inner_path = path.split_once(&format!("{folder}/")).map(|(_, inner)| inner);
             let occurs = if let Some(stem) = name.strip_suffix(".rs") {
                 inner_path.is_some_and(|inner| inner.split(['/', '.']).any(|part| part == stem))

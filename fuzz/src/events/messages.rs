@@ -26,7 +26,7 @@ pub(super) struct MessageGenerator {
     membership: Arc<Membership>,
     /// Position of the last entry that was created for a message. Later messages often contain
     /// entries that follow this entry.
-    last_generated: Position,
+    last_generated_position: Position,
     last_origin_seq: u64,
     /// The latest challenge that the node has sent to each peer. A peer proves its identity by
     /// returning this challenge in its vote.
@@ -38,7 +38,7 @@ impl MessageGenerator {
     pub(super) fn new(membership: Arc<Membership>) -> Self {
         Self {
             membership,
-            last_generated: Position::ZERO,
+            last_generated_position: Position::ZERO,
             last_origin_seq: 0,
             challenges: BTreeMap::new(),
             votes_sent: 0,
@@ -152,7 +152,7 @@ impl MessageGenerator {
             }
             1 => match input.next_below(6) {
                 0 => Message::Truncate { to: self.random_position(input, node) },
-                1 => Message::Snapshot(self.random_snapshot_head(input, node)),
+                1 => Message::Snapshot(self.random_snapshot_header(input, node)),
                 _ => {
                     // The leader sends the entries that the follower lacks. They come from earlier
                     // epochs, not from the leader's own.
@@ -232,7 +232,7 @@ impl MessageGenerator {
             }),
             6 => Message::EpochNack { accepted: epoch },
             7 => Message::Truncate { to: self.random_position(input, node) },
-            8 => Message::Snapshot(self.random_snapshot_head(input, node)),
+            8 => Message::Snapshot(self.random_snapshot_header(input, node)),
             9 => self.random_snapshot_chunk(input),
             10 => Message::SnapshotChunkAck { upto: input.next_number(), done: input.next_bool() },
             11 => Message::LogEntries { entries: self.random_entries(input, node, epoch) },
@@ -282,7 +282,7 @@ impl MessageGenerator {
             1 => status.base,
             2 => status.committed,
             3 => status.last.next().unwrap_or(status.last),
-            4 => self.last_generated.txid,
+            4 => self.last_generated_position.txid,
             5 => {
                 let epoch = self.random_epoch(input, node);
                 Txid::new(epoch, input.next_number()).unwrap_or(Txid::ZERO)
@@ -296,7 +296,7 @@ impl MessageGenerator {
         let known = node.log().position_at(txid).filter(|_| input.next_byte() != 7);
         match known {
             Some(position) => position,
-            None if txid == self.last_generated.txid => self.last_generated,
+            None if txid == self.last_generated_position.txid => self.last_generated_position,
             None if txid.is_zero() => Position::ZERO,
             None => {
                 let (revision, chain) = (Revision::new(1), Digest::new(input.next_number()));
@@ -326,7 +326,7 @@ impl MessageGenerator {
         epoch: Epoch,
     ) -> Vec<Entry> {
         let mut after = match input.next_below(4) {
-            0 => self.last_generated,
+            0 => self.last_generated_position,
             1 => self.random_position(input, node),
             _ => node.log().last(),
         };
@@ -345,7 +345,7 @@ impl MessageGenerator {
             after = entry.position();
             entries.push(entry);
         }
-        self.last_generated = after;
+        self.last_generated_position = after;
         entries
     }
 
@@ -426,9 +426,9 @@ impl MessageGenerator {
         }
     }
 
-    fn random_snapshot_head(&self, input: &mut FuzzInput<'_>, node: &Node) -> SnapshotHeader {
+    fn random_snapshot_header(&self, input: &mut FuzzInput<'_>, node: &Node) -> SnapshotHeader {
         let at = match input.next_bool() {
-            true => self.last_generated,
+            true => self.last_generated_position,
             false => self.random_position(input, node),
         };
         let digest = match input.next_bool() {

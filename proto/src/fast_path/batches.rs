@@ -35,7 +35,7 @@ pub(crate) fn try_decode(body: &[u8]) -> Option<Message> {
             }
         }
     };
-    fields.finish(message)
+    fields.accept_if_fully_read(message)
 }
 
 fn decode_propose(frame: &Payload, bytes: &[u8]) -> Option<Message> {
@@ -60,7 +60,7 @@ fn decode_repeated<T>(
         }
         list.push(decode(element)?);
     }
-    fields.finish(list)
+    fields.accept_if_fully_read(list)
 }
 
 fn decode_entry(frame: &Payload, bytes: &[u8]) -> Option<Entry> {
@@ -76,7 +76,7 @@ fn decode_entry(frame: &Payload, bytes: &[u8]) -> Option<Entry> {
         None => None,
     };
     let body = EntryBody::Command(frame.subslice(fields.read_bytes(7)??)?);
-    fields.finish(Entry { txid, prev, revision, time, origin, body, chain })
+    fields.accept_if_fully_read(Entry { txid, prev, revision, time, origin, body, chain })
 }
 
 fn decode_forwarded(frame: &Payload, bytes: &[u8]) -> Option<ForwardedWrite> {
@@ -86,13 +86,13 @@ fn decode_forwarded(frame: &Payload, bytes: &[u8]) -> Option<ForwardedWrite> {
         Some(body) => frame.subslice(body)?,
         None => [].as_slice().into(),
     };
-    fields.finish(ForwardedWrite { origin, body })
+    fields.accept_if_fully_read(ForwardedWrite { origin, body })
 }
 
 fn decode_origin(bytes: &[u8]) -> Option<RequestOrigin> {
     let mut fields = FieldReader(bytes);
     let (boot, seq) = (fields.read_fixed64(1)?, fields.read_uint64(2)?);
-    fields.finish(RequestOrigin { boot, seq })
+    fields.accept_if_fully_read(RequestOrigin { boot, seq })
 }
 
 #[cfg(test)]
@@ -121,7 +121,7 @@ mod tests {
             entries.retain(|entry| matches!(entry.body, EntryBody::Command(_)));
             entries
         });
-        let forwarded = (strategies::origin(), strategies::payload())
+        let forwarded = (strategies::request_origin(), strategies::payload())
             .prop_map(|(origin, body)| ForwardedWrite { origin, body });
         prop_oneof![
             (1..300u64, entries).prop_map(|(epoch, entries)| Message::Propose {

@@ -53,11 +53,11 @@ impl<'a> FieldReader<'a> {
     pub(crate) fn decode_txid(bytes: &[u8]) -> Option<Txid> {
         let mut fields = FieldReader(bytes);
         let (epoch, counter) = (fields.read_uint64(1)?, fields.read_uint64(2)?);
-        fields.finish(Txid::new(Epoch::new(epoch), counter)?)
+        fields.accept_if_fully_read(Txid::new(Epoch::new(epoch), counter)?)
     }
 
     /// Returns `result` if the message is completely decoded, and `None` otherwise.
-    pub(crate) fn finish<T>(&self, result: T) -> Option<T> {
+    pub(crate) fn accept_if_fully_read<T>(&self, result: T) -> Option<T> {
         self.0.is_empty().then_some(result)
     }
 

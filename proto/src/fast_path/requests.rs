@@ -16,7 +16,7 @@ pub(crate) fn try_decode(body: &[u8]) -> Option<ClientRequest> {
         Some(write) => Op::Write(decode_write(write)?),
         None => decode_read(fields.read_bytes(11)??)?,
     };
-    fields.finish(ClientRequest { id, timeout_ms, op })
+    fields.accept_if_fully_read(ClientRequest { id, timeout_ms, op })
 }
 
 fn decode_write(bytes: &[u8]) -> Option<Command> {
@@ -32,7 +32,7 @@ fn decode_write(bytes: &[u8]) -> Option<Command> {
         Some(_) => Command::Add { path, value },
         None => Command::Set { path, value },
     };
-    fields.finish(inner.finish(command)?)
+    fields.accept_if_fully_read(inner.accept_if_fully_read(command)?)
 }
 
 fn decode_read(bytes: &[u8]) -> Option<Op> {
@@ -44,7 +44,7 @@ fn decode_read(bytes: &[u8]) -> Option<Op> {
     };
     let mut inner = FieldReader(fields.read_bytes(10)??);
     let query = Query::Get { path: decode_path(&mut inner)? };
-    fields.finish(Op::Read { query: inner.finish(query)?, level })
+    fields.accept_if_fully_read(Op::Read { query: inner.accept_if_fully_read(query)?, level })
 }
 
 /// Decodes the path in the first field.

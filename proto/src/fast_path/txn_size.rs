@@ -53,11 +53,11 @@ mod tests {
     use prost::Message as _;
     use zabkeeper_core::api::{Command, Op};
 
-    fn expected_count(op: &Op) -> usize {
+    fn expected_element_count(op: &Op) -> usize {
         match op {
             Op::Write(Command::Txn(txn)) => txn.checks.len() + txn.then.len() + txn.otherwise.len(),
             Op::Write(Command::Sequenced(_, command)) => {
-                expected_count(&Op::Write((**command).clone()))
+                expected_element_count(&Op::Write((**command).clone()))
             }
             _ => 0,
         }
@@ -67,12 +67,12 @@ mod tests {
         #[test]
         fn all_elements_are_counted(request in strategies::request()) {
             let encoded = wire::ClientRequest::from(&request).encode_to_vec();
-            prop_assert_eq!(count_elements(&encoded, usize::MAX), expected_count(&request.op));
-            prop_assert_eq!(count_elements(&encoded, 2), expected_count(&request.op).min(2));
+            prop_assert_eq!(count_elements(&encoded, usize::MAX), expected_element_count(&request.op));
+            prop_assert_eq!(count_elements(&encoded, 2), expected_element_count(&request.op).min(2));
         }
 
         #[test]
-        fn any_bytes_can_be_counted(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn counting_does_not_panic_on_random_bytes(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             prop_assert!(count_elements(&bytes, usize::MAX) <= bytes.len());
         }
     }

@@ -164,7 +164,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn replies_do_not_depend_on_earlier_ones(
+        fn cached_encoding_matches_uncached_encoding(
             list in prop::collection::vec(strategies::reply(), 1..6),
         ) {
             let mut encoder = ReplyEncoder::default();

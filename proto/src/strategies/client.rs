@@ -102,7 +102,7 @@ fn session_response() -> BoxedStrategy<Response> {
     .boxed()
 }
 
-fn check() -> BoxedStrategy<Check> {
+fn txn_check() -> BoxedStrategy<Check> {
     let expected = prop_oneof![
         Just(ExpectedState::Absent),
         Just(ExpectedState::Present),
@@ -118,7 +118,7 @@ pub fn txn() -> BoxedStrategy<Txn> {
     let parents = prop_oneof![Just(ParentPolicy::Make), Just(ParentPolicy::Need)];
     let put_args = (path(), payload(), parents).boxed();
     let step = prop_oneof![
-        check().prop_map(Step::Check),
+        txn_check().prop_map(Step::Check),
         path().prop_map(Step::Get),
         (put_args.clone(), create_mode()).prop_map(|((path, value, parents), create_mode)| {
             Step::Add { path, value, parents, mode: create_mode }
@@ -132,7 +132,7 @@ pub fn txn() -> BoxedStrategy<Txn> {
         (path(), any::<bool>()).prop_map(|(path, recursive)| Step::Delete { path, recursive }),
     ]
     .boxed();
-    (vec(check(), 0..3), vec(step.clone(), 0..4), vec(step, 0..3))
+    (vec(txn_check(), 0..3), vec(step.clone(), 0..4), vec(step, 0..3))
         .prop_map(|(checks, then, otherwise)| Txn { checks, then, otherwise })
         .boxed()
 }

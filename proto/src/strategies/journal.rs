@@ -12,26 +12,26 @@ use proptest::prelude::*;
 use zabkeeper_core::types::MemberListDigest;
 use zabkeeper_core::zab::{EpochPromise, Identity, LogBase, Record};
 
-fn promise() -> impl Strategy<Value = EpochPromise> + Clone {
+fn epoch_promise() -> impl Strategy<Value = EpochPromise> + Clone {
     (leader_epoch(), node()).prop_map(|(epoch, leader)| EpochPromise { epoch, leader })
 }
 
-fn base() -> BoxedStrategy<LogBase> {
+fn log_base() -> BoxedStrategy<LogBase> {
     (position(), membership()).prop_map(|(at, membership)| LogBase { at, membership }).boxed()
 }
 
 pub fn record() -> BoxedStrategy<Record> {
     prop_oneof![
-        promise().prop_map(Record::Promise),
+        epoch_promise().prop_map(Record::Promise),
         (entries(), txid()).prop_map(|(entries, commit)| Record::Append { entries, commit }),
         position().prop_map(Record::Truncate),
         leader_epoch().prop_map(Record::Enter),
-        (base(), any_u64(), digest()).prop_map(|(base, stage, digest)| Record::Install {
+        (log_base(), any_u64(), digest()).prop_map(|(base, stage, digest)| Record::Install {
             base,
             stage,
             digest
         }),
-        base().prop_map(Record::Prune),
+        log_base().prop_map(Record::Prune),
         entry_txid().prop_map(Record::Commit),
         boot_tokens().prop_map(Record::Begin),
     ]
@@ -47,8 +47,15 @@ pub fn identity() -> impl Strategy<Value = Identity> + Clone {
 }
 
 pub fn segment_head() -> BoxedStrategy<SegmentHead> {
-    let log = (txid(), base(), position());
-    (identity(), membership(), option::of(promise()), epoch(), log, (boot_tokens(), any::<bool>()))
+    let log = (txid(), log_base(), position());
+    (
+        identity(),
+        membership(),
+        option::of(epoch_promise()),
+        epoch(),
+        log,
+        (boot_tokens(), any::<bool>()),
+    )
         .prop_map(
             |(
                 identity,

@@ -15,7 +15,7 @@ pub use client::{
 };
 pub use journal::{identity, record, segment_head};
 pub use members::{membership, membership_with_version, operator_request};
-pub use peer::{datagram, entries, entry, message, origin, rejection, vote};
+pub use peer::{datagram, entries, entry, message, rejection, request_origin, vote};
 pub use status::status;
 pub use values::{
     address, any_u64, boot_tokens, corrupt_bytes, digest, entry_txid, epoch, incarnation,

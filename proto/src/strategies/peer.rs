@@ -18,7 +18,7 @@ use zabkeeper_core::zab::{
     PeerState, Rejection, ReplayStamp, RequestOrigin, SnapshotHeader, SnapshotResumePoint, Vote,
 };
 
-pub fn origin() -> impl Strategy<Value = RequestOrigin> + Clone {
+pub fn request_origin() -> impl Strategy<Value = RequestOrigin> + Clone {
     (any::<u64>(), any_u64()).prop_map(|(boot, seq)| RequestOrigin { boot, seq })
 }
 
@@ -33,7 +33,7 @@ pub fn entry() -> BoxedStrategy<Entry> {
         ]
     };
     let txid_and_body = entry_txid().prop_flat_map(move |txid| (Just(txid), body(txid)));
-    (txid_and_body, txid(), (revision(), wall_time()), option::of(origin()), digest())
+    (txid_and_body, txid(), (revision(), wall_time()), option::of(request_origin()), digest())
         .prop_map(|((txid, body), prev, (revision, time), origin, chain)| Entry {
             txid,
             prev,
@@ -79,7 +79,7 @@ pub fn vote() -> BoxedStrategy<Vote> {
     let candidates = (candidate(), candidate());
     let sender =
         (node(), cluster_identity(), incarnation(), any::<bool>(), any::<bool>(), boot_tokens());
-    (sender, peer_state, any_u64(), candidates, txid(), stamp())
+    (sender, peer_state, any_u64(), candidates, txid(), replay_stamp())
         .prop_map(|(sender, peer_state, round, (candidate, own_candidate), membership, stamp)| {
             let (from, (cluster, list_digest), incarnation, abstains, sees_majority, boot_tokens) =
                 sender;
@@ -106,7 +106,7 @@ fn candidate() -> impl Strategy<Value = Candidate> {
     (epoch(), txid(), node()).prop_map(|(epoch, txid, node)| Candidate { epoch, txid, node })
 }
 
-fn stamp() -> impl Strategy<Value = ReplayStamp> {
+fn replay_stamp() -> impl Strategy<Value = ReplayStamp> {
     (1..u64::MAX, any_u64(), any_u64(), any_u64())
         .prop_map(|(boot, seq, asks, answers)| ReplayStamp { boot, seq, asks, answers })
 }
@@ -203,7 +203,7 @@ fn sync_message() -> BoxedStrategy<Message> {
 
 fn broadcast_message() -> BoxedStrategy<Message> {
     let forwarded =
-        (origin(), payload()).prop_map(|(origin, body)| ForwardedWrite { origin, body });
+        (request_origin(), payload()).prop_map(|(origin, body)| ForwardedWrite { origin, body });
     prop_oneof![
         (leader_epoch(), entries())
             .prop_map(|(epoch, entries)| Message::Propose { epoch, entries }),
@@ -220,7 +220,7 @@ fn broadcast_message() -> BoxedStrategy<Message> {
         ),
         payload().prop_map(|report| Message::Report { report }),
         vec(forwarded, 0..4).prop_map(|requests| Message::Forward { requests }),
-        (vec(origin(), 0..4), refuse_reason()).prop_map(|(origins, reason)| {
+        (vec(request_origin(), 0..4), refuse_reason()).prop_map(|(origins, reason)| {
             Message::ForwardRefused { seqs: origins, why: reason.into() }
         }),
         (leader_epoch(), node())

@@ -99,7 +99,7 @@ proptest! {
 
 /// Decodes a reply as a client does. The reply contains the encoded result `result` in the field
 /// `tag`.
-fn decode_answer(tag: u8, result: &[u8]) -> Result<Response, DecodeError> {
+fn decode_response(tag: u8, result: &[u8]) -> Result<Response, DecodeError> {
     let reply = encode_to_vec(|out| {
         let frame_start = frame::begin(out, Kind::Reply, Version::FIRST);
         prost::encoding::encode_varint(u64::from(tag) << 3 | 2, out);
@@ -135,14 +135,14 @@ fn decode_modified_status(modify: impl FnOnce(&mut wire::Status), unknown_fields
         ..wire::Status::default()
     };
     modify(&mut status);
-    match decode_answer(12, &[&status.encode_to_vec(), unknown_fields].concat()) {
+    match decode_response(12, &[&status.encode_to_vec(), unknown_fields].concat()) {
         Ok(Response::Status(status)) => *status,
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn a_status_with_values_of_a_later_release_is_read() {
+fn status_with_values_of_later_release_is_decoded() {
     // A health issue with field number 11, which this release does not know.
     let issue = decode_modified_status(|_| {}, &[0xaa, 0x01, 0x02, 0x5a, 0x00]);
     assert_eq!(issue.obstacles, [HealthIssue::DiskFull]);
@@ -158,19 +158,19 @@ fn a_status_with_values_of_a_later_release_is_read() {
 }
 
 #[test]
-fn answers_with_values_of_a_later_release_are_read() {
+fn responses_with_values_of_later_release_are_decoded() {
     let error = wire::session_result::Result::Error(99);
     let result = wire::SessionResult { revision: 1, result: Some(error) };
-    let decoded = decode_answer(17, &result.encode_to_vec());
+    let decoded = decode_response(17, &result.encode_to_vec());
     assert_eq!(decoded, Ok(Response::Session(Err(SessionError::Answered))));
 
     let changes = wire::Changes { revision: 1, told: Vec::new(), then: 99 };
     let expected = WatchReport { changes: Vec::new(), status: WatchStatus::MustResume };
-    assert_eq!(decode_answer(19, &changes.encode_to_vec()), Ok(Response::Changes(expected)));
+    assert_eq!(decode_response(19, &changes.encode_to_vec()), Ok(Response::Changes(expected)));
 
     // The written key has an owner with field number 4, which this release does not know.
     let written = [0x08, 0x01, 0x12, 0x04, 0x4a, 0x02, 0x20, 0x07];
-    match decode_answer(10, &written) {
+    match decode_response(10, &written) {
         Ok(Response::Written(Ok(stat))) => assert_eq!(stat.owner, Owner::TimeToLive(0)),
         other => panic!("{other:?}"),
     }

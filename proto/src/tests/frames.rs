@@ -90,7 +90,7 @@ fn frame_of_unsupported_version_parses_but_does_not_decode() {
 }
 
 #[test]
-fn an_unknown_version_is_answered_with_the_supported_ones() {
+fn version_rejection_lists_supported_versions() {
     let supported = VersionRange::new(Version::new(2), Version::new(3)).unwrap();
     let bytes = encode_to_vec(|out| frame::write_supported_versions(supported, Kind::Reply, out));
     let reply = client::decode_reply(&parse_frame(&bytes, Kind::Reply));
@@ -216,7 +216,7 @@ fn five_members_with_long_names_fit_a_datagram_after_many_changes() {
 }
 
 #[test]
-fn a_short_list_of_members_keeps_its_details() {
+fn small_membership_is_not_truncated_in_datagram() {
     let (membership, omitted) = roundtrip_redirect(1, 2, 2);
     assert_eq!((membership.members().len(), omitted), (2, 0));
     assert_eq!(membership.changes().recent.len(), 16);
@@ -224,7 +224,7 @@ fn a_short_list_of_members_keeps_its_details() {
 }
 
 #[test]
-fn a_long_list_of_members_keeps_the_receiver_and_the_newest_voters() {
+fn truncated_membership_keeps_receiver_and_newest_voters() {
     let (membership, omitted) = roundtrip_redirect(1, 10, 12);
     let kept_ids: Vec<u32> = membership.members().keys().map(|id| id.get()).collect();
     assert_eq!((kept_ids, omitted), (vec![1, 6, 7, 8, 9, 10], 6));

@@ -13,13 +13,13 @@ use zabkeeper_core::zab::{Message, SUPPORTED_VERSIONS};
 const FIRST_TXID: wire::Txid = wire::Txid { epoch: 1, counter: 1 };
 const ZERO_TXID: wire::Txid = wire::Txid { epoch: 0, counter: 0 };
 
-fn peer_error(message: wire::peer_message::Message) -> DecodeError {
+fn peer_message_decode_error(message: wire::peer_message::Message) -> DecodeError {
     let message = wire::PeerMessage { message: Some(message) };
     let bytes = encode_to_vec(|out| frame::write(out, Kind::Peer, &message));
     peer::decode(&parse_frame(&bytes, Kind::Peer), SUPPORTED_VERSIONS).unwrap_err()
 }
 
-fn request_error(op: Option<wire::client_request::Op>) -> DecodeError {
+fn request_decode_error(op: Option<wire::client_request::Op>) -> DecodeError {
     let request = wire::ClientRequest { id: 7, timeout_ms: 1, members_id: 0, op };
     let bytes = encode_to_vec(|out| frame::write(out, Kind::Request, &request));
     let frame = parse_frame(&bytes, Kind::Request);
@@ -27,7 +27,7 @@ fn request_error(op: Option<wire::client_request::Op>) -> DecodeError {
     client::decode_request(&frame).unwrap_err()
 }
 
-fn reply_error(result: wire::client_reply::Result) -> DecodeError {
+fn reply_decode_error(result: wire::client_reply::Result) -> DecodeError {
     decode_reply(result).unwrap_err()
 }
 
@@ -44,8 +44,8 @@ fn member(node: u32) -> wire::Member {
     wire::Member { node, kind, ..wire::Member::default() }
 }
 
-fn truncate_error(txid: Option<wire::Txid>, chain: u64) -> DecodeError {
-    peer_error(wire::peer_message::Message::Truncate(wire::Position {
+fn truncate_message_decode_error(txid: Option<wire::Txid>, chain: u64) -> DecodeError {
+    peer_message_decode_error(wire::peer_message::Message::Truncate(wire::Position {
         txid,
         chain,
         revision: 0,
@@ -53,15 +53,15 @@ fn truncate_error(txid: Option<wire::Txid>, chain: u64) -> DecodeError {
     }))
 }
 
-fn membership_error(members: Vec<wire::Member>, version: Option<wire::Txid>) -> DecodeError {
+fn membership_decode_error(members: Vec<wire::Member>, version: Option<wire::Txid>) -> DecodeError {
     let cluster = version.map(|_| 7);
     let membership =
         wire::Membership { version, members, cluster, feature_level: 0, ..Default::default() };
     let rejection = wire::Rejection { why: Some(wire::rejection::Why::WrongCluster(membership)) };
-    peer_error(wire::peer_message::Message::Rejected(rejection))
+    peer_message_decode_error(wire::peer_message::Message::Rejected(rejection))
 }
 
-fn entry_error(modify: impl FnOnce(&mut payloads::Entry)) -> DecodeError {
+fn entry_decode_error(modify: impl FnOnce(&mut payloads::Entry)) -> DecodeError {
     let mut entry = payloads::Entry {
         txid: Some(FIRST_TXID),
         prev: Some(ZERO_TXID),
@@ -69,7 +69,9 @@ fn entry_error(modify: impl FnOnce(&mut payloads::Entry)) -> DecodeError {
         ..payloads::Entry::default()
     };
     modify(&mut entry);
-    peer_error(wire::peer_message::Message::LogEntries(wire::LogEntries { entries: vec![entry] }))
+    peer_message_decode_error(wire::peer_message::Message::LogEntries(wire::LogEntries {
+        entries: vec![entry],
+    }))
 }
 
 #[test]
@@ -77,22 +79,22 @@ fn a_missing_oneof_is_refused() {
     let bytes = encode_to_vec(|out| frame::write(out, Kind::Peer, &wire::PeerMessage::default()));
     let empty = peer::decode(&parse_frame(&bytes, Kind::Peer), SUPPORTED_VERSIONS);
     assert_eq!(empty, Err(DecodeError::Missing("message")));
-    assert_eq!(request_error(None), DecodeError::Missing("request.op"));
+    assert_eq!(request_decode_error(None), DecodeError::Missing("request.op"));
     assert_eq!(record::decode(b""), Err(DecodeError::Missing("record")));
     let write = wire::client_request::Op::Write(wire::Write { command: None, number: None });
-    assert_eq!(request_error(Some(write)), DecodeError::Missing("write.command"));
-    let missing = entry_error(|entry| entry.body = None);
+    assert_eq!(request_decode_error(Some(write)), DecodeError::Missing("write.command"));
+    let missing = entry_decode_error(|entry| entry.body = None);
     assert_eq!(missing, DecodeError::Missing("entry.body"));
 }
 
 #[test]
 fn missing_required_field_is_rejected() {
-    assert_eq!(truncate_error(None, 0), DecodeError::Missing("position.txid"));
+    assert_eq!(truncate_message_decode_error(None, 0), DecodeError::Missing("position.txid"));
     let read = wire::client_request::Op::Read(wire::Read {
         level: None,
         query: Some(wire::read::Query::Get(wire::Get::default())),
     });
-    assert_eq!(request_error(Some(read)), DecodeError::Missing("read.level"));
+    assert_eq!(request_decode_error(Some(read)), DecodeError::Missing("read.level"));
     let head = record::decode_head(b"");
     assert_eq!(head, Err(DecodeError::Missing("head.identity")));
 }
@@ -101,13 +103,13 @@ fn missing_required_field_is_rejected() {
 fn txid_with_one_zero_component_is_rejected() {
     for (epoch, counter) in [(0, 1), (1, 0)] {
         let half = Some(wire::Txid { epoch, counter });
-        assert_eq!(truncate_error(half, 0), DecodeError::Invalid("txid"));
+        assert_eq!(truncate_message_decode_error(half, 0), DecodeError::Invalid("txid"));
     }
 }
 
 #[test]
 fn nonzero_digest_at_zero_position_is_rejected() {
-    let error = truncate_error(Some(ZERO_TXID), 5);
+    let error = truncate_message_decode_error(Some(ZERO_TXID), 5);
     assert_eq!(error, DecodeError::Invalid("position.chain"));
 }
 
@@ -115,12 +117,12 @@ fn nonzero_digest_at_zero_position_is_rejected() {
 fn zero_ids_are_rejected() {
     let node = record::decode_identity(b"");
     assert_eq!(node, Err(DecodeError::Invalid("identity.node")));
-    let pong = peer_error(wire::peer_message::Message::Pong(wire::Pong::default()));
+    let pong = peer_message_decode_error(wire::peer_message::Message::Pong(wire::Pong::default()));
     assert_eq!(pong, DecodeError::Invalid("pong.epoch"));
-    let error = entry_error(|entry| entry.txid = Some(ZERO_TXID));
+    let error = entry_decode_error(|entry| entry.txid = Some(ZERO_TXID));
     assert_eq!(error, DecodeError::Invalid("entry.txid"));
     let written = wire::client_reply::Result::Written(wire::Written { revision: 0, outcome: None });
-    assert_eq!(reply_error(written), DecodeError::Invalid("written.revision"));
+    assert_eq!(reply_decode_error(written), DecodeError::Invalid("written.revision"));
     let commit = wire::Record { record: Some(wire::record::Record::Commit(ZERO_TXID)) };
     let commit = record::decode(&commit.encode_to_vec());
     assert_eq!(commit, Err(DecodeError::Invalid("commit")));
@@ -139,14 +141,14 @@ fn unknown_error_codes_decode_as_other() {
         let done = RequestResult::Done { revision: Revision::new(1), response: answer };
         assert_eq!(decode_reply(failed(value)), Ok(done));
     }
-    assert_eq!(reply_error(refused(0)), DecodeError::Missing("refuse reason"));
-    assert_eq!(reply_error(failed(0)), DecodeError::Missing("command error"));
+    assert_eq!(reply_decode_error(refused(0)), DecodeError::Missing("refuse reason"));
+    assert_eq!(reply_decode_error(failed(0)), DecodeError::Missing("command error"));
 }
 
 #[test]
 fn a_membership_is_not_empty_and_strictly_ascending() {
     // An empty list of members is only valid in a message that rejects a node.
-    let empty = entry_error(|entry| {
+    let empty = entry_decode_error(|entry| {
         let membership = wire::Membership {
             version: Some(FIRST_TXID),
             members: vec![],
@@ -158,13 +160,13 @@ fn a_membership_is_not_empty_and_strictly_ascending() {
     });
     assert_eq!(empty, DecodeError::Missing("membership.members"));
     for ids in [[2, 1], [1, 1]] {
-        let error = membership_error(ids.map(member).into(), Some(FIRST_TXID));
+        let error = membership_decode_error(ids.map(member).into(), Some(FIRST_TXID));
         let order = DecodeError::Invalid("membership.members: their order");
         assert_eq!(error, order);
     }
-    let zero_id = membership_error(vec![member(0)], Some(FIRST_TXID));
+    let zero_id = membership_decode_error(vec![member(0)], Some(FIRST_TXID));
     assert_eq!(zero_id, DecodeError::Invalid("member.node"));
-    let error = membership_error(vec![member(1)], None);
+    let error = membership_decode_error(vec![member(1)], None);
     assert_eq!(error, DecodeError::Missing("membership.version"));
 }
 
@@ -173,13 +175,13 @@ fn invalid_members_are_refused() {
     let member_error = |modify: fn(&mut wire::Member)| {
         let mut member = member(1);
         modify(&mut member);
-        membership_error(vec![member], Some(FIRST_TXID))
+        membership_decode_error(vec![member], Some(FIRST_TXID))
     };
     for value in [0, 3] {
         let mut member = member(1);
         member.kind = value;
         let field = "member.kind";
-        let error = membership_error(vec![member], Some(FIRST_TXID));
+        let error = membership_decode_error(vec![member], Some(FIRST_TXID));
         assert_eq!(error, DecodeError::Unknown { field, value });
     }
     let duplicate = member_error(|member| {
@@ -202,14 +204,16 @@ fn membership_has_cluster_id_iff_version_is_nonzero() {
         };
         let reason = Some(wire::rejection::Why::WrongCluster(membership));
         let error =
-            peer_error(wire::peer_message::Message::Rejected(wire::Rejection { why: reason }));
+            peer_message_decode_error(wire::peer_message::Message::Rejected(wire::Rejection {
+                why: reason,
+            }));
         assert_eq!(error, DecodeError::Invalid("membership.cluster"));
     }
 }
 
 #[test]
 fn a_membership_entry_has_its_own_txid_as_version() {
-    let error = entry_error(|entry| {
+    let error = entry_decode_error(|entry| {
         entry.body = Some(payloads::Body::Membership(wire::Membership {
             version: Some(wire::Txid { epoch: 1, counter: 2 }),
             members: vec![member(1)],
@@ -226,7 +230,7 @@ fn boot_tokens_entry_is_nonempty_and_sorted_by_node() {
     let boot_tokens_error = |nodes: &[u32]| {
         let node_token = |node: &u32| wire::NodeLife { node: *node, life: 7 };
         let tokens = nodes.iter().map(node_token).collect();
-        entry_error(|entry| {
+        entry_decode_error(|entry| {
             entry.body = Some(payloads::Body::BootTokens(wire::NodeLives { lives: tokens }))
         })
     };
@@ -252,7 +256,7 @@ fn inverted_version_range_is_rejected() {
     let rejection = wire::Rejection {
         why: Some(wire::rejection::Why::Version(wire::Versions { oldest: 2, newest: 1 })),
     };
-    let error = peer_error(wire::peer_message::Message::Rejected(rejection));
+    let error = peer_message_decode_error(wire::peer_message::Message::Rejected(rejection));
     assert_eq!(error, DecodeError::Invalid("versions"));
 }
 
@@ -266,7 +270,7 @@ fn invalid_paths_are_rejected() {
             command: Some(wire::write::Command::Set(set)),
             number: None,
         });
-        assert_eq!(request_error(Some(write)), DecodeError::Path(reason));
+        assert_eq!(request_decode_error(Some(write)), DecodeError::Path(reason));
     }
 }
 

@@ -41,7 +41,7 @@ struct Endpoint {
 }
 
 impl Endpoint {
-    fn is_foreign(&self, status: &Status) -> bool {
+    fn reports_other_cluster(&self, status: &Status) -> bool {
         is_other_cluster(self.cluster, status)
     }
 }
@@ -173,7 +173,7 @@ impl AdminClient {
                 let finding =
                     match query_status(address, remaining.min(NODE_TIMEOUT).max(RETRY_PAUSE)) {
                         Ok(status)
-                            if endpoint.is_foreign(&status)
+                            if endpoint.reports_other_cluster(&status)
                                 || is_other_cluster(self.cluster, &status) =>
                         {
                             format!("{address} belongs to another ensemble")

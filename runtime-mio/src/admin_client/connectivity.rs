@@ -17,7 +17,7 @@ use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::Status;
 
 /// Time limit for the results of a node's probes. The node gives up earlier.
-const RESULT_TIMEOUT: Duration = Duration::from_secs(5);
+const PROBE_RESULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first pause between two requests for a result. Each further pause is twice as long.
 const MIN_POLL_PAUSE: Duration = Duration::from_millis(5);
 const MAX_POLL_PAUSE: Duration = Duration::from_millis(200);
@@ -49,7 +49,7 @@ pub(crate) fn probe_all(
     let mut verdicts = vec![ProbeVerdict::Unknown; targets.len()];
     let to_request = |target| DiagnosticRequest::new(rand::random(), source, target);
     let mut pending: Vec<_> = targets.into_iter().map(to_request).zip(&mut verdicts).collect();
-    let deadline = Instant::now() + RESULT_TIMEOUT;
+    let deadline = Instant::now() + PROBE_RESULT_TIMEOUT;
     let mut pause = MIN_POLL_PAUSE;
     loop {
         for (request, verdict) in mem::take(&mut pending) {
@@ -167,7 +167,7 @@ impl ClusterView {
             others.zip(verdicts).map(to_link).collect()
         });
         let links: Vec<LinkProbe> = results.into_values().flatten().collect();
-        Connectivity::evaluate(&links, group, self.node, |node| {
+        Connectivity::from_link_probes(&links, group, self.node, |node| {
             !self.leader_status.membership.is_voter(node)
         })
     }
@@ -185,15 +185,15 @@ struct LinkProbe {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Connectivity {
     /// Nodes whose ports were reached, and among which no probe has failed.
-    pub(crate) connected: BTreeSet<NodeId>,
-    /// One reason for each node of the group that is missing from `connected`.
+    pub(crate) connected_nodes: BTreeSet<NodeId>,
+    /// One reason for each node of the group that is missing from `connected_nodes`.
     pub(crate) problems: Vec<String>,
 }
 
 impl Connectivity {
     /// Drops the node with the most failed links from `group`, until no failed link is left. In a
     /// tie, drops a new voter, or else the target of the link.
-    fn evaluate(
+    fn from_link_probes(
         links: &[LinkProbe],
         group: &BTreeSet<NodeId>,
         local_node: NodeId,
@@ -234,7 +234,7 @@ impl Connectivity {
             }
         }
         problems.sort();
-        Self { connected, problems }
+        Self { connected_nodes: connected, problems }
     }
 }
 
@@ -269,8 +269,9 @@ mod tests {
             }
         }
         let group = group.iter().copied().map(NodeId::new).collect();
-        let result = Connectivity::evaluate(&links, &group, NodeId::new(1), |node| node.get() == 4);
-        (result.connected.iter().map(|node| node.get()).collect(), result.problems.join(" "))
+        let result =
+            Connectivity::from_link_probes(&links, &group, NodeId::new(1), |node| node.get() == 4);
+        (result.connected_nodes.iter().map(|node| node.get()).collect(), result.problems.join(" "))
     }
 
     #[test]
@@ -289,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn local_node_outside_group_counts_only_if_no_other_can_probe() {
+    fn probes_from_outside_group_are_only_a_fallback() {
         assert_eq!(evaluate(&[2, 3], |from, _| Some(from != 1)).0, [2, 3]);
         let old_nodes = |from, to| (from == 1).then_some(to != 3);
         assert_eq!(evaluate(&[2, 3], old_nodes), (vec![2], "1>3".to_owned()));

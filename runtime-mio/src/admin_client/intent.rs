@@ -214,7 +214,7 @@ mod tests {
     use zabkeeper_core::types::{ClusterId, Epoch, Incarnation, Txid};
     use zabkeeper_core::zab::{ChangeRequest, MIN_RECONFIG_LEVEL};
 
-    fn add_step(election: &str, message: &str, request: &str) -> ChangeStep {
+    fn add_member_step(election: &str, message: &str, request: &str) -> ChangeStep {
         let mut addresses = Member::initial(election, message).addresses;
         addresses.set(Addresses::REQUEST, request);
         ChangeStep::Add { directory: Incarnation::new(7), addresses, kind: MemberKind::Voter }
@@ -229,7 +229,7 @@ mod tests {
     #[test]
     fn a_refusal_names_the_member_that_has_the_address() {
         let current = single_member_ensemble("h:1", "h:2");
-        let steps = [add_step("h:1", "h:2", "h:3")];
+        let steps = [add_member_step("h:1", "h:2", "h:3")];
         let reason = ChangeError::DuplicateAddress("h:1".to_owned()).to_string();
         let text = explain_refusal(reason, &current, &steps);
         assert!(text.ends_with("run `zabkeeper member replace n2 h:3`"), "{text}");
@@ -240,7 +240,7 @@ mod tests {
     fn known_change_id_is_accepted_only_for_same_change() {
         let before = single_member_ensemble("h:1", "h:2");
         let id = ChangeId::new(1);
-        let steps = vec![add_step("i:1", "i:2", "i:3")];
+        let steps = vec![add_member_step("i:1", "i:2", "i:3")];
         let request = ChangeRequest { id, base: before.version(), steps };
         let running = before.begin_change(Txid::first(Epoch::new(2)), &request).unwrap();
         let done = running.finish_change(Txid::first(Epoch::new(3)));

@@ -4,7 +4,7 @@ use super::health::{self, require_status};
 use super::leader;
 use super::node::NodeState;
 use super::response::HttpError;
-use super::state::PortState;
+use super::state::AdminPortState;
 use crate::cluster_status::{self, ClusterStatus};
 use hyper::StatusCode;
 use serde_json::{Value, json};
@@ -31,14 +31,14 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) type QueryParams = BTreeMap<String, String>;
 
 /// The status of all nodes, in the format of `zabkeeper status --output json`.
-pub(super) async fn get_status(state: &Arc<PortState>) -> Result<Value, HttpError> {
+pub(super) async fn get_status(state: &Arc<AdminPortState>) -> Result<Value, HttpError> {
     query_cluster_status(state).await.map(|cluster| cluster.to_json())
 }
 
 /// The status of all nodes. The node is not asked for its own status over the network, because it
 /// may be unable to reach its configured address.
 pub(super) async fn query_cluster_status(
-    state: &Arc<PortState>,
+    state: &Arc<AdminPortState>,
 ) -> Result<ClusterStatus, HttpError> {
     require_status(&state.node.current_state().await)?;
     let unresponsive =
@@ -89,7 +89,7 @@ pub(super) fn get_health(node_state: &NodeState) -> Value {
 }
 
 /// Rates and latencies of requests over the last ten minutes, and the latest log lines.
-pub(super) async fn get_history(state: &Arc<PortState>) -> Result<Value, HttpError> {
+pub(super) async fn get_history(state: &Arc<AdminPortState>) -> Result<Value, HttpError> {
     let NodeState::Running(observation) = state.node.current_state().await else {
         return Ok(json!({"samples": state.history.to_json(), "log": []}));
     };
@@ -109,7 +109,7 @@ pub(super) async fn get_history(state: &Arc<PortState>) -> Result<Value, HttpErr
 /// The membership and its version (`rev`). If no leader answers, the membership may be out of date,
 /// and `confirmed` is false.
 pub(super) async fn get_topology(
-    state: &Arc<PortState>,
+    state: &Arc<AdminPortState>,
     query: &QueryParams,
 ) -> Result<Value, HttpError> {
     long_poll(query, || async {

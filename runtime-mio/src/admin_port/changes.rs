@@ -2,7 +2,7 @@
 
 use super::api::{QueryParams, long_poll, parse_node_id, run_blocking};
 use super::response::HttpError;
-use super::state::PortState;
+use super::state::AdminPortState;
 use crate::admin_client::{AdminClient, AdminError, ChangeIntent, check_retry, plan_change};
 use crate::cluster_status;
 use hyper::StatusCode;
@@ -76,7 +76,7 @@ impl From<ChangeError> for HttpError {
     }
 }
 
-fn admin_client(state: &PortState) -> Result<AdminClient, HttpError> {
+fn admin_client(state: &AdminPortState) -> Result<AdminClient, HttpError> {
     let running = state.node.attached_node().ok_or_else(|| {
         HttpError::new(
             StatusCode::SERVICE_UNAVAILABLE,
@@ -88,7 +88,10 @@ fn admin_client(state: &PortState) -> Result<AdminClient, HttpError> {
 
 /// Begins the membership change that `body` describes. If a change with the same id already exists,
 /// returns its state.
-pub(super) async fn begin_change(state: &Arc<PortState>, body: &[u8]) -> Result<Value, HttpError> {
+pub(super) async fn begin_change(
+    state: &Arc<AdminPortState>,
+    body: &[u8],
+) -> Result<Value, HttpError> {
     let change: ChangeBody = serde_json::from_slice(body)
         .map_err(|error| HttpError::invalid(format!("the request is not a change: {error}")))?;
     if !(1..=MAX_CHANGE_ID).contains(&change.id) {
@@ -141,7 +144,7 @@ fn execute_change(
         return Err(HttpError::invalid("the client has disconnected"));
     }
     match admin.execute(&AdminRequest::Change(request.clone())) {
-        Ok(()) => wait_until_logged(admin, id),
+        Ok(()) => wait_until_change_is_logged(admin, id),
         Err(refusal) => recheck_refusal(admin, &request, refusal),
     }
 }
@@ -170,7 +173,7 @@ fn recheck_refusal(
 }
 
 /// Waits until the change is in the log, so that the client can query or cancel it immediately.
-fn wait_until_logged(admin: &mut AdminClient, id: ChangeId) -> Result<Value, HttpError> {
+fn wait_until_change_is_logged(admin: &mut AdminClient, id: ChangeId) -> Result<Value, HttpError> {
     let deadline = Instant::now() + REQUEST_TIMEOUT;
     while Instant::now() < deadline {
         if let Some(task) = task_json(&*admin.members()?, id) {
@@ -232,7 +235,10 @@ fn check_all_members_listed(current: &Membership, change: &ChangeBody) -> Result
 }
 
 /// Cancels a change, and waits until the cancellation is committed.
-pub(super) async fn cancel_change(state: &Arc<PortState>, id: &str) -> Result<Value, HttpError> {
+pub(super) async fn cancel_change(
+    state: &Arc<AdminPortState>,
+    id: &str,
+) -> Result<Value, HttpError> {
     let id =
         id.parse().map_err(|_| HttpError::invalid(format!("{id:?} is not the id of a task")))?;
     let id = ChangeId::new(id);
@@ -268,7 +274,7 @@ pub(super) async fn cancel_change(state: &Arc<PortState>, id: &str) -> Result<Va
 
 /// The latest changes, oldest first.
 pub(super) async fn get_tasks(
-    state: &Arc<PortState>,
+    state: &Arc<AdminPortState>,
     query: &QueryParams,
 ) -> Result<Value, HttpError> {
     long_poll(query, || async {

@@ -3,7 +3,7 @@
 use super::response::HttpResponse;
 use super::routes;
 use super::socket::HttpSocket;
-use super::state::PortState;
+use super::state::AdminPortState;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -27,7 +27,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum age at which a connection still accepts requests.
 const MAX_KEEPALIVE_AGE: Duration = Duration::from_secs(300);
 /// Additional time for a request that is still running at this age, such as a large backup.
-const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+const IN_FLIGHT_REQUEST_GRACE_PERIOD: Duration = Duration::from_secs(24 * 3600);
 const DISCONNECT_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Decides whether the listener may replace a connection.
@@ -54,7 +54,7 @@ impl EvictionProtection {
         self.is_serving_probe.load(Ordering::Relaxed) || backup == Some(self.client_addr)
     }
 
-    fn begin_backup(&self) {
+    fn protect_for_backup(&self) {
         *self.backup_client.lock().unwrap_or_else(PoisonError::into_inner) = Some(self.client_addr);
     }
 }
@@ -62,7 +62,7 @@ impl EvictionProtection {
 pub(super) async fn serve(
     stream: TcpStream,
     protection: EvictionProtection,
-    state: Arc<PortState>,
+    state: Arc<AdminPortState>,
 ) {
     let stream = Arc::new(stream);
     let socket = HttpSocket::new(Arc::clone(&stream), WRITE_TIMEOUT);
@@ -77,12 +77,12 @@ pub(super) async fn serve(
     // Ignore errors: they affect only this client, which notices them itself.
     if timeout(MAX_KEEPALIVE_AGE, connection.as_mut()).await.is_err() {
         connection.as_mut().graceful_shutdown();
-        let _ = timeout(LAST_REQUEST_TIMEOUT, connection).await;
+        let _ = timeout(IN_FLIGHT_REQUEST_GRACE_PERIOD, connection).await;
     }
 }
 
 async fn respond(
-    state: &Arc<PortState>,
+    state: &Arc<AdminPortState>,
     stream: &TcpStream,
     protection: &EvictionProtection,
     request: Request<Incoming>,
@@ -106,7 +106,7 @@ async fn respond(
     };
     protection.is_serving_probe.store(false, Ordering::Relaxed);
     if is_backup && reply.status().is_success() {
-        protection.begin_backup();
+        protection.protect_for_backup();
     }
     Ok(reply)
 }

@@ -2,7 +2,7 @@
 
 use super::health::{check_readiness, require_status};
 use super::response::{self, HttpError, HttpResponse};
-use super::state::PortState;
+use super::state::AdminPortState;
 use crate::backup::{BackupHeader, BackupWriter};
 use crate::server::{CopyError, StateCopy};
 use http_body_util::channel::{Channel, Sender};
@@ -18,10 +18,10 @@ use tokio::time::timeout;
 use zabkeeper_core::api::{Op, Path, Query, RequestResult};
 use zabkeeper_core::types::ReadLevel;
 
-const MAX_BUFFERED_PARTS: usize = 2;
+const MAX_BUFFERED_BACKUP_PARTS: usize = 2;
 /// Length of the pause after each part, as a multiple of the time needed to copy the part. Without
 /// pauses, a backup would delay the requests of other clients.
-const THROTTLE_FACTOR: u32 = 3;
+const PAUSE_TO_COPY_TIME_RATIO: u32 = 3;
 /// Maximum pause after a part. A client that receives nothing for too long could give up.
 const MAX_THROTTLE_PAUSE: Duration = Duration::from_millis(250);
 /// Time limit for the client to accept a part. Without a limit, a stalled client could make the
@@ -37,18 +37,18 @@ impl From<CopyError> for HttpError {
     }
 }
 
-pub(super) async fn get_backup(state: &Arc<PortState>) -> HttpResponse {
+pub(super) async fn get_backup(state: &Arc<AdminPortState>) -> HttpResponse {
     match begin_backup(state).await {
         Err(error) => response::json(Err(error)),
         Ok((copy, header)) => {
-            let (sender, body) = Channel::new(MAX_BUFFERED_PARTS);
+            let (sender, body) = Channel::new(MAX_BUFFERED_BACKUP_PARTS);
             spawn_blocking(move || stream_backup(copy, &header, sender));
             response::file_stream(body)
         }
     }
 }
 
-async fn begin_backup(state: &Arc<PortState>) -> Result<(StateCopy, BackupHeader), HttpError> {
+async fn begin_backup(state: &Arc<AdminPortState>) -> Result<(StateCopy, BackupHeader), HttpError> {
     let node_state = state.node.current_state().await;
     let status = require_status(&node_state)?;
     let health = check_readiness(&node_state);
@@ -94,7 +94,7 @@ fn stream_backup(mut copy: StateCopy, header: &BackupHeader, mut sender: Sender<
                 let copy_time = started_at.elapsed();
                 is_connected = send_part(part);
                 if is_connected {
-                    sleep((copy_time * THROTTLE_FACTOR).min(MAX_THROTTLE_PAUSE));
+                    sleep((copy_time * PAUSE_TO_COPY_TIME_RATIO).min(MAX_THROTTLE_PAUSE));
                 }
             }
             Ok(None) => {
@@ -102,7 +102,7 @@ fn stream_backup(mut copy: StateCopy, header: &BackupHeader, mut sender: Sender<
                 // can be lost. So first send more empty parts than the channel can hold, which
                 // pushes the last part out. HTTP does not transmit empty parts.
                 is_connected = send_part(writer.encode_trailer())
-                    && (0..=MAX_BUFFERED_PARTS).all(|_| send_part(Vec::new()));
+                    && (0..=MAX_BUFFERED_BACKUP_PARTS).all(|_| send_part(Vec::new()));
                 if is_connected {
                     return;
                 }

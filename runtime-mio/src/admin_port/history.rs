@@ -20,7 +20,7 @@ pub(super) struct RateHistory {
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 struct RateSample {
-    at_ms: u128,
+    timestamp_ms: u128,
     reads: RequestRate,
     writes: RequestRate,
 }
@@ -30,13 +30,13 @@ struct RateSample {
 struct RequestRate {
     per_second: f64,
     /// The 99th percentile of the latency in milliseconds. `None` if there were no requests.
-    p99_ms: Option<f64>,
+    p99_latency_ms: Option<f64>,
 }
 
 impl RateSample {
     fn to_json(self) -> Value {
         json!({
-            "at_ms": self.at_ms as u64,
+            "at_ms": self.timestamp_ms as u64,
             "reads": self.reads.to_json(),
             "writes": self.writes.to_json(),
         })
@@ -45,7 +45,7 @@ impl RateSample {
 
 impl RequestRate {
     fn to_json(self) -> Value {
-        json!({"per_second": self.per_second, "p99_ms": self.p99_ms})
+        json!({"per_second": self.per_second, "p99_ms": self.p99_latency_ms})
     }
 }
 
@@ -82,7 +82,7 @@ fn rate_between(previous: &DurationHistogram, current: &DurationHistogram) -> Re
             break;
         }
     }
-    RequestRate { per_second: count as f64 / SAMPLE_INTERVAL.as_secs_f64(), p99_ms }
+    RequestRate { per_second: count as f64 / SAMPLE_INTERVAL.as_secs_f64(), p99_latency_ms: p99_ms }
 }
 
 /// Regularly samples the rates and latencies of requests, until the port is closed.
@@ -96,7 +96,10 @@ pub(super) async fn run_sampler(node: &NodeMonitor, history: &RateHistory) {
         let current = Latencies::from_metrics(&running.handle.metrics());
         if let Some(previous) = &previous {
             history.add(RateSample {
-                at_ms: SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis(),
+                timestamp_ms: SystemTime::now()
+                    .duration_since(UNIX_EPOCH)
+                    .unwrap_or_default()
+                    .as_millis(),
                 reads: rate_between(&previous.reads, &current.reads),
                 writes: rate_between(&previous.writes, &current.writes),
             });
@@ -135,11 +138,11 @@ mod tests {
         let previous = Latencies::from_metrics(&metrics).reads;
         assert_eq!(
             rate_between(&previous, &previous),
-            RequestRate { per_second: 0.0, p99_ms: None }
+            RequestRate { per_second: 0.0, p99_latency_ms: None }
         );
         record(2, 99);
         record(500, 1);
-        let RequestRate { per_second, p99_ms } =
+        let RequestRate { per_second, p99_latency_ms: p99_ms } =
             rate_between(&previous, &Latencies::from_metrics(&metrics).reads);
         assert_eq!(per_second, 20.0);
         assert!(p99_ms.is_some_and(|millis| (2.0..2.3).contains(&millis)), "{p99_ms:?}");

@@ -2,7 +2,7 @@
 
 use super::node::{AttachedNode, NodeState};
 use super::response::HttpError;
-use super::state::PortState;
+use super::state::AdminPortState;
 use crate::admin_client::AdminClient;
 use hyper::StatusCode;
 use std::pin::pin;
@@ -17,7 +17,7 @@ const MAX_ELECTION_TIME: Duration = Duration::from_secs(2);
 const ELECTION_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The members, according to the leader.
-pub(super) async fn query_members(state: &PortState) -> Result<Arc<Membership>, HttpError> {
+pub(super) async fn query_members(state: &AdminPortState) -> Result<Arc<Membership>, HttpError> {
     let unavailable = |text| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, text);
     let Some(running) = state.node.attached_node() else {
         return Err(unavailable("the node is not a member of an ensemble yet"));

@@ -4,7 +4,7 @@
 //! health check gets its answer whatever the other connections do.
 
 use super::connection::{self, EvictionProtection};
-use super::state::PortState;
+use super::state::AdminPortState;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -35,7 +35,7 @@ struct EvictionCandidate {
     is_protected: bool,
 }
 
-pub(super) async fn serve(listener: TcpListener, state: Arc<PortState>) {
+pub(super) async fn serve(listener: TcpListener, state: Arc<AdminPortState>) {
     let mut connections = Vec::new();
     let backup_client = Arc::default();
     loop {
@@ -43,7 +43,7 @@ pub(super) async fn serve(listener: TcpListener, state: Arc<PortState>) {
             sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
-        free_one_slot(&mut connections).await;
+        free_connection_slot(&mut connections).await;
         let protection = EvictionProtection::new(from, Arc::clone(&backup_client));
         let task = tokio::spawn(connection::serve(stream, protection.clone(), Arc::clone(&state)));
         let source = from.ip();
@@ -52,7 +52,7 @@ pub(super) async fn serve(listener: TcpListener, state: Arc<PortState>) {
     }
 }
 
-async fn free_one_slot(connections: &mut Vec<OpenConnection>) {
+async fn free_connection_slot(connections: &mut Vec<OpenConnection>) {
     loop {
         connections.retain(|connection| !connection.task.is_finished());
         if connections.len() < MAX_CONNECTIONS {
@@ -101,14 +101,14 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_unprotected_connection_is_replaced() {
+    fn oldest_unprotected_connection_is_evicted() {
         let backup = EvictionCandidate { is_protected: true, ..candidate(1, 9000) };
         assert_eq!(choose_eviction(&[backup, candidate(2, 800), candidate(3, 700)]), Some(1));
         assert_eq!(choose_eviction(&[backup, candidate(2, 99), candidate(3, 0)]), None);
     }
 
     #[test]
-    fn an_address_with_most_connections_replaces_only_its_own() {
+    fn eviction_targets_address_with_most_connections() {
         let other = candidate(1, 9000);
         assert_eq!(choose_eviction(&[other, candidate(2, 800), candidate(2, 700)]), Some(1));
         assert_eq!(choose_eviction(&[other, candidate(2, 50), candidate(2, 40)]), None);

@@ -57,7 +57,7 @@ mod tests {
     use tokio::task::yield_now;
 
     #[test]
-    fn requests_that_arrive_during_a_run_share_the_next_one() {
+    fn concurrent_requests_share_the_next_lookup() {
         runtime::Builder::new_current_thread().build().unwrap().block_on(async {
             let lookup = Arc::new(SharedLookup::default());
             let (start, started) = oneshot::channel();

@@ -41,7 +41,7 @@ use history::RateHistory;
 use lookup::SharedLookup;
 use node::NodeMonitor;
 use socket2::SockRef;
-use state::PortState;
+use state::AdminPortState;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -61,7 +61,7 @@ const MAX_BLOCKING_THREADS: usize = MAX_WAITING_REQUESTS + listener::MAX_CONNECT
 #[derive(Debug)]
 pub struct AdminPort {
     addr: SocketAddr,
-    state: Arc<PortState>,
+    state: Arc<AdminPortState>,
     stop_sender: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -74,7 +74,7 @@ impl AdminPort {
         listener.set_nonblocking(true)?;
         SockRef::from(&listener).listen(ACCEPT_BACKLOG)?;
         let addr = listener.local_addr()?;
-        let state = Arc::new(PortState {
+        let state = Arc::new(AdminPortState {
             node: NodeMonitor::default(),
             history: RateHistory::default(),
             access: AccessControl::new(config.clone()),

@@ -32,7 +32,7 @@ struct ObserveAttempt {
     attempted_at: Instant,
     /// The time at which the node answered. If it did not answer, the time at which its silence
     /// began.
-    responsive_at: Instant,
+    last_responsive_at: Instant,
     /// Number of iterations that the node's event loop had completed by the end of the
     /// attempt.
     loop_iterations: u64,
@@ -88,7 +88,7 @@ impl NodeMonitor {
                 NodeState::Running(Arc::clone(observation))
             }
             Some(_) if running.handle.has_loop_ended() => NodeState::Stopping,
-            Some(last) => NodeState::Unresponsive(last.responsive_at.elapsed()),
+            Some(last) => NodeState::Unresponsive(last.last_responsive_at.elapsed()),
             None => NodeState::Starting,
         }
     }
@@ -103,11 +103,11 @@ fn observe(handle: &Handle, previous: Option<&ObserveAttempt>) -> ObserveAttempt
     let loop_iterations = handle.metrics().histogram(Timer::Turn).count();
     let still_stuck = previous
         .filter(|last| last.observation.is_none() && last.loop_iterations == loop_iterations);
-    let stuck_since = still_stuck.map_or(requested_at, |last| last.responsive_at);
+    let stuck_since = still_stuck.map_or(requested_at, |last| last.last_responsive_at);
     let responsive_at = if observation.is_some() { now } else { stuck_since };
     ObserveAttempt {
         attempted_at: now,
-        responsive_at,
+        last_responsive_at: responsive_at,
         loop_iterations,
         observation: observation.map(Arc::new),
     }

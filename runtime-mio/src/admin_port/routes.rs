@@ -2,7 +2,7 @@
 
 use super::api::{self, QueryParams};
 use super::response::{self, HttpError, HttpResponse};
-use super::state::PortState;
+use super::state::AdminPortState;
 use super::{changes, download, health, prometheus, safe_to_stop};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::{Body, Incoming};
@@ -37,7 +37,7 @@ const KNOWN_PATHS: [&str; 13] = [
 ];
 
 pub(super) async fn route_request(
-    state: &Arc<PortState>,
+    state: &Arc<AdminPortState>,
     client_addr: SocketAddr,
     request: Request<Incoming>,
 ) -> HttpResponse {
@@ -90,7 +90,7 @@ pub(super) async fn route_request(
 
 /// Cancels the change `task_id`, or begins a change if there is no id.
 async fn route_change(
-    state: &Arc<PortState>,
+    state: &Arc<AdminPortState>,
     parts: &Parts,
     task_id: Option<&str>,
     body: Incoming,

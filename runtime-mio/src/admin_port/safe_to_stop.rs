@@ -3,7 +3,7 @@
 
 use super::api::{QueryParams, parse_node_id, query_cluster_status, run_blocking};
 use super::response::HttpError;
-use super::state::PortState;
+use super::state::AdminPortState;
 use crate::admin_client::connectivity::{ClusterView, for_each_node, probe};
 use hyper::StatusCode;
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ const MAX_LAG_ENTRIES: u64 = 10_000;
 
 /// Answers a request about the nodes in the query.
 pub(super) async fn get_safe_to_stop(
-    state: &Arc<PortState>,
+    state: &Arc<AdminPortState>,
     query: &QueryParams,
 ) -> Result<Value, HttpError> {
     let nodes = query.get("nodes").filter(|nodes| !nodes.is_empty());
@@ -32,17 +32,17 @@ pub(super) async fn get_safe_to_stop(
     let handle = &state.node.attached_node().ok_or_else(starting)?.handle;
     let address = handle.local_request_addr().to_string();
     let view = ClusterView { node: handle.node(), address, leader_status: leader };
-    let reason = run_blocking(move || Ok(find_risk(&view, &stopped))).await?;
+    let reason = run_blocking(move || Ok(unsafe_to_stop_reason(&view, &stopped))).await?;
     Ok(json!({"safe": reason.is_none(), "reason": reason}))
 }
 
 /// The reason why it is unsafe to stop the nodes `stopped`, or `None` if it is safe.
-fn find_risk(view: &ClusterView, stopped: &[NodeId]) -> Option<String> {
+fn unsafe_to_stop_reason(view: &ClusterView, stopped: &[NodeId]) -> Option<String> {
     let members = &view.leader_status.membership;
     if let Some(unknown) = stopped.iter().find(|node| !members.members().contains_key(node)) {
         return Some(format!("{unknown} is not a member"));
     }
-    if let Some(problem) = find_incomplete_change(&view.leader_status) {
+    if let Some(problem) = find_incomplete_membership_change(&view.leader_status) {
         return Some(problem);
     }
     let mut usable: BTreeSet<NodeId> =
@@ -63,7 +63,7 @@ fn find_risk(view: &ClusterView, stopped: &[NodeId]) -> Option<String> {
     }
     if usable.len() > 1 && members.is_quorum(|node| usable.contains(&node)) {
         let connectivity = view.probe_connectivity(&usable);
-        usable = connectivity.connected;
+        usable = connectivity.connected_nodes;
         problems.extend(connectivity.problems);
     }
     if members.is_quorum(|node| usable.contains(&node)) {
@@ -74,7 +74,7 @@ fn find_risk(view: &ClusterView, stopped: &[NodeId]) -> Option<String> {
 
 /// Until a change is complete, the ensemble may need majorities of both the old and the new voters.
 /// The committed membership shows neither the first nor the last stage of a change.
-fn find_incomplete_change(leader: &Status) -> Option<String> {
+fn find_incomplete_membership_change(leader: &Status) -> Option<String> {
     let changes = leader.membership.changes();
     let progress = changes.status.as_ref().map(|status| status.id);
     let id = changes.running().map(|change| change.id).or(progress)?;
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_cannot_store_writes_does_not_count() {
+    fn voter_with_storage_problem_does_not_count_toward_quorum() {
         let problem = |issue| {
             find_storage_problem(&Status {
                 obstacles: vec![issue],
@@ -141,11 +141,14 @@ mod tests {
 
     #[test]
     fn stop_is_unsafe_until_membership_change_is_activated() {
-        assert_eq!(find_incomplete_change(&status(MemberChanges::default())), None);
+        assert_eq!(find_incomplete_membership_change(&status(MemberChanges::default())), None);
         for stage in [ChangeStage::Committing, ChangeStage::Activating] {
             let progress = ChangeStatus { id: ChangeId::new(7), stage, waiting_for: Vec::new() };
             let changes = MemberChanges { status: Some(progress), ..MemberChanges::default() };
-            assert_eq!(find_incomplete_change(&status(changes)).unwrap(), "change 7 is running");
+            assert_eq!(
+                find_incomplete_membership_change(&status(changes)).unwrap(),
+                "change 7 is running"
+            );
         }
     }
 }

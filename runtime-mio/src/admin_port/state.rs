@@ -10,7 +10,7 @@ use zabkeeper_core::zab::Membership;
 
 /// The data that all requests share.
 #[derive(Debug)]
-pub(super) struct PortState {
+pub(super) struct AdminPortState {
     pub node: NodeMonitor,
     pub history: RateHistory,
     pub access: AccessControl,

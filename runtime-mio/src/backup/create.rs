@@ -16,7 +16,7 @@ use zabkeeper_core::zab::{
 
 /// If the saved revision is higher than the clock (in microseconds since 1970), the new ensemble
 /// begins this many revisions after the saved one.
-const REVISION_GAP: u64 = 1_000_000_000;
+const REVISIONS_SKIPPED_ON_RESTORE: u64 = 1_000_000_000;
 /// Identifies the snapshot that contains the restored state.
 const SNAPSHOT_ID: u64 = 1;
 
@@ -57,7 +57,11 @@ fn first_revision(saved: Revision) -> Revision {
     // Prefer the clock, because with the saved revision, all restores of the same backup would
     // begin at the same revision.
     let saved = saved.get();
-    Revision::new(if now_micros > saved { now_micros } else { saved.saturating_add(REVISION_GAP) })
+    Revision::new(if now_micros > saved {
+        now_micros
+    } else {
+        saved.saturating_add(REVISIONS_SKIPPED_ON_RESTORE)
+    })
 }
 
 /// Creates the data directory of a node that is the only member of a new ensemble. `next_part`

@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_is_read_as_it_was_written() {
+    fn backup_roundtrips() {
         assert_eq!(read_all(&sample_backup()).unwrap(), (0..100).map(item).collect::<Vec<_>>());
         // Never change the expected checksum: later releases must be able to read existing files.
         // If the format changes, the first line of the file must change, too.
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn every_truncation_flipped_bit_or_repeated_part_is_noticed() {
+    fn truncation_bit_flip_and_repeated_part_are_detected() {
         let intact = sample_backup();
         for length in 0..intact.len() {
             assert!(read_all(&intact[..length]).is_err(), "cut to {length} bytes");

@@ -22,13 +22,13 @@ const SNAPSHOT_PART_BYTES: usize = 1 << 20;
 pub struct EnsembleRecovery {
     /// The node with the most complete log. It has every committed entry that any remaining node
     /// has.
-    newest: StoppedNode,
-    others: Vec<StoppedNode>,
+    newest_node: StoppedNode,
+    other_nodes: Vec<StoppedNode>,
     /// The last membership that is known to be committed, and the latest one in the log. A quorum
     /// of either membership may have committed the last writes.
     memberships: [Arc<Membership>; 2],
     /// True if a new ensemble may be created although the remaining nodes form a majority.
-    majority_allowed: bool,
+    allow_surviving_majority: bool,
 }
 
 /// The reason why an ensemble cannot be recovered.
@@ -119,24 +119,29 @@ impl EnsembleRecovery {
         }
         let newest = nodes.remove(0);
         let memberships = [newest.committed_membership(), newest.membership()];
-        Ok(Self { newest, others: nodes, memberships, majority_allowed: false })
+        Ok(Self {
+            newest_node: newest,
+            other_nodes: nodes,
+            memberships,
+            allow_surviving_majority: false,
+        })
     }
 
     /// Allows the creation of a new ensemble although the remaining nodes form a majority. This is
     /// useful if no node can be reached at its old address any more.
     #[must_use]
     pub fn allow_majority(self) -> Self {
-        Self { majority_allowed: true, ..self }
+        Self { allow_surviving_majority: true, ..self }
     }
 
     /// The node whose state the new ensemble receives.
     pub const fn newest_node(&self) -> &StoppedNode {
-        &self.newest
+        &self.newest_node
     }
 
     /// All remaining nodes, starting with the one that has the most complete log.
     pub fn nodes(&self) -> impl Iterator<Item = &StoppedNode> {
-        std::iter::once(&self.newest).chain(&self.others)
+        std::iter::once(&self.newest_node).chain(&self.other_nodes)
     }
 
     /// The last revision that is known to be committed. Later revisions may or may not have been
@@ -171,7 +176,7 @@ impl EnsembleRecovery {
     /// Fails if the remaining nodes need no recovery, or if the new data directory already contains
     /// a node's data.
     pub fn check_preconditions(&self, config: &ServerConfig) -> Result<(), RecoveryError> {
-        if self.is_majority() && !self.majority_allowed {
+        if self.is_majority() && !self.allow_surviving_majority {
             let nodes = self.nodes().map(StoppedNode::node).collect();
             return Err(RecoveryError::Majority(nodes));
         }
@@ -185,7 +190,7 @@ impl EnsembleRecovery {
         config: &ServerConfig,
     ) -> Result<RestoredEnsemble, RecoveryError> {
         self.check_preconditions(config)?;
-        let newest = &self.newest;
+        let newest = &self.newest_node;
         let mut tree = newest.load_tree().map_err(RecoveryError::Node)?;
         let at = newest.last_position();
         let initial = InitialState {

@@ -53,8 +53,8 @@ impl ClusterStatus {
         Client::connect(options.clone())?;
         let timeout = options.timeout.min(MAX_NODE_TIMEOUT);
         let mut discovery = NodeDiscovery { cluster, timeout, reports };
-        discovery.follow_addresses(options.endpoints.clone());
-        discovery.reach_leader();
+        discovery.query_transitively(options.endpoints.clone());
+        discovery.retry_until_leader_replies();
         discovery.query_absent_members();
         discovery.verify_leaders();
         let mut cluster_status = Self::from_reports(discovery.reports);
@@ -89,7 +89,7 @@ impl NodeDiscovery {
     }
 
     /// Queries `addrs`, and then the nodes that the replies name.
-    fn follow_addresses(&mut self, mut addrs: Vec<String>) {
+    fn query_transitively(&mut self, mut addrs: Vec<String>) {
         for _ in 0..MAX_DISCOVERY_ROUNDS {
             addrs.retain(|addr| !self.was_queried(addr));
             addrs.sort_unstable();
@@ -104,7 +104,7 @@ impl NodeDiscovery {
 
     /// If several nodes share one address, each connection can reach a different node. So connect
     /// again until the leader replies.
-    fn reach_leader(&mut self) {
+    fn retry_until_leader_replies(&mut self) {
         let deadline = Instant::now() + self.timeout;
         while let Some(addr) = unreached_leader_address(&self.reports)
             && Instant::now() < deadline
@@ -163,7 +163,7 @@ fn query_all(addrs: &[String], timeout: Duration) -> Vec<NodeReport> {
 
 fn query_node(addr: &str, timeout: Duration) -> Result<Status, String> {
     request_status(addr, timeout).map_err(|error| {
-        let reason = describe_briefly(&error);
+        let reason = summarize_client_error(&error);
         // A node that waits to be added to an ensemble refuses all client requests with `NoLeader`.
         let refusal = ClientError::Refused(RefuseReason::NoLeader).to_string();
         if refusal.ends_with(&reason) && identify(addr, timeout).is_ok() {
@@ -175,7 +175,7 @@ fn query_node(addr: &str, timeout: Duration) -> Result<Status, String> {
 }
 
 /// Describes an error briefly, to fit into a table.
-fn describe_briefly(error: &ClientError) -> String {
+fn summarize_client_error(error: &ClientError) -> String {
     match error {
         ClientError::Unreachable(failures) | ClientError::Timeout(_, failures)
             if failures.0.len() == 1 =>

@@ -115,7 +115,7 @@ mod tests {
 
     /// The members that [`absent_members`] returns if n1 has replied, and the query of the address
     /// `failed` has failed. `addresses` are the addresses of n1, n2 and n3.
-    fn absent_after(failed: &str, addresses: [&str; 3]) -> Vec<u32> {
+    fn absent_members_after_failed_query(failed: &str, addresses: [&str; 3]) -> Vec<u32> {
         let members = (1..).zip(addresses).map(|(id, address)| {
             let mut member = Member::initial(format!("e{id}"), format!("m{id}"));
             member.addresses.set(Addresses::REQUEST, address);
@@ -131,14 +131,18 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_query_hides_only_the_member_at_its_address() {
+    fn absent_members_omit_only_member_at_failed_address() {
         let addresses = ["10.0.0.1:5003", "10.0.0.2:5003", "10.0.0.4:5003"];
-        assert_eq!(absent_after("10.0.0.2:5003", addresses), [3]);
-        assert_eq!(absent_after("10.0.0.3:5003", addresses), [2, 3], "a former member");
+        assert_eq!(absent_members_after_failed_query("10.0.0.2:5003", addresses), [3]);
+        assert_eq!(
+            absent_members_after_failed_query("10.0.0.3:5003", addresses),
+            [2, 3],
+            "a former member"
+        );
         let names = ["db1.lan:5003", "db2.lan:5003", "db4.lan:5003"];
-        assert_eq!(absent_after("db4:5003", names), [2]);
-        assert_eq!(absent_after("db3:5003", names), [2, 3]);
+        assert_eq!(absent_members_after_failed_query("db4:5003", names), [2]);
+        assert_eq!(absent_members_after_failed_query("db3:5003", names), [2, 3]);
         let local = ["127.0.0.1:4213", "127.0.0.1:4223", "127.0.0.1:4233"];
-        assert_eq!(absent_after("localhost:4233", local), [2]);
+        assert_eq!(absent_members_after_failed_query("localhost:4233", local), [2]);
     }
 }

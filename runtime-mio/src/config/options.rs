@@ -155,17 +155,17 @@ impl From<JoinConfig> for ServerOptions {
 mod tests {
     use super::*;
 
-    fn file_with(fields: &str) -> String {
+    fn config_json_with(fields: &str) -> String {
         let host = r#"{"ElectionAddr": "a:1", "MessageAddr": "a:2", "RequestAddr": "a:3"}"#;
         format!(r#"{{"Host": {host}, {fields}}}"#)
     }
 
     #[test]
-    fn one_file_gives_node_join_and_admin_port() {
+    fn node_join_and_admin_settings_parse_from_one_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("node.json");
         let fields = r#""Join": ["b:3"], "DataDir": "d", "AdminAddr": 4, "AdminTokenFile": "t""#;
-        std::fs::write(&path, file_with(fields)).unwrap();
+        std::fs::write(&path, config_json_with(fields)).unwrap();
         let options = ServerOptions::load(&path).unwrap();
         assert_eq!(options.node().data_dir, dir.path().join("d"));
         assert_eq!(options.join_endpoints(), ["b:3"]);
@@ -184,8 +184,8 @@ mod tests {
     }
 
     #[test]
-    fn node_settings_alone_ignore_errors_of_the_admin_port() {
-        let text = file_with(r#""Peer": [], "AdminAddr": "a:x""#);
+    fn parsing_node_settings_ignores_invalid_admin_settings() {
+        let text = config_json_with(r#""Peer": [], "AdminAddr": "a:x""#);
         assert_eq!(ServerOptions::parse("file", &text).unwrap_err().field(), "AdminAddr");
         assert!(ServerConfig::parse("file", &text).is_ok());
     }

@@ -15,8 +15,8 @@ pub(crate) struct LogRateLimiter {
 #[derive(Clone, Copy, Debug)]
 struct RateWindow {
     started_at: Instant,
-    logged: u32,
-    suppressed: u64,
+    logged_lines: u32,
+    suppressed_lines: u64,
 }
 
 impl LogRateLimiter {
@@ -27,18 +27,18 @@ impl LogRateLimiter {
     /// kind. Otherwise, counts the line, and returns how many suppressed lines have not been
     /// reported yet.
     pub(crate) fn try_acquire(&mut self, kind: Counter, now: Instant) -> Option<u64> {
-        let new_window = RateWindow { started_at: now, logged: 0, suppressed: 0 };
+        let new_window = RateWindow { started_at: now, logged_lines: 0, suppressed_lines: 0 };
         let window = self.windows.entry(kind).or_insert(new_window);
         let mut unreported = 0;
         if now.since(window.started_at) > Self::WINDOW_LENGTH {
-            unreported = window.suppressed;
+            unreported = window.suppressed_lines;
             *window = new_window;
         }
-        if window.logged < Self::MAX_LINES_PER_WINDOW {
-            window.logged += 1;
+        if window.logged_lines < Self::MAX_LINES_PER_WINDOW {
+            window.logged_lines += 1;
             return Some(unreported);
         }
-        window.suppressed += 1;
+        window.suppressed_lines += 1;
         None
     }
 

@@ -32,9 +32,9 @@ pub(super) struct AddressChange {
     node: NodeId,
     incarnation: Incarnation,
     /// The configured addresses.
-    addresses: Addresses,
+    configured_addresses: Addresses,
     /// The addresses that were configured at the last start; empty if they are unknown.
-    previous: Addresses,
+    previous_addresses: Addresses,
     cluster: Option<ClusterId>,
     /// The addresses at which the members serve clients.
     endpoints: Vec<String>,
@@ -56,7 +56,9 @@ impl AddressChange {
         let mut addresses = own.addresses.clone();
         addresses.set(Addresses::REQUEST, config.request_addr.clone());
         let is_recorded = match members.members().get(&config.node) {
-            Some(recorded) => matches_recorded(own, &config.request_addr, recorded, members),
+            Some(recorded) => {
+                matches_recorded_addresses(own, &config.request_addr, recorded, members)
+            }
             // This node was added to the ensemble, but its addresses are not in its log yet.
             None if config.core.joined.is_some() => false,
             None => return None,
@@ -83,8 +85,8 @@ impl AddressChange {
         Some(Self {
             node: config.node,
             incarnation,
-            addresses,
-            previous,
+            configured_addresses: addresses,
+            previous_addresses: previous,
             cluster,
             endpoints,
             duplicate_grace_period,
@@ -102,8 +104,8 @@ impl AddressChange {
         // next start treats all addresses that are missing from the file as changed, even if the
         // old ones are configured again.
         let mut unchanged = Addresses::default();
-        for (purpose, address) in self.addresses.iter() {
-            if self.previous.get(purpose) == address {
+        for (purpose, address) in self.configured_addresses.iter() {
+            if self.previous_addresses.get(purpose) == address {
                 unchanged.set(purpose, address);
             }
         }
@@ -118,10 +120,10 @@ impl AddressChange {
         let mut last_logged_refusal = None;
         let mut duplicate_since = None;
         while handle.exit_reason().is_none() {
-            match self.try_record(handle) {
+            match self.try_record_addresses(handle) {
                 Ok(RecordProgress::Done) => {
                     log::info!("{node}: the ensemble knows its new addresses");
-                    save_addresses(&self.data_dir, &self.addresses);
+                    save_addresses(&self.data_dir, &self.configured_addresses);
                     return;
                 }
                 Ok(RecordProgress::NotMember) => return,
@@ -151,7 +153,7 @@ impl AddressChange {
 
     /// Asks the leader to record the new addresses, unless the committed members already contain
     /// them.
-    fn try_record(&self, handle: &Handle) -> Result<RecordProgress, AdminError> {
+    fn try_record_addresses(&self, handle: &Handle) -> Result<RecordProgress, AdminError> {
         let mut admin =
             AdminClient::for_cluster(self.cluster, self.endpoints.clone(), ATTEMPT_TIMEOUT);
         let leader = admin.leader()?;
@@ -190,8 +192,8 @@ impl AddressChange {
     /// Replaces each recorded address whose configured value has changed.
     fn apply_to(&self, recorded: &Addresses) -> Addresses {
         let mut updated = recorded.clone();
-        for (purpose, address) in self.addresses.iter() {
-            if address != self.previous.get(purpose) {
+        for (purpose, address) in self.configured_addresses.iter() {
+            if address != self.previous_addresses.get(purpose) {
                 updated.set(purpose, address);
             }
         }
@@ -200,7 +202,7 @@ impl AddressChange {
 }
 
 /// True if this node's entry in the log, `recorded`, has the configured addresses.
-fn matches_recorded(
+fn matches_recorded_addresses(
     configured: &Member,
     request_addr: &str,
     recorded: &Member,

@@ -11,7 +11,7 @@ use zabkeeper_core::zab::{Position, SnapshotItem};
 /// of the connection to that node, and no connection has the id `u64::MAX`.
 const BACKUP_CONN_ID: ConnId = ConnId::new(u64::MAX);
 /// Approximate size, in bytes, of the parts in which a copy is read.
-const PART_BYTES: usize = 256 << 10;
+const SNAPSHOT_PART_BYTES: usize = 256 << 10;
 
 /// A request from another thread to begin, read or end a copy of the node's state.
 #[derive(Debug)]
@@ -91,7 +91,7 @@ impl BackupTracker {
         replica: &mut Replica<Store>,
         reply_sender: &SyncSender<Option<CopyPart>>,
     ) {
-        let (items, is_last) = replica.read_backup(BACKUP_CONN_ID, PART_BYTES);
+        let (items, is_last) = replica.read_backup(BACKUP_CONN_ID, SNAPSHOT_PART_BYTES);
         let is_reader_gone = reply_sender.try_send(Some(CopyPart { items, is_last })).is_err();
         if is_reader_gone || is_last {
             self.end_copy(replica);

@@ -68,6 +68,6 @@ impl Context {
     /// The current status of the node, without the secret numbers with which members prove that
     /// their disks are not old copies.
     pub(super) fn status(&self) -> Status {
-        self.telemetry.complete_status(self.now, self.replica.status())
+        self.telemetry.enrich_and_redact_status(self.now, self.replica.status())
     }
 }

@@ -15,7 +15,7 @@ const MAX_BATCHED_CHECKPOINT_PARTS: usize = 2;
 pub(super) struct DiskQueue {
     storage: StorageHandle,
     pending_commands: Vec<StorageCommand>,
-    unflushed: VecDeque<Submission>,
+    unflushed_submissions: VecDeque<Submission>,
 }
 
 /// Journal records that were submitted together.
@@ -26,7 +26,7 @@ struct Submission {
 
 impl DiskQueue {
     pub(super) fn new(storage: StorageHandle) -> Self {
-        Self { storage, pending_commands: Vec::new(), unflushed: VecDeque::new() }
+        Self { storage, pending_commands: Vec::new(), unflushed_submissions: VecDeque::new() }
     }
 
     /// Collects a command for the next [`DiskQueue::submit_pending`].
@@ -58,7 +58,7 @@ impl DiskQueue {
         if let Some(last_id) = last_id {
             cx.telemetry.metrics().add(Counter::DiskRecords, records);
             cx.telemetry.metrics().add(Counter::DiskEntries, entries);
-            self.unflushed.push_back(Submission { last_id, submitted_at: cx.now.at });
+            self.unflushed_submissions.push_back(Submission { last_id, submitted_at: cx.now.at });
         }
         for command in self.pending_commands.drain(..) {
             self.storage.submit_one(command);
@@ -101,7 +101,7 @@ impl DiskQueue {
     fn on_flushed(&mut self, cx: &Context, id: WriteId) {
         cx.telemetry.metrics().increment(Counter::DiskFlushes);
         while let Some(Submission { submitted_at, .. }) =
-            self.unflushed.pop_front_if(|submission| submission.last_id <= id)
+            self.unflushed_submissions.pop_front_if(|submission| submission.last_id <= id)
         {
             cx.telemetry.metrics().record_duration(Timer::DiskFlush, cx.now.at.since(submitted_at));
         }

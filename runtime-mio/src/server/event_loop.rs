@@ -51,7 +51,7 @@ use zabkeeper_core::types::{Instant, Micros};
 use zabkeeper_core::zab::{Action, Event, HaltReason};
 
 /// Interval at which connections are checked for missed deadlines.
-const SWEEP_INTERVAL: Micros = Micros::millis(100);
+const CONNECTION_SWEEP_INTERVAL: Micros = Micros::millis(100);
 /// Maximum number of attempts to send the last replies to clients. Each attempt takes a few
 /// milliseconds at most.
 const MAX_FINAL_WRITE_ATTEMPTS: usize = 200;
@@ -158,7 +158,7 @@ impl EventLoop {
         if !self.handlers.peers.has_pending_writes() {
             self.disk.submit_pending(&self.cx);
         }
-        if self.handlers.clients.unread_connections() > 0 {
+        if self.handlers.clients.connections_with_unread_requests() > 0 {
             self.maybe_tick();
             if self.handlers.clients.has_large_read_backlog() {
                 self.write_ports(PortClass::Nodes);
@@ -180,7 +180,7 @@ impl EventLoop {
         // processor immediately, and delay the messages to peers.
         self.disk.submit_pending(&self.cx);
         self.write_ports(PortClass::Clients);
-        self.maybe_sweep();
+        self.sweep_slow_connections_if_due();
         self.handlers.clients.complete_local_requests();
         self.continue_shutdown();
         self.end_phase(LoopPhase::Write);
@@ -242,7 +242,7 @@ impl EventLoop {
         for event in events {
             match ports::decode_token(event.token()) {
                 None => is_woken = true,
-                Some((spec, ports::LISTENER_CONN_ID)) if spec.max_accepts > 0 => {
+                Some((spec, ports::LISTENER_CONN_ID)) if spec.max_accepts_per_iteration > 0 => {
                     self.listeners.mark_ready(spec.port)
                 }
                 Some((spec, conn)) => {
@@ -269,7 +269,7 @@ impl EventLoop {
 
     #[cold]
     fn accept_connections(&mut self, spec: &PortSpec) {
-        for _ in 0..spec.max_accepts {
+        for _ in 0..spec.max_accepts_per_iteration {
             match self.listeners.accept(&mut self.cx, spec.port) {
                 AcceptResult::Connection(stream, from) => {
                     self.handlers.for_port(spec.port).accept(&mut self.cx, stream, from);
@@ -278,7 +278,7 @@ impl EventLoop {
                 AcceptResult::Nothing => return,
                 AcceptResult::NoDescriptor => {
                     if spec.class == PortClass::Nodes
-                        && self.handlers.clients.evict_one(&mut self.cx)
+                        && self.handlers.clients.evict_stalest_client(&mut self.cx)
                     {
                         self.listeners.mark_ready(spec.port);
                     }
@@ -296,7 +296,7 @@ impl EventLoop {
     }
 
     /// If a check is due, closes connections that are too slow. Then schedules the next check.
-    fn maybe_sweep(&mut self) {
+    fn sweep_slow_connections_if_due(&mut self) {
         let now = self.cx.now.at;
         if self.next_sweep_at.is_some_and(|at| at <= now) {
             self.next_sweep_at = None;
@@ -306,7 +306,7 @@ impl EventLoop {
                 self.drain_events();
             }
         }
-        let next_regular = now.after(SWEEP_INTERVAL);
+        let next_regular = now.after(CONNECTION_SWEEP_INTERVAL);
         if self.next_sweep_at.is_some_and(|at| at <= next_regular) {
             return;
         }
@@ -332,7 +332,7 @@ impl EventLoop {
     /// Passes the requests of this iteration to the node.
     fn submit_requests(&mut self) {
         self.cx.replica.keep_alive(self.cx.now, self.handlers.clients.take_keepalives());
-        let cancelled = self.handlers.clients.take_cancelled();
+        let cancelled = self.handlers.clients.take_cancelled_requests();
         if !cancelled.is_empty() {
             self.handle_event(Event::Forget(cancelled));
         }
@@ -466,7 +466,12 @@ impl EventLoop {
                 LoopRequest::Stop => self.begin_shutdown(),
                 LoopRequest::Execute { op, timeout, reply_sender } => {
                     if let Some(reply_sender) = reply_sender.into_sender() {
-                        self.handlers.clients.submit_local(&self.cx, op, timeout, reply_sender);
+                        self.handlers.clients.submit_local_request(
+                            &self.cx,
+                            op,
+                            timeout,
+                            reply_sender,
+                        );
                     }
                 }
             }
@@ -481,7 +486,7 @@ impl EventLoop {
             Gauge::ClientConnections => clients.connections,
             Gauge::ClientWatches => clients.watches,
             Gauge::ClientMemory => clients.memory_bytes,
-            Gauge::ClientUnread => self.handlers.clients.unread_connections(),
+            Gauge::ClientUnread => self.handlers.clients.connections_with_unread_requests(),
             Gauge::RequestWaiting => status.waiting,
             Gauge::RequestMemory => self.cx.backlog.pending_write_bytes,
             Gauge::DiskQueue => self.cx.backlog.disk_bytes,

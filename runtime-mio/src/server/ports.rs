@@ -14,7 +14,7 @@ pub(super) static PORT_SPECS: [PortSpec; 3] = [
         purpose: "election, UDP",
         configured_addr: |_, own| own.election_addr(),
         class: PortClass::Nodes,
-        max_accepts: 0,
+        max_accepts_per_iteration: 0,
     },
     PortSpec {
         port: Port::Messages,
@@ -25,7 +25,7 @@ pub(super) static PORT_SPECS: [PortSpec; 3] = [
         // The number of unidentified connections is limited: beyond the limit, each new connection
         // displaces an older one. Accept only a quarter of the limit per loop iteration, so that a
         // new peer has several loop iterations to identify itself.
-        max_accepts: 16,
+        max_accepts_per_iteration: 16,
     },
     PortSpec {
         port: Port::Requests,
@@ -33,7 +33,7 @@ pub(super) static PORT_SPECS: [PortSpec; 3] = [
         purpose: "requests",
         configured_addr: |config, _| &config.request_addr,
         class: PortClass::Clients,
-        max_accepts: 64,
+        max_accepts_per_iteration: 64,
     },
 ];
 
@@ -68,7 +68,7 @@ pub(super) struct PortSpec {
     pub(super) class: PortClass,
     /// Maximum number of connections accepted per loop iteration. 0 for UDP, which has no
     /// connections.
-    pub(super) max_accepts: usize,
+    pub(super) max_accepts_per_iteration: usize,
 }
 
 /// The connection id that stands for the port itself.

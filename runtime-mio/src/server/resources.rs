@@ -19,7 +19,7 @@ const DISK_SIZE_DIVISOR: u64 = 64;
 const MIN_CHECKPOINT_BYTES: usize = 2 << 20;
 
 /// Adapts the configuration to the descriptors, memory and disk space available to this process.
-pub(super) fn fit_to_resources(mut config: ServerConfig) -> ServerConfig {
+pub(super) fn fit_limits_to_host(mut config: ServerConfig) -> ServerConfig {
     let node = config.node;
     let fd_limit = raise_fd_limit();
     let net = &mut config.net;
@@ -33,7 +33,7 @@ pub(super) fn fit_to_resources(mut config: ServerConfig) -> ServerConfig {
         );
         net.clients = max_clients;
     }
-    let memory = memory_limit();
+    let memory = memory_limit_bytes();
     let memory_share =
         |divisor: u64| memory.map(|total| usize::try_from(total / divisor).unwrap_or(usize::MAX));
     if let Some(limit) = memory_share(CLIENT_MEMORY_DIVISOR) {
@@ -83,7 +83,7 @@ fn max_clients(configured: usize, fd_limit: Option<usize>) -> usize {
 
 /// Bytes of memory that this process may use: the minimum of the machine's memory, the limits of
 /// its control groups, and its own limits.
-fn memory_limit() -> Option<u64> {
+fn memory_limit_bytes() -> Option<u64> {
     let rlimits = [Resource::As, Resource::Data].map(|resource| getrlimit(resource).current);
     let machine_memory =
         fs::read_to_string("/proc/meminfo").ok().and_then(|text| parse_mem_total(&text));
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn system_limits_can_be_read() {
-        assert!(memory_limit().is_some_and(|bytes| bytes > 1 << 20));
+        assert!(memory_limit_bytes().is_some_and(|bytes| bytes > 1 << 20));
         assert!(raise_fd_limit().is_none_or(|limit| limit > 16));
     }
 }

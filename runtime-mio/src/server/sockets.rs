@@ -104,7 +104,7 @@ impl Sockets {
     }
 
     /// A second handle to the election socket.
-    pub(super) fn clone_election(&self) -> io::Result<UdpSocket> {
+    pub(super) fn clone_election_socket(&self) -> io::Result<UdpSocket> {
         self.election.try_clone()
     }
 

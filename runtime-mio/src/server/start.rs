@@ -53,13 +53,19 @@ pub(super) fn prepare(
     inbox: Receiver<LoopRequest>,
 ) -> Result<PreparedServer, StartError> {
     let clock = Clock::start();
-    let mut config = resources::fit_to_resources(config);
+    let mut config = resources::fit_limits_to_host(config);
     config.data_dir = storage::absolute_path(config.data_dir);
     let (mut prober, invitations) = ClusterProber::new(&config, &endpoints);
     let RestoredNode { store, mut replica, outputs, election_addr, address_change } =
         restore_node(&mut config, &sockets, &mut prober, &clock)?;
-    let PolledSockets { poll, waker, election, election_for_probes, listeners, local_request_addr } =
-        register_sockets(sockets).map_err(StartError::socket_setup_failed)?;
+    let PolledSockets {
+        poll,
+        waker,
+        election,
+        probe_socket: election_for_probes,
+        listeners,
+        local_request_addr,
+    } = register_sockets(sockets).map_err(StartError::socket_setup_failed)?;
     let notify = {
         let waker = Arc::clone(&waker);
         // Ignore errors. Waking the event loop only fails if the system lacks resources, and a
@@ -170,7 +176,7 @@ struct PolledSockets {
     waker: Arc<Waker>,
     election: UdpSocket,
     /// A second handle to the election socket, for other threads.
-    election_for_probes: std::net::UdpSocket,
+    probe_socket: std::net::UdpSocket,
     listeners: Listeners,
     local_request_addr: SocketAddr,
 }
@@ -179,9 +185,16 @@ fn register_sockets(sockets: Sockets) -> io::Result<PolledSockets> {
     let poll = Poll::new()?;
     let waker = Arc::new(Waker::new(poll.registry(), WAKER_TOKEN)?);
     let local_request_addr = sockets.local_request_addr()?;
-    let election_for_probes = sockets.clone_election()?;
+    let election_for_probes = sockets.clone_election_socket()?;
     let (election, listeners) = sockets.register(poll.registry())?;
-    Ok(PolledSockets { poll, waker, election, election_for_probes, listeners, local_request_addr })
+    Ok(PolledSockets {
+        poll,
+        waker,
+        election,
+        probe_socket: election_for_probes,
+        listeners,
+        local_request_addr,
+    })
 }
 
 /// The limits for clients, from the configuration.

@@ -72,7 +72,7 @@ impl<F: JournalFs> JournalWorker<F> {
                 Ok(job) => return Ok(Some(job)),
                 Err(RecvTimeoutError::Disconnected) => return Ok(None),
                 Err(RecvTimeoutError::Timeout) => {
-                    self.journal.confirm_flush()?;
+                    self.journal.flush_and_write_mark()?;
                 }
             }
         }
@@ -116,7 +116,7 @@ impl<F: JournalFs> JournalWorker<F> {
         } else {
             MAX_BATCH_BYTES
         };
-        self.shared.on_stored(batch_bytes);
+        self.shared.on_command_stored(batch_bytes);
         if let Some(last_write_id) = last_write_id {
             self.shared.push_completion(StorageCompletion::Persisted(last_write_id));
         }
@@ -131,13 +131,13 @@ impl<F: JournalFs> JournalWorker<F> {
     /// Prepares the next segment before the current one is full.
     fn preallocate_segment(&mut self) {
         match self.preallocator.try_take_result() {
-            Some(Ok(name)) => self.journal.add_spare(name),
+            Some(Ok(name)) => self.journal.add_spare_segment(name),
             // Only log this error: without a spare file, the journal creates the next segment
             // itself.
             Some(Err(error)) => log::warn!("cannot make a journal segment ahead of time: {error}"),
             None => {}
         }
-        if let Some((name, size)) = self.journal.next_spare_to_create() {
+        if let Some((name, size)) = self.journal.next_spare_segment_to_create() {
             self.preallocator.request(name, size);
         }
     }

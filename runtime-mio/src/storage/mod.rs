@@ -42,7 +42,9 @@ pub use dir::lock::lock_holder_pid;
 pub(crate) use dir::markers::has_unfinished_restore;
 pub(crate) use dir::offline::OfflineDir;
 pub use dir::open::{OpenedStorage, Options, StorageContents, open, open_with_fs};
-pub(crate) use dir::open::{clear_unless_used, finish_restore, has_node_data, open_for_restore};
+pub(crate) use dir::open::{
+    clear_dir_if_never_joined, finish_restore, has_node_data, open_for_restore,
+};
 pub(crate) use dir::volatile::volatility_reason;
 pub use error::{Corruption, OpenError, StorageFailure};
 pub use journal::recovery::inspect_journal;

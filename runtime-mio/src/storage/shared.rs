@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Stands for "no snapshot" in `StorageShared::wanted_snapshot` and
-/// `StorageShared::writing_snapshot`.
+/// Stands for "no snapshot" in `StorageShared::wanted_snapshot_id` and
+/// `StorageShared::writing_snapshot_id`.
 const NO_SNAPSHOT: u64 = u64::MAX;
 
 /// Number of waiting bytes of a checkpoint that keep the state thread busy.
@@ -22,9 +22,9 @@ pub(super) struct StorageShared {
     checkpoint_part_bytes: AtomicUsize,
     /// The id of the snapshot that the core is receiving, or [`NO_SNAPSHOT`]. Parts of other
     /// snapshots need not be written.
-    wanted_snapshot: AtomicU64,
+    wanted_snapshot_id: AtomicU64,
     /// The id of the snapshot that the state thread is writing, or [`NO_SNAPSHOT`].
-    writing_snapshot: AtomicU64,
+    writing_snapshot_id: AtomicU64,
     /// True while a job to delete archived segments is waiting or running. Prevents a second such
     /// job.
     pub(super) is_purge_pending: AtomicBool,
@@ -50,8 +50,8 @@ impl StorageShared {
             completions: Mutex::new(Vec::new()),
             queued_bytes: AtomicUsize::new(0),
             checkpoint_part_bytes: AtomicUsize::new(0),
-            wanted_snapshot: AtomicU64::new(NO_SNAPSHOT),
-            writing_snapshot: AtomicU64::new(NO_SNAPSHOT),
+            wanted_snapshot_id: AtomicU64::new(NO_SNAPSHOT),
+            writing_snapshot_id: AtomicU64::new(NO_SNAPSHOT),
             is_purge_pending: AtomicBool::new(false),
             sealed_snapshot: Mutex::new(None),
             notify,
@@ -103,11 +103,11 @@ impl StorageShared {
     }
 
     fn set_wanted_snapshot(&self, snapshot_id: u64) {
-        self.wanted_snapshot.store(snapshot_id, Ordering::Relaxed);
+        self.wanted_snapshot_id.store(snapshot_id, Ordering::Relaxed);
     }
 
     pub(super) fn wants_snapshot(&self, snapshot_id: u64) -> bool {
-        self.wanted_snapshot.load(Ordering::Relaxed) == snapshot_id
+        self.wanted_snapshot_id.load(Ordering::Relaxed) == snapshot_id
     }
 
     /// Runs `work`, which writes a part of snapshot `snapshot_id`. If the snapshot is discarded
@@ -119,9 +119,9 @@ impl StorageShared {
         work: impl FnOnce() -> Result<T, String>,
     ) -> Result<Option<T>, String> {
         let failures_before = sled_manifest::failed_flush_count();
-        self.writing_snapshot.store(snapshot_id, Ordering::Relaxed);
+        self.writing_snapshot_id.store(snapshot_id, Ordering::Relaxed);
         let result = work();
-        self.writing_snapshot.store(NO_SNAPSHOT, Ordering::Relaxed);
+        self.writing_snapshot_id.store(NO_SNAPSHOT, Ordering::Relaxed);
         match result {
             // Ignore errors about a discarded snapshot, unless a flush has failed. A failed flush
             // may have lost data of the current state, too.
@@ -137,11 +137,11 @@ impl StorageShared {
 
     /// True if the state thread is writing a snapshot that was discarded.
     pub(super) fn is_writing_discarded_snapshot(&self) -> bool {
-        let writing_snapshot = self.writing_snapshot.load(Ordering::Relaxed);
+        let writing_snapshot = self.writing_snapshot_id.load(Ordering::Relaxed);
         writing_snapshot != NO_SNAPSHOT && !self.wants_snapshot(writing_snapshot)
     }
 
-    pub(super) fn on_sealed(&self, snapshot_id: u64, generation: u64) {
+    pub(super) fn on_snapshot_sealed(&self, snapshot_id: u64, generation: u64) {
         let mut sealed = self.sealed_snapshot.lock().unwrap_or_else(PoisonError::into_inner);
         *sealed = Some(SealedGeneration { snapshot_id, generation });
     }
@@ -151,13 +151,13 @@ impl StorageShared {
         (sealed.snapshot_id == snapshot_id).then_some(sealed.generation)
     }
 
-    pub(super) fn on_stored(&self, bytes: usize) {
+    pub(super) fn on_command_stored(&self, bytes: usize) {
         self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Like [`Self::on_stored`], for a part of a checkpoint.
+    /// Like [`Self::on_command_stored`], for a part of a checkpoint.
     pub(super) fn on_checkpoint_part_stored(&self, bytes: usize) {
-        self.on_stored(bytes);
+        self.on_command_stored(bytes);
         let previous_bytes = self.checkpoint_part_bytes.fetch_sub(bytes, Ordering::Relaxed);
         if previous_bytes > CHECKPOINT_BACKLOG_BYTES
             && previous_bytes - bytes <= CHECKPOINT_BACKLOG_BYTES

@@ -54,7 +54,7 @@ pub(super) fn run_state_worker(
         // While disk space is scarce, continue merging before the next job, because compactions
         // remove old values.
         while is_compacting
-            && generations.needs_compaction_first()
+            && generations.needs_compaction_before_write()
             && !shared.is_stopping.load(Ordering::Relaxed)
         {
             is_compacting = generations.compact_step()?;
@@ -73,7 +73,7 @@ fn run_state_job(
         StateJob::BeginSnapshot { snapshot_id } => {
             // Report an error of this call even if the snapshot was discarded, because the call
             // changes the current state.
-            generations.free_space_for_snapshot()?;
+            generations.reclaim_space_for_snapshot()?;
             shared.write_snapshot(snapshot_id, || generations.begin_snapshot(snapshot_id))?;
         }
         StateJob::WriteSnapshotPart { snapshot_id, items, bytes } => {
@@ -84,7 +84,7 @@ fn run_state_job(
             } else {
                 None
             };
-            shared.on_stored(bytes);
+            shared.on_command_stored(bytes);
             if let Some(parts) = parts {
                 shared.push_completion(StorageCompletion::Staged { stage: snapshot_id, parts });
             }
@@ -101,7 +101,7 @@ fn run_state_job(
         }
         StateJob::Checkpoint { checkpoint, bytes } => {
             generations.write_checkpoint(&checkpoint)?;
-            shared.on_stored(bytes);
+            shared.on_command_stored(bytes);
             shared.push_completion(StorageCompletion::Checkpointed(checkpoint.at.txid));
         }
     }
@@ -130,7 +130,7 @@ fn seal_snapshot(
         && shared.write_snapshot(snapshot_id, &mut seal)? == Some(true)
         && let Some(generation) = generations.sealed_generation(snapshot_id)
     {
-        shared.on_sealed(snapshot_id, generation);
+        shared.on_snapshot_sealed(snapshot_id, generation);
         shared.push_completion(StorageCompletion::Sealed(snapshot_id));
     }
     Ok(())

@@ -10,7 +10,7 @@
 
 use super::command::{StorageCommand, StorageCompletion, command_bytes};
 use super::dir::disk_storage::DiskStorage;
-use super::dir::reserve::{self, ReserveUse};
+use super::dir::reserve::{self, DiskReservePurpose};
 use super::dir::retry::{self, RetryScope};
 use super::dir::space_monitor::SpaceMonitor;
 use super::error::StorageFailure;
@@ -232,10 +232,10 @@ impl WorkerKind {
         if self != Self::State {
             // Report no progress. If the journal thread waits, the core should treat the disk as
             // hung.
-            return RetryScope::new(&shared.dir, ReserveUse::Journal, is_stopping, || true);
+            return RetryScope::new(&shared.dir, DiskReservePurpose::Journal, is_stopping, || true);
         }
         let retry_shared = Arc::clone(shared);
-        RetryScope::new(&shared.dir, ReserveUse::State, is_stopping, move || {
+        RetryScope::new(&shared.dir, DiskReservePurpose::State, is_stopping, move || {
             retry_shared.push_completion(StorageCompletion::Progress(0));
             !retry_shared.is_writing_discarded_snapshot()
         })

@@ -2,7 +2,7 @@
 
 use crate::support::{
     RawClient, STEP_TIMEOUT, TestEnsemble, addrs_of, encode_request, eventually, local_get_op,
-    membership_of, node_config, rerun_alone, resident_bytes, set_op, value_of,
+    membership_of, node_config, rerun_test_in_own_process, resident_bytes, set_op, value_of,
 };
 use socket2::SockRef;
 use std::io::{Read, Write};
@@ -188,7 +188,7 @@ fn replies_larger_than_the_buffer_arrive_completely() {
 
 #[test]
 fn list_pages_are_built_only_as_clients_read_replies() {
-    if rerun_alone() {
+    if rerun_test_in_own_process() {
         return;
     }
     let ensemble = TestEnsemble::start(1, |_| {});
@@ -348,7 +348,7 @@ fn a_stopping_node_refuses_requests() {
 }
 
 #[test]
-fn a_stopping_node_closes_its_connections_before_a_slow_disk_has_stopped() {
+fn shutdown_closes_connections_without_waiting_for_slow_disk() {
     let mut ensemble = TestEnsemble::start(1, |_| {});
     ensemble.set(0, "k", b"v");
     let mut conn = RawClient::connect(ensemble.addrs[0].request);

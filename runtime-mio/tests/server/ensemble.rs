@@ -42,7 +42,7 @@ fn writes_through_any_node_are_readable_on_all_nodes() {
 }
 
 #[test]
-fn other_threads_can_observe_a_running_node() {
+fn server_handle_exposes_live_metrics() {
     let ensemble = TestEnsemble::start(3, |_| {});
     ensemble.set(0, "warm", b"up");
     let mut conn = RawClient::connect(ensemble.addrs[0].request);

@@ -5,7 +5,7 @@ use zabkeeper_runtime_mio::config::ServerOptions;
 use zabkeeper_runtime_mio::server::{Server, Sockets};
 
 #[test]
-fn a_learner_joins_the_ensemble_in_its_options() {
+fn learner_joins_the_configured_ensemble() {
     let ensemble = TestEnsemble::start(1, |_| {});
     ensemble.set(0, "k", b"v");
     let free_addrs = addrs_of(&Sockets::loopback().unwrap());

@@ -225,7 +225,7 @@ pub(crate) fn send_until_closed(to: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     rest
 }
 
-/// The memory usage of this process, which also runs the nodes. See [`rerun_alone`].
+/// The memory usage of this process, which also runs the nodes. See [`rerun_test_in_own_process`].
 pub(crate) fn resident_bytes() -> u64 {
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap();
     let pages: u64 = statm.split(' ').nth(1).unwrap().parse().unwrap();
@@ -234,15 +234,16 @@ pub(crate) fn resident_bytes() -> u64 {
 
 /// Runs the current test again in a process of its own, so that other tests do not count towards
 /// its memory. Returns true once it has passed there. In that process, returns false.
-pub(crate) fn rerun_alone() -> bool {
-    const IS_ALONE: &str = "ZABKEEPER_TEST_ALONE";
-    if std::env::var_os(IS_ALONE).is_some() {
+pub(crate) fn rerun_test_in_own_process() -> bool {
+    const OWN_PROCESS_ENV_VAR: &str = "ZABKEEPER_TEST_ALONE";
+    if std::env::var_os(OWN_PROCESS_ENV_VAR).is_some() {
         return false;
     }
     let thread = std::thread::current();
     let test_name = thread.name().unwrap();
     let mut command = std::process::Command::new(std::env::current_exe().unwrap());
-    let output = command.args(["--exact", test_name]).env(IS_ALONE, "1").output().unwrap();
+    let output =
+        command.args(["--exact", test_name]).env(OWN_PROCESS_ENV_VAR, "1").output().unwrap();
     let report = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && report.contains(" 1 passed"), "{report}");
     true

@@ -8,7 +8,7 @@ use zabkeeper_core::zab::Position;
 use zabkeeper_runtime_mio::storage::{StorageCommand, StorageThread};
 
 #[test]
-fn the_end_of_a_checkpoint_backlog_is_notified() {
+fn storage_notifies_when_checkpoint_backlog_clears() {
     let dir = ScratchDir::new("backlog");
     // The threads stop in each notification until the test has examined the backlog.
     let ((notifier, notifications), (resume, resumed)) = (sync_channel(0), channel::<()>());

@@ -60,7 +60,7 @@ fn records_and_checkpoints_survive_a_restart() {
 }
 
 #[test]
-fn a_reserve_that_was_copied_without_its_blocks_is_replaced() {
+fn sparse_disk_reserve_file_is_replaced() {
     let dir = ScratchDir::new("sparse");
     drop(open_node(&dir));
     let reserve = dir.join("reserve");
@@ -140,7 +140,7 @@ fn directories_of_other_nodes_and_ensembles_are_distinguished() {
 }
 
 #[test]
-fn an_unused_directory_is_initialised_again_for_a_corrected_list() {
+fn unused_data_dir_is_reinitialised_when_member_list_changes() {
     let dir = ScratchDir::new("corrected");
     let first = open_node(&dir).recovered.identity;
     let corrected = bootstrap(2, 5, 77);
@@ -162,7 +162,7 @@ fn an_unused_directory_is_initialised_again_for_a_corrected_list() {
 }
 
 #[test]
-fn foreign_files_are_harmless_but_a_lost_journal_is_damage() {
+fn foreign_files_are_ignored_but_missing_journal_is_corruption() {
     let dir = ScratchDir::new("not-quite-empty");
     for name in [".gitkeep", "zabkeeper.json", "node.log"] {
         fs::write(dir.join(name), "x").unwrap();
@@ -226,7 +226,7 @@ fn missing_files_are_named_and_never_recreated() {
 }
 
 #[test]
-fn damage_in_the_state_store_is_always_detected() {
+fn state_store_corruption_is_always_detected() {
     let dir = ScratchDir::new("state-rot");
     let mut store = open_node(&dir).store;
     let entries = make_entries(Position::ZERO, 1, 5, 10);
@@ -654,7 +654,7 @@ fn empty_member_list_is_rejected() {
 }
 
 #[test]
-fn an_interrupted_initialisation_is_begun_again() {
+fn interrupted_initialisation_is_restarted() {
     let dir = ScratchDir::new("interrupted");
     fs::create_dir_all(dir.join("state-0000000000")).unwrap();
     fs::write(dir.join("state-0000000000/db"), "half").unwrap();
@@ -671,7 +671,8 @@ fn incomplete_sled_snapshot_does_not_block_startup() {
     assert!(!open_node(&dir).created);
 }
 
-/// Creates `count` uncompacted tables in the state store, as after many restarts in quick succession.
+/// Creates `count` uncompacted tables in the state store, as after many restarts in quick
+/// succession.
 fn create_uncompacted_tables(dir: &Path, count: usize) {
     let entries = make_entries(Position::ZERO, 1, count, 10);
     let mut store = open_node(dir).store;

@@ -30,8 +30,8 @@ const KEY_COUNT: u64 = 300;
 const LARGE_CHECKPOINT_PERIOD: u64 = 4;
 /// The number of ballast elements. They make a checkpoint so large that a power cut can interrupt
 /// it. Even then, a restart must find either all or none of its changes.
-const BALLAST_COUNT: u64 = 170;
-const BALLAST_BYTES: usize = 60_000;
+const BALLAST_KEY_COUNT: u64 = 170;
+const BALLAST_VALUE_BYTES: usize = 60_000;
 /// The number of changes in each `StorageCommand::CheckpointPart`.
 const CHANGES_PER_PART: usize = 16;
 /// Small segments make the journal start, delete and reuse segments often.
@@ -42,10 +42,10 @@ const STORAGE_OPTIONS: Options =
 /// the last durable entry and of the last durable checkpoint.
 #[derive(Default)]
 struct WriterProgress {
-    last_entry: AtomicU64,
-    last_checkpoint: AtomicU64,
+    last_entry_counter: AtomicU64,
+    last_checkpoint_counter: AtomicU64,
     has_failed: AtomicBool,
-    large_checkpoints: AtomicBool,
+    writes_large_checkpoints: AtomicBool,
     should_stop: AtomicBool,
 }
 
@@ -70,7 +70,7 @@ fn acknowledged_writes_survive_real_power_cuts() {
     let last = last.unwrap();
     eprintln!("{POWER_CUT_COUNT} power cuts, the last one with {last:?}");
     assert!(
-        last.last_entry > 1000 && last.last_checkpoint > 1000 && last.last_ballast > 0,
+        last.last_entry > 1000 && last.last_checkpoint > 1000 && last.last_large_checkpoint > 0,
         "{last:?}"
     );
 }
@@ -81,7 +81,7 @@ struct RecoveredCounters {
     last_entry: u64,
     last_checkpoint: u64,
     /// The newest checkpoint that changed the ballast elements.
-    last_ballast: u64,
+    last_large_checkpoint: u64,
 }
 
 struct StopOnDrop<'a>(&'a AtomicBool);
@@ -117,12 +117,12 @@ fn simulate_power_cut(
     scratch: &Path,
     progress: &WriterProgress,
 ) -> RecoveredCounters {
-    progress.large_checkpoints.store(n >= CUTS_BEFORE_LARGE_CHECKPOINTS, Ordering::SeqCst);
+    progress.writes_large_checkpoints.store(n >= CUTS_BEFORE_LARGE_CHECKPOINTS, Ordering::SeqCst);
     // Vary the time for which the writer continues before each power cut.
     thread::sleep(Duration::from_millis(20 + 17 * (n % 7)));
     let copy = scratch.join(format!("cut-{n}.img"));
-    let last_entry = progress.last_entry.load(Ordering::SeqCst);
-    let last_checkpoint = progress.last_checkpoint.load(Ordering::SeqCst);
+    let last_entry = progress.last_entry_counter.load(Ordering::SeqCst);
+    let last_checkpoint = progress.last_checkpoint_counter.load(Ordering::SeqCst);
     run_program("fsfreeze", &["--freeze", &path_string(&outer.dir)]).unwrap();
     let copied = run_program("cp", &["--sparse=always", &path_string(image), &path_string(&copy)]);
     run_program("fsfreeze", &["--unfreeze", &path_string(&outer.dir)]).unwrap();
@@ -145,7 +145,7 @@ fn run_writer(dir: &Path, progress: &WriterProgress) {
         handle,
         notifications,
         next_id: 0,
-        last: Position::ZERO,
+        last_position: Position::ZERO,
         pending_writes: BTreeMap::new(),
         pending_checkpoint: None,
         checkpoint_count: 0,
@@ -161,7 +161,7 @@ struct LoadWriter {
     handle: StorageHandle,
     notifications: Receiver<()>,
     next_id: u64,
-    last: Position,
+    last_position: Position,
     /// Maps the id of each unfinished journal write to the txid counter of its entry.
     pending_writes: BTreeMap<u64, u64>,
     pending_checkpoint: Option<Position>,
@@ -173,12 +173,12 @@ struct LoadWriter {
 impl LoadWriter {
     fn write_round(&mut self, progress: &WriterProgress) {
         for _ in 0..8 {
-            let counter = self.last.txid.counter() + 1;
+            let counter = self.last_position.txid.counter() + 1;
             let txid = Txid::new(Epoch::new(1), counter).unwrap();
             let body = EntryBody::Command(entry_content(counter).into());
-            let entry = Entry::new(self.last, txid, WallTime::default(), None, body);
-            self.last = entry.position();
-            self.positions.insert(counter, self.last);
+            let entry = Entry::new(self.last_position, txid, WallTime::default(), None, body);
+            self.last_position = entry.position();
+            self.positions.insert(counter, self.last_position);
             let id = self.persist(Record::append(vec![entry]));
             self.pending_writes.insert(id, counter);
         }
@@ -205,14 +205,14 @@ impl LoadWriter {
                 let Some(counter) = persisted.into_values().last() else {
                     return;
                 };
-                progress.last_entry.store(counter, Ordering::SeqCst);
+                progress.last_entry_counter.store(counter, Ordering::SeqCst);
                 if self.pending_checkpoint.is_none() {
                     self.submit_checkpoint(counter, progress);
                 }
             }
             StorageCompletion::Staged { .. } | StorageCompletion::Sealed(_) => {}
             StorageCompletion::Checkpointed(at) => {
-                progress.last_checkpoint.store(at.counter(), Ordering::SeqCst);
+                progress.last_checkpoint_counter.store(at.counter(), Ordering::SeqCst);
                 let at = self.pending_checkpoint.take().unwrap();
                 let membership = bootstrap(1, 3, 11).membership;
                 self.persist(Record::Prune(LogBase { at, membership }));
@@ -230,7 +230,7 @@ impl LoadWriter {
     fn submit_checkpoint(&mut self, counter: u64, progress: &WriterProgress) {
         let at = self.positions[&counter];
         self.positions = self.positions.split_off(&(counter + 1));
-        let from = progress.last_checkpoint.load(Ordering::SeqCst);
+        let from = progress.last_checkpoint_counter.load(Ordering::SeqCst);
         let change = |counter: u64| ItemChange {
             key: key(counter).into_bytes().into(),
             value: Some(entry_content(counter).into()),
@@ -239,11 +239,11 @@ impl LoadWriter {
         let mut latest_changes: BTreeMap<_, _> =
             changes.map(|change| (change.key.clone(), change)).collect();
         self.checkpoint_count += 1;
-        let large_checkpoints = progress.large_checkpoints.load(Ordering::SeqCst);
+        let large_checkpoints = progress.writes_large_checkpoints.load(Ordering::SeqCst);
         if large_checkpoints && self.checkpoint_count.is_multiple_of(LARGE_CHECKPOINT_PERIOD) {
             let mut value = counter.to_be_bytes().to_vec();
-            value.resize(BALLAST_BYTES, 0);
-            for n in 0..BALLAST_COUNT {
+            value.resize(BALLAST_VALUE_BYTES, 0);
+            for n in 0..BALLAST_KEY_COUNT {
                 let key = ballast_key(n).into_bytes().into();
                 let value = Some(value.clone().into());
                 let change = ItemChange { key, value };
@@ -297,13 +297,17 @@ fn check_data_dir(dir: &Path, last_entry: u64, last_checkpoint: u64) -> Recovere
     let expected = (first..=applied).map(|counter| (key(counter), entry_content(counter)));
     assert_eq!(state, expected.collect(), "the state at {applied}");
     let ballast_counter = ballast.values().next().map(|value| {
-        assert_eq!(ballast.len() as u64, BALLAST_COUNT, "part of a checkpoint");
+        assert_eq!(ballast.len() as u64, BALLAST_KEY_COUNT, "part of a checkpoint");
         assert!(ballast.values().all(|other| other == value), "parts of two checkpoints");
         u64::from_be_bytes(value[..8].try_into().unwrap())
     });
     let last_ballast = ballast_counter.unwrap_or(0);
     assert!(last_ballast <= applied);
-    RecoveredCounters { last_entry: last, last_checkpoint: applied, last_ballast }
+    RecoveredCounters {
+        last_entry: last,
+        last_checkpoint: applied,
+        last_large_checkpoint: last_ballast,
+    }
 }
 
 fn ballast_key(n: u64) -> String {

@@ -109,7 +109,7 @@ impl<'a> WorkloadClient<'a> {
 
     /// Reads these keys one after another. Call this at the end of the run, so that the history
     /// shows whether writes were lost.
-    pub(crate) fn read_all(&mut self, keys: &[u32], timeout_micros: u64) {
+    pub(crate) fn read_keys(&mut self, keys: &[u32], timeout_micros: u64) {
         for key in keys {
             self.submit(RequestKind::Get, *key, 0, timeout_micros);
             while self.state_machine.pending_count() > 0 {
@@ -140,7 +140,7 @@ impl<'a> WorkloadClient<'a> {
         let request = WorkloadRequest { client, kind, key, value_bytes, timeout_micros };
         let (id, op) = self.history.record_request(request);
         let deadline = self.now().after(Micros::new(timeout_micros));
-        self.handle(Event::Submit { id: RequestId::new(id as u64), op, deadline });
+        self.on_client_event(Event::Submit { id: RequestId::new(id as u64), op, deadline });
     }
 
     /// Waits at most `max_wait_micros` microseconds for events, and handles them.
@@ -154,7 +154,7 @@ impl<'a> WorkloadClient<'a> {
         while let Ok(event) = self.event_receiver.try_recv() {
             self.on_socket_event(event);
         }
-        self.handle(Event::Tick);
+        self.on_client_event(Event::Tick);
     }
 
     fn on_socket_event(&mut self, event: SocketEvent) {
@@ -168,7 +168,7 @@ impl<'a> WorkloadClient<'a> {
                     HANDSHAKE_TIMEOUT,
                 );
             }
-            SocketEvent::ConnectFailed(conn) => self.handle(Event::ConnectFailed(conn)),
+            SocketEvent::ConnectFailed(conn) => self.on_client_event(Event::ConnectFailed(conn)),
             SocketEvent::Reply(conn, id, result) => {
                 let Some(conn_state) = self.conns.get_mut(&conn) else { return };
                 if let RequestResult::Invalid(reason) = &result {
@@ -176,9 +176,9 @@ impl<'a> WorkloadClient<'a> {
                         .record_violation(format!("a node calls request {id} invalid: {reason}"));
                 }
                 match conn_state.protocol.on_reply(id, result) {
-                    Some(ReplyAction::Open) => self.handle(Event::Connected(conn)),
+                    Some(ReplyAction::Open) => self.on_client_event(Event::Connected(conn)),
                     Some(ReplyAction::Deliver(result)) => {
-                        self.handle(Event::Received { conn, result })
+                        self.on_client_event(Event::Received { conn, result })
                     }
                     Some(ReplyAction::Refused(_)) => self.on_conn_lost(conn),
                     None => {
@@ -200,14 +200,14 @@ impl<'a> WorkloadClient<'a> {
     fn on_conn_lost(&mut self, conn: ConnId) {
         let Some(Conn { stream, protocol }) = self.conns.remove(&conn) else { return };
         let _ = stream.shutdown(Shutdown::Both);
-        self.handle(if protocol.is_open() {
+        self.on_client_event(if protocol.is_open() {
             Event::Closed(conn)
         } else {
             Event::ConnectFailed(conn)
         });
     }
 
-    fn handle(&mut self, event: ClientEvent) {
+    fn on_client_event(&mut self, event: ClientEvent) {
         let now = self.now();
         let mut actions = Vec::new();
         self.state_machine.handle(now, event, &mut actions);

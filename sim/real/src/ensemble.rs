@@ -3,7 +3,7 @@
 //! daemons and the proxies.
 
 use crate::flood::{self, Flood};
-use crate::link_conditions::{CLIENTS_INDEX, NODE_COUNT, NetworkConditions};
+use crate::link_conditions::{CLIENT_ENDPOINT_INDEX, NODE_COUNT, NetworkConditions};
 use crate::resource_usage::{ProcessUsage, UsageSample};
 use crate::slow_disk::SlowDisks;
 use crate::tcp::TcpProxy;
@@ -94,7 +94,7 @@ impl Ensemble {
 
     /// Fills the small disk completely.
     pub(crate) fn fill_disk(&self) -> io::Result<()> {
-        let mut ballast = File::create(self.ballast_path())?;
+        let mut ballast = File::create(self.disk_filler_path())?;
         let zeros = vec![0; 64 << 10];
         loop {
             match ballast.write_all(&zeros) {
@@ -135,13 +135,13 @@ impl Ensemble {
     /// Returns the number of open file descriptors and the memory usage of each daemon.
     pub(crate) fn sample_usage(&self, at: Duration) -> UsageSample {
         let usage_of = |slot: &Option<Child>| ProcessUsage::of_process(slot.as_ref()?.id());
-        UsageSample { at, usage: std::array::from_fn(|node| usage_of(&self.nodes[node])) }
+        UsageSample { elapsed: at, usage: std::array::from_fn(|node| usage_of(&self.nodes[node])) }
     }
 
     /// Returns a hash of the process ids and the link conditions, or `None` if no quorum can serve
     /// clients. The hash changes when a node restarts or a connection breaks. A quorum consists of
     /// two running nodes with good links to each other and to the clients.
-    pub(crate) fn quorum_fingerprint(&self) -> Option<u64> {
+    pub(crate) fn serving_quorum_hash(&self) -> Option<u64> {
         let is_up = |node: usize| self.nodes[node].is_some() && !self.is_paused[node];
         let is_link_usable = |from: usize, to: usize| {
             let link = self.network.link(from, to);
@@ -153,11 +153,12 @@ impl Ensemble {
         let is_linked = |a: usize, b: usize| is_link_usable(a, b) && is_link_usable(b, a);
         let mut quorum_bits = 0;
         for (bit, (a, b)) in [(0, 1), (0, 2), (1, 2)].into_iter().enumerate() {
-            let reaches_clients = is_linked(a, CLIENTS_INDEX) && is_linked(b, CLIENTS_INDEX);
+            let reaches_clients =
+                is_linked(a, CLIENT_ENDPOINT_INDEX) && is_linked(b, CLIENT_ENDPOINT_INDEX);
             quorum_bits |=
                 u64::from(is_up(a) && is_up(b) && is_linked(a, b) && reaches_clients) << bit;
         }
-        let cuts = |node: usize| self.network.link(node, (node + 1) % NODE_COUNT).cut_count;
+        let cuts = |node: usize| self.network.link(node, (node + 1) % NODE_COUNT).disconnect_count;
         let pids = self.nodes.iter().flatten().map(|child| u64::from(child.id()));
         let fingerprint = pids
             .chain((0..NODE_COUNT).map(cuts))
@@ -167,15 +168,15 @@ impl Ensemble {
 
     /// Frees the space on the small disk.
     pub(crate) fn free_disk(&self) {
-        let _ = fs::remove_file(self.ballast_path());
+        let _ = fs::remove_file(self.disk_filler_path());
     }
 
     /// True while the small disk is full.
     pub(crate) fn is_disk_full(&self) -> bool {
-        self.ballast_path().exists()
+        self.disk_filler_path().exists()
     }
 
-    fn ballast_path(&self) -> PathBuf {
+    fn disk_filler_path(&self) -> PathBuf {
         self.disk_dir(SMALL_DISK_NODE).join("ballast")
     }
 

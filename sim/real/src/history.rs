@@ -158,9 +158,9 @@ mod tests {
     use super::*;
 
     /// Objects to every result, but finds the history linearizable.
-    struct ObjectingChecker;
+    struct AlwaysRejectingChecker;
 
-    impl HistoryChecker for ObjectingChecker {
+    impl HistoryChecker for AlwaysRejectingChecker {
         fn key_count(&self) -> u32 {
             1
         }
@@ -189,7 +189,7 @@ mod tests {
 
     #[test]
     fn the_first_invalid_result_fails_the_run() {
-        let history = History::new(Instant::now(), Box::new(ObjectingChecker));
+        let history = History::new(Instant::now(), Box::new(AlwaysRejectingChecker));
         assert_eq!(history.check_linearizable(), Ok(()));
         history.record_result(0, RequestResult::Unknown);
         history.record_result(1, RequestResult::Unknown);

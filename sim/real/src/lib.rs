@@ -141,7 +141,7 @@ pub fn run(args: &Args, checker: Box<dyn HistoryChecker>) -> Result<Report, Stri
     let new_client = |index| WorkloadClient::new(index, &history, &endpoints, &client_rng);
     let verdict = run_under_faults(args, &mut nemesis, new_client).and_then(|()| {
         let keys = history.used_keys();
-        new_client(args.clients).read_all(&keys, 10_000_000);
+        new_client(args.clients).read_keys(&keys, 10_000_000);
         nemesis.wait_for_agreement()?;
         nemesis.sample_final_usage();
         history.check_linearizable()

@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 pub(crate) const NODE_COUNT: usize = 3;
 /// Index that represents the clients as the source or destination of a network path. Lower indices
 /// represent nodes.
-pub(crate) const CLIENTS_INDEX: usize = NODE_COUNT;
+pub(crate) const CLIENT_ENDPOINT_INDEX: usize = NODE_COUNT;
 const ENDPOINT_COUNT: usize = NODE_COUNT + 1;
 
 /// Conditions on a network path in one direction.
@@ -25,7 +25,7 @@ pub(crate) struct LinkConditions {
     /// Bandwidth of each connection in bytes per second, or 0 for no limit.
     pub(crate) bytes_per_second: u64,
     /// Number of times that all connections on this network path were broken.
-    pub(crate) cut_count: u64,
+    pub(crate) disconnect_count: u64,
 }
 
 pub(crate) const HEALTHY_LINK: LinkConditions = LinkConditions {
@@ -34,7 +34,7 @@ pub(crate) const HEALTHY_LINK: LinkConditions = LinkConditions {
     duplicate_ppm: 0,
     max_delay_micros: 0,
     bytes_per_second: 0,
-    cut_count: 0,
+    disconnect_count: 0,
 };
 
 /// Conditions on all network paths.
@@ -79,7 +79,9 @@ impl NetworkConditions {
     pub(crate) fn heal_all(&self) {
         self.update_links(
             |_, _| true,
-            |link| *link = LinkConditions { cut_count: link.cut_count, ..HEALTHY_LINK },
+            |link| {
+                *link = LinkConditions { disconnect_count: link.disconnect_count, ..HEALTHY_LINK }
+            },
         );
     }
 

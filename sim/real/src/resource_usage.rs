@@ -8,13 +8,13 @@ use std::{fmt, fs};
 const RECENT_FAULT_COUNT: usize = 8;
 /// Minimum number of fault phases in the second third of a run, and also in the last third. If
 /// there are fewer, the memory usage in these two periods is not compared.
-const MIN_SAMPLES_PER_THIRD: usize = 5;
+const MIN_RSS_SAMPLES_PER_PERIOD: usize = 5;
 
 /// Resources that a daemon uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ProcessUsage {
     /// Number of open file descriptors.
-    pub descriptors: usize,
+    pub open_fd_count: usize,
     /// Resident memory in KiB.
     pub rss_kib: u64,
 }
@@ -26,7 +26,7 @@ impl ProcessUsage {
         let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
         let rss_kib = line.split_whitespace().next()?.parse().ok()?;
-        Some(Self { descriptors, rss_kib })
+        Some(Self { open_fd_count: descriptors, rss_kib })
     }
 }
 
@@ -34,7 +34,7 @@ impl ProcessUsage {
 #[derive(Clone, Copy, Debug)]
 pub struct UsageSample {
     /// Time since the start of the run.
-    pub at: Duration,
+    pub elapsed: Duration,
     /// Resources of each daemon; `None` if the system does not report them.
     pub usage: [Option<ProcessUsage>; NODE_COUNT],
 }
@@ -84,7 +84,7 @@ pub struct ResourceUsage {
     pub longest_slow_disk_outage: Outage,
     /// The current quorum, and the time since which it has been unchanged and has answered nothing.
     stable_quorum: Option<(ServingQuorum, Instant)>,
-    answered: u64,
+    response_count: u64,
 }
 
 impl ResourceUsage {
@@ -93,8 +93,8 @@ impl ResourceUsage {
     pub(crate) fn sample(&mut self, sample: UsageSample, force: bool) {
         let usage = sample.usage.iter().flatten().map(|usage| usage.rss_kib);
         let nodes = sample.usage.iter().flatten().count() as u64;
-        self.mean_rss_samples.push((sample.at, usage.sum::<u64>() / nodes.max(1)));
-        let minute = |sample: &UsageSample| sample.at.as_secs() / 60;
+        self.mean_rss_samples.push((sample.elapsed, usage.sum::<u64>() / nodes.max(1)));
+        let minute = |sample: &UsageSample| sample.elapsed.as_secs() / 60;
         if force || self.samples.last().is_none_or(|last| minute(last) < minute(&sample)) {
             self.samples.push(sample);
         }
@@ -111,7 +111,7 @@ impl ResourceUsage {
         let now = Instant::now();
         match (quorum, self.stable_quorum) {
             (Some(state), Some((previous, since)))
-                if state == previous && answered == self.answered =>
+                if state == previous && answered == self.response_count =>
             {
                 let recent_faults =
                     || fault_log.iter().rev().take(RECENT_FAULT_COUNT).rev().cloned().collect();
@@ -131,29 +131,29 @@ impl ResourceUsage {
             }
             (quorum, _) => self.stable_quorum = quorum.map(|state| (state, now)),
         }
-        self.answered = answered;
+        self.response_count = answered;
     }
 
     /// Returns the mean memory usage of a node in KiB, in the second and in the last third of the
     /// run. The first third is ignored, because a node uses less memory shortly after its start.
     /// Returns `None` if there were too few fault phases.
-    fn mean_rss_by_third(&self) -> Option<(u64, u64)> {
+    fn mean_rss_kib_mid_and_late_run(&self) -> Option<(u64, u64)> {
         let end = self.mean_rss_samples.last()?.0;
         let mean = |third: u32| {
             let from = end * third / 3;
             let to = end * (third + 1) / 3;
             let within = self.mean_rss_samples.iter().filter(|(at, _)| (from..=to).contains(at));
             let values: Vec<u64> = within.map(|(_, rss_kib)| *rss_kib).collect();
-            (values.len() >= MIN_SAMPLES_PER_THIRD)
+            (values.len() >= MIN_RSS_SAMPLES_PER_PERIOD)
                 .then(|| values.iter().sum::<u64>() / values.len() as u64)
         };
         Some((mean(1)?, mean(2)?))
     }
 
     /// True if the total number of open descriptors is not higher than at the start.
-    pub(crate) fn are_descriptors_closed(&self, sample: &UsageSample) -> bool {
+    pub(crate) fn has_no_fd_leak(&self, sample: &UsageSample) -> bool {
         let count = |sample: &UsageSample| -> usize {
-            sample.usage.iter().map(|usage| usage.map_or(0, |usage| usage.descriptors)).sum()
+            sample.usage.iter().map(|usage| usage.map_or(0, |usage| usage.open_fd_count)).sum()
         };
         self.samples.first().is_none_or(|first| count(sample) <= count(first))
     }
@@ -164,17 +164,17 @@ impl fmt::Display for ResourceUsage {
         for sample in &self.samples {
             let node = |usage: &Option<ProcessUsage>| match usage {
                 Some(usage) => {
-                    format!("{} descriptors {} MiB", usage.descriptors, usage.rss_kib >> 10)
+                    format!("{} descriptors {} MiB", usage.open_fd_count, usage.rss_kib >> 10)
                 }
                 None => "?".to_string(),
             };
             let nodes: Vec<String> = sample.usage.iter().map(node).collect();
-            writeln!(f, "at {:>4} s: {}", sample.at.as_secs(), nodes.join(", "))?;
+            writeln!(f, "at {:>4} s: {}", sample.elapsed.as_secs(), nodes.join(", "))?;
         }
         let descriptors = |sample: Option<&UsageSample>| -> String {
             let usage = sample.map(|sample| sample.usage).unwrap_or_default();
             let usage =
-                usage.iter().map(|usage| usage.map_or(0, |usage| usage.descriptors).to_string());
+                usage.iter().map(|usage| usage.map_or(0, |usage| usage.open_fd_count).to_string());
             usage.collect::<Vec<_>>().join(", ")
         };
         writeln!(
@@ -183,7 +183,7 @@ impl fmt::Display for ResourceUsage {
             descriptors(self.samples.first()),
             descriptors(self.samples.last())
         )?;
-        match self.mean_rss_by_third() {
+        match self.mean_rss_kib_mid_and_late_run() {
             Some((second, last)) => {
                 let percent = last * 100 / second.max(1);
                 writeln!(
@@ -218,12 +218,12 @@ mod tests {
     use super::*;
 
     fn sample(second: u64, rss_kib: u64) -> UsageSample {
-        let usage = [Some(ProcessUsage { descriptors: 9, rss_kib }); NODE_COUNT];
-        UsageSample { at: Duration::from_secs(second), usage }
+        let usage = [Some(ProcessUsage { open_fd_count: 9, rss_kib }); NODE_COUNT];
+        UsageSample { elapsed: Duration::from_secs(second), usage }
     }
 
     #[test]
-    fn memory_is_compared_between_the_second_and_the_last_third() {
+    fn rss_growth_is_measured_after_warm_up() {
         let mut resources = ResourceUsage::default();
         // The memory usage is much higher in the first third, and then alternates between two
         // values. Neither may affect the comparison.
@@ -231,21 +231,21 @@ mod tests {
             let rss_kib = if second < 30 { 900 } else { 100 + second % 2 * 50 };
             resources.sample(sample(second, rss_kib), false);
         }
-        let (previous, after) = resources.mean_rss_by_third().unwrap();
+        let (previous, after) = resources.mean_rss_kib_mid_and_late_run().unwrap();
         assert!(previous.abs_diff(after) <= 2, "{previous} and {after}");
         for second in 91..=180 {
             resources.sample(sample(second, second), false);
         }
-        let (previous, after) = resources.mean_rss_by_third().unwrap();
+        let (previous, after) = resources.mean_rss_kib_mid_and_late_run().unwrap();
         assert!(after > previous + 30, "it grows: {previous} and {after}");
         assert_eq!(resources.samples.len(), 4, "one a minute");
     }
 
     #[test]
-    fn a_short_run_gives_no_verdict_about_memory() {
+    fn short_run_skips_memory_growth_check() {
         let mut resources = ResourceUsage::default();
         (0..10).for_each(|second| resources.sample(sample(second, 100), false));
-        assert_eq!(resources.mean_rss_by_third(), None);
+        assert_eq!(resources.mean_rss_kib_mid_and_late_run(), None);
     }
 
     #[test]
@@ -253,9 +253,9 @@ mod tests {
         let mut resources = ResourceUsage::default();
         resources.sample(sample(0, 100), true);
         let mut later = sample(60, 100);
-        assert!(resources.are_descriptors_closed(&later));
-        later.usage[1] = Some(ProcessUsage { descriptors: 10, rss_kib: 100 });
-        assert!(!resources.are_descriptors_closed(&later));
+        assert!(resources.has_no_fd_leak(&later));
+        later.usage[1] = Some(ProcessUsage { open_fd_count: 10, rss_kib: 100 });
+        assert!(!resources.has_no_fd_leak(&later));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! how a large value affects the ensemble.
 
 use crate::ensemble::Ensemble;
-use crate::link_conditions::{CLIENTS_INDEX, NODE_COUNT};
+use crate::link_conditions::{CLIENT_ENDPOINT_INDEX, NODE_COUNT};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::thread;
@@ -62,7 +62,7 @@ impl SlowLinkEnsemble {
     /// Limits connections between nodes to `rate` bytes per second if `selects` returns true for
     /// the two nodes.
     fn limit_bandwidth(&self, selects: impl Fn(usize, usize) -> bool, rate: u64) {
-        let is_peer_link = |from, to| from != CLIENTS_INDEX && to != CLIENTS_INDEX;
+        let is_peer_link = |from, to| from != CLIENT_ENDPOINT_INDEX && to != CLIENT_ENDPOINT_INDEX;
         let selects = |from, to| is_peer_link(from, to) && selects(from, to);
         self.ensemble.network.update_links(selects, |link| link.bytes_per_second = rate);
     }
@@ -149,7 +149,10 @@ pub fn measure_catch_up(
     cluster.wait_until(transfer_time * 10, "the node serves", |cluster| {
         if Instant::now() >= next_cut_at {
             next_cut_at += cut_interval;
-            cluster.ensemble.network.update_links(touches_lagging_node, |link| link.cut_count += 1);
+            cluster
+                .ensemble
+                .network
+                .update_links(touches_lagging_node, |link| link.disconnect_count += 1);
         }
         cluster.ensemble.status(LAGGING_NODE).is_some_and(|status| is_serving(&status))
     })

@@ -2,7 +2,7 @@
 //! network path is closed, and break connections. As with TCP, data arrives unchanged and in order
 //! until the connection breaks.
 
-use crate::link_conditions::{CLIENTS_INDEX, NODE_COUNT, NetworkConditions};
+use crate::link_conditions::{CLIENT_ENDPOINT_INDEX, NODE_COUNT, NetworkConditions};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
@@ -66,7 +66,7 @@ impl TcpProxy {
 struct StreamDirection {
     from: usize,
     to: usize,
-    cuts_at_open: u64,
+    disconnect_count_at_open: u64,
     network: Arc<NetworkConditions>,
     /// True after either direction of the connection has ended.
     has_ended: Arc<AtomicBool>,
@@ -86,13 +86,13 @@ fn proxy_connection(
     let from = if is_peer_port {
         read_peer_handshake(&mut stream, &mut handshake)?
     } else {
-        CLIENTS_INDEX
+        CLIENT_ENDPOINT_INDEX
     };
     let has_ended = Arc::new(AtomicBool::new(false));
     let direction = |from: usize, to: usize| StreamDirection {
         from,
         to,
-        cuts_at_open: network.link(from, to).cut_count,
+        disconnect_count_at_open: network.link(from, to).disconnect_count,
         network: Arc::clone(network),
         has_ended: Arc::clone(&has_ended),
     };
@@ -137,7 +137,8 @@ impl StreamDirection {
     fn should_stop(&self) -> bool {
         self.has_ended.load(Ordering::Relaxed)
             || self.network.is_stopped()
-            || self.network.link(self.from, self.to).cut_count != self.cuts_at_open
+            || self.network.link(self.from, self.to).disconnect_count
+                != self.disconnect_count_at_open
     }
 
     /// Waits for `delay_micros` microseconds, and then until the network path is open. Returns

@@ -42,12 +42,12 @@ pub struct QueueLimits {
     /// Maximum size in bytes of the data that waits to be written to the journal.
     pub journal_bytes: u64,
     /// Maximum size in bytes of the snapshot parts that wait to be written to the state store.
-    pub staged_bytes: u64,
+    pub queued_snapshot_bytes: u64,
     /// Maximum size in bytes of the messages in transit on a connection to a peer, except for
     /// forwarded client requests.
-    pub peer_bytes: u64,
+    pub peer_in_flight_bytes: u64,
     /// Maximum number of bytes that a process may receive, apply and send in one loop iteration.
-    pub iteration_bytes: u64,
+    pub bytes_per_loop_iteration: u64,
 }
 
 impl QueueLimits {
@@ -65,12 +65,12 @@ impl QueueLimits {
         Self {
             log_bytes: log + limits.pending_bytes as u64 + 2 * window,
             journal_bytes: log + limits.pending_bytes as u64 + 2 * window,
-            staged_bytes: 2 * parts,
-            peer_bytes: 2 * window + parts,
+            queued_snapshot_bytes: 2 * parts,
+            peer_in_flight_bytes: 2 * window + parts,
             // In one loop iteration, a process may handle its input, a part of a checkpoint, and
             // the entries that it applies. For each peer, it may also handle all unacknowledged
             // entries and snapshot parts.
-            iteration_bytes: u64::from(options.nodes) * (window + parts)
+            bytes_per_loop_iteration: u64::from(options.nodes) * (window + parts)
                 + limits.checkpoint_part as u64 * max_value_bytes
                 + 3 * window,
         }
@@ -83,23 +83,27 @@ impl QueueLimits {
 pub struct QueueSize {
     pub name: &'static str,
     pub bytes: u64,
-    pub limit: u64,
+    pub limit_bytes: u64,
 }
 
 /// Sizes of the queues of a node.
 pub fn queue_sizes(host: &Host, status: &Status, limits: &QueueLimits) -> [QueueSize; 3] {
     let disk = &host.disk;
     [
-        QueueSize { name: "log bytes", bytes: status.log_bytes as u64, limit: limits.log_bytes },
+        QueueSize {
+            name: "log bytes",
+            bytes: status.log_bytes as u64,
+            limit_bytes: limits.log_bytes,
+        },
         QueueSize {
             name: "bytes for the journal",
             bytes: disk.queue(DiskFile::Journal).bytes(),
-            limit: limits.journal_bytes,
+            limit_bytes: limits.journal_bytes,
         },
         QueueSize {
             name: "bytes staged",
-            bytes: disk.unflushed_stage_bytes(),
-            limit: limits.staged_bytes,
+            bytes: disk.unflushed_snapshot_bytes(),
+            limit_bytes: limits.queued_snapshot_bytes,
         },
     ]
 }
@@ -128,23 +132,23 @@ pub enum RateLimitedAction {
 #[derive(Debug, Default)]
 pub struct ActionRates {
     /// True if forged or repeated messages reach the nodes.
-    pub has_forgeries: bool,
-    second: u64,
+    pub has_forged_messages: bool,
+    current_second: u64,
     counts: BTreeMap<(NodeId, RateLimitedAction), u64>,
 }
 
 impl ActionRates {
     /// Creates counters that start at zero.
     pub fn new(has_forgeries: bool) -> Self {
-        Self { has_forgeries, ..Self::default() }
+        Self { has_forged_messages: has_forgeries, ..Self::default() }
     }
 
     /// Counts an action of a node. Returns how many actions of this kind the node has carried out
     /// in the current second.
     pub fn record(&mut self, node: NodeId, action: RateLimitedAction, now: u64) -> u64 {
         let second = now / 1_000_000;
-        if second != self.second {
-            self.second = second;
+        if second != self.current_second {
+            self.current_second = second;
             self.counts.clear();
         }
         let count = self.counts.entry((node, action)).or_default();
@@ -155,10 +159,10 @@ impl ActionRates {
 
 /// Maximum number of answers that a node sends to one peer in an interval of `resend_min`, however
 /// many datagrams arrive.
-const MAX_ANSWERS_PER_RESEND: u64 = 32;
+const MAX_REPLIES_PER_RESEND_INTERVAL: u64 = 32;
 
 /// Actions per second that elections may cause beyond those that timers cause.
-const RATE_SLACK: u64 = 50;
+const RATE_SLACK_PER_SECOND: u64 = 50;
 
 const MAX_HALTS_PER_SECOND: u64 = 5;
 
@@ -183,21 +187,25 @@ pub fn max_per_second(action: RateLimitedAction, options: &SimOptions, has_forge
     let peers = u64::from(options.nodes) - 1;
     // Number of additional actions that elections may cause. If an epoch can hold only a few
     // entries, it soon ends, so elections are frequent.
-    let election_slack =
-        if options.limits.counter_max < 1_000 { 2 * RATE_SLACK } else { RATE_SLACK };
+    let election_slack = if options.limits.counter_max < 1_000 {
+        2 * RATE_SLACK_PER_SECOND
+    } else {
+        RATE_SLACK_PER_SECOND
+    };
     match action {
         // A node sends each peer three kinds of datagrams: its own votes at up to twice the resend
         // rate, one answer in each resend interval, and the votes of new elections.
         RateLimitedAction::Datagram if !has_forgeries => {
             peers * (3 * per_second(timeouts.resend_min) + election_slack)
         }
-        // Forged or repeated datagrams cause up to `MAX_ANSWERS_PER_RESEND` more answers in each
-        // resend interval.
+        // Forged or repeated datagrams cause up to `MAX_REPLIES_PER_RESEND_INTERVAL` more answers
+        // in each resend interval.
         RateLimitedAction::Datagram => {
             peers
-                * ((3 + MAX_ANSWERS_PER_RESEND) * per_second(timeouts.resend_min) + election_slack)
+                * ((3 + MAX_REPLIES_PER_RESEND_INTERVAL) * per_second(timeouts.resend_min)
+                    + election_slack)
         }
-        RateLimitedAction::Dial => per_second(timeouts.redial) + RATE_SLACK,
+        RateLimitedAction::Dial => per_second(timeouts.redial) + RATE_SLACK_PER_SECOND,
         RateLimitedAction::Election => per_second(timeouts.finalize) + election_slack,
         RateLimitedAction::Halt => MAX_HALTS_PER_SECOND,
     }
@@ -245,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn endless_answers_between_two_nodes_are_detected() {
+    fn datagram_reply_loop_exceeds_rate_limit() {
         // If two nodes answered each other without end, each would send one answer per round trip
         // of 200 us. The check notices this only if the limit is lower than the resulting rate.
         assert!(default_limit(RateLimitedAction::Datagram, false) < 1_000_000 / 200);
@@ -258,9 +266,9 @@ mod tests {
         for (name, limit) in [
             ("log", limits.log_bytes),
             ("journal", limits.journal_bytes),
-            ("staged", limits.staged_bytes),
-            ("peer", limits.peer_bytes),
-            ("turn", limits.iteration_bytes),
+            ("staged", limits.queued_snapshot_bytes),
+            ("peer", limits.peer_in_flight_bytes),
+            ("turn", limits.bytes_per_loop_iteration),
         ] {
             assert_eq!(check_queue_size(NODE, name, limit, limit), Ok(()));
             assert!(check_queue_size(NODE, name, limit + 1, limit).is_err());

@@ -110,7 +110,7 @@ pub fn check_real_time_order(call: &ClientCall, result: &RequestResult<Response>
 }
 
 /// Checks that a call ends only once and before its deadline. `now` is the time of its end.
-pub fn check_ends_once(call: &ClientCall, now: u64) -> CheckResult {
+pub fn check_call_completes_once(call: &ClientCall, now: u64) -> CheckResult {
     ensure!(
         call.outcome.is_none(),
         "one end a request",
@@ -118,7 +118,7 @@ pub fn check_ends_once(call: &ClientCall, now: u64) -> CheckResult {
         call.op,
         call.outcome
     );
-    let deadline = call.started_at.map(|started_at| started_at + call.op.timeout);
+    let deadline = call.started_at.map(|started_at| started_at + call.op.timeout_micros);
     ensure!(
         deadline.is_some_and(|deadline| now <= deadline),
         "one end a request",

@@ -47,7 +47,7 @@ pub fn check_committed_never_lost(hosts: &[Host], log: &GlobalLog) -> CheckResul
     if end.txid.is_zero() {
         return Ok(());
     }
-    let formed = log.formed_at().is_some();
+    let formed = log.first_membership_txid().is_some();
     let history_of =
         |host: &Host| (host.disk.journal_state.current, host.disk.journal_state.log.last().txid);
     let eligible = hosts.iter().filter(|host| !host.disk_replaced);

@@ -32,7 +32,7 @@ impl DurabilityChecker {
                 self.check_ack(host, *epoch, *end, "NEW-LEADER-ACK", log)
             }
             Message::EpochAck(ack) => check_epoch_ack(host, to, ack),
-            Message::LeaderInfo { epoch, .. } => check_offer_durable(host, *epoch),
+            Message::LeaderInfo { epoch, .. } => check_offered_epoch_durable(host, *epoch),
             Message::Pong { epoch, .. } => check_pong(host, *epoch),
             Message::LogEntriesAck { upto } => {
                 let last_durable = host.disk.journal_state.log.last().txid;
@@ -45,7 +45,7 @@ impl DurabilityChecker {
                 Ok(())
             }
             Message::SnapshotChunkAck { upto, done: false } => {
-                let staged = host.disk.durable_stage_bytes();
+                let staged = host.disk.durable_snapshot_bytes();
                 ensure!(
                     staged.is_none_or(|staged| *upto <= staged),
                     "DurableBeforeAck (14)",
@@ -205,7 +205,7 @@ pub fn check_vote_durable(host: &Host, vote: &Vote) -> CheckResult {
     Ok(())
 }
 
-fn check_offer_durable(host: &Host, epoch: Epoch) -> CheckResult {
+fn check_offered_epoch_durable(host: &Host, epoch: Epoch) -> CheckResult {
     let durable = host.disk.journal_state.promise;
     ensure!(
         durable.is_some_and(|promise| promise.epoch == epoch && promise.leader == host.id),

@@ -82,7 +82,7 @@ impl EpochChecker {
             let mut disks = hosts[host_index(node)].quorum_journals();
             disks.any(|journal| journal.current >= epoch && has_history(journal, end))
         };
-        let formed = log.formed_at().is_some();
+        let formed = log.first_membership_txid().is_some();
         ensure!(
             active_memberships(host, &host.issued_journal).iter().all(|members| is_quorum(
                 members,

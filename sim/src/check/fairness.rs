@@ -46,7 +46,7 @@ impl LargeDeletions {
         };
         self.in_progress.retain(|request_id, _| is_open(*request_id));
         for request in requests {
-            let keys = deleted_children(tree, &request.request);
+            let keys = deleted_child_count(tree, &request.request);
             if keys > batch / 2 && is_open(request.ticket) {
                 let earlier: usize = self.in_progress.values().sum();
                 ensure!(
@@ -62,7 +62,7 @@ impl LargeDeletions {
 }
 
 /// Number of children of the key that a transaction deletes recursively in its first step.
-fn deleted_children(tree: &Store, request: &Request<Query>) -> usize {
+fn deleted_child_count(tree: &Store, request: &Request<Query>) -> usize {
     if let Request::Write(body) = request
         && let Ok(Command::Txn(txn)) = Command::decode(body)
         && let Some(Step::Delete { path, recursive: true }) = txn.then.first()

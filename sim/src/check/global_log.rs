@@ -116,7 +116,7 @@ impl GlobalLog {
     }
 
     /// Txid of the first committed membership, which completes the formation of the ensemble.
-    pub fn formed_at(&self) -> Option<Txid> {
+    pub fn first_membership_txid(&self) -> Option<Txid> {
         self.memberships.get(1).map(|first| first.version())
     }
 

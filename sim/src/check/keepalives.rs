@@ -11,7 +11,7 @@ use zabkeeper_core::zab::Message;
 /// The sessions that each follower has reported on its current connection to a leader.
 #[derive(Debug, Default)]
 pub struct KeepaliveReports {
-    reported: BTreeMap<NodeId, BTreeSet<SessionId>>,
+    reported_sessions: BTreeMap<NodeId, BTreeSet<SessionId>>,
 }
 
 impl KeepaliveReports {
@@ -19,13 +19,13 @@ impl KeepaliveReports {
     pub fn on_send(&mut self, node: NodeId, msg: &Message) -> CheckResult {
         match msg {
             Message::FollowerInfo(_) => {
-                self.reported.remove(&node);
+                self.reported_sessions.remove(&node);
             }
             Message::Report { report } => {
-                self.reported.entry(node).or_default().extend(reported_sessions(report));
+                self.reported_sessions.entry(node).or_default().extend(reported_sessions(report));
             }
             Message::Forward { requests } => {
-                let reported = self.reported.entry(node).or_default();
+                let reported = self.reported_sessions.entry(node).or_default();
                 for request in requests {
                     if let Ok(Command::Sequenced(seq, _)) = Command::decode(&request.body) {
                         ensure!(

@@ -14,7 +14,7 @@ use zabkeeper_core::zab::Entry;
 /// entries, and installed its last snapshot, when the value was set.
 #[derive(Clone, Debug, Default)]
 pub struct TtlChecker {
-    caught_up: BTreeMap<NodeId, CaughtUpProcess>,
+    caught_up_processes: BTreeMap<NodeId, CaughtUpProcess>,
     proposals: BTreeMap<Txid, ProposalTimes>,
     /// Txid of each committed entry, by revision.
     txid_by_revision: BTreeMap<Revision, Txid>,
@@ -23,8 +23,8 @@ pub struct TtlChecker {
 /// Process that can measure the ages of keys.
 #[derive(Clone, Copy, Debug)]
 struct CaughtUpProcess {
-    boot: u64,
-    measures_since: u64,
+    boot_number: u64,
+    measures_key_ages_since: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -32,31 +32,35 @@ struct ProposalTimes {
     /// Time at which a process first logged the entry.
     logged_at: u64,
     /// Time since which that process could measure the ages of keys, if it could.
-    measures_since: Option<u64>,
+    measures_key_ages_since: Option<u64>,
 }
 
 impl TtlChecker {
     /// Records that a process logs an entry.
     pub fn on_logged(&mut self, node: NodeId, boot: u64, at: Txid, now: u64) {
-        let process = self.caught_up.get(&node).filter(|process| process.boot == boot);
-        let measures_since = process.map(|process| process.measures_since);
-        self.proposals.entry(at).or_insert(ProposalTimes { logged_at: now, measures_since });
+        let process =
+            self.caught_up_processes.get(&node).filter(|process| process.boot_number == boot);
+        let measures_since = process.map(|process| process.measures_key_ages_since);
+        self.proposals
+            .entry(at)
+            .or_insert(ProposalTimes { logged_at: now, measures_key_ages_since: measures_since });
     }
 
     /// Records that a process serves clients and has applied all committed entries.
     pub fn on_caught_up(&mut self, node: NodeId, boot: u64, now: u64) {
-        if self.caught_up.get(&node).is_none_or(|process| process.boot != boot) {
-            self.caught_up.insert(node, CaughtUpProcess { boot, measures_since: now });
+        if self.caught_up_processes.get(&node).is_none_or(|process| process.boot_number != boot) {
+            self.caught_up_processes
+                .insert(node, CaughtUpProcess { boot_number: boot, measures_key_ages_since: now });
         }
     }
 
     /// Records that a process replaces its state with a snapshot. The process does not know when
     /// the keys in the snapshot were set.
     pub fn on_snapshot_installed(&mut self, node: NodeId, boot: u64, now: u64) {
-        if let Some(process) = self.caught_up.get_mut(&node)
-            && process.boot == boot
+        if let Some(process) = self.caught_up_processes.get_mut(&node)
+            && process.boot_number == boot
         {
-            process.measures_since = now;
+            process.measures_key_ages_since = now;
         }
     }
 
@@ -93,7 +97,8 @@ impl TtlChecker {
         // If the leader was up to date when the value was set, it measures the age of the key with
         // its monotonic clock. Otherwise, it relies on wall clocks, which may jump, so the age is
         // not checked.
-        let age_is_known = deletion.measures_since.is_some_and(|since| since <= write.logged_at);
+        let age_is_known =
+            deletion.measures_key_ages_since.is_some_and(|since| since <= write.logged_at);
         let min_age = millis.saturating_mul(1000 - 1000 / DRIFT_DIVISOR);
         ensure!(
             key.stat.children == 0

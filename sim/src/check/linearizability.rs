@@ -161,7 +161,7 @@ struct OrderSearch<'a> {
     value: Option<usize>,
     /// For each value, the number of reads that found it and that the search has not placed yet.
     unplaced_reads: BTreeMap<usize, usize>,
-    visited: BTreeSet<(Vec<u64>, Option<usize>)>,
+    visited_states: BTreeSet<(Vec<u64>, Option<usize>)>,
 }
 
 impl<'a> OrderSearch<'a> {
@@ -179,14 +179,14 @@ impl<'a> OrderSearch<'a> {
             unplaced_count: ops.iter().filter(|op| op.ended_at.is_some()).count(),
             value: None,
             unplaced_reads,
-            visited: BTreeSet::new(),
+            visited_states: BTreeSet::new(),
         }
     }
 
     fn run(mut self, max_states: usize) -> Verdict {
         let mut stack = vec![self.next_frame(None)];
         while self.unplaced_count > 0 {
-            if self.visited.len() > max_states {
+            if self.visited_states.len() > max_states {
                 return Verdict::BudgetExceeded;
             }
             let Some(top) = stack.last_mut() else { return Verdict::Violated };
@@ -243,7 +243,7 @@ impl<'a> OrderSearch<'a> {
             return false;
         }
         self.placed_bits[op / 64] |= 1 << (op % 64);
-        if !self.visited.insert((self.placed_bits.clone(), value)) {
+        if !self.visited_states.insert((self.placed_bits.clone(), value)) {
             self.placed_bits[op / 64] &= !(1 << (op % 64));
             return false;
         }

@@ -14,7 +14,7 @@ use zabkeeper_core::zab::{
 };
 
 /// Checks that a node does not use a higher feature level than the committed one.
-pub(super) fn check_level_committed(host: &Host) -> CheckResult {
+pub(super) fn check_feature_level_committed(host: &Host) -> CheckResult {
     let Some(process) = &host.process else { return Ok(()) };
     let applied = process.replica.app().feature_level();
     let committed = process.replica.node().ensemble().committed().level();
@@ -161,7 +161,7 @@ pub(crate) fn check_vote_not_needed(
 
 /// Checks that a leader reports a change as complete only when operators may stop the removed
 /// nodes.
-pub(super) fn check_done_is_durable(hosts: &[Host], status: &Status) -> CheckResult {
+pub(super) fn check_completed_change_is_durable(hosts: &[Host], status: &Status) -> CheckResult {
     let changes = status.membership.changes();
     let leads = status.role == RoleStatus::Leading { established: true };
     let reports_done = leads && changes.status.is_none() && !changes.recent.is_empty();
@@ -185,7 +185,7 @@ fn is_commit_recorded(hosts: &[Host], members: &Membership) -> bool {
 
 /// Checks that a membership that a node considers committed was really committed, with the same
 /// feature level.
-pub(super) fn check_committed(
+pub(super) fn check_membership_committed(
     committed: &[Arc<Membership>],
     node: NodeId,
     members: &Membership,

@@ -117,7 +117,7 @@ impl InvariantChecker {
         if let Note::LeadershipTransferred { to, .. } = note
             && *to == node
         {
-            self.epochs.record_transfer(node, hosts[host_index(node)].round().next());
+            self.epochs.record_transfer(node, hosts[host_index(node)].election_round().next());
         }
         self.transfers.on_note(hosts, node, note)?;
         if let Note::PeerFault { fault, .. } = note {
@@ -156,9 +156,9 @@ impl InvariantChecker {
             commit_quorum::check_commit_has_quorum(hosts, &self.log, before)?;
             commit_quorum::check_committed_never_lost(hosts, &self.log)?;
         }
-        members::check_level_committed(host)?;
-        members::check_done_is_durable(hosts, status)?;
-        members::check_committed(self.log.memberships(), host.id, &status.membership)?;
+        members::check_feature_level_committed(host)?;
+        members::check_completed_change_is_durable(hosts, status)?;
+        members::check_membership_committed(self.log.memberships(), host.id, &status.membership)?;
         self.progress.on_step(host, status)?;
         self.log.check_digest(host.id, status)?;
         bounds::check_request_limits(host, status)

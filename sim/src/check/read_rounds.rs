@@ -25,7 +25,7 @@ pub struct ReadRoundChecker {
     follower_by_conn: BTreeMap<ConnId, NodeId>,
     /// Last round that each follower answered, by leader and follower. Only answers that have
     /// reached the leader count.
-    last_answered: BTreeMap<(NodeId, NodeId), HeartbeatRound>,
+    last_acked_rounds: BTreeMap<(NodeId, NodeId), HeartbeatRound>,
     /// Time at which a leader accepted each read, and the epoch of the leader.
     accepted_reads: BTreeMap<RequestId, (u64, Epoch)>,
 }
@@ -47,7 +47,7 @@ impl ReadRoundChecker {
     /// Records a follower's answer to a heartbeat when it reaches the leader.
     pub fn on_pong(&mut self, leader: NodeId, conn: ConnId, round: HeartbeatRound) {
         let Some(follower) = self.follower_by_conn.get(&conn).copied() else { return };
-        let last = self.last_answered.entry((leader, follower)).or_default();
+        let last = self.last_acked_rounds.entry((leader, follower)).or_default();
         *last = round.max(*last);
     }
 
@@ -78,8 +78,9 @@ impl ReadRoundChecker {
             let found = round_starts.binary_search_by_key(round, |(started, _)| *started);
             found.is_ok_and(|index| round_starts[index].1 >= accepted_at)
         };
-        let has_confirmed =
-            |node| node == leader || self.last_answered.get(&(leader, node)).is_some_and(is_later);
+        let has_confirmed = |node| {
+            node == leader || self.last_acked_rounds.get(&(leader, node)).is_some_and(is_later)
+        };
         ensure!(
             latest.iter().any(|members| is_quorum(members, true, has_confirmed)),
             "Linearizable (23)",
@@ -97,7 +98,7 @@ mod tests {
     const LEADER: NodeId = NodeId::new(1);
 
     #[test]
-    fn a_read_needs_a_later_round_with_a_quorum() {
+    fn read_needs_quorum_ack_of_later_heartbeat() {
         let mut checker = ReadRoundChecker::default();
         let round = |nonce| (Epoch::new(1), nonce);
         let conn = ConnId::new;

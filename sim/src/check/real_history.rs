@@ -40,8 +40,8 @@ impl HistoryChecker for RealHistoryChecker {
             node: 0,
             kind,
             key: request.key,
-            size: request.value_bytes,
-            timeout: request.timeout_micros,
+            value_bytes: request.value_bytes,
+            timeout_micros: request.timeout_micros,
         });
         self.history.record_start(id, now);
         let op = self.history.base_op(id);
@@ -107,7 +107,7 @@ impl HistoryChecker for RealHistoryChecker {
 
 /// The order of the fields is the order of linearization: a read follows the write of its revision.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct AnsweredCall {
+struct CompletedCall {
     revision: Revision,
     is_read: bool,
     ended_at: u64,
@@ -129,10 +129,15 @@ fn linearize_by_revision(history: &CallHistory) -> Result<CallHistory, String> {
         *at = (*at + 1) * TICKS_PER_MICRO;
         match result {
             RequestResult::Done { revision, response: Response::Written(_) } => {
-                order.push(AnsweredCall { revision: *revision, is_read: false, ended_at: *at, id });
+                order.push(CompletedCall {
+                    revision: *revision,
+                    is_read: false,
+                    ended_at: *at,
+                    id,
+                });
             }
             RequestResult::Done { revision, .. } if call.op.kind == OpKind::Get => {
-                order.push(AnsweredCall { revision: *revision, is_read: true, ended_at: *at, id });
+                order.push(CompletedCall { revision: *revision, is_read: true, ended_at: *at, id });
             }
             _ => {}
         }
@@ -140,7 +145,7 @@ fn linearize_by_revision(history: &CallHistory) -> Result<CallHistory, String> {
     order.sort_unstable();
     // Each point is as late as possible, to leave room before it for calls with an unknown outcome.
     let mut point = u64::MAX;
-    for AnsweredCall { revision, ended_at, id, .. } in order.into_iter().rev() {
+    for CompletedCall { revision, ended_at, id, .. } in order.into_iter().rev() {
         point = ended_at.min(point) - 1;
         let call = &mut ordered.calls[id];
         if call.started_at > Some(point) {

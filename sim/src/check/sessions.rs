@@ -19,9 +19,9 @@ use zabkeeper_core::zab::Entry;
 /// Recorded state of all sessions.
 #[derive(Clone, Debug, Default)]
 pub struct SessionChecker {
-    open: BTreeMap<SessionId, OpenSession>,
+    open_sessions: BTreeMap<SessionId, OpenSession>,
     /// For each open session, the time before which it must not end.
-    lease_ends: BTreeMap<SessionId, u64>,
+    lease_end_times: BTreeMap<SessionId, u64>,
     /// Time at which each command that opens, attaches or ends a session was first proposed.
     proposal_times: BTreeMap<Txid, u64>,
     /// Time at which the end of each session was proposed.
@@ -61,7 +61,7 @@ impl SessionChecker {
     /// Records the time until which a client relies on its session. Checks that the session has not
     /// ended earlier.
     pub fn record_lease(&mut self, session: SessionId, until: u64) -> CheckResult {
-        let lease_end = self.lease_ends.entry(session).or_default();
+        let lease_end = self.lease_end_times.entry(session).or_default();
         *lease_end = until.max(*lease_end);
         match self.end_times.get(&session) {
             Some(ended_at) => check_not_ended_early(session, *ended_at, until),
@@ -71,7 +71,7 @@ impl SessionChecker {
 
     /// The open sessions, each with its longest timeout in milliseconds.
     pub fn timeouts(&self) -> impl Iterator<Item = (SessionId, u64)> {
-        self.open.iter().map(|(id, open)| (*id, open.timeout_millis))
+        self.open_sessions.iter().map(|(id, open)| (*id, open.timeout_millis))
     }
 
     /// Records the proposal of a command that opens, attaches or ends a session.
@@ -112,7 +112,7 @@ impl SessionChecker {
                 // are even shorter.
                 let timeout_micros = timeout_millis * 1000;
                 let expires_at = proposed_at + timeout_micros - timeout_micros / DRIFT_DIVISOR;
-                self.open.insert(
+                self.open_sessions.insert(
                     id,
                     OpenSession {
                         secret,
@@ -126,7 +126,7 @@ impl SessionChecker {
                 expect_response(response.map(|info| info.attachment.session), Ok(id), applied)
             }
             SessionCommand::Attach { session: id, secret, max_attached_at, timeout } => {
-                let Some(open) = self.open.get_mut(&id) else {
+                let Some(open) = self.open_sessions.get_mut(&id) else {
                     return expect_response(response.map(|_| ()), Err(SessionError::Gone), applied);
                 };
                 // A client may still hold a session of an earlier ensemble. A session of this
@@ -164,16 +164,16 @@ impl SessionChecker {
         applied: &AppliedEntry<'_>,
     ) -> CheckResult {
         let id = attachment.session;
-        let Some(open) = self.open.get(&id).copied() else {
+        let Some(open) = self.open_sessions.get(&id).copied() else {
             return expect_response(result, Err(SessionError::Gone), applied);
         };
         if open.attached_at != attachment.since {
             return expect_response(result, Err(SessionError::Moved), applied);
         }
-        self.open.remove(&id);
+        self.open_sessions.remove(&id);
         expect_response(result, Ok(()), applied)?;
         self.end_times.insert(id, proposed_at);
-        let lease_end = self.lease_ends.remove(&id).unwrap_or_default();
+        let lease_end = self.lease_end_times.remove(&id).unwrap_or_default();
         check_not_ended_early(id, proposed_at, lease_end)?;
         // A node submits the end of a session whose id no client has received. Only the leader's
         // own proposals, which have no origin, must wait for the timeout.
@@ -190,7 +190,7 @@ impl SessionChecker {
         applied: &AppliedEntry<'_>,
     ) -> CheckResult {
         let id = seq.attachment.session;
-        let refusal = match self.open.get_mut(&id) {
+        let refusal = match self.open_sessions.get_mut(&id) {
             None => Some(SessionError::Gone),
             Some(open) if open.attached_at != seq.attachment.since => Some(SessionError::Moved),
             Some(open) if seq.sequence > open.last_seq + 1 => Some(SessionError::Gap),

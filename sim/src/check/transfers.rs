@@ -32,12 +32,12 @@ pub struct TransferChecker {
     successors: BTreeMap<NodeId, Epoch>,
     /// The epochs in which a transfer has failed. Their leaders continued to propose entries, so a
     /// successor that took over too late may lack some.
-    failed_epochs: BTreeSet<Epoch>,
+    failed_transfer_epochs: BTreeSet<Epoch>,
     /// The last entry that each follower has acknowledged in each epoch.
-    acknowledged: BTreeMap<(NodeId, Epoch), Txid>,
+    last_acked_txids: BTreeMap<(NodeId, Epoch), Txid>,
     /// For each epoch whose leader no longer votes, the time of the leader's first tick since then,
     /// on its own clock.
-    removed_since: BTreeMap<Epoch, Instant>,
+    leader_removal_times: BTreeMap<Epoch, Instant>,
 }
 
 impl TransferChecker {
@@ -63,9 +63,9 @@ impl TransferChecker {
             host.id
         );
         if node.ensemble().is_voter(host.id) {
-            self.removed_since.remove(&epoch);
+            self.leader_removal_times.remove(&epoch);
         } else if before.is_tick {
-            let elapsed = now.since(*self.removed_since.entry(epoch).or_insert(now));
+            let elapsed = now.since(*self.leader_removal_times.entry(epoch).or_insert(now));
             ensure!(
                 elapsed <= host.config.timeouts.sync,
                 "TransferEndsInTime (70)",
@@ -81,11 +81,12 @@ impl TransferChecker {
     pub fn on_send(&mut self, host: &Host, to: NodeId, msg: &Message) -> CheckResult {
         match *msg {
             Message::Ack { epoch, upto } | Message::NewLeaderAck { epoch, end: upto, .. } => {
-                let acknowledged = self.acknowledged.entry((host.id, epoch)).or_default();
+                let acknowledged = self.last_acked_txids.entry((host.id, epoch)).or_default();
                 *acknowledged = upto.max(*acknowledged);
             }
             Message::LeaderTransfer { epoch, successor } if successor == to => {
-                let acknowledged = self.acknowledged.get(&(to, epoch)).copied().unwrap_or_default();
+                let acknowledged =
+                    self.last_acked_txids.get(&(to, epoch)).copied().unwrap_or_default();
                 let last = host.issued_journal.log.last().txid;
                 ensure!(
                     acknowledged >= last,
@@ -103,14 +104,14 @@ impl TransferChecker {
     pub fn on_note(&mut self, hosts: &[Host], node: NodeId, note: &Note) -> CheckResult {
         match note {
             Note::LeadershipTransferred { epoch, to }
-                if *to == node && !self.failed_epochs.contains(epoch) =>
+                if *to == node && !self.failed_transfer_epochs.contains(epoch) =>
             {
                 self.successors.insert(node, *epoch);
             }
             Note::TransferFailed { .. } => {
                 let epoch = hosts[host_index(node)].issued_journal.current;
                 self.successors.retain(|_, ended_epoch| *ended_epoch != epoch);
-                self.failed_epochs.insert(epoch);
+                self.failed_transfer_epochs.insert(epoch);
             }
             Note::SteppedDown { why: LeaveReason::Behind(other), .. } => {
                 let Some(ended_epoch) = self.successors.remove(&node) else { return Ok(()) };

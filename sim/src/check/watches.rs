@@ -154,7 +154,7 @@ impl WatchChecker {
     }
 
     /// Describes what the watch has yet to report. Returns `None` if it is up to date.
-    pub fn unreported(&self, log: &GlobalLog) -> Option<String> {
+    pub fn describe_unreported_changes(&self, log: &GlobalLog) -> Option<String> {
         let last = log.last_committed().revision;
         let missed = self.first_missed(last, log);
         let is_behind = self.reported_upto.is_none() || self.is_resyncing || missed.is_some();
@@ -163,7 +163,7 @@ impl WatchChecker {
 
     /// Checks that the state that results from the watch's events equals the committed state.
     pub fn check_final_state(&self, log: &GlobalLog) -> CheckResult {
-        if !self.has_full_state || self.unreported(log).is_some() {
+        if !self.has_full_state || self.describe_unreported_changes(log).is_some() {
             return Ok(());
         }
         let Watch { path, reach: scope, .. } = &self.watch;

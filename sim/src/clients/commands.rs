@@ -30,8 +30,8 @@ pub fn writer_id(value: &[u8]) -> Option<usize> {
 pub fn to_command(id: usize, op: &PlannedOp) -> Option<Command> {
     let path = key_path(op.key);
     match op.kind {
-        OpKind::Set => Some(Command::Set { path, value: unique_value(id, op.size) }),
-        OpKind::Add => Some(Command::Add { path, value: unique_value(id, op.size) }),
+        OpKind::Set => Some(Command::Set { path, value: unique_value(id, op.value_bytes) }),
+        OpKind::Add => Some(Command::Add { path, value: unique_value(id, op.value_bytes) }),
         OpKind::Delete => Some(Command::Delete { path, recursive: false }),
         OpKind::Transact => Some(Command::Txn(transaction(id, op))),
         OpKind::Get | OpKind::LocalGet | OpKind::List | OpKind::LocalList => None,
@@ -43,7 +43,7 @@ pub fn to_command(id: usize, op: &PlannedOp) -> Option<Command> {
 fn transaction(id: usize, op: &PlannedOp) -> Txn {
     let parents = ParentPolicy::Make;
     // A transaction may write several values, so each value has only a third of the planned size.
-    let size = op.size / 3;
+    let size = op.value_bytes / 3;
     let own_path = key_path(op.key);
     let next_path = key_path(FIRST_TXN_KEY + (op.key + 1) % 4);
     let child = own_path.child("c").expect("a plain segment");

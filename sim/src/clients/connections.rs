@@ -22,7 +22,7 @@ pub struct ClientConnections {
     /// Calls that were made without a client connection, and wait for the next loop iteration.
     pub(crate) local_calls: Vec<usize>,
     /// Number of path segments of the deepest watch that a client has requested from this process.
-    pub(crate) deepest_watch: usize,
+    pub(crate) max_watch_depth: usize,
     pub(crate) large_deletions: LargeDeletions,
     /// True while a loop iteration is scheduled.
     pub(crate) iteration_scheduled: bool,
@@ -43,7 +43,7 @@ pub(crate) struct ClientConnection {
     /// Number of bytes of the first request in `inbox` that the process has read.
     pub(crate) partial_bytes: usize,
     /// Complete requests that the process has read, but that the service has not taken yet.
-    pub(crate) decoded: VecDeque<ClientRequest>,
+    pub(crate) decoded_requests: VecDeque<ClientRequest>,
     /// True once the client has closed its sending side.
     pub(crate) input_closed: bool,
     /// Newest revision that a reply has shown to the client.
@@ -52,7 +52,7 @@ pub(crate) struct ClientConnection {
     pub(crate) outbox: VecDeque<(ClientReply, usize)>,
     /// Read rate of the client in bytes per second. `None` means that the client reads everything
     /// immediately, and 0 that it reads nothing.
-    pub(crate) read_rate: Option<u64>,
+    pub(crate) read_bytes_per_second: Option<u64>,
     pub(crate) outbox_bytes: usize,
     /// Number of bytes that the client has read since the service last wrote to the connection.
     pub(crate) drained_bytes: usize,
@@ -77,7 +77,7 @@ impl ClientConnections {
             by_id: BTreeMap::new(),
             by_net_conn: BTreeMap::new(),
             local_calls: Vec::new(),
-            deepest_watch: 0,
+            max_watch_depth: 0,
             large_deletions: LargeDeletions::default(),
             iteration_scheduled: false,
             next_iteration_at: 0,
@@ -117,7 +117,11 @@ impl ClientConnection {
     /// Number of bytes that the process buffers for this connection.
     pub(crate) fn buffered_bytes(&self) -> usize {
         self.partial_bytes
-            + self.decoded.iter().map(|request| size::client_op_bytes(&request.op)).sum::<usize>()
+            + self
+                .decoded_requests
+                .iter()
+                .map(|request| size::client_op_bytes(&request.op))
+                .sum::<usize>()
             + self.outbox_bytes
     }
 

@@ -38,10 +38,10 @@ pub struct ClientCall {
 pub struct CallHistory {
     /// All calls. The id of a call is its index in this list.
     pub calls: Vec<ClientCall>,
-    seen_by_client: BTreeMap<u32, Revision>,
+    seen_revision_by_client: BTreeMap<u32, Revision>,
     /// Newest revision that any client had seen, over time. Local reads do not count. Each entry
     /// contains the time at which this revision increased, and its new value.
-    seen_timeline: Vec<(u64, Revision)>,
+    seen_revision_timeline: Vec<(u64, Revision)>,
 }
 
 /// Limits in microseconds on the age of the state that a local read of a key returns. Each client
@@ -98,14 +98,14 @@ impl CallHistory {
 
     /// Forgets what a client has seen, because a new client takes over its number.
     pub fn forget_client(&mut self, client: u32) {
-        self.seen_by_client.remove(&client);
+        self.seen_revision_by_client.remove(&client);
     }
 
     /// Forgets which revisions the clients have seen, because the revisions of a new ensemble start
     /// at zero. The checks at the end of the run skip all calls that have already ended.
     pub fn reset_revisions(&mut self) {
-        self.seen_by_client.clear();
-        self.seen_timeline.clear();
+        self.seen_revision_by_client.clear();
+        self.seen_revision_timeline.clear();
         for call in &mut self.calls {
             call.from_old_ensemble = call.outcome.is_some();
             call.min_revision = Revision::ZERO;
@@ -123,11 +123,12 @@ impl CallHistory {
             _ => 0,
         };
         let min_revision =
-            now.checked_sub(max_age).map_or(Revision::ZERO, |at| self.newest_seen_at(at));
+            now.checked_sub(max_age).map_or(Revision::ZERO, |at| self.newest_revision_seen_at(at));
         let call = &mut self.calls[id];
         call.started_at = Some(now);
         call.min_revision = min_revision;
-        call.seen_revision = self.seen_by_client.get(&call.op.client).copied().unwrap_or_default();
+        call.seen_revision =
+            self.seen_revision_by_client.get(&call.op.client).copied().unwrap_or_default();
     }
 
     /// Operation of a call, including the newest revision that its client has seen.
@@ -155,20 +156,21 @@ impl CallHistory {
             return false;
         }
         let seen = result.seen_revision();
-        let client_seen = self.seen_by_client.entry(call.op.client).or_default();
+        let client_seen = self.seen_revision_by_client.entry(call.op.client).or_default();
         *client_seen = seen.max(*client_seen);
         if !call.op.kind.is_local()
-            && seen > self.seen_timeline.last().map_or(Revision::ZERO, |(_, newest)| *newest)
+            && seen
+                > self.seen_revision_timeline.last().map_or(Revision::ZERO, |(_, newest)| *newest)
         {
-            self.seen_timeline.push((now, seen));
+            self.seen_revision_timeline.push((now, seen));
         }
         self.calls[id].outcome = Some((now, result));
         true
     }
 
     /// Newest revision that any client had seen at the time `at`. Local reads do not count.
-    fn newest_seen_at(&self, at: u64) -> Revision {
-        let upto = self.seen_timeline.partition_point(|(since, _)| *since <= at);
-        upto.checked_sub(1).map_or(Revision::ZERO, |last| self.seen_timeline[last].1)
+    fn newest_revision_seen_at(&self, at: u64) -> Revision {
+        let upto = self.seen_revision_timeline.partition_point(|(since, _)| *since <= at);
+        upto.checked_sub(1).map_or(Revision::ZERO, |last| self.seen_revision_timeline[last].1)
     }
 }

@@ -113,7 +113,7 @@ impl HostileClient {
     }
 
     /// Read rate in bytes per second; 0 if the client reads no answers.
-    pub fn read_rate(&self) -> Option<u64> {
+    pub fn read_bytes_per_second(&self) -> Option<u64> {
         match self.kind {
             HostileKind::NeverReading => Some(0),
             HostileKind::SlowReading => Some(2_000),

@@ -137,7 +137,7 @@ impl ClientProcesses {
     }
 
     /// Returns the random number generator of a client.
-    pub(crate) fn rng_of(&self, client: u32) -> Rng {
+    pub(crate) fn client_rng(&self, client: u32) -> Rng {
         self.rng.split(u64::from(client))
     }
 
@@ -177,7 +177,7 @@ pub(crate) const PROBE_CLIENT_ID: u32 = 1_000;
 impl ClientProcesses {
     /// Describes the changes that a watching client has not received yet, if any.
     pub(crate) fn unreported_changes(&self, log: &GlobalLog) -> Option<String> {
-        self.watch_checkers().find_map(|checker| checker.unreported(log))
+        self.watch_checkers().find_map(|checker| checker.describe_unreported_changes(log))
     }
 
     /// Checks that the reported changes lead each watching client to the committed state. Clients

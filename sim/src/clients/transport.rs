@@ -36,18 +36,18 @@ pub(crate) struct SimTransport<'a> {
     pub(crate) rng: Option<&'a mut Rng>,
     pub(crate) changes: Vec<ConnChange>,
     /// Total work of the requests that the service has taken, in bytes.
-    pub(crate) total_work: usize,
+    pub(crate) total_work_bytes: usize,
     /// Work of the largest of these requests.
-    pub(crate) largest_work: usize,
-    /// See [`ClientConnections::deepest_watch`].
-    pub(crate) deepest_watch: &'a mut usize,
+    pub(crate) largest_work_bytes: usize,
+    /// See [`ClientConnections::max_watch_depth`].
+    pub(crate) max_watch_depth: &'a mut usize,
     /// Memory budget of all connections, in bytes.
-    pub(crate) memory_budget: usize,
+    pub(crate) memory_budget_bytes: usize,
     /// True once the service has asked to free unused buffers, as it does while memory is short.
     pub(crate) memory_was_short: bool,
     /// Number of watch events sent since the service last checked the time.
-    pub(crate) events_in_a_row: usize,
-    pub(crate) max_events_in_a_row: usize,
+    pub(crate) events_since_time_check: usize,
+    pub(crate) max_events_between_time_checks: usize,
     /// Description of the first violation, if any.
     pub(crate) violation: Option<String>,
 }
@@ -84,24 +84,24 @@ impl Transport for SimTransport<'_> {
                 break;
             }
             connection.partial_bytes = 0;
-            connection.decoded.extend(connection.inbox.pop_front());
+            connection.decoded_requests.extend(connection.inbox.pop_front());
         }
         Some(SocketReadResult { bytes, has_more: bytes >= max, is_eof: connection.input_closed })
     }
 
     fn next_request(&mut self, conn: ConnId) -> NextRequest {
         let Some(connection) = self.connections.get_mut(&conn) else { return NextRequest::Invalid };
-        let Some(next) = connection.decoded.pop_front() else {
+        let Some(next) = connection.decoded_requests.pop_front() else {
             let partial = connection.inbox.front().filter(|_| connection.partial_bytes > 0);
             return NextRequest::Partial(partial.map_or(0, |next| size::client_op_bytes(&next.op)));
         };
         let length = size::client_op_bytes(&next.op);
-        let elements = size::txn_elements(&next.op);
+        let elements = size::txn_element_count(&next.op);
         let work = length.max(TXN_ELEMENT_COST_BYTES * elements);
-        self.total_work += work;
-        self.largest_work = self.largest_work.max(work);
+        self.total_work_bytes += work;
+        self.largest_work_bytes = self.largest_work_bytes.max(work);
         if let Op::Read { query: Query::Watch { watch, .. }, .. } = &next.op {
-            *self.deepest_watch = watch.path.segments().count().max(*self.deepest_watch);
+            *self.max_watch_depth = watch.path.segments().count().max(*self.max_watch_depth);
         }
         let timeout = Micros::millis(u64::from(next.timeout_ms));
         let bytes = request_cost(length, elements);
@@ -119,7 +119,7 @@ impl Transport for SimTransport<'_> {
         if reply.is_event && bytes > UNRESERVED_EVENT_BYTES {
             let used = bytes
                 + self.connections.values().map(ClientConnection::buffered_bytes).sum::<usize>();
-            if used > self.memory_budget {
+            if used > self.memory_budget_bytes {
                 let detail = format!("a change of {bytes} bytes is reported, which makes {used}");
                 self.violation.get_or_insert(detail);
             }
@@ -127,8 +127,9 @@ impl Transport for SimTransport<'_> {
         let Some(connection) = self.connections.get_mut(&conn) else { return 0 };
         let Reply { id, result, is_event } = reply;
         let was_empty = connection.outbox.is_empty();
-        self.events_in_a_row += usize::from(is_event);
-        self.max_events_in_a_row = self.max_events_in_a_row.max(self.events_in_a_row);
+        self.events_since_time_check += usize::from(is_event);
+        self.max_events_between_time_checks =
+            self.max_events_between_time_checks.max(self.events_since_time_check);
         match result {
             RequestResult::Done { response: Response::Changes(changes), .. } if is_event => {
                 let late_change = changes.changes.iter().find(|revision_changes| {
@@ -149,7 +150,7 @@ impl Transport for SimTransport<'_> {
         }
         connection.outbox.push_back((ClientReply { id, result: result.clone() }, bytes));
         connection.outbox_bytes += bytes;
-        if was_empty && connection.read_rate.is_some() {
+        if was_empty && connection.read_bytes_per_second.is_some() {
             self.changes.push(ConnChange::SlowReader(conn));
         }
         connection.outbox_bytes
@@ -157,7 +158,7 @@ impl Transport for SimTransport<'_> {
 
     fn write(&mut self, conn: ConnId) -> Option<SocketWriteResult> {
         let connection = self.connections.get_mut(&conn)?;
-        if connection.read_rate.is_none() {
+        if connection.read_bytes_per_second.is_none() {
             while let Some((reply, bytes)) = connection.outbox.pop_front() {
                 connection.drained_bytes += bytes;
                 connection.outbox_bytes -= bytes;
@@ -196,7 +197,7 @@ impl Transport for SimTransport<'_> {
     }
 
     fn is_out_of_time(&mut self) -> bool {
-        self.events_in_a_row = 0;
+        self.events_since_time_check = 0;
         self.rng.as_mut().is_some_and(|rng| rng.chance(100_000))
     }
 }
@@ -212,10 +213,11 @@ impl SimTransport<'_> {
         // watches that it has begun to handle.
         let is_evicted = |change: &&ConnChange| matches!(change, ConnChange::Closed(_, Some(_)));
         let extra_requests = 2 + 2 * self.changes.iter().filter(is_evicted).count();
-        let work = self.total_work / BYTES_PER_WORK_UNIT;
-        let limit = 2 * batch + extra_requests * (2 + self.largest_work / BYTES_PER_WORK_UNIT);
+        let work = self.total_work_bytes / BYTES_PER_WORK_UNIT;
+        let limit =
+            2 * batch + extra_requests * (2 + self.largest_work_bytes / BYTES_PER_WORK_UNIT);
         ensure!(work <= limit, "the work of a turn is limited", "{node} took {work}, not {limit}");
-        let events = self.max_events_in_a_row;
+        let events = self.max_events_between_time_checks;
         ensure!(
             events <= batch + EVENT_LIMIT_SLACK,
             "the work of a turn is limited",

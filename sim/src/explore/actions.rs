@@ -91,7 +91,7 @@ impl World {
                     let queue = self.votes_in_flight.entry((index, to)).or_insert_with(empty);
                     if queue.back() != Some(vote) {
                         let queue = queue.make_mut();
-                        if !cache.orderings.all_votes {
+                        if !cache.orderings.deliver_superseded_votes {
                             queue.clear();
                         }
                         queue.push_back(vote.clone());
@@ -105,7 +105,7 @@ impl World {
                 let msg = Arc::new(msg.clone());
                 to.iter().try_for_each(|conn| self.send(index, id, *conn, &msg))?;
             }
-            Action::Close { conn, .. } => self.close_at(index, *conn, ChannelState::Closed),
+            Action::Close { conn, .. } => self.close_conn_end(index, *conn, ChannelState::Closed),
             Action::Halt(HaltReason::NotMember) => self.check_removed(id)?,
             Action::NotifyRejected { to, why } => self.deliver_rejection(id, *to, why, cache)?,
             Action::Halt(why) => {
@@ -141,9 +141,9 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn close_at(&mut self, index: u8, conn: ConnId, state: ChannelState) {
+    pub(super) fn close_conn_end(&mut self, index: u8, conn: ConnId, state: ChannelState) {
         let Some(link) = self.links.get_mut(&conn) else { return };
-        link.make_mut().close_at(index, state);
+        link.make_mut().close_end(index, state);
         if link.is_finished() {
             self.links.remove(&conn);
         }

@@ -24,14 +24,14 @@ const MAX_MACHINES: u8 = 5;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VoterChange {
     /// Ids of the voters before the change: 1, 2 and so on, without a gap.
-    pub before: BTreeSet<u8>,
+    pub old_voters: BTreeSet<u8>,
     /// Ids of the voters after the change. The ids of new voters follow those of the old ones.
-    pub after: BTreeSet<u8>,
+    pub new_voters: BTreeSet<u8>,
     /// Maximum number of times that the leader's timer fires and advances the membership change.
-    pub leader_ticks: u8,
+    pub max_leader_ticks: u8,
     /// Number of other membership changes that are requested before the change of the voters is
     /// complete.
-    pub extra_requests: u8,
+    pub extra_change_requests: u8,
 }
 
 impl FromStr for VoterChange {
@@ -54,7 +54,12 @@ impl FromStr for VoterChange {
                  voters before new ones"
             ));
         }
-        Ok(Self { before, after, leader_ticks: 1, extra_requests: 0 })
+        Ok(Self {
+            old_voters: before,
+            new_voters: after,
+            max_leader_ticks: 1,
+            extra_change_requests: 0,
+        })
     }
 }
 
@@ -62,8 +67,8 @@ impl fmt::Display for VoterChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let format_ids =
             |ids: &BTreeSet<u8>| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-        write!(f, "voters {} to {}", format_ids(&self.before), format_ids(&self.after))?;
-        match self.extra_requests {
+        write!(f, "voters {} to {}", format_ids(&self.old_voters), format_ids(&self.new_voters))?;
+        match self.extra_change_requests {
             0 => Ok(()),
             extra_requests => write!(f, ", {extra_requests} other changes requested"),
         }
@@ -79,17 +84,17 @@ impl VoterChange {
         cache: &TransitionCache,
     ) -> Result<World, Violation> {
         let budget = world.budget;
-        world.budget = Budget { proposals: 0, crashes: 0, losses: 0, timeouts: 0 };
+        world.budget = Budget { proposals: 0, crashes: 0, network_faults: 0, timeouts: 0 };
         let Some((leader, members)) = world.leader() else {
             let message = "there is no leader to change the members".to_string();
             return Err(Violation::new("a state to begin in", message));
         };
-        let additions = self.after.difference(&self.before).map(|id| ChangeStep::Add {
+        let additions = self.new_voters.difference(&self.old_voters).map(|id| ChangeStep::Add {
             directory: Incarnation::new((*id).into()),
             addresses: make_member(*id).addresses,
             kind: MemberKind::Voter,
         });
-        let removals = self.before.difference(&self.after).map(|id| ChangeStep::SetRole {
+        let removals = self.old_voters.difference(&self.new_voters).map(|id| ChangeStep::SetRole {
             node: NodeId::new((*id).into()),
             role: TargetRole::Removed,
         });
@@ -99,7 +104,7 @@ impl VoterChange {
         world.refresh_fingerprints();
         world = run_to_initial_state(world, InitialState::Established, cache)?;
         let Some((_, members)) = world.leader() else { return Ok(world) };
-        for id in self.after.difference(&self.before) {
+        for id in self.new_voters.difference(&self.old_voters) {
             let membership = Arc::new(members.to_initial());
             let machine = Machine::with_empty_disk(
                 NodeId::new((*id).into()),
@@ -110,8 +115,8 @@ impl VoterChange {
         }
         world = run_to_initial_state(world, InitialState::Established, cache)?;
         world.budget = budget;
-        world.leader_ticks_left = self.leader_ticks;
-        world.extra_requests_left = self.extra_requests;
+        world.leader_ticks_left = self.max_leader_ticks;
+        world.extra_requests_left = self.extra_change_requests;
         Ok(world)
     }
 }
@@ -181,7 +186,7 @@ impl World {
 
     /// True if this node may stay switched off: it was removed from the ensemble, and a quorum of
     /// the other voters has recorded the removal. Until then, an election may need the node's vote.
-    pub(super) fn may_stay_off(&self, id: NodeId) -> bool {
+    pub(super) fn may_stay_powered_off(&self, id: NodeId) -> bool {
         let members = self.committed_members();
         members.filter(|members| !members.members().contains_key(&id)).is_some_and(|members| {
             let has_recorded = |node| self.machine(node).disk.committed >= members.version();

@@ -56,7 +56,7 @@ pub fn explore_change(
     limits: SearchLimits,
     on_progress: impl FnMut(&SearchStats),
 ) -> Result<SearchResult, Violation> {
-    let nodes = change.before.len() as u8;
+    let nodes = change.old_voters.len() as u8;
     let before = Scenario { nodes, initial_state: InitialState::Established, ..*scenario };
     let root = change
         .initial_state(build_root(&before)?, &TransitionCache::new(None, scenario.orderings))?;

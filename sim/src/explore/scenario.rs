@@ -30,7 +30,7 @@ pub struct Scenario {
 
 impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Budget { proposals, crashes, losses, timeouts } = self.budget;
+        let Budget { proposals, crashes, network_faults: losses, timeouts } = self.budget;
         let from = match self.initial_state {
             InitialState::Boot => "empty disks",
             InitialState::Established => "an established leader",

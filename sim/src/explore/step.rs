@@ -61,7 +61,7 @@ impl SearchState for World {
         let is_up = |node: u8| self.machines[usize::from(node)].node.is_some();
         for (index, machine) in (0..).zip(&self.machines) {
             let Some(node) = &machine.node else {
-                if !self.may_stay_off(machine.id) {
+                if !self.may_stay_powered_off(machine.id) {
                     steps.push(Step::Start(index));
                 }
                 continue;
@@ -115,7 +115,7 @@ impl SearchState for World {
         let mut world = self.clone();
         for _ in 0..MAX_TIMEOUT_ROUNDS {
             for index in 0..world.machines.len() as u8 {
-                world.budget = Budget { proposals: 0, crashes: 0, losses: 0, timeouts: 1 };
+                world.budget = Budget { proposals: 0, crashes: 0, network_faults: 0, timeouts: 1 };
                 world = world.successor(Step::ExpireTimeouts(index), cache)?;
             }
             for _ in 0..MAX_STEPS_PER_ROUND {
@@ -170,7 +170,7 @@ impl World {
                 steps.push(Step::RequestChange(index));
             }
         }
-        if budget.losses > 0 {
+        if budget.network_faults > 0 {
             let is_alive = |link: &Link| {
                 link.channels.iter().any(|channel| match channel.state {
                     ChannelState::Open => true,
@@ -191,7 +191,7 @@ impl World {
     /// Returns a step that the search takes as soon as it is possible, because a delay would not
     /// affect the invariants. Such a step opens a connection, or lets a follower connect again.
     pub(super) fn eager_step(&self, cache: &TransitionCache) -> Option<Step> {
-        if cache.orderings.all_dials {
+        if cache.orderings.interleave_connects {
             return None;
         }
         let running_node = |node: u8| self.machines[usize::from(node)].node.as_ref();
@@ -229,7 +229,7 @@ impl World {
                 None => Ok(()),
             },
             Step::LoseVote { from, to } => {
-                self.budget.losses -= 1;
+                self.budget.network_faults -= 1;
                 self.pop_vote(from, to);
                 Ok(())
             }
@@ -246,7 +246,7 @@ impl World {
             Step::Propose(index) => self.propose(index, cache),
             Step::Crash { node: index, flushed } => self.crash(index, flushed, cache),
             Step::BreakConnection(conn) => {
-                self.budget.losses -= 1;
+                self.budget.network_faults -= 1;
                 self.break_connection(ConnId::new(conn.into()));
                 Ok(())
             }
@@ -300,7 +300,7 @@ impl World {
     ) -> CheckResult {
         let Some(link) = self.links.get_mut(&conn) else { return Ok(()) };
         let to = link.ends[usize::from(1 - direction)];
-        link.make_mut().channels[usize::from(direction)].finish();
+        link.make_mut().channels[usize::from(direction)].discard_and_close();
         if link.is_finished() {
             self.links.remove(&conn);
         }
@@ -333,7 +333,7 @@ impl World {
             .map(|(conn, _)| *conn)
             .collect();
         for conn in conns {
-            self.close_at(index, conn, ChannelState::Broken);
+            self.close_conn_end(index, conn, ChannelState::Broken);
         }
         Ok(())
     }

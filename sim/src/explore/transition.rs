@@ -121,7 +121,7 @@ impl Machine {
         let disk = disk.into_recovered(identity, Position::ZERO);
         let mut output = Actions::new();
         let node = Node::restore(
-            node_config(self.id, self.joined),
+            node_config(self.id, self.join_info),
             disk,
             seed,
             clock_reading(FROZEN_NOW),

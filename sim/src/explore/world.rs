@@ -29,7 +29,7 @@ pub struct Budget {
     /// Number of power cuts. Each affects one machine.
     pub crashes: u8,
     /// Number of lost datagrams and broken connections.
-    pub losses: u8,
+    pub network_faults: u8,
     /// Number of times that all timeouts of a node expire.
     pub timeouts: u8,
 }
@@ -39,10 +39,10 @@ pub struct Budget {
 pub struct ExtraOrderings {
     /// If true, all datagrams that are not lost arrive. Otherwise, a new datagram replaces an older
     /// one that is still in transit between the same sender and receiver.
-    pub all_votes: bool,
+    pub deliver_superseded_votes: bool,
     /// If true, the search tries all times at which a connection can open. Otherwise, connections
     /// open immediately, which reduces the number of states without hiding violations.
-    pub all_dials: bool,
+    pub interleave_connects: bool,
 }
 
 /// State of the search: everything that determines the next steps and their checks.
@@ -88,7 +88,7 @@ pub(super) struct Machine {
     /// Last position that the node has acknowledged, with the epoch of the acknowledgement.
     pub(super) last_acked: Option<(Epoch, Position)>,
     /// The ensemble that the machine joined. `None` for the initial members.
-    pub(super) joined: Option<JoinInfo>,
+    pub(super) join_info: Option<JoinInfo>,
 }
 
 /// Connection between two machines.
@@ -161,7 +161,7 @@ impl World {
             links: BTreeMap::new(),
             votes_in_flight: BTreeMap::new(),
             pending_connects: BTreeSet::new(),
-            budget: Budget { proposals: 0, crashes: 0, losses: 0, timeouts: 0 },
+            budget: Budget { proposals: 0, crashes: 0, network_faults: 0, timeouts: 0 },
             leader_ticks_left: 0,
             extra_requests_left: 0,
             history: Fingerprinted::new(History::default()),
@@ -211,7 +211,7 @@ impl Machine {
             pending_writes: VecDeque::new(),
             boot_count: 0,
             last_acked: None,
-            joined,
+            join_info: joined,
         }
     }
 
@@ -236,9 +236,9 @@ impl Link {
 
     /// Closes the connection at `node`. The node then neither receives nor sends messages on this
     /// connection.
-    pub(super) fn close_at(&mut self, node: u8, state: ChannelState) {
+    pub(super) fn close_end(&mut self, node: u8, state: ChannelState) {
         let from = self.direction_from(node);
-        self.channels[1 - from].finish();
+        self.channels[1 - from].discard_and_close();
         let outgoing = &mut self.channels[from];
         if outgoing.state == ChannelState::Open {
             outgoing.state = state;
@@ -253,7 +253,7 @@ impl Link {
 
 impl Channel {
     /// Drops all messages in transit. The receiver accepts no further messages.
-    pub(super) fn finish(&mut self) {
+    pub(super) fn discard_and_close(&mut self) {
         self.queue.clear();
         self.state = ChannelState::Done;
     }

@@ -94,7 +94,11 @@ fn random_forgery(rng: &mut Rng, nodes: u64, _interval: u64) -> Fault {
     };
     let count = rng.log_uniform(1, 200) as u32;
     let interval = rng.log_uniform(300, 100_000);
-    Fault::ForgeVotes { to, from, forgery: VoteForgery { claim, stamp, count, gap: interval } }
+    Fault::ForgeVotes {
+        to,
+        from,
+        forgery: VoteForgery { claim, stamp, count, vote_interval_micros: interval },
+    }
 }
 
 fn random_fake_peer(rng: &mut Rng, nodes: u64, _interval: u64) -> Fault {
@@ -183,28 +187,28 @@ type FaultGenerator = fn(&mut Rng, u64, u64) -> Fault;
 /// selects its stream of random numbers, so new classes go at the end.
 pub(super) fn fault_classes(swarm: &SwarmConfig) -> [(u64, FaultGenerator); 22] {
     [
-        (swarm.crash_interval, random_crash),
-        (swarm.crash_in_step_interval, random_crash_in_step),
-        (swarm.power_cut_interval, |rng, _, _| Fault::PowerCut {
+        (swarm.crash_interval_micros, random_crash),
+        (swarm.crash_in_step_interval_micros, random_crash_in_step),
+        (swarm.power_cut_interval_micros, |rng, _, _| Fault::PowerCut {
             downtime: rng.log_uniform(1_000, 2_000_000),
         }),
-        (swarm.pause_interval, |rng, nodes, _| Fault::Pause {
+        (swarm.pause_interval_micros, |rng, nodes, _| Fault::Pause {
             node: random_node(rng, nodes),
             duration: rng.log_uniform(1_000, 10_000_000),
         }),
-        (swarm.partition_interval, random_partition),
-        (swarm.break_interval, |rng, nodes, _| Fault::BreakConnections {
+        (swarm.partition_interval_micros, random_partition),
+        (swarm.break_interval_micros, |rng, nodes, _| Fault::BreakConnections {
             a: random_node(rng, nodes),
             b: rng.between(1, nodes) as u32,
         }),
-        (swarm.disk_stall_interval, |rng, nodes, _| Fault::DiskStall {
+        (swarm.disk_stall_interval_micros, |rng, nodes, _| Fault::DiskStall {
             node: random_node(rng, nodes),
             duration: rng.log_uniform(10_000, 20_000_000),
         }),
-        (swarm.disk_fail_interval, |rng, nodes, _| Fault::DiskFail {
+        (swarm.disk_fail_interval_micros, |rng, nodes, _| Fault::DiskFail {
             node: random_node(rng, nodes),
         }),
-        (swarm.wipe_interval, |rng, nodes, _| {
+        (swarm.wipe_interval_micros, |rng, nodes, _| {
             let node = random_node(rng, nodes);
             let downtime = rng.log_uniform(1_000, 2_000_000);
             if rng.chance(500_000) {
@@ -213,43 +217,43 @@ pub(super) fn fault_classes(swarm: &SwarmConfig) -> [(u64, FaultGenerator); 22] 
                 Fault::ForeignDisk { node, downtime }
             }
         }),
-        (swarm.clock_jump_interval, |rng, nodes, _| Fault::WallClockJump {
+        (swarm.clock_jump_interval_micros, |rng, nodes, _| Fault::WallClockJump {
             node: random_node(rng, nodes),
             millis: rng.between(0, 7_200_000) as i64 - 3_600_000,
         }),
-        (swarm.vote_replay_interval, random_vote_replay),
-        (swarm.old_disk_interval, |rng, nodes, _| Fault::OldDisk {
+        (swarm.vote_replay_interval_micros, random_vote_replay),
+        (swarm.old_disk_interval_micros, |rng, nodes, _| Fault::OldDisk {
             node: random_node(rng, nodes),
             downtime: rng.log_uniform(1_000, 1_000_000),
             after: rng.log_uniform(300_000, 6_000_000),
         }),
-        (swarm.stream_cut_interval, |rng, nodes, _| Fault::CutStreams {
+        (swarm.stream_cut_interval_micros, |rng, nodes, _| Fault::CutStreams {
             links: random_links(rng, nodes),
             duration: rng.log_uniform(10_000, 10_000_000),
         }),
-        (swarm.slow_link_interval, |rng, nodes, _| Fault::SlowLinks {
+        (swarm.slow_link_interval_micros, |rng, nodes, _| Fault::SlowLinks {
             links: random_links(rng, nodes),
             rate: rng.log_uniform(2_000, 2_000_000),
             duration: rng.log_uniform(100_000, 10_000_000),
         }),
-        (swarm.slow_disk_interval, |rng, nodes, _| Fault::SlowDisk {
+        (swarm.slow_disk_interval_micros, |rng, nodes, _| Fault::SlowDisk {
             node: random_node(rng, nodes),
             latency: rng.log_uniform(1_000, 1_000_000),
             rate: rng.log_uniform(2_000, 2_000_000),
             duration: rng.log_uniform(100_000, 10_000_000),
         }),
-        (swarm.store_stall_interval, |rng, nodes, _| Fault::StoreStall {
+        (swarm.store_stall_interval_micros, |rng, nodes, _| Fault::StoreStall {
             node: random_node(rng, nodes),
             duration: rng.log_uniform(10_000, 20_000_000),
         }),
-        (swarm.full_disk_interval, |rng, nodes, _| Fault::FullDisk {
+        (swarm.full_disk_interval_micros, |rng, nodes, _| Fault::FullDisk {
             node: random_node(rng, nodes),
             reserve: rng.log_uniform(1_000, 32 << 20),
             duration: rng.log_uniform(100_000, 20_000_000),
         }),
-        (swarm.forge_interval, random_forgery),
-        (swarm.fake_peer_interval, random_fake_peer),
-        (swarm.flood_interval, |rng, nodes, _| Fault::Flood {
+        (swarm.forge_interval_micros, random_forgery),
+        (swarm.fake_peer_interval_micros, random_fake_peer),
+        (swarm.flood_interval_micros, |rng, nodes, _| Fault::Flood {
             node: random_node(rng, nodes),
             kind: *rng.pick(&[
                 FloodKind::Writes,
@@ -262,10 +266,10 @@ pub(super) fn fault_classes(swarm: &SwarmConfig) -> [(u64, FaultGenerator); 22] 
             count: rng.log_uniform(100, 3_000) as u32,
             timeout: rng.log_uniform(100_000, 60_000_000),
         }),
-        (swarm.suspend_interval, |rng, nodes, _| Fault::Suspend {
+        (swarm.suspend_interval_micros, |rng, nodes, _| Fault::Suspend {
             node: random_node(rng, nodes),
             duration: rng.log_uniform(1_000, 10_000_000),
         }),
-        (swarm.hostile_client_interval, |rng, nodes, _| random_hostile_clients(rng, nodes)),
+        (swarm.hostile_client_interval_micros, |rng, nodes, _| random_hostile_clients(rng, nodes)),
     ]
 }

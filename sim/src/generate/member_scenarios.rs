@@ -8,7 +8,7 @@ use crate::plan::options::SimOptions;
 use zabkeeper_core::types::{Rng, RngExt};
 
 /// Identifies the stream of random numbers for these scenarios.
-pub(crate) const MAJORITY_STREAM: u64 = 170;
+pub(crate) const MAJORITY_RNG_STREAM: u64 = 170;
 
 /// Time in microseconds by which the ensemble has usually formed.
 const FORMED_AT_MICROS: u64 = 700_000;
@@ -106,8 +106,8 @@ fn expiring_keys() -> impl Iterator<Item = PlannedOp> {
         node: 1,
         kind: OpKind::Transact,
         key: EXPIRING_KEY,
-        size: 0,
-        timeout: 2_000_000,
+        value_bytes: 0,
+        timeout_micros: 2_000_000,
     })
 }
 
@@ -120,7 +120,7 @@ fn fault_at(at: u64, fault: Fault) -> PlannedFault {
 }
 
 /// Identifies the stream of random numbers for [`generate_twin_faults`].
-pub(crate) const TWIN_STREAM: u64 = 130;
+pub(crate) const TWIN_RNG_STREAM: u64 = 130;
 
 /// For half of the seeds with one node, grows the ensemble. Then the first node loses its disk, or
 /// gets back a copy from before the growth. Of the `other_faults`, only those after the

@@ -8,11 +8,11 @@ use zabkeeper_core::types::{Rng, RngExt};
 
 pub(super) fn generate_ops(rng: &Rng, swarm: &SwarmConfig) -> Vec<PlannedOp> {
     let mut ops = initial_state_ops(swarm);
-    for client in 1..=swarm.clients {
+    for client in 1..=swarm.client_count {
         let mut rng = rng.split(client);
         // A client usually keeps using the same node.
         let mut node = rng.between(1, u64::from(swarm.options.nodes)) as u32;
-        for at in random_times(&mut rng, swarm.request_interval, swarm.options.duration) {
+        for at in random_times(&mut rng, swarm.request_interval_micros, swarm.options.duration) {
             if rng.chance(100_000) {
                 node = rng.between(1, u64::from(swarm.options.nodes)) as u32;
             }
@@ -26,7 +26,7 @@ pub(super) fn generate_ops(rng: &Rng, swarm: &SwarmConfig) -> Vec<PlannedOp> {
                 OpKind::LocalList,
             ];
             let kind = kinds[rng.weighted_index(&swarm.op_weights)];
-            let key = rng.between(1, swarm.keys) as u32;
+            let key = rng.between(1, swarm.key_count) as u32;
             // A separate stream of random numbers, so that its use does not affect the seed's other
             // random choices.
             let mut side_rng = rng.split(at);
@@ -52,8 +52,8 @@ pub(super) fn generate_ops(rng: &Rng, swarm: &SwarmConfig) -> Vec<PlannedOp> {
                     node,
                     kind,
                     key,
-                    size,
-                    timeout: swarm.request_timeout,
+                    value_bytes: size,
+                    timeout_micros: swarm.request_timeout_micros,
                 });
             }
         }
@@ -78,7 +78,15 @@ pub(super) fn ops_around_suspensions(faults: &[PlannedFault], nodes: u32) -> Vec
         let key = 1;
         let size = 10;
         let timeout = duration + 2_000_000;
-        let op = |at, client, node, kind| PlannedOp { at, client, node, kind, key, size, timeout };
+        let op = |at, client, node, kind| PlannedOp {
+            at,
+            client,
+            node,
+            kind,
+            key,
+            value_bytes: size,
+            timeout_micros: timeout,
+        };
         // At least one linearizable read must end before the suspension, because it proves to the
         // node that its state is recent. Several are sent, because some may end too late.
         for lead_time in [100_000, 40_000, 10_000] {
@@ -93,17 +101,17 @@ pub(super) fn ops_around_suspensions(faults: &[PlannedFault], nodes: u32) -> Vec
 /// Writes of the large initial state of a run with limited bandwidth.
 fn initial_state_ops(swarm: &SwarmConfig) -> Vec<PlannedOp> {
     let mut ops = Vec::new();
-    let keys = if swarm.options.wide.is_some() { swarm.keys } else { 0 };
+    let keys = if swarm.options.wide.is_some() { swarm.key_count } else { 0 };
     for key in 0..keys {
         // The initial state is written before bandwidth limits apply.
         ops.push(PlannedOp {
             at: 800_000 + key * 2_000,
-            client: 1 + (key % swarm.clients) as u32,
+            client: 1 + (key % swarm.client_count) as u32,
             node: 1 + (key % u64::from(swarm.options.nodes)) as u32,
             kind: OpKind::Set,
             key: 1 + key as u32,
-            size: swarm.max_value_bytes as u32,
-            timeout: 5_000_000,
+            value_bytes: swarm.max_value_bytes as u32,
+            timeout_micros: 5_000_000,
         });
     }
     ops

@@ -120,21 +120,56 @@ fn random_limits(rng: &mut Rng) -> LimitOptions {
     // choices.
     let mut side_rng = rng.split(0);
     LimitOptions {
-        retain_entries: tiny_or(rng, Rng::log_uniform, 1..=60, default.retain_entries),
-        retain_bytes: tiny_or(rng, Rng::log_uniform, 200..=20_000, default.retain_bytes),
-        checkpoint_entries: tiny_or(rng, Rng::log_uniform, 1..=60, default.checkpoint_entries),
-        checkpoint_bytes: tiny_or(rng, Rng::log_uniform, 200..=20_000, default.checkpoint_bytes),
-        checkpoint_part: tiny_or(rng, Rng::between, 1..=4, default.checkpoint_part),
-        read_part: tiny_or(&mut side_rng, Rng::between, 1..=3, default.read_part),
-        apply_part: tiny_or(&mut side_rng, Rng::log_uniform, 1..=300, default.apply_part),
-        message_bytes: tiny_or(rng, Rng::log_uniform, 100..=4_000, default.message_bytes),
-        window_bytes: tiny_or(rng, Rng::log_uniform, 600..=8_000, default.window_bytes),
+        retain_entries: tiny_or_default_limit(
+            rng,
+            Rng::log_uniform,
+            1..=60,
+            default.retain_entries,
+        ),
+        retain_bytes: tiny_or_default_limit(
+            rng,
+            Rng::log_uniform,
+            200..=20_000,
+            default.retain_bytes,
+        ),
+        checkpoint_entries: tiny_or_default_limit(
+            rng,
+            Rng::log_uniform,
+            1..=60,
+            default.checkpoint_entries,
+        ),
+        checkpoint_bytes: tiny_or_default_limit(
+            rng,
+            Rng::log_uniform,
+            200..=20_000,
+            default.checkpoint_bytes,
+        ),
+        checkpoint_part: tiny_or_default_limit(rng, Rng::between, 1..=4, default.checkpoint_part),
+        read_part: tiny_or_default_limit(&mut side_rng, Rng::between, 1..=3, default.read_part),
+        apply_part: tiny_or_default_limit(
+            &mut side_rng,
+            Rng::log_uniform,
+            1..=300,
+            default.apply_part,
+        ),
+        message_bytes: tiny_or_default_limit(
+            rng,
+            Rng::log_uniform,
+            100..=4_000,
+            default.message_bytes,
+        ),
+        window_bytes: tiny_or_default_limit(
+            rng,
+            Rng::log_uniform,
+            600..=8_000,
+            default.window_bytes,
+        ),
         window_chunks: if rng.chance(TINY_LIMIT_PPM) {
             rng.between(1, 3)
         } else {
             default.window_chunks
         },
-        pending_requests: tiny_or(rng, Rng::between, 2..=8, default.pending_requests),
+        pending_requests: tiny_or_default_limit(rng, Rng::between, 2..=8, default.pending_requests),
         pending_bytes: default.pending_bytes,
         command_bytes: if rng.chance(TINY_LIMIT_PPM) { 300 } else { default.command_bytes },
         counter_max: if rng.chance(TINY_LIMIT_PPM) {
@@ -175,7 +210,7 @@ pub(crate) fn shortened_timeouts(divisor: u64) -> TimeoutOptions {
 const TINY_LIMIT_PPM: u32 = 400_000;
 
 /// Draws a limit from the range `tiny` for some seeds. Returns `default` for the others.
-fn tiny_or(
+fn tiny_or_default_limit(
     rng: &mut Rng,
     draw: fn(&mut Rng, u64, u64) -> u64,
     tiny: RangeInclusive<u64>,

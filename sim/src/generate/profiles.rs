@@ -19,38 +19,38 @@ impl SwarmConfig {
         options.net.latency_max = options.net.latency_max.min(4_000);
         options.disk.flush_max = rng.between(options.disk.flush_min, 20_000);
         Self {
-            crash_interval: if rng.chance(500_000) {
+            crash_interval_micros: if rng.chance(500_000) {
                 rng.log_uniform(300_000, 3_000_000)
             } else {
                 0
             },
-            crash_in_step_interval: 0,
-            power_cut_interval: 0,
-            pause_interval: 0,
-            partition_interval: 0,
-            break_interval: rng.log_uniform(2_000, 60_000),
-            disk_stall_interval: 0,
-            disk_fail_interval: 0,
-            wipe_interval: 0,
-            old_disk_interval: 0,
-            stream_cut_interval: 0,
-            slow_link_interval: 0,
-            slow_disk_interval: 0,
-            store_stall_interval: 0,
-            full_disk_interval: 0,
-            suspend_interval: 0,
-            fake_peer_interval: 0,
-            flood_interval: 0,
-            hostile_client_interval: 0,
-            vote_replay_interval: if rng.chance(300_000) {
+            crash_in_step_interval_micros: 0,
+            power_cut_interval_micros: 0,
+            pause_interval_micros: 0,
+            partition_interval_micros: 0,
+            break_interval_micros: rng.log_uniform(2_000, 60_000),
+            disk_stall_interval_micros: 0,
+            disk_fail_interval_micros: 0,
+            wipe_interval_micros: 0,
+            old_disk_interval_micros: 0,
+            stream_cut_interval_micros: 0,
+            slow_link_interval_micros: 0,
+            slow_disk_interval_micros: 0,
+            store_stall_interval_micros: 0,
+            full_disk_interval_micros: 0,
+            suspend_interval_micros: 0,
+            fake_peer_interval_micros: 0,
+            flood_interval_micros: 0,
+            hostile_client_interval_micros: 0,
+            vote_replay_interval_micros: if rng.chance(300_000) {
                 rng.log_uniform(100_000, 1_000_000)
             } else {
                 0
             },
             rival_candidates: true,
-            triggered_fault_interval: 0,
-            clients: 2,
-            request_interval: rng.log_uniform(40_000, 400_000),
+            triggered_fault_interval_micros: 0,
+            client_count: 2,
+            request_interval_micros: rng.log_uniform(40_000, 400_000),
             options,
             ..self
         }
@@ -67,25 +67,25 @@ impl SwarmConfig {
         options.net.latency_max = options.net.latency_max.min(5_000);
         options.disk.flush_max = options.disk.flush_min + rng.between(0, 20_000);
         Self {
-            crash_interval: 0,
-            crash_in_step_interval: 0,
-            power_cut_interval: 0,
-            pause_interval: 0,
-            disk_stall_interval: 0,
-            disk_fail_interval: 0,
-            wipe_interval: 0,
-            old_disk_interval: 0,
-            stream_cut_interval: 0,
-            slow_disk_interval: 0,
-            store_stall_interval: 0,
-            full_disk_interval: 0,
-            suspend_interval: 0,
-            flood_interval: 0,
-            hostile_client_interval: 0,
+            crash_interval_micros: 0,
+            crash_in_step_interval_micros: 0,
+            power_cut_interval_micros: 0,
+            pause_interval_micros: 0,
+            disk_stall_interval_micros: 0,
+            disk_fail_interval_micros: 0,
+            wipe_interval_micros: 0,
+            old_disk_interval_micros: 0,
+            stream_cut_interval_micros: 0,
+            slow_disk_interval_micros: 0,
+            store_stall_interval_micros: 0,
+            full_disk_interval_micros: 0,
+            suspend_interval_micros: 0,
+            flood_interval_micros: 0,
+            hostile_client_interval_micros: 0,
             formation_crashes: true,
-            triggered_fault_interval: 0,
-            clients: 2,
-            request_interval: rng.log_uniform(20_000, 400_000),
+            triggered_fault_interval_micros: 0,
+            client_count: 2,
+            request_interval_micros: rng.log_uniform(20_000, 400_000),
             options,
             ..self
         }
@@ -106,16 +106,16 @@ impl SwarmConfig {
         }
         options.net.latency_max = options.net.latency_max.min(15_000);
         Self {
-            crash_interval: rng.log_uniform(200_000, 3_000_000),
-            crash_in_step_interval: rng.log_uniform(200_000, 3_000_000),
-            power_cut_interval: 0,
-            partition_interval: rng.log_uniform(60_000, 800_000),
-            break_interval: rng.log_uniform(60_000, 800_000),
-            disk_stall_interval: rng.log_uniform(200_000, 2_000_000),
-            vote_replay_interval: rng.log_uniform(100_000, 2_000_000),
-            triggered_fault_interval: rng.log_uniform(60_000, 500_000),
-            clients: 2,
-            request_interval: if short_finalize {
+            crash_interval_micros: rng.log_uniform(200_000, 3_000_000),
+            crash_in_step_interval_micros: rng.log_uniform(200_000, 3_000_000),
+            power_cut_interval_micros: 0,
+            partition_interval_micros: rng.log_uniform(60_000, 800_000),
+            break_interval_micros: rng.log_uniform(60_000, 800_000),
+            disk_stall_interval_micros: rng.log_uniform(200_000, 2_000_000),
+            vote_replay_interval_micros: rng.log_uniform(100_000, 2_000_000),
+            triggered_fault_interval_micros: rng.log_uniform(60_000, 500_000),
+            client_count: 2,
+            request_interval_micros: if short_finalize {
                 rng.log_uniform(5_000, 100_000)
             } else {
                 rng.log_uniform(40_000, 400_000)
@@ -135,8 +135,10 @@ impl SwarmConfig {
         // Disks are slowed down only if the disk timeout is long. With a short timeout, nodes would
         // consider slow disks hung.
         let long_disk_timeout = options.timeouts.disk > 2_000_000;
-        let slow_disk_interval = if long_disk_timeout { random_fault_interval(rng) } else { 0 };
-        let fault_interval = |rng: &mut Rng| if only_slow { 0 } else { random_fault_interval(rng) };
+        let slow_disk_interval =
+            if long_disk_timeout { random_fault_interval_micros(rng) } else { 0 };
+        let fault_interval =
+            |rng: &mut Rng| if only_slow { 0 } else { random_fault_interval_micros(rng) };
         let crash_interval = fault_interval(rng);
         let break_interval = fault_interval(rng);
         let partition_interval = fault_interval(rng);
@@ -158,34 +160,35 @@ impl SwarmConfig {
         };
         let clients = rng.between(2, 12);
         Self {
-            crash_interval,
-            crash_in_step_interval: 0,
-            power_cut_interval: 0,
-            pause_interval: 0,
-            partition_interval,
-            break_interval,
-            disk_stall_interval: 0,
-            disk_fail_interval: 0,
-            wipe_interval: 0,
-            old_disk_interval: 0,
-            clock_jump_interval: 0,
-            vote_replay_interval: 0,
-            stream_cut_interval,
-            slow_link_interval,
-            slow_disk_interval,
-            store_stall_interval: 0,
-            full_disk_interval,
-            suspend_interval: 0,
-            forge_interval: 0,
-            fake_peer_interval: 0,
-            flood_interval: 0,
-            triggered_fault_interval,
-            clients,
-            keys,
-            request_interval: (clients * value_bytes * 1_000_000 / write_rate).max(clients * 4_000),
-            request_timeout: rng.log_uniform(1_000_000, 10_000_000),
+            crash_interval_micros: crash_interval,
+            crash_in_step_interval_micros: 0,
+            power_cut_interval_micros: 0,
+            pause_interval_micros: 0,
+            partition_interval_micros: partition_interval,
+            break_interval_micros: break_interval,
+            disk_stall_interval_micros: 0,
+            disk_fail_interval_micros: 0,
+            wipe_interval_micros: 0,
+            old_disk_interval_micros: 0,
+            clock_jump_interval_micros: 0,
+            vote_replay_interval_micros: 0,
+            stream_cut_interval_micros: stream_cut_interval,
+            slow_link_interval_micros: slow_link_interval,
+            slow_disk_interval_micros: slow_disk_interval,
+            store_stall_interval_micros: 0,
+            full_disk_interval_micros: full_disk_interval,
+            suspend_interval_micros: 0,
+            forge_interval_micros: 0,
+            fake_peer_interval_micros: 0,
+            flood_interval_micros: 0,
+            triggered_fault_interval_micros: triggered_fault_interval,
+            client_count: clients,
+            key_count: keys,
+            request_interval_micros: (clients * value_bytes * 1_000_000 / write_rate)
+                .max(clients * 4_000),
+            request_timeout_micros: rng.log_uniform(1_000_000, 10_000_000),
             op_weights: [10, 0, 0, rng.between(0, 2) as u32, rng.between(0, 2) as u32, 0, 0],
-            hostile_client_interval: 0,
+            hostile_client_interval_micros: 0,
             max_value_bytes: value_bytes / scale,
             options: SimOptions { wide: Some(bandwidth), ..options },
             ..self
@@ -195,7 +198,7 @@ impl SwarmConfig {
 
 /// Chooses the mean time in microseconds between faults of one kind, for a run with a large state.
 /// 0 means that the fault never occurs.
-fn random_fault_interval(rng: &mut Rng) -> u64 {
+fn random_fault_interval_micros(rng: &mut Rng) -> u64 {
     if rng.chance(500_000) { rng.log_uniform(1_000_000, 8_000_000) } else { 0 }
 }
 

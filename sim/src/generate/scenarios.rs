@@ -9,15 +9,15 @@ use zabkeeper_core::types::{Rng, RngExt};
 
 // These values identify streams of random numbers. Each scenario has its own stream, so that a
 // change to one scenario does not affect the random choices of the others.
-pub(crate) const RIVALS_STREAM: u64 = 101;
-pub(crate) const FORMATION_STREAM: u64 = 102;
-pub(crate) const RECREATE_STREAM: u64 = 103;
-pub(crate) const TRANSFER_STREAM: u64 = 104;
-pub(crate) const MEMBERS_STREAM: u64 = 105;
-pub(crate) const REPLACE_STREAM: u64 = 106;
-pub(crate) const SUSPEND_STREAM: u64 = 107;
-pub(crate) const ABSENCE_STREAM: u64 = 108;
-pub(crate) const COSTLY_REQUESTS_STREAM: u64 = 120;
+pub(crate) const RIVALS_RNG_STREAM: u64 = 101;
+pub(crate) const FORMATION_RNG_STREAM: u64 = 102;
+pub(crate) const RECREATE_RNG_STREAM: u64 = 103;
+pub(crate) const TRANSFER_RNG_STREAM: u64 = 104;
+pub(crate) const MEMBERS_RNG_STREAM: u64 = 105;
+pub(crate) const REPLACE_RNG_STREAM: u64 = 106;
+pub(crate) const SUSPEND_RNG_STREAM: u64 = 107;
+pub(crate) const ABSENCE_RNG_STREAM: u64 = 108;
+pub(crate) const COSTLY_REQUESTS_RNG_STREAM: u64 = 120;
 
 /// For some seeds, replaces all voters except one, and adds one of these difficulties:
 ///
@@ -233,7 +233,7 @@ pub(crate) fn maybe_add_costly_clients(
     swarm: &SwarmConfig,
     faults: &mut Vec<PlannedFault>,
 ) {
-    if swarm.hostile_client_interval == 0 || !rng.chance(400_000) {
+    if swarm.hostile_client_interval_micros == 0 || !rng.chance(400_000) {
         return;
     }
     let nodes = u64::from(swarm.options.nodes);
@@ -300,13 +300,13 @@ pub(crate) fn rival_candidate_faults(
         trigger: None,
         fault: Fault::CutLinks { links: pairs.collect(), duration: swarm.options.duration },
     });
-    for at in random_times(rng, swarm.break_interval, swarm.options.duration) {
+    for at in random_times(rng, swarm.break_interval_micros, swarm.options.duration) {
         let fault = Fault::BreakConnections { a: *bridge, b: *rng.pick(halves) };
         faults.push(PlannedFault { at: at + start, trigger: None, fault });
     }
     // The node that links the two halves also loses connections when a candidate is elected, or
     // when an epoch is proposed or accepted.
-    for at in random_times(rng, swarm.break_interval * 4, swarm.options.duration) {
+    for at in random_times(rng, swarm.break_interval_micros * 4, swarm.options.duration) {
         let trigger = Some((*rng.pick(&["EpochProposed", "EpochAccepted", "Elected"])).to_string());
         let b = if rng.chance(500_000) { 0 } else { *rng.pick(halves) };
         faults.push(PlannedFault {

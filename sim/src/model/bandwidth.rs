@@ -16,17 +16,17 @@ use zabkeeper_core::types::NodeId;
 /// Temporary slowdown of a disk or a link.
 #[derive(Clone, Copy, Debug)]
 struct Slowdown {
-    until: u64,
-    latency: u64,
-    rate: u64,
+    ends_at: u64,
+    extra_latency_micros: u64,
+    bytes_per_second: u64,
 }
 
 /// Speed of a disk.
 #[derive(Clone, Debug, Default)]
 pub struct DiskSpeed {
-    limited_from: u64,
-    journal_rate: u64,
-    store_rate: u64,
+    limits_start_at: u64,
+    journal_bytes_per_second: u64,
+    store_bytes_per_second: u64,
     slowdown: Option<Slowdown>,
 }
 
@@ -36,13 +36,22 @@ impl DiskSpeed {
         let Some(bandwidth) = &options.wide else { return Self::default() };
         let journal_rate = bandwidth.journal_rate;
         let store_rate = bandwidth.store_rate;
-        Self { limited_from: bandwidth.from, journal_rate, store_rate, slowdown: None }
+        Self {
+            limits_start_at: bandwidth.from,
+            journal_bytes_per_second: journal_rate,
+            store_bytes_per_second: store_rate,
+            slowdown: None,
+        }
     }
 
     /// Slows down the disk until a given time: each flush takes `latency` microseconds longer, and
     /// writes at most `rate` bytes per second.
     pub fn slow_down(&mut self, until: u64, latency: u64, rate: u64) {
-        self.slowdown = Some(Slowdown { until, latency, rate });
+        self.slowdown = Some(Slowdown {
+            ends_at: until,
+            extra_latency_micros: latency,
+            bytes_per_second: rate,
+        });
     }
 
     /// Ends the slowdown of the disk.
@@ -53,18 +62,25 @@ impl DiskSpeed {
     /// Duration of a read of the journal in microseconds. Recent entries are mostly in memory, so a
     /// slowdown of the disk has no effect.
     pub fn read_micros(&self, bytes: u64, now: u64) -> u64 {
-        if now < self.limited_from { 0 } else { transfer_micros(bytes, self.journal_rate) }
+        if now < self.limits_start_at {
+            0
+        } else {
+            transfer_micros(bytes, self.journal_bytes_per_second)
+        }
     }
 
     /// Time in microseconds that limited bandwidth and slowdowns add to a flush.
     pub fn flush_micros(&self, file: DiskFile, bytes: u64, now: u64) -> u64 {
         let rate = match file {
-            DiskFile::Journal => self.journal_rate,
-            DiskFile::Store => self.store_rate,
+            DiskFile::Journal => self.journal_bytes_per_second,
+            DiskFile::Store => self.store_bytes_per_second,
         };
-        let normal = if now < self.limited_from { 0 } else { transfer_micros(bytes, rate) };
-        match self.slowdown.filter(|slowdown| now < slowdown.until) {
-            Some(slowdown) => slowdown.latency + normal.max(transfer_micros(bytes, slowdown.rate)),
+        let normal = if now < self.limits_start_at { 0 } else { transfer_micros(bytes, rate) };
+        match self.slowdown.filter(|slowdown| now < slowdown.ends_at) {
+            Some(slowdown) => {
+                slowdown.extra_latency_micros
+                    + normal.max(transfer_micros(bytes, slowdown.bytes_per_second))
+            }
             None => normal,
         }
     }
@@ -73,9 +89,9 @@ impl DiskSpeed {
 /// Bandwidth of the links.
 #[derive(Debug)]
 pub struct LinkSpeeds {
-    scale: u64,
-    limited_from: u64,
-    rate: u64,
+    byte_scale: u64,
+    limits_start_at: u64,
+    bytes_per_second: u64,
     slowdowns: BTreeMap<(NodeId, NodeId), Slowdown>,
 }
 
@@ -84,16 +100,19 @@ impl LinkSpeeds {
     pub fn new(options: &SimOptions) -> Self {
         let bandwidth = options.wide.as_ref();
         Self {
-            scale: options.scale(),
-            limited_from: bandwidth.map_or(0, |bandwidth| bandwidth.from),
-            rate: bandwidth.map_or(0, |bandwidth| bandwidth.link_rate),
+            byte_scale: options.scale(),
+            limits_start_at: bandwidth.map_or(0, |bandwidth| bandwidth.from),
+            bytes_per_second: bandwidth.map_or(0, |bandwidth| bandwidth.link_rate),
             slowdowns: BTreeMap::new(),
         }
     }
 
     /// Limits the bandwidth from one node to another to `rate` bytes per second until a given time.
     pub fn slow_down(&mut self, from: NodeId, to: NodeId, until: u64, rate: u64) {
-        self.slowdowns.insert((from, to), Slowdown { until, latency: 0, rate });
+        self.slowdowns.insert(
+            (from, to),
+            Slowdown { ends_at: until, extra_latency_micros: 0, bytes_per_second: rate },
+        );
     }
 
     /// Ends all slowdowns. Messages already in transit keep their arrival times.
@@ -102,25 +121,26 @@ impl LinkSpeeds {
     }
 
     /// Number of real bytes that a simulated byte represents.
-    pub fn scale(&self) -> u64 {
-        self.scale
+    pub fn byte_scale(&self) -> u64 {
+        self.byte_scale
     }
 
     /// True if the bandwidth from one node to another is limited at the time `now`.
     pub fn is_slow(&self, from: NodeId, to: NodeId, now: u64) -> bool {
-        let slowdown = self.slowdowns.get(&(from, to)).is_some_and(|slowdown| now < slowdown.until);
-        slowdown || self.rate > 0 && now >= self.limited_from
+        let slowdown =
+            self.slowdowns.get(&(from, to)).is_some_and(|slowdown| now < slowdown.ends_at);
+        slowdown || self.bytes_per_second > 0 && now >= self.limits_start_at
     }
 
     /// Duration of a message's transfer in microseconds, if it starts at the time `now`.
     pub fn send_micros(&self, from: NodeId, to: NodeId, bytes: u64, now: u64) -> u64 {
-        let normal_rate = if now < self.limited_from { 0 } else { self.rate };
-        let slowdown = self.slowdowns.get(&(from, to)).filter(|slowdown| now < slowdown.until);
-        let rate = match (normal_rate, slowdown.map_or(0, |slowdown| slowdown.rate)) {
+        let normal_rate = if now < self.limits_start_at { 0 } else { self.bytes_per_second };
+        let slowdown = self.slowdowns.get(&(from, to)).filter(|slowdown| now < slowdown.ends_at);
+        let rate = match (normal_rate, slowdown.map_or(0, |slowdown| slowdown.bytes_per_second)) {
             (0, rate) | (rate, 0) => rate,
             (normal_rate, slowdown) => normal_rate.min(slowdown),
         };
-        transfer_micros(size::unscaled(bytes, 1, self.scale), rate)
+        transfer_micros(size::unscaled_bytes(bytes, 1, self.byte_scale), rate)
     }
 }
 

@@ -40,7 +40,7 @@ pub enum WorldEvent {
     /// A damaged datagram arrives.
     DamagedDatagram { to: NodeId, vote: Arc<Vote>, seed: u64, seq: u64 },
     /// A connection attempt arrives.
-    ConnectAttempt { from: NodeId, boot: u64, to: NodeId, refused: bool, timeout: u64 },
+    ConnectAttempt { from: NodeId, boot: u64, to: NodeId, refused: bool, timeout_micros: u64 },
     /// A connection attempt has failed.
     ConnectFailed { from: NodeId, boot: u64, to: NodeId },
     /// A connection attempt is refused, because no process listens on the other machine.
@@ -67,7 +67,7 @@ pub enum WorldEvent {
     /// An attacker connects to the peer port of `node`, and pretends to be the node `from`.
     FakePeer { node: NodeId, from: NodeId, handshake: FakeHandshake },
     /// Many requests reach a node at the same time.
-    RequestFlood { node: NodeId, kind: FloodKind, count: u32, timeout: u64 },
+    RequestFlood { node: NodeId, kind: FloodKind, count: u32, timeout_micros: u64 },
     /// A process is no longer busy, and handles the inputs that have been waiting.
     LoopIteration { node: NodeId, boot: u64 },
     /// Links that were cut by a fault are restored.

@@ -48,9 +48,9 @@ pub struct Host {
     pub formation_is_durable: bool,
     /// Number of processes started on this machine.
     pub boot_count: u64,
-    /// Value of [`Self::unpaused_time`] when the state store last made progress.
+    /// Value of [`Self::unpaused_micros`] when the state store last made progress.
     store_progress_at: u64,
-    /// Value of [`Self::unpaused_time`] when the journal last made progress.
+    /// Value of [`Self::unpaused_micros`] when the journal last made progress.
     journal_progress_at: u64,
     /// Number of log reads from the disk.
     pub log_read_count: u64,
@@ -68,7 +68,7 @@ pub struct Host {
     /// Random generator for the choices of this machine, such as the delays of timers.
     pub rng: Rng,
     drift_ppm: i64,
-    clock_offset: u64,
+    clock_offset_micros: u64,
     /// Start of the machine's current suspension, during which its clock stands still.
     suspended_since: Option<u64>,
     suspended_micros: u64,
@@ -84,7 +84,7 @@ pub struct PlannedCrash {
     /// Number of actions that the process carries out before the power fails.
     pub actions_left: u32,
     /// Microseconds until the machine restarts.
-    pub downtime: u64,
+    pub downtime_micros: u64,
 }
 
 /// A running or paused process.
@@ -158,7 +158,7 @@ impl Host {
             wall_skew_millis: 0,
             rng,
             drift_ppm,
-            clock_offset,
+            clock_offset_micros: clock_offset,
             suspended_since: None,
             suspended_micros: 0,
             paused_since: None,
@@ -184,30 +184,31 @@ impl Host {
 
     /// Microseconds from the start of the simulation to `now`, not counting the time during which
     /// the machine was suspended.
-    fn unsuspended_time(&self, now: u64) -> u64 {
+    fn unsuspended_micros(&self, now: u64) -> u64 {
         self.suspended_since.map_or(now, |since| since.min(now)) - self.suspended_micros
     }
 
     /// Microseconds from the start of the simulation to `now`, not counting the time during which
     /// the process was paused. A paused process cannot observe the progress of its disk.
-    fn unpaused_time(&self, now: u64) -> u64 {
+    fn unpaused_micros(&self, now: u64) -> u64 {
         self.paused_since.map_or(now, |since| since.min(now)) - self.paused_micros
     }
 
     /// Readings of the machine's clocks at the simulation time `now`.
     pub fn clock(&self, now: u64) -> Now {
-        let local = i128::from(self.unsuspended_time(now)) * i128::from(1_000_000 + self.drift_ppm)
+        let local = i128::from(self.unsuspended_micros(now))
+            * i128::from(1_000_000 + self.drift_ppm)
             / 1_000_000;
         let wall = 1_700_000_000_000 + (now / 1000) as i64 + self.wall_skew_millis;
         Now {
-            at: Instant::from_micros(self.clock_offset + local as u64),
+            at: Instant::from_micros(self.clock_offset_micros + local as u64),
             wall: WallTime::from_millis(wall as u64),
         }
     }
 
     /// Simulation time at which the machine's clock first shows `at` or later.
     pub fn to_sim_time(&self, at: Instant) -> u64 {
-        let local = i128::from(at.as_micros().saturating_sub(self.clock_offset));
+        let local = i128::from(at.as_micros().saturating_sub(self.clock_offset_micros));
         let rate = i128::from(1_000_000 + self.drift_ppm);
         let unsuspended = u64::try_from((local * 1_000_000 + rate - 1) / rate).unwrap_or(u64::MAX);
         unsuspended.saturating_add(self.suspended_micros)
@@ -221,7 +222,7 @@ impl Host {
     }
 
     /// Election round of the process.
-    pub fn round(&self) -> Round {
+    pub fn election_round(&self) -> Round {
         self.process.as_ref().map_or(Round::default(), |process| process.status.round)
     }
 
@@ -240,7 +241,7 @@ impl Host {
 
     /// Records that the flushes of a file made progress at the time `now`.
     pub fn record_progress(&mut self, file: DiskFile, now: u64) {
-        let unpaused = self.unpaused_time(now);
+        let unpaused = self.unpaused_micros(now);
         match file {
             DiskFile::Journal => self.journal_progress_at = unpaused,
             DiskFile::Store => self.store_progress_at = unpaused,
@@ -249,24 +250,24 @@ impl Host {
 
     /// Microseconds since the flushes of a file last made progress, not counting suspensions and
     /// pauses.
-    pub fn stalled_for(&self, file: DiskFile, now: u64) -> u64 {
+    pub fn flush_stall_micros(&self, file: DiskFile, now: u64) -> u64 {
         let progress_at = match file {
             DiskFile::Journal => self.journal_progress_at,
             DiskFile::Store => self.store_progress_at,
         };
-        self.unpaused_time(now).saturating_sub(progress_at)
+        self.unpaused_micros(now).saturating_sub(progress_at)
     }
 
     /// True if the journal is flushing and has made no progress for more than `timeout`
     /// microseconds.
     pub fn is_journal_hung(&self, now: u64, timeout: u64) -> bool {
         let is_flushing = self.disk.queue(DiskFile::Journal).flushing_bytes() > 0;
-        is_flushing && self.stalled_for(DiskFile::Journal, now) > timeout
+        is_flushing && self.flush_stall_micros(DiskFile::Journal, now) > timeout
     }
 
     /// True if a request to change the membership has arrived, but waits because the process is
     /// paused or busy.
-    pub fn has_queued_change(&self) -> bool {
+    pub fn has_queued_member_change(&self) -> bool {
         let is_change = |input: &Input<Query>| matches!(input, Input::Event(Event::Administer(_)));
         let has_change = |process: &Process| {
             process.paused_inputs.iter().flatten().chain(&process.queued_inputs).any(is_change)

@@ -8,13 +8,13 @@ use zabkeeper_core::types::{Epoch, NodeId, Txid};
 #[derive(Debug)]
 pub struct QuietPeriod {
     /// The nodes without faults, which must recover.
-    pub healthy: BTreeSet<NodeId>,
+    pub healthy_nodes: BTreeSet<NodeId>,
     /// True if the healthy nodes lack a quorum of an uncommitted or planned membership. They must
     /// then recover only if their disks allow them to elect a leader.
     pub(crate) lacks_new_quorum: bool,
     pub(crate) started_at: u64,
     /// The last complete recovery, in which all healthy nodes and all clients had recovered.
-    pub(crate) recovered: Option<Recovery>,
+    pub(crate) last_recovery: Option<Recovery>,
     /// True if the healthy nodes recovered under a leader that is not one of them. Such a
     /// leader may fail later, and then another node must take over.
     pub(crate) has_faulty_leader: bool,

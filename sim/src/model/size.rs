@@ -12,15 +12,15 @@ use zabkeeper_core::store::Store;
 use zabkeeper_core::zab::{Entry, ItemChange, Message, SnapshotItem};
 
 /// Fixed overhead in bytes of each message, record or datagram.
-pub const OVERHEAD_BYTES: u64 = 64;
+pub const ITEM_OVERHEAD_BYTES: u64 = 64;
 
 /// Size in bytes of the shortest encoded check or step of a transaction.
 const MIN_TXN_ELEMENT_BYTES: usize = 4;
 
 /// Real size of `count` items whose total size in the simulation is `bytes` bytes. Each simulated
 /// byte of contents represents `scale` real bytes. The fixed overhead of an item is not scaled.
-pub fn unscaled(bytes: u64, count: u64, scale: u64) -> u64 {
-    let overhead = (count * OVERHEAD_BYTES).min(bytes);
+pub fn unscaled_bytes(bytes: u64, count: u64, scale: u64) -> u64 {
+    let overhead = (count * ITEM_OVERHEAD_BYTES).min(bytes);
     overhead + (bytes - overhead) * scale
 }
 
@@ -50,18 +50,18 @@ pub fn message_bytes(message: &Message) -> u64 {
             entries_bytes(entries)
         }
         Message::Forward { requests } => {
-            requests.iter().map(|request| OVERHEAD_BYTES + request.body.len() as u64).sum()
+            requests.iter().map(|request| ITEM_OVERHEAD_BYTES + request.body.len() as u64).sum()
         }
         _ => 0,
     };
-    OVERHEAD_BYTES + contents
+    ITEM_OVERHEAD_BYTES + contents
 }
 
 /// Size of a client's request to the core.
 pub fn request_bytes(request: &Request<Query>) -> u64 {
     match request {
-        Request::Write(command) => OVERHEAD_BYTES + command.len() as u64,
-        Request::Read { .. } => OVERHEAD_BYTES,
+        Request::Write(command) => ITEM_OVERHEAD_BYTES + command.len() as u64,
+        Request::Read { .. } => ITEM_OVERHEAD_BYTES,
     }
 }
 
@@ -73,20 +73,20 @@ pub fn client_op_bytes(op: &Op) -> usize {
         Op::Read { .. } | Op::Status => 0,
         _ => unknown_variant(),
     };
-    (OVERHEAD_BYTES as usize + value).max(MIN_TXN_ELEMENT_BYTES * txn_elements(op))
+    (ITEM_OVERHEAD_BYTES as usize + value).max(MIN_TXN_ELEMENT_BYTES * txn_element_count(op))
 }
 
 /// Number of checks and steps in a client's operation.
-pub fn txn_elements(op: &Op) -> usize {
-    fn count(command: &Command) -> usize {
+pub fn txn_element_count(op: &Op) -> usize {
+    fn count_elements(command: &Command) -> usize {
         match command {
             Command::Txn(txn) => txn.checks.len() + txn.steps().count(),
-            Command::Sequenced(_, command) => count(command),
+            Command::Sequenced(_, command) => count_elements(command),
             _ => 0,
         }
     }
     match op {
-        Op::Write(command) => count(command),
+        Op::Write(command) => count_elements(command),
         Op::Read { .. } | Op::Status => 0,
         _ => unknown_variant(),
     }
@@ -94,15 +94,16 @@ pub fn txn_elements(op: &Op) -> usize {
 
 /// Size of an answer to a client.
 pub fn result_bytes(result: &RequestResult<Response>) -> usize {
-    let entry_size =
-        |entry: &KeyValue| OVERHEAD_BYTES as usize + entry.value.as_ref().map_or(0, |it| it.len());
+    let entry_size = |entry: &KeyValue| {
+        ITEM_OVERHEAD_BYTES as usize + entry.value.as_ref().map_or(0, |it| it.len())
+    };
     let RequestResult::Done { response, .. } = result else {
-        return OVERHEAD_BYTES as usize;
+        return ITEM_OVERHEAD_BYTES as usize;
     };
     match response {
         Response::KeyValue(Some(entry)) => entry_size(entry),
         Response::List(Some(page)) => {
-            OVERHEAD_BYTES as usize + page.nodes.iter().map(entry_size).sum::<usize>()
+            ITEM_OVERHEAD_BYTES as usize + page.nodes.iter().map(entry_size).sum::<usize>()
         }
         Response::Txn(txn_result) => {
             let step = |step: &StepResult| match step {
@@ -110,18 +111,19 @@ pub fn result_bytes(result: &RequestResult<Response>) -> usize {
                 StepResult::CheckPassed
                 | StepResult::Read(None)
                 | StepResult::Written(_)
-                | StepResult::CreatedSequential(..) => OVERHEAD_BYTES as usize,
+                | StepResult::CreatedSequential(..) => ITEM_OVERHEAD_BYTES as usize,
                 _ => unknown_variant(),
             };
-            OVERHEAD_BYTES as usize + txn_result.steps.iter().flatten().map(step).sum::<usize>()
+            ITEM_OVERHEAD_BYTES as usize
+                + txn_result.steps.iter().flatten().map(step).sum::<usize>()
         }
         Response::Changes(changes) => {
             let revision_changes = changes
                 .changes
                 .iter()
                 .map(|revision_changes| total_effect_bytes(&revision_changes.effects));
-            OVERHEAD_BYTES as usize + revision_changes.sum::<usize>()
+            ITEM_OVERHEAD_BYTES as usize + revision_changes.sum::<usize>()
         }
-        _ => OVERHEAD_BYTES as usize,
+        _ => ITEM_OVERHEAD_BYTES as usize,
     }
 }

@@ -289,7 +289,8 @@ pub struct VoteForgery {
     pub stamp: ForgedStamp,
     pub count: u32,
     /// Time between two votes in microseconds.
-    pub gap: u64,
+    #[serde(rename = "gap")]
+    pub vote_interval_micros: u64,
 }
 
 /// What a forged vote claims.

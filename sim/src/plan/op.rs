@@ -17,10 +17,11 @@ pub struct PlannedOp {
     /// Number of the key that the request reads or changes.
     pub key: u32,
     /// Size of a written value in bytes.
-    pub size: u32,
+    #[serde(rename = "size")]
+    pub value_bytes: u32,
     /// Longest time that the client waits for an answer, in microseconds.
     #[serde(rename = "patience")]
-    pub timeout: u64,
+    pub timeout_micros: u64,
 }
 
 /// Operation of a request.

@@ -18,13 +18,13 @@ pub struct RunReport {
     pub seed: u64,
     pub violation: Option<Violation>,
     /// Hash of the whole trace.
-    pub hash: u64,
+    pub trace_hash: u64,
     /// Number of steps that the processes executed.
     pub steps: u64,
     /// Virtual time in microseconds.
     pub virtual_micros: u64,
     /// Number of committed entries.
-    pub committed: usize,
+    pub committed_entries: usize,
     /// Number of established leaders.
     pub leader_count: usize,
     /// Number of times that each transition and fault occurred.

@@ -117,7 +117,7 @@ mod tests {
     use zabkeeper_core::zab::LeaveReason;
 
     #[test]
-    fn a_run_has_a_line_for_each_change_of_leader() {
+    fn timeline_has_one_line_per_leader() {
         let plan = Plan::generate(5);
         let report = run(&plan, true);
         let text = render_timeline(&report.trace, plan.options.nodes);

@@ -14,10 +14,14 @@ pub fn compute(seeds: u64, jobs: usize) -> BTreeMap<u64, u64> {
     let run_seed = |seed| {
         let report = run(&Plan::generate(seed), false);
         let mut hashes = hashes.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        hashes.insert(seed, report.hash);
+        hashes.insert(seed, report.trace_hash);
         report
     };
-    sweep(&SweepOptions { first_seed: 1, seeds, jobs, max_failures: 0 }, run_seed, |_| {});
+    sweep(
+        &SweepOptions { first_seed: 1, seed_count: seeds, jobs, max_failures: 0 },
+        run_seed,
+        |_| {},
+    );
     hashes.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 

@@ -34,10 +34,10 @@ fn simulate(plan: &Plan, record_trace: bool) -> RunReport {
     RunReport {
         seed: plan.seed,
         violation,
-        hash: world.trace.hash(),
+        trace_hash: world.trace.hash(),
         steps: world.trace.steps,
         virtual_micros: world.now,
-        committed: world.checks.log.entries().len(),
+        committed_entries: world.checks.log.entries().len(),
         leader_count: world.checks.epochs.established_count(),
         event_counts,
         peaks: std::mem::take(&mut world.peaks),

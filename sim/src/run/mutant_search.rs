@@ -29,7 +29,7 @@ pub fn find_killing_seed(name: &str, first_seed: u64, max_seeds: u64, jobs: usiz
         }
         report
     };
-    let options = SweepOptions { first_seed, seeds: max_seeds, jobs, max_failures: 1 };
+    let options = SweepOptions { first_seed, seed_count: max_seeds, jobs, max_failures: 1 };
     let summary = sweep(&options, run_seed, |_| {});
     let first = summary.failures.into_iter().next();
     MutantResult {

@@ -17,21 +17,21 @@ pub struct ShrinkResult {
     /// Result of the run with the smallest failing plan.
     pub report: RunReport,
     /// Number of plans tried.
-    pub tries: usize,
+    pub attempt_count: usize,
 }
 
 /// Shrinks a failing plan in at most `max_tries` runs. Returns `None` if the plan does not fail.
 pub fn shrink(plan: &Plan, max_tries: usize) -> Option<ShrinkResult> {
     let report = run(plan, false);
     let invariant = report.violation.as_ref()?.invariant;
-    let best = ShrinkResult { plan: plan.clone(), report, tries: 0 };
+    let best = ShrinkResult { plan: plan.clone(), report, attempt_count: 0 };
     let mut shrinker = Shrinker { best, invariant, max_tries, seeds_per_plan: 1 };
     shrinker.truncate_after_violation();
-    while shrinker.shrink_once() && shrinker.best.tries < shrinker.max_tries {}
+    while shrinker.shrink_once() && shrinker.best.attempt_count < shrinker.max_tries {}
     shrinker.seeds_per_plan = SEEDS_PER_RETRY;
     while shrinker.plan_size() > MAX_READABLE_ITEMS
         && shrinker.shrink_once()
-        && shrinker.best.tries < shrinker.max_tries
+        && shrinker.best.attempt_count < shrinker.max_tries
     {}
     Some(shrinker.best)
 }
@@ -76,10 +76,10 @@ impl Shrinker {
 
     /// Runs the plan, and keeps it if it violates the same invariant.
     fn keep_if_failing(&mut self, plan: &Plan) -> bool {
-        if self.best.tries >= self.max_tries {
+        if self.best.attempt_count >= self.max_tries {
             return false;
         }
-        self.best.tries += 1;
+        self.best.attempt_count += 1;
         let report = run(plan, false);
         let reproduces = report
             .violation
@@ -158,7 +158,7 @@ impl Shrinker {
     ) -> bool {
         let mut has_shrunk = false;
         let mut chunk = length(&self.best.plan).div_ceil(2);
-        while chunk > 0 && self.best.tries < self.max_tries {
+        while chunk > 0 && self.best.attempt_count < self.max_tries {
             let mut from = 0;
             while from < length(&self.best.plan) {
                 let to = (from + chunk).min(length(&self.best.plan));

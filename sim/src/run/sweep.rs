@@ -17,7 +17,7 @@ pub struct SweepSummary {
     /// Virtual time in microseconds.
     pub virtual_micros: u64,
     /// Number of committed entries.
-    pub committed: u64,
+    pub committed_entries: u64,
     /// Number of established leaders.
     pub leader_count: u64,
     /// Number of times that each transition and fault occurred.
@@ -183,7 +183,7 @@ impl SweepSummary {
         self.run_count += 1;
         self.steps += report.steps;
         self.virtual_micros += report.virtual_micros;
-        self.committed += report.committed as u64;
+        self.committed_entries += report.committed_entries as u64;
         self.leader_count += report.leader_count as u64;
         for (name, count) in std::mem::take(&mut report.event_counts) {
             *self.event_counts.entry(name).or_default() += count;
@@ -209,7 +209,7 @@ pub struct SweepOptions {
     /// First seed.
     pub first_seed: u64,
     /// Number of seeds.
-    pub seeds: u64,
+    pub seed_count: u64,
     /// Number of threads.
     pub jobs: usize,
     /// Number of failures after which the sweep stops; 0 for no limit.
@@ -231,7 +231,9 @@ pub fn sweep(
             scope.spawn(|| {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed - options.first_seed >= options.seeds || stop.load(Ordering::Relaxed) {
+                    if seed - options.first_seed >= options.seed_count
+                        || stop.load(Ordering::Relaxed)
+                    {
                         break;
                     }
                     let report = run_seed(seed);

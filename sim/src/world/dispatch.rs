@@ -98,7 +98,7 @@ impl World {
             WorldEvent::DamagedDatagram { to, vote, seed, seq } => {
                 self.on_damaged_datagram(to, &vote, seed, seq)
             }
-            WorldEvent::ConnectAttempt { from, boot, to, refused, timeout } => {
+            WorldEvent::ConnectAttempt { from, boot, to, refused, timeout_micros: timeout } => {
                 self.on_connect_attempt(from, boot, to, refused, timeout)
             }
             WorldEvent::ConnectFailed { from, boot, to } => {
@@ -125,7 +125,7 @@ impl World {
             WorldEvent::FakePeer { node, from, handshake } => {
                 self.connect_fake_peer(node, from, handshake)
             }
-            WorldEvent::RequestFlood { node, kind, count, timeout } => {
+            WorldEvent::RequestFlood { node, kind, count, timeout_micros: timeout } => {
                 self.flood_requests(node, kind, count, timeout)
             }
             WorldEvent::LoopIteration { node, boot } => self.run_iteration(node, boot),

@@ -32,7 +32,7 @@ impl World {
         let options_with_spares =
             SimOptions { nodes: plan.machine_count(), ..plan.options.clone() };
         let max_value_bytes =
-            plan.ops.iter().map(|op| u64::from(op.size)).max().unwrap_or_default();
+            plan.ops.iter().map(|op| u64::from(op.value_bytes)).max().unwrap_or_default();
         let max_value_bytes = max_value_bytes.max(hostile::max_value_bytes(&plan));
         let mut world = Self {
             hosts: Vec::new(),

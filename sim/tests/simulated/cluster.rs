@@ -184,7 +184,7 @@ proptest! {
 /// A node may crash during a planned stop, while it finishes its requests. The stop must not end
 /// the process that is started after the crash.
 #[test]
-fn graceful_stop_spares_restarted_process() {
+fn graceful_stop_does_not_kill_restarted_process() {
     let count_crashes = |faults: Vec<(u64, Fault)>| {
         let mut plan = Plan::generate(3);
         plan.options.nodes = 3;
@@ -211,6 +211,6 @@ fn graceful_stop_spares_restarted_process() {
 mod v0_2_0;
 
 #[test]
-fn a_test_written_for_0_2_0_works() {
+fn simulator_api_is_compatible_with_0_2_0() {
     v0_2_0::run().expect("every step works");
 }

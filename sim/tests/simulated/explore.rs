@@ -7,12 +7,13 @@ use zabkeeper_sim::explore::{
     Budget, EndReason, ExtraOrderings, InitialState, Scenario, SearchLimits, SearchResult,
     SearchStats, VoterChange, explore, explore_change,
 };
-use zabkeeper_sim::panics::catch_panics;
+use zabkeeper_sim::panics::suppress_panic_output;
 
-const NO_EXTRA_ORDERINGS: ExtraOrderings = ExtraOrderings { all_votes: false, all_dials: false };
+const NO_EXTRA_ORDERINGS: ExtraOrderings =
+    ExtraOrderings { deliver_superseded_votes: false, interleave_connects: false };
 
 fn scenario(proposals: u8, crashes: u8, losses: u8, timeouts: u8) -> Scenario {
-    let budget = Budget { proposals, crashes, losses, timeouts };
+    let budget = Budget { proposals, crashes, network_faults: losses, timeouts };
     Scenario {
         nodes: 3,
         initial_state: InitialState::Established,
@@ -23,7 +24,7 @@ fn scenario(proposals: u8, crashes: u8, losses: u8, timeouts: u8) -> Scenario {
 }
 
 fn search(scenario: &Scenario, jobs: usize) -> SearchResult {
-    catch_panics();
+    suppress_panic_output();
     let limits = SearchLimits { max_states: 300_000, jobs };
     explore(scenario, limits, |_| {}).expect("there is a state to begin in")
 }
@@ -61,7 +62,7 @@ fn small_searches_are_exhausted_without_violations() {
 #[test]
 fn eager_connects_reach_the_same_number_of_final_states() {
     for reduced in [scenario(0, 1, 0, 0), scenario(1, 0, 1, 0), scenario(0, 0, 1, 0)] {
-        let orderings = ExtraOrderings { all_dials: true, ..NO_EXTRA_ORDERINGS };
+        let orderings = ExtraOrderings { interleave_connects: true, ..NO_EXTRA_ORDERINGS };
         let reduced_stats = assert_exhausts(&reduced);
         let full_stats = assert_exhausts(&Scenario { orderings, ..reduced });
         assert!(
@@ -105,9 +106,9 @@ fn mutants_are_found_with_shortest_traces() {
 /// Searches all orders of events during a change of the voters, with at most one write, one power
 /// cut, and `requests` additional membership changes.
 fn search_change(change: &str, requests: u8, mutant: Option<Mutant>) -> SearchResult {
-    catch_panics();
+    suppress_panic_output();
     let change =
-        VoterChange { extra_requests: requests, ..change.parse().expect("a valid change") };
+        VoterChange { extra_change_requests: requests, ..change.parse().expect("a valid change") };
     let limits = SearchLimits { max_states: 100_000, jobs: 2 };
     let scenario = Scenario { mutant, ..scenario(1, 1, 0, 0) };
     explore_change(&change, &scenario, limits, |_| {}).expect("there is a state to begin in")
@@ -154,7 +155,7 @@ fn a_trace_describes_each_step() {
 }
 
 #[test]
-fn a_limited_search_reports_the_remaining_work() {
+fn search_at_state_limit_reports_frontier() {
     let limits = SearchLimits { max_states: 1000, jobs: 2 };
     let result = explore(&scenario(2, 1, 1, 0), limits, |_| {}).expect("it begins");
     assert_eq!(result.end_reason, EndReason::StateLimitReached);

@@ -4,7 +4,7 @@
 use zabkeeper_core::mutants::Mutant;
 use zabkeeper_sim::explore::sessions::{Budget, Scenario, explore};
 use zabkeeper_sim::explore::{EndReason, SearchLimits, SearchResult};
-use zabkeeper_sim::panics::catch_panics;
+use zabkeeper_sim::panics::suppress_panic_output;
 
 /// Budget of a search: at most two copies of the session's commands reach a leader, and every other
 /// limited event happens at most once.
@@ -17,11 +17,11 @@ const SMALL_BUDGET: Budget = Budget {
 };
 
 fn scenario(commands: u8, budget: Budget) -> Scenario {
-    Scenario { nodes: 2, commands, budget, mutant: None }
+    Scenario { nodes: 2, command_count: commands, budget, mutant: None }
 }
 
 fn search(scenario: &Scenario, jobs: usize) -> SearchResult {
-    catch_panics();
+    suppress_panic_output();
     explore(scenario, SearchLimits { max_states: 100_000, jobs }, |_| {})
         .expect("a session is opened")
 }
@@ -44,7 +44,7 @@ fn find_violation(mutant: Mutant, budget: Budget) -> (&'static str, Vec<String>)
 }
 
 #[test]
-fn retries_and_expiries_are_searched_completely() {
+fn model_checker_exhausts_session_retry_scenarios() {
     assert_eq!(search_counts(&scenario(1, SMALL_BUDGET)), (34828, 111361, 18));
     let retries = Budget { command_copies: 3, attaches: 0, session_timeouts: 0, ..SMALL_BUDGET };
     assert_eq!(search_counts(&scenario(2, retries)), (5358, 16575, 14));
@@ -68,7 +68,7 @@ fn finds_command_executed_twice() {
 }
 
 #[test]
-fn finds_answer_missing_from_snapshot() {
+fn finds_stored_result_missing_from_snapshot() {
     let (invariant, trace) = find_violation(Mutant::ForgetAnswers, SMALL_BUDGET);
     assert_eq!(invariant, "SessionExactlyOnce (24)");
     let expected = [

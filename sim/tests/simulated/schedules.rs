@@ -64,8 +64,8 @@ fn plan(seed: u64, mutant: Option<&str>) -> Plan {
         node: 1 + n as u32 % NODES,
         kind: [OpKind::Set, OpKind::Get, OpKind::Set, OpKind::Add][n as usize % 4],
         key: 1 + n as u32 % 2,
-        size: 0,
-        timeout: 1_000_000,
+        value_bytes: 0,
+        timeout_micros: 1_000_000,
     };
     let mutant = mutant.map(str::to_string);
     Plan { seed, mutant, options, faults: Vec::new(), ops: (0..100).map(op).collect() }

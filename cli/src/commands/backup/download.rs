@@ -125,14 +125,15 @@ impl BackupSource {
 }
 
 fn describe_http_error(error: ureq::Error) -> String {
-    const REMEDY: &str = "--admin must name the admin port of a node, which AdminAddr enables";
+    const ADMIN_PORT_HINT: &str =
+        "--admin must name the admin port of a node, which AdminAddr enables";
     match error {
         ureq::Error::Timeout(_) => "no answer in time (see --timeout)".to_owned(),
         ureq::Error::Protocol(_) | ureq::Error::LargeResponseHeader(..) => {
-            format!("the answer is not HTTP; {REMEDY}")
+            format!("the answer is not HTTP; {ADMIN_PORT_HINT}")
         }
-        ureq::Error::Io(error) => format!("{error}; {REMEDY}"),
-        error => format!("{error}; {REMEDY}"),
+        ureq::Error::Io(error) => format!("{error}; {ADMIN_PORT_HINT}"),
+        error => format!("{error}; {ADMIN_PORT_HINT}"),
     }
 }
 
@@ -205,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_admin_port_is_accepted_in_the_forms_that_nodes_use() {
+    fn admin_address_accepts_node_address_formats() {
         for text in ["5004", "127.0.0.1:5004", "http://127.0.0.1:5004/", "0.0.0.0:5004", " :5004,"]
         {
             assert_eq!(parse_address_list(text).unwrap().0, ["127.0.0.1:5004"], "{text}");

@@ -65,7 +65,7 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<(), Failure> {
     let config = JoinConfig::load(file, None).map_err(Failure::usage)?.server;
     recovery.check_preconditions(&config).map_err(recovery_failure)?;
     if !args.yes {
-        confirm()?;
+        confirm_recovery()?;
     }
     let created = recovery.create_data_dir(&config).map_err(recovery_failure)?;
     report_ensemble_created(&created, &config.data_dir, file, None);
@@ -163,7 +163,7 @@ fn print_comparison(recovery: &EnsembleRecovery, args: &RecoverArgs) -> Result<(
 }
 
 /// Asks whether to create a new ensemble.
-fn confirm() -> Result<(), Failure> {
+fn confirm_recovery() -> Result<(), Failure> {
     if !io::stdin().is_terminal() {
         return Err(Failure::usage("add --yes to create a new ensemble"));
     }

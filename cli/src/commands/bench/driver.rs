@@ -18,9 +18,9 @@ pub(super) struct ZabkeeperDriver {
 #[derive(Clone, Debug)]
 struct PendingRequest {
     /// The slot of the request in the load generator.
-    slot: u32,
+    generator_slot: u32,
     op: Op,
-    key: u32,
+    key_index: u32,
 }
 
 impl ZabkeeperDriver {
@@ -33,7 +33,11 @@ impl ZabkeeperDriver {
 impl Driver for ZabkeeperDriver {
     fn encode_request(&mut self, slot: u32, op: Op, key: u32, out: &mut Vec<u8>) {
         self.encoder.encode(op, key, out);
-        self.pending_requests.push_back(PendingRequest { slot, op, key });
+        self.pending_requests.push_back(PendingRequest {
+            generator_slot: slot,
+            op,
+            key_index: key,
+        });
     }
 
     fn receive(
@@ -54,7 +58,9 @@ impl Driver for ZabkeeperDriver {
             let (id, reply_kind) = decode_reply_kind(&frame)
                 .map_err(|error| ConnError::ProtocolViolation(error.to_string()))?;
             match self.pending_requests.pop_front() {
-                Some(PendingRequest { slot, op, key }) if u64::from(key) == id => {
+                Some(PendingRequest { generator_slot: slot, op, key_index: key })
+                    if u64::from(key) == id =>
+                {
                     emit(ServerMessage::Reply(slot, classify_reply(op, reply_kind)));
                 }
                 _ => {

@@ -26,7 +26,7 @@ const VALUE_BYTES: u32 = 256;
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
 /// Minimum time of undisturbed writes before the leader fails. A random delay is added, so that the
 /// failures occur at different times between two heartbeats.
-const MIN_STEADY_TIME: Duration = Duration::from_millis(250);
+const MIN_TIME_BEFORE_FAILURE: Duration = Duration::from_millis(250);
 /// Time for which writes are measured after a leader was asked to stop.
 const SHUTDOWN_WINDOW: Duration = Duration::from_secs(1);
 /// Interval at which the nodes are asked for their status.
@@ -78,7 +78,7 @@ fn create_engine(
         endpoints,
         connections: args.connections,
         max_in_flight: 1,
-        keys: KEY_COUNT,
+        key_count: KEY_COUNT,
         write_share: 1.0,
         // A working node may use the whole timeout of a request before it replies. Wait slightly
         // longer, so that the reply can still arrive.
@@ -101,7 +101,9 @@ impl FailoverBench<'_> {
     /// command.
     fn run_round(&mut self) -> Result<Option<FailoverRound>, Failure> {
         self.wait_until_all_serve()?;
-        self.engine.run_for(MIN_STEADY_TIME + MIN_STEADY_TIME.mul_f64(rand::rng().random()))?;
+        self.engine.run_for(
+            MIN_TIME_BEFORE_FAILURE + MIN_TIME_BEFORE_FAILURE.mul_f64(rand::rng().random()),
+        )?;
         let index = stable_leader(&self.fetch_statuses());
         if self.engine.is_stopped() {
             return Ok(None);

@@ -52,9 +52,9 @@ pub(crate) fn run(args: &BenchArgs) -> Result<(), Failure> {
     let load = &args.load;
     let target = BenchTarget {
         addrs: target_addrs(load, &args.connect, endpoints.clone())?,
-        local: local.as_ref(),
-        timeout: args.connect.timeout,
-        stop: Arc::clone(&stop),
+        local_ensemble: local.as_ref(),
+        request_timeout: args.connect.timeout,
+        stop_flag: Arc::clone(&stop),
     };
     target.create_keys(load)?;
     let min_revision = current_revision(&args.connect, endpoints)?;
@@ -113,7 +113,7 @@ fn load_levels(load: &LoadArgs) -> Vec<LoadLevel> {
         connections => connections.to_vec(),
     };
     let levels_for = |connections| {
-        let to_level = move |&rate| LoadLevel { connections, rate };
+        let to_level = move |&rate| LoadLevel { connections, requests_per_second: rate };
         rates.iter().map(to_level).collect::<Vec<_>>()
     };
     connections.into_iter().flat_map(levels_for).collect()
@@ -234,25 +234,34 @@ mod tests {
     }
 
     /// The number of connections and the rate of each measurement that a command line requests.
-    fn levels_of(line: &str) -> Vec<(u32, Option<u32>)> {
+    fn load_levels_for_args(line: &str) -> Vec<(u32, Option<u32>)> {
         let cli = Cli::try_parse_from(line.split(' ')).unwrap();
         let Command::Bench(args) = cli.command else {
             panic!("{line} is no bench");
         };
-        load_levels(&args.load).iter().map(|level| (level.connections, level.rate)).collect()
+        load_levels(&args.load)
+            .iter()
+            .map(|level| (level.connections, level.requests_per_second))
+            .collect()
     }
 
     #[test]
     fn plot_of_a_single_load_adds_lower_load_levels() {
         let closed_loop = |counts: &[u32]| counts.iter().map(|&c| (c, None)).collect::<Vec<_>>();
-        assert_eq!(levels_of("zabkeeper bench"), closed_loop(&[16]));
-        assert_eq!(levels_of("zabkeeper bench --plot f"), closed_loop(&[1, 2, 4, 8, 16]));
-        assert_eq!(levels_of("zabkeeper bench -c 5 --plot f"), closed_loop(&[1, 2, 4, 5]));
-        assert_eq!(levels_of("zabkeeper bench -c 1,64 --plot f"), closed_loop(&[1, 64]));
+        assert_eq!(load_levels_for_args("zabkeeper bench"), closed_loop(&[16]));
+        assert_eq!(
+            load_levels_for_args("zabkeeper bench --plot f"),
+            closed_loop(&[1, 2, 4, 8, 16])
+        );
+        assert_eq!(
+            load_levels_for_args("zabkeeper bench -c 5 --plot f"),
+            closed_loop(&[1, 2, 4, 5])
+        );
+        assert_eq!(load_levels_for_args("zabkeeper bench -c 1,64 --plot f"), closed_loop(&[1, 64]));
         let open_loop = |rates: &[u32]| rates.iter().map(|&r| (16, Some(r))).collect::<Vec<_>>();
-        assert_eq!(levels_of("zabkeeper bench --rate 5,10"), open_loop(&[5, 10]));
+        assert_eq!(load_levels_for_args("zabkeeper bench --rate 5,10"), open_loop(&[5, 10]));
         let shares = open_loop(&[100, 250, 500, 750, 900, 1000]);
-        assert_eq!(levels_of("zabkeeper bench --rate 1000 --plot f"), shares);
+        assert_eq!(load_levels_for_args("zabkeeper bench --rate 1000 --plot f"), shares);
     }
 
     #[test]

@@ -5,12 +5,12 @@ use std::fmt::{self, Write};
 use zabkeeper_load::Measurement;
 
 /// The size of the image, and the edges of the plotting area, in pixels.
-const IMAGE_WIDTH: f64 = 800.0;
-const IMAGE_HEIGHT: f64 = 500.0;
-const PLOT_LEFT: f64 = 80.0;
-const PLOT_RIGHT: f64 = 680.0;
-const PLOT_TOP: f64 = 60.0;
-const PLOT_BOTTOM: f64 = 430.0;
+const IMAGE_WIDTH_PX: f64 = 800.0;
+const IMAGE_HEIGHT_PX: f64 = 500.0;
+const PLOT_LEFT_PX: f64 = 80.0;
+const PLOT_RIGHT_PX: f64 = 680.0;
+const PLOT_TOP_PX: f64 = 60.0;
+const PLOT_BOTTOM_PX: f64 = 430.0;
 /// A line of the plot.
 struct Series {
     percentile: f64,
@@ -29,51 +29,51 @@ const SERIES: [Series; 3] = [
 pub(super) fn render_svg(load: &LoadArgs, measurements: &[Measurement]) -> String {
     let mut out = String::new();
     // Writing to a string cannot fail.
-    let _ = draw(&mut out, load, measurements);
+    let _ = draw_chart(&mut out, load, measurements);
     out
 }
 
 /// Converts measured values to positions in the plot.
 struct Scale {
     /// The right end of the x axis, in requests per second.
-    max_rate: f64,
-    /// The y axis begins at `10^min_exponent` microseconds, and ends at `10^max_exponent`
+    max_requests_per_second: f64,
+    /// The y axis begins at `10^min_log10_micros` microseconds, and ends at `10^max_log10_micros`
     /// microseconds.
-    min_exponent: i32,
-    max_exponent: i32,
+    min_log10_micros: i32,
+    max_log10_micros: i32,
 }
 
 impl Scale {
     #[allow(clippy::cast_possible_truncation, reason = "logarithms of 64 bit numbers")]
     fn fit(measurements: &[Measurement]) -> Self {
         let max_rate = measurements.iter().map(Measurement::ops_per_second).fold(1.0, f64::max);
-        let latencies = || measurements.iter().flat_map(percentiles);
+        let latencies = || measurements.iter().flat_map(latency_percentiles_micros);
         let min_exponent = latencies().fold(f64::MAX, f64::min).clamp(1.0, 1e6).log10().floor();
         let max_exponent = latencies().fold(10.0, f64::max).log10().ceil();
         let min_exponent = min_exponent as i32;
         let max_exponent = max_exponent as i32;
         Self {
-            max_rate: max_rate * 1.05,
-            min_exponent: min_exponent.min(max_exponent - 1),
-            max_exponent,
+            max_requests_per_second: max_rate * 1.05,
+            min_log10_micros: min_exponent.min(max_exponent - 1),
+            max_log10_micros: max_exponent,
         }
     }
 
-    fn x(&self, per_second: f64) -> f64 {
-        PLOT_LEFT + (PLOT_RIGHT - PLOT_LEFT) * per_second / self.max_rate
+    fn rate_to_x(&self, per_second: f64) -> f64 {
+        PLOT_LEFT_PX + (PLOT_RIGHT_PX - PLOT_LEFT_PX) * per_second / self.max_requests_per_second
     }
 
-    fn y(&self, micros: f64) -> f64 {
-        let fraction = (micros.max(1.0).log10() - f64::from(self.min_exponent))
-            / f64::from(self.max_exponent - self.min_exponent);
-        PLOT_BOTTOM - (PLOT_BOTTOM - PLOT_TOP) * fraction
+    fn latency_to_y(&self, micros: f64) -> f64 {
+        let fraction = (micros.max(1.0).log10() - f64::from(self.min_log10_micros))
+            / f64::from(self.max_log10_micros - self.min_log10_micros);
+        PLOT_BOTTOM_PX - (PLOT_BOTTOM_PX - PLOT_TOP_PX) * fraction
     }
 }
 
 /// The latency percentiles of a measurement in microseconds, in the order of [`SERIES`].
 /// Empty if no request succeeded.
 #[allow(clippy::cast_precision_loss, reason = "for a picture")]
-fn percentiles(measurement: &Measurement) -> Vec<f64> {
+fn latency_percentiles_micros(measurement: &Measurement) -> Vec<f64> {
     let histogram = measurement.stats.combined_histogram();
     if histogram.is_empty() {
         return Vec::new();
@@ -81,17 +81,17 @@ fn percentiles(measurement: &Measurement) -> Vec<f64> {
     SERIES.iter().map(|series| histogram.value_at_percentile(series.percentile) as f64).collect()
 }
 
-fn draw(out: &mut String, load: &LoadArgs, measurements: &[Measurement]) -> fmt::Result {
+fn draw_chart(out: &mut String, load: &LoadArgs, measurements: &[Measurement]) -> fmt::Result {
     let scale = Scale::fit(measurements);
-    let width = IMAGE_WIDTH;
-    let height = IMAGE_HEIGHT;
+    let width = IMAGE_WIDTH_PX;
+    let height = IMAGE_HEIGHT_PX;
     writeln!(
         out,
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" \
          width=\"{width}\" height=\"{height}\" font-family=\"sans-serif\" font-size=\"12\">\n\
          <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n\
-         <text x=\"{PLOT_LEFT}\" y=\"24\" font-size=\"16\">zabkeeper: latency against throughput</text>\n\
-         <text x=\"{PLOT_LEFT}\" y=\"44\" fill=\"#555\">{}</text>",
+         <text x=\"{PLOT_LEFT_PX}\" y=\"24\" font-size=\"16\">zabkeeper: latency against throughput</text>\n\
+         <text x=\"{PLOT_LEFT_PX}\" y=\"44\" fill=\"#555\">{}</text>",
         subtitle(load, measurements)
     )?;
     draw_axes(out, &scale)?;
@@ -99,12 +99,12 @@ fn draw(out: &mut String, load: &LoadArgs, measurements: &[Measurement]) -> fmt:
         draw_series(out, &scale, measurements, index, colour)?;
     }
     // The legend starts with the highest percentile, because its line is at the top of the plot.
-    let mut y = PLOT_TOP + 16.0;
+    let mut y = PLOT_TOP_PX + 16.0;
     for Series { name, colour, .. } in SERIES.iter().rev() {
         writeln!(
             out,
             "<text x=\"{}\" y=\"{y}\" fill=\"{colour}\">{name}</text>",
-            PLOT_RIGHT + 12.0
+            PLOT_RIGHT_PX + 12.0
         )?;
         y += 18.0;
     }
@@ -113,10 +113,11 @@ fn draw(out: &mut String, load: &LoadArgs, measurements: &[Measurement]) -> fmt:
 }
 
 fn subtitle(load: &LoadArgs, measurements: &[Measurement]) -> String {
-    let legend = match measurements.first().and_then(|measurement| measurement.rate) {
-        Some(_) => "points: requests a second that were due",
-        None => "points: connections",
-    };
+    let legend =
+        match measurements.first().and_then(|measurement| measurement.target_requests_per_second) {
+            Some(_) => "points: requests a second that were due",
+            None => "points: connections",
+        };
     format!(
         "{}, {} keys of {} bytes, {} outstanding each; {legend}",
         value_name(load.load),
@@ -128,35 +129,35 @@ fn subtitle(load: &LoadArgs, measurements: &[Measurement]) -> String {
 
 /// Draws the grid, with numbers and titles.
 fn draw_axes(out: &mut String, scale: &Scale) -> fmt::Result {
-    for power in scale.min_exponent..=scale.max_exponent {
+    for power in scale.min_log10_micros..=scale.max_log10_micros {
         let micros = 10_f64.powi(power);
-        let y = scale.y(micros);
+        let y = scale.latency_to_y(micros);
         let ms = micros / 1e3;
-        draw_grid_line(out, (PLOT_LEFT, y), (PLOT_RIGHT, y))?;
+        draw_grid_line(out, (PLOT_LEFT_PX, y), (PLOT_RIGHT_PX, y))?;
         writeln!(
             out,
             "<text x=\"{}\" y=\"{:.1}\" text-anchor=\"end\">{ms} ms</text>",
-            PLOT_LEFT - 8.0,
+            PLOT_LEFT_PX - 8.0,
             y + 4.0
         )?;
     }
-    let step = tick_interval(scale.max_rate);
+    let step = tick_interval(scale.max_requests_per_second);
     let mut rate = 0.0;
-    while rate <= scale.max_rate {
-        let x = scale.x(rate);
-        draw_grid_line(out, (x, PLOT_TOP), (x, PLOT_BOTTOM))?;
+    while rate <= scale.max_requests_per_second {
+        let x = scale.rate_to_x(rate);
+        draw_grid_line(out, (x, PLOT_TOP_PX), (x, PLOT_BOTTOM_PX))?;
         writeln!(
             out,
             "<text x=\"{x:.1}\" y=\"{}\" text-anchor=\"middle\">{rate:.0}</text>",
-            PLOT_BOTTOM + 18.0
+            PLOT_BOTTOM_PX + 18.0
         )?;
         rate += step;
     }
     writeln!(
         out,
         "<text x=\"{}\" y=\"{}\" text-anchor=\"middle\">requests done a second</text>",
-        f64::midpoint(PLOT_LEFT, PLOT_RIGHT),
-        PLOT_BOTTOM + 42.0
+        f64::midpoint(PLOT_LEFT_PX, PLOT_RIGHT_PX),
+        PLOT_BOTTOM_PX + 42.0
     )
 }
 
@@ -185,9 +186,9 @@ fn draw_series(
 ) -> fmt::Result {
     let mut path = String::new();
     for measurement in measurements {
-        if let Some(&micros) = percentiles(measurement).get(index) {
-            let x = scale.x(measurement.ops_per_second());
-            let y = scale.y(micros);
+        if let Some(&micros) = latency_percentiles_micros(measurement).get(index) {
+            let x = scale.rate_to_x(measurement.ops_per_second());
+            let y = scale.latency_to_y(micros);
             let path_command = if path.is_empty() { 'M' } else { 'L' };
             write!(path, "{path_command}{x:.1} {y:.1}")?;
             writeln!(out, "<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"3\" fill=\"{colour}\"/>")?;
@@ -199,10 +200,10 @@ fn draw_series(
 /// Labels each measurement in the plot with its rate or its number of connections.
 fn draw_labels(out: &mut String, scale: &Scale, measurements: &[Measurement]) -> fmt::Result {
     for measurement in measurements {
-        if let Some(micros) = percentiles(measurement).first() {
-            let x = scale.x(measurement.ops_per_second());
-            let y = scale.y(*micros) + 18.0;
-            let label = measurement.rate.unwrap_or(measurement.connections);
+        if let Some(micros) = latency_percentiles_micros(measurement).first() {
+            let x = scale.rate_to_x(measurement.ops_per_second());
+            let y = scale.latency_to_y(*micros) + 18.0;
+            let label = measurement.target_requests_per_second.unwrap_or(measurement.connections);
             writeln!(
                 out,
                 "<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"middle\" font-size=\"11\" \
@@ -229,9 +230,13 @@ mod tests {
 
     #[test]
     fn the_chart_shows_latency_by_throughput() {
-        let scale = Scale { max_rate: 100.0, min_exponent: 2, max_exponent: 5 };
-        assert_eq!((scale.x(0.0), scale.x(100.0)), (PLOT_LEFT, PLOT_RIGHT));
-        assert_eq!((scale.y(100.0), scale.y(100_000.0)), (PLOT_BOTTOM, PLOT_TOP));
-        assert!(scale.y(1000.0) > scale.y(2000.0));
+        let scale =
+            Scale { max_requests_per_second: 100.0, min_log10_micros: 2, max_log10_micros: 5 };
+        assert_eq!((scale.rate_to_x(0.0), scale.rate_to_x(100.0)), (PLOT_LEFT_PX, PLOT_RIGHT_PX));
+        assert_eq!(
+            (scale.latency_to_y(100.0), scale.latency_to_y(100_000.0)),
+            (PLOT_BOTTOM_PX, PLOT_TOP_PX)
+        );
+        assert!(scale.latency_to_y(1000.0) > scale.latency_to_y(2000.0));
     }
 }

@@ -72,7 +72,9 @@ fn table_rows(measurement: &Measurement) -> Vec<Vec<String>> {
     for (name, histogram) in measurement.stats.named_histograms() {
         let is_total = name == "all";
         let per_second = histogram.len() as f64 * 1e6 / measurement.duration_micros.max(1) as f64;
-        let rate = measurement.rate.map_or_else(|| "-".to_owned(), |rate| rate.to_string());
+        let rate = measurement
+            .target_requests_per_second
+            .map_or_else(|| "-".to_owned(), |rate| rate.to_string());
         let mut row = vec![measurement.connections.to_string(), rate, name.to_owned()];
         row.push(format!("{per_second:.0}"));
         row.extend(
@@ -81,9 +83,10 @@ fn table_rows(measurement: &Measurement) -> Vec<Vec<String>> {
         row.push(ms(histogram.max()));
         if is_total {
             row.push(measurement.stats.errors.total().to_string());
-            row.push(format!("{:.2}", measurement.micros_per_op(measurement.generator_cpu)));
+            row.push(format!("{:.2}", measurement.micros_per_op(measurement.generator_cpu_time)));
             if !measurement.nodes.is_empty() {
-                let memory: u64 = measurement.nodes.iter().map(|n| n.pss.unwrap_or(n.rss)).sum();
+                let memory: u64 =
+                    measurement.nodes.iter().map(|n| n.pss_bytes.unwrap_or(n.rss_bytes)).sum();
                 row.push(format!("{:.2}", measurement.micros_per_op(measurement.total_node_cpu())));
                 row.push(format!("{:.1}", memory as f64 / 1e6));
             }
@@ -94,7 +97,7 @@ fn table_rows(measurement: &Measurement) -> Vec<Vec<String>> {
 }
 
 fn print_notes(out: &mut impl Write, measurement: &Measurement) -> io::Result<()> {
-    let Measurement { connections, rate, .. } = measurement;
+    let Measurement { connections, target_requests_per_second: rate, .. } = measurement;
     if measurement.stats.errors.total() > 0 {
         writeln!(
             out,
@@ -103,13 +106,13 @@ fn print_notes(out: &mut impl Write, measurement: &Measurement) -> io::Result<()
         )?;
     }
     if let Some(rate) = rate
-        && measurement.backlog > u64::from(*rate) / 100
+        && measurement.overdue_request_count > u64::from(*rate) / 100
     {
         writeln!(
             out,
             "\nAt {rate} a second the ensemble did not keep up: {} requests were overdue at the \
              end, and more time would make their latencies longer.",
-            measurement.backlog
+            measurement.overdue_request_count
         )?;
     }
     Ok(())

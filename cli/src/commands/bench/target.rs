@@ -14,9 +14,9 @@ use zabkeeper_core::types::Revision;
 use zabkeeper_load::{Engine, LoadPlan, Measurement, MeasurementTiming, NodeProcess};
 
 /// Number of connections that create the keys before a measurement.
-const FILL_CONNECTIONS: u32 = 8;
+const PRELOAD_CONNECTIONS: u32 = 8;
 /// Maximum number of unanswered requests on each of these connections.
-const FILL_OUTSTANDING: u32 = 64;
+const PRELOAD_PIPELINE_DEPTH: u32 = 64;
 
 /// The parameters of one measurement.
 #[derive(Clone, Copy, Debug)]
@@ -24,7 +24,7 @@ pub(super) struct LoadLevel {
     pub(super) connections: u32,
     /// Requests per second, sent on schedule even if replies are late (open loop). `None` if each
     /// request waits for an earlier reply (closed loop).
-    pub(super) rate: Option<u32>,
+    pub(super) requests_per_second: Option<u32>,
 }
 
 /// The ensemble that is measured.
@@ -33,10 +33,10 @@ pub(super) struct BenchTarget<'a> {
     /// The addresses of the nodes. The connections are distributed over them in turn.
     pub(super) addrs: Vec<SocketAddr>,
     /// The nodes, if this process has started them.
-    pub(super) local: Option<&'a LocalEnsemble>,
+    pub(super) local_ensemble: Option<&'a LocalEnsemble>,
     /// The timeout of each request.
-    pub(super) timeout: Duration,
-    pub(super) stop: Arc<AtomicBool>,
+    pub(super) request_timeout: Duration,
+    pub(super) stop_flag: Arc<AtomicBool>,
 }
 
 impl BenchTarget<'_> {
@@ -48,8 +48,8 @@ impl BenchTarget<'_> {
             pluralize(load.value_size, "byte")
         ));
         let writes =
-            LoadArgs { load: LoadKind::Write, outstanding: FILL_OUTSTANDING, ..load.clone() };
-        Ok(self.create_engine(&writes, FILL_CONNECTIONS, Revision::ZERO)?.create_keys()?)
+            LoadArgs { load: LoadKind::Write, outstanding: PRELOAD_PIPELINE_DEPTH, ..load.clone() };
+        Ok(self.create_engine(&writes, PRELOAD_CONNECTIONS, Revision::ZERO)?.create_keys()?)
     }
 
     /// Runs a measurement. All keys must exist at the revision `min_revision`.
@@ -59,12 +59,15 @@ impl BenchTarget<'_> {
         level: LoadLevel,
         min_revision: Revision,
     ) -> Result<Measurement, Failure> {
-        let local_nodes = self.local.iter().flat_map(|local| &local.nodes);
+        let local_nodes = self.local_ensemble.iter().flat_map(|local| &local.nodes);
         let nodes: Vec<_> = local_nodes
             .map(|node| NodeProcess { name: node.spec.name.clone(), pid: node.pid })
             .collect();
-        let timing =
-            MeasurementTiming { rate: level.rate, warmup: load.warmup, duration: load.duration };
+        let timing = MeasurementTiming {
+            requests_per_second: level.requests_per_second,
+            warmup: load.warmup,
+            duration: load.duration,
+        };
         Ok(self.create_engine(load, level.connections, min_revision)?.measure(
             &timing,
             &nodes,
@@ -78,19 +81,19 @@ impl BenchTarget<'_> {
         connections: u32,
         min_revision: Revision,
     ) -> Result<Engine<ZabkeeperDriver>, Failure> {
-        let timeout_ms = u32::try_from(self.timeout.as_millis()).unwrap_or(u32::MAX);
+        let timeout_ms = u32::try_from(self.request_timeout.as_millis()).unwrap_or(u32::MAX);
         let encoder =
             CachingEncoder::new(load.load, load.keys, load.value_size, min_revision, timeout_ms);
         let plan = LoadPlan {
             endpoints: self.addrs.clone(),
             connections,
             max_in_flight: load.outstanding,
-            keys: load.keys,
+            key_count: load.keys,
             write_share: write_share(load),
             // A working node may use the whole timeout of a request before it replies. Wait a
             // second longer, so that the reply can still arrive.
-            request_timeout: self.timeout + Duration::from_secs(1),
-            stop_flag: Arc::clone(&self.stop),
+            request_timeout: self.request_timeout + Duration::from_secs(1),
+            stop_flag: Arc::clone(&self.stop_flag),
         };
         Ok(Engine::new(plan, ZabkeeperDriver::new(encoder))?)
     }

@@ -95,8 +95,8 @@ pub(crate) fn run(args: &DevArgs, signals: StopSignals) -> Result<(), Failure> {
         nodes: Vec::new(),
         events,
         sender,
-        has_written: false,
-        has_formed: layout.has_formed,
+        has_write_probe_succeeded: false,
+        has_ensemble_formed: layout.has_formed,
     };
     let result = supervisor.start(&layout).and_then(|()| supervisor.supervise(&layout));
     supervisor.stop();
@@ -118,10 +118,10 @@ struct Supervisor {
     nodes: Vec<NodeProcess>,
     events: Receiver<SupervisorEvent>,
     sender: Sender<SupervisorEvent>,
-    has_written: bool,
+    has_write_probe_succeeded: bool,
     /// True once the ensemble has formed. After that, a majority of the nodes is enough to serve
     /// clients.
-    has_formed: bool,
+    has_ensemble_formed: bool,
 }
 
 impl Supervisor {
@@ -170,7 +170,9 @@ impl Supervisor {
                         return Err(failure);
                     }
                 }
-                SupervisorEvent::Probe(ProbeResult::Failed(reason)) if !self.has_written => {
+                SupervisorEvent::Probe(ProbeResult::Failed(reason))
+                    if !self.has_write_probe_succeeded =>
+                {
                     let waited = started_at.elapsed().as_secs();
                     self.output.print_text(&format!(
                         "Still waiting for a leader after {waited} s: {reason}"
@@ -178,9 +180,9 @@ impl Supervisor {
                 }
                 SupervisorEvent::Probe(ProbeResult::Failed(_)) => {}
                 SupervisorEvent::Probe(ProbeResult::Succeeded { leader_addr }) => {
-                    self.has_written = true;
-                    if !self.has_formed {
-                        self.has_formed = true;
+                    self.has_write_probe_succeeded = true;
+                    if !self.has_ensemble_formed {
+                        self.has_ensemble_formed = true;
                         layout.record_formed();
                     }
                     self.output.report_ready(
@@ -207,7 +209,7 @@ impl Supervisor {
         let description = describe_exit(status);
         self.output.report_exited(node, &description, !code.is_some_and(forbids_restart));
         let name = &node.spec.name;
-        if !self.has_formed {
+        if !self.has_ensemble_formed {
             return ControlFlow::Break(Failure::new(
                 OTHER_FAILURE,
                 format_args!(

@@ -59,7 +59,7 @@ impl GuardReport {
             Self::Expired => (3, 0),
         };
         let [a, b, c, d] = number.to_le_bytes();
-        // If the holder has ended, `watch_holder` notices that.
+        // If the holder has ended, `wait_for_holder_exit_or_deadline` notices that.
         let _ = socket.write_all(&[kind, a, b, c, d]);
     }
 
@@ -168,12 +168,12 @@ fn inherited_socket(descriptor: &OsStr) -> Option<UnixStream> {
 fn spawn_command(socket: &UnixStream, program: &OsStr, arguments: &[OsString]) -> io::Result<Pid> {
     fcntl_setfd(socket, FdFlags::CLOEXEC)?;
     set_child_subreaper(Some(getpid()))?;
-    signals::discard_signals()?;
+    signals::install_noop_handlers()?;
     // Without this name, `ps` and `top` would show "exe".
     let _ = fs::write("/proc/self/comm", PROCESS_NAME);
     let holder = socket.try_clone()?;
     thread::Builder::new().spawn(move || {
-        watch_holder(&holder);
+        wait_for_holder_exit_or_deadline(&holder);
         kill_descendants();
     })?;
 
@@ -206,7 +206,7 @@ fn join_new_group() -> io::Result<()> {
 }
 
 /// Returns when the holder has ended, or its deadline has passed.
-fn watch_holder(mut socket: &UnixStream) {
+fn wait_for_holder_exit_or_deadline(mut socket: &UnixStream) {
     let mut deadline = Duration::MAX;
     loop {
         // Read the clock before the socket, so that no renewal from before this time is missed.

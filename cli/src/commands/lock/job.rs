@@ -29,7 +29,7 @@ use zabkeeper_runtime_mio::client::Lock;
 
 /// Maximum time that a command needs to stop after a signal. If it runs longer, it has not taken
 /// the signal as a request to stop.
-const MAX_STOP_TIME: Duration = Duration::from_secs(600);
+const STOP_REQUEST_TTL: Duration = Duration::from_secs(600);
 /// Time from the end of the first process until the remaining ones get SIGTERM. It lets a process
 /// such as `tee` finish its output.
 const LEFTOVER_TERM_DELAY: Duration = Duration::from_secs(1);
@@ -55,24 +55,24 @@ struct JobRun {
     unrelated_pids: Vec<Pid>,
     has_own_group: bool,
     /// The first process of the command. `None` if the guard was killed before it reported it.
-    first_pid: Option<Pid>,
-    first_exit: Option<FirstProcessExit>,
+    main_pid: Option<Pid>,
+    main_exit: Option<MainProcessExit>,
     /// The last signal that asked this process to stop.
     stop_request: Option<StopRequest>,
     /// True after [`Job::stop`].
     is_stopping: bool,
     /// True if the guard has killed the command, because its deadline had passed.
-    is_expired: bool,
+    is_killed_at_deadline: bool,
     /// True if a process of the command could not be stopped, because this process lacks the
     /// permission to signal it.
     is_unkillable: bool,
     cleanup: CleanupState,
     /// The result of the run, once all its processes have ended.
-    result: Option<ExitStatus>,
+    final_status: Option<ExitStatus>,
 }
 
 #[derive(Clone, Copy)]
-struct FirstProcessExit {
+struct MainProcessExit {
     status: ExitStatus,
     reported_at: Instant,
 }
@@ -183,20 +183,20 @@ impl Job {
     }
 
     /// True if the command was killed because its deadline had passed.
-    pub(super) fn is_expired(&self) -> bool {
-        lock_run(&self.current_run).as_ref().is_some_and(|run| run.is_expired)
+    pub(super) fn is_killed_at_deadline(&self) -> bool {
+        lock_run(&self.current_run).as_ref().is_some_and(|run| run.is_killed_at_deadline)
     }
 
     /// True if a signal has asked this process to stop while the last command was running. Ignores
     /// a signal after which the command has continued for a long time.
     pub(super) fn is_stop_requested(&self) -> bool {
         let request = lock_run(&self.current_run).as_ref().and_then(|run| run.stop_request);
-        request.is_some_and(|request| request.applies_at(Instant::now()))
+        request.is_some_and(|request| request.is_in_effect_at(Instant::now()))
     }
 
     /// Describes how the command ended after [`Job::stop`]. If this process lacked the permission
     /// to stop it, the command ended by itself.
-    pub(super) fn describe_end(&self) -> &'static str {
+    pub(super) fn describe_stop_outcome(&self) -> &'static str {
         if lock_run(&self.current_run).as_ref().is_some_and(|run| run.is_unkillable) {
             "ended by itself"
         } else {
@@ -208,7 +208,7 @@ impl Job {
     /// permission to signal one of them.
     pub(super) fn stop(&self, signal: Signal) {
         let mut current = lock_run(&self.current_run);
-        let Some(run) = current.as_mut().filter(|run| run.result.is_none()) else { return };
+        let Some(run) = current.as_mut().filter(|run| run.final_status.is_none()) else { return };
         run.is_stopping = true;
         run.signal(signal, SignalTarget::All);
         let is_denied = |process: &Process| test_kill_process(process.pid) == Err(Errno::PERM);
@@ -226,10 +226,10 @@ impl Job {
     pub(super) fn poll_exit(&self) -> Option<ExitStatus> {
         let mut current = lock_run(&self.current_run);
         let run = current.as_mut()?;
-        if run.result.is_none() {
-            run.result = run.poll(self.keep_background);
+        if run.final_status.is_none() {
+            run.final_status = run.poll(self.keep_background);
         }
-        run.result
+        run.final_status
     }
 }
 
@@ -240,24 +240,24 @@ impl JobRun {
             guard_status: None,
             unrelated_pids,
             has_own_group,
-            first_pid: None,
-            first_exit: None,
+            main_pid: None,
+            main_exit: None,
             stop_request: None,
             is_stopping: false,
-            is_expired: false,
+            is_killed_at_deadline: false,
             is_unkillable: false,
             cleanup: CleanupState::Pending,
-            result: None,
+            final_status: None,
         }
     }
 
     fn on_report(&mut self, report: GuardReport) {
         match report {
-            GuardReport::Started(pid) => self.first_pid = Some(pid),
+            GuardReport::Started(pid) => self.main_pid = Some(pid),
             GuardReport::Exited(status) => {
-                self.first_exit = Some(FirstProcessExit { status, reported_at: Instant::now() })
+                self.main_exit = Some(MainProcessExit { status, reported_at: Instant::now() })
             }
-            GuardReport::Expired => self.is_expired = true,
+            GuardReport::Expired => self.is_killed_at_deadline = true,
             GuardReport::Failed(_) => {}
         }
     }
@@ -284,27 +284,29 @@ impl JobRun {
                 self.signal(Signal::KILL, SignalTarget::All);
                 return None;
             }
-            return Some(self.first_exit.map_or(guard_status, |exit| exit.status));
+            return Some(self.main_exit.map_or(guard_status, |exit| exit.status));
         }
-        let FirstProcessExit { status, reported_at: exited_at } = self.first_exit?;
-        let request = self.stop_request.filter(|request| request.applies_at(exited_at));
+        let MainProcessExit { status, reported_at: exited_at } = self.main_exit?;
+        let request = self.stop_request.filter(|request| request.is_in_effect_at(exited_at));
         match request {
-            _ if self.is_stopping || self.is_expired => {}
-            _ if self.cleanup == CleanupState::Stopping => self.stop_leftovers(exited_at.elapsed()),
-            Some(request) => self.await_leftovers(request.signal, exited_at.elapsed()),
+            _ if self.is_stopping || self.is_killed_at_deadline => {}
+            _ if self.cleanup == CleanupState::Stopping => {
+                self.stop_leftover_processes(exited_at.elapsed())
+            }
+            Some(request) => self.await_leftover_processes(request.signal, exited_at.elapsed()),
             None if keep_background && status.code().is_some() => {
                 // Otherwise, the guard would kill the remaining processes when this process ends.
                 let _ = kill_process(self.guard.pid, Signal::KILL);
                 return Some(status);
             }
-            None => self.stop_leftovers(exited_at.elapsed()),
+            None => self.stop_leftover_processes(exited_at.elapsed()),
         }
         None
     }
 
     /// Handles the processes that remain after a request to stop. They are not killed, because they
     /// may need a long time to shut down.
-    fn await_leftovers(&mut self, request: Signal, elapsed: Duration) {
+    fn await_leftover_processes(&mut self, request: Signal, elapsed: Duration) {
         if self.cleanup == CleanupState::Pending {
             self.cleanup = CleanupState::Waiting;
             // A shell's background processes ignore SIGINT, and daemons survive SIGHUP. Other
@@ -322,7 +324,7 @@ impl JobRun {
     }
 
     /// Stops the processes that the command has left behind.
-    fn stop_leftovers(&mut self, elapsed: Duration) {
+    fn stop_leftover_processes(&mut self, elapsed: Duration) {
         if self.cleanup == CleanupState::Pending {
             if elapsed >= LEFTOVER_TERM_DELAY {
                 self.cleanup = CleanupState::Stopping;
@@ -349,20 +351,20 @@ impl JobRun {
     }
 
     fn signal(&self, signal: Signal, target: SignalTarget) {
-        let group = if self.has_own_group { self.first_pid } else { current_group() };
+        let group = if self.has_own_group { self.main_pid } else { current_group() };
         let mut processes = self.processes();
-        if let Some(first_pid) = self.first_pid
-            && self.first_exit.is_none()
+        if let Some(first_pid) = self.main_pid
+            && self.main_exit.is_none()
             && self.guard_status.is_none()
             && !processes.iter().any(|process| process.pid == first_pid)
         {
-            processes.push(Process::unlisted(first_pid, group));
+            processes.push(Process::without_proc_entry(first_pid, group));
         }
         let (mut inside, mut outside): (Vec<_>, Vec<_>) =
             processes.into_iter().partition(|process| process.group == group);
         match target {
             SignalTarget::All => {}
-            SignalTarget::Group => outside.retain(|process| Some(process.pid) == self.first_pid),
+            SignalTarget::Group => outside.retain(|process| Some(process.pid) == self.main_pid),
             SignalTarget::OutsideGroup => inside.clear(),
         }
         match group {
@@ -379,8 +381,8 @@ impl JobRun {
 }
 
 impl StopRequest {
-    fn applies_at(&self, time: Instant) -> bool {
-        time.saturating_duration_since(self.received_at) < MAX_STOP_TIME
+    fn is_in_effect_at(&self, time: Instant) -> bool {
+        time.saturating_duration_since(self.received_at) < STOP_REQUEST_TTL
     }
 }
 
@@ -400,7 +402,7 @@ fn forward_signal(
         SIGQUIT | SIGUSR1 | SIGUSR2 => false,
         _ => true,
     };
-    let run = current.as_mut().filter(|run| run.result.is_none());
+    let run = current.as_mut().filter(|run| run.final_status.is_none());
     let (Some(run), Some(signal)) = (run, Signal::from_named_raw(number)) else {
         if is_stop_request || number == SIGQUIT {
             exit_by_signal(number);
@@ -441,9 +443,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stop_request_expires_after_max_stop_time() {
+    fn stop_request_expires_after_its_ttl() {
         let request = StopRequest { signal: Signal::INT, received_at: Instant::now() };
-        assert!(request.applies_at(request.received_at + MAX_STOP_TIME / 2));
-        assert!(!request.applies_at(request.received_at + MAX_STOP_TIME));
+        assert!(request.is_in_effect_at(request.received_at + STOP_REQUEST_TTL / 2));
+        assert!(!request.is_in_effect_at(request.received_at + STOP_REQUEST_TTL));
     }
 }

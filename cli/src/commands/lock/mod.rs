@@ -30,7 +30,7 @@ pub(crate) fn run_lock(args: &LockArgs) -> Result<(), Failure> {
             let _ = lock.release_within(owner.release_timeout);
             Err(owner.key_lost_error(format_args!(
                 "the lock is lost, and the command {}",
-                job.describe_end()
+                job.describe_stop_outcome()
             )))
         }
     }
@@ -50,7 +50,7 @@ pub(crate) fn run_elect(args: &LockArgs) -> Result<(), Failure> {
             return owner.release_and_exit(lock, outcome.status);
         }
         release_in_background(lock);
-        let ending = job.describe_end();
+        let ending = job.describe_stop_outcome();
         owner
             .key_lost_error(format_args!(
                 "no longer elected, and the command {ending}; trying again"

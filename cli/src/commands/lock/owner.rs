@@ -173,7 +173,7 @@ impl KeyOwner {
             if let Some(status) = job.poll_exit() {
                 return JobOutcome {
                     status,
-                    key_lost: deadline.kill_at.is_some() || job.is_expired(),
+                    key_lost: deadline.kill_at.is_some() || job.is_killed_at_deadline(),
                 };
             }
             let lease = lease_end(lock);

@@ -16,7 +16,7 @@ pub(super) struct Process {
 
 impl Process {
     /// A process that `/proc` may hide, because it has changed its user.
-    pub(super) const fn unlisted(pid: Pid, group: Option<Pid>) -> Self {
+    pub(super) const fn without_proc_entry(pid: Pid, group: Option<Pid>) -> Self {
         Self { pid, parent: None, group }
     }
 
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_found_whatever_its_name_and_state() {
+    fn proc_stat_is_parsed_for_any_name_and_state() {
         let pid = Pid::from_raw(7).unwrap();
         let parent = Pid::from_raw(5);
         let group = Pid::from_raw(6);

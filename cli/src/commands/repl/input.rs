@@ -92,7 +92,7 @@ impl LineReader {
     }
 
     /// Drops the remaining lines of a pasted text. Returns false if there are none.
-    pub(crate) fn drop_pasted(&mut self) -> bool {
+    pub(crate) fn discard_pasted_lines(&mut self) -> bool {
         !std::mem::take(&mut self.pasted_lines).is_empty()
     }
 

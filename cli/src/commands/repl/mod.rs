@@ -85,7 +85,7 @@ enum ReplAction {
 pub(crate) struct ProgramSyntax {
     pub(crate) command: clap::Command,
     /// Returns true for a valid command line, which begins with the program's name.
-    pub(crate) is_valid: fn(Vec<OsString>) -> bool,
+    pub(crate) is_valid_command_line: fn(Vec<OsString>) -> bool,
 }
 
 /// Runs the commands until the end of the input.
@@ -107,11 +107,11 @@ pub(crate) fn run(args: &ClientArgs, syntax: ProgramSyntax) -> Result<(), Failur
         connect: args.connect.clone(),
         reader,
         syntax,
-        interruptible: Arc::new(AtomicBool::new(true)),
+        exits_on_ctrl_c: Arc::new(AtomicBool::new(true)),
     };
     if repl.reader.is_terminal() {
         // While `interruptible` is true, Ctrl-C keeps its default action, which ends this process.
-        let interruptible = Arc::clone(&repl.interruptible);
+        let interruptible = Arc::clone(&repl.exits_on_ctrl_c);
         signal_hook::flag::register_conditional_default(SIGINT, interruptible)?;
     }
     match repl.execute_all(first_line) {
@@ -175,7 +175,7 @@ struct Repl {
     prompts_for_args: bool,
     /// True while Ctrl-C may end this client. False while a subcommand runs, because Ctrl-C should
     /// then end only the subcommand.
-    interruptible: Arc<AtomicBool>,
+    exits_on_ctrl_c: Arc<AtomicBool>,
 }
 
 impl Repl {
@@ -204,7 +204,7 @@ impl Repl {
                     let code = self.with_line_number(failure).report_code();
                     first_error_code = first_error_code.or(Some(code));
                     // The remaining pasted commands may depend on the failed one.
-                    if self.reader.drop_pasted() {
+                    if self.reader.discard_pasted_lines() {
                         print_stderr(format_args!("The remaining pasted lines were not executed."));
                     }
                 }
@@ -290,9 +290,9 @@ impl Repl {
             command.stdin(Stdio::null());
         }
         // Ctrl-C ends the subcommand, but not this client.
-        self.interruptible.store(false, Ordering::Relaxed);
+        self.exits_on_ctrl_c.store(false, Ordering::Relaxed);
         let result = command.status();
-        self.interruptible.store(true, Ordering::Relaxed);
+        self.exits_on_ctrl_c.store(true, Ordering::Relaxed);
         match result.map_err(spawn_failure)?.code() {
             Some(0) => Ok(()),
             // The subcommand has already reported why it failed, so the error has no message.
@@ -328,18 +328,20 @@ impl Repl {
     /// Sends a write for each key of the request, and prints the results.
     fn send_repeated(&mut self, request: &RepeatedRequest, send: WriteFn) -> Result<(), Failure> {
         let mut last_revision = None;
-        for (completed, (key, value)) in request.pairs().enumerate() {
+        for (completed, (key, value)) in request.key_value_pairs().enumerate() {
             let path = keys::parse_path(&key)
-                .map_err(|failure| request.with_progress(completed, failure))?;
+                .map_err(|failure| request.add_progress_to_failure(completed, failure))?;
             let written = send(&mut self.client, &path, value.into_bytes().into());
             let Written { revision, stat } = written.map_err(|error| match completed {
                 0 => keys::key_failure(&path, error),
-                _ => request.with_progress(completed, keys::failure_with_key(&path, error)),
+                _ => {
+                    request.add_progress_to_failure(completed, keys::failure_with_key(&path, error))
+                }
             })?;
             let print_result =
                 output::print_write_result(self.connect.output, &path, revision, &stat);
             ignore_broken_pipe(print_result.map_err(Failure::from))
-                .map_err(|failure| request.with_progress(completed + 1, failure))?;
+                .map_err(|failure| request.add_progress_to_failure(completed + 1, failure))?;
             last_revision = Some(revision);
         }
         self.print_summary(request.repetitions, last_revision)
@@ -347,7 +349,7 @@ impl Repl {
 
     fn get(&mut self, words: Vec<String>) -> Result<(), Failure> {
         let request = self.read_request(words, false)?;
-        for (key, _) in request.pairs() {
+        for (key, _) in request.key_value_pairs() {
             let path = keys::parse_path_or_root(&key)?;
             let read = self.client.get(&path, ReadLevel::Linearizable)?;
             get::print_read(read, &path, None, self.connect.output, true)?;
@@ -477,7 +479,11 @@ fn with_json_output(syntax: &ProgramSyntax, name: &str, words: &[String]) -> Vec
     let option = ["--output", "json"].map(str::to_owned);
     let all: Vec<String> = [commands, &option, rest].concat();
     let line = ["zabkeeper", name].into_iter().chain(all.iter().map(String::as_str));
-    if (syntax.is_valid)(line.map(OsString::from).collect()) { all } else { words.to_vec() }
+    if (syntax.is_valid_command_line)(line.map(OsString::from).collect()) {
+        all
+    } else {
+        words.to_vec()
+    }
 }
 
 fn decode_utf8(line: Vec<u8>) -> Result<String, Failure> {

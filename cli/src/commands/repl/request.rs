@@ -17,7 +17,7 @@ pub(super) struct RepeatedRequest {
 impl RepeatedRequest {
     /// The pairs of keys and values. If the command is repeated, a number is appended to each key
     /// and value.
-    pub(super) fn pairs(&self) -> impl Iterator<Item = (String, String)> + '_ {
+    pub(super) fn key_value_pairs(&self) -> impl Iterator<Item = (String, String)> + '_ {
         let nth_pair = |index: u32| match self.repetitions {
             1 => (self.key.clone(), self.value.clone()),
             _ => (format!("{}-{index}", self.key), format!("{}-{index}", self.value)),
@@ -26,7 +26,7 @@ impl RepeatedRequest {
     }
 
     /// Adds the number of completed repetitions to an error.
-    pub(super) fn with_progress(&self, completed: usize, failure: Failure) -> Failure {
+    pub(super) fn add_progress_to_failure(&self, completed: usize, failure: Failure) -> Failure {
         if completed == 0 {
             return failure;
         }
@@ -57,31 +57,31 @@ mod tests {
     use super::*;
     use crate::exit::{NOT_EXECUTED, OUTCOME_UNKNOWN, USAGE_ERROR};
 
-    pub(super) fn pairs(repetitions: u32) -> Vec<(String, String)> {
+    pub(super) fn key_value_pairs(repetitions: u32) -> Vec<(String, String)> {
         let request = RepeatedRequest {
             key: "k".to_owned(),
             value: "v".to_owned(),
             repetitions,
             count_was_prompted: false,
         };
-        request.pairs().collect()
+        request.key_value_pairs().collect()
     }
 
     #[test]
-    fn a_repetition_numbers_keys_and_values() {
+    fn repeated_request_numbers_its_keys_and_values() {
         let pair = |k: &str, v: &str| (k.to_owned(), v.to_owned());
-        assert_eq!(pairs(1), [pair("k", "v")]);
-        assert_eq!(pairs(2), [pair("k-0", "v-0"), pair("k-1", "v-1")]);
+        assert_eq!(key_value_pairs(1), [pair("k", "v")]);
+        assert_eq!(key_value_pairs(2), [pair("k-0", "v-0"), pair("k-1", "v-1")]);
     }
 
     #[test]
-    fn an_error_after_a_success_does_not_claim_that_nothing_was_done() {
+    fn failure_after_a_success_reports_partial_progress() {
         let key = "k".to_owned();
         let value = "v".to_owned();
         let request = RepeatedRequest { key, value, repetitions: 9, count_was_prompted: false };
         let outcome = |completed| {
             let Failure { code, message: text } =
-                request.with_progress(completed, Failure::new(NOT_EXECUTED, "no leader"));
+                request.add_progress_to_failure(completed, Failure::new(NOT_EXECUTED, "no leader"));
             (code, text)
         };
         assert_eq!(outcome(0), (NOT_EXECUTED, "no leader".to_owned()));

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_quote_at_the_start_of_a_word_can_be_open() {
+    fn only_word_initial_quotes_count_as_unclosed() {
         for (line, expected) in [
             ("Set k 'open", true),
             ("Set k 'first\nsecond", true),

@@ -10,7 +10,7 @@ use zabkeeper_core::zab::Addresses;
 /// Finds the client address of a node that was started without `--address`: the address at its last
 /// start, or else this machine's address in the network of `--join`. After a boot, the network may
 /// not be ready, so this function waits for up to `timeout`.
-pub(super) fn find_address(
+pub(super) fn find_own_address(
     endpoints: &[String],
     dir: &Path,
     timeout: Duration,
@@ -19,7 +19,7 @@ pub(super) fn find_address(
     let unknown_message = "cannot find this machine's address in the network of --join";
     let mut retry = StartupRetry::new(timeout);
     loop {
-        if let Some(address) = last_address(dir) {
+        if let Some(address) = address_of_previous_start(dir) {
             return Ok(address);
         }
         // If the node has run before, this machine has lost the node's old address. Perhaps a VPN
@@ -35,13 +35,13 @@ pub(super) fn find_address(
         if retry.is_expired() {
             return Err(format!("{problem}; use --address"));
         }
-        retry.wait(problem);
+        retry.wait_for_next_attempt(problem);
     }
 }
 
 /// The node's client address at its last start, which it has stored in its data directory. `None`
 /// if this machine does not have that address now.
-fn last_address(dir: &Path) -> Option<String> {
+fn address_of_previous_start(dir: &Path) -> Option<String> {
     let text = fs::read_to_string(dir.join("addresses")).ok()?;
     let mut lines = text.lines().filter_map(|line| line.split_once(' '));
     let (_, address) = lines.find(|(purpose, _)| *purpose == Addresses::REQUEST)?;

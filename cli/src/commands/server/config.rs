@@ -1,6 +1,6 @@
 //! Combines the command line and the configuration file of a node.
 
-use super::address::find_address;
+use super::address::find_own_address;
 use super::args::ServerArgs;
 use crate::exit::{Failure, OTHER_FAILURE};
 use std::path::Path;
@@ -25,7 +25,7 @@ pub(super) fn load_config(args: &ServerArgs, timeout: Duration) -> Result<Server
     let dir = dir.unwrap_or(Path::new("zabkeeper-data"));
     let address = match &args.address {
         Some(address) => address.clone(),
-        None => find_address(&endpoints, dir, timeout)
+        None => find_own_address(&endpoints, dir, timeout)
             .map_err(|text| Failure::new(OTHER_FAILURE, text))?,
     };
     let options = config_from_flags(&endpoints, &address, dir).map_err(Failure::usage)?;

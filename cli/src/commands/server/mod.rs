@@ -153,7 +153,7 @@ fn start_admin_port(
         if !is_transient || retry.is_expired() {
             return Err(Failure::new(OTHER_FAILURE, text));
         }
-        retry.wait(text);
+        retry.wait_for_next_attempt(text);
     }
 }
 
@@ -220,7 +220,9 @@ fn start_server(mut options: ServerOptions) -> Result<Server, StartError> {
                 *options.node_mut() = config;
                 return Server::start_bound(options, sockets);
             }
-            Err(error) if error.is_transient() && !retry.is_expired() => retry.wait(error),
+            Err(error) if error.is_transient() && !retry.is_expired() => {
+                retry.wait_for_next_attempt(error)
+            }
             Err(error) => return Err(error),
         }
     }

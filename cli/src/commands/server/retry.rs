@@ -31,7 +31,7 @@ impl StartupRetry {
     }
 
     /// Waits until the next attempt is due. Logs only the first problem.
-    pub(super) fn wait(&mut self, problem: impl fmt::Display) {
+    pub(super) fn wait_for_next_attempt(&mut self, problem: impl fmt::Display) {
         if !self.has_warned {
             self.has_warned = true;
             warn!("{problem}; trying again for up to {} s", self.timeout.as_secs());

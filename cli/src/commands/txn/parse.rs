@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_steps_can_be_json() {
+    fn json_and_line_formats_parse_to_the_same_steps() {
         let lines = parse("if a version 3\nthen set a 'two words'\nelse get a").unwrap();
         let json = r#"{"if": [["a", "version", 3]], "then": [["set", "a", "two words"]], "else": [["get", "a"]]}"#;
         assert_eq!(parse(json).unwrap(), lines);
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_in_json_keep_their_form() {
+    fn json_numbers_keep_their_source_text() {
         for number in ["-5", "1.5", "0.10", "1e9", "-0", "123456789012345678901234567890"] {
             let step = first_step(&format!("{{\"then\": [[\"set\", \"a\", {number}]]}}"));
             assert_eq!(step.value().unwrap().as_slice(), number.as_bytes());

@@ -116,7 +116,7 @@ pub(crate) fn run(args: &WatchArgs) -> Result<(), Failure> {
         let start = Position::new(Revision::ZERO, stream.ensemble());
         handler.on_event(event, start)?;
     }
-    handler.finish()
+    handler.check_commands_succeeded()
 }
 
 /// Returns an error if the watch starts at a revision that does not exist yet. Such a watch would
@@ -137,14 +137,14 @@ fn future_revision_error(from: Position, args: &WatchArgs) -> Option<Failure> {
 struct WatchHandler<'a> {
     args: &'a WatchArgs,
     exec: Option<(&'a str, CommandRunner)>,
-    emitted: u64,
-    failed_commands: u64,
+    emitted_record_count: u64,
+    failed_command_count: u64,
     /// The revision of the last printed line.
     last_revision: Option<Revision>,
     /// With `--exec`: the latest line of the current state, whose command has not run yet. Only the
     /// command for the last line gets the position from which another watch can continue. So each
     /// command waits until it is known whether another line follows.
-    deferred: Option<ChangeRecord>,
+    deferred_record: Option<ChangeRecord>,
     /// While the watch receives the current state: the position from which it continues afterwards.
     /// Otherwise `None`.
     resync_position: Option<Position>,
@@ -159,10 +159,10 @@ impl<'a> WatchHandler<'a> {
         Ok(Self {
             args,
             exec,
-            emitted: 0,
-            failed_commands: 0,
+            emitted_record_count: 0,
+            failed_command_count: 0,
             last_revision: None,
-            deferred: None,
+            deferred_record: None,
             resync_position: None,
         })
     }
@@ -170,7 +170,8 @@ impl<'a> WatchHandler<'a> {
     /// Returns true once the requested number of changes has arrived, except while the watch
     /// receives the current state: another watch could not resume in the middle of that state.
     fn is_done(&self) -> bool {
-        self.args.count.is_some_and(|count| self.emitted >= count) && self.resync_position.is_none()
+        self.args.count.is_some_and(|count| self.emitted_record_count >= count)
+            && self.resync_position.is_none()
     }
 
     /// Prints a message of the watch, or runs the command for its changes. `start` is the position
@@ -190,7 +191,7 @@ impl<'a> WatchHandler<'a> {
                 // A line that is still deferred belongs to a state that will not arrive
                 // completely. So its command gets the start position, from which another watch
                 // reads the whole state again.
-                if let Some(record) = self.deferred.take() {
+                if let Some(record) = self.deferred_record.take() {
                     self.emit(&record)?;
                 }
                 self.resync_position = Some(position_at(revision));
@@ -198,7 +199,7 @@ impl<'a> WatchHandler<'a> {
                     OutputFormat::Text => output::print_stderr(format_args!(
                         "zabkeeper: changes are missing here; the present keys and values follow:"
                     )),
-                    OutputFormat::Json => print_marker(&json!({"event": "lost"}))?,
+                    OutputFormat::Json => print_json_marker(&json!({"event": "lost"}))?,
                 }
             }
             WatchEvent::Whole => self.on_state_complete(start)?,
@@ -208,7 +209,7 @@ impl<'a> WatchHandler<'a> {
                         if self.resync_position.is_some() { start } else { position_at(revision) };
                     let position = position.to_string();
                     let revision = revision.get();
-                    print_marker(
+                    print_json_marker(
                         &json!({"event": "upto", "revision": revision, "position": position}),
                     )?;
                 }
@@ -241,12 +242,12 @@ impl<'a> WatchHandler<'a> {
 
     fn on_state_complete(&mut self, start: Position) -> Result<(), Failure> {
         let position = self.resync_position.take().unwrap_or(start);
-        if let Some(record) = self.deferred.take() {
+        if let Some(record) = self.deferred_record.take() {
             self.emit(&ChangeRecord { resume_at: position, ..record })?;
         }
         let revision = position.revision();
         if self.args.connect.output == OutputFormat::Json {
-            print_marker(&json!({"event": "whole", "position": position.to_string()}))?;
+            print_json_marker(&json!({"event": "whole", "position": position.to_string()}))?;
         } else if self.exec.is_none() && self.last_revision != Some(revision) {
             output::print_stderr(format_args!(
                 "zabkeeper: to continue from here later, use --from {revision}"
@@ -261,14 +262,14 @@ impl<'a> WatchHandler<'a> {
         if self.exec.is_none() || self.resync_position.is_none() {
             return self.emit(&record);
         }
-        match self.deferred.replace(record) {
+        match self.deferred_record.replace(record) {
             Some(previous) => self.emit(&previous),
             None => Ok(()),
         }
     }
 
     fn emit(&mut self, record: &ChangeRecord) -> Result<(), Failure> {
-        self.emitted += 1;
+        self.emitted_record_count += 1;
         let Some((command, runner)) = &self.exec else {
             self.last_revision = Some(record.revision);
             return print_record(record, self.args.connect.output);
@@ -284,15 +285,16 @@ impl<'a> WatchHandler<'a> {
         let status =
             runner.run(command, &variables, record.value.as_deref().unwrap_or_default())?;
         if !status.success() {
-            self.failed_commands += 1;
+            self.failed_command_count += 1;
             let key = output::escape_controls(&record.key);
             output::print_stderr(format_args!("zabkeeper: the command for {key} failed: {status}"));
         }
         Ok(())
     }
 
-    fn finish(self) -> Result<(), Failure> {
-        let Self { emitted, failed_commands, .. } = self;
+    fn check_commands_succeeded(self) -> Result<(), Failure> {
+        let Self { emitted_record_count: emitted, failed_command_count: failed_commands, .. } =
+            self;
         match failed_commands {
             0 => Ok(()),
             _ => Err(Failure::new(
@@ -328,7 +330,7 @@ fn record_from_state(entry: KeyValue, resume_at: Position) -> ChangeRecord {
     }
 }
 
-fn print_marker(fields: &Value) -> Result<(), Failure> {
+fn print_json_marker(fields: &Value) -> Result<(), Failure> {
     Ok(writeln!(io::stdout().lock(), "{fields}")?)
 }
 

@@ -48,13 +48,13 @@ impl FakeNode {
                     continue;
                 }
                 let server = server.clone();
-                thread::spawn(move || serve_with(stream, |op| server.answer(op)));
+                thread::spawn(move || serve_with(stream, |op| server.response_to(op)));
             }
         });
         node
     }
 
-    fn answer(&self, op: &Op) -> Option<RequestResult<Response>> {
+    fn response_to(&self, op: &Op) -> Option<RequestResult<Response>> {
         let response = if *op == Op::Status {
             Response::Status(Box::new(self.status.lock().unwrap().clone()?))
         } else {
@@ -69,7 +69,7 @@ impl FakeNode {
         *self.status.lock().unwrap() = Some(Status { role, ..status });
     }
 
-    fn lead_with(&self, membership: Membership) {
+    fn become_leader_of(&self, membership: Membership) {
         self.set_status(RoleStatus::Leading { established: true }, membership);
     }
 
@@ -114,8 +114,8 @@ fn assert_refused<T>(result: Result<T, ClientError>, nodes: &[&FakeNode]) {
 #[test]
 fn every_kind_of_client_refuses_different_ensembles_at_once() {
     let [first, second] = start_nodes();
-    first.lead_with(membership(1, 1, &[first.addr]));
-    second.lead_with(membership(2, 1, &[second.addr]));
+    first.become_leader_of(membership(1, 1, &[first.addr]));
+    second.become_leader_of(membership(2, 1, &[second.addr]));
     let both = [&first, &second];
     let options = options(&[first.addr, second.addr]);
     let started_at = Instant::now();
@@ -139,21 +139,21 @@ fn every_kind_of_client_refuses_different_ensembles_at_once() {
 fn mixed_ensembles_error_lasts_until_endpoints_agree() {
     let [stray, member] = start_nodes();
     let full_membership = membership(1, 1, &[stray.addr, member.addr]);
-    stray.lead_with(membership(2, 1, &[stray.addr]));
+    stray.become_leader_of(membership(2, 1, &[stray.addr]));
     // The member has no leader at the moment, and its list accounts for both endpoints.
     member.set_status(RoleStatus::Looking, full_membership.clone());
     let mut client = Client::connect(options(&[stray.addr, member.addr])).unwrap();
     for _ in 0..2 {
         assert_refused(read(&mut client), &[&stray, &member]);
     }
-    stray.lead_with(full_membership);
+    stray.become_leader_of(full_membership);
     read(&mut client).unwrap();
 }
 
 #[test]
 fn no_probe_is_sent_if_member_list_names_all_endpoints() {
     let [first, second] = start_nodes();
-    first.lead_with(membership(1, 1, &[first.addr, second.addr]));
+    first.become_leader_of(membership(1, 1, &[first.addr, second.addr]));
     read(&mut Client::connect(options(&[first.addr, second.addr])).unwrap()).unwrap();
     assert_eq!(second.connection_count.load(Ordering::SeqCst), 0);
 }
@@ -162,8 +162,8 @@ fn no_probe_is_sent_if_member_list_names_all_endpoints() {
 fn alias_hanging_unformed_and_dead_endpoints_are_ignored() {
     let [first, alias, hanging, unformed] = start_nodes();
     let behind_nat = membership(1, 1, &["n1.invalid:5003", "n2.invalid:5003"]);
-    first.lead_with(behind_nat.clone());
-    alias.lead_with(behind_nat.clone());
+    first.become_leader_of(behind_nat.clone());
+    alias.become_leader_of(behind_nat.clone());
     unformed.set_status(RoleStatus::Looking, behind_nat.to_initial());
     // No other test uses this IP address, so the port stays closed.
     let dead = TcpListener::bind("127.0.0.80:0").unwrap().local_addr().unwrap();
@@ -182,10 +182,10 @@ fn alias_hanging_unformed_and_dead_endpoints_are_ignored() {
 }
 
 #[test]
-fn an_old_copy_of_the_first_node_is_never_used() {
+fn client_never_uses_node_with_outdated_membership() {
     let [copy, member] = start_nodes();
-    copy.lead_with(membership(1, 1, &[copy.addr]));
-    member.lead_with(membership(1, 2, &[copy.addr, member.addr]));
+    copy.become_leader_of(membership(1, 1, &[copy.addr]));
+    member.become_leader_of(membership(1, 2, &[copy.addr, member.addr]));
     let options = options(&[copy.addr, member.addr]);
     let cache = MemberCache::new();
     read(&mut Client::connect_with(options.clone(), &cache).unwrap()).unwrap();
@@ -198,16 +198,16 @@ fn an_old_copy_of_the_first_node_is_never_used() {
 }
 
 #[test]
-fn a_running_program_stays_with_its_ensemble_while_that_exists() {
+fn clients_stay_with_cached_ensemble_while_it_exists() {
     let [first, second] = start_nodes();
     let options = options(&[first.addr, second.addr]);
     let cache = MemberCache::new();
     let read_again = || read(&mut Client::connect_with(options.clone(), &cache).unwrap()).unwrap();
     let full_membership = membership(1, 1, &[first.addr, second.addr]);
-    first.lead_with(full_membership.clone());
-    second.lead_with(full_membership.clone());
+    first.become_leader_of(full_membership.clone());
+    second.become_leader_of(full_membership.clone());
     read_again();
-    first.lead_with(membership(2, 1, &[first.addr]));
+    first.become_leader_of(membership(2, 1, &[first.addr]));
     read_again();
     assert_eq!((first.request_count(), second.request_count()), (1, 1));
     // The ensemble is set up again, beginning with the first node.
@@ -217,22 +217,22 @@ fn a_running_program_stays_with_its_ensemble_while_that_exists() {
 }
 
 #[test]
-fn a_program_with_one_endpoint_does_not_follow_that_node_into_another_ensemble() {
+fn client_does_not_follow_sole_endpoint_into_another_ensemble() {
     let [first, second] = start_nodes();
     let options = options(&[first.addr]);
     let cache = MemberCache::new();
     let full_membership = membership(1, 1, &[first.addr, second.addr]);
-    first.lead_with(full_membership.clone());
-    second.lead_with(full_membership);
+    first.become_leader_of(full_membership.clone());
+    second.become_leader_of(full_membership);
     read(&mut Client::connect_with(options.clone(), &cache).unwrap()).unwrap();
-    first.lead_with(membership(2, 1, &[first.addr]));
+    first.become_leader_of(membership(2, 1, &[first.addr]));
     let options = ClientOptions { timeout: Duration::from_secs(2), ..options };
     assert!(read(&mut Client::connect_with(options, &cache).unwrap()).is_err());
     assert_eq!(first.request_count(), 1);
 }
 
 #[test]
-fn all_addresses_of_a_name_are_compared() {
+fn ensemble_check_covers_all_addresses_of_a_hostname() {
     static ADDRESSES: Mutex<Vec<SocketAddr>> = Mutex::new(Vec::new());
     let [first, second] = start_nodes();
     *ADDRESSES.lock().unwrap() = vec![first.addr, second.addr];
@@ -244,13 +244,13 @@ fn all_addresses_of_a_name_are_compared() {
     };
     let first_address = first.addr.to_string();
     for own_address in [&first_address, "name:1"] {
-        first.lead_with(membership(1, 1, &[own_address]));
-        second.lead_with(membership(2, 1, &[second.addr]));
+        first.become_leader_of(membership(1, 1, &[own_address]));
+        second.become_leader_of(membership(2, 1, &[second.addr]));
         assert_refused(read(&mut client(&["name:1"])), &[&first, &second]);
     }
-    first.lead_with(membership(1, 1, &[first.addr]));
+    first.become_leader_of(membership(1, 1, &[first.addr]));
     assert_refused(read(&mut client(&[&first_address, "name:1"])), &[&first, &second]);
-    second.lead_with(membership(1, 1, &[first.addr]));
+    second.become_leader_of(membership(1, 1, &[first.addr]));
     read(&mut client(&["name:1"])).unwrap();
 }
 
@@ -262,11 +262,11 @@ fn a_client_leaves_its_only_endpoint_for_a_new_member_if_the_node_cannot_serve()
     let connect = || Client::connect_with(options.clone(), &cache).unwrap();
     let grown = membership(1, 2, &[old.addr, new.addr]);
     for membership in [membership(1, 1, &[old.addr]), grown.clone()] {
-        old.lead_with(membership);
+        old.become_leader_of(membership);
         read(&mut connect()).unwrap();
     }
     old.set_status(RoleStatus::Looking, grown.to_initial());
-    new.lead_with(grown);
+    new.become_leader_of(grown);
     read(&mut connect()).unwrap();
     assert_eq!(new.request_count(), 1);
 }

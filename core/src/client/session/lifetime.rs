@@ -137,7 +137,7 @@ impl Session {
     /// Makes the client open a new connection once it has stopped using the session, and no request
     /// of the session is in progress. The session may still exist, and further requests on the old
     /// connection would keep it alive.
-    pub(super) fn maybe_retire_session_conn(&mut self) {
+    pub(super) fn maybe_retire_ended_session_conn(&mut self) {
         let is_session_idle =
             !self.inner_requests.values().any(|purpose| purpose.belongs_to_session());
         if matches!(self.state, SessionState::Ended(_)) && is_session_idle {

@@ -113,9 +113,9 @@ pub struct Session {
     deadlines: BTreeSet<(Instant, u64)>,
     /// Current limit on the number of writes in progress. It falls when the ensemble has no space
     /// for more results, and then slowly grows again.
-    write_window: usize,
+    in_flight_write_limit: usize,
     /// Number of writes that timed out before they were ever sent.
-    expired_unsent_writes: usize,
+    expired_unsent_write_count: usize,
     /// Beginning of the current lease: the time at which the last successful keepalive was sent.
     ///
     /// Responses to writes do not renew the lease, because the ensemble may have stored a response
@@ -125,7 +125,7 @@ pub struct Session {
     /// session.
     awaits_session_reply: bool,
     /// Earliest time at which the client can next try to open, attach or renew the session.
-    next_attempt_at: Instant,
+    session_retry_at: Instant,
     /// Time at which an idle client without a connection sends a keepalive, unless the next regular
     /// keepalive is due earlier.
     reconnect_at: Instant,
@@ -160,11 +160,11 @@ impl Session {
             deferred_requests: Vec::new(),
             next_sequence: 1,
             deadlines: BTreeSet::new(),
-            write_window: MAX_WRITES_IN_FLIGHT,
-            expired_unsent_writes: 0,
+            in_flight_write_limit: MAX_WRITES_IN_FLIGHT,
+            expired_unsent_write_count: 0,
             lease_start: now,
             awaits_session_reply: false,
-            next_attempt_at: now,
+            session_retry_at: now,
             reconnect_at: now,
             attach_revision: None,
             queued_end_requests: Vec::new(),
@@ -254,7 +254,7 @@ impl Session {
 
     /// Ends expired requests, and sends all requests that are due.
     fn run_due_work(&mut self, out: &mut Vec<Action<Op, Response>>) {
-        self.expire(self.now, out);
+        self.expire_overdue_requests(self.now, out);
         self.maybe_open(out);
         if self.state != SessionState::Opening {
             for (caller, op) in core::mem::take(&mut self.deferred_requests) {
@@ -332,7 +332,7 @@ impl Session {
                         && let Some(RequestPurpose::Write(sequence)) = self.inner_requests.get(id)
                         && let Some(write) = self.writes.get_mut(sequence)
                     {
-                        write.unresolved_copies += 1;
+                        write.unresolved_attempt_count += 1;
                     }
                     out.push(action);
                 }
@@ -356,7 +356,7 @@ impl Session {
                 self.awaits_session_reply = false;
                 match result {
                     RequestResult::Done { revision, .. } => self.attach_revision = Some(revision),
-                    _ => self.next_attempt_at = self.now.after(RETRY_DELAY),
+                    _ => self.session_retry_at = self.now.after(RETRY_DELAY),
                 }
             }
             Some(RequestPurpose::OpenSession(sent_at) | RequestPurpose::Keepalive(sent_at)) => {
@@ -366,7 +366,7 @@ impl Session {
             None => {}
         }
         if belongs_to_session {
-            self.maybe_retire_session_conn();
+            self.maybe_retire_ended_session_conn();
         }
     }
 
@@ -389,11 +389,11 @@ impl Session {
         let mut actions = Vec::new();
         self.client.expire_all(&mut actions);
         self.handle_inner_actions(actions, out);
-        self.expire(Instant::from_micros(u64::MAX), out);
+        self.expire_overdue_requests(Instant::from_micros(u64::MAX), out);
     }
 
     /// Ends requests whose deadline is not later than `now`.
-    fn expire(&mut self, now: Instant, out: &mut Vec<Action<Op, Response>>) {
+    fn expire_overdue_requests(&mut self, now: Instant, out: &mut Vec<Action<Op, Response>>) {
         let timeout_result =
             RequestResult::Refused(self.last_open_refusal.unwrap_or(Refusal::TimedOut));
         for (caller, _) in self.deferred_requests.extract_if(.., |(it, _)| it.deadline <= now) {
@@ -414,11 +414,11 @@ impl Session {
             // The caller gets the result of the write now, so the command must not be sent again.
             // An empty command replaces it, and keeps the number of the write.
             write.command = noop_command();
-            let result = if write.unresolved_copies > 0 {
+            let result = if write.unresolved_attempt_count > 0 {
                 RequestResult::Unknown
             } else {
                 if write.send_state == SendState::NeverSent {
-                    self.expired_unsent_writes += 1;
+                    self.expired_unsent_write_count += 1;
                 }
                 RequestResult::Refused(
                     write.last_refusal.or(self.last_open_refusal).unwrap_or(Refusal::TimedOut),
@@ -426,8 +426,8 @@ impl Session {
             };
             self.report_result(sequence, result, out);
         }
-        if self.expired_unsent_writes > MAX_WRITES_IN_FLIGHT
-            && self.expired_unsent_writes > self.writes.len() / 2
+        if self.expired_unsent_write_count > MAX_WRITES_IN_FLIGHT
+            && self.expired_unsent_write_count > self.writes.len() / 2
         {
             self.drop_expired_unsent_writes();
         }

@@ -18,12 +18,12 @@ pub(super) struct PendingWrite {
     pub(super) caller: Option<CallerRequest>,
     pub(super) send_state: SendState,
     /// Number of copies of this write that were sent and may have taken effect.
-    pub(super) unresolved_copies: u32,
+    pub(super) unresolved_attempt_count: u32,
     /// Reason for the last refusal of this write.
     pub(super) last_refusal: Option<Refusal>,
     /// True if this write repeats an executed write, to get the values that the stored response
     /// lacks.
-    pub(super) is_repeat: bool,
+    pub(super) is_repeat_to_fetch_values: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,15 +45,15 @@ impl PendingWrite {
             command,
             caller: Some(caller),
             send_state: SendState::NeverSent,
-            unresolved_copies: 0,
+            unresolved_attempt_count: 0,
             last_refusal: None,
-            is_repeat: false,
+            is_repeat_to_fetch_values: false,
         }
     }
 
     /// Result for the caller if the session ends before the write is answered.
     pub(super) fn result_on_session_end(&self, reason: SessionError) -> RequestResult<Response> {
-        if self.unresolved_copies > 0 {
+        if self.unresolved_attempt_count > 0 {
             RequestResult::Unknown
         } else {
             session_ended_result(reason)

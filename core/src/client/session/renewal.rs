@@ -22,7 +22,7 @@ impl Session {
         let should_open = self.state == SessionState::Opening
             && !self.awaits_session_reply
             && self.needs_session();
-        should_open.then_some(self.next_attempt_at)
+        should_open.then_some(self.session_retry_at)
     }
 
     /// Opens or attaches the session, if it is needed and not open yet.
@@ -69,7 +69,7 @@ impl Session {
         let regular_at = self.lease_start.after(interval);
         let is_disconnected = !self.client.has_active_conn() && self.client.pending_count() == 0;
         let next_at = if is_disconnected { regular_at.min(self.reconnect_at) } else { regular_at };
-        (is_open && !self.awaits_session_reply).then(|| next_at.max(self.next_attempt_at))
+        (is_open && !self.awaits_session_reply).then(|| next_at.max(self.session_retry_at))
     }
 
     pub(super) fn send_keepalive(&mut self, out: &mut Vec<Action<Op, Response>>) {
@@ -107,7 +107,7 @@ impl Session {
             RequestResult::Done { response: Response::Session(Ok(info)), .. } => {
                 if self.state == SessionState::Opening {
                     self.next_sequence = self.next_sequence.max(info.last + 1);
-                    self.renumber(info.last);
+                    self.renumber_pending_writes(info.last);
                 }
                 self.lease_start = sent_at.max(self.lease_start);
                 let two_thirds = Micros::new(self.config.timeout.get() / 3 * 2);
@@ -121,12 +121,12 @@ impl Session {
                 response: Response::Session(Err(SessionError::Answered)),
                 ..
             } => {
-                self.next_attempt_at = self.now.after(RETRY_DELAY);
+                self.session_retry_at = self.now.after(RETRY_DELAY);
             }
             RequestResult::Done { response: Response::Session(Err(reason)), .. } => {
                 self.on_session_lost(reason, out)
             }
-            _ => self.next_attempt_at = self.now.after(RETRY_DELAY),
+            _ => self.session_retry_at = self.now.after(RETRY_DELAY),
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::types::{ConnId, Instant};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-/// Number of successful writes after which [`Session::write_window`] grows by one.
+/// Number of successful writes after which [`Session::in_flight_write_limit`] grows by one.
 const WRITES_PER_WINDOW_INCREASE: u64 = 32;
 
 /// Minimum size of a large write, in bytes. Its transfer may take long on a slow link.
@@ -44,12 +44,14 @@ impl Session {
             is_due.then_some(*sequence)
         };
         let due_sequences: Vec<u64> =
-            self.writes.iter().take(self.write_window).filter_map(due_sequence).collect();
+            self.writes.iter().take(self.in_flight_write_limit).filter_map(due_sequence).collect();
         // Renew the lease before a large write, because no keepalive can overtake the write.
         // Besides, the node then knows which session sends the data, and counts the data as a
         // keepalive.
         if !self.awaits_session_reply
-            && due_sequences.iter().any(|sequence| self.writes.get(sequence).is_some_and(is_large))
+            && due_sequences
+                .iter()
+                .any(|sequence| self.writes.get(sequence).is_some_and(is_large_write))
         {
             self.send_keepalive(out);
         }
@@ -73,7 +75,7 @@ impl Session {
         out: &mut Vec<Action<Op, Response>>,
     ) {
         let is_large_in_flight =
-            |write: &PendingWrite| write.send_state == SendState::InFlight && is_large(write);
+            |write: &PendingWrite| write.send_state == SendState::InFlight && is_large_write(write);
         if !self.client.is_connecting(conn) || !self.writes.values().any(is_large_in_flight) {
             return;
         }
@@ -111,7 +113,7 @@ impl Session {
             | RequestResult::Done { response: Response::Session(Err(_)), .. } => {}
             RequestResult::Done { .. } | RequestResult::Unknown => return,
         }
-        write.unresolved_copies = write.unresolved_copies.saturating_sub(1);
+        write.unresolved_attempt_count = write.unresolved_attempt_count.saturating_sub(1);
     }
 
     /// Handles the result that the wrapped client reports for a write.
@@ -139,7 +141,8 @@ impl Session {
                 SessionError::Full => {
                     write.send_state = SendState::AwaitsEarlierWrite;
                     let earlier_writes = self.writes.range(..sequence).count();
-                    self.write_window = self.write_window.min(earlier_writes.max(1));
+                    self.in_flight_write_limit =
+                        self.in_flight_write_limit.min(earlier_writes.max(1));
                 }
                 // The write took effect, but the ensemble has deleted its result.
                 SessionError::Answered => self.finish_write(sequence, RequestResult::Unknown, out),
@@ -149,9 +152,10 @@ impl Session {
             },
             RequestResult::Done { .. } => {
                 if sequence.is_multiple_of(WRITES_PER_WINDOW_INCREASE) {
-                    self.write_window = (self.write_window + 1).min(MAX_WRITES_IN_FLIGHT);
+                    self.in_flight_write_limit =
+                        (self.in_flight_write_limit + 1).min(MAX_WRITES_IN_FLIGHT);
                 }
-                self.maybe_repeat_transaction(sequence, &result);
+                self.maybe_repeat_txn_to_fetch_values(sequence, &result);
                 self.finish_write(sequence, result, out);
             }
             RequestResult::Unknown => {}
@@ -169,8 +173,11 @@ impl Session {
             RequestResult::Refused(_) | RequestResult::Invalid(_)
                 if write.command != noop_command() =>
             {
-                let result =
-                    if write.unresolved_copies > 0 { RequestResult::Unknown } else { result };
+                let result = if write.unresolved_attempt_count > 0 {
+                    RequestResult::Unknown
+                } else {
+                    result
+                };
                 write.command = noop_command();
                 self.report_result(sequence, result, out);
             }
@@ -186,7 +193,11 @@ impl Session {
     ///
     /// If a response is lost, the client sends the write again, and the ensemble returns the stored
     /// response, which lacks the values.
-    fn maybe_repeat_transaction(&mut self, sequence: u64, result: &RequestResult<Response>) {
+    fn maybe_repeat_txn_to_fetch_values(
+        &mut self,
+        sequence: u64,
+        result: &RequestResult<Response>,
+    ) {
         let RequestResult::Done { response: Response::Txn(txn_result), .. } = result else {
             return;
         };
@@ -201,8 +212,10 @@ impl Session {
             return;
         }
         let Some(caller) = write.caller.take() else { return };
-        let repeated =
-            PendingWrite { is_repeat: true, ..PendingWrite::new(write.command.clone(), caller) };
+        let repeated = PendingWrite {
+            is_repeat_to_fetch_values: true,
+            ..PendingWrite::new(write.command.clone(), caller)
+        };
         self.deadlines.remove(&(caller.deadline, sequence));
         self.queue_write(repeated);
     }
@@ -239,8 +252,11 @@ impl Session {
             result,
             RequestResult::Done { response: Response::Written(_) | Response::Txn(_), .. }
         );
-        let result =
-            if write.is_repeat && !has_write_response { RequestResult::Unknown } else { result };
+        let result = if write.is_repeat_to_fetch_values && !has_write_response {
+            RequestResult::Unknown
+        } else {
+            result
+        };
         if let Some(CallerRequest { id, deadline }) = write.caller.take() {
             self.deadlines.remove(&(deadline, sequence));
             out.push(Action::Done { id, result });
@@ -249,7 +265,7 @@ impl Session {
 
     /// Renumbers the waiting writes after an existing session was attached. The session's previous
     /// client has already used the numbers up to `last_used`.
-    pub(super) fn renumber(&mut self, last_used: u64) {
+    pub(super) fn renumber_pending_writes(&mut self, last_used: u64) {
         if last_used == 0 {
             return;
         }
@@ -264,7 +280,7 @@ impl Session {
     /// Drops writes that timed out before they were ever sent, and gives their numbers to later
     /// writes.
     pub(super) fn drop_expired_unsent_writes(&mut self) {
-        self.expired_unsent_writes = 0;
+        self.expired_unsent_write_count = 0;
         let unsent = self.writes.iter().find(|(_, write)| write.send_state == SendState::NeverSent);
         let Some(mut next_sequence) = unsent.map(|(sequence, _)| *sequence) else { return };
         for (sequence, write) in self.writes.split_off(&next_sequence) {
@@ -278,6 +294,6 @@ impl Session {
     }
 }
 
-fn is_large(write: &PendingWrite) -> bool {
+fn is_large_write(write: &PendingWrite) -> bool {
     write.command.max_value_bytes() >= LARGE_WRITE_BYTES
 }

@@ -13,7 +13,8 @@ use alloc::vec::Vec;
 
 /// The text of [`RequestResult::Invalid`] for a request that contains a revision of an earlier
 /// ensemble.
-pub const ENSEMBLE_REPLACED: &str = "the request refers to an ensemble that was set up again";
+pub const ENSEMBLE_REPLACED_MESSAGE: &str =
+    "the request refers to an ensemble that was set up again";
 
 impl<O: Operation> Client<O> {
     /// Ensemble to which the client is connected, or was last connected. `None` if no node has
@@ -40,13 +41,13 @@ impl<O: Operation> Client<O> {
             && previous != ensemble
         {
             self.last_seen_revision = Revision::ZERO;
-            self.close_all(out);
+            self.close_all_conns(out);
         }
         self.mark_connected(conn, ensemble != NodeEnsemble::Unformed, is_leaderless);
         self.run_due_work(out);
     }
 
-    fn close_all<R>(&mut self, out: &mut Vec<Action<O, R>>) {
+    fn close_all_conns<R>(&mut self, out: &mut Vec<Action<O, R>>) {
         let conns: Vec<ConnId> = self.conns.keys().copied().collect();
         for conn in conns {
             out.push(Action::Close(conn));
@@ -95,11 +96,11 @@ impl<O: Operation> Client<O> {
         pending: PendingRequest<O>,
         out: &mut Vec<Action<O, R>>,
     ) {
-        let result = if pending.unresolved_copies > 0 && pending.op.has_effect() {
+        let result = if pending.unresolved_attempt_count > 0 && pending.op.has_effect() {
             RequestResult::Unknown
         } else {
-            RequestResult::Invalid(ENSEMBLE_REPLACED.to_string())
+            RequestResult::Invalid(ENSEMBLE_REPLACED_MESSAGE.to_string())
         };
-        self.complete(pending, result, out);
+        self.complete_request(pending, result, out);
     }
 }

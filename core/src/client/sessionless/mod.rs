@@ -39,10 +39,10 @@ pub struct Client<O> {
     last_seen_revision: Revision,
     active_conn: ActiveConn,
     /// Index of the endpoint that the client uses, or tries next.
-    endpoint: usize,
+    endpoint_index: usize,
     pub(super) last_conn_id: u64,
     /// Number of requests submitted so far.
-    submitted_count: u64,
+    submitted_request_count: u64,
     /// Open connections: the connection for new requests, and older connections with unanswered
     /// requests.
     conns: BTreeMap<ConnId, ConnState<O>>,
@@ -54,9 +54,9 @@ pub struct Client<O> {
     /// times of these failures.
     no_space_endpoints: BTreeMap<usize, Instant>,
     /// Number of times that the client has given up on an endpoint since the last reply.
-    endpoint_failures: usize,
+    endpoint_failure_count: usize,
     /// Number of attempts to connect that have timed out since the last successful attempt.
-    connect_timeouts: usize,
+    connect_timeout_count: usize,
     pub(crate) adaptive_timeout: AdaptiveTimeout,
     backoff: Backoff,
     /// End of the current pause. Until then, the client sends no requests and opens no connections.
@@ -83,15 +83,15 @@ impl<O: Operation> Client<O> {
             ensemble: None,
             last_seen_revision: Revision::ZERO,
             active_conn: ActiveConn::None,
-            endpoint: 0,
+            endpoint_index: 0,
             last_conn_id: 0,
-            submitted_count: 0,
+            submitted_request_count: 0,
             conns: BTreeMap::new(),
             queue: VecDeque::new(),
             deadlines: BTreeSet::new(),
             no_space_endpoints: BTreeMap::new(),
-            endpoint_failures: 0,
-            connect_timeouts: 0,
+            endpoint_failure_count: 0,
+            connect_timeout_count: 0,
             adaptive_timeout: AdaptiveTimeout::default(),
             paused_until: now,
         }
@@ -115,7 +115,7 @@ impl<O: Operation> Client<O> {
 
     /// The request to which the next reply on a connection belongs.
     pub(crate) fn oldest_unanswered_id(&self, conn: ConnId) -> Option<RequestId> {
-        let sent = self.conns.get(&conn)?.sent.front()?;
+        let sent = self.conns.get(&conn)?.sent_requests.front()?;
         sent.request.as_ref().map(|pending| pending.id)
     }
 
@@ -125,15 +125,15 @@ impl<O: Operation> Client<O> {
         match event {
             Event::Submit { id, op, deadline } => {
                 self.deadlines.insert((deadline, id));
-                self.submitted_count += 1;
+                self.submitted_request_count += 1;
                 self.queue.push_back(PendingRequest {
                     id,
-                    queue_order: self.submitted_count,
+                    queue_order: self.submitted_request_count,
                     op,
                     deadline,
                     last_refusal: None,
                     timed_out_attempts: 0,
-                    unresolved_copies: 0,
+                    unresolved_attempt_count: 0,
                     ensemble: self.ensemble,
                 });
             }
@@ -151,19 +151,19 @@ impl<O: Operation> Client<O> {
     fn run_due_work<R>(&mut self, out: &mut Vec<Action<O, R>>) {
         self.run_timers(out);
         self.maybe_leave_unformed_node();
-        self.close_unused(out);
-        self.maybe_close_idle(out);
+        self.close_unused_conns(out);
+        self.maybe_close_idle_conn(out);
         self.maybe_connect(out);
-        self.send_queued(out);
+        self.send_queued_requests(out);
     }
 
     fn mark_connected(&mut self, conn: ConnId, has_ensemble: bool, is_leaderless: bool) {
         if self.is_connecting(conn) {
             self.active_conn = ActiveConn::Open(conn);
-            self.connect_timeouts = 0;
+            self.connect_timeout_count = 0;
             let opened = ConnState {
-                sent: VecDeque::new(),
-                finished_prefix_len: 0,
+                sent_requests: VecDeque::new(),
+                leading_finished_request_count: 0,
                 last_progress_at: self.now,
                 is_abandoned: false,
                 has_ensemble,
@@ -186,12 +186,12 @@ impl<O: Operation> Client<O> {
 
     /// Moves a request to the front of the queue. Returns false if it is not queued.
     pub(crate) fn move_to_queue_front(&mut self, id: RequestId) -> bool {
-        let Some(pending) = self.take_queued(id) else { return false };
+        let Some(pending) = self.take_queued_request(id) else { return false };
         self.queue.push_front(PendingRequest { queue_order: 0, ..pending });
         true
     }
 
-    fn take_queued(&mut self, id: RequestId) -> Option<PendingRequest<O>> {
+    fn take_queued_request(&mut self, id: RequestId) -> Option<PendingRequest<O>> {
         let index = self.queue.iter().position(|pending| pending.id == id)?;
         self.queue.remove(index)
     }
@@ -206,9 +206,9 @@ impl<O: Operation> Client<O> {
     /// Switches to the next endpoint. Pauses first if all endpoints have failed.
     fn switch_endpoint(&mut self) {
         self.active_conn = ActiveConn::None;
-        self.endpoint = (self.endpoint + 1) % self.config.endpoints;
-        self.endpoint_failures += 1;
-        if self.endpoint_failures.is_multiple_of(self.config.endpoints) {
+        self.endpoint_index = (self.endpoint_index + 1) % self.config.endpoints;
+        self.endpoint_failure_count += 1;
+        if self.endpoint_failure_count.is_multiple_of(self.config.endpoints) {
             self.start_backoff();
         }
     }
@@ -218,7 +218,7 @@ impl<O: Operation> Client<O> {
         self.paused_until = self.paused_until.max(self.now.after(pause));
     }
 
-    fn complete<R>(
+    fn complete_request<R>(
         &mut self,
         pending: PendingRequest<O>,
         result: RequestResult<R>,
@@ -230,11 +230,11 @@ impl<O: Operation> Client<O> {
     }
 
     /// Closes connections that get no new requests, and on which no request still needs a reply.
-    fn close_unused<R>(&mut self, out: &mut Vec<Action<O, R>>) {
+    fn close_unused_conns<R>(&mut self, out: &mut Vec<Action<O, R>>) {
         let active_conn = self.active_conn;
         self.conns.retain(|id, conn| {
             let is_used = active_conn == ActiveConn::Open(*id)
-                || conn.sent.iter().any(|sent| sent.request.is_some());
+                || conn.sent_requests.iter().any(|sent| sent.request.is_some());
             if !is_used {
                 out.push(Action::Close(*id));
             }
@@ -245,14 +245,14 @@ impl<O: Operation> Client<O> {
     /// Closes an idle connection if a queued request cannot be repeated, or has no time for a
     /// second attempt. Opening a new connection then shows whether the node is alive. Other
     /// requests use the idle connection: if the node does not answer, they are sent again.
-    fn maybe_close_idle<R>(&mut self, out: &mut Vec<Action<O, R>>) {
+    fn maybe_close_idle_conn<R>(&mut self, out: &mut Vec<Action<O, R>>) {
         let ActiveConn::Open(id) = self.active_conn else { return };
         // A connection is idle if the idle timeout has passed since the last reply, and no request
         // was waiting for a reply during this time. Requests that were sent later do not matter:
         // they are unanswered, so they do not show that the node is alive.
         let is_idle = |conn: &ConnState<O>| {
             let idle_at = conn.last_progress_at.after(self.config.idle_timeout);
-            idle_at <= self.now && conn.sent.iter().all(|sent| sent.sent_at >= idle_at)
+            idle_at <= self.now && conn.sent_requests.iter().all(|sent| sent.sent_at >= idle_at)
         };
         let two_attempts_time = Micros::new(self.config.attempt_timeout.get() * 2);
         // If less time than `connect_timeout` remains, a new connection would not help.
@@ -264,7 +264,7 @@ impl<O: Operation> Client<O> {
         };
         if self.conns.get(&id).is_some_and(is_idle) && self.queue.iter().any(is_risky) {
             self.active_conn = ActiveConn::None;
-            self.close_unused(out);
+            self.close_unused_conns(out);
         }
     }
 
@@ -277,13 +277,14 @@ impl<O: Operation> Client<O> {
         }
         self.last_conn_id += 1;
         let conn = ConnId::new(self.last_conn_id);
-        let deadline = self.now.after(self.config.scaled_connect_timeout(self.connect_timeouts));
+        let deadline =
+            self.now.after(self.config.scaled_connect_timeout(self.connect_timeout_count));
         self.active_conn = ActiveConn::Connecting { conn, deadline };
-        let endpoint = self.endpoint;
+        let endpoint = self.endpoint_index;
         out.push(Action::Connect { conn, endpoint });
     }
 
-    fn send_queued<R>(&mut self, out: &mut Vec<Action<O, R>>) {
+    fn send_queued_requests<R>(&mut self, out: &mut Vec<Action<O, R>>) {
         let ActiveConn::Open(id) = self.active_conn else { return };
         if self.paused_until > self.now || self.queue.is_empty() {
             return;
@@ -291,7 +292,7 @@ impl<O: Operation> Client<O> {
         let Some(conn) = self.conns.get(&id) else { return };
         let has_ensemble = conn.has_ensemble;
         let may_switch = self.config.endpoints > 1 || conn.is_leaderless;
-        let mut is_behind_watch = conn.sent.back().is_some_and(|last| last.is_watch);
+        let mut is_behind_watch = conn.sent_requests.back().is_some_and(|last| last.is_watch);
         for mut pending in mem::take(&mut self.queue) {
             if is_behind_watch || !has_ensemble && !self.can_send_to_unformed_node(&pending.op) {
                 self.queue.push_back(pending);
@@ -306,12 +307,12 @@ impl<O: Operation> Client<O> {
             let node_timeout =
                 self.config.node_timeout(pending.deadline.since(self.now), may_switch);
             out.push(Action::Send { conn: id, id: pending.id, op, timeout: node_timeout });
-            pending.unresolved_copies += 1;
+            pending.unresolved_attempt_count += 1;
             pending.ensemble = self.ensemble;
             let is_watch = (self.is_watch)(&pending.op);
             is_behind_watch = is_watch;
             if let Some(conn) = self.conns.get_mut(&id) {
-                conn.sent.push_back(SentRequest {
+                conn.sent_requests.push_back(SentRequest {
                     sent_at: self.now,
                     request: Some(pending),
                     is_watch,

@@ -6,7 +6,9 @@ use crate::types::Operation;
 impl<O: Operation> Client<O> {
     /// Planted bug: the client forgets expired requests, and then mistakes their late replies for
     /// replies to later requests.
-    pub(super) fn forget_expired(&mut self) {
-        self.conns.values_mut().for_each(|conn| conn.sent.retain(|sent| sent.request.is_some()));
+    pub(super) fn forget_expired_requests(&mut self) {
+        self.conns
+            .values_mut()
+            .for_each(|conn| conn.sent_requests.retain(|sent| sent.request.is_some()));
     }
 }

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 /// Time for which the client remembers that a node had no space for a write.
-const NO_SPACE_MEMORY_TIME: Micros = Micros::millis(5_000);
+const NO_SPACE_REFUSAL_TTL: Micros = Micros::millis(5_000);
 
 impl<O: Operation> Client<O> {
     pub(super) fn on_reply<R>(
@@ -27,8 +27,8 @@ impl<O: Operation> Client<O> {
         if matches!(result, RequestResult::Done { .. }) {
             conn.is_leaderless = false;
         }
-        conn.finished_prefix_len = conn.finished_prefix_len.saturating_sub(1);
-        let Some(sent) = conn.sent.pop_front() else {
+        conn.leading_finished_request_count = conn.leading_finished_request_count.saturating_sub(1);
+        let Some(sent) = conn.sent_requests.pop_front() else {
             // No request waits for this reply. So the client can no longer tell to which request
             // a reply on this connection belongs.
             out.push(Action::Close(id));
@@ -41,7 +41,7 @@ impl<O: Operation> Client<O> {
             if is_revision_valid {
                 self.last_seen_revision = self.last_seen_revision.max(result.seen_revision());
             }
-            self.endpoint_failures = 0;
+            self.endpoint_failure_count = 0;
             self.backoff = Backoff::new(&self.config);
         }
         if sent.is_watch
@@ -64,9 +64,9 @@ impl<O: Operation> Client<O> {
             RequestResult::Refused(reason) => self.on_refused(id, pending, reason, out),
             RequestResult::Unknown if !pending.op.is_write() => self.retry(id, pending),
             RequestResult::Invalid(reason) => {
-                self.fail_refused(pending, RequestResult::Invalid(reason), out)
+                self.fail_refused_request(pending, RequestResult::Invalid(reason), out)
             }
-            result => self.complete(pending, result, out),
+            result => self.complete_request(pending, result, out),
         }
     }
 
@@ -81,14 +81,14 @@ impl<O: Operation> Client<O> {
             self.switch_endpoint();
         }
         self.requeue_reads(&mut conn);
-        for pending in conn.sent.into_iter().filter_map(|sent| sent.request) {
-            self.complete(pending, RequestResult::Unknown, out);
+        for pending in conn.sent_requests.into_iter().filter_map(|sent| sent.request) {
+            self.complete_request(pending, RequestResult::Unknown, out);
         }
     }
 
     /// Queues the unanswered reads of a connection for a retry.
     pub(super) fn requeue_reads(&mut self, conn: &mut ConnState<O>) {
-        for sent in conn.sent.iter_mut().rev() {
+        for sent in conn.sent_requests.iter_mut().rev() {
             let is_retriable = sent.request.as_ref().is_some_and(|it| !it.op.is_write());
             mutant!(ResendUnanswered: is_retriable = true);
             if is_retriable && let Some(read) = sent.request.take() {
@@ -103,7 +103,7 @@ impl<O: Operation> Client<O> {
     pub(super) fn record_unreachable(&mut self) {
         self.forget_old_no_space_failures();
         if !self.no_space_endpoints.is_empty() {
-            self.no_space_endpoints.insert(self.endpoint, self.now);
+            self.no_space_endpoints.insert(self.endpoint_index, self.now);
         }
     }
 
@@ -115,7 +115,7 @@ impl<O: Operation> Client<O> {
         out: &mut Vec<Action<O, R>>,
     ) {
         pending.last_refusal = Some(reason);
-        let earlier_copies = pending.unresolved_copies.saturating_sub(1);
+        let earlier_copies = pending.unresolved_attempt_count.saturating_sub(1);
         match reason {
             Refusal::NoLeader
             | Refusal::Busy
@@ -123,23 +123,23 @@ impl<O: Operation> Client<O> {
             | Refusal::Full
             | Refusal::TimedOut
             | Refusal::Other => {
-                pending.unresolved_copies = earlier_copies;
+                pending.unresolved_attempt_count = earlier_copies;
                 self.retry(conn, pending);
             }
             // Another node may have free space, so retry the write there.
             Refusal::NoSpace
                 if self.active_conn != ActiveConn::Open(conn) || !self.are_all_endpoints_full() =>
             {
-                pending.unresolved_copies = earlier_copies;
+                pending.unresolved_attempt_count = earlier_copies;
                 self.requeue(pending);
                 if self.active_conn == ActiveConn::Open(conn) {
-                    self.no_space_endpoints.insert(self.endpoint, self.now);
+                    self.no_space_endpoints.insert(self.endpoint_index, self.now);
                     self.switch_endpoint();
                 }
             }
             // A retry is useless: every node would refuse the request for the same reason.
             Refusal::TooLarge | Refusal::NoSpace | Refusal::Unsupported => {
-                self.fail_refused(pending, RequestResult::Refused(reason), out);
+                self.fail_refused_request(pending, RequestResult::Refused(reason), out);
             }
         }
     }
@@ -149,26 +149,26 @@ impl<O: Operation> Client<O> {
     fn are_all_endpoints_full(&mut self) -> bool {
         self.forget_old_no_space_failures();
         let other_full_endpoints =
-            self.no_space_endpoints.keys().filter(|it| **it != self.endpoint);
+            self.no_space_endpoints.keys().filter(|it| **it != self.endpoint_index);
         other_full_endpoints.count() + 1 >= self.config.endpoints
     }
 
     /// Lets the client soon notice nodes with free space.
     fn forget_old_no_space_failures(&mut self) {
-        self.no_space_endpoints.retain(|_, at| self.now.since(*at) <= NO_SPACE_MEMORY_TIME);
+        self.no_space_endpoints.retain(|_, at| self.now.since(*at) <= NO_SPACE_REFUSAL_TTL);
     }
 
     /// Ends a request whose last copy had no effect. The result is unknown if an earlier copy may
     /// have taken effect.
-    fn fail_refused<R>(
+    fn fail_refused_request<R>(
         &mut self,
         pending: PendingRequest<O>,
         result: RequestResult<R>,
         out: &mut Vec<Action<O, R>>,
     ) {
-        let may_have_taken_effect = pending.unresolved_copies > 1 && pending.op.has_effect();
+        let may_have_taken_effect = pending.unresolved_attempt_count > 1 && pending.op.has_effect();
         let result = if may_have_taken_effect { RequestResult::Unknown } else { result };
-        self.complete(pending, result, out);
+        self.complete_request(pending, result, out);
     }
 
     /// Queues a request for a retry after a pause, on a new connection. The current connection
@@ -191,7 +191,7 @@ impl<O: Operation> Client<O> {
     /// requests behind it, because no request can follow a watch on its connection.
     fn requeue(&mut self, mut pending: PendingRequest<O>) {
         if (self.is_watch)(&pending.op) {
-            pending.queue_order = self.submitted_count;
+            pending.queue_order = self.submitted_request_count;
         }
         let index = self.queue.partition_point(|other| other.queue_order <= pending.queue_order);
         self.queue.insert(index, pending);

@@ -18,7 +18,7 @@ pub(super) struct PendingRequest<O> {
     /// take long to compute or to transfer.
     pub(super) timed_out_attempts: u32,
     /// Number of copies of this request that were sent and may have taken effect.
-    pub(super) unresolved_copies: u32,
+    pub(super) unresolved_attempt_count: u32,
     /// The client's ensemble when the request was submitted or last sent, if known.
     pub(super) ensemble: Option<ClusterId>,
 }
@@ -36,10 +36,10 @@ pub(super) struct SentRequest<O> {
 
 #[derive(Clone, Debug)]
 pub(super) struct ConnState<O> {
-    pub(super) sent: VecDeque<SentRequest<O>>,
-    /// Number of requests at the front of `sent` that are known to have ended, so that
+    pub(super) sent_requests: VecDeque<SentRequest<O>>,
+    /// Number of requests at the front of `sent_requests` that are known to have ended, so that
     /// [`ConnState::unfinished_requests`] need not examine them again.
-    pub(super) finished_prefix_len: usize,
+    pub(super) leading_finished_request_count: usize,
     /// Time at which a reply last arrived, or a part of a request or answer was last transferred.
     pub(super) last_progress_at: Instant,
     /// True if the node was silent for too long. The connection then gets no new requests.
@@ -55,10 +55,14 @@ pub(super) struct ConnState<O> {
 impl<O> ConnState<O> {
     /// The sent requests, starting with the first one that has not ended.
     pub(super) fn unfinished_requests(&mut self) -> impl Iterator<Item = &mut SentRequest<O>> {
-        while self.sent.get(self.finished_prefix_len).is_some_and(|sent| sent.request.is_none()) {
-            self.finished_prefix_len += 1;
+        while self
+            .sent_requests
+            .get(self.leading_finished_request_count)
+            .is_some_and(|sent| sent.request.is_none())
+        {
+            self.leading_finished_request_count += 1;
         }
-        self.sent.range_mut(self.finished_prefix_len..)
+        self.sent_requests.range_mut(self.leading_finished_request_count..)
     }
 }
 

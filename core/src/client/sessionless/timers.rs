@@ -35,7 +35,8 @@ impl<O: Operation> Client<O> {
         // is never retried. Otherwise, a slow transfer could delay all later requests until their
         // deadlines.
         if let Some(conn) = self.conns.get_mut(&id)
-            && let Some(oldest) = conn.sent.front().and_then(|oldest| oldest.request.as_ref())
+            && let Some(oldest) =
+                conn.sent_requests.front().and_then(|oldest| oldest.request.as_ref())
             && !oldest.op.is_write()
         {
             conn.last_progress_at = self.now;
@@ -47,13 +48,13 @@ impl<O: Operation> Client<O> {
             if deadline > self.now {
                 break;
             }
-            self.expire(deadline, id, out);
+            self.expire_request(deadline, id, out);
         }
         if let ActiveConn::Connecting { conn, deadline } = self.active_conn
             && deadline <= self.now
         {
             out.push(Action::Close(conn));
-            self.connect_timeouts += 1;
+            self.connect_timeout_count += 1;
             self.record_unreachable();
             self.switch_endpoint();
         }
@@ -69,7 +70,7 @@ impl<O: Operation> Client<O> {
     /// Time at which the client gives up on a connection because the node is silent. `None` if the
     /// client expects no reply, or has already given up.
     fn silence_deadline(&self, conn: &ConnState<O>) -> Option<Instant> {
-        let oldest = conn.sent.front().filter(|_| !conn.is_abandoned)?;
+        let oldest = conn.sent_requests.front().filter(|_| !conn.is_abandoned)?;
         let silent_since = oldest.sent_at.max(conn.last_progress_at);
         let Some(pending) = &oldest.request else {
             return Some(silent_since.after(self.config.attempt_timeout));
@@ -93,7 +94,7 @@ impl<O: Operation> Client<O> {
         }
         if let Some(mut conn) = self.conns.remove(&id) {
             conn.is_abandoned = true;
-            for pending in conn.sent.iter_mut().filter_map(|it| it.request.as_mut()) {
+            for pending in conn.sent_requests.iter_mut().filter_map(|it| it.request.as_mut()) {
                 pending.timed_out_attempts += 1;
             }
             self.requeue_reads(&mut conn);
@@ -104,25 +105,28 @@ impl<O: Operation> Client<O> {
     /// Ends all requests as if their deadlines had passed.
     pub(crate) fn expire_all<R>(&mut self, out: &mut Vec<Action<O, R>>) {
         while let Some((deadline, id)) = self.deadlines.first().copied() {
-            self.expire(deadline, id, out);
+            self.expire_request(deadline, id, out);
         }
-        self.close_unused(out);
+        self.close_unused_conns(out);
     }
 
-    fn expire<R>(&mut self, deadline: Instant, id: RequestId, out: &mut Vec<Action<O, R>>) {
+    fn expire_request<R>(&mut self, deadline: Instant, id: RequestId, out: &mut Vec<Action<O, R>>) {
         self.deadlines.remove(&(deadline, id));
-        let Some(pending) = self.take_queued(id).or_else(|| self.take_sent(id)) else { return };
-        mutant!(ForgetExpired => self.forget_expired());
-        let was_sent = pending.unresolved_copies > 0;
+        let Some(pending) = self.take_queued_request(id).or_else(|| self.take_sent_request(id))
+        else {
+            return;
+        };
+        mutant!(ForgetExpired => self.forget_expired_requests());
+        let was_sent = pending.unresolved_attempt_count > 0;
         mutant!(CallSentTimedOut: was_sent = false);
         let result = match pending.last_refusal {
             _ if was_sent && pending.op.has_effect() => RequestResult::Unknown,
             reason => RequestResult::Refused(reason.unwrap_or(Refusal::TimedOut)),
         };
-        self.complete(pending, result, out);
+        self.complete_request(pending, result, out);
     }
 
-    fn take_sent(&mut self, id: RequestId) -> Option<PendingRequest<O>> {
+    fn take_sent_request(&mut self, id: RequestId) -> Option<PendingRequest<O>> {
         let mut sent_requests = self.conns.values_mut().flat_map(ConnState::unfinished_requests);
         sent_requests.find_map(|sent| sent.request.take_if(|pending| pending.id == id))
     }

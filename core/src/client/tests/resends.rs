@@ -19,7 +19,7 @@ struct SessionHarness {
     out: Vec<Action<Op, Response>>,
     tree: Store,
     /// Number of log entries.
-    log_entries: u64,
+    log_entry_count: u64,
 }
 
 impl SessionHarness {
@@ -32,7 +32,7 @@ impl SessionHarness {
         let secret = Secret::new([7; 16]);
         let config = SessionConfig { timeout, secret, resume: None };
         let session = Session::new(Config::new(3), config, 7, ms(0));
-        Self { session, now_ms: 0, out: Vec::new(), tree: Store::empty(), log_entries: 0 }
+        Self { session, now_ms: 0, out: Vec::new(), tree: Store::empty(), log_entry_count: 0 }
     }
 
     fn handle(&mut self, event: Event<Op, Response>) {
@@ -54,7 +54,7 @@ impl SessionHarness {
 
     /// Answers all requests as a node does, until the client sends no more. Returns the number of
     /// successful writes.
-    fn answer_all(&mut self) -> u64 {
+    fn reply_to_all_requests(&mut self) -> u64 {
         let mut succeeded = 0;
         while !self.out.is_empty() {
             // The requests arrive together, so the node logs them before it applies any of them.
@@ -83,8 +83,8 @@ impl SessionHarness {
             }
             for (conn, command, stored_result) in requests {
                 let (revision, response) = stored_result.unwrap_or_else(|| {
-                    self.log_entries += 1;
-                    let revision = Revision::new(self.log_entries);
+                    self.log_entry_count += 1;
+                    let revision = Revision::new(self.log_entry_count);
                     let meta =
                         EntryMeta { revision, time: WallTime::from_millis(1_800_000_000_000) };
                     (revision, self.tree.apply(meta, &command))
@@ -100,7 +100,7 @@ impl SessionHarness {
 
     /// Accepts connections, but answers nothing until the time `end_ms`. Returns the times at which
     /// the client sends a request, in whole seconds.
-    fn stay_silent(&mut self, end_ms: u64) -> Vec<u64> {
+    fn send_times_without_replies(&mut self, end_ms: u64) -> Vec<u64> {
         let mut send_times = Vec::new();
         while self.now_ms < end_ms {
             for action in mem::take(&mut self.out) {
@@ -124,12 +124,12 @@ fn transactions_with_large_results_are_logged_about_once() {
     const WRITE_COUNT: u64 = 400;
     let mut harness = SessionHarness::new();
     (1..=WRITE_COUNT).for_each(|id| harness.submit_write(id, 200));
-    assert_eq!(harness.answer_all(), WRITE_COUNT);
+    assert_eq!(harness.reply_to_all_requests(), WRITE_COUNT);
     // The client sends 128 writes before it learns how few results the session can store.
     assert!(
-        (WRITE_COUNT + 100..WRITE_COUNT + 160).contains(&harness.log_entries),
+        (WRITE_COUNT + 100..WRITE_COUNT + 160).contains(&harness.log_entry_count),
         "{} entries",
-        harness.log_entries
+        harness.log_entry_count
     );
 }
 
@@ -137,40 +137,44 @@ fn transactions_with_large_results_are_logged_about_once() {
 fn write_timeout_doubles_with_each_resend() {
     let mut harness = SessionHarness::new();
     harness.submit_write(1, 1);
-    harness.answer_all();
+    harness.reply_to_all_requests();
     harness.submit_write(2, 1);
-    assert_eq!(harness.stay_silent(50_000), [0, 1, 3, 7, 15, 31]);
+    assert_eq!(harness.send_times_without_replies(50_000), [0, 1, 3, 7, 15, 31]);
 }
 
 #[test]
 fn slow_reply_temporarily_extends_write_timeout() {
     let mut harness = SessionHarness::new();
     harness.submit_write(1, 1);
-    harness.answer_all();
+    harness.reply_to_all_requests();
     harness.submit_write(2, 1);
     harness.now_ms += 2_500;
-    harness.answer_all();
+    harness.reply_to_all_requests();
     harness.submit_write(3, 1);
-    assert_eq!(harness.stay_silent(11_000), [2, 10]);
+    assert_eq!(harness.send_times_without_replies(11_000), [2, 10]);
 
     let mut harness = SessionHarness::new();
     harness.submit_write(1, 1);
     harness.now_ms += 400;
-    harness.answer_all();
+    harness.reply_to_all_requests();
     harness.submit_write(2, 1);
-    assert_eq!(harness.stay_silent(2_000), [0, 1], "an answer in time changes nothing");
+    assert_eq!(
+        harness.send_times_without_replies(2_000),
+        [0, 1],
+        "an answer in time changes nothing"
+    );
 }
 
 #[test]
 fn extended_timeout_ends_before_session_expires() {
     let mut harness = SessionHarness::with_timeout(9_000);
     harness.submit_write(1, 1);
-    harness.answer_all();
+    harness.reply_to_all_requests();
     harness.submit_write(2, 1);
     harness.now_ms += 2_500;
-    harness.answer_all();
+    harness.reply_to_all_requests();
     harness.submit_write(3, 1);
-    let mut send_times = harness.stay_silent(7_000);
+    let mut send_times = harness.send_times_without_replies(7_000);
     send_times.dedup();
     assert_eq!(
         send_times.last(),
@@ -183,5 +187,5 @@ fn extended_timeout_ends_before_session_expires() {
 fn session_open_timeout_doubles_with_each_resend() {
     let mut harness = SessionHarness::new();
     harness.submit_write(1, 1);
-    assert_eq!(harness.stay_silent(50_000), [0, 1, 3, 7, 15, 31]);
+    assert_eq!(harness.send_times_without_replies(50_000), [0, 1, 3, 7, 15, 31]);
 }

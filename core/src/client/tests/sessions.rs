@@ -66,7 +66,7 @@ impl SessionHarness {
 
     /// Refuses every request until the caller gets a result. Returns the time in milliseconds, and
     /// the result.
-    fn refuse_until_done(&mut self) -> (u64, RequestResult<Response>) {
+    fn refuse_until_write_completes(&mut self) -> (u64, RequestResult<Response>) {
         loop {
             let mut actions = core::mem::take(&mut self.out);
             actions.reverse();
@@ -111,7 +111,7 @@ fn a_refused_write_is_retried_until_its_deadline() {
         let mut harness = SessionHarness::new();
         harness.submit_write(2, deadline_ms);
         assert_eq!(
-            harness.refuse_until_done(),
+            harness.refuse_until_write_completes(),
             (deadline_ms, RequestResult::Refused(Refusal::NoLeader))
         );
     }
@@ -131,13 +131,13 @@ fn a_session_continues_after_unrelated_errors() {
 }
 
 #[test]
-fn an_unanswered_copy_makes_a_write_unknown() {
+fn unanswered_attempt_makes_write_outcome_unknown() {
     let mut harness = SessionHarness::new();
     harness.submit_write(2, 5_000);
     assert!(matches!(harness.out[..], [Action::Send { .. }]), "{:?}", harness.out);
     harness.out.clear();
     harness.handle(Event::Closed(ConnId::new(1)));
-    assert_eq!(harness.refuse_until_done(), (5_000, RequestResult::Unknown));
+    assert_eq!(harness.refuse_until_write_completes(), (5_000, RequestResult::Unknown));
 }
 
 /// Sends a request to end a session, answers it with `make_result`, and returns the session's new
@@ -220,11 +220,11 @@ fn session_state_follows_result_of_end_request() {
 }
 
 #[test]
-fn a_session_whose_end_was_not_answered_is_not_used_any_more() {
+fn session_is_not_reused_after_unanswered_end_request() {
     let mut harness = SessionHarness::new();
     harness.session.end(ms(0), RequestId::new(2), ms(5_000), &mut harness.out);
     harness.handle(Event::Closed(ConnId::new(1)));
-    assert_eq!(harness.refuse_until_done(), (5_000, RequestResult::Unknown));
+    assert_eq!(harness.refuse_until_write_completes(), (5_000, RequestResult::Unknown));
     assert_eq!(harness.session.state(), SessionState::Ended(SessionError::Gone));
     let id = RequestId::new(3);
     harness.session.end(ms(5_000), id, ms(9_000), &mut harness.out);
@@ -288,7 +288,7 @@ fn a_write_is_not_sent_again_after_its_result_was_reported() {
     let mut harness = SessionHarness::new();
     harness.submit_write(2, 500);
     harness.handle(Event::Closed(ConnId::new(1)));
-    assert_eq!(harness.refuse_until_done(), (500, RequestResult::Unknown));
+    assert_eq!(harness.refuse_until_write_completes(), (500, RequestResult::Unknown));
     let mut actions = core::mem::take(&mut harness.out);
     while let Some(action) = actions.pop() {
         if let Action::Connect { conn, .. } = action {
@@ -319,7 +319,7 @@ fn expired_unsent_writes_are_dropped() {
 }
 
 #[test]
-fn later_reports_of_a_watch_do_not_answer_other_requests() {
+fn watch_events_are_not_mistaken_for_replies() {
     let watch = Watch { path: path("a"), reach: WatchScope::Node, values: true };
     let queries = [Query::Watch { watch, after: None }, Query::Get { path: path("b") }];
     let mut client = AnyClient::new(Config::new(1), None, 7, ms(0));
@@ -403,7 +403,7 @@ fn a_client_renews_its_lease_before_a_large_write() {
 }
 
 #[test]
-fn a_failed_comparison_reports_the_value_although_its_response_was_lost() {
+fn failed_cas_returns_current_value_despite_lost_response() {
     let mut harness = SessionHarness::new();
     let conn = ConnId::new(1);
     let key = KeyValue { path: path("a"), value: None, stat: Stat::default() };

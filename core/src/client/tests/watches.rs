@@ -65,7 +65,7 @@ fn a_watch_stays_at_a_node_that_transfers_a_large_reply() {
 }
 
 #[test]
-fn a_watch_gives_slow_nodes_more_time_to_accept_its_connection() {
+fn watch_connect_timeout_grows_for_slow_nodes() {
     let watch = Watch { path: path("a"), reach: WatchScope::Subtree, values: true };
     let mut watcher = Watcher::new(Config::new(1), watch, None, 7, ms(0));
     let mut now = ms(0);

@@ -25,10 +25,10 @@ pub(super) struct Disk {
     identity: Identity,
     journal: JournalState,
     /// The state store, and the position of its state.
-    pub(super) elements: BTreeMap<Payload, Payload>,
+    pub(super) checkpoint_items: BTreeMap<Payload, Payload>,
     pub(super) position: Position,
     checkpoint_parts: Vec<ItemChange>,
-    staged_items: Vec<SnapshotItem>,
+    staged_snapshot_items: Vec<SnapshotItem>,
     staged_part_count: u64,
     pub(super) installed_snapshot_count: usize,
 }
@@ -56,10 +56,10 @@ impl<A: Application> Ensemble<A> {
                 journal: JournalState::new(
                     RecoveredState::fresh(identity, membership.clone()).base,
                 ),
-                elements: BTreeMap::new(),
+                checkpoint_items: BTreeMap::new(),
                 position: Position::ZERO,
                 checkpoint_parts: Vec::new(),
-                staged_items: Vec::new(),
+                staged_snapshot_items: Vec::new(),
                 staged_part_count: 0,
                 installed_snapshot_count: 0,
             };
@@ -96,7 +96,7 @@ impl<A: Application> Ensemble<A> {
         let boot_record = disk.journal.boot_record(node, BootToken::new(seed));
         disk.journal.apply(&boot_record).unwrap();
         let mut app = A::empty();
-        for (key, value) in &disk.elements {
+        for (key, value) in &disk.checkpoint_items {
             app.load(key, value).unwrap();
         }
         app.finish_load(disk.position.revision).unwrap();
@@ -125,7 +125,7 @@ impl<A: Application> Ensemble<A> {
         for _ in 0..10_000 {
             self.time = self.time.after(Micros::millis(10));
             for node in NODES {
-                self.queue(node, Event::Tick);
+                self.enqueue_event(node, Event::Tick);
             }
             self.handle_inputs();
             let is_leader = |(_, replica): &(&NodeId, &Replica<A>)| {
@@ -134,7 +134,7 @@ impl<A: Application> Ensemble<A> {
             let Some((id, leader)) = self.replicas.iter().find(is_leader) else { continue };
             let is_in_sync = |replica: &Replica<A>| {
                 replica.node().is_serving()
-                    && replica.applied == leader.applied
+                    && replica.applied_position == leader.applied_position
                     && replica.active_checkpoint.is_none()
             };
             if self.replicas.values().all(is_in_sync) {
@@ -157,7 +157,7 @@ impl<A: Application> Ensemble<A> {
         }
     }
 
-    fn queue(&mut self, node: NodeId, event: Event) {
+    fn enqueue_event(&mut self, node: NodeId, event: Event) {
         self.inputs.push_back((node, Input::Event(event)));
     }
 
@@ -178,7 +178,7 @@ impl<A: Application> Ensemble<A> {
     fn close(&mut self, node: NodeId, conn: ConnId) {
         if let Some(peer) = self.peer(node, conn) {
             self.conns.remove(&conn);
-            self.queue(peer, Event::Closed(conn));
+            self.enqueue_event(peer, Event::Closed(conn));
         }
     }
 
@@ -187,18 +187,18 @@ impl<A: Application> Ensemble<A> {
         self.results.extend(replies.map(|(_, result)| result));
         for action in out.actions {
             match action {
-                Action::Notify { to, vote } => self.queue(to, Event::Notified(vote)),
+                Action::Notify { to, vote } => self.enqueue_event(to, Event::Notified(vote)),
                 Action::Connect(to) if self.replicas.contains_key(&to) => {
                     let conn = ConnId::new(self.next_id());
                     self.conns.insert(conn, [node, to]);
-                    self.queue(to, Event::Accepted(conn));
-                    self.queue(node, Event::Connected { conn, to });
+                    self.enqueue_event(to, Event::Accepted(conn));
+                    self.enqueue_event(node, Event::Connected { conn, to });
                 }
-                Action::Connect(to) => self.queue(node, Event::ConnectFailed(to)),
+                Action::Connect(to) => self.enqueue_event(node, Event::ConnectFailed(to)),
                 Action::Send { to, msg } => {
                     for conn in to {
                         if let Some(peer) = self.peer(node, conn) {
-                            self.queue(peer, Event::Received { conn, msg: msg.clone() });
+                            self.enqueue_event(peer, Event::Received { conn, msg: msg.clone() });
                         }
                     }
                 }
@@ -206,7 +206,7 @@ impl<A: Application> Ensemble<A> {
                 Action::Halt(reason) => panic!("node {node} has halted: {reason:?}"),
                 action => {
                     if let Some(event) = self.disks.get_mut(&node).unwrap().perform(action) {
-                        self.queue(node, event);
+                        self.enqueue_event(node, event);
                     }
                 }
             }
@@ -221,8 +221,11 @@ impl Disk {
             Action::Persist { id, record } => {
                 self.journal.apply(&record).unwrap();
                 if let Record::Install { base, .. } = record {
-                    self.elements =
-                        self.staged_items.drain(..).map(|item| (item.key, item.value)).collect();
+                    self.checkpoint_items = self
+                        .staged_snapshot_items
+                        .drain(..)
+                        .map(|item| (item.key, item.value))
+                        .collect();
                     self.position = base.at;
                     self.installed_snapshot_count += 1;
                 }
@@ -232,12 +235,12 @@ impl Disk {
                 Some(Event::LogRead { conn, from: None, entries: Vec::new() })
             }
             Action::StageOpen(_) => {
-                self.staged_items.clear();
+                self.staged_snapshot_items.clear();
                 self.staged_part_count = 0;
                 None
             }
             Action::Stage { stage, items } => {
-                self.staged_items.extend(items);
+                self.staged_snapshot_items.extend(items);
                 self.staged_part_count += 1;
                 Some(Event::Staged { stage, parts: self.staged_part_count })
             }
@@ -251,8 +254,8 @@ impl Disk {
                     mem::take(&mut self.checkpoint_parts).into_iter().chain(checkpoint.changes)
                 {
                     match change.value {
-                        Some(value) => self.elements.insert(change.key, value),
-                        None => self.elements.remove(&change.key),
+                        Some(value) => self.checkpoint_items.insert(change.key, value),
+                        None => self.checkpoint_items.remove(&change.key),
                     };
                 }
                 self.position = checkpoint.at;

@@ -7,7 +7,7 @@ use super::is_age_within;
 use crate::types::{Instant, Micros, Now, WallTime};
 
 #[test]
-fn time_has_passed_if_either_clock_shows_it() {
+fn max_age_is_exceeded_if_either_clock_exceeds_it() {
     let now = |at: u64, wall| Now {
         at: Instant::from_micros(at * 1000),
         wall: WallTime::from_millis(wall),

@@ -113,12 +113,12 @@ fn three_replicas_restart_from_growing_and_shrinking_checkpoints() {
     let mut ensemble = Ensemble::new();
     let mut expected = Buffer::default();
     append_many(&mut ensemble, &mut expected, 12_000);
-    assert!(ensemble.disks.values().all(|disk| disk.elements.len() >= 3));
+    assert!(ensemble.disks.values().all(|disk| disk.checkpoint_items.len() >= 3));
     restart_all_and_compare(&mut ensemble, &expected);
 
     write(&mut ensemble, &mut expected, CLEAR);
     append_many(&mut ensemble, &mut expected, 1);
-    assert!(ensemble.disks.values().all(|disk| disk.elements.len() == 1));
+    assert!(ensemble.disks.values().all(|disk| disk.checkpoint_items.len() == 1));
     restart_all_and_compare(&mut ensemble, &expected);
 }
 
@@ -133,7 +133,7 @@ fn a_lagging_replica_catches_up_from_a_snapshot() {
     ensemble.start(follower);
     ensemble.run_until_in_sync();
     assert_eq!(ensemble.disks[&follower].installed_snapshot_count, 1);
-    assert_eq!(ensemble.disks[&follower].elements.len(), 4);
+    assert_eq!(ensemble.disks[&follower].checkpoint_items.len(), 4);
     assert!(*ensemble.replicas[&follower].app().machine() == expected);
     assert_eq!(
         ensemble.replicas[&follower].status().digest,
@@ -143,7 +143,7 @@ fn a_lagging_replica_catches_up_from_a_snapshot() {
     // The follower's next checkpoints must delete the surplus chunks of the snapshot.
     write(&mut ensemble, &mut expected, CLEAR);
     append_many(&mut ensemble, &mut expected, 1);
-    assert_eq!(ensemble.disks[&follower].elements.len(), 1);
+    assert_eq!(ensemble.disks[&follower].checkpoint_items.len(), 1);
     restart_all_and_compare(&mut ensemble, &expected);
 }
 

@@ -4,7 +4,7 @@ use crate::service::budget::{MemoryBudget, ResourceCharge};
 
 /// How a reservation was granted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum GrantOrder {
+pub(crate) enum MemoryGrantOrder {
     #[default]
     InOrder,
     /// Ahead of earlier, larger reservations.
@@ -26,9 +26,9 @@ pub(crate) struct ConnMemory {
     /// Size of the connection's buffers, as last reported by the transport.
     buffer_bytes: usize,
     /// Bytes reserved for receiving a large request.
-    request_reservation: usize,
+    request_reservation_bytes: usize,
     reply: ReplyMemory,
-    last_grant: GrantOrder,
+    last_grant_order: MemoryGrantOrder,
     /// What the budget currently counts for this connection.
     charge: ResourceCharge,
 }
@@ -42,29 +42,29 @@ impl ConnMemory {
         self.buffer_bytes = bytes;
     }
 
-    pub(crate) const fn request_reservation(&self) -> usize {
-        self.request_reservation
+    pub(crate) const fn request_reservation_bytes(&self) -> usize {
+        self.request_reservation_bytes
     }
 
-    pub(crate) const fn reserve_for_request(&mut self, bytes: usize, order: GrantOrder) {
-        self.request_reservation = bytes;
-        self.last_grant = order;
+    pub(crate) const fn reserve_for_request(&mut self, bytes: usize, order: MemoryGrantOrder) {
+        self.request_reservation_bytes = bytes;
+        self.last_grant_order = order;
     }
 
     /// Ends the reservation of a request that has arrived completely.
     pub(crate) fn consume_request_reservation(&mut self) {
         mutant!(KeepGrant => return);
-        self.request_reservation = 0;
+        self.request_reservation_bytes = 0;
     }
 
-    pub(crate) const fn reply_reservation(&self) -> usize {
+    pub(crate) const fn reply_reservation_bytes(&self) -> usize {
         match self.reply {
             ReplyMemory::Reserved(bytes) => bytes,
             ReplyMemory::Unreserved | ReplyMemory::Awaited => 0,
         }
     }
 
-    pub(crate) const fn is_reply_waiting(&self) -> bool {
+    pub(crate) const fn is_reply_waiting_for_memory(&self) -> bool {
         matches!(self.reply, ReplyMemory::Awaited)
     }
 
@@ -73,9 +73,9 @@ impl ConnMemory {
         self.reply = ReplyMemory::Awaited;
     }
 
-    pub(crate) const fn reserve_for_reply(&mut self, bytes: usize, order: GrantOrder) {
+    pub(crate) const fn reserve_for_reply(&mut self, bytes: usize, order: MemoryGrantOrder) {
         self.reply = ReplyMemory::Reserved(bytes);
-        self.last_grant = order;
+        self.last_grant_order = order;
     }
 
     pub(crate) fn shrink_reply_reservation(&mut self, max_bytes: usize) {
@@ -98,15 +98,17 @@ impl ConnMemory {
 
     /// Bytes that the buffers occupy, or will occupy once the reservations are used.
     pub(crate) fn buffered_or_reserved_bytes(&self) -> usize {
-        self.buffer_bytes.max(self.request_reservation) + self.reply_reservation()
+        self.buffer_bytes.max(self.request_reservation_bytes) + self.reply_reservation_bytes()
     }
 
     /// Reserved bytes that delay later reservations. If overtaking reservations counted, a stream
     /// of them could keep a large one waiting forever.
     pub(crate) const fn reserved_in_order_bytes(&self) -> usize {
-        match self.last_grant {
-            GrantOrder::InOrder => self.request_reservation + self.reply_reservation(),
-            GrantOrder::Overtaking => 0,
+        match self.last_grant_order {
+            MemoryGrantOrder::InOrder => {
+                self.request_reservation_bytes + self.reply_reservation_bytes()
+            }
+            MemoryGrantOrder::Overtaking => 0,
         }
     }
 

@@ -8,7 +8,7 @@ mod pipeline;
 mod watches;
 
 pub(super) use input::{BlockedOn, ReadState, ReceivedRequest};
-pub(super) use memory::GrantOrder;
+pub(super) use memory::MemoryGrantOrder;
 pub(super) use pipeline::PendingRequest;
 pub(super) use watches::ActiveWatch;
 
@@ -28,7 +28,7 @@ use watches::ConnWatches;
 const MIN_PIPELINE_DEPTH: usize = 4;
 /// While a connection's unanswered transactions have at most this number of checks and steps, they
 /// count as ordinary writes: they neither wait for large transactions nor delay them.
-pub(super) const MAX_EXEMPT_TXN_STEPS: usize = 64;
+pub(super) const MAX_UNTHROTTLED_TXN_STEPS: usize = 64;
 
 /// The requests that a connection may send.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -119,9 +119,9 @@ impl Conn {
     /// True if the next request must wait until replies are sent. A request that already occupies
     /// memory does not wait: the replies may need this memory before they can be sent, so waiting
     /// could cause a deadlock.
-    pub(super) fn must_pause(&self, limits: &Limits, is_under_pressure: bool) -> bool {
+    pub(super) fn must_pause_reading(&self, limits: &Limits, is_under_pressure: bool) -> bool {
         let occupies_memory =
-            self.memory.request_reservation() > 0 || self.input.has_waiting_request();
+            self.memory.request_reservation_bytes() > 0 || self.input.has_waiting_request();
         !occupies_memory && !self.may_start_request(limits, is_under_pressure)
     }
 
@@ -164,11 +164,11 @@ impl Conn {
             // A send buffer keeps its size until the client has read all of it.
             charge.unsent_bytes = self.memory.buffer_bytes().max(self.output.unsent_bytes());
         }
-        if self.pipeline.unanswered_txn_steps() > MAX_EXEMPT_TXN_STEPS {
+        if self.pipeline.unanswered_txn_steps() > MAX_UNTHROTTLED_TXN_STEPS {
             charge.txn_steps = self.pipeline.unanswered_txn_steps();
         }
-        if self.pipeline.unanswered_implicit_keys() > limits.max_exempt_keys() {
-            charge.costly_keys = self.pipeline.unanswered_implicit_keys();
+        if self.pipeline.unanswered_implicit_keys() > limits.max_unthrottled_write_keys() {
+            charge.costly_write_key_count = self.pipeline.unanswered_implicit_keys();
         }
         charge
     }
@@ -176,10 +176,13 @@ impl Conn {
     /// Both sizes are 0 if the connection waits for no memory. If a reply and a request both wait,
     /// the reply comes first.
     pub(super) fn wanted_memory(&self) -> WantedMemory {
-        if self.memory.is_reply_waiting()
+        if self.memory.is_reply_waiting_for_memory()
             && let Some((request, _)) = self.pipeline.ready_reply()
         {
-            return WantedMemory { total_bytes: request.bytes, missing_bytes: request.bytes };
+            return WantedMemory {
+                total_bytes: request.memory_bytes,
+                missing_bytes: request.memory_bytes,
+            };
         }
         let Some(BlockedOn::Memory(total_bytes)) = self.input.blocked_on() else {
             return WantedMemory { total_bytes: 0, missing_bytes: 0 };
@@ -193,9 +196,14 @@ impl Conn {
     }
 
     /// Reserves the memory for which a connection in [`BlockedOn::Memory`] waits.
-    pub(super) fn grant_to_request(&mut self, bytes: usize, order: GrantOrder, now: Instant) {
+    pub(super) fn grant_request_memory(
+        &mut self,
+        bytes: usize,
+        order: MemoryGrantOrder,
+        now: Instant,
+    ) {
         if self.input.has_waiting_request() {
-            self.memory.reserve_for_reply(bytes.max(self.memory.reply_reservation()), order);
+            self.memory.reserve_for_reply(bytes.max(self.memory.reply_reservation_bytes()), order);
         } else {
             self.memory.reserve_for_request(bytes, order);
         }

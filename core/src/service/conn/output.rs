@@ -20,12 +20,12 @@ enum SendState {
 struct SendWindow {
     started_at: Instant,
     sent_bytes: usize,
-    unsent_after_last_write: usize,
+    unsent_bytes_after_last_write: usize,
 }
 
 impl SendWindow {
     const fn begin(now: Instant, unsent_bytes: usize) -> Self {
-        Self { started_at: now, sent_bytes: 0, unsent_after_last_write: unsent_bytes }
+        Self { started_at: now, sent_bytes: 0, unsent_bytes_after_last_write: unsent_bytes }
     }
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct ConnOutput {
     unsent_bytes: usize,
     /// True while the connection is in one of the service's write queues, which is possible in
     /// every state.
-    is_queued: bool,
+    is_queued_for_write: bool,
 }
 
 impl ConnOutput {
@@ -49,15 +49,15 @@ impl ConnOutput {
     }
 
     pub(crate) const fn is_queued(&self) -> bool {
-        self.is_queued
+        self.is_queued_for_write
     }
 
     pub(crate) const fn mark_queued(&mut self) {
-        self.is_queued = true;
+        self.is_queued_for_write = true;
     }
 
     pub(crate) const fn mark_dequeued(&mut self) {
-        self.is_queued = false;
+        self.is_queued_for_write = false;
     }
 
     /// Records the size of the send buffer after a reply was appended.
@@ -73,10 +73,10 @@ impl ConnOutput {
         }
         match &mut self.state {
             SendState::Measuring(window) | SendState::Probing(window)
-                if written.bytes < window.unsent_after_last_write =>
+                if written.bytes < window.unsent_bytes_after_last_write =>
             {
                 window.sent_bytes += written.bytes;
-                window.unsent_after_last_write = written.unsent;
+                window.unsent_bytes_after_last_write = written.unsent;
             }
             // The socket has accepted all bytes that were left after the last write, so the client
             // was not behind until now.
@@ -86,14 +86,16 @@ impl ConnOutput {
 
     /// True if data waits because the client does not read it.
     pub(crate) const fn waits_for_client(&self) -> bool {
-        self.client_window().is_some()
+        self.window_if_waiting_for_client().is_some()
     }
 
     /// The current window, unless the connection is queued for writing. The delay is then caused by
     /// the node, not by the client.
-    const fn client_window(&self) -> Option<SendWindow> {
+    const fn window_if_waiting_for_client(&self) -> Option<SendWindow> {
         match self.state {
-            SendState::Measuring(window) | SendState::Probing(window) if !self.is_queued => {
+            SendState::Measuring(window) | SendState::Probing(window)
+                if !self.is_queued_for_write =>
+            {
                 Some(window)
             }
             _ => None,
@@ -103,9 +105,9 @@ impl ConnOutput {
     /// Returns true, once for each window, if the node must try to write to find out whether the
     /// client reads too slowly. The socket alone does not show this: it reports free space only
     /// when much of its buffer is free.
-    pub(crate) fn begin_probe_if_due(&mut self, now: Instant, limits: &Limits) -> bool {
+    pub(crate) fn begin_write_probe_if_due(&mut self, now: Instant, limits: &Limits) -> bool {
         let SendState::Measuring(window) = self.state else { return false };
-        if self.is_queued || now.since(window.started_at) <= limits.stall_timeout {
+        if self.is_queued_for_write || now.since(window.started_at) <= limits.stall_timeout {
             return false;
         }
         self.state = SendState::Probing(window);
@@ -114,12 +116,13 @@ impl ConnOutput {
 
     /// If the window is over, begins the next one, and returns true if the client was too slow.
     pub(crate) fn check_slow_reader(&mut self, now: Instant, limits: &Limits) -> bool {
-        let Some(window) = self.client_window() else { return false };
+        let Some(window) = self.window_if_waiting_for_client() else { return false };
         let elapsed = now.since(window.started_at);
         if elapsed <= limits.stall_timeout {
             return false;
         }
-        self.state = SendState::Measuring(SendWindow::begin(now, window.unsent_after_last_write));
+        self.state =
+            SendState::Measuring(SendWindow::begin(now, window.unsent_bytes_after_last_write));
         let min_rate = limits.min_read_bytes_per_second as u128;
         let min_bytes = min_rate * u128::from(elapsed.get()) / 1_000_000;
         (window.sent_bytes as u128) < min_bytes

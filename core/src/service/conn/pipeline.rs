@@ -18,15 +18,15 @@ pub(crate) struct PendingRequest {
     pub(crate) session: Option<SessionId>,
     pub(crate) starts_watch: bool,
     /// True if the reply is a page of a listing, or of the changes that a watch has missed.
-    pub(crate) is_page: bool,
+    pub(crate) has_paged_reply: bool,
     /// `None` until the request is answered.
     pub(crate) result: Option<RequestResult<Response>>,
     /// Memory of the reply, or of the request while it is unanswered.
-    pub(crate) bytes: usize,
+    pub(crate) memory_bytes: usize,
     /// Number of checks and steps, if the request is a transaction.
     pub(crate) txn_steps: usize,
     /// Number of keys that a write touches beyond those that it names.
-    pub(crate) implicit_keys: usize,
+    pub(crate) implicit_key_count: usize,
 }
 
 /// Pending requests, oldest first, and running totals over them.
@@ -66,21 +66,21 @@ impl Pipeline {
     /// Adds a request, which may already have a result.
     pub(crate) fn push(&mut self, mut request: PendingRequest) {
         if let Some(result) = &request.result {
-            request.bytes = reply_memory_bytes(result);
-            self.unencoded_reply_bytes += request.bytes;
+            request.memory_bytes = reply_memory_bytes(result);
+            self.unencoded_reply_bytes += request.memory_bytes;
         } else {
-            request.bytes += MESSAGE_OVERHEAD_BYTES;
-            self.unanswered_request_bytes += request.bytes;
+            request.memory_bytes += MESSAGE_OVERHEAD_BYTES;
+            self.unanswered_request_bytes += request.memory_bytes;
         }
-        if request.is_page {
+        if request.has_paged_reply {
             self.has_pending_page = true;
         }
         self.unanswered_txn_steps += request.txn_steps;
-        self.unanswered_implicit_keys += request.implicit_keys;
+        self.unanswered_implicit_keys += request.implicit_key_count;
         self.requests.push_back(request);
     }
 
-    pub(crate) fn unanswered(&self) -> impl Iterator<Item = &PendingRequest> {
+    pub(crate) fn unanswered_requests(&self) -> impl Iterator<Item = &PendingRequest> {
         self.requests.iter().filter(|request| request.result.is_none())
     }
 
@@ -97,15 +97,15 @@ impl Pipeline {
     pub(crate) fn set_result(&mut self, request_id: RequestId, result: RequestResult<Response>) {
         let Some(index) = self.unanswered_index(request_id) else { return };
         let Some(request) = self.requests.get_mut(index) else { return };
-        self.unanswered_request_bytes -= request.bytes;
+        self.unanswered_request_bytes -= request.memory_bytes;
         self.unanswered_txn_steps -= request.txn_steps;
-        self.unanswered_implicit_keys -= request.implicit_keys;
+        self.unanswered_implicit_keys -= request.implicit_key_count;
 
-        request.bytes = reply_memory_bytes(&result);
+        request.memory_bytes = reply_memory_bytes(&result);
         request.result = Some(result);
-        self.unencoded_reply_bytes += request.bytes;
+        self.unencoded_reply_bytes += request.memory_bytes;
         self.average_reply_bytes -= self.average_reply_bytes / 8;
-        self.average_reply_bytes += request.bytes / 8;
+        self.average_reply_bytes += request.memory_bytes / 8;
         mutant!(AnswerAsReady => self.requests.make_contiguous().sort_by_key(|it| it.result.is_none()));
     }
 
@@ -122,8 +122,8 @@ impl Pipeline {
     /// Removes the request of [`Self::ready_reply`], once its reply is in the send buffer.
     pub(crate) fn remove_ready_reply(&mut self) {
         let Some(request) = self.requests.pop_front() else { return };
-        self.unencoded_reply_bytes -= request.bytes;
-        if request.is_page {
+        self.unencoded_reply_bytes -= request.memory_bytes;
+        if request.has_paged_reply {
             self.has_pending_page = false;
         }
     }

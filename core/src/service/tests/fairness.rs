@@ -15,7 +15,7 @@ fn begin_uploads(harness: &mut ServiceHarness, count: usize, bytes: usize) -> Ve
 
 fn is_upload_received(harness: &mut ServiceHarness, conn: ConnId) -> bool {
     let client = harness.client(conn);
-    client.partial_read == client.partial_bytes
+    client.partial_request_bytes_read == client.partial_request_bytes
 }
 
 #[test]
@@ -31,16 +31,16 @@ fn small_requests_and_replies_overtake_slow_uploads_of_any_size() {
         assert!(is_upload_received(&mut harness, writer), "beside uploads of {bytes} bytes");
         harness.complete_upload(writer, set());
         let request = harness.read_all().remove(0);
-        harness.answer(&request, write_reply());
-        harness.write();
+        harness.deliver_result(&request, write_reply());
+        harness.flush_replies();
 
         for (op, reply) in [(list(), page_reply(8 << 10)), (get(), value_reply(8 << 10))] {
             let reader = harness.connect();
             harness.send(reader, 1, op);
             let requests = harness.read_all();
             assert_eq!(requests.len(), 1, "beside uploads of {bytes} bytes");
-            harness.answer(&requests[0], reply);
-            assert_eq!(harness.write(), [(reader, 1)]);
+            harness.deliver_result(&requests[0], reply);
+            assert_eq!(harness.flush_replies(), [(reader, 1)]);
         }
         assert!(harness.transport.peak_bytes <= 64 << 20, "{}", harness.transport.peak_bytes);
     }
@@ -56,7 +56,7 @@ fn overtaking_requests_do_not_starve_a_large_one() {
         if is_upload_received(&mut harness, *conn) {
             harness.complete_upload(*conn, set());
             harness.read_and_answer_all(&write_reply());
-            harness.write();
+            harness.flush_replies();
             harness.begin_upload(*conn, 200 << 10);
             harness.read_all();
         }
@@ -74,8 +74,8 @@ fn the_reservation_of_a_small_page_does_not_cover_a_large_reply() {
     harness.send(conn, 2, list());
     let requests = harness.read_all();
     assert_eq!(requests.len(), 2);
-    harness.answer(&requests[0], value_reply(1 << 20));
-    assert_eq!(harness.write(), []);
+    harness.deliver_result(&requests[0], value_reply(1 << 20));
+    assert_eq!(harness.flush_replies(), []);
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn steady_readers_are_kept_while_others_wait_for_memory() {
         harness.send(*conn, 1, get());
     }
     harness.read_and_answer_all(&value_reply(1 << 20));
-    harness.write();
+    harness.flush_replies();
     assert!(!harness.service.memory_waiters.is_empty());
     // The sockets never report free space.
     while !harness.service.memory_waiters.is_empty() {
@@ -97,7 +97,7 @@ fn steady_readers_are_kept_while_others_wait_for_memory() {
 }
 
 #[test]
-fn a_trickling_reader_is_closed_if_nobody_gets_memory_for_long() {
+fn slow_reader_is_closed_under_prolonged_memory_pressure() {
     let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 8 << 20);
     for _ in 0..12 {
         let conn = harness.connect();
@@ -105,13 +105,13 @@ fn a_trickling_reader_is_closed_if_nobody_gets_memory_for_long() {
         harness.send(conn, 1, get());
     }
     harness.read_and_answer_all(&value_reply(1 << 20));
-    harness.write();
+    harness.flush_replies();
     let closed: Vec<_> = (0..310).flat_map(|_| harness.advance_and_sweep(100)).collect();
     assert!(matches!(closed[..], [(_, Some(ClientFault::MemoryPressure))]), "{closed:?}");
 }
 
 #[test]
-fn unread_requests_of_a_frozen_reader_are_no_keepalive() {
+fn unread_requests_of_stalled_client_do_not_renew_session() {
     let mut harness = ServiceHarness::new(|_| ());
     let conn = harness.connect();
     let attachment = Attachment { session: SessionId::new(5), since: Revision::new(5) };
@@ -125,7 +125,7 @@ fn unread_requests_of_a_frozen_reader_are_no_keepalive() {
         harness.send(conn, id, get());
     }
     harness.read_and_answer_all(&value_reply(1 << 20));
-    harness.write();
+    harness.flush_replies();
     harness.send(conn, 9, get());
     harness.read_all();
     harness.advance_and_sweep(100);
@@ -159,8 +159,8 @@ fn costly_writes_run_round_robin() {
         assert_eq!(requests.len(), 1, "one at a time");
         assert!(!harness.service.has_work(NO_BACKLOG));
         order.extend(harness.service.request_origin(requests[0].ticket).and_then(|(conn, _)| conn));
-        harness.answer(&requests[0], write_reply());
-        harness.write();
+        harness.deliver_result(&requests[0], write_reply());
+        harness.flush_replies();
     }
     assert!(order.chunks(3).all(|round| conns.iter().all(|it| round.contains(it))), "{order:?}");
 }
@@ -183,7 +183,7 @@ fn small_deletes_overtake_costly_ones_under_memory_pressure() {
 }
 
 #[test]
-fn an_abandoned_costly_write_still_counts() {
+fn abandoned_costly_write_still_throttles_others() {
     for closes in [false, true] {
         let mut harness = ServiceHarness::new(|_| ());
         let conns = [harness.connect(), harness.connect()];
@@ -194,8 +194,8 @@ fn an_abandoned_costly_write_still_counts() {
         if closes {
             harness.service.on_closed(conns[0]);
         } else {
-            harness.answer(&first, RequestResult::Unknown);
-            harness.write();
+            harness.deliver_result(&first, RequestResult::Unknown);
+            harness.flush_replies();
         }
         assert_eq!(harness.read_all(), []);
         harness.advance_and_sweep(1_000);
@@ -212,9 +212,9 @@ fn a_costly_write_is_followed_by_a_pause_of_the_same_length() {
         harness.send(conn, id, delete(90_000));
     }
     let first = harness.read_all().remove(0);
-    harness.answer(&first, write_reply());
+    harness.deliver_result(&first, write_reply());
     harness.now_millis += 200;
-    harness.write();
+    harness.flush_replies();
     harness.advance_and_sweep(199);
     assert_eq!(harness.read_all(), []);
     harness.advance_and_sweep(1);

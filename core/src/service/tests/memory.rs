@@ -14,7 +14,7 @@ fn large_requests_reserve_their_memory_in_order() {
     }
     harness.read_all();
     let received = |harness: &mut ServiceHarness| -> Vec<usize> {
-        conns.iter().map(|conn| harness.client(*conn).partial_read).collect()
+        conns.iter().map(|conn| harness.client(*conn).partial_request_bytes_read).collect()
     };
     assert_eq!(received(&mut harness)[..3], [20_000, 20_000, 20_000]);
     assert!(harness.service.used_bytes() < 100_000, "{}", harness.service.used_bytes());
@@ -32,7 +32,7 @@ fn large_requests_reserve_their_memory_in_order() {
 }
 
 #[test]
-fn one_large_request_continues_although_memory_is_used_up() {
+fn one_large_request_proceeds_when_budget_is_exhausted() {
     let mut harness = ServiceHarness::new(|_| ());
     let conns: Vec<ConnId> = (0..1_700).map(|_| harness.connect()).collect();
     for conn in &conns {
@@ -48,9 +48,9 @@ fn one_large_request_continues_although_memory_is_used_up() {
             count += 1;
         }
         for request in harness.read_all() {
-            harness.answer(&request, write_reply());
+            harness.deliver_result(&request, write_reply());
         }
-        harness.write();
+        harness.flush_replies();
         assert_eq!(harness.advance_and_sweep(100), []);
     }
     assert!(harness.transport.peak_bytes < 66 << 20, "{}", harness.transport.peak_bytes);
@@ -80,9 +80,12 @@ fn a_waiting_listing_does_not_stop_large_requests() {
         for request in requests {
             let is_write = matches!(request.request, Request::Write(_));
             listed |= !is_write;
-            harness.answer(&request, if is_write { write_reply() } else { page_reply(1 << 20) });
+            harness.deliver_result(
+                &request,
+                if is_write { write_reply() } else { page_reply(1 << 20) },
+            );
         }
-        harness.write();
+        harness.flush_replies();
     }
 }
 
@@ -106,13 +109,13 @@ fn clients_with_read_and_partial_write() -> (ServiceHarness, [ConnId; 2], Vec<Cl
 #[test]
 fn a_request_with_reserved_memory_does_not_wait_for_replies_that_need_memory() {
     let (mut harness, conns, requests) = clients_with_read_and_partial_write();
-    harness.answer_all(&requests, &value_reply(30_000));
-    assert_eq!(harness.write(), [], "the requests have reserved the memory");
+    harness.deliver_result_to_all(&requests, &value_reply(30_000));
+    assert_eq!(harness.flush_replies(), [], "the requests have reserved the memory");
     for conn in &conns {
         harness.complete_upload(*conn, set());
     }
     assert_eq!(harness.read_all().len(), 2);
-    assert_eq!(harness.write(), conns.map(|conn| (conn, 1)));
+    assert_eq!(harness.flush_replies(), conns.map(|conn| (conn, 1)));
 }
 
 #[test]
@@ -123,11 +126,11 @@ fn a_write_that_waited_for_the_disk_does_not_wait_for_replies_that_need_memory()
         harness.complete_upload(*conn, set());
     }
     assert_eq!(harness.read_all().len(), 0);
-    harness.answer_all(&requests, &value_reply(30_000));
-    assert_eq!(harness.write(), []);
+    harness.deliver_result_to_all(&requests, &value_reply(30_000));
+    assert_eq!(harness.flush_replies(), []);
     harness.backlog = NO_BACKLOG;
     assert_eq!(harness.read_all().len(), 2);
-    assert_eq!(harness.write(), conns.map(|conn| (conn, 1)));
+    assert_eq!(harness.flush_replies(), conns.map(|conn| (conn, 1)));
 }
 
 #[test]
@@ -139,13 +142,13 @@ fn large_replies_are_encoded_only_while_there_is_memory() {
         harness.send(*conn, 1, get());
     }
     for request in harness.read_all() {
-        harness.answer(&request, value_reply(1 << 20));
+        harness.deliver_result(&request, value_reply(1 << 20));
     }
     for _ in 0..200 {
         for conn in &conns {
             harness.service.on_writable(*conn);
         }
-        harness.write();
+        harness.flush_replies();
         assert_eq!(harness.advance_and_sweep(10), []);
     }
     assert!(harness.transport.peak_bytes < 8 << 20, "{}", harness.transport.peak_bytes);
@@ -168,8 +171,8 @@ fn a_client_gets_one_page_at_a_time_with_reserved_memory() {
         assert!(!requests.is_empty(), "no listing starts after {started}");
         started += requests.len();
         max_concurrent = max_concurrent.max(requests.len());
-        harness.answer_all(&requests, &page_reply(1 << 20));
-        harness.write();
+        harness.deliver_result_to_all(&requests, &page_reply(1 << 20));
+        harness.flush_replies();
     }
     assert_eq!(max_concurrent, 5);
     assert!(harness.transport.peak_bytes <= 8 << 20, "{}", harness.transport.peak_bytes);
@@ -191,17 +194,19 @@ fn a_reply_that_exceeds_the_budget_does_not_stop_listings() {
         let requests = harness.read_all();
         for request in &requests {
             let is_get = matches!(&request.request, Request::Read { query: Query::Get { .. }, .. });
-            harness
-                .answer(request, if is_get { value_reply(3 << 20) } else { page_reply(512 << 10) });
+            harness.deliver_result(
+                request,
+                if is_get { value_reply(3 << 20) } else { page_reply(512 << 10) },
+            );
         }
-        let sent = harness.write();
+        let sent = harness.flush_replies();
         assert!(!requests.is_empty() || !sent.is_empty(), "blocked after {}", replies.len());
         replies.extend(sent);
     }
 }
 
 #[test]
-fn a_refused_listing_returns_the_memory_of_its_page() {
+fn refused_listing_releases_page_reservation() {
     let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 8 << 20);
     let conns: Vec<ConnId> = (0..20).map(|_| harness.connect()).collect();
     for conn in &conns {
@@ -210,17 +215,17 @@ fn a_refused_listing_returns_the_memory_of_its_page() {
     let requests = harness.read_all();
     assert!(requests.len() < 20, "some wait for memory");
     harness.service.begin_shutdown();
-    harness.answer_all(&requests, &page_reply(1 << 20));
-    let mut replies = harness.write().len();
+    harness.deliver_result_to_all(&requests, &page_reply(1 << 20));
+    let mut replies = harness.flush_replies().len();
     while replies < 20 {
         assert!(harness.read_all().is_empty(), "a stopping node starts no listing");
-        replies += harness.write().len();
+        replies += harness.flush_replies().len();
     }
     assert!(harness.service.is_drained());
 }
 
 #[test]
-fn a_listing_that_times_out_returns_its_memory_before_older_requests_are_answered() {
+fn timed_out_listing_releases_memory_before_earlier_replies() {
     let mut harness = ServiceHarness::new(|limits| limits.memory_bytes = 8 << 20);
     let others: Vec<ConnId> = (0..5).map(|_| harness.connect()).collect();
     for conn in &others {
@@ -233,12 +238,12 @@ fn a_listing_that_times_out_returns_its_memory_before_older_requests_are_answere
     harness.send(conn, 2, list());
     let requests = harness.read_all();
     assert_eq!(requests.len(), 1, "the listing waits for memory");
-    harness.answer_all(&pages, &page_reply(1 << 20));
-    harness.write();
+    harness.deliver_result_to_all(&pages, &page_reply(1 << 20));
+    harness.flush_replies();
     assert_eq!(harness.advance_and_sweep(5_000), []);
     assert!(harness.read_all().is_empty(), "the listing has timed out");
-    harness.answer(&requests[0], ok_reply(Response::KeyValue(None)));
-    assert_eq!(harness.write(), [(conn, 1), (conn, 2)]);
+    harness.deliver_result(&requests[0], ok_reply(Response::KeyValue(None)));
+    assert_eq!(harness.flush_replies(), [(conn, 1), (conn, 2)]);
 }
 
 #[test]
@@ -250,7 +255,7 @@ fn stalled_clients_are_disconnected_when_others_need_memory() {
         harness.send(*conn, 1, list());
     }
     harness.read_and_answer_all(&page_reply(1 << 20));
-    harness.write();
+    harness.flush_replies();
     assert_eq!(harness.advance_and_sweep(900), []);
     let closed = harness.advance_and_sweep(200);
     assert!(
@@ -291,17 +296,17 @@ fn a_reply_that_waits_for_memory_is_sent_although_a_later_request_times_out() {
         harness.send(*conn, 1, get());
     }
     harness.read_and_answer_all(&value_reply(1 << 20));
-    while !harness.write().is_empty() {}
+    while !harness.flush_replies().is_empty() {}
     let last = conns[11];
     harness.send(last, 1, get());
     harness.send(last, 2, list());
     harness.read_and_answer_all(&value_reply(1 << 20));
-    assert_eq!(harness.write(), [], "there is no memory for the reply");
+    assert_eq!(harness.flush_replies(), [], "there is no memory for the reply");
     let mut replies = Vec::new();
     for millis in [5_000, 1_000, 1_000, 1_000] {
         harness.advance_and_sweep(millis);
         harness.read_all();
-        replies.extend(harness.write().into_iter().filter(|(conn, _)| *conn == last));
+        replies.extend(harness.flush_replies().into_iter().filter(|(conn, _)| *conn == last));
     }
     assert_eq!(replies, [(last, 1), (last, 2)]);
 }

@@ -49,9 +49,9 @@ fn operator_request_runs_immediately_but_is_answered_in_order() {
     harness.send(conn, 2, move_leader());
     let requests = harness.read_all();
     assert_eq!(requests.len(), 1);
-    assert_eq!(harness.write(), []);
-    harness.answer(&requests[0], value_reply(1));
-    assert_eq!(harness.write(), [(conn, 1), (conn, 2)]);
+    assert_eq!(harness.flush_replies(), []);
+    harness.deliver_result(&requests[0], value_reply(1));
+    assert_eq!(harness.flush_replies(), [(conn, 1), (conn, 2)]);
     assert_eq!(harness.transport.operator_requests, [MOVE_LEADER]);
 }
 
@@ -86,7 +86,7 @@ fn stopping_node_still_executes_operator_requests() {
 }
 
 #[test]
-fn operator_request_of_this_process_is_invalid() {
+fn local_operator_request_is_invalid() {
     let mut harness = ServiceHarness::new(|_| ());
     let request =
         InboundRequest { id: 1, timeout: Micros::new(0), bytes: 0, op: Ok(move_leader()) };

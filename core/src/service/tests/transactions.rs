@@ -8,7 +8,7 @@ use crate::store::request_cost;
 fn send_txn(harness: &mut ServiceHarness, conn: ConnId, steps: usize) {
     let txn = Txn { then: vec![Step::Get(path("a")); steps], ..Txn::default() };
     let (op, bytes) = (Ok(Op::Write(Command::Txn(txn))), request_cost(0, steps));
-    harness.client(conn).in_socket.push_back(InboundRequest {
+    harness.client(conn).requests_in_socket.push_back(InboundRequest {
         id: 1,
         timeout: Micros::millis(5_000),
         bytes,
@@ -34,8 +34,8 @@ fn large_transactions_run_round_robin() {
         assert_eq!(requests.len(), 1, "one at a time");
         assert!(!harness.service.has_work(NO_BACKLOG));
         order.extend(sender(&harness, &requests[0]));
-        harness.answer(&requests[0], write_reply());
-        harness.write();
+        harness.deliver_result(&requests[0], write_reply());
+        harness.flush_replies();
     }
     assert!(order.chunks(3).all(|round| conns.iter().all(|it| round.contains(it))), "{order:?}");
 }
@@ -48,15 +48,15 @@ fn small_writes_overtake_large_transactions() {
         send_txn(&mut harness, *conn, 10_000);
     }
     let first = harness.read_all().remove(0);
-    harness.answer(&first, write_reply());
-    harness.write();
-    assert_eq!(harness.read().len(), 1);
+    harness.deliver_result(&first, write_reply());
+    harness.flush_replies();
+    assert_eq!(harness.read_requests().len(), 1);
     let (plain, small) = (harness.connect(), harness.connect());
     harness.send(plain, 1, set());
     for _ in 0..30 {
         send_txn(&mut harness, small, 3);
     }
-    assert_eq!(harness.read().len(), 1 + 21, "64 steps may always be in progress");
+    assert_eq!(harness.read_requests().len(), 1 + 21, "64 steps may always be in progress");
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn waiting_transactions_use_only_half_of_the_memory() {
         send_txn(&mut harness, conn, 16_000);
     }
     while harness.service.has_work(NO_BACKLOG) {
-        harness.read();
+        harness.read_requests();
     }
     assert!(harness.service.waits_for_disk() && harness.service.used_bytes() <= 4 << 20);
 }

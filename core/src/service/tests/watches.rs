@@ -25,7 +25,7 @@ fn connect_watcher(harness: &mut ServiceHarness, text: &str, count: u64) -> Conn
     let mut started = 0;
     while started < count {
         harness.read_and_answer_all(&live_reply());
-        started += harness.write().len() as u64;
+        started += harness.flush_replies().len() as u64;
     }
     conn
 }
@@ -39,7 +39,7 @@ fn revisions_and_status(reply: &SentReply) -> (Vec<u64>, WatchStatus) {
 }
 
 #[test]
-fn a_change_precedes_every_reply_that_can_show_it() {
+fn watch_event_precedes_replies_that_reflect_the_change() {
     let mut harness = ServiceHarness::new(|_| ());
     let conn = harness.connect();
     let ops = [set(), watch_at("a", WatchScope::Node), get(), get()];
@@ -47,24 +47,28 @@ fn a_change_precedes_every_reply_that_can_show_it() {
         harness.send(conn, id, op);
     }
     let requests = harness.read_all();
-    harness.answer(&requests[1], live_reply());
+    harness.deliver_result(&requests[1], live_reply());
     harness.service.on_applied(Revision::new(5), &change("a", 1));
     harness.service.on_applied(Revision::new(6), &change("a/b", 1));
-    assert_eq!(harness.write(), [], "the reply that starts the watch waits for the first request");
+    assert_eq!(
+        harness.flush_replies(),
+        [],
+        "the reply that starts the watch waits for the first request"
+    );
     let result =
         RequestResult::Done { revision: Revision::new(6), response: Response::KeyValue(None) };
-    harness.answer(&requests[2], result);
-    harness.answer(&requests[0], write_reply());
-    assert_eq!(harness.write(), [1, 2, 2, 3].map(|id| (conn, id)));
+    harness.deliver_result(&requests[2], result);
+    harness.deliver_result(&requests[0], write_reply());
+    assert_eq!(harness.flush_replies(), [1, 2, 2, 3].map(|id| (conn, id)));
     // A change is reported even while an earlier request has no reply.
     harness.service.on_applied(Revision::new(7), &change("a", 1));
-    assert_eq!(harness.write(), [(conn, 2)]);
+    assert_eq!(harness.flush_replies(), [(conn, 2)]);
     harness.service.on_closed(conn);
     harness.service.check_invariants();
 }
 
 #[test]
-fn many_watches_of_a_key_report_it_in_parts() {
+fn many_watches_of_one_key_are_notified_in_batches() {
     let mut harness = ServiceHarness::new(|limits| limits.work_per_iteration = 200);
     let conns: Vec<ConnId> = (0..10).map(|_| connect_watcher(&mut harness, "a", 100)).collect();
     let other = harness.connect();
@@ -76,7 +80,7 @@ fn many_watches_of_a_key_report_it_in_parts() {
     let requests = harness.read_all();
     let result =
         RequestResult::Done { revision: Revision::new(50), response: Response::KeyValue(None) };
-    harness.answer_all(&requests, &result);
+    harness.deliver_result_to_all(&requests, &result);
     harness.service.write_replies(at_millis(0), &mut harness.transport);
     let count = |harness: &mut ServiceHarness, conn| harness.client(conn).replies.len();
     assert_eq!(count(&mut harness, other), 1, "other clients do not wait for notifications");
@@ -127,7 +131,7 @@ fn replies_do_not_wait_behind_watches_with_a_backlog() {
     for _ in 0..2 {
         harness.service.write_replies(at_millis(0), &mut harness.transport);
     }
-    assert_eq!(harness.service.lagging_queue.len(), 10);
+    assert_eq!(harness.service.watch_backlog_queue.len(), 10);
     harness.transport.is_slow = true;
     harness.send(other, 1, get());
     harness.read_and_answer_all(&ok_reply(Response::KeyValue(None)));
@@ -175,7 +179,7 @@ fn watches_of_large_values_stay_within_the_budget() {
         harness.client(*conn).bytes_per_write = Some(0);
     }
     harness.service.on_applied(Revision::new(1), &change("a", 1 << 20));
-    harness.write();
+    harness.flush_replies();
     assert!(harness.transport.peak_bytes <= 8 << 20, "{}", harness.transport.peak_bytes);
     assert!(harness.service.fanout.watch_count() < 10, "the others ask for the change as a page");
 }
@@ -236,11 +240,11 @@ fn a_change_too_large_to_report_ends_only_its_watches() {
     let conns = ["a", "b", "a/x/y"].map(|text| connect_watcher(&mut harness, text, 1));
     let many: Vec<Effect> = (0..3).flat_map(|_| change("a/x", 1 << 20)).collect();
     harness.service.on_applied(Revision::new(1), &many);
-    let mut notified = harness.write();
+    let mut notified = harness.flush_replies();
     notified.sort_unstable();
     assert_eq!(notified, [(conns[0], 0), (conns[2], 0)]);
     harness.service.on_snapshot_installed(Revision::new(2));
-    assert_eq!(harness.write(), [(conns[1], 0)], "after a snapshot, no watch continues");
+    assert_eq!(harness.flush_replies(), [(conns[1], 0)], "after a snapshot, no watch continues");
 }
 
 #[test]
@@ -267,9 +271,9 @@ fn idle_watches_get_heartbeats_while_there_is_a_leader() {
     let heartbeats_after = |harness: &mut ServiceHarness, millis, is_leaderless| {
         harness.now_millis += millis;
         harness.backlog = NodeBacklog { is_leaderless, ..NO_BACKLOG };
-        harness.read();
+        harness.read_requests();
         harness.service.write_replies(at_millis(harness.now_millis), &mut harness.transport);
-        harness.write().len()
+        harness.flush_replies().len()
     };
     assert!(
         harness.service.next_sweep_at(at_millis(0)).is_some_and(|next| next <= at_millis(2_000))
@@ -287,7 +291,7 @@ fn a_sweep_closes_a_limited_number_of_connections_and_watches() {
         harness.client(*conn).bytes_per_write = Some(0);
     }
     harness.service.on_applied(Revision::new(1), &change("a", 1));
-    harness.write();
+    harness.flush_replies();
     assert_eq!([11_000, 0, 0].map(|millis| harness.advance_and_sweep(millis).len()), [2, 1, 0]);
     for _ in 0..2_500 {
         harness.connect();

@@ -169,7 +169,7 @@ pub(crate) enum CommandRef<'a> {
 pub(crate) fn decode_ref(
     bytes: &[u8],
 ) -> Result<(Option<SessionSeq>, CommandRef<'_>), DecodeError> {
-    decode_with(bytes, read_path)
+    decode_with_path_decoder(bytes, read_path)
 }
 
 /// Decodes a command from the log. Does not check the path again, since it was checked before the
@@ -177,11 +177,11 @@ pub(crate) fn decode_ref(
 pub(crate) fn decode_trusted(
     bytes: &[u8],
 ) -> Result<(Option<SessionSeq>, CommandRef<'_>), DecodeError> {
-    decode_with(bytes, read_text)
+    decode_with_path_decoder(bytes, read_text)
 }
 
 #[inline]
-fn decode_with(
+fn decode_with_path_decoder(
     bytes: &[u8],
     read_path: PathDecoder,
 ) -> Result<(Option<SessionSeq>, CommandRef<'_>), DecodeError> {

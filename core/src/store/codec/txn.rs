@@ -37,8 +37,8 @@ const MODE_TTL: u8 = 3;
 /// An encoded transaction that is known to be valid.
 pub(crate) struct TxnRef<'a> {
     checks: EncodedList<'a>,
-    then: EncodedList<'a>,
-    otherwise: EncodedList<'a>,
+    then_steps: EncodedList<'a>,
+    else_steps: EncodedList<'a>,
 }
 
 /// Encoded checks or steps.
@@ -68,8 +68,8 @@ impl<'a> TxnRef<'a> {
     ) -> Result<Self, DecodeError> {
         Ok(Self {
             checks: EncodedList::read(reader, read_path, read_check)?,
-            then: EncodedList::read(reader, read_path, read_step)?,
-            otherwise: EncodedList::read(reader, read_path, read_step)?,
+            then_steps: EncodedList::read(reader, read_path, read_step)?,
+            else_steps: EncodedList::read(reader, read_path, read_step)?,
         })
     }
 
@@ -80,7 +80,7 @@ impl<'a> TxnRef<'a> {
 
     /// The steps of the branch that `checks_passed` selects.
     pub(crate) fn steps(&self, checks_passed: bool) -> impl Iterator<Item = (&'a str, StepOp<'a>)> {
-        if checks_passed { self.then } else { self.otherwise }.iter(read_step)
+        if checks_passed { self.then_steps } else { self.else_steps }.iter(read_step)
     }
 
     /// True if any step, in either branch, stores a value.

@@ -19,20 +19,21 @@ pub(crate) struct EarlierTimeouts {
 struct EarlierTimeout {
     /// Revision that last shortened the timeout.
     shortened_at: Revision,
-    longest: Micros,
+    longest_timeout: Micros,
 }
 
 impl EarlierTimeouts {
     pub(crate) fn record(&mut self, session: SessionId, revision: Revision, timeout: Micros) {
         let longest = self.remove(session).map_or(timeout, |earlier| earlier.max(timeout));
-        self.by_session.insert(session, EarlierTimeout { shortened_at: revision, longest });
+        self.by_session
+            .insert(session, EarlierTimeout { shortened_at: revision, longest_timeout: longest });
         self.by_revision.insert(revision, session);
     }
 
     pub(crate) fn remove(&mut self, session: SessionId) -> Option<Micros> {
         let earlier = self.by_session.remove(&session)?;
         self.by_revision.remove(&earlier.shortened_at);
-        Some(earlier.longest)
+        Some(earlier.longest_timeout)
     }
 }
 
@@ -40,18 +41,18 @@ impl EarlierTimeouts {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct EarlierLeases {
     /// Revision of the last shortening that was processed.
-    last_processed: Revision,
+    last_processed_revision: Revision,
     deadlines: BTreeMap<SessionId, Instant>,
 }
 
 impl EarlierLeases {
     /// Starts the timers of the sessions whose timeouts were shortened since the last call.
-    pub(crate) fn update(&mut self, timeouts: &EarlierTimeouts, now: Instant) {
-        let unprocessed = (Bound::Excluded(self.last_processed), Bound::Unbounded);
+    pub(crate) fn start_new_timers(&mut self, timeouts: &EarlierTimeouts, now: Instant) {
+        let unprocessed = (Bound::Excluded(self.last_processed_revision), Bound::Unbounded);
         for (revision, session) in timeouts.by_revision.range(unprocessed) {
-            self.last_processed = *revision;
+            self.last_processed_revision = *revision;
             if let Some(earlier) = timeouts.by_session.get(session) {
-                self.deadlines.insert(*session, now.after(earlier.longest));
+                self.deadlines.insert(*session, now.after(earlier.longest_timeout));
             }
         }
         // Waiting until most timers are outdated keeps the average cost of a call constant.

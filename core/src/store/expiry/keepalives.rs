@@ -12,7 +12,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 pub struct Keepalives {
     pub(crate) last_received: BTreeMap<SessionId, Instant>,
     /// Sessions with keepalives that have not been reported to the leader.
-    pub(crate) unreported: BTreeSet<SessionId>,
+    pub(crate) unreported_sessions: BTreeSet<SessionId>,
     /// The replica goes through its sessions, a few at a time, to remove the keepalives of ended
     /// ones. This is the last session that it has checked.
     pub(super) cleanup_cursor: SessionId,
@@ -29,7 +29,7 @@ pub struct ExpiryState {
     /// Time at which the leader next checks sessions and keys.
     pub(super) next_sweep_at: Option<Instant>,
     /// Time at which the leader continues with the sessions that its last step has left.
-    pub(super) continue_at: Option<Instant>,
+    pub(super) backlog_retry_at: Option<Instant>,
     /// Time before which the leader ends no session, since other replicas may still report
     /// keepalives.
     pub(super) no_expiry_before: Instant,
@@ -41,7 +41,7 @@ pub struct ExpiryState {
     /// Sessions by the time of their next check.
     pub(crate) session_timers: BTreeSet<(Instant, SessionId)>,
     /// The latest attachments whose end the leader has proposed, oldest first.
-    pub(super) pending_ends: VecDeque<Attachment>,
+    pub(super) pending_session_ends: VecDeque<Attachment>,
     /// Expired keys whose deletion the leader has proposed, each with the revision of its last
     /// change.
     pub(super) proposed_deletions: BTreeMap<(Key, Revision), DeletionProposal>,
@@ -53,7 +53,7 @@ pub struct ExpiryState {
 pub(crate) struct TrackedSession {
     /// Time of the last keepalive or attachment.
     pub(crate) last_keepalive: Instant,
-    pub(super) next_check: Instant,
+    pub(super) next_check_at: Instant,
 }
 
 /// The last proposal to delete an expired key.
@@ -64,26 +64,26 @@ pub(crate) struct DeletionProposal {
     /// Number of keys in the transaction.
     pub(super) key_count: usize,
     /// Number of sweeps since the first proposal. `None` once the key has a transaction of its own.
-    pub(super) sweeps: Option<u32>,
+    pub(super) sweeps_since_first_proposal: Option<u32>,
 }
 
 impl Keepalives {
     /// Records a keepalive that this replica has received from a client.
     pub(crate) fn record(&mut self, session: SessionId, now: Instant) {
         self.last_received.insert(session, now);
-        self.unreported.insert(session);
+        self.unreported_sessions.insert(session);
     }
 }
 
 impl ExpiryState {
     /// Time of the leader's next step. `None` before the first one.
     pub(super) fn next_step_at(&self) -> Option<Instant> {
-        self.next_sweep_at.into_iter().chain(self.continue_at).min()
+        self.next_sweep_at.into_iter().chain(self.backlog_retry_at).min()
     }
 
     pub(super) fn untrack_session(&mut self, session: SessionId) {
         if let Some(tracked) = self.tracked_sessions.remove(&session) {
-            self.session_timers.remove(&(tracked.next_check, session));
+            self.session_timers.remove(&(tracked.next_check_at, session));
         }
     }
 

@@ -49,7 +49,7 @@ const CLEANUP_CHECKS_PER_INSERT: usize = 4;
 
 /// Maximum number of expired keys that the leader considers in one sweep. Keys whose deletion is
 /// proposed but not applied count too, so deletions cannot pile up in front of a slow disk.
-const MAX_EXPIRED_KEYS: usize = 15_000;
+const MAX_EXPIRED_KEYS_PER_SWEEP: usize = 15_000;
 /// Maximum total length of these keys, in bytes. A transaction contains each key twice.
 const MAX_EXPIRED_KEY_BYTES: usize = 2 << 20;
 
@@ -60,9 +60,10 @@ const MAX_KEYS_PER_BATCH: usize = 250;
 /// Maximum total length of the keys in one transaction, in bytes.
 const MAX_BATCH_KEY_BYTES: usize = 64 << 10;
 
-/// For each key that has made a transaction fail, the leader divides [`MAX_EXPIRED_KEYS`] keys into
-/// this many transactions. If keys continue to change at the same rate, most of these succeed.
-const BATCHES_PER_CONFLICT: usize = 8;
+/// For each key that has made a transaction fail, the leader divides [`MAX_EXPIRED_KEYS_PER_SWEEP`]
+/// keys into this many transactions. If keys continue to change at the same rate, most of these
+/// succeed.
+const DELETE_BATCHES_PER_CONFLICT: usize = 8;
 
 /// If an expired key still exists this many sweeps after the leader proposed its deletion, the
 /// leader proposes the deletion again, in a transaction for this key alone. The first transaction
@@ -100,7 +101,7 @@ impl Store {
                 self.next_ended_session(&keepalives.last_received, &mut keepalives.cleanup_cursor)
             {
                 keepalives.last_received.remove(&ended);
-                keepalives.unreported.remove(&ended);
+                keepalives.unreported_sessions.remove(&ended);
             }
         }
         keepalives.record(session, now.at);
@@ -139,7 +140,7 @@ impl Store {
                 let sessions = keepalives.last_received.range(next..).map(|(session, _)| *session);
                 sessions.take(MAX_SESSIONS_PER_REPORT).collect()
             }
-            None => core::iter::from_fn(|| keepalives.unreported.pop_first())
+            None => core::iter::from_fn(|| keepalives.unreported_sessions.pop_first())
                 .take(MAX_SESSIONS_PER_REPORT)
                 .collect(),
         };
@@ -148,7 +149,7 @@ impl Store {
             keepalives.full_report_cursor =
                 last.map(|last| SessionId::new(last.get().saturating_add(1)));
             for session in &sessions {
-                keepalives.unreported.remove(session);
+                keepalives.unreported_sessions.remove(session);
             }
         }
         if sessions.is_empty() {
@@ -202,14 +203,14 @@ impl Store {
         if is_sweep_due {
             expiry.next_sweep_at = Some(now.at.after(SWEEP_INTERVAL));
         }
-        expiry.continue_at = None;
+        expiry.backlog_retry_at = None;
         if is_idle {
-            keepalives.unreported.clear();
+            keepalives.unreported_sessions.clear();
             expiry.tracked_sessions.clear();
             expiry.session_timers.clear();
             return (Vec::new(), None);
         }
-        for session in mem::take(&mut keepalives.unreported) {
+        for session in mem::take(&mut keepalives.unreported_sessions) {
             expiry.record_keepalive(
                 session,
                 keepalives.last_received.get(&session).copied().unwrap_or_default(),
@@ -220,7 +221,7 @@ impl Store {
         let is_behind =
             self.indexes.sessions_attached_after(expiry.last_attachment).next().is_some()
                 || expiry.session_timers.first().is_some_and(|(at, _)| *at <= now.at);
-        expiry.continue_at = is_behind.then(|| now.at.after(BACKLOG_RETRY_DELAY));
+        expiry.backlog_retry_at = is_behind.then(|| now.at.after(BACKLOG_RETRY_DELAY));
         if is_sweep_due {
             commands.extend(self.delete_expired_keys(expiry, keepalives, now.at));
         }
@@ -238,7 +239,7 @@ impl Store {
             expiry.untrack_session(session);
             expiry
                 .tracked_sessions
-                .insert(session, TrackedSession { last_keepalive: now, next_check: now });
+                .insert(session, TrackedSession { last_keepalive: now, next_check_at: now });
             expiry.session_timers.insert((now, session));
             // The timer of a session that its client has ended may not fire for another day.
             for _ in 0..CLEANUP_CHECKS_PER_INSERT {
@@ -295,7 +296,7 @@ impl Store {
             if expires_at <= now {
                 let attachment = Attachment { session: id, since: session.attached_at };
                 commands.push(Command::Session(SessionCommand::End(attachment)));
-                expiry.pending_ends.push_back(attachment);
+                expiry.pending_session_ends.push_back(attachment);
                 // The leader proposes the end of a session only once. If the session is attached
                 // again before this command is applied, the command has no effect, and the leader
                 // tracks the session like a new one.
@@ -305,7 +306,7 @@ impl Store {
                 mutant!(DropRenewedTimer => if last_keepalive > expiry.no_expiry_before { expiry.session_timers.remove(&(expires_at, id)); });
                 expiry
                     .tracked_sessions
-                    .insert(id, TrackedSession { last_keepalive, next_check: expires_at });
+                    .insert(id, TrackedSession { last_keepalive, next_check_at: expires_at });
             }
         }
         commands
@@ -317,12 +318,12 @@ impl Store {
         let is_resolved = |attachment: &Attachment| {
             self.get_session(attachment.session).is_none_or(|it| it.attached_at != attachment.since)
         };
-        if expiry.pending_ends.len() >= MAX_PENDING_SESSION_ENDS
-            && expiry.pending_ends.front().is_some_and(is_resolved)
+        if expiry.pending_session_ends.len() >= MAX_PENDING_SESSION_ENDS
+            && expiry.pending_session_ends.front().is_some_and(is_resolved)
         {
-            expiry.pending_ends.pop_front();
+            expiry.pending_session_ends.pop_front();
         }
-        expiry.pending_ends.len() < MAX_PENDING_SESSION_ENDS
+        expiry.pending_session_ends.len() < MAX_PENDING_SESSION_ENDS
     }
 
     /// Returns transactions that delete expired keys. A transaction has no effect if one of its
@@ -338,7 +339,7 @@ impl Store {
         let expired = keepalives.key_timers.expired_keys(
             self.all_elements(),
             now,
-            MAX_EXPIRED_KEYS,
+            MAX_EXPIRED_KEYS_PER_SWEEP,
             MAX_EXPIRED_KEY_BYTES,
         );
         let earlier_proposals = mem::take(&mut expiry.proposed_deletions);
@@ -353,29 +354,34 @@ impl Store {
         // A few keys of failed transactions can wait for transactions of their own. More of them
         // would use up the limits of the sweeps, and hold up the keys that expire later.
         let stuck: Vec<&ExpiredKey> = expired.iter().filter(has_failed).collect();
-        let should_rebatch = batch_len(&stuck, MAX_KEYS_PER_BATCH) < stuck.len();
+        let should_rebatch = next_batch_key_count(&stuck, MAX_KEYS_PER_BATCH) < stuck.len();
         let mut batched = Vec::new();
         let mut singles = Vec::new();
         for key in &expired {
             match key.proposal {
                 None => batched.push(key),
-                Some(DeletionProposal { sweeps: Some(SWEEPS_BEFORE_SINGLE_DELETE..), .. })
-                    if singles.len() < MAX_KEYS_PER_BATCH =>
-                {
+                Some(DeletionProposal {
+                    sweeps_since_first_proposal: Some(SWEEPS_BEFORE_SINGLE_DELETE..),
+                    ..
+                }) if singles.len() < MAX_KEYS_PER_BATCH => {
                     singles.push(key);
                 }
                 Some(_) if should_rebatch && has_failed(&key) => batched.push(key),
                 Some(proposal) => {
-                    let sweeps = proposal.sweeps.map(|sweeps| sweeps.saturating_add(1));
-                    key.record_proposal(expiry, DeletionProposal { sweeps, ..proposal });
+                    let sweeps =
+                        proposal.sweeps_since_first_proposal.map(|sweeps| sweeps.saturating_add(1));
+                    key.record_proposal(
+                        expiry,
+                        DeletionProposal { sweeps_since_first_proposal: sweeps, ..proposal },
+                    );
                 }
             }
         }
         let mut commands = Vec::new();
         let mut remaining = batched.as_slice();
         while !remaining.is_empty() {
-            let (keys, rest) =
-                remaining.split_at(batch_len(remaining, failed_batches.next_batch_size()));
+            let (keys, rest) = remaining
+                .split_at(next_batch_key_count(remaining, failed_batches.next_batch_size()));
             commands.push(propose_deletion(expiry, keys, ExpiredKey::sweeps_since_proposal));
             remaining = rest;
         }
@@ -396,7 +402,9 @@ struct ExpiredKey {
 impl ExpiredKey {
     /// Number of sweeps since the deletion was first proposed.
     fn sweeps_since_proposal(&self) -> Option<u32> {
-        self.proposal.map_or(Some(0), |it| it.sweeps.map(|sweeps| sweeps.saturating_add(1)))
+        self.proposal.map_or(Some(0), |it| {
+            it.sweeps_since_first_proposal.map(|sweeps| sweeps.saturating_add(1))
+        })
     }
 
     fn record_proposal(&self, expiry: &mut ExpiryState, proposal: DeletionProposal) {
@@ -429,13 +437,14 @@ impl FailedBatches {
     /// transaction with a single key leaves no trace, so the next ones would be large again.
     fn next_batch_size(&self) -> usize {
         let changed: usize = self.0.values().sum();
-        (MAX_EXPIRED_KEYS / (BATCHES_PER_CONFLICT * changed).max(1)).clamp(2, MAX_KEYS_PER_BATCH)
+        (MAX_EXPIRED_KEYS_PER_SWEEP / (DELETE_BATCHES_PER_CONFLICT * changed).max(1))
+            .clamp(2, MAX_KEYS_PER_BATCH)
     }
 }
 
 /// Number of keys at the front of `keys` that fit into a transaction of at most `max_keys` keys.
 /// The first key always fits.
-fn batch_len(keys: &[&ExpiredKey], max_keys: usize) -> usize {
+fn next_batch_key_count(keys: &[&ExpiredKey], max_keys: usize) -> usize {
     let mut bytes = 0;
     let mut count = 0;
     for expired in keys.iter().take(max_keys) {
@@ -463,7 +472,7 @@ fn propose_deletion(
             DeletionProposal {
                 txn_number: expiry.deletion_txn_count,
                 key_count: keys.len(),
-                sweeps: sweeps_of(key),
+                sweeps_since_first_proposal: sweeps_of(key),
             },
         );
         let path = Path::from_key(&key.key);

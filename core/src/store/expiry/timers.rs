@@ -60,7 +60,7 @@ struct ExpiryTimer {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ExpiryTimers {
     /// The last change that was processed. `None` before the first change.
-    last_processed: Option<(Revision, Key)>,
+    last_processed_change: Option<(Revision, Key)>,
     /// True once the timers have caught up with all changes. Before that, the replica computes the
     /// age of a change from wall clocks. Afterwards, it treats every change as just made, so that a
     /// wrong clock cannot shorten a lifetime. A change that arrives late therefore prolongs the
@@ -70,7 +70,7 @@ pub(crate) struct ExpiryTimers {
     /// process many events with the same time before it sends any message.
     updated_at: Option<Instant>,
     /// Number of changes that further updates with the same time can process.
-    update_budget: usize,
+    remaining_change_budget: usize,
     by_key: BTreeMap<Key, ExpiryTimer>,
     by_deadline: BTreeSet<(Instant, Key)>,
     /// Position of the search for outdated timers: the last key that was examined. `None` if the
@@ -87,11 +87,11 @@ impl ExpiryTimers {
             return;
         }
         let is_same_time = self.updated_at == Some(now.at);
-        let limit = if is_same_time { self.update_budget } else { MAX_TIMERS_PER_UPDATE };
+        let limit = if is_same_time { self.remaining_change_budget } else { MAX_TIMERS_PER_UPDATE };
         if limit == 0 {
             return;
         }
-        let last_processed = self.last_processed.take();
+        let last_processed = self.last_processed_change.take();
         let mut processed = 0;
         let mut last = None;
         for change in indexes.expiring_keys_after(last_processed.as_ref()).take(limit) {
@@ -102,12 +102,12 @@ impl ExpiryTimers {
             processed += 1;
             last = Some(change.clone());
         }
-        self.last_processed = last.or(last_processed);
+        self.last_processed_change = last.or(last_processed);
         if processed < limit {
             self.is_caught_up = true;
         }
         self.updated_at = Some(now.at);
-        self.update_budget = limit - processed;
+        self.remaining_change_budget = limit - processed;
         if !is_same_time {
             self.remove_outdated(indexes, nodes);
         }
@@ -186,7 +186,7 @@ impl ExpiryTimers {
 
     /// Planted bug: once a key has expired, the keys of the next second count as expired too.
     #[cfg(feature = "mutants")]
-    fn end_of_early_batch(&self, now: Instant) -> Instant {
+    fn premature_expiry_cutoff(&self, now: Instant) -> Instant {
         let is_batch = self.by_deadline.first().is_some_and(|(expires_at, _)| *expires_at <= now);
         if is_batch { now.after(Micros::millis(1_000)) } else { now }
     }
@@ -207,7 +207,7 @@ impl ExpiryTimers {
         mut max_bytes: usize,
     ) -> Vec<(Key, Stat)> {
         mutant!(ExpireEarly: now = Instant::from_micros(u64::MAX));
-        mutant!(FillBatchEarly: now = self.end_of_early_batch(now));
+        mutant!(FillBatchEarly: now = self.premature_expiry_cutoff(now));
         // Up to `max_keys` timers belong to keys that the last call returned, and that are deleted
         // now.
         let expired = self

@@ -13,7 +13,8 @@ use crate::store::snapshot::format::{
 };
 use crate::store::tree::Store;
 use crate::store::tree::apply_limits::{
-    MAX_SINGLE_RESULT_BYTES, MAX_STORED_RESULT_BYTES, RESULT_OVERHEAD_BYTES, stored_result_cost,
+    MAX_SINGLE_RESULT_BYTES, MAX_STORED_RESULT_BYTES, RESULT_OVERHEAD_BYTES,
+    stored_result_charged_bytes,
 };
 use crate::store::tree::node::Node;
 use crate::types::{EntryMeta, Micros, Revision, SessionId};
@@ -124,7 +125,7 @@ impl Store {
         if session.stores_results
             && let Some(bytes) = results::encode(&response)
         {
-            session.stored_result_bytes += stored_result_cost(&response);
+            session.stored_result_bytes += stored_result_charged_bytes(&response);
             self.put_internal(meta, &result_key(attachment.session, sequence), &bytes);
         }
         self.put_session(meta, attachment.session, &session);
@@ -143,7 +144,7 @@ impl Store {
     fn replay_result(&mut self, id: SessionId, sequence: u64) -> Response {
         match self.stored_result(id, sequence) {
             Some((revision, response)) => {
-                self.original_revision = Some(revision);
+                self.duplicate_of_revision = Some(revision);
                 response
             }
             None => Response::Session(Err(SessionError::Answered)),
@@ -156,7 +157,7 @@ impl Store {
     ///
     /// The previous command is not missing if its number is below `first_unacked`: the client has
     /// already received the result of that command, and this replica is only lagging behind.
-    pub(crate) fn known_result(
+    pub(crate) fn result_without_logging(
         &self,
         SessionSeq { attachment, sequence, first_unacked }: SessionSeq,
         is_in_flight: impl Fn(&(Attachment, u64)) -> bool,
@@ -183,7 +184,7 @@ impl Store {
     ) {
         while session.stored_result_bytes > 0 && session.first_unacked < first_unacked {
             let key = result_key(id, session.first_unacked);
-            let bytes = self.internal_element(&key).map_or(0, stored_node_cost);
+            let bytes = self.internal_element(&key).map_or(0, stored_result_node_bytes);
             session.stored_result_bytes = session.stored_result_bytes.saturating_sub(bytes);
             self.remove_element(&key);
             session.first_unacked += 1;
@@ -281,8 +282,8 @@ impl Store {
 
 /// Number of bytes charged to a session for a stored result. Returns 0 for a malformed result, for
 /// which [`check_stored_results`] returns an error.
-fn stored_node_cost(result: &Node) -> u64 {
-    results::decode(result.value()).as_ref().map_or(0, stored_result_cost)
+fn stored_result_node_bytes(result: &Node) -> u64 {
+    results::decode(result.value()).as_ref().map_or(0, stored_result_charged_bytes)
 }
 
 /// True if a transaction was undone because the transaction or its result was too large.
@@ -298,7 +299,7 @@ pub(crate) fn check_stored_results(
     results: &[(u64, &Node)],
     revision: Revision,
 ) -> Result<(), LoadError> {
-    let bytes: u64 = results.iter().map(|(_, node)| stored_node_cost(node)).sum();
+    let bytes: u64 = results.iter().map(|(_, node)| stored_result_node_bytes(node)).sum();
     let expected = session.first_unacked..=session.last_sequence;
     if bytes != session.stored_result_bytes
         || results.iter().any(|(sequence, _)| !expected.contains(sequence))

@@ -19,13 +19,13 @@ use core::cmp::Reverse;
 use core::mem;
 
 /// Number of keys in a sorted run.
-const KEYS_PER_RUN: usize = 16 << 10;
+const KEYS_PER_SORTED_RUN: usize = 16 << 10;
 
 /// Keys of changed tree nodes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DirtyKeys {
     /// Complete runs. Each is sorted in descending order, and has no duplicates.
-    runs: Vec<Vec<Key>>,
+    sorted_runs: Vec<Vec<Key>>,
     /// Keys that were added last, and are not sorted yet.
     unsorted: Vec<Key>,
 }
@@ -34,10 +34,10 @@ pub(crate) struct DirtyKeys {
 #[derive(Clone, Debug)]
 pub(crate) struct CheckpointCursor {
     /// Unread keys of each run, in descending order. The smallest unread key of each run is
-    /// missing, because it is in `heads`.
-    runs: Vec<Vec<Key>>,
+    /// missing, because it is in `run_heads`.
+    sorted_runs: Vec<Vec<Key>>,
     /// Smallest unread key of each run, with the index of the run.
-    heads: BinaryHeap<Reverse<(Key, usize)>>,
+    run_heads: BinaryHeap<Reverse<(Key, usize)>>,
     /// The last key that was read.
     last_read_key: Option<Key>,
     /// The checkpoint contains the tree nodes whose last change came after `previous_revision`, but
@@ -52,7 +52,7 @@ impl DirtyKeys {
     /// Adds a key. Duplicates are allowed.
     pub(crate) fn push(&mut self, key: Key) {
         self.unsorted.push(key);
-        if self.unsorted.len() >= KEYS_PER_RUN {
+        if self.unsorted.len() >= KEYS_PER_SORTED_RUN {
             self.seal_run();
         }
     }
@@ -62,12 +62,12 @@ impl DirtyKeys {
         run.sort_unstable_by(|a, b| b.cmp(a));
         run.dedup();
         run.shrink_to_fit();
-        self.runs.push(run);
+        self.sorted_runs.push(run);
     }
 
     /// All keys, possibly with duplicates.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
-        self.runs.iter().flatten().chain(&self.unsorted)
+        self.sorted_runs.iter().flatten().chain(&self.unsorted)
     }
 }
 
@@ -76,14 +76,14 @@ impl CheckpointCursor {
     pub(crate) fn new(mut dirty_keys: DirtyKeys, from: Revision, to: Revision) -> Self {
         dirty_keys.seal_run();
         let mut cursor = Self {
-            runs: dirty_keys.runs,
-            heads: BinaryHeap::new(),
+            sorted_runs: dirty_keys.sorted_runs,
+            run_heads: BinaryHeap::new(),
             last_read_key: None,
             previous_revision: from,
             revision: to,
             old_versions: BTreeMap::new(),
         };
-        for run in 0..cursor.runs.len() {
+        for run in 0..cursor.sorted_runs.len() {
             cursor.advance_run(run);
         }
         cursor
@@ -128,31 +128,31 @@ impl CheckpointCursor {
             let value = old_version
                 .as_ref()
                 .or_else(unchanged_node)
-                .map(|node| node.encode_with(&mut scratch));
+                .map(|node| node.encode_with_scratch(&mut scratch));
             changes.push(ItemChange { key: element_name(&key), value });
             self.last_read_key = Some(key);
         }
-        (changes, self.heads.is_empty())
+        (changes, self.run_heads.is_empty())
     }
 
     /// Takes the next key, and skips its duplicates.
     fn next_key(&mut self) -> Option<Key> {
-        let Reverse((key, run)) = self.heads.pop()?;
+        let Reverse((key, run)) = self.run_heads.pop()?;
         self.advance_run(run);
-        while let Some(Reverse((other, run))) = self.heads.peek()
+        while let Some(Reverse((other, run))) = self.run_heads.peek()
             && *other == key
         {
             let run = *run;
-            self.heads.pop();
+            self.run_heads.pop();
             self.advance_run(run);
         }
         Some(key)
     }
 
-    /// Moves the next key of a run to `heads`.
+    /// Moves the next key of a run to `run_heads`.
     fn advance_run(&mut self, run: usize) {
-        if let Some(key) = self.runs.get_mut(run).and_then(Vec::pop) {
-            self.heads.push(Reverse((key, run)));
+        if let Some(key) = self.sorted_runs.get_mut(run).and_then(Vec::pop) {
+            self.run_heads.push(Reverse((key, run)));
         }
     }
 }
@@ -161,8 +161,9 @@ impl CheckpointCursor {
 impl PartialEq for CheckpointCursor {
     fn eq(&self, other: &Self) -> bool {
         let unread_keys = |cursor: &Self| {
-            let heads = cursor.heads.iter().map(|Reverse((key, _))| key);
-            let mut keys: Vec<Key> = heads.chain(cursor.runs.iter().flatten()).cloned().collect();
+            let heads = cursor.run_heads.iter().map(|Reverse((key, _))| key);
+            let mut keys: Vec<Key> =
+                heads.chain(cursor.sorted_runs.iter().flatten()).cloned().collect();
             keys.sort_unstable();
             keys.dedup();
             keys

@@ -15,13 +15,13 @@ use alloc::vec::Vec;
 /// A node whose children are being counted, to check the recorded number of children.
 struct ChildCounter<'a> {
     key: &'a str,
-    recorded: u64,
-    counted: u64,
+    recorded_children: u64,
+    counted_children: u64,
 }
 
 impl ChildCounter<'_> {
     fn verify(self) -> Result<(), LoadError> {
-        if self.recorded == self.counted {
+        if self.recorded_children == self.counted_children {
             Ok(())
         } else {
             Err(LoadError::Inconsistent("a node has another number of children than it says"))
@@ -48,14 +48,14 @@ impl Store {
             return Err(LoadError::Inconsistent("an ephemeral node has children"));
         }
         self.mark_loaded(stat.last_change());
-        self.account_added(&key, &node);
+        self.account_for_added_element(&key, &node);
         self.loaded_elements.push((key, node));
         Ok(())
     }
 
     /// Checks the loaded elements, and makes them the state of the tree. Before this call, the tree
     /// must have only a root.
-    pub(crate) fn build_from_loaded(&mut self) -> Result<(), LoadError> {
+    pub(crate) fn build_from_loaded_elements(&mut self) -> Result<(), LoadError> {
         let mut loaded = core::mem::take(&mut self.loaded_elements);
         loaded.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         self.check_sessions(&loaded)?;
@@ -118,11 +118,15 @@ fn check_tree_structure<'a>(nodes: impl Iterator<Item = &'a (Key, Node)>) -> Res
                 finished.verify()?;
             }
             match ancestors.last_mut() {
-                Some(ancestor) => ancestor.counted += 1,
+                Some(ancestor) => ancestor.counted_children += 1,
                 None => return Err(LoadError::Inconsistent("a node has no parent")),
             }
         }
-        ancestors.push(ChildCounter { key, recorded: node.stat().children, counted: 0 });
+        ancestors.push(ChildCounter {
+            key,
+            recorded_children: node.stat().children,
+            counted_children: 0,
+        });
     }
     ancestors.into_iter().try_for_each(ChildCounter::verify)
 }

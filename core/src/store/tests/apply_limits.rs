@@ -110,7 +110,7 @@ fn a_container_without_children_expires_after_five_minutes() {
     let created = fixture.tree.get(&path("box")).unwrap().stat.created;
     let delete_expired = Command::DeleteExpired { path: path("box"), created }.encode();
     let meta_after = |fixture: &TreeFixture, millis| {
-        let mut meta = super::entry_meta(fixture.applied + 1);
+        let mut meta = super::entry_meta(fixture.applied_revision + 1);
         let created_millis = super::entry_meta(1).time.as_millis();
         meta.time = crate::types::WallTime::from_millis(created_millis + millis);
         meta
@@ -120,7 +120,7 @@ fn a_container_without_children_expires_after_five_minutes() {
         fixture.tree.apply_command(early, &delete_expired),
         Response::Written(Err(CommandError::CheckFailed))
     );
-    fixture.applied += 1;
+    fixture.applied_revision += 1;
     let on_time = meta_after(&fixture, 300_000);
     assert!(matches!(
         fixture.tree.apply_command(on_time, &delete_expired),

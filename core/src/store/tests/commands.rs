@@ -74,7 +74,7 @@ proptest! {
     }
 
     #[test]
-    fn a_subtree_is_cleared_in_parts_from_its_end(
+    fn clear_deletes_subtree_in_batches_from_last_key(
         commands in arb_commands(),
         cleared in arb_path(),
         parts in prop::collection::vec(0..5u8, 1..8),
@@ -89,7 +89,7 @@ proptest! {
             prop_assert_eq!(&all_items, &trees.reference.items());
             let mut loaded = Store::empty();
             all_items.iter().for_each(|item| loaded.load(&item.key, &item.value).unwrap());
-            prop_assert_eq!(loaded.finish_load(entry_meta(trees.applied).revision), Ok(()));
+            prop_assert_eq!(loaded.finish_load(entry_meta(trees.applied_revision).revision), Ok(()));
         }
     }
 
@@ -100,7 +100,7 @@ proptest! {
         let mut loaded = Store::empty();
         let empty = loaded.memory_bytes();
         all_items.iter().for_each(|item| loaded.load(&item.key, &item.value).unwrap());
-        loaded.finish_load(entry_meta(trees.applied.max(1)).revision).unwrap();
+        loaded.finish_load(entry_meta(trees.applied_revision.max(1)).revision).unwrap();
         // The memory sizes are estimates, so those of the original and the loaded tree may differ
         // slightly.
         prop_assert!(loaded.memory_bytes().abs_diff(trees.tree.memory_bytes()) <= empty + 256);
@@ -164,7 +164,7 @@ proptest! {
         let mut trees = TreePair::from_commands(&commands);
         checkpoint_changes(&mut trees.tree);
         let before = trees.tree.clone();
-        let meta = entry_meta(trees.applied + 1);
+        let meta = entry_meta(trees.applied_revision + 1);
         if write_result(trees.tree.apply_command(meta, &last.encode())).is_err() {
             prop_assert_eq!(trees.tree, before);
         }
@@ -182,7 +182,7 @@ proptest! {
 }
 
 #[test]
-fn only_an_unused_tree_has_the_digest_zero() {
+fn digest_is_zero_only_before_the_first_write() {
     let mut trees = TreePair::new();
     assert_eq!(trees.tree.digest(), Digest::ZERO);
     trees.apply(&set("a", "1"));
@@ -204,7 +204,7 @@ fn set_creates_missing_parents() {
 }
 
 #[test]
-fn a_page_is_limited_by_its_bytes_but_never_empty() {
+fn list_page_respects_byte_limit_but_is_never_empty() {
     let mut trees = TreePair::new();
     for n in 0..5 {
         let value = alloc::vec![7; if n == 0 { MAX_VALUE_BYTES } else { MAX_PAGE_BYTES / 3 }];
@@ -229,7 +229,7 @@ fn a_page_is_limited_by_its_bytes_but_never_empty() {
 }
 
 #[test]
-fn a_subtree_that_is_too_large_is_not_deleted_at_once() {
+fn recursive_delete_of_oversized_subtree_is_refused() {
     let mut trees = TreePair::new();
     for index in 0..5 {
         trees.apply(&set(&format!("a/{index}"), "x"));

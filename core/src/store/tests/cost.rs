@@ -20,7 +20,7 @@ fn populated_tree() -> TreeFixture {
 }
 
 #[test]
-fn recursive_deletes_count_their_keys_in_every_form() {
+fn implicit_key_count_covers_all_recursive_deletes() {
     let mut fixture = populated_tree();
     let seq = SessionSeq { attachment: fixture.open_session(), sequence: 1, first_unacked: 1 };
     let step = |key| Step::Delete { path: path(key), recursive: true };
@@ -67,7 +67,7 @@ fn ephemeral_keys_and_skipped_names_count_as_implicit_keys() {
 }
 
 #[test]
-fn the_size_of_a_page_is_known_in_advance() {
+fn page_bytes_predicts_list_page_size() {
     let mut fixture = populated_tree();
     fixture.apply(&Command::Set { path: path("big/7x"), value: vec![0; MAX_PAGE_BYTES].into() });
     let bytes = |key, limit, values| {

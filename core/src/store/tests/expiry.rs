@@ -42,8 +42,8 @@ impl SkewedReplica {
 
     /// Applies a command with the wall-clock time that this node would give it as the leader.
     fn apply_as_leader(&self, fixture: &mut TreeFixture, command: &Command, millis: u64) {
-        fixture.applied += 1;
-        let mut meta = super::entry_meta(fixture.applied);
+        fixture.applied_revision += 1;
+        let mut meta = super::entry_meta(fixture.applied_revision);
         meta.time = self.now(millis).wall;
         fixture.tree.apply_command(meta, &command.encode());
     }
@@ -72,7 +72,7 @@ fn wall_clock_jumps_do_not_affect_ttl() {
 }
 
 #[test]
-fn a_new_leader_knows_the_age_of_keys_despite_its_clock() {
+fn new_leader_with_clock_skew_expires_ttl_keys_on_time() {
     let mut fixture = TreeFixture::new();
     let leader = SkewedReplica::default();
     let mut follower = SkewedReplica { skew_millis: HOUR_MILLIS, ..SkewedReplica::default() };
@@ -134,7 +134,7 @@ fn early_deleted_keys_free_their_expiry_memory() {
 }
 
 #[test]
-fn timers_of_deleted_keys_are_removed_in_parts() {
+fn timers_of_deleted_keys_are_removed_incrementally() {
     let mut fixture = TreeFixture::new();
     let mut follower = SkewedReplica::default();
     for number in 0..10_000 {

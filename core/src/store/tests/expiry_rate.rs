@@ -58,7 +58,7 @@ impl TestLeader {
     }
 
     /// Returns the commands that the leader proposes before the time `end`.
-    fn steps_until(&mut self, end: u64) -> Vec<Payload> {
+    fn collect_proposals_until(&mut self, end: u64) -> Vec<Payload> {
         let mut commands = Vec::new();
         while self.now_millis < end {
             commands.extend(self.step());
@@ -68,8 +68,8 @@ impl TestLeader {
 
     fn apply(&mut self, commands: &[Payload]) {
         for command in commands {
-            self.fixture.applied += 1;
-            self.fixture.tree.apply_command(entry_meta(self.fixture.applied), command);
+            self.fixture.applied_revision += 1;
+            self.fixture.tree.apply_command(entry_meta(self.fixture.applied_revision), command);
         }
     }
 
@@ -91,7 +91,7 @@ impl TestLeader {
 }
 
 #[test]
-fn a_new_leader_begins_to_track_sessions_in_parts() {
+fn new_leader_tracks_sessions_incrementally() {
     let mut leader = TestLeader::with_sessions(12_000);
     leader.step();
     assert!(
@@ -99,14 +99,14 @@ fn a_new_leader_begins_to_track_sessions_in_parts() {
         "it tracks {}",
         leader.expiry.tracked_sessions.len()
     );
-    leader.steps_until(100);
+    leader.collect_proposals_until(100);
     assert_eq!(leader.expiry.tracked_sessions.len(), 12_000);
 }
 
 #[test]
 fn a_step_examines_a_limited_number_of_live_sessions() {
     let mut leader = TestLeader::with_sessions(12_000);
-    leader.steps_until(2_000);
+    leader.collect_proposals_until(2_000);
     let sessions: Vec<_> = leader.expiry.tracked_sessions.keys().copied().collect();
     sessions.iter().for_each(|id| leader.keepalives.record(*id, Instant::from_micros(2_000_000)));
     // After a pause of the leader, the timers of all sessions are due at once.
@@ -118,14 +118,14 @@ fn a_step_examines_a_limited_number_of_live_sessions() {
     assert_eq!(overdue_timers(&leader), 12_000);
     assert_eq!(leader.step(), []);
     assert!(overdue_timers(&leader) >= 7_000, "{} are left", overdue_timers(&leader));
-    assert_eq!(leader.steps_until(3_100), []);
+    assert_eq!(leader.collect_proposals_until(3_100), []);
     assert_eq!(overdue_timers(&leader), 0);
 }
 
 #[test]
 fn more_than_100_000_sessions_end_per_second() {
     let mut leader = TestLeader::with_sessions(25_000);
-    assert_eq!(leader.steps_until(2_400), [], "no session ends before its time");
+    assert_eq!(leader.collect_proposals_until(2_400), [], "no session ends before its time");
     // The leader notices most of the timeouts in its next check, at 2.5 s.
     while leader.now_millis < 2_700 {
         let commands = leader.step();
@@ -138,10 +138,10 @@ fn more_than_100_000_sessions_end_per_second() {
 #[test]
 fn unapplied_session_ends_are_limited() {
     let mut leader = TestLeader::with_sessions(22_000);
-    let proposed = leader.steps_until(10_000);
+    let proposed = leader.collect_proposals_until(10_000);
     assert_eq!(proposed.len(), 20_000);
     leader.apply(&proposed);
-    let rest = leader.steps_until(10_200);
+    let rest = leader.collect_proposals_until(10_200);
     leader.apply(&rest);
     assert_eq!(leader.session_count(), 0);
 }
@@ -150,7 +150,7 @@ fn unapplied_session_ends_are_limited() {
 fn a_session_that_was_just_attached_survives_a_flood_of_new_sessions() {
     let mut leader = TestLeader::new();
     let attachment = leader.fixture.open_session();
-    assert_eq!(leader.steps_until(2_400), []);
+    assert_eq!(leader.collect_proposals_until(2_400), []);
     // The session's timer is due before the leader has processed the new attachment.
     (0..11_000).for_each(|_| _ = leader.fixture.open_session());
     let (session, secret) = (attachment.session, Secret::new([7; 16]));
@@ -161,19 +161,19 @@ fn a_session_that_was_just_attached_survives_a_flood_of_new_sessions() {
         max_attached_at: attachment.since,
     };
     leader.fixture.apply(&Command::Session(attach));
-    assert_eq!(leader.steps_until(4_400), []);
-    assert_eq!(leader.steps_until(5_000).len(), 11_001);
+    assert_eq!(leader.collect_proposals_until(4_400), []);
+    assert_eq!(leader.collect_proposals_until(5_000).len(), 11_001);
 }
 
 #[test]
-fn keys_do_not_accumulate_at_100_000_per_second() {
+fn expiry_keeps_up_with_100_000_ttl_keys_per_second() {
     let mut leader = TestLeader::new();
     leader.step();
     for round in 0..3 {
         leader.create_with_ttl((0..10_000).map(|number| format!("{round}-{number}")));
         leader.step();
     }
-    assert_eq!(leader.steps_until(1_100), []);
+    assert_eq!(leader.collect_proposals_until(1_100), []);
     for remaining in [20_000, 10_000, 0] {
         let commands = leader.step();
         leader.apply(&commands);
@@ -182,13 +182,13 @@ fn keys_do_not_accumulate_at_100_000_per_second() {
 }
 
 #[test]
-fn long_keys_are_deleted_in_parts_of_limited_size() {
+fn deletion_batches_of_long_keys_respect_byte_limit() {
     let mut leader = TestLeader::new();
     leader.step();
     let long = "k".repeat(4_000);
     leader.create_with_ttl((0..700).map(|number| format!("{number}{long}")));
     // The leader proposes no further keys while the log has not applied the first part.
-    let commands = leader.steps_until(1_500);
+    let commands = leader.collect_proposals_until(1_500);
     let sizes = || commands.iter().map(|command| command.len());
     assert!(sizes().sum::<usize>() < 4_300_000, "{} bytes", sizes().sum::<usize>());
     assert!(sizes().all(|size| size < 140_000));
@@ -206,7 +206,7 @@ fn renewed_keys_do_not_delay_the_deletion_of_others() {
         leader.create_with_ttl((0..10_000).map(|number| format!("{round}-{number}")));
         leader.step();
     }
-    leader.steps_until(1_100);
+    leader.collect_proposals_until(1_100);
     let mut rng = Rng::new(7);
     let mut renewed = 0;
     let mut remaining = Vec::new();

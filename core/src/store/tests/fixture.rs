@@ -18,19 +18,19 @@ pub(super) const SECRET: Secret = Secret::new([7; 16]);
 #[derive(Clone)]
 pub(super) struct TreeFixture {
     pub(super) tree: Store,
-    pub(super) applied: u64,
+    pub(super) applied_revision: u64,
 }
 
 impl TreeFixture {
     pub(super) fn new() -> Self {
-        Self { tree: Store::empty(), applied: 0 }
+        Self { tree: Store::empty(), applied_revision: 0 }
     }
 
     pub(super) fn apply(&mut self, command: &Command) -> Response {
-        self.applied += 1;
+        self.applied_revision += 1;
         let bytes = command.encode();
         assert_eq!(Command::decode(&bytes).as_ref(), Ok(command));
-        self.tree.apply_command(entry_meta(self.applied), &bytes)
+        self.tree.apply_command(entry_meta(self.applied_revision), &bytes)
     }
 
     pub(super) fn apply_session(

@@ -31,7 +31,7 @@ fn sample_items() -> Vec<SnapshotItem> {
 
 proptest! {
     #[test]
-    fn elements_in_any_order_make_the_same_tree(
+    fn load_is_independent_of_element_order(
         (commands, shuffled) in arb_commands().prop_flat_map(|commands| {
             let items = snapshot_items(&mut TreePair::from_commands(&commands).tree);
             (Just(commands), Just(items).prop_shuffle())
@@ -57,7 +57,7 @@ proptest! {
     }
 
     #[test]
-    fn any_elements_make_a_tree_or_an_error(
+    fn loading_arbitrary_elements_never_panics(
         parts in prop::collection::vec((any::<Vec<u8>>(), any::<Vec<u8>>()), 0..4),
     ) {
         let item = |(key, value): (Vec<u8>, Vec<u8>)| SnapshotItem { key: key.into(), value: value.into() };
@@ -69,12 +69,12 @@ proptest! {
 }
 
 #[test]
-fn no_elements_make_an_empty_tree() {
+fn empty_snapshot_loads_as_empty_tree() {
     assert_eq!(load(Vec::new()).map(|tree| tree.digest()), Ok(Store::empty().digest()));
 }
 
 #[test]
-fn a_node_changed_after_the_position_of_the_state_is_refused() {
+fn load_rejects_node_with_future_revision() {
     // If the tree accepted a node that is newer than the loaded state, it could wrongly assume that
     // the next checkpoint already includes the node. Later changes to the node would then be
     // missing from that checkpoint.

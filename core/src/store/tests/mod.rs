@@ -55,12 +55,12 @@ fn arb_commands() -> impl Strategy<Value = Vec<Command>> {
 struct TreePair {
     tree: Store,
     reference: ReferenceTree,
-    applied: u64,
+    applied_revision: u64,
 }
 
 impl TreePair {
     fn new() -> Self {
-        Self { tree: Store::empty(), reference: ReferenceTree::new(), applied: 0 }
+        Self { tree: Store::empty(), reference: ReferenceTree::new(), applied_revision: 0 }
     }
 
     fn from_commands(commands: &[Command]) -> Self {
@@ -73,22 +73,25 @@ impl TreePair {
 
     /// Deletes at most `max_keys` nodes of a subtree in both trees, and compares the results.
     fn clear(&mut self, path: &Path, max_keys: u8) {
-        self.applied += 1;
-        let meta = entry_meta(self.applied);
+        self.applied_revision += 1;
+        let meta = entry_meta(self.applied_revision);
         let mut command = Command::Clear { path: path.clone() }.encode().to_vec();
         // The last two bytes of the command are the maximum number of deleted nodes.
         command.truncate(command.len() - 2);
         command.push(max_keys);
         let result = write_result(self.tree.apply_command(meta, &command));
-        assert_eq!(result, self.reference.clear(self.applied, path, usize::from(max_keys)));
+        assert_eq!(
+            result,
+            self.reference.clear(self.applied_revision, path, usize::from(max_keys))
+        );
     }
 
     /// Applies a command to both trees, and compares the results.
     fn apply(&mut self, command: &Command) {
-        self.applied += 1;
-        let meta = entry_meta(self.applied);
+        self.applied_revision += 1;
+        let meta = entry_meta(self.applied_revision);
         let result = write_result(self.tree.apply_command(meta, &command.encode()));
-        assert_eq!(result, self.reference.apply(self.applied, command));
+        assert_eq!(result, self.reference.apply(self.applied_revision, command));
     }
 }
 

@@ -86,7 +86,7 @@ fn sequential_suffix_exceeds_manually_created_ones() {
 }
 
 #[test]
-fn the_highest_number_is_found_among_many_other_names() {
+fn highest_suffix_is_found_among_unrelated_siblings() {
     let mut fixture = tree_at_level(2);
     fixture.apply(&set("q/job-0000000007", "restored"));
     for day in 0..1_100 {
@@ -98,7 +98,7 @@ fn the_highest_number_is_found_among_many_other_names() {
 }
 
 #[test]
-fn the_search_for_the_highest_number_gives_up_after_a_thousand_names() {
+fn suffix_search_stops_after_1000_skipped_names() {
     let mut fixture = tree_at_level(2);
     fixture.apply(&set("q/job-0000005000", "restored"));
     for n in 1..1_000 {
@@ -111,7 +111,7 @@ fn the_search_for_the_highest_number_gives_up_after_a_thousand_names() {
 }
 
 #[test]
-fn all_searches_of_a_transaction_share_one_limit() {
+fn suffix_searches_in_a_transaction_share_one_limit() {
     let mut fixture = tree_at_level(2);
     for n in 1..=2_000 {
         fixture.apply(&set(&alloc::format!("q/job-{n}"), "short"));

@@ -109,7 +109,7 @@ fn attach_fences_off_the_previous_client() {
 }
 
 #[test]
-fn a_late_copy_of_an_attachment_has_no_effect() {
+fn delayed_duplicate_attach_has_no_effect() {
     let mut fixture = TreeFixture::new();
     let session = fixture.open_session().session;
     let attach = |max_attached_at| SessionCommand::Attach {
@@ -328,7 +328,7 @@ fn session_expires_only_if_no_node_receives_keepalives() {
 }
 
 #[test]
-fn each_keepalive_removes_only_a_few_outdated_ones() {
+fn stale_keepalives_are_cleaned_up_incrementally() {
     let mut fixture = TreeFixture::new();
     let attachment = fixture.open_session();
     let mut keepalives = Keepalives::default();
@@ -339,12 +339,12 @@ fn each_keepalive_removes_only_a_few_outdated_ones() {
         fixture.tree.keep_alive(&mut keepalives, now(2), SessionId::new(session));
     }
     assert!(keepalives.last_received.len() < 1_100, "{} are left", keepalives.last_received.len());
-    assert_eq!(keepalives.unreported.len(), keepalives.last_received.len());
+    assert_eq!(keepalives.unreported_sessions.len(), keepalives.last_received.len());
     assert!(keepalives.last_received.contains_key(&attachment.session), "this session is open");
 }
 
 #[test]
-fn a_shorter_timeout_applies_after_the_earlier_one() {
+fn shortened_session_timeout_applies_after_old_lease_ends() {
     let mut fixture = TreeFixture::new();
     let open = SessionCommand::Open { secret: SECRET, timeout: 60_000, stores_results: true };
     let attachment = fixture.apply_session(open).unwrap().attachment;
@@ -375,7 +375,7 @@ fn a_shorter_timeout_applies_after_the_earlier_one() {
 }
 
 #[test]
-fn a_new_leader_does_not_restart_an_earlier_timeout() {
+fn new_leader_does_not_extend_old_session_lease() {
     let mut fixture = TreeFixture::new();
     let open = SessionCommand::Open { secret: SECRET, timeout: 60_000, stores_results: true };
     let attachment = fixture.apply_session(open).unwrap().attachment;
@@ -431,7 +431,7 @@ fn deletion_of_a_reused_container_is_proposed_again() {
 }
 
 #[test]
-fn equal_numbers_of_different_attachments_are_independent() {
+fn command_ids_differ_between_attachments() {
     let mut fixture = TreeFixture::new();
     let old = fixture.open_session();
     let new = Attachment { since: Revision::new(9), ..old };
@@ -451,7 +451,7 @@ fn a_proposed_deletion_has_no_effect_once_the_key_has_changed() {
         add("box/in", CreateMode::Persistent),
         add("short", CreateMode::TtlMillis(1_000)),
     ]));
-    let time = |fixture: &TreeFixture| entry_meta(fixture.applied).time.as_millis();
+    let time = |fixture: &TreeFixture| entry_meta(fixture.applied_revision).time.as_millis();
     let propose = |fixture: &TreeFixture, after: u64| -> Vec<Command> {
         let now = now(time(fixture) + after);
         let (mut expiry, mut keepalives) = Default::default();
@@ -511,7 +511,7 @@ enum ClientAction {
     Open,
     Attach(u64),
     End(u64),
-    Send { session: u64, rewind: u64, command: Command },
+    Send { session: u64, sequence_rewind: u64, command: Command },
     Unsequenced(Command),
 }
 
@@ -541,7 +541,7 @@ fn arb_action() -> impl Strategy<Value = ClientAction> {
         1 => (0..3u64).prop_map(ClientAction::Attach),
         1 => (0..3u64).prop_map(ClientAction::End),
         9 => (0..3u64, 0..3u64, arb_command())
-            .prop_map(|(session, rewind, command)| ClientAction::Send { session, rewind, command }),
+            .prop_map(|(session, rewind, command)| ClientAction::Send { session, sequence_rewind: rewind, command }),
         2 => arb_command().prop_map(ClientAction::Unsequenced),
     ]
 }
@@ -560,7 +560,7 @@ impl TreeFixture {
         let command = match action {
             ClientAction::Open => {
                 let timeout = 2_000;
-                let stores_results = !self.applied.is_multiple_of(3);
+                let stores_results = !self.applied_revision.is_multiple_of(3);
                 Command::Session(SessionCommand::Open { secret: SECRET, timeout, stores_results })
             }
             ClientAction::Attach(index) => {
@@ -576,7 +576,7 @@ impl TreeFixture {
             ClientAction::End(index) => {
                 Command::Session(SessionCommand::End(self.nth_session(index)?.attachment))
             }
-            ClientAction::Send { session, rewind, command } => {
+            ClientAction::Send { session, sequence_rewind: rewind, command } => {
                 let info = self.nth_session(session)?;
                 let sequence = (info.last + 2).saturating_sub(rewind).max(1);
                 let seq = SessionSeq {
@@ -613,11 +613,11 @@ proptest! {
                 None => drop(stored.remove(&change.key)),
             }
         }
-        let mut copy = TreeFixture { tree: Store::empty(), applied: fixture.applied };
+        let mut copy = TreeFixture { tree: Store::empty(), applied_revision: fixture.applied_revision };
         for (key, value) in &stored {
             copy.tree.load(key, value).unwrap();
         }
-        copy.tree.finish_load(Revision::new(fixture.applied)).unwrap();
+        copy.tree.finish_load(Revision::new(fixture.applied_revision)).unwrap();
         prop_assert_eq!(&copy.tree, &fixture.tree);
         for action in after {
             prop_assert_eq!(copy.perform(action.clone()), fixture.perform(action));

@@ -36,7 +36,7 @@ struct ExpectedSnapshot {
     received: Vec<SnapshotItem>,
 }
 
-fn check_part(
+fn check_snapshot_part(
     snapshot: &mut ExpectedSnapshot,
     items: Vec<SnapshotItem>,
     is_last: bool,
@@ -73,7 +73,7 @@ proptest! {
                         prop_assert_eq!((items, is_last), (Vec::new(), true));
                         continue;
                     };
-                    check_part(snapshot, items, is_last, max_bytes);
+                    check_snapshot_part(snapshot, items, is_last, max_bytes);
                     if is_last {
                         open.remove(&conn);
                     }
@@ -87,7 +87,7 @@ proptest! {
         for (conn, mut snapshot) in open {
             let (items, is_last) = trees.tree.read_snapshot(conn, usize::MAX);
             prop_assert!(is_last);
-            check_part(&mut snapshot, items, is_last, usize::MAX);
+            check_snapshot_part(&mut snapshot, items, is_last, usize::MAX);
         }
     }
 }
@@ -121,7 +121,7 @@ fn snapshot_needs_no_memory_for_later_keys() {
 }
 
 #[test]
-fn a_part_skips_a_limited_number_of_new_keys() {
+fn snapshot_read_skips_a_bounded_number_of_new_keys() {
     let mut tree = Store::empty();
     tree.apply_command(entry_meta(1), &set("z", "old").encode());
     let expected = snapshot_items(&mut tree);

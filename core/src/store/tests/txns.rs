@@ -51,10 +51,10 @@ fn arb_txn() -> impl Strategy<Value = Txn> {
 
 impl TreePair {
     fn transact(&mut self, txn: &Txn) {
-        self.applied += 1;
+        self.applied_revision += 1;
         let command = Command::Txn(txn.clone()).encode();
-        let response = self.tree.apply_command(entry_meta(self.applied), &command);
-        let expected = self.reference.transact(self.applied, txn);
+        let response = self.tree.apply_command(entry_meta(self.applied_revision), &command);
+        let expected = self.reference.transact(self.applied_revision, txn);
         let is_rolled_back = expected.steps.is_err();
         assert_eq!(response, Response::Txn(expected), "{txn:?}");
         assert!(
@@ -67,7 +67,7 @@ impl TreePair {
 
 proptest! {
     #[test]
-    fn a_transaction_does_all_or_nothing(
+    fn transactions_are_atomic(
         before in arb_commands(),
         txns in prop::collection::vec(arb_txn(), 1..6),
     ) {

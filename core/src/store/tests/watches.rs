@@ -126,7 +126,7 @@ fn a_state_from_a_checkpoint_has_the_saved_history() {
 }
 
 #[test]
-fn the_history_is_limited_and_reported_in_parts() {
+fn watch_history_is_bounded_and_paginated() {
     let mut tree = Store::empty();
     let value = "v".repeat(1 << 20);
     for number in 1..=20 {
@@ -159,7 +159,7 @@ fn the_history_is_limited_and_reported_in_parts() {
 }
 
 #[test]
-fn changes_of_cold_keys_outlast_a_flood_of_other_changes() {
+fn history_retains_cold_key_changes_under_write_flood() {
     let mut tree = Store::empty();
     let value = "v".repeat(10_000);
     for number in 1..=2_500 {
@@ -307,7 +307,7 @@ fn index_finds_only_watches_that_cover_a_change() {
 }
 
 #[test]
-fn a_heartbeat_after_a_large_change_leaves_no_memory_charged() {
+fn heartbeat_does_not_leak_fanout_byte_count() {
     let mut fanout = WatchFanout::default();
     let id = fanout.add(&watch("a", WatchScope::Node), 1_u32);
     let value = vec![0; 1 << 20].into();

@@ -50,7 +50,7 @@ pub(crate) const RESULT_OVERHEAD_BYTES: u64 = 128;
 ///
 /// This size decides which commands a session refuses. So it must be the same in all releases, even
 /// if the encoding of results changes.
-pub(crate) fn stored_result_cost(response: &Response) -> u64 {
+pub(crate) fn stored_result_charged_bytes(response: &Response) -> u64 {
     RESULT_OVERHEAD_BYTES + result_bytes(response)
 }
 
@@ -192,7 +192,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn result_cost_equals_length_in_first_format(response in response()) {
+        fn result_bytes_match_encoded_length_of_first_format(response in response()) {
             let encoded = results::encode(&response).unwrap();
             prop_assert_eq!(result_bytes(&response), encoded.len() as u64);
         }

@@ -5,7 +5,7 @@ use crate::api::{Command, Path, SessionCommand, Step};
 
 /// Minimum cost of each check and each step of a transaction, in bytes. An element can be encoded
 /// in four bytes, but takes as long to process as a much larger part of a value.
-const MIN_COST_PER_TXN_ELEMENT: usize = 64;
+const MIN_TXN_ELEMENT_COST_BYTES: usize = 64;
 
 /// Cost of a request that is `bytes` long and contains `elements` checks and steps, in bytes.
 ///
@@ -13,7 +13,7 @@ const MIN_COST_PER_TXN_ELEMENT: usize = 64;
 /// in the limit on the work of one loop iteration.
 pub fn request_cost(bytes: usize, elements: usize) -> usize {
     mutant!(IgnoreElements => return bytes);
-    bytes.max(elements.saturating_mul(MIN_COST_PER_TXN_ELEMENT))
+    bytes.max(elements.saturating_mul(MIN_TXN_ELEMENT_COST_BYTES))
 }
 
 impl Command {

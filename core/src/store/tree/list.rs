@@ -28,7 +28,7 @@ impl Store {
         let mut page = Page { nodes: Vec::new(), more: false };
         let mut bytes_left = MAX_PAGE_BYTES;
         for (key, node) in self.descendants(&parent, after, recursive) {
-            let size = listed_bytes(key, node, with_values);
+            let size = page_entry_bytes(key, node, with_values);
             let is_full = bytes_left < size && !page.nodes.is_empty();
             if is_full || page.nodes.len() >= limit as usize {
                 page.more = true;
@@ -56,7 +56,7 @@ impl Store {
         for (key, node) in
             self.descendants(&parent, after.as_ref(), *recursive).take(*limit as usize)
         {
-            bytes += listed_bytes(key, node, *with_values);
+            bytes += page_entry_bytes(key, node, *with_values);
             if bytes >= MAX_PAGE_BYTES {
                 break;
             }
@@ -65,6 +65,6 @@ impl Store {
     }
 }
 
-fn listed_bytes(key: &Key, node: &Node, with_values: bool) -> usize {
+fn page_entry_bytes(key: &Key, node: &Node, with_values: bool) -> usize {
     NODE_OVERHEAD_BYTES + key.len() + if with_values { node.value().len() } else { 0 }
 }

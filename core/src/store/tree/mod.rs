@@ -34,7 +34,7 @@ use node::{Node, element_bytes};
 use node_map::NodeMap;
 
 /// Number of nodes that can be examined in the time it takes to change one node.
-const SCANS_PER_CHANGE: usize = 8;
+const NODE_SCANS_PER_COST_UNIT: usize = 8;
 
 /// The metadata tree. The root always exists.
 #[derive(Clone, Debug)]
@@ -50,10 +50,10 @@ pub struct Store {
     /// Approximate memory usage of all elements, in bytes.
     pub(super) memory_bytes: usize,
     /// Cost of the last command, measured in changed nodes.
-    pub(super) apply_cost: usize,
+    pub(super) apply_cost_in_nodes: usize,
     /// To generate a name with the next number, a command searches the existing names for the
     /// highest number. This field counts the examined names that have no suitable number.
-    skipped_names: usize,
+    suffix_search_skip_count: usize,
     /// The command that is being applied.
     pub(super) current_command: Option<Payload>,
     /// Changes made by the last command. If there are more than `MAX_EVENTS_PER_ENTRY` changes,
@@ -62,7 +62,7 @@ pub struct Store {
     /// Recent changes, from which interrupted watches can resume.
     pub(super) history: History,
     /// If the last command was a duplicate, the revision at which the original command was applied.
-    pub(super) original_revision: Option<Revision>,
+    pub(super) duplicate_of_revision: Option<Revision>,
     pub(super) indexes: DerivedIndexes,
     /// `None` outside of transactions.
     undo_log: Option<UndoLog>,
@@ -128,9 +128,9 @@ impl Store {
         debug_assert!(meta.revision > self.last_revision, "entries are applied in their order");
         self.last_revision = meta.revision;
         self.history.last_entry_time = meta.time;
-        self.apply_cost = 1;
-        self.skipped_names = 0;
-        self.original_revision = None;
+        self.apply_cost_in_nodes = 1;
+        self.suffix_search_skip_count = 0;
+        self.duplicate_of_revision = None;
         self.effects.clear();
         match command::decode_trusted(command) {
             Ok((None, decoded)) => self.dispatch(meta, decoded, None),
@@ -260,7 +260,7 @@ impl Store {
                 .take(max_keys.saturating_add(1))
                 .collect();
             if descendants.len() > max_keys {
-                self.apply_cost += descendants.len() / SCANS_PER_CHANGE;
+                self.apply_cost_in_nodes += descendants.len() / NODE_SCANS_PER_COST_UNIT;
                 return Err(CommandError::TooManyKeys);
             }
             for key in descendants.into_iter().rev() {
@@ -268,7 +268,7 @@ impl Store {
             }
         }
         self.remove_element(key);
-        self.decrement_parent_count(meta, key);
+        self.decrement_parent_child_count(meta, key);
         Ok(stat)
     }
 
@@ -310,7 +310,7 @@ impl Store {
         }
     }
 
-    fn decrement_parent_count(&mut self, meta: EntryMeta, key: &Key) {
+    fn decrement_parent_child_count(&mut self, meta: EntryMeta, key: &Key) {
         if let Some(parent) = parent_key(key) {
             let updated =
                 self.update_child_count(meta, parent, |children| children.saturating_sub(1));
@@ -351,12 +351,12 @@ impl Default for Store {
             nodes: NodeMap::from_sorted(alloc::vec![(Key::from(""), root)]),
             digest: Digest::ZERO,
             feature_level: Version::FIRST,
-            apply_cost: 0,
-            skipped_names: 0,
+            apply_cost_in_nodes: 0,
+            suffix_search_skip_count: 0,
             current_command: None,
             effects: Vec::new(),
             history: History::default(),
-            original_revision: None,
+            duplicate_of_revision: None,
             indexes: DerivedIndexes::default(),
             undo_log: None,
             dirty_keys: DirtyKeys::default(),

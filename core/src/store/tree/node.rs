@@ -51,7 +51,12 @@ const HEADER_BYTES: usize = 40;
 
 impl CompactHeader {
     fn to_bytes(self) -> [u8; HEADER_BYTES] {
-        let PackedStat { created, modified, created_at, modified_at } = self.stat;
+        let PackedStat {
+            created_revision: created,
+            modified_revision: modified,
+            created_at,
+            modified_at,
+        } = self.stat;
         let words = [self.digest.get(), created, modified, created_at, modified_at];
         let mut bytes = [0; HEADER_BYTES];
         for (chunk, word) in bytes.as_chunks_mut().0.iter_mut().zip(words) {
@@ -66,7 +71,12 @@ impl CompactHeader {
             *word = u64::from_le_bytes(*chunk);
         }
         let [digest, created, modified, created_at, modified_at] = words;
-        let stat = PackedStat { created, modified, created_at, modified_at };
+        let stat = PackedStat {
+            created_revision: created,
+            modified_revision: modified,
+            created_at,
+            modified_at,
+        };
         Self { digest: Digest::new(digest), stat }
     }
 }
@@ -81,8 +91,8 @@ fn split_compact(bytes: &[u8]) -> (CompactHeader, &[u8]) {
 /// list.
 #[derive(Clone, Copy, Debug, Default)]
 struct PackedStat {
-    created: u64,
-    modified: u64,
+    created_revision: u64,
+    modified_revision: u64,
     /// Time of creation in the high bits. The lowest [`VERSION_HALF_BITS`] bits contain the low
     /// half of the version.
     created_at: u64,
@@ -104,8 +114,8 @@ impl PackedStat {
             pack_bits(time.as_millis(), half & ((1 << VERSION_HALF_BITS) - 1), VERSION_HALF_BITS)
         };
         Some(Self {
-            created: stat.created.get(),
-            modified: stat.modified.get(),
+            created_revision: stat.created.get(),
+            modified_revision: stat.modified.get(),
             created_at: pack_time(stat.created_at, stat.version)?,
             modified_at: pack_time(stat.modified_at, stat.version >> VERSION_HALF_BITS)?,
         })
@@ -115,8 +125,8 @@ impl PackedStat {
         let (created_at, low) = unpack_bits(self.created_at, VERSION_HALF_BITS);
         let (modified_at, high) = unpack_bits(self.modified_at, VERSION_HALF_BITS);
         Stat {
-            created: Revision::new(self.created),
-            modified: Revision::new(self.modified),
+            created: Revision::new(self.created_revision),
+            modified: Revision::new(self.modified_revision),
             created_at: WallTime::from_millis(created_at),
             modified_at: WallTime::from_millis(modified_at),
             version: high << VERSION_HALF_BITS | low,
@@ -241,11 +251,11 @@ impl Node {
 
     /// Encodes the node: format, flags, stat, value.
     pub(crate) fn encode(&self) -> Payload {
-        self.encode_with(&mut Vec::with_capacity(self.value().len() + 48))
+        self.encode_with_scratch(&mut Vec::with_capacity(self.value().len() + 48))
     }
 
     /// Like [`Node::encode`], but overwrites `scratch` instead of allocating a temporary buffer.
-    pub(crate) fn encode_with(&self, scratch: &mut Vec<u8>) -> Payload {
+    pub(crate) fn encode_with_scratch(&self, scratch: &mut Vec<u8>) -> Payload {
         scratch.clear();
         scratch.push(FORMAT_VERSION);
         put_stat(scratch, &self.stat());

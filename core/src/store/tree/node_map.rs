@@ -101,7 +101,7 @@ impl NodeMap {
 
     pub(crate) fn remove(&mut self, key: &Key) -> Option<Node> {
         let slot = self.index.remove(key)?;
-        let set = self.set_index(key);
+        let set = self.cache_set_index(key);
         for way in self.cache.get_mut(set).into_iter().flat_map(|set| &mut set.0) {
             way.take_if(|(_, cached)| *cached == slot);
         }
@@ -138,7 +138,7 @@ impl NodeMap {
     pub(crate) fn prefetch(&self, keys: impl Iterator<Item = Key>) {
         let mut wanted = [const { None }; MAX_PREFETCH_KEYS];
         for (entry, key) in wanted.iter_mut().zip(keys) {
-            *entry = self.cache.get(self.set_index(&key)).map(|set| (key, set));
+            *entry = self.cache.get(self.cache_set_index(&key)).map(|set| (key, set));
         }
         for (_, set) in wanted.iter().flatten() {
             black_box(set.0.iter().flatten().count());
@@ -155,12 +155,12 @@ impl NodeMap {
         self.slots.get_mut(slot as usize).expect("every key has a slot")
     }
 
-    fn set_index(&self, key: &Key) -> usize {
+    fn cache_set_index(&self, key: &Key) -> usize {
         key.hash() & self.cache.len().saturating_sub(1)
     }
 
     fn cached_slot(&self, key: &Key) -> Option<u32> {
-        self.cache.get(self.set_index(key))?.find(key)
+        self.cache.get(self.cache_set_index(key))?.find(key)
     }
 
     /// Adds a key that the cache does not contain. Grows the cache with its use.
@@ -171,14 +171,14 @@ impl NodeMap {
         if self.len() > MAX_NODES_WITHOUT_CACHE && sets > self.cache.len() {
             let old = mem::replace(&mut self.cache, alloc::vec![CacheSet::default(); sets]);
             for (key, slot) in old.into_iter().flat_map(|set| set.0).flatten() {
-                self.put_in_set(key, slot);
+                self.put_in_cache_set(key, slot);
             }
         }
-        self.put_in_set(key, slot);
+        self.put_in_cache_set(key, slot);
     }
 
-    fn put_in_set(&mut self, key: Key, slot: u32) {
-        let set = self.set_index(&key);
+    fn put_in_cache_set(&mut self, key: Key, slot: u32) {
+        let set = self.cache_set_index(&key);
         if let Some(CacheSet(ways)) = self.cache.get_mut(set) {
             // Shifts the older keys up to the first free way. A full set loses its oldest key.
             ways.iter_mut().try_fold((key, slot), |newer, way| way.replace(newer));

@@ -51,7 +51,7 @@ impl Store {
                 if recursive {
                     return Some((key, node));
                 }
-                let child = child_towards(parent, key);
+                let child = child_on_path_to(parent, key);
                 if child.len() < key.len() || node.stat().children > 0 {
                     let end = end_of_subtree(child);
                     nodes = iter_from(Bound::Included(end.as_bytes()));
@@ -94,7 +94,7 @@ impl Store {
 }
 
 /// The child of `parent` whose subtree contains `key`. `key` must be below `parent`.
-fn child_towards<'a>(parent: &str, key: &'a str) -> &'a str {
+fn child_on_path_to<'a>(parent: &str, key: &'a str) -> &'a str {
     let name_start = if parent.is_empty() { 0 } else { parent.len() + 1 };
     match key.get(name_start..).and_then(|rest| rest.find('\0')) {
         Some(end) => key.get(..name_start + end).unwrap_or(key),

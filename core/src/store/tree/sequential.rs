@@ -15,7 +15,7 @@ use core::ops::{Bound, RangeInclusive};
 /// First feature level at which a generated number is higher than the numbers in existing names
 /// with the same prefix. At lower levels, a number that is generated after a backup was restored
 /// can be lower than the existing ones, or equal to one of them.
-const SKIP_EXISTING_NUMBERS_LEVEL: Version = Version::new(2);
+const SUFFIX_SEARCH_FEATURE_LEVEL: Version = Version::new(2);
 
 /// The search for the highest number considers only numbers with 10 to 18 digits. Otherwise, a
 /// client could use up all 64-bit numbers by creating a single key with a very high number.
@@ -23,7 +23,7 @@ const SUFFIX_DIGIT_RANGE: RangeInclusive<usize> = 10..=18;
 
 /// A command stops searching for the highest number after it has examined this many names without a
 /// suitable number. All searches in a transaction share this limit.
-const MAX_SKIPPED_NAMES: usize = 1_000;
+const MAX_SUFFIX_SEARCH_SKIPS: usize = 1_000;
 
 fn children_ever_created(stat: &Stat) -> u64 {
     stat.children_version.midpoint(stat.children)
@@ -44,10 +44,10 @@ impl Store {
             "children were added or deleted and not counted"
         );
         let mut number = children_ever_created(&stat);
-        let mut skipped_names = self.skipped_names;
+        let mut skipped_names = self.suffix_search_skip_count;
         let highest = self.highest_suffix(&parent, prefix, &mut skipped_names);
-        self.apply_cost += (skipped_names - self.skipped_names).max(1);
-        self.skipped_names = skipped_names;
+        self.apply_cost_in_nodes += (skipped_names - self.suffix_search_skip_count).max(1);
+        self.suffix_search_skip_count = skipped_names;
         if let Some(highest) = highest
             && highest >= number
         {
@@ -74,7 +74,7 @@ impl Store {
         prefix: &str,
         skipped_names: &mut usize,
     ) -> Option<u64> {
-        if self.feature_level < SKIP_EXISTING_NUMBERS_LEVEL {
+        if self.feature_level < SUFFIX_SEARCH_FEATURE_LEVEL {
             return None;
         }
         let mut start = String::from(parent);
@@ -101,7 +101,7 @@ impl Store {
                 return suffix.parse().ok();
             }
             *skipped_names += 1;
-            if *skipped_names >= MAX_SKIPPED_NAMES {
+            if *skipped_names >= MAX_SUFFIX_SEARCH_SKIPS {
                 return None;
             }
             // In a generated name, only digits follow the prefix. So after the name `job-12x`, for

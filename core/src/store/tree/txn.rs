@@ -98,7 +98,7 @@ impl Store {
     }
 
     fn is_satisfied(&mut self, key: &Key, expected: &ExpectedState) -> bool {
-        self.apply_cost += 1;
+        self.apply_cost_in_nodes += 1;
         let Some(node) = self.node(key) else {
             return *expected == ExpectedState::Absent;
         };
@@ -130,7 +130,7 @@ impl Store {
                 return Ok(StepResult::CheckPassed);
             }
             StepOp::Get => {
-                self.apply_cost += 1;
+                self.apply_cost_in_nodes += 1;
                 let key_value = self.get(&Path::from_validated(path));
                 let value = key_value.as_ref().and_then(|key_value| key_value.value.as_ref());
                 budget.charge_result(path.len() + value.map_or(0, |value| value.len()))?;

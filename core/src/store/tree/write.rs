@@ -152,7 +152,7 @@ impl Store {
     /// Records a change for the next checkpoint. Keeps the node's old version for a rollback, and
     /// for snapshots and checkpoints that are being read.
     fn record_change(&mut self, key: &Key, before: Option<&Stat>, mut old: Option<Node>) {
-        self.apply_cost += 1;
+        self.apply_cost_in_nodes += 1;
         if let (Some(before), Some(old)) = (before, &old) {
             for snapshot in self.frozen_snapshots.values_mut() {
                 snapshot.save_old_version(key, before, old);
@@ -210,22 +210,22 @@ impl Store {
                 None => self.nodes.remove(&key),
             };
             if let Some(undone) = undone {
-                self.account_removed(&key, &undone);
+                self.account_for_removed_element(&key, &undone);
             }
             if let Some(old) = self.nodes.get(&key).cloned() {
-                self.account_added(&key, &old);
+                self.account_for_added_element(&key, &old);
             }
         }
     }
 
     /// Adds an element to the digest, the memory usage and the indexes.
-    pub(crate) fn account_added(&mut self, key: &Key, node: &Node) {
+    pub(crate) fn account_for_added_element(&mut self, key: &Key, node: &Node) {
         self.digest = self.digest.plus(node.digest());
         self.memory_bytes += element_bytes(key, node);
         self.update_indexes(key, None, Some(&node.stat()));
     }
 
-    fn account_removed(&mut self, key: &Key, node: &Node) {
+    fn account_for_removed_element(&mut self, key: &Key, node: &Node) {
         self.digest = self.digest.minus(node.digest());
         self.memory_bytes = self.memory_bytes.saturating_sub(element_bytes(key, node));
         self.update_indexes(key, Some(&node.stat()), None);

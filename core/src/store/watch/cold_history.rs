@@ -21,7 +21,7 @@ const MAX_HOT_SUBTREES: usize = 32;
 const MAX_HOT_SUBTREE_DEPTH: usize = 8;
 /// A subtree is hot if it takes at least `1 / HOT_SHARE_DIVISOR` of the memory when the memory is
 /// used up.
-const HOT_SHARE_DIVISOR: usize = 16;
+const HOT_SUBTREE_SHARE_DIVISOR: usize = 16;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ColdHistory {
@@ -39,7 +39,7 @@ struct HotSubtree {
     /// Key of the subtree's top.
     root: String,
     /// Revision of the last dropped change.
-    last_dropped: Revision,
+    last_dropped_revision: Revision,
     /// Time until which new changes of the subtree are dropped without further examination.
     hot_until: WallTime,
 }
@@ -58,7 +58,7 @@ impl ColdHistory {
     /// True if the watch may have missed a change after this revision that is no longer known.
     pub(super) fn may_lack_changes(&self, watch: &Watch, after: Revision) -> bool {
         let affects_watch = |hot: &HotSubtree| {
-            hot.last_dropped > after && watch.overlaps(&Path::from_key(&hot.root))
+            hot.last_dropped_revision > after && watch.overlaps(&Path::from_key(&hot.root))
         };
         after < self.base_revision || self.hot_subtrees.iter().any(affects_watch)
     }
@@ -101,15 +101,15 @@ impl ColdHistory {
         let active = self.hot_subtrees.iter().filter(|it| it.hot_until > now).count();
         let root = if active < MAX_HOT_SUBTREES { self.hottest_subtree() } else { String::new() };
         let existing = self.hot_subtrees.iter().position(|it| it.root == root);
-        let last_dropped =
-            existing.map_or(Revision::ZERO, |index| self.hot_subtrees.remove(index).last_dropped);
+        let last_dropped = existing
+            .map_or(Revision::ZERO, |index| self.hot_subtrees.remove(index).last_dropped_revision);
         if self.hot_subtrees.len() > MAX_HOT_SUBTREES {
             let oldest = self.hot_subtrees.remove(0);
-            self.discard_through(oldest.last_dropped);
+            self.discard_through(oldest.last_dropped_revision);
         }
         self.hot_subtrees.push(HotSubtree {
             root,
-            last_dropped,
+            last_dropped_revision: last_dropped,
             hot_until: retention_deadline(now),
         });
         for (_, block) in &mut self.blocks {
@@ -124,12 +124,13 @@ impl ColdHistory {
     fn hottest_subtree(&self) -> String {
         let changes = self.blocks.iter().flat_map(|(_, block)| block.encoded_changes());
         let mut keys: Vec<_> = changes.map(|change| (change.key, change.bytes.len())).collect();
-        let hot_threshold = keys.iter().map(|(_, bytes)| bytes).sum::<usize>() / HOT_SHARE_DIVISOR;
+        let hot_threshold =
+            keys.iter().map(|(_, bytes)| bytes).sum::<usize>() / HOT_SUBTREE_SHARE_DIVISOR;
         let mut root: &[u8] = &[];
         for _ in 0..MAX_HOT_SUBTREE_DEPTH {
             let mut children = BTreeMap::<&[u8], usize>::new();
             for (key, bytes) in keys.iter().filter(|(key, _)| *key != root) {
-                *children.entry(child_towards(root, key)).or_default() += bytes;
+                *children.entry(child_on_path_to(root, key)).or_default() += bytes;
             }
             let hot_children = children.into_iter().filter(|(_, bytes)| *bytes >= hot_threshold);
             let Some((child, _)) = hot_children.max_by_key(|(_, bytes)| *bytes) else { break };
@@ -152,10 +153,11 @@ fn without_hot_changes(
     now: WallTime,
 ) -> HistoryBlock {
     // Under full load, most blocks contain only changes of one hot subtree.
-    let covers_block =
-        |hot: &&mut HotSubtree| hot.hot_until > now && block.is_below(hot.root.as_bytes());
+    let covers_block = |hot: &&mut HotSubtree| {
+        hot.hot_until > now && block.are_all_keys_below(hot.root.as_bytes())
+    };
     if let Some(subtree) = hot_subtrees.iter_mut().find(covers_block) {
-        subtree.last_dropped = subtree.last_dropped.max(block.last_revision);
+        subtree.last_dropped_revision = subtree.last_dropped_revision.max(block.last_revision);
         return HistoryBlock::empty_after(block.base_revision);
     }
     block.filtered(|revision, key| {
@@ -163,7 +165,7 @@ fn without_hot_changes(
             .iter_mut()
             .find(|it| it.hot_until > now && subtree_contains(it.root.as_bytes(), key));
         let Some(subtree) = found else { return true };
-        subtree.last_dropped = subtree.last_dropped.max(revision);
+        subtree.last_dropped_revision = subtree.last_dropped_revision.max(revision);
         false
     })
 }
@@ -175,7 +177,7 @@ fn subtree_contains(root: &[u8], key: &[u8]) -> bool {
 }
 
 /// The child of `root` whose subtree contains `key`.
-fn child_towards<'a>(root: &[u8], key: &'a [u8]) -> &'a [u8] {
+fn child_on_path_to<'a>(root: &[u8], key: &'a [u8]) -> &'a [u8] {
     let is_end = |(_, byte): &(usize, &u8)| **byte == SEPARATOR as u8;
     let end = key.iter().enumerate().skip(root.len() + 1).find(is_end);
     end.and_then(|(end, _)| key.get(..end)).unwrap_or(key)
@@ -241,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn subtree_is_retained_again_after_cooling_down() {
+    fn subtree_changes_are_retained_once_it_is_no_longer_hot() {
         let mut cold = ColdHistory::default();
         add(&mut cold, 0, 1, &[change("a", MAX_COLD_HISTORY_BYTES)]);
         add(&mut cold, RETENTION_MILLIS, 2, &[change("a", 1)]);
@@ -267,7 +269,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(40))]
         #[test]
-        fn a_report_is_complete_or_lost(
+        fn watch_report_never_silently_omits_changes(
             entries in prop::collection::vec(
                 (0..1_500u64, prop::collection::vec(("([a-h]{1,2}/){0,2}[a-h]", 0..18u32), 1..4)),
                 1..400,

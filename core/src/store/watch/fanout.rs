@@ -23,14 +23,14 @@ const MAX_MESSAGE_BYTES: usize = 64 << 10;
 
 /// A change is cheap to match with the watches if at most this number of its ancestors can be
 /// watched.
-const MAX_CHEAP_ANCESTORS: usize = 16;
+const MAX_ANCESTORS_FOR_CHEAP_MATCH: usize = 16;
 /// Maximum number of searches in the index for expensive changes, in one loop iteration. A
-/// search counts once more for every [`KEY_BYTES_PER_SEARCH`] of the key.
+/// search counts once more for every [`KEY_BYTES_PER_SEARCH_COST_UNIT`] of the key.
 const MAX_SEARCHES_PER_ITERATION: usize = 50_000;
-const KEY_BYTES_PER_SEARCH: usize = 256;
+const KEY_BYTES_PER_SEARCH_COST_UNIT: usize = 256;
 /// Number of subtrees whose watches are ended separately in one loop iteration. Each takes
 /// a visit to all topics, so a further subtree ends all watches.
-const MAX_ENDED_SUBTREES: usize = 4;
+const MAX_SUBTREE_WATCH_RESETS: usize = 4;
 
 /// All watches at a replica, and the changes that some of them have not reported.
 #[derive(Clone, Debug)]
@@ -43,9 +43,9 @@ pub struct WatchFanout<T> {
     bytes: usize,
     watcher_count: usize,
     /// Searches for expensive changes in this loop iteration.
-    search_count: usize,
+    index_search_count: usize,
     /// Subtrees whose watches have all been ended in this loop iteration.
-    ended_subtrees: Vec<Path>,
+    subtrees_with_ended_watches: Vec<Path>,
 }
 
 /// Topics in which watches may have changes to report.
@@ -61,11 +61,11 @@ impl PendingTopics {
     /// Begins a round of visits to all watches of a topic. If a round is still in progress,
     /// schedules another round after it.
     fn begin_round<T: Copy>(&mut self, id: u64, topic: &mut Topic<T>, revision: Revision) {
-        if !topic.unvisited.is_empty() {
+        if !topic.unvisited_watchers.is_empty() {
             topic.next_round_revision.get_or_insert(revision);
             return;
         }
-        topic.unvisited.extend(topic.watchers.keys());
+        topic.unvisited_watchers.extend(topic.watchers.keys());
         topic.round_revision = revision;
         self.by_revision.insert((revision, id));
         self.queue.push_back(id);
@@ -84,7 +84,7 @@ struct Topic<T> {
     bytes: usize,
     /// Watches that the current round has not visited yet. A round visits each watch of the topic,
     /// and lets it report its changes.
-    unvisited: Vec<T>,
+    unvisited_watchers: Vec<T>,
     /// Revision of the change or heartbeat that started the latest round. While this round is in
     /// progress, `WatchFanout::pending` lists the topic under this revision.
     round_revision: Revision,
@@ -98,7 +98,7 @@ struct QueuedChange {
     entry: RevisionChanges,
     bytes: usize,
     /// Number of watches that have not reported this change.
-    unreported_watchers: usize,
+    pending_watcher_count: usize,
 }
 
 impl<T: Copy + Ord> WatchFanout<T> {
@@ -125,7 +125,7 @@ impl<T: Copy + Ord> WatchFanout<T> {
 
     /// Adds a watch for future changes. Returns the id of its topic.
     pub fn add(&mut self, watch: &Watch, watcher: T) -> u64 {
-        self.ended_subtrees.retain(|subtree| !watch.overlaps(subtree));
+        self.subtrees_with_ended_watches.retain(|subtree| !watch.overlaps(subtree));
         let is_same_watch =
             |id: &u64| self.topics.get(id).is_some_and(|topic| topic.watch == *watch);
         let existing = self.index.watchers_like(watch).find(is_same_watch);
@@ -169,10 +169,10 @@ impl<T: Copy + Ord> WatchFanout<T> {
         if self.watcher_count == 0 {
             return;
         }
-        let searches = self.search_cost(effects);
-        self.search_count = self.search_count.saturating_add(searches);
+        let searches = self.index_search_cost(effects);
+        self.index_search_count = self.index_search_count.saturating_add(searches);
         if exceeds_event_limits(effects)
-            || searches > 0 && self.search_count > MAX_SEARCHES_PER_ITERATION
+            || searches > 0 && self.index_search_count > MAX_SEARCHES_PER_ITERATION
         {
             mutant!(HideLargeChange => return);
             self.end_watches_below(common_ancestor(effects), revision);
@@ -198,29 +198,33 @@ impl<T: Copy + Ord> WatchFanout<T> {
     }
 
     /// Upper bound for the searches that these changes need. Cheap changes do not count.
-    fn search_cost(&self, effects: &[Effect]) -> usize {
+    fn index_search_cost(&self, effects: &[Effect]) -> usize {
         let searches = |key: &str| match self.topics.len().min(key.matches(SEPARATOR).count()) {
-            ..=MAX_CHEAP_ANCESTORS => 0,
-            ancestors => ancestors * (1 + key.len() / KEY_BYTES_PER_SEARCH),
+            ..=MAX_ANCESTORS_FOR_CHEAP_MATCH => 0,
+            ancestors => ancestors * (1 + key.len() / KEY_BYTES_PER_SEARCH_COST_UNIT),
         };
-        let long_keys = effects.iter().filter(|effect| effect.key.len() > 2 * MAX_CHEAP_ANCESTORS);
+        let long_keys =
+            effects.iter().filter(|effect| effect.key.len() > 2 * MAX_ANCESTORS_FOR_CHEAP_MATCH);
         long_keys.map(|effect| searches(&effect.key)).sum()
     }
 
     /// Ends the watches that can see changes at or below `subtree`.
     fn end_watches_below(&mut self, subtree: Path, revision: Revision) {
-        if !self.ended_subtrees.iter().any(|ended| subtree.starts_with(ended)) {
-            let subtree =
-                if self.ended_subtrees.len() < MAX_ENDED_SUBTREES { subtree } else { Path::root() };
+        if !self.subtrees_with_ended_watches.iter().any(|ended| subtree.starts_with(ended)) {
+            let subtree = if self.subtrees_with_ended_watches.len() < MAX_SUBTREE_WATCH_RESETS {
+                subtree
+            } else {
+                Path::root()
+            };
             self.end_watches(revision, |watch| watch.overlaps(&subtree));
-            self.ended_subtrees.push(subtree);
+            self.subtrees_with_ended_watches.push(subtree);
         }
     }
 
     /// Renews the limits for one loop iteration.
     pub fn end_iteration(&mut self) {
-        self.search_count = 0;
-        self.ended_subtrees.clear();
+        self.index_search_count = 0;
+        self.subtrees_with_ended_watches.clear();
         if !self.has_pending() {
             self.pending.queue.clear();
         }
@@ -275,8 +279,8 @@ impl<T: Copy + Ord> WatchFanout<T> {
         loop {
             let id = self.pending.queue.pop_front()?;
             let Some(topic) = self.topics.get_mut(&id) else { continue };
-            let next = topic.unvisited.pop();
-            if topic.unvisited.is_empty() {
+            let next = topic.unvisited_watchers.pop();
+            if topic.unvisited_watchers.is_empty() {
                 self.pending.by_revision.remove(&(topic.round_revision, id));
                 if let Some(revision) = topic.next_round_revision.take() {
                     self.pending.begin_round(id, topic, revision);
@@ -316,7 +320,7 @@ impl<T: Copy + Ord> Topic<T> {
             changes: VecDeque::new(),
             first_sequence: 1,
             bytes: 0,
-            unvisited: Vec::new(),
+            unvisited_watchers: Vec::new(),
             round_revision: Revision::ZERO,
             next_round_revision: None,
         }
@@ -346,7 +350,11 @@ impl<T: Copy + Ord> Topic<T> {
             self.bytes -= oldest.bytes;
         }
         self.bytes += bytes;
-        self.changes.push_back(QueuedChange { entry, bytes, unreported_watchers });
+        self.changes.push_back(QueuedChange {
+            entry,
+            bytes,
+            pending_watcher_count: unreported_watchers,
+        });
     }
 
     /// Index in `changes` of the change with the number `next`.
@@ -383,9 +391,10 @@ impl<T: Copy + Ord> Topic<T> {
     fn release_changes(&mut self, next: u64, count: usize) {
         let start = self.index_of(next);
         for change in self.changes.iter_mut().skip(start).take(count) {
-            change.unreported_watchers = change.unreported_watchers.saturating_sub(1);
+            change.pending_watcher_count = change.pending_watcher_count.saturating_sub(1);
         }
-        while let Some(change) = self.changes.pop_front_if(|change| change.unreported_watchers == 0)
+        while let Some(change) =
+            self.changes.pop_front_if(|change| change.pending_watcher_count == 0)
         {
             self.first_sequence += 1;
             self.bytes -= change.bytes;
@@ -402,8 +411,8 @@ impl<T: Copy + Ord> Default for WatchFanout<T> {
             pending: PendingTopics::default(),
             bytes: 0,
             watcher_count: 0,
-            search_count: 0,
-            ended_subtrees: Vec::new(),
+            index_search_count: 0,
+            subtrees_with_ended_watches: Vec::new(),
         }
     }
 }

@@ -44,7 +44,7 @@ pub(crate) const MAX_EVENTS_PER_ENTRY: usize = 10_000;
 const MAX_GAPS: usize = 100;
 
 /// Approximate maximum number of changes that the replica examines for one response to a watch.
-pub(crate) const MAX_SCANNED_PER_RESPONSE: usize = 1 << 10;
+pub(crate) const MAX_CHANGES_SCANNED_PER_RESPONSE: usize = 1 << 10;
 
 /// Approximate maximum size of the changes in one response to a watch, in bytes.
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
@@ -66,7 +66,7 @@ pub(crate) struct History {
     /// Changes that are being written to a checkpoint.
     checkpoint_writer: Option<HistoryWriter>,
     /// Number of history elements in the last checkpoint.
-    checkpointed_blocks: u16,
+    checkpointed_block_count: u16,
     /// Blocks of the history that were loaded from a checkpoint, each with its index. Empty once
     /// the loading is complete.
     loaded_blocks: Vec<(u16, HistoryBlock)>,
@@ -111,7 +111,7 @@ impl History {
             bytes += block.len();
             blocks.push_front(block);
         }
-        self.checkpoint_writer = Some(HistoryWriter::new(blocks, self.checkpointed_blocks));
+        self.checkpoint_writer = Some(HistoryWriter::new(blocks, self.checkpointed_block_count));
     }
 
     #[cfg(feature = "mutants")]
@@ -124,7 +124,7 @@ impl History {
         let checkpoint_writer = self.checkpoint_writer.as_mut()?;
         let change = checkpoint_writer.next_change();
         if change.is_none() {
-            self.checkpointed_blocks = checkpoint_writer.written_count();
+            self.checkpointed_block_count = checkpoint_writer.written_block_count();
             self.checkpoint_writer = None;
         }
         change
@@ -133,10 +133,10 @@ impl History {
     /// Loads an element of the history from a checkpoint. `name` is the element's name without its
     /// kind.
     pub(crate) fn load_block(&mut self, name: &[u8], value: &[u8]) -> Result<(), LoadError> {
-        const DESCRIPTION: &str = "a part of the latest changes";
-        let index = name.try_into().map_err(|_| LoadError::Malformed(DESCRIPTION))?;
+        const ERROR_DESCRIPTION: &str = "a part of the latest changes";
+        let index = name.try_into().map_err(|_| LoadError::Malformed(ERROR_DESCRIPTION))?;
         let block =
-            HistoryBlock::decode(value).map_err(|error| error.to_load_error(DESCRIPTION))?;
+            HistoryBlock::decode(value).map_err(|error| error.to_load_error(ERROR_DESCRIPTION))?;
         self.loaded_blocks.push((u16::from_be_bytes(index), block));
         Ok(())
     }
@@ -145,7 +145,8 @@ impl History {
     pub(crate) fn finish_load(&mut self, revision: Revision) -> Result<(), LoadError> {
         let mut blocks = mem::take(&mut self.loaded_blocks);
         blocks.sort_unstable_by_key(|(index, _)| *index);
-        self.checkpointed_blocks = blocks.last().map_or(0, |(index, _)| index.saturating_add(1));
+        self.checkpointed_block_count =
+            blocks.last().map_or(0, |(index, _)| index.saturating_add(1));
         self.reset_after(blocks.first().map_or(revision, |(_, first)| first.base_revision));
         for (_, block) in blocks {
             if block.base_revision != self.open_block.last_revision {
@@ -180,7 +181,7 @@ impl History {
         if !self.open_block.is_empty() {
             self.seal_block();
         }
-        self.open_block.skip_to(revision);
+        self.open_block.advance_base_revision(revision);
         self.gaps.push(Gap { revision, subtree });
         if self.gaps.len() > MAX_GAPS {
             let oldest = self.gaps.remove(0);
@@ -201,7 +202,7 @@ impl History {
             self.cold.add(self.last_entry_time, &oldest);
             recycled = Arc::into_inner(oldest);
         }
-        let next = self.open_block.start_next(recycled);
+        let next = self.open_block.seal_and_start_next(recycled);
         self.sealed_blocks.push_back(Arc::new(mem::replace(&mut self.open_block, next)));
     }
 
@@ -237,12 +238,14 @@ impl History {
             // If the limit of examined changes is reached, the response contains the last examined
             // revision, even if the watch covers none of its changes. The client can then continue
             // after this revision.
-            if !effects.is_empty() || scanned >= MAX_SCANNED_PER_RESPONSE {
+            if !effects.is_empty() || scanned >= MAX_CHANGES_SCANNED_PER_RESPONSE {
                 changes.push(RevisionChanges { revision: entry.revision, effects: effects.into() });
             }
             // Check the limits before the iterator decodes the next entry, which may be large.
             let is_last = entry.revision >= self.open_block.last_revision;
-            if !is_last && (scanned >= MAX_SCANNED_PER_RESPONSE || bytes >= MAX_RESPONSE_BYTES) {
+            if !is_last
+                && (scanned >= MAX_CHANGES_SCANNED_PER_RESPONSE || bytes >= MAX_RESPONSE_BYTES)
+            {
                 return WatchReport { changes, status: WatchStatus::MustResume };
             }
         }

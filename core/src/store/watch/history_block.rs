@@ -72,7 +72,7 @@ impl HistoryBlock {
     ///
     /// Reuses the buffers of the discarded block `recycled` if possible, since allocating large
     /// buffers is expensive.
-    pub(super) fn start_next(&mut self, recycled: Option<Self>) -> Self {
+    pub(super) fn seal_and_start_next(&mut self, recycled: Option<Self>) -> Self {
         if self.bytes.capacity() - self.bytes.len() > MAX_BLOCK_BYTES / 8 {
             self.bytes.shrink_to_fit();
         }
@@ -119,14 +119,18 @@ impl HistoryBlock {
 
     /// Adds the changes that the log entry at this revision made.
     pub(crate) fn add(&mut self, revision: Revision, effects: &[Effect]) {
-        self.narrow_prefix(self.is_empty(), effects.iter().map(|effect| &effect.key));
+        self.narrow_common_prefix(self.is_empty(), effects.iter().map(|effect| &effect.key));
         self.begin_entry(revision, effects.len());
         effects.iter().for_each(|effect| put_effect(&mut self.bytes, effect));
     }
 
     /// Shortens the prefix until these keys begin with it. `is_first` is true for the keys of the
     /// block's first entry.
-    fn narrow_prefix<'a>(&mut self, mut is_first: bool, keys: impl Iterator<Item = &'a Key>) {
+    fn narrow_common_prefix<'a>(
+        &mut self,
+        mut is_first: bool,
+        keys: impl Iterator<Item = &'a Key>,
+    ) {
         for key in keys.map(Key::as_bytes) {
             if is_first {
                 is_first = false;
@@ -139,7 +143,7 @@ impl HistoryBlock {
     }
 
     /// True if all changed keys are known to be below the key `ancestor`, without examining them.
-    pub(crate) fn is_below(&self, ancestor: &[u8]) -> bool {
+    pub(crate) fn are_all_keys_below(&self, ancestor: &[u8]) -> bool {
         let rest = self.common_prefix.strip_prefix(ancestor);
         ancestor.is_empty() || rest.is_some_and(|rest| rest.first() == Some(&(SEPARATOR as u8)))
     }
@@ -152,7 +156,7 @@ impl HistoryBlock {
     }
 
     /// Moves the beginning of an empty block to a later revision.
-    pub(super) fn skip_to(&mut self, revision: Revision) {
+    pub(super) fn advance_base_revision(&mut self, revision: Revision) {
         debug_assert!(self.is_empty(), "its changes would be lost");
         self.base_revision = revision;
         self.last_revision = revision;
@@ -249,7 +253,7 @@ impl HistoryBlock {
             if entry.revision <= block.last_revision {
                 return Err(DecodeError::Number);
             }
-            block.narrow_prefix(offset == 0, entry.effects.iter().map(|effect| &effect.key));
+            block.narrow_common_prefix(offset == 0, entry.effects.iter().map(|effect| &effect.key));
             block.maybe_add_seek_point(entry.revision, offset);
             block.last_revision = entry.revision;
         }
@@ -337,10 +341,14 @@ mod tests {
     #[test]
     fn block_tracks_the_common_prefix_of_its_keys() {
         let mut block = block(&[20, 21]);
-        assert!(block.is_below(b"") && block.is_below(b"a") && !block.is_below(b"a\x002"));
+        assert!(
+            block.are_all_keys_below(b"")
+                && block.are_all_keys_below(b"a")
+                && !block.are_all_keys_below(b"a\x002")
+        );
         let other = Effect::new(&Path::parse("ab/1").unwrap(), (None, Some(0)), None);
         block.add(Revision::new(22), &[other]);
-        assert!(block.is_below(b"") && !block.is_below(b"a"));
+        assert!(block.are_all_keys_below(b"") && !block.are_all_keys_below(b"a"));
     }
 
     #[test]
@@ -358,15 +366,15 @@ mod tests {
 
     #[test]
     fn sealed_block_shrinks_and_buffers_are_reused() {
-        let mut small = block(&[2]).start_next(None);
+        let mut small = block(&[2]).seal_and_start_next(None);
         small.add(Revision::new(3), &effects(3));
-        let next = small.start_next(None);
+        let next = small.seal_and_start_next(None);
         assert!(
             small.bytes.capacity() < MAX_BLOCK_BYTES / 4
                 && next.bytes.capacity() >= MAX_BLOCK_BYTES
         );
         let address = next.bytes.as_ptr();
-        assert_eq!(small.start_next(Some(next)).bytes.as_ptr(), address);
+        assert_eq!(small.seal_and_start_next(Some(next)).bytes.as_ptr(), address);
     }
 
     #[test]

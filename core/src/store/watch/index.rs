@@ -154,7 +154,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn all_watched_keys_above_a_key_are_found(
+        fn all_watched_ancestors_are_found(
             watched in prop::collection::btree_set("(a|b|ab)(/(a|b|ab)){0,4}", 0..12),
             text in "(a|b|ab)(/(a|b|ab)){0,5}",
         ) {

@@ -4,7 +4,7 @@
 //! The metadata of a key shows whether the key has changed: it contains the revisions at which the
 //! value was last set, and at which a child was last added or deleted.
 
-use super::history::MAX_SCANNED_PER_RESPONSE;
+use super::history::MAX_CHANGES_SCANNED_PER_RESPONSE;
 use crate::api::{Watch, WatchReport, WatchScope, WatchStatus, parent_key};
 
 use crate::store::tree::Store;
@@ -47,7 +47,7 @@ impl Store {
         for (examined, (key, node)) in (1..).zip(self.descendants(&watched_key, None, true)) {
             let is_covered =
                 watch.reach == WatchScope::Subtree || parent_key(key) == Some(&*watched_key);
-            if examined >= MAX_SCANNED_PER_RESPONSE
+            if examined >= MAX_CHANGES_SCANNED_PER_RESPONSE
                 || is_covered && node.stat().last_change() > after
             {
                 return false;

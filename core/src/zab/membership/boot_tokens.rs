@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lagging_node_accepts_a_disk_with_a_later_record() {
+    fn boot_tokens_are_consistent_with_older_recorded_token() {
         let first = recorded(1, 1);
         let second = recorded(7, 2);
         let tokens = BootTokens::first(token(1)).after_boot(Some(first), true, token(2));

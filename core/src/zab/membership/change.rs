@@ -245,7 +245,7 @@ impl Membership {
         let mut members = self.members().clone();
         let mut changes = self.changes().clone();
         members.retain(|node, _| running.added.is_none_or(|added| *node < added));
-        members.values_mut().for_each(|member| member.addresses.reclaim());
+        members.values_mut().for_each(|member| member.addresses.restore_released());
         changes.targets.clear();
         set_last_outcome(&mut changes, ChangeOutcome::Cancelled);
         Ok(self.next_version(version, members, changes))
@@ -281,7 +281,7 @@ fn apply_steps(
             }
             ChangeStep::SetRole { node, role } => {
                 let member = members.get(node).ok_or(ChangeError::Unknown(*node))?;
-                if *role == role_of(member.kind) {
+                if *role == target_role_of(member.kind) {
                     changes.targets.remove(node);
                 } else {
                     changes.targets.insert(*node, *role);
@@ -305,7 +305,7 @@ fn apply_steps(
     Ok(added)
 }
 
-fn role_of(kind: MemberKind) -> TargetRole {
+fn target_role_of(kind: MemberKind) -> TargetRole {
     match kind {
         MemberKind::Voter => TargetRole::Voter,
         MemberKind::Learner => TargetRole::Learner,
@@ -345,7 +345,7 @@ fn add_learner(
             && !removed.election_addr().is_empty()
             && removed.addresses.conflicts_with(addresses)
         {
-            removed.addresses.release();
+            removed.addresses.mark_released();
         }
     }
     let last = changes.last_id;

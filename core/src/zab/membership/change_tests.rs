@@ -130,7 +130,7 @@ fn a_replaced_member_keeps_addresses_that_the_new_one_does_not_use() {
 }
 
 #[test]
-fn a_cancelled_replacement_at_the_same_addresses_leaves_the_member_as_it_was() {
+fn cancelled_in_place_replacement_restores_member() {
     let three_voters = formed_membership(3);
     let id = ChangeId::new(1);
     let replaced = NodeId::new(3);
@@ -182,7 +182,7 @@ fn relocate(
 }
 
 #[test]
-fn addresses_that_are_set_during_a_change_remain_when_it_ends() {
+fn address_updates_during_reconfig_survive_its_end() {
     let directory = Incarnation::new(4);
     let kind = MemberKind::Voter;
     let add = ChangeStep::Add { directory, addresses: addresses(4), kind };

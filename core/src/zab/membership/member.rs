@@ -42,8 +42,9 @@ pub(super) struct Endpoint<'a> {
     pub(super) address: &'a str,
 }
 
-/// Marks a released address: [`Addresses::release`] adds this prefix to the purpose of the address.
-const RELEASED_PREFIX: &str = "released-";
+/// Marks a released address: [`Addresses::mark_released`] adds this prefix to the purpose of the
+/// address.
+const RELEASED_ADDRESS_PREFIX: &str = "released-";
 
 impl Addresses {
     /// The purpose of the address that receives votes, over UDP.
@@ -63,20 +64,22 @@ impl Addresses {
         self.0.insert(purpose.into(), address.into());
     }
 
-    /// Releases the addresses, so that another member can use them. [`Self::reclaim`] restores
-    /// them.
-    pub(super) fn release(&mut self) {
+    /// Releases the addresses, so that another member can use them. [`Self::restore_released`]
+    /// restores them.
+    pub(super) fn mark_released(&mut self) {
         let all = core::mem::take(&mut self.0).into_iter();
         self.0 = all
-            .map(|(purpose, address)| (alloc::format!("{RELEASED_PREFIX}{purpose}"), address))
+            .map(|(purpose, address)| {
+                (alloc::format!("{RELEASED_ADDRESS_PREFIX}{purpose}"), address)
+            })
             .collect();
     }
 
     /// Restores released addresses.
-    pub(super) fn reclaim(&mut self) {
+    pub(super) fn restore_released(&mut self) {
         let all = core::mem::take(&mut self.0).into_iter();
         let strip_released = |purpose: String| {
-            purpose.strip_prefix(RELEASED_PREFIX).map(String::from).unwrap_or(purpose)
+            purpose.strip_prefix(RELEASED_ADDRESS_PREFIX).map(String::from).unwrap_or(purpose)
         };
         self.0 = all.map(|(purpose, address)| (strip_released(purpose), address)).collect();
     }

@@ -31,7 +31,7 @@ pub struct Ensemble {
     ///
     /// Members with different logs report different memberships, and a report may be forged. So a
     /// new report does not replace the older ones.
-    advertised: Vec<Arc<Membership>>,
+    advertised_memberships: Vec<Arc<Membership>>,
     /// For members with several possible addresses, the index of the latest attempt to connect.
     /// It selects the address (see [`Ensemble::member`]).
     pub(super) dial_attempts: BTreeMap<NodeId, usize>,
@@ -53,7 +53,13 @@ impl Ensemble {
     pub fn new(committed: Arc<Membership>) -> Self {
         let boot_tokens = committed.boot_tokens();
         let advertised = Vec::new();
-        Self { committed, pending: None, advertised, dial_attempts: BTreeMap::new(), boot_tokens }
+        Self {
+            committed,
+            pending: None,
+            advertised_memberships: advertised,
+            dial_attempts: BTreeMap::new(),
+            boot_tokens,
+        }
     }
 
     /// The last committed membership.
@@ -77,26 +83,26 @@ impl Ensemble {
         if membership.version() <= self.latest().version() {
             return false;
         }
-        let known = self.advertised.iter().position(|known| *known == membership);
+        let known = self.advertised_memberships.iter().position(|known| *known == membership);
         if let Some(index) = known {
-            self.advertised.remove(index);
+            self.advertised_memberships.remove(index);
         } else {
-            self.advertised.truncate(MAX_ADVERTISED_MEMBERSHIPS - 1);
+            self.advertised_memberships.truncate(MAX_ADVERTISED_MEMBERSHIPS - 1);
         }
-        self.advertised.insert(0, membership);
+        self.advertised_memberships.insert(0, membership);
         known.is_none()
     }
 
     /// The newer memberships that other members have reported, starting with the most recent
     /// report.
     pub fn advertised(&self) -> &[Arc<Membership>] {
-        &self.advertised
+        &self.advertised_memberships
     }
 
     /// Forgets the reported memberships. A node that serves clients does not need them, because it
     /// has the log of an established leader.
     pub fn forget_advertised(&mut self) {
-        self.advertised.clear();
+        self.advertised_memberships.clear();
         self.dial_attempts.clear();
     }
 
@@ -109,7 +115,7 @@ impl Ensemble {
         // Until the new membership is committed, removed members count towards quorums of the old
         // one. So this node must still reject old copies of their disks.
         self.replace_boot_tokens(&membership, prev_txid);
-        self.advertised.retain(|newer| newer.version() > membership.version());
+        self.advertised_memberships.retain(|newer| newer.version() > membership.version());
         self.pending = Some(PendingMembership { membership, prev_txid });
     }
 
@@ -219,7 +225,7 @@ impl Ensemble {
 
     /// True if `node` is a voter of a newer membership that another member has reported.
     pub fn is_advertised_voter(&self, node: NodeId) -> bool {
-        self.advertised.iter().any(|newer| newer.is_voter(node))
+        self.advertised_memberships.iter().any(|newer| newer.is_voter(node))
     }
 
     /// True until the first membership in the log is committed, which requires all initial voters.
@@ -229,7 +235,7 @@ impl Ensemble {
 
     /// All memberships that are in force or were reported.
     pub(super) fn known_memberships(&self) -> impl Iterator<Item = &Arc<Membership>> {
-        self.advertised.iter().chain(self.pending()).chain([&self.committed])
+        self.advertised_memberships.iter().chain(self.pending()).chain([&self.committed])
     }
 
     /// The members of all memberships that are in force or were reported.
@@ -299,22 +305,22 @@ mod tests {
         })
     }
 
-    fn among(ids: &[u32]) -> impl Fn(NodeId) -> bool + '_ {
+    fn is_one_of(ids: &[u32]) -> impl Fn(NodeId) -> bool + '_ {
         |node| ids.contains(&node.get())
     }
 
     #[test]
     fn learners_never_count_towards_a_quorum() {
         let three = Ensemble::new(membership(txid(1), &[1, 2, 3], &[4, 5]));
-        assert!(three.is_quorum(among(&[1, 2])));
-        assert!(!three.is_quorum(among(&[1, 4, 5])));
+        assert!(three.is_quorum(is_one_of(&[1, 2])));
+        assert!(!three.is_quorum(is_one_of(&[1, 4, 5])));
         let four = Ensemble::new(membership(txid(1), &[1, 2, 3, 4], &[]));
-        assert!(!four.is_quorum(among(&[1, 2])));
-        assert!(four.is_quorum(among(&[1, 2, 4])));
+        assert!(!four.is_quorum(is_one_of(&[1, 2])));
+        assert!(four.is_quorum(is_one_of(&[1, 2, 4])));
     }
 
     #[test]
-    fn reports_of_members_with_different_logs_do_not_replace_each_other() {
+    fn divergent_advertised_memberships_are_all_kept() {
         let mut ensemble = Ensemble::new(membership(txid(1), &[1, 2, 3], &[]));
         let old = membership(txid(2), &[1, 3, 4], &[]);
         let new = membership(txid(9), &[1, 6], &[7]);
@@ -345,17 +351,17 @@ mod tests {
     #[test]
     fn initial_membership_needs_all_voters() {
         let forming = Ensemble::new(membership(Txid::ZERO, &[1, 2, 3], &[]));
-        assert!(!forming.is_quorum(among(&[1, 2])));
-        assert!(forming.is_quorum(among(&[1, 2, 3])));
+        assert!(!forming.is_quorum(is_one_of(&[1, 2])));
+        assert!(forming.is_quorum(is_one_of(&[1, 2, 3])));
     }
 
     #[test]
     fn a_pending_membership_needs_both_majorities() {
         let mut ensemble = Ensemble::new(membership(txid(1), &[1, 2, 3], &[]));
         ensemble.append_membership(membership(txid(5), &[3, 4, 5], &[]), txid(4));
-        assert!(!ensemble.is_quorum(among(&[1, 2])));
-        assert!(!ensemble.is_quorum(among(&[4, 5])));
-        assert!(ensemble.is_quorum(among(&[2, 3, 4])));
+        assert!(!ensemble.is_quorum(is_one_of(&[1, 2])));
+        assert!(!ensemble.is_quorum(is_one_of(&[4, 5])));
+        assert!(ensemble.is_quorum(is_one_of(&[2, 3, 4])));
         // Nodes 1 and 2 have the whole log, but form a majority only in the old membership. So only
         // the entries before the change are committed.
         let durable_txid_of = |node: NodeId| if node.get() <= 2 { txid(9) } else { Txid::ZERO };
@@ -364,7 +370,7 @@ mod tests {
         assert_eq!(ensemble.quorum_txid(durable_txid_of), txid(9));
         ensemble.commit(txid(6));
         assert_eq!(ensemble.pending(), None);
-        assert!(ensemble.is_quorum(among(&[4, 5])));
+        assert!(ensemble.is_quorum(is_one_of(&[4, 5])));
     }
 
     #[test]
@@ -375,7 +381,7 @@ mod tests {
         assert!(ensemble.pending().is_some());
         ensemble.truncate(txid(4), &membership(txid(1), &[1, 2, 3], &[]));
         assert!(ensemble.pending().is_none());
-        assert!(ensemble.is_quorum(among(&[1, 2])));
+        assert!(ensemble.is_quorum(is_one_of(&[1, 2])));
     }
 
     #[test]
@@ -386,7 +392,7 @@ mod tests {
         let token = BootToken::new(7);
         ensemble.record_boot_tokens(txid(2), &[(node, token)]);
         assert_eq!(ensemble.boot_token_of(node), Some(RecordedToken { at: txid(2), life: token }));
-        assert!(ensemble.pending().is_none() && ensemble.is_quorum(among(&[1, 2])));
+        assert!(ensemble.pending().is_none() && ensemble.is_quorum(is_one_of(&[1, 2])));
         ensemble.truncate(txid(1), &three);
         assert_eq!(ensemble.boot_token_of(node), None);
         let membership = three.with_boot_tokens([(txid(2), [(node, token)].as_slice())]);

@@ -15,7 +15,7 @@ impl Ensemble {
     /// The description of a member. If the known memberships disagree about its address for
     /// connections, this is the description for the latest connection attempt.
     pub fn member(&self, node: NodeId) -> Option<&Member> {
-        let variants = self.member_variants(node, Member::message_addr);
+        let variants = self.member_records_by_address(node, Member::message_addr);
         let attempt = self.dial_attempts.get(&node).copied().unwrap_or(0);
         mutant!(DialNewestAddressOnly: attempt = 0_usize);
         variants.get(attempt.checked_rem(variants.len())?).copied()
@@ -23,7 +23,7 @@ impl Ensemble {
 
     /// The addresses to which each datagram for a member must be sent. Usually there is only one.
     pub fn election_addresses(&self, node: NodeId) -> Vec<&str> {
-        let variants = self.member_variants(node, Member::election_addr);
+        let variants = self.member_records_by_address(node, Member::election_addr);
         mutant!(VoteToNewestAddressOnly => return variants.first().map(|it| it.election_addr()).into_iter().collect());
         variants.into_iter().map(Member::election_addr).collect()
     }
@@ -51,11 +51,15 @@ impl Ensemble {
 
     /// True if the known memberships disagree about the address for connections to `node`.
     pub(crate) fn has_several_addresses(&self, node: NodeId) -> bool {
-        self.member_variants(node, Member::message_addr).len() > 1
+        self.member_records_by_address(node, Member::message_addr).len() > 1
     }
 
     /// One description of `node` for each distinct `address`, starting with the newest membership.
-    fn member_variants(&self, node: NodeId, address: fn(&Member) -> &str) -> Vec<&Member> {
+    fn member_records_by_address(
+        &self,
+        node: NodeId,
+        address: fn(&Member) -> &str,
+    ) -> Vec<&Member> {
         mutant!(ResolveNewestMembershipOnly => return self.latest().members().get(&node).into_iter().collect());
         let mut memberships: Vec<_> = self.known_memberships().collect();
         memberships.sort_by_key(|membership| Reverse(membership.version()));
@@ -111,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_on_which_the_memberships_agree_is_used_once() {
+    fn addresses_are_deduplicated_across_memberships() {
         let mut ensemble = Ensemble::new(membership(1, "votes", "old"));
         ensemble.append_membership(membership(2, "votes", "new"), txid(1));
         assert_eq!(ensemble.election_addresses(NODE), ["votes"]);

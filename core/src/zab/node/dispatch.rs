@@ -89,7 +89,7 @@ impl Role {
                 self.on_store_progress(cx)
             }
             Event::SpaceShort(is_low) => {
-                cx.state.space.is_disk_low = is_low;
+                cx.state.space_usage.is_disk_low = is_low;
                 // If disk space is short, begin the next checkpoint at once: only a checkpoint
                 // frees the space of deleted data.
                 cx.checkpoint_if_due();
@@ -103,7 +103,7 @@ impl Role {
                 match self {
                     Self::Following(following) => following.on_snapshot_staged(cx, stage_id, parts),
                     Self::Looking(_) | Self::Discovering(_) | Self::Leading(_) | Self::Halted => {
-                        cx.on_suspended_staged(stage_id, parts);
+                        cx.on_suspended_snapshot_staged(stage_id, parts);
                     }
                 }
                 Transition::Stay
@@ -112,7 +112,7 @@ impl Role {
                 match self {
                     Self::Following(following) => following.on_snapshot_sealed(cx, stage_id),
                     Self::Looking(_) | Self::Discovering(_) | Self::Leading(_) | Self::Halted => {
-                        cx.on_suspended_sealed(stage_id);
+                        cx.on_suspended_snapshot_sealed(stage_id);
                     }
                 }
                 Transition::Stay
@@ -122,7 +122,7 @@ impl Role {
                     following.on_snapshot_verified(cx, stage_id, is_valid)
                 }
                 Self::Looking(_) | Self::Discovering(_) | Self::Leading(_) | Self::Halted => {
-                    cx.on_suspended_verified(stage_id, is_valid);
+                    cx.on_suspended_snapshot_verified(stage_id, is_valid);
                     Transition::Stay
                 }
             },
@@ -195,7 +195,7 @@ impl Role {
         if cx.state.store_stall_deadline().is_some_and(|at| at <= cx.now.at) {
             return Transition::Halt(HaltReason::StateStoreStalled);
         }
-        cx.state.requests.expire(
+        cx.state.requests.expire_requests(
             cx.now.at,
             cx.state.is_serving,
             cx.state.cfg.timeouts.disk,
@@ -205,7 +205,9 @@ impl Role {
         cx.persist_commit_if_idle();
         // During an election, do not let the disk remove old log entries: if this node leads again,
         // its followers may need them.
-        if cx.state.space.is_disk_low && !matches!(self, Self::Looking(_) | Self::Discovering(_)) {
+        if cx.state.space_usage.is_disk_low
+            && !matches!(self, Self::Looking(_) | Self::Discovering(_))
+        {
             // Usually, the disk learns after each checkpoint which entries the followers need. But
             // without new entries there is no checkpoint, so tell the disk here, too.
             cx.update_retention(self.retention_hold());
@@ -251,7 +253,7 @@ impl Role {
                 Transition::Stay
             }
         };
-        if next == Transition::Stay && cx.try_acquire_reply(vote.from) {
+        if next == Transition::Stay && cx.try_acquire_reply_permit(vote.from) {
             self.reply_to_vote(cx, &vote);
         }
         next
@@ -322,7 +324,7 @@ impl Role {
             Self::Discovering(discovering) => discovering.on_peer_identified(cx, conn, peer),
             Self::Leading(leading) => leading.on_peer_identified(cx, conn, peer),
             Self::Following(_) | Self::Halted => {
-                peer_auth::redirect(cx, conn, &peer);
+                peer_auth::refuse_as_non_leader(cx, conn, &peer);
                 Transition::Stay
             }
         }
@@ -363,7 +365,7 @@ impl Role {
                 following.forward_writes(cx);
                 Transition::Stay
             }
-            Self::Leading(leading) => leading.maybe_propose_queued(cx),
+            Self::Leading(leading) => leading.maybe_propose_queued_writes(cx),
             Self::Looking(_) | Self::Discovering(_) | Self::Halted => Transition::Stay,
         }
     }

@@ -111,8 +111,8 @@ impl Node {
             Role::Halted => Some(HealthIssue::Halted),
         };
         let space_issues = [
-            (state.space.is_disk_low, HealthIssue::DiskFull),
-            (state.space.is_state_full, HealthIssue::StateFull),
+            (state.space_usage.is_disk_low, HealthIssue::DiskFull),
+            (state.space_usage.is_state_full, HealthIssue::StateFull),
             (self.is_out_of_space() && !state.is_out_of_space(), HealthIssue::EnsembleFull),
         ];
         let space_issues =
@@ -136,7 +136,7 @@ impl Node {
 
     /// True while the disk of this node has too little free space.
     pub fn is_disk_full(&self) -> bool {
-        self.state.space.is_disk_low
+        self.state.space_usage.is_disk_low
     }
 
     /// The last time that this node heard from its leader, or the current time if it is an
@@ -161,7 +161,7 @@ impl Node {
     }
 
     pub(crate) fn set_state_full(&mut self, is_full: bool) {
-        self.state.space.is_state_full = is_full;
+        self.state.space_usage.is_state_full = is_full;
     }
 
     /// See [`Replica::report_reachable`](crate::replica::Replica::report_reachable).
@@ -195,9 +195,9 @@ impl Node {
 
     /// Makes all later linearizable reads wait until the current log entries are applied. Has no
     /// effect unless this node leads.
-    pub(crate) fn delay_reads(&mut self) {
+    pub(crate) fn delay_reads_until_log_applied(&mut self) {
         if let Role::Leading(leading) = &mut self.role {
-            leading.delay_reads(self.state.log.last().txid);
+            leading.delay_reads_until_applied(self.state.log.last().txid);
         }
     }
 
@@ -273,7 +273,7 @@ impl Node {
     /// is interrupted.
     pub fn snapshot_reads(&self) -> Vec<(ConnId, Option<ConnId>)> {
         match &self.role {
-            Role::Leading(leading) => leading.snapshot_reads(),
+            Role::Leading(leading) => leading.pending_snapshot_reads(),
             Role::Looking(_) | Role::Following(_) | Role::Discovering(_) | Role::Halted => {
                 Vec::new()
             }
@@ -283,7 +283,7 @@ impl Node {
     /// Checks whether this node can execute an operator's request, but does not execute it.
     pub fn check_admin(&self, request: &AdminRequest) -> Result<(), ChangeError> {
         match &self.role {
-            Role::Leading(leading) => leading.check_admin(&self.state, request).map(|_| ()),
+            Role::Leading(leading) => leading.check_admin_request(&self.state, request).map(|_| ()),
             Role::Looking(_) | Role::Following(_) | Role::Discovering(_) | Role::Halted => {
                 Err(ChangeError::NotLeading)
             }
@@ -330,7 +330,7 @@ impl Node {
             "commit {} beyond the log's end {last}",
             state.commit.index
         );
-        if !state.is_installing() {
+        if !state.is_installing_snapshot() {
             assert!(applied <= state.durable_txid, "applied {applied} is not durable");
             assert_eq!(state.log.position_at(applied), Some(state.applied), "not in the log");
             assert!(state.checkpointed_upto() <= applied, "a checkpoint ahead of what is applied");

@@ -39,13 +39,13 @@ mod tests {
     use alloc::string::String;
     use alloc::sync::Arc;
 
-    fn at(seconds: u64) -> Now {
+    fn clock_at_seconds(seconds: u64) -> Now {
         Now { at: Instant::from_micros(seconds * 1_000_000), wall: WallTime::default() }
     }
 
     /// Creates a node of a three-node ensemble, with an empty disk. The node was started at `start`
     /// seconds, and has looked for a leader for one second.
-    fn looking_since(start: u64) -> Node {
+    fn node_looking_since(start: u64) -> Node {
         let node = NodeId::new(1);
         let member = Member::initial(String::new(), String::new());
         let members = (1..=3).map(|id| (NodeId::new(id), member.clone()));
@@ -57,31 +57,31 @@ mod tests {
         // Replay protection counts the datagrams that a node sends, which makes equivalent nodes
         // differ. So the search turns replay protection off.
         let config = Config { unstamped: true, ..Config::new(node) };
-        let node = Node::restore(config, recovered, 1, at(start), &mut out);
+        let node = Node::restore(config, recovered, 1, clock_at_seconds(start), &mut out);
         let mut node = node.expect("an empty disk is good");
-        node.handle(at(start + 1), Event::Tick, &mut out);
+        node.handle(clock_at_seconds(start + 1), Event::Tick, &mut out);
         node
     }
 
     #[test]
     fn rebase_makes_nodes_with_different_start_times_equal() {
-        let mut early = looking_since(5);
-        let mut late = looking_since(50);
+        let mut early = node_looking_since(5);
+        let mut late = node_looking_since(50);
         assert_ne!(early, late);
-        early.rebase(at(3).at, 0);
-        late.rebase(at(3).at, 0);
+        early.rebase(clock_at_seconds(3).at, 0);
+        late.rebase(clock_at_seconds(3).at, 0);
         assert_eq!(early, late);
     }
 
     #[test]
     fn rebase_does_not_change_behaviour() {
-        let mut node = looking_since(5);
+        let mut node = node_looking_since(5);
         let mut rebased = node.clone();
-        rebased.rebase(at(3).at, 0);
+        rebased.rebase(clock_at_seconds(3).at, 0);
         let mut out = Actions::new();
         let mut rebased_out = Actions::new();
-        node.handle(at(16), Event::Tick, &mut out);
-        rebased.handle(at(13), Event::Tick, &mut rebased_out);
+        node.handle(clock_at_seconds(16), Event::Tick, &mut out);
+        rebased.handle(clock_at_seconds(13), Event::Tick, &mut rebased_out);
         assert!(!out.actions.is_empty(), "the vote is resent");
         assert_eq!(out, rebased_out);
     }

@@ -57,7 +57,7 @@ pub(super) fn verify_voter(cx: &mut Context<'_>, vote: &Vote) -> Option<VoteChec
         }
         return None;
     }
-    if is_other_disk(cx, from, vote.cluster, vote.incarnation)
+    if is_foreign_or_wrong_disk(cx, from, vote.cluster, vote.incarnation)
         && !may_have_reused_id(cx, from, vote.cluster)
     {
         cx.note(Note::WrongDisk { node: from, presents: vote.incarnation });
@@ -89,7 +89,7 @@ pub(super) fn names_unknown_candidate(cx: &Context<'_>, vote: &Vote) -> bool {
 
 /// Refuses a connection, because this node does not lead. If the other node has missed a membership
 /// change, sends it the newest membership.
-pub(super) fn redirect(cx: &mut Context<'_>, conn: ConnId, peer: &IdentifiedPeer) {
+pub(super) fn refuse_as_non_leader(cx: &mut Context<'_>, conn: ConnId, peer: &IdentifiedPeer) {
     send_newer_membership(cx, conn, &peer.info);
     cx.close(conn, CloseReason::NotLeading);
 }
@@ -123,7 +123,7 @@ pub(super) fn admit_peer(
         cx.close(conn, CloseReason::NotLeading);
         return None;
     }
-    if is_other_disk(cx, info.node, info.cluster, info.incarnation)
+    if is_foreign_or_wrong_disk(cx, info.node, info.cluster, info.incarnation)
         && may_have_reused_id(cx, info.node, info.cluster)
     {
         // Either this node's log is outdated or the peer's disk is wrong. In both cases the peer
@@ -166,7 +166,7 @@ fn verify_peer(cx: &mut Context<'_>, info: &FollowerInfo) -> Result<Version, Rej
     if cx.state.ensemble.member(info.node).is_none() && !is_foreign_cluster(cx, info.cluster) {
         return Err(Rejection::NotMember { version: cx.state.ensemble.committed().version() });
     }
-    if is_other_disk(cx, info.node, info.cluster, info.incarnation) {
+    if is_foreign_or_wrong_disk(cx, info.node, info.cluster, info.incarnation) {
         cx.note(Note::WrongDisk { node: info.node, presents: info.incarnation });
         return Err(Rejection::WrongDisk);
     }
@@ -190,7 +190,7 @@ fn is_of_this_ensemble(
 
 /// True if a node belongs to another ensemble, or if the id of its disk is not the one that this
 /// ensemble has recorded.
-fn is_other_disk(
+fn is_foreign_or_wrong_disk(
     cx: &Context<'_>,
     node: NodeId,
     cluster: Option<ClusterId>,

@@ -25,7 +25,7 @@ impl Node {
         }
         let now = self.advance_clock(now);
         let probed = self.state.newest_probed_membership(results);
-        self.state.probed_membership = self.state.probed_membership.max(probed);
+        self.state.probed_membership_version = self.state.probed_membership_version.max(probed);
         let is_active = matches!(self.role, Role::Discovering(_) | Role::Leading(_));
         let is_behind = probed > self.state.ensemble.latest().version();
         let next = match self.state.ensemble_conflict(results) {

@@ -53,7 +53,7 @@ fn switch_role(cx: &mut Context<'_>, old: Role, next: Transition) -> (Role, Tran
     let was_attempt = !matches!(old, Role::Looking(_) | Role::Halted);
     let early_peers = leave_role(cx, old, &next);
     if next == Transition::StartElection(LeaveReason::Fault) {
-        cx.state.backoff.mark_failed();
+        cx.state.backoff.mark_attempt_failed();
     }
     if was_attempt {
         cx.state.backoff.end_attempt(cx.now.at, &cx.state.cfg.timeouts);
@@ -61,7 +61,7 @@ fn switch_role(cx: &mut Context<'_>, old: Role, next: Transition) -> (Role, Tran
     cx.state.backoff.begin_attempt();
     cx.state.is_serving = false;
     cx.state.is_catching_up = false;
-    mutant!(KeepDuties, cx.state.io.clear_after_flush() => ());
+    mutant!(KeepDuties, cx.state.io.clear_after_flush_tasks() => ());
     cx.state.requests.requeue_reads(cx.state.commit.index);
     // The next leader would receive the waiting reports late, and mistake old client keepalives for
     // recent ones. So drop the reports: the application reports all keepalives to each new leader.
@@ -69,7 +69,7 @@ fn switch_role(cx: &mut Context<'_>, old: Role, next: Transition) -> (Role, Tran
     if next == Transition::StartElection(LeaveReason::SlowDisk) {
         // The node's disk hangs, and the node joins no leader until the disk works again. So it
         // refuses the waiting requests, and the clients can try other nodes.
-        cx.state.requests.refuse_queued(cx.out);
+        cx.state.requests.refuse_queued_requests(cx.out);
     }
     mutant!(FailOnStepDown => cx.refuse_sent_writes());
     match next {
@@ -117,28 +117,28 @@ fn leave_role(
             if *next == Transition::StartDiscovery {
                 early_peers = core::mem::take(&mut looking.early_peers);
             }
-            looking.leave(cx);
+            looking.leave_role(cx);
         }
         Role::Following(following) => {
             let leader = following.leader;
             if let Some(why) = why {
                 cx.note(Note::LeftLeader { leader, why });
             }
-            following.leave(cx);
+            following.leave_role(cx);
         }
         Role::Discovering(discovering) => {
             let epoch = discovering.epoch();
             if let Some(why) = why {
                 cx.note(Note::SteppedDown { epoch, why });
             }
-            discovering.leave(cx);
+            discovering.leave_role(cx);
         }
         Role::Leading(leading) => {
             let epoch = Some(leading.epoch());
             if let Some(why) = why {
                 cx.note(Note::SteppedDown { epoch, why });
             }
-            leading.leave(cx);
+            leading.leave_role(cx);
         }
         Role::Halted => {}
     }

@@ -23,7 +23,7 @@ fn with_change_history(membership: Membership) -> Membership {
 }
 
 /// The state of node 1.
-fn state(membership: Membership, revision: u64) -> NodeState {
+fn node_state(membership: Membership, revision: u64) -> NodeState {
     let node = NodeId::new(1);
     let at = Position {
         txid: membership.version(),
@@ -57,7 +57,7 @@ fn halts_as_duplicate(state: &NodeState, other_serves: bool) -> bool {
 
 #[test]
 fn sole_voter_halts_if_another_ensemble_lists_its_address() {
-    let sole_voter = state(membership(1), 500);
+    let sole_voter = node_state(membership(1), 500);
     assert!(halts_as_duplicate(&sole_voter, true) && halts_as_duplicate(&sole_voter, false));
     let unrelated = foreign_reply(ProbeOrigin::Invitation, SenderRecord::Unknown, true);
     assert_eq!(sole_voter.ensemble_conflict(&[unrelated]), None);
@@ -66,27 +66,27 @@ fn sole_voter_halts_if_another_ensemble_lists_its_address() {
 #[test]
 fn copy_from_before_formation_halts_despite_known_disk() {
     let result = foreign_reply(ProbeOrigin::Invitation, SenderRecord::SameDisk, true);
-    let reason = state(membership(1), 1).ensemble_conflict(&[result]);
+    let reason = node_state(membership(1), 1).ensemble_conflict(&[result]);
     assert!(matches!(reason, Some(HaltReason::TwinOfMember { .. })));
 }
 
 #[test]
 fn restored_node_halts_only_if_old_ensemble_serves() {
-    let restored = state(membership(1), RESTORED_REVISION);
+    let restored = node_state(membership(1), RESTORED_REVISION);
     assert!(halts_as_duplicate(&restored, true));
     assert!(!halts_as_duplicate(&restored, false));
 }
 
 #[test]
 fn multi_voter_ensemble_halts_only_if_membership_is_unchanged() {
-    assert!(halts_as_duplicate(&state(membership(3), 1), true));
-    assert!(!halts_as_duplicate(&state(membership(3), 1), false));
-    assert!(!halts_as_duplicate(&state(with_change_history(membership(3)), 1), true));
+    assert!(halts_as_duplicate(&node_state(membership(3), 1), true));
+    assert!(!halts_as_duplicate(&node_state(membership(3), 1), false));
+    assert!(!halts_as_duplicate(&node_state(with_change_history(membership(3)), 1), true));
 }
 
 #[test]
 fn configured_addresses_must_not_all_belong_to_another_ensemble() {
-    let node = state(membership(1), 1);
+    let node = node_state(membership(1), 1);
     let other = foreign_reply(ProbeOrigin::Configuration, SenderRecord::Unknown, true);
     let mut own = other.clone();
     own.reply.cluster = Some(OWN_CLUSTER);
@@ -98,9 +98,9 @@ fn configured_addresses_must_not_all_belong_to_another_ensemble() {
 fn a_member_stops_only_if_most_voters_serve_another_ensemble() {
     let voter =
         |id| foreign_reply(ProbeOrigin::Member(NodeId::new(id)), SenderRecord::Unknown, true);
-    let member = state(membership(3), 1);
+    let member = node_state(membership(3), 1);
     assert_eq!(member.ensemble_conflict(&[voter(2)]), None);
     assert!(member.ensemble_conflict(&[voter(2), voter(3)]).is_some());
-    let blank = state(membership(3).to_initial(), 0);
+    let blank = node_state(membership(3).to_initial(), 0);
     assert!(blank.ensemble_conflict(&[voter(2)]).is_some());
 }

@@ -53,7 +53,7 @@ impl Context<'_> {
     }
 
     /// Records that the state store has stored parts of a snapshot whose transfer is interrupted.
-    pub(crate) fn on_suspended_staged(&mut self, stage_id: u64, parts: u64) {
+    pub(crate) fn on_suspended_snapshot_staged(&mut self, stage_id: u64, parts: u64) {
         if let Some(suspended) = &mut self.state.snapshot.suspended {
             suspended.on_parts_staged(stage_id, parts);
         }
@@ -62,7 +62,7 @@ impl Context<'_> {
     /// Handles a late verification result: the connection to the leader was closed before the
     /// application reported whether the snapshot is valid. Drops an invalid snapshot, and makes a
     /// valid one durable.
-    pub(crate) fn on_suspended_verified(&mut self, stage_id: u64, is_valid: bool) {
+    pub(crate) fn on_suspended_snapshot_verified(&mut self, stage_id: u64, is_valid: bool) {
         if !is_valid {
             let rejected = self.state.snapshot.suspended.take_if(|it| it.is_rejectable(stage_id));
             if let Some(rejected) = rejected {
@@ -84,7 +84,7 @@ impl Context<'_> {
 
     /// Records that the snapshot of an interrupted transfer is durable. The snapshot is installed
     /// only after a leader resumes the transfer.
-    pub(crate) fn on_suspended_sealed(&mut self, stage_id: u64) {
+    pub(crate) fn on_suspended_snapshot_sealed(&mut self, stage_id: u64) {
         if let Some(suspended) = self
             .state
             .snapshot

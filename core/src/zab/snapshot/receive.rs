@@ -119,7 +119,7 @@ impl SnapshotReceiver {
 
     /// Returns true if a progress report is due. If so, the next one is due after
     /// [`PROGRESS_REPORT_INTERVAL`].
-    pub(crate) fn take_report_due(&mut self, now: Instant) -> bool {
+    pub(crate) fn try_start_progress_report(&mut self, now: Instant) -> bool {
         let due = now >= self.last_report_at.after(PROGRESS_REPORT_INTERVAL);
         if due {
             self.last_report_at = now;
@@ -133,7 +133,7 @@ impl SnapshotReceiver {
     /// While the state store is still writing parts, the offset is the end of the last stored part.
     /// Otherwise, it is the end of the received bytes, even if the last element is incomplete: the
     /// leader may need this acknowledgement before it can send the rest of the element.
-    pub(crate) fn next_ack(&mut self) -> Option<u64> {
+    pub(crate) fn next_ack_offset(&mut self) -> Option<u64> {
         let upto =
             if self.unstaged_offsets.is_empty() { self.bytes_received } else { self.bytes_staged };
         let has_advanced = upto > self.bytes_acked;

@@ -59,7 +59,7 @@ impl ItemDecoder {
     }
 
     /// The number of received bytes that belong to an incomplete element.
-    pub fn partial_len(&self) -> usize {
+    pub fn partial_item_len(&self) -> usize {
         self.partial_item.len()
     }
 }
@@ -83,7 +83,7 @@ mod tests {
             let parts = stream.chunks(size).map(|part| decoder.decode(part).unwrap());
             let decoded: Vec<SnapshotItem> = parts.flatten().collect();
             assert_eq!(decoded, items(), "in parts of {size}");
-            assert_eq!(decoder.partial_len(), 0);
+            assert_eq!(decoder.partial_item_len(), 0);
         }
     }
 

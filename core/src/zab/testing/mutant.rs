@@ -88,14 +88,22 @@ impl Context<'_> {
     /// Planted bug: if the txid of a follower's last entry is in the range of the leader's log,
     /// sends only the later entries, without checking that the leader has the follower's last
     /// entry.
-    pub(crate) fn diff_by_range(&self, ack: &EpochAck, plan: SyncPlan) -> SyncPlan {
+    pub(crate) fn plan_diff_without_prefix_check(
+        &self,
+        ack: &EpochAck,
+        plan: SyncPlan,
+    ) -> SyncPlan {
         let range = self.state.log.base().at.txid..=self.state.log.last().txid;
         if range.contains(&ack.last.txid) { SyncPlan::Diff(ack.last) } else { plan }
     }
 
     /// Planted bug: sends a snapshot to every follower whose last entry differs from the leader's
     /// last entry, even if log entries or a truncation would suffice.
-    pub(crate) fn snapshot_unless_equal(&self, ack: &EpochAck, plan: SyncPlan) -> SyncPlan {
+    pub(crate) fn plan_snapshot_unless_logs_equal(
+        &self,
+        ack: &EpochAck,
+        plan: SyncPlan,
+    ) -> SyncPlan {
         if ack.last == self.state.log.last() { plan } else { SyncPlan::Snap }
     }
 }

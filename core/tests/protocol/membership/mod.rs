@@ -4,7 +4,7 @@ mod removed_leader;
 mod survivors;
 mod uncommitted;
 
-use crate::network::{LATENCY_MICROS, Packet, SECOND, TestNetwork, initial_history, n};
+use crate::network::{LATENCY_MICROS, MICROS_PER_SECOND, Packet, TestNetwork, initial_history, n};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use zabkeeper_core::types::{
@@ -44,10 +44,10 @@ impl TestCluster {
     fn new(voters: usize) -> Self {
         let mut net = TestNetwork::new(&vec![2; voters]);
         net.await_leader(1);
-        net.advance(SECOND);
+        net.advance(MICROS_PER_SECOND);
         let mut cluster = Self { net, last_change_id: 0, last_seed: 100 };
         cluster.submit_admin(AdminRequest::RaiseLevel(Version::new(3)));
-        cluster.net.advance(SECOND);
+        cluster.net.advance(MICROS_PER_SECOND);
         cluster
     }
 
@@ -80,12 +80,12 @@ impl TestCluster {
     }
 
     /// Starts a new member, or restarts an existing one.
-    fn start(&mut self, id: u32) {
-        self.start_from(self.leader(), id);
+    fn start_node(&mut self, id: u32) {
+        self.start_node_from(self.leader(), id);
     }
 
-    /// Like [`TestCluster::start`], with the members that the node `source` knows.
-    fn start_from(&mut self, source: u32, id: u32) {
+    /// Like [`TestCluster::start_node`], with the members that the node `source` knows.
+    fn start_node_from(&mut self, source: u32, id: u32) {
         self.last_seed += 1;
         let membership = self.net.nodes[&source].ensemble().committed().clone();
         self.net.join(id, &membership, self.last_seed);
@@ -96,7 +96,7 @@ impl TestCluster {
     }
 
     fn await_change(&mut self) {
-        let until = self.net.now + 20 * SECOND;
+        let until = self.net.now_micros + 20 * MICROS_PER_SECOND;
         while self.is_changing() {
             assert!(self.net.step(until), "the change does not end: {:?}", self.net.recent_notes());
         }
@@ -115,13 +115,13 @@ impl TestCluster {
             grows: false,
         };
         self.net.handle_event(self.leader(), Event::Submit(vec![write]));
-        self.net.advance(SECOND);
+        self.net.advance(MICROS_PER_SECOND);
         assert!(self.net.nodes[&self.leader()].status().committed > before, "it is committed");
     }
 
-    fn halted_as_removed(&self) -> BTreeSet<u32> {
+    fn nodes_halted_as_removed(&self) -> BTreeSet<u32> {
         let removed =
-            self.net.halted.iter().filter(|(_, reason)| **reason == HaltReason::NotMember);
+            self.net.halt_reasons.iter().filter(|(_, reason)| **reason == HaltReason::NotMember);
         removed.map(|(id, _)| *id).collect()
     }
 }
@@ -130,12 +130,12 @@ impl TestCluster {
 fn a_new_node_votes_once_it_has_the_log() {
     let mut cluster = TestCluster::new(3);
     cluster.begin_change(vec![add_step(4, MemberKind::Voter)]);
-    cluster.net.advance(SECOND);
+    cluster.net.advance(MICROS_PER_SECOND);
     assert_eq!(cluster.voters(), [1, 2, 3], "the new node is not there yet");
     assert_eq!(cluster.membership().members()[&n(4)].kind, MemberKind::Learner);
     let status = change_status(&cluster.net, cluster.leader()).expect("it is under way");
     assert_eq!(status.waiting_for, [n(4)]);
-    cluster.start(4);
+    cluster.start_node(4);
     cluster.await_change();
     assert_eq!(cluster.voters(), [1, 2, 3, 4]);
     cluster.assert_commits_write();
@@ -148,14 +148,14 @@ fn a_change_waits_until_the_future_voters_are_reachable() {
     let report = |cluster: &mut TestCluster, version: Txid, nodes: &[u32]| {
         let node = cluster.net.nodes.get_mut(&leader).unwrap();
         node.report_reachable(version, nodes.iter().copied().map(n));
-        cluster.net.advance(2 * SECOND);
+        cluster.net.advance(2 * MICROS_PER_SECOND);
         change_status(&cluster.net, leader).map(|status| status.waiting_for)
     };
     let before = cluster.membership().version();
     report(&mut cluster, before, &[1, 2, 3, 4]);
     cluster.begin_change(vec![add_step(4, MemberKind::Voter)]);
-    cluster.net.advance(SECOND);
-    cluster.start(4);
+    cluster.net.advance(MICROS_PER_SECOND);
+    cluster.start_node(4);
     let version = cluster.membership().version();
     assert_eq!(report(&mut cluster, before, &[1, 2, 3, 4]), Some(vec![n(4)]), "other addresses");
     assert_eq!(report(&mut cluster, version, &[1, 2, 3]), Some(vec![n(4)]));
@@ -169,14 +169,14 @@ fn a_learner_gets_the_log_and_changes_no_quorum() {
     let mut cluster = TestCluster::new(2);
     cluster.begin_change(vec![add_step(3, MemberKind::Learner)]);
     cluster.await_change();
-    cluster.start(3);
-    cluster.net.advance(5 * SECOND);
+    cluster.start_node(3);
+    cluster.net.advance(5 * MICROS_PER_SECOND);
     cluster.assert_commits_write();
     let committed = cluster.net.nodes[&cluster.leader()].status().committed;
     assert_eq!(cluster.net.nodes[&3].status().committed, committed);
     let other = 3 - cluster.leader();
     cluster.net.crash(other);
-    cluster.net.advance(5 * SECOND);
+    cluster.net.advance(5 * MICROS_PER_SECOND);
     assert_eq!(cluster.net.leader(), None, "the learner replaces no voter");
     assert!(!cluster.net.nodes[&3].is_established());
 }
@@ -187,17 +187,17 @@ fn replaced_node_halts_when_it_restarts() {
         let mut cluster = TestCluster::new(3);
         cluster.net.crash(dead);
         cluster.net.await_leader(5);
-        cluster.net.advance(SECOND);
+        cluster.net.advance(MICROS_PER_SECOND);
         cluster.begin_change(vec![remove_step(dead), add_step(4, MemberKind::Voter)]);
         cluster.net.advance(LATENCY_MICROS * 10);
-        cluster.start(4);
+        cluster.start_node(4);
         cluster.await_change();
         let remaining = (1..=4).filter(|id| *id != dead).collect::<Vec<_>>();
         assert_eq!(cluster.voters(), remaining);
-        cluster.net.may_halt.insert(dead);
-        cluster.net.start(dead, 3, 2, 77);
-        cluster.net.advance(20 * SECOND);
-        assert_eq!(cluster.halted_as_removed(), [dead].into());
+        cluster.net.nodes_allowed_to_halt.insert(dead);
+        cluster.net.start_node(dead, 3, 2, 77);
+        cluster.net.advance(20 * MICROS_PER_SECOND);
+        assert_eq!(cluster.nodes_halted_as_removed(), [dead].into());
         cluster.assert_commits_write();
     }
 }
@@ -207,15 +207,15 @@ fn five_voters_with_node_1_removed() -> TestCluster {
     let mut cluster = TestCluster::new(3);
     cluster.net.crash(1);
     cluster.net.await_leader(5);
-    cluster.net.advance(SECOND);
+    cluster.net.advance(MICROS_PER_SECOND);
     cluster.begin_change((4..=6).map(|id| add_step(id, MemberKind::Voter)).collect());
     cluster.net.advance(LATENCY_MICROS * 10);
-    (4..=6).for_each(|id| cluster.start(id));
+    (4..=6).for_each(|id| cluster.start_node(id));
     cluster.await_change();
     cluster.begin_change(vec![remove_step(1)]);
     cluster.await_change();
-    cluster.net.advance(SECOND);
-    cluster.net.may_halt.insert(1);
+    cluster.net.advance(MICROS_PER_SECOND);
+    cluster.net.nodes_allowed_to_halt.insert(1);
     cluster
 }
 
@@ -223,25 +223,25 @@ fn five_voters_with_node_1_removed() -> TestCluster {
 fn a_removed_node_halts_only_if_the_present_voters_confirm() {
     let mut cluster = five_voters_with_node_1_removed();
     (4..=6).for_each(|id| cluster.net.crash(id));
-    cluster.net.start(1, 3, 2, 77);
-    cluster.net.advance(20 * SECOND);
+    cluster.net.start_node(1, 3, 2, 77);
+    cluster.net.advance(20 * MICROS_PER_SECOND);
     assert_eq!(
-        cluster.halted_as_removed(),
+        cluster.nodes_halted_as_removed(),
         [].into(),
         "2 and 3 are a majority of the old voters only"
     );
-    cluster.start_from(2, 4);
-    cluster.net.advance(20 * SECOND);
-    assert_eq!(cluster.halted_as_removed(), [1].into());
+    cluster.start_node_from(2, 4);
+    cluster.net.advance(20 * MICROS_PER_SECOND);
+    assert_eq!(cluster.nodes_halted_as_removed(), [1].into());
 }
 
 #[test]
 fn a_removed_node_halts_although_its_old_majority_is_gone() {
     let mut cluster = five_voters_with_node_1_removed();
     cluster.net.crash(2);
-    cluster.net.start(1, 3, 2, 77);
-    cluster.net.advance(20 * SECOND);
-    assert_eq!(cluster.halted_as_removed(), [1].into());
+    cluster.net.start_node(1, 3, 2, 77);
+    cluster.net.advance(20 * MICROS_PER_SECOND);
+    assert_eq!(cluster.nodes_halted_as_removed(), [1].into());
 }
 
 #[test]
@@ -249,19 +249,19 @@ fn a_removed_node_halts_although_it_lost_its_disk() {
     let mut cluster = five_voters_with_node_1_removed();
     let (membership, _) = initial_history(3, 1);
     cluster.net.disks.insert(1, JournalState::new(LogBase { at: Position::ZERO, membership }));
-    cluster.net.start(1, 3, 1, 77);
-    cluster.net.advance(20 * SECOND);
-    assert_eq!(cluster.halted_as_removed(), [1].into());
+    cluster.net.start_node(1, 3, 1, 77);
+    cluster.net.advance(20 * MICROS_PER_SECOND);
+    assert_eq!(cluster.nodes_halted_as_removed(), [1].into());
 }
 
 #[test]
 fn removed_leader_transfers_leadership_and_halts() {
     let mut cluster = TestCluster::new(3);
     let leader = cluster.leader();
-    cluster.net.may_halt.insert(leader);
+    cluster.net.nodes_allowed_to_halt.insert(leader);
     cluster.begin_change(vec![remove_step(leader)]);
-    let until = cluster.net.now + 20 * SECOND;
-    while cluster.halted_as_removed().is_empty() {
+    let until = cluster.net.now_micros + 20 * MICROS_PER_SECOND;
+    while cluster.nodes_halted_as_removed().is_empty() {
         assert!(cluster.net.step(until), "it never leaves: {:?}", cluster.net.recent_notes());
     }
     assert_ne!(cluster.leader(), leader);
@@ -272,14 +272,14 @@ fn removed_leader_transfers_leadership_and_halts() {
 #[test]
 fn all_nodes_can_be_replaced_at_once() {
     let mut cluster = TestCluster::new(3);
-    cluster.net.may_halt.extend([1, 2, 3]);
+    cluster.net.nodes_allowed_to_halt.extend([1, 2, 3]);
     cluster.begin_change(
         (1..=3).map(remove_step).chain((4..=6).map(|id| add_step(id, MemberKind::Voter))).collect(),
     );
     cluster.net.advance(LATENCY_MICROS * 10);
-    (4..=6).for_each(|id| cluster.start(id));
-    let until = cluster.net.now + 30 * SECOND;
-    while cluster.halted_as_removed().len() < 3 {
+    (4..=6).for_each(|id| cluster.start_node(id));
+    let until = cluster.net.now_micros + 30 * MICROS_PER_SECOND;
+    while cluster.nodes_halted_as_removed().len() < 3 {
         assert!(cluster.net.step(until), "not all have left: {:?}", cluster.net.recent_notes());
     }
     assert_eq!(cluster.voters(), [4, 5, 6]);
@@ -288,7 +288,7 @@ fn all_nodes_can_be_replaced_at_once() {
     (4..=6).for_each(|id| cluster.net.crash(id));
     (4..=6).for_each(|id| cluster.net.join(id, &membership, 200 + u64::from(id)));
     cluster.net.await_leader(5);
-    cluster.net.advance(SECOND);
+    cluster.net.advance(MICROS_PER_SECOND);
     cluster.assert_commits_write();
 }
 
@@ -300,8 +300,8 @@ fn one_removed_node_that_knows_the_commit_suffices_for_an_election() {
         let added = (4..=6).map(|id| add_step(id, MemberKind::Voter));
         cluster.begin_change(removed.chain(added).collect());
         cluster.net.advance(LATENCY_MICROS * 10);
-        (4..=6).for_each(|id| cluster.start(id));
-        let until = cluster.net.now + 30 * SECOND;
+        (4..=6).for_each(|id| cluster.start_node(id));
+        let until = cluster.net.now_micros + 30 * MICROS_PER_SECOND;
         let is_done = |cluster: &TestCluster, id: u32| {
             let ensemble = cluster.net.nodes[&id].ensemble();
             ensemble.pending().is_none() && !ensemble.committed().members().contains_key(&n(id))
@@ -324,7 +324,7 @@ fn one_removed_node_that_knows_the_commit_suffices_for_an_election() {
         }
         assert!((4..=6).all(|id| cluster.net.nodes[&id].ensemble().pending().is_some()));
         (1..=3).filter(|id| *id != survivor).for_each(|id| cluster.net.crash(id));
-        cluster.net.may_halt.insert(survivor);
+        cluster.net.nodes_allowed_to_halt.insert(survivor);
         cluster.net.advance(LATENCY_MICROS);
         cluster.net.await_leader(20);
         cluster.assert_commits_write();
@@ -335,12 +335,12 @@ fn one_removed_node_that_knows_the_commit_suffices_for_an_election() {
 fn steady_reads_do_not_delay_a_change() {
     let mut cluster = TestCluster::new(3);
     let removed = if cluster.leader() == 1 { 2 } else { 1 };
-    cluster.net.may_halt.insert(removed);
+    cluster.net.nodes_allowed_to_halt.insert(removed);
     cluster.begin_change(vec![remove_step(removed)]);
     for request_id in 0..500 {
         let read = vec![(RequestId::new(1_000 + request_id), Instant::from_micros(u64::MAX))];
         cluster.net.handle_event(cluster.leader(), Event::Read(read));
-        cluster.net.advance(SECOND / 50);
+        cluster.net.advance(MICROS_PER_SECOND / 50);
     }
     assert!(!cluster.is_changing(), "{:?}", change_status(&cluster.net, cluster.leader()));
     assert!(!cluster.voters().contains(&removed));
@@ -351,24 +351,24 @@ fn a_node_that_missed_its_promotion_finds_the_new_leader() {
     let mut cluster = TestCluster::new(1);
     cluster.begin_change(vec![add_step(2, MemberKind::Voter), add_step(3, MemberKind::Voter)]);
     cluster.net.advance(LATENCY_MICROS * 10);
-    cluster.start(2);
-    cluster.start(3);
+    cluster.start_node(2);
+    cluster.start_node(3);
     cluster.await_change();
     // The test later restarts n3 with this copy of its disk, which may still list n1 as the only
     // voter. But n1 is removed before that restart, so n3 must find the leader without the help of
     // n1.
     let stale_disk = cluster.net.disks[&3].clone();
     cluster.net.crash(3);
-    cluster.net.may_halt.insert(1);
+    cluster.net.nodes_allowed_to_halt.insert(1);
     cluster.begin_change(vec![remove_step(1), add_step(4, MemberKind::Voter)]);
     cluster.net.advance(LATENCY_MICROS * 10);
-    cluster.start(4);
+    cluster.start_node(4);
     cluster.await_change();
-    cluster.net.advance(10 * SECOND);
+    cluster.net.advance(10 * MICROS_PER_SECOND);
     assert_eq!(cluster.voters(), [2, 3, 4]);
     cluster.net.disks.insert(3, stale_disk);
-    cluster.start(3);
-    cluster.net.advance(10 * SECOND);
+    cluster.start_node(3);
+    cluster.net.advance(10 * MICROS_PER_SECOND);
     let committed = cluster.net.nodes[&cluster.leader()].status().committed;
     assert_eq!(cluster.net.nodes[&3].status().committed, committed);
 }
@@ -390,7 +390,7 @@ fn a_change_that_lost_its_leader_is_continued_by_the_next_one() {
         cluster.net.advance(LATENCY_MICROS * delay);
         cluster.net.crash(leader);
         cluster.net.await_leader(10);
-        cluster.net.advance(10 * SECOND);
+        cluster.net.advance(10 * MICROS_PER_SECOND);
         if cluster.net.disks.contains_key(&4) {
             assert_eq!(cluster.voters(), [1, 2, 3, 4, 5], "after {delay}");
             continued_changes += 1;
@@ -431,7 +431,7 @@ fn invalid_changes_are_rejected() {
     cluster.await_change();
     assert!(matches!(cluster.check_admin(&stale_request), Err(ChangeError::Stale(_))));
     cluster.begin_change(vec![add_step(5, MemberKind::Voter)]);
-    cluster.net.advance(SECOND);
+    cluster.net.advance(MICROS_PER_SECOND);
     assert!(matches!(refused(&mut cluster, vec![remove_step(3)]), ChangeError::Running(_)));
 }
 
@@ -439,7 +439,7 @@ fn invalid_changes_are_rejected() {
 fn a_change_that_waits_for_a_node_can_be_cancelled() {
     let mut cluster = TestCluster::new(3);
     cluster.begin_change(vec![add_step(4, MemberKind::Voter), remove_step(1)]);
-    cluster.net.advance(SECOND);
+    cluster.net.advance(MICROS_PER_SECOND);
     let id = ChangeId::new(cluster.last_change_id);
     cluster.submit_admin(AdminRequest::Cancel(id));
     cluster.await_change();
@@ -457,7 +457,7 @@ fn a_change_that_waits_for_a_node_can_be_cancelled() {
 fn addresses_can_be_set_while_another_change_waits() {
     let mut cluster = TestCluster::new(3);
     cluster.begin_change(vec![add_step(4, MemberKind::Voter)]);
-    cluster.net.advance(SECOND);
+    cluster.net.advance(MICROS_PER_SECOND);
     let waiting = ChangeId::new(cluster.last_change_id);
     let step = ChangeStep::SetAddresses { node: n(4), addresses: addresses(9) };
     let request = cluster.change_request(vec![step]);
@@ -465,12 +465,12 @@ fn addresses_can_be_set_while_another_change_waits() {
     assert_eq!(cluster.check_admin(&request), Ok(()), "it is repeated while it is being committed");
     let cancelled = cluster.check_admin(&AdminRequest::Cancel(waiting));
     assert!(matches!(cancelled, Err(ChangeError::Stale(_))), "{cancelled:?}");
-    cluster.net.advance(SECOND);
+    cluster.net.advance(MICROS_PER_SECOND);
     assert_eq!(cluster.membership().members()[&n(4)].addresses, addresses(9));
     let status =
         change_status(&cluster.net, cluster.leader()).expect("the new node is not there yet");
     assert_eq!((status.id, status.waiting_for), (waiting, vec![n(4)]));
-    cluster.start(4);
+    cluster.start_node(4);
     cluster.await_change();
     assert_eq!(cluster.voters(), [1, 2, 3, 4]);
 }
@@ -479,10 +479,10 @@ fn addresses_can_be_set_while_another_change_waits() {
 fn the_start_of_another_change_does_not_complete_a_removal() {
     let mut cluster = TestCluster::new(3);
     let removed = cluster.leader() % 3 + 1;
-    cluster.net.may_halt.insert(removed);
+    cluster.net.nodes_allowed_to_halt.insert(removed);
     cluster.begin_change(vec![remove_step(removed)]);
     let removal = ChangeId::new(cluster.last_change_id);
-    let until = cluster.net.now + 20 * SECOND;
+    let until = cluster.net.now_micros + 20 * MICROS_PER_SECOND;
     while cluster.voters().len() == 3 {
         assert!(
             cluster.net.step(until),
@@ -499,23 +499,23 @@ fn the_start_of_another_change_does_not_complete_a_removal() {
 }
 
 #[test]
-fn an_old_copy_of_a_disk_is_refused_after_a_change_too() {
+fn outdated_disk_copy_is_refused_after_membership_change() {
     let mut cluster = TestCluster::new(3);
     let follower = cluster.leader() % 3 + 1;
     let stale_disk = cluster.net.disks[&follower].clone();
     // The disk was copied before this restart of the follower. The log records the restart, so the
     // other nodes recognise the copy as outdated.
     cluster.net.crash(follower);
-    cluster.net.start(follower, 3, 2, 500);
-    cluster.net.advance(5 * SECOND);
+    cluster.net.start_node(follower, 3, 2, 500);
+    cluster.net.advance(5 * MICROS_PER_SECOND);
     cluster.begin_change(vec![add_step(4, MemberKind::Learner)]);
     cluster.await_change();
     cluster.net.crash(follower);
     cluster.net.crash(cluster.leader());
     cluster.net.disks.insert(follower, stale_disk);
-    cluster.net.may_halt.insert(follower);
-    cluster.net.start(follower, 3, 2, 501);
-    cluster.net.advance(5 * SECOND);
+    cluster.net.nodes_allowed_to_halt.insert(follower);
+    cluster.net.start_node(follower, 3, 2, 501);
+    cluster.net.advance(5 * MICROS_PER_SECOND);
     assert_eq!(cluster.net.leader(), None, "only one node is left that has what was acknowledged");
 }
 
@@ -525,7 +525,7 @@ fn a_request_that_is_repeated_has_no_effect() {
     let request = cluster.change_request(vec![add_step(4, MemberKind::Learner)]);
     for _ in 0..3 {
         cluster.submit_admin(request.clone());
-        cluster.net.advance(SECOND);
+        cluster.net.advance(MICROS_PER_SECOND);
     }
     assert_eq!(cluster.membership().members().len(), 4);
 }
@@ -540,7 +540,7 @@ fn leader_ignores_members_known_only_from_a_datagram() {
     let forged = Arc::new(Membership::new(version, membership.cluster().unwrap(), members));
     (1..=3).for_each(|id| net.handle_event(id, Event::Redirected(forged.clone())));
     net.await_leader(5);
-    net.advance(SECOND);
+    net.advance(MICROS_PER_SECOND);
     let leader = &net.nodes[&net.leader().unwrap()];
     assert_eq!(leader.check_admin(&AdminRequest::RaiseLevel(Version::new(3))), Ok(()));
 }
@@ -549,14 +549,14 @@ fn leader_ignores_members_known_only_from_a_datagram() {
 fn a_lost_member_can_be_replaced_after_an_upgrade() {
     let mut net = TestNetwork::new(&[2, 2, 2]);
     net.await_leader(1);
-    net.advance(SECOND);
+    net.advance(MICROS_PER_SECOND);
     let leader = &net.nodes[&net.leader().unwrap()];
     let base = leader.ensemble().committed().version();
     let change = ChangeRequest { id: ChangeId::new(1), base, steps: vec![remove_step(1)] };
     let refused = leader.check_admin(&AdminRequest::Change(change));
     assert_eq!(refused, Err(ChangeError::Level(Version::FIRST)));
     net.crash(1);
-    net.advance(SECOND);
+    net.advance(MICROS_PER_SECOND);
     let leader = &net.nodes[&net.leader().unwrap()];
     assert_eq!(leader.check_admin(&AdminRequest::RaiseLevel(Version::new(3))), Ok(()));
 }

@@ -2,7 +2,7 @@
 //! of the survivors allow a leader, one must be established, and all surviving members must serve.
 
 use super::{TestCluster, addresses};
-use crate::network::{ConnectFault, SECOND, TestNetwork, n};
+use crate::network::{ConnectFault, MICROS_PER_SECOND, TestNetwork, n};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use zabkeeper_core::types::{ChangeId, Incarnation, NodeId, Rng};
@@ -16,9 +16,9 @@ const DEFAULT_SEED_COUNT: u64 = 500;
 /// Runs in which nodes with different logs disagree on whether the best candidate is a voter.
 const REGRESSION_SEEDS: [u64; 2] = [2_852, 21_153];
 /// The time within which the survivors must have a lasting leader, in microseconds.
-const RECOVERY_MICROS: u64 = 40 * SECOND;
+const RECOVERY_TIMEOUT_MICROS: u64 = 40 * MICROS_PER_SECOND;
 /// The time for which a leader must last, and within which all members must join it.
-const STABLE_MICROS: u64 = 4 * SECOND;
+const STABLE_LEADERSHIP_MICROS: u64 = 4 * MICROS_PER_SECOND;
 
 struct Scenario {
     net: TestNetwork,
@@ -34,7 +34,7 @@ impl Scenario {
         let mut rng = Rng::new(seed);
         let initial_voters = [1, 2, 3, 3, 3, 4, 5][rng.below(7) as usize];
         let mut net = TestCluster::new(initial_voters as usize).net;
-        net.may_halt = (1..100).collect();
+        net.nodes_allowed_to_halt = (1..100).collect();
         Self { net, rng, initial_voters, join_memberships: BTreeMap::new(), last_unique_id: 100 }
     }
 
@@ -43,14 +43,14 @@ impl Scenario {
         self.last_unique_id
     }
 
-    fn start(&mut self, id: u32) {
-        if self.net.nodes.contains_key(&id) || self.net.halted.contains_key(&id) {
+    fn start_node(&mut self, id: u32) {
+        if self.net.nodes.contains_key(&id) || self.net.halt_reasons.contains_key(&id) {
             return;
         }
         let seed = self.next_unique_id().into();
         match self.join_memberships.get(&id) {
             Some(membership) => self.net.join(id, membership, seed),
-            None => self.net.start(id, self.initial_voters, 2, seed),
+            None => self.net.start_node(id, self.initial_voters, 2, seed),
         }
     }
 
@@ -64,14 +64,14 @@ impl Scenario {
             self.net.dead_addresses.retain(|address, _| !member.addresses.contains(address));
             if !self.net.disks.contains_key(&node.get()) {
                 self.join_memberships.insert(node.get(), membership.clone());
-                self.start(node.get());
+                self.start_node(node.get());
             }
         }
         has_stepped
     }
 
     fn advance(&mut self, micros: u64) {
-        let until = self.net.now + micros;
+        let until = self.net.now_micros + micros;
         while self.step(until) {}
     }
 
@@ -110,16 +110,16 @@ impl Scenario {
         for id in self.node_ids() {
             match self.rng.below(10) {
                 0 => self.net.kill(id),
-                1..8 => self.start(id),
+                1..8 => self.start_node(id),
                 _ => {}
             }
         }
-        self.advance(SECOND);
+        self.advance(MICROS_PER_SECOND);
         let Some(leader) = self.net.leader() else { return };
         let membership = self.net.nodes[&leader].ensemble().committed().clone();
         let request = self.random_request(&membership);
         self.net.handle_event(leader, Event::Administer(request));
-        let until = self.net.now + SECOND;
+        let until = self.net.now_micros + MICROS_PER_SECOND;
         if self.rng.below(3) > 0 {
             self.net.notes.clear();
             let is_proposal =
@@ -146,13 +146,13 @@ impl Scenario {
                 self.net.kill(id);
             }
             if roll >= 3 {
-                self.start(id);
+                self.start_node(id);
             }
         }
     }
 
     /// True if a running voter has a quorum among the running nodes with no longer history.
-    fn can_elect(&self) -> bool {
+    fn can_elect_leader(&self) -> bool {
         let TestNetwork { nodes, disks, .. } = &self.net;
         let history = |id: u32| (disks[&id].current, disks[&id].log.last().txid);
         nodes.iter().any(|(id, node)| {
@@ -165,19 +165,21 @@ impl Scenario {
 
     /// Waits for a lasting leader. Returns `None` if the survivors cannot have one.
     fn await_leader(&mut self) -> Result<Option<u32>, String> {
-        let started_at = self.net.now;
+        let started_at = self.net.now_micros;
         let mut leaderless_at = started_at;
-        while self.net.now < started_at + RECOVERY_MICROS {
-            self.advance(SECOND / 10);
+        while self.net.now_micros < started_at + RECOVERY_TIMEOUT_MICROS {
+            self.advance(MICROS_PER_SECOND / 10);
             match self.net.leader() {
-                Some(leader) if self.net.now > leaderless_at + STABLE_MICROS => {
+                Some(leader) if self.net.now_micros > leaderless_at + STABLE_LEADERSHIP_MICROS => {
                     return Ok(Some(leader));
                 }
                 Some(_) => {}
-                None if self.net.now > started_at + 2 * SECOND && !self.can_elect() => {
+                None if self.net.now_micros > started_at + 2 * MICROS_PER_SECOND
+                    && !self.can_elect_leader() =>
+                {
                     return Ok(None);
                 }
-                None => leaderless_at = self.net.now,
+                None => leaderless_at = self.net.now_micros,
             }
         }
         Err("no leader, although the disks allow one".to_owned())
@@ -191,7 +193,7 @@ impl Scenario {
         self.choose_survivors();
         let Some(leader) = self.await_leader()? else { return Ok(false) };
         for node in self.net.nodes[&leader].ensemble().committed().members().keys() {
-            if let Some(reason) = self.net.halted.get(&node.get()) {
+            if let Some(reason) = self.net.halt_reasons.get(&node.get()) {
                 return Err(format!("the member {node} has halted: {reason}"));
             }
             if self.net.nodes.get(&node.get()).is_some_and(|member| !member.is_serving()) {

@@ -1,7 +1,7 @@
 //! A majority elects a leader although one of its nodes has an uncommitted membership entry.
 
 use super::{TestCluster, add_step, addresses, remove_step};
-use crate::network::{ConnectFault, LATENCY_MICROS, SECOND, n};
+use crate::network::{ConnectFault, LATENCY_MICROS, MICROS_PER_SECOND, n};
 use zabkeeper_core::types::Incarnation;
 use zabkeeper_core::zab::{
     Addresses, AdminRequest, ChangeStep, Event, MemberKind, Note, TargetRole,
@@ -15,13 +15,13 @@ impl TestCluster {
         self.begin_change(steps);
         self.net.kill(leader);
         self.net.await_leader(5);
-        self.net.advance(SECOND);
+        self.net.advance(MICROS_PER_SECOND);
         assert!(self.net.nodes[&self.leader()].ensemble().pending().is_none());
     }
 
     fn restart_initial_voter(&mut self, id: u32) {
         self.last_seed += 1;
-        self.net.start(id, 3, 2, self.last_seed);
+        self.net.start_node(id, 3, 2, self.last_seed);
     }
 
     fn make_unreachable(&mut self, addresses: &Addresses, fault: ConnectFault) {
@@ -32,7 +32,7 @@ impl TestCluster {
 
     /// Asserts that all running nodes serve within two seconds.
     fn assert_all_serve(&mut self) {
-        self.net.advance(2 * SECOND);
+        self.net.advance(2 * MICROS_PER_SECOND);
         assert!(
             self.net.nodes.values().all(|node| node.is_serving()),
             "{:?}",
@@ -48,12 +48,12 @@ fn cluster_with_reused_id() -> TestCluster {
     let mut cluster = TestCluster::new(3);
     cluster.make_unreachable(&addresses(9), ConnectFault::Refusal);
     cluster.log_change_and_crash_leader(vec![add_step(9, MemberKind::Voter)]);
-    cluster.net.may_halt.insert(2);
+    cluster.net.nodes_allowed_to_halt.insert(2);
     cluster.begin_change(vec![remove_step(2), add_step(4, MemberKind::Voter)]);
     cluster.net.advance(LATENCY_MICROS * 10);
-    cluster.start(4);
+    cluster.start_node(4);
     cluster.await_change();
-    cluster.net.advance(5 * SECOND);
+    cluster.net.advance(5 * MICROS_PER_SECOND);
     assert_eq!((cluster.voters(), cluster.leader()), (vec![1, 3, 4], 4));
     cluster
 }
@@ -70,7 +70,7 @@ fn node_follows_leader_with_reused_id() {
 fn node_elects_voter_with_reused_id() {
     let mut cluster = cluster_with_reused_id();
     cluster.net.kill(1);
-    cluster.net.advance(5 * SECOND);
+    cluster.net.advance(5 * MICROS_PER_SECOND);
     cluster.restart_initial_voter(3);
     cluster.assert_all_serve();
     let is_rejection = |note: &Note| matches!(note, Note::WrongDisk { .. });
@@ -116,7 +116,7 @@ fn node_stays_reachable_after_own_uncommitted_address_change() {
         addresses: addresses(9),
     }]);
     cluster.net.kill(1);
-    cluster.net.advance(5 * SECOND);
+    cluster.net.advance(5 * MICROS_PER_SECOND);
     cluster.restart_initial_voter(3);
     cluster.assert_all_serve();
 }
@@ -138,25 +138,25 @@ fn a_voter_that_has_moved_is_found_through_an_uncommitted_entry() {
 fn a_node_learns_of_a_voter_that_the_pending_membership_removes() {
     let mut cluster = TestCluster::new(3);
     cluster.net.kill(1);
-    cluster.net.may_halt.extend([2, 4]);
+    cluster.net.nodes_allowed_to_halt.extend([2, 4]);
     cluster.begin_change(vec![
         remove_step(2),
         add_step(4, MemberKind::Voter),
         add_step(5, MemberKind::Learner),
     ]);
     cluster.net.advance(LATENCY_MICROS * 10);
-    cluster.start(4);
-    cluster.start(5);
+    cluster.start_node(4);
+    cluster.start_node(5);
     cluster.await_change();
     cluster.submit_admin(AdminRequest::MoveLeader(Some(n(4))));
-    cluster.net.advance(5 * SECOND);
+    cluster.net.advance(5 * MICROS_PER_SECOND);
     // n5 replaces the leader n4. Both have the entry that does so, but n3 fails before it has
     // acknowledged that entry.
     cluster.begin_change(vec![
         remove_step(4),
         ChangeStep::SetRole { node: n(5), role: TargetRole::Voter },
     ]);
-    let until = cluster.net.now + SECOND;
+    let until = cluster.net.now_micros + MICROS_PER_SECOND;
     while cluster.net.nodes[&4].ensemble().latest().is_voter(n(4)) {
         assert!(
             cluster.net.step(until),
@@ -168,11 +168,11 @@ fn a_node_learns_of_a_voter_that_the_pending_membership_removes() {
     cluster.net.advance(LATENCY_MICROS * 10);
     cluster.net.handle_event(4, Event::Propose(vec![b"only n4 has this".as_slice().into()]));
     cluster.net.conns.clear();
-    cluster.net.advance(5 * SECOND);
+    cluster.net.advance(5 * MICROS_PER_SECOND);
     // n1 knows neither n4 nor n5. n4 has the longest log, and is not in the newest membership.
     cluster.restart_initial_voter(1);
     cluster.net.await_leader(10);
-    cluster.net.advance(5 * SECOND);
+    cluster.net.advance(5 * MICROS_PER_SECOND);
     assert_eq!(cluster.voters(), [1, 3, 5]);
     cluster.assert_commits_write();
 }
@@ -182,10 +182,10 @@ fn uncommitted_promotion_does_not_make_learner_a_candidate() {
     let mut cluster = TestCluster::new(3);
     cluster.begin_change(vec![add_step(4, MemberKind::Learner)]);
     cluster.await_change();
-    cluster.start(4);
-    cluster.net.advance(SECOND);
+    cluster.start_node(4);
+    cluster.net.advance(MICROS_PER_SECOND);
     cluster.begin_change(vec![ChangeStep::SetRole { node: n(4), role: TargetRole::Voter }]);
-    let until = cluster.net.now + SECOND;
+    let until = cluster.net.now_micros + MICROS_PER_SECOND;
     while !cluster.net.nodes[&3].ensemble().is_voter(n(4)) {
         assert!(
             cluster.net.step(until),
@@ -203,7 +203,7 @@ fn uncommitted_promotion_does_not_make_learner_a_candidate() {
         .blocked_tcp
         .extend([((2, 3), ConnectFault::Refusal), ((3, 2), ConnectFault::Refusal)]);
     cluster.restart_initial_voter(3);
-    cluster.net.advance(10 * SECOND);
+    cluster.net.advance(10 * MICROS_PER_SECOND);
     cluster.net.blocked_tcp.clear();
     cluster.net.await_leader(10);
 }

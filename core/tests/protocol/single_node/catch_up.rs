@@ -116,7 +116,7 @@ fn sync_acks_wait_for_the_state_store() {
 
 #[test]
 fn leader_sends_commit_index_during_sync() {
-    let mut harness = NodeHarness::established();
+    let mut harness = NodeHarness::established_leader();
     harness.handle_event(Event::Accepted(CONN2));
     harness
         .receive(CONN2, Message::FollowerInfo(FollowerInfo { accepted: e(2), ..follower_info(1) }));

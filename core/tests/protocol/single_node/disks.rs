@@ -30,7 +30,7 @@ impl NodeHarness {
 #[test]
 fn log_retention_limit_scales_with_state_size() {
     for (state_mib, max_mib) in [(2, 96), (300, 300), (5_000, 1_024)] {
-        let mut harness = NodeHarness::established();
+        let mut harness = NodeHarness::established_leader();
         harness.node.set_state_bytes(state_mib << 20);
         harness.handle_event(Event::SpaceShort(true));
         harness.advance(Micros::millis(200));
@@ -44,7 +44,7 @@ fn log_retention_limit_scales_with_state_size() {
 
 #[test]
 fn a_leader_whose_disk_stalls_steps_down() {
-    let mut harness = NodeHarness::established();
+    let mut harness = NodeHarness::established_leader();
     harness.defer_writes = true;
     harness.handle_event(Event::Submit(vec![submission(1)]));
     for _ in 0..70 {
@@ -60,14 +60,14 @@ fn a_leader_whose_disk_stalls_steps_down() {
 
 #[test]
 fn process_suspension_is_not_counted_as_disk_stall() {
-    let mut harness = NodeHarness::established();
+    let mut harness = NodeHarness::established_leader();
     harness.defer_writes = true;
     harness.handle_event(Event::Submit(vec![submission(1)]));
     let written = last_write_id(&harness.actions);
     harness.advance(Micros::millis(200));
     // The process is suspended for a minute. When it resumes, all followers seem to have been
     // silent.
-    harness.now += 60_000_000;
+    harness.now_micros += 60_000_000;
     harness.handle_event(Event::Tick);
     assert!(harness.has_note(&Note::SteppedDown { epoch: Some(e(2)), why: LeaveReason::Silence }));
     // The node must not mistake the suspension for a slow disk. So it takes part in elections again
@@ -81,16 +81,16 @@ fn process_suspension_is_not_counted_as_disk_stall() {
 
 #[test]
 fn expired_requests_do_not_hide_a_stuck_disk() {
-    let mut harness = NodeHarness::established();
+    let mut harness = NodeHarness::established_leader();
     harness.defer_writes = true;
     harness.handle_event(Event::Submit(vec![submission(1)]));
     for millis in 0..6_000 {
-        harness.now += 1_000;
+        harness.now_micros += 1_000;
         if harness.role() == RoleStatus::Looking {
             break;
         }
         // This read expires immediately. Expired requests must not hide that the disk hangs.
-        let now = harness.now;
+        let now = harness.now_micros;
         harness.handle_event(Event::Read(vec![(
             RequestId::new(1_000 + millis),
             Instant::from_micros(now),
@@ -108,7 +108,7 @@ fn a_stuck_state_store_halts_the_node_at_the_log_limit() {
     let mut config = Config::new(n(3));
     config.limits.retain_bytes = 300;
     config.limits.checkpoint_bytes = 300;
-    let mut harness = NodeHarness::established_with(config);
+    let mut harness = NodeHarness::established_leader_with(config);
     let submit = |request_id| Event::Submit(vec![submission(request_id)]);
     // The first writes start a checkpoint. It never completes, because the state store is stuck.
     for request_id in 1..20 {

@@ -19,7 +19,7 @@ fn encode_stream(items: &[SnapshotItem]) -> Vec<u8> {
 }
 
 impl NodeHarness {
-    fn has_installed(&self) -> bool {
+    fn has_installed_snapshot(&self) -> bool {
         let install = |action: &Action| {
             matches!(action, Action::Persist { record: Record::Install { .. }, .. })
         };
@@ -105,10 +105,10 @@ fn snapshot_is_durable_before_install_record_is_written() {
     assert!(harness.actions.contains(&Action::Seal { stage, at, digest: Digest::ZERO }));
     harness.handle_event(Event::Staged { stage, parts: 1 });
     harness.handle_event(Event::Sealed(stage + 1));
-    assert!(!harness.has_installed(), "{:?}", harness.actions);
+    assert!(!harness.has_installed_snapshot(), "{:?}", harness.actions);
     assert_eq!(harness.node.status().last, t(1, 1));
     harness.handle_event(Event::Sealed(stage));
-    assert!(harness.has_installed());
+    assert!(harness.has_installed_snapshot());
     assert_eq!(harness.node.status().last, t(2, 5));
     assert!(harness.has_acked_chunk(stream.len() as u64, true));
 }
@@ -156,13 +156,13 @@ fn a_snapshot_sealed_without_a_leader_is_installed_later() {
         seal(&mut harness, seal_point == 0);
         assert_eq!(harness.role(), RoleStatus::Looking);
         harness.rejoin_leader(CONN2);
-        assert!(!harness.has_installed(), "the leader may want something else");
+        assert!(!harness.has_installed_snapshot(), "the leader may want something else");
         seal(&mut harness, seal_point == 1);
         harness.receive(CONN2, Message::SnapshotResume { at: t(2, 5), from: end });
         harness.receive(CONN2, snapshot_chunk(end, b"", true));
         seal(&mut harness, seal_point == 2);
         assert!(
-            harness.has_installed() && harness.has_acked_chunk(end, true),
+            harness.has_installed_snapshot() && harness.has_acked_chunk(end, true),
             "{seal_point}: {:?}",
             harness.actions
         );
@@ -184,7 +184,7 @@ fn a_snapshot_is_dropped_if_the_leader_has_the_log() {
     assert!(harness.actions.contains(&Action::StageDrop(stage)));
     assert!(harness.upcalls.contains(&Upcall::AbortInstall));
     harness.handle_event(Event::Sealed(stage));
-    assert!(!harness.has_installed());
+    assert!(!harness.has_installed_snapshot());
     assert_eq!(harness.node.status().last, t(1, 2));
 }
 
@@ -282,7 +282,7 @@ fn a_partial_snapshot_is_dropped_if_no_leader_resumes_it() {
 fn leader_sending_snapshot() -> (NodeHarness, Position) {
     let mut config = Config::new(n(3));
     config.limits.retain_entries = 2;
-    let mut harness = NodeHarness::established_with(config);
+    let mut harness = NodeHarness::established_leader_with(config);
     for request_id in 1..9 {
         harness.handle_event(Event::Submit(vec![submission(request_id)]));
         let upto = harness.node.log().last().txid;
@@ -368,7 +368,7 @@ fn chunk_read_after_disconnect_is_sent_on_reconnect() {
 }
 
 #[test]
-fn a_follower_is_not_dropped_while_its_leader_reads_for_it() {
+fn follower_does_not_time_out_while_leader_reads_sync_data() {
     // The follower has to wait while the leader reads data for it: missing log entries from disk in
     // the first case, and the application's state in the second.
     let reading_log = leader_with_evicted_log().0;
@@ -459,7 +459,7 @@ fn an_unknown_snapshot_is_sent_from_the_beginning() {
 fn leader_with_evicted_log() -> (NodeHarness, Vec<Entry>) {
     let mut config = Config::new(n(3));
     config.limits.retain_entries = 2;
-    let mut harness = NodeHarness::established_with(config);
+    let mut harness = NodeHarness::established_leader_with(config);
     let mut all_entries = initial_history(1).1;
     for request_id in 1..20 {
         harness.handle_event(Event::Submit(vec![submission(request_id)]));
@@ -578,14 +578,14 @@ fn a_follower_is_dropped_if_the_next_entries_are_gone() {
 }
 
 #[test]
-fn the_log_is_kept_for_a_transfer_with_progress() {
+fn log_is_retained_while_snapshot_transfer_progresses() {
     for transferred_bytes in [3_000_000, 1_000_000, 100] {
         let mut config = Config::new(n(3));
         config.limits.retain_entries = 2;
         config.limits.retain_bytes = 1000;
         config.limits.checkpoint_bytes = 1000;
         config.limits.journal_bytes = 5000;
-        let mut harness = NodeHarness::established_with(config);
+        let mut harness = NodeHarness::established_leader_with(config);
         harness.node.set_state_bytes(1 << 20);
         let write = |harness: &mut NodeHarness, request_id| {
             harness.handle_event(Event::Submit(vec![submission(request_id)]));
@@ -637,7 +637,7 @@ fn the_log_is_kept_for_a_transfer_with_progress() {
 
 #[test]
 fn low_disk_space_updates_retention_while_idle() {
-    let mut harness = NodeHarness::established();
+    let mut harness = NodeHarness::established_leader();
     harness.node.set_state_bytes(1 << 20);
     let count_retentions =
         |harness: &mut NodeHarness| harness.take_actions().iter().filter_map(retention_of).count();
@@ -691,7 +691,7 @@ fn partial_message_resets_follower_timeout() {
 
 #[test]
 fn partial_message_resets_leader_timeout() {
-    let mut harness = NodeHarness::established();
+    let mut harness = NodeHarness::established_leader();
     for _ in 0..10 {
         harness.advance(Micros::millis(700));
         harness.handle_event(Event::Heard(CONN1));

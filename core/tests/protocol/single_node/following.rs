@@ -138,7 +138,7 @@ fn follower_with_expired_write() -> (NodeHarness, RequestOrigin) {
     let end = harness.node.log().last();
     harness.receive(CONN1, Message::NewLeader { epoch: e(2), end });
     harness.receive(CONN1, Message::UpToDate { epoch: e(2), commit: end.txid, full: false });
-    let deadline = Instant::from_micros(harness.now + 100_000);
+    let deadline = Instant::from_micros(harness.now_micros + 100_000);
     harness
         .handle_event(Event::Submit(vec![Submission { deadline, ..submission(1) }, submission(2)]));
     let origin = harness.take_actions().into_iter().find_map(|action| match action {
@@ -172,8 +172,8 @@ fn expired_write_occupies_window_until_applied() {
 #[test]
 fn expired_write_frees_window_after_disk_timeout() {
     let (mut harness, _) = follower_with_expired_write();
-    let until = harness.now + Config::new(n(1)).timeouts.disk.get();
-    while harness.now < until {
+    let until = harness.now_micros + Config::new(n(1)).timeouts.disk.get();
+    while harness.now_micros < until {
         assert!(!has_forwarded(&harness));
         harness.handle_event(Event::Heard(CONN1));
         harness.advance(Micros::millis(500));

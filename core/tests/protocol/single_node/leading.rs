@@ -62,7 +62,7 @@ fn invalid_acks_close_the_connection() {
         (Message::LogEntriesAck { upto: t(2, 9) }, PeerFault::Beyond(t(2, 9))),
     ];
     for (msg, fault) in faults {
-        let mut harness = NodeHarness::established();
+        let mut harness = NodeHarness::established_leader();
         let commit = harness.node.status().committed;
         harness.receive(CONN1, msg.clone());
         let close = Action::Close { conn: CONN1, why: CloseReason::Fault(fault) };
@@ -73,7 +73,7 @@ fn invalid_acks_close_the_connection() {
 
 #[test]
 fn a_newer_connection_of_a_follower_replaces_the_older_one() {
-    let mut harness = NodeHarness::established();
+    let mut harness = NodeHarness::established_leader();
     harness.handle_event(Event::Accepted(CONN2));
     harness
         .receive(CONN2, Message::FollowerInfo(FollowerInfo { accepted: e(2), ..follower_info(2) }));
@@ -86,7 +86,7 @@ fn a_newer_connection_of_a_follower_replaces_the_older_one() {
 
 #[test]
 fn silent_and_invalid_connections_are_closed() {
-    let mut harness = NodeHarness::established();
+    let mut harness = NodeHarness::established_leader();
     harness.handle_event(Event::Accepted(CONN2));
     harness.receive(CONN2, Message::Commit { epoch: e(2), upto: t(1, 2) });
     assert!(harness.actions.iter().any(|action| matches!(
@@ -120,7 +120,7 @@ fn throttled_follower_gets_no_commit_beyond_sent_entries() {
     let mut config = Config::new(n(3));
     config.limits.window_bytes = 1;
     config.limits.message_bytes = 1;
-    let mut harness = NodeHarness::established_with(config);
+    let mut harness = NodeHarness::established_leader_with(config);
     harness.handle_event(Event::Accepted(CONN2));
     harness.receive(CONN2, Message::FollowerInfo(follower_info(1)));
     let last = harness.node.log().last();
@@ -157,7 +157,7 @@ fn throttled_follower_gets_no_commit_beyond_sent_entries() {
 
 #[test]
 fn step_downs_for_higher_accepted_epoch_are_rate_limited() {
-    let mut harness = NodeHarness::established();
+    let mut harness = NodeHarness::established_leader();
     harness.advance(Micros::millis(400));
     let locked_out = |accepted| FollowerInfo { accepted: e(accepted), ..follower_info(1) };
     harness.handle_event(Event::Accepted(CONN2));
@@ -197,7 +197,7 @@ fn step_downs_for_higher_accepted_epoch_are_rate_limited() {
 fn batch_is_truncated_when_txid_counter_is_exhausted() {
     let mut config = Config::new(n(3));
     config.limits.counter_max = 5;
-    let mut harness = NodeHarness::established_with(config);
+    let mut harness = NodeHarness::established_leader_with(config);
     harness.handle_event(Event::Submit((1..9).map(submission).collect()));
     assert_eq!(harness.node.log().last().txid, t(2, 5));
     assert_eq!(harness.role(), RoleStatus::Looking);
@@ -205,7 +205,7 @@ fn batch_is_truncated_when_txid_counter_is_exhausted() {
 
 #[test]
 fn writes_that_arrive_during_a_flush_share_a_proposal() {
-    let mut harness = NodeHarness::established();
+    let mut harness = NodeHarness::established_leader();
     harness.defer_writes = true;
     for request_id in 1..5 {
         harness.handle_event(Event::Submit(vec![submission(request_id)]));
@@ -218,7 +218,7 @@ fn writes_that_arrive_during_a_flush_share_a_proposal() {
 
 #[test]
 fn writes_do_not_wait_for_a_leader_whose_disk_is_slower_than_the_quorum() {
-    let mut harness = NodeHarness::established();
+    let mut harness = NodeHarness::established_leader();
     harness.handle_event(Event::Accepted(CONN2));
     harness.receive(CONN2, Message::FollowerInfo(follower_info(1)));
     let last = harness.node.log().last();
@@ -238,8 +238,8 @@ fn writes_do_not_wait_for_a_leader_whose_disk_is_slower_than_the_quorum() {
 }
 
 #[test]
-fn many_writes_do_not_wait_for_the_previous_flush() {
-    let mut harness = NodeHarness::established();
+fn large_batch_is_proposed_without_waiting_for_flush() {
+    let mut harness = NodeHarness::established_leader();
     harness.defer_writes = true;
     for request_id in 1..4 {
         let body = vec![b'a'; 2_500].into();
@@ -250,7 +250,7 @@ fn many_writes_do_not_wait_for_the_previous_flush() {
 
 #[test]
 fn writes_do_not_wait_for_the_flush_of_the_applications_own_commands() {
-    let mut harness = NodeHarness::established();
+    let mut harness = NodeHarness::established_leader();
     harness.defer_writes = true;
     harness.handle_event(Event::Submit(vec![submission(1)]));
     let first = last_write_id(&harness.actions);
@@ -263,7 +263,7 @@ fn writes_do_not_wait_for_the_flush_of_the_applications_own_commands() {
 
 #[test]
 fn leadership_transfer_proposes_queued_writes_first() {
-    let mut harness = NodeHarness::established();
+    let mut harness = NodeHarness::established_leader();
     harness.defer_writes = true;
     harness.handle_event(Event::Submit(vec![submission(1)]));
     harness.handle_event(Event::Submit(vec![submission(2)]));
@@ -275,11 +275,11 @@ fn leadership_transfer_proposes_queued_writes_first() {
 #[test]
 fn leader_transfer_is_not_sent_after_timeout() {
     for (is_late, expects_transfer) in [(false, true), (true, false)] {
-        let mut harness = NodeHarness::established();
+        let mut harness = NodeHarness::established_leader();
         harness.handle_event(Event::Submit(vec![submission(1)]));
         harness.handle_event(Event::TransferLeadership(None));
         if is_late {
-            harness.now += Config::new(n(2)).timeouts.sync.get();
+            harness.now_micros += Config::new(n(2)).timeouts.sync.get();
         }
         harness.receive(CONN1, Message::Ack { epoch: e(2), upto: t(2, 1) });
         let sent_transfer = harness.has_sent(|msg| matches!(msg, Message::LeaderTransfer { .. }));

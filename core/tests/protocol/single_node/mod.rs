@@ -46,7 +46,7 @@ fn t(epoch: u64, counter: u64) -> Txid {
 /// A node of an ensemble with three voters, and the actions that it has requested.
 struct NodeHarness {
     node: Node,
-    now: u64,
+    now_micros: u64,
     actions: Vec<Action>,
     upcalls: Vec<Upcall>,
     defer_writes: bool,
@@ -87,7 +87,7 @@ impl NodeHarness {
         let node = Node::restore(config, disk, 7, clock_at(0), &mut out).unwrap();
         let mut harness = Self {
             node,
-            now: 0,
+            now_micros: 0,
             actions: Vec::new(),
             upcalls: Vec::new(),
             defer_writes,
@@ -101,7 +101,7 @@ impl NodeHarness {
 
     fn handle_event(&mut self, event: Event) {
         let mut out = Actions::new();
-        self.node.handle(clock_at(self.now), event, &mut out);
+        self.node.handle(clock_at(self.now_micros), event, &mut out);
         self.node.assert_invariants();
         self.record_actions(out);
     }
@@ -156,12 +156,12 @@ impl NodeHarness {
     }
 
     fn advance(&mut self, duration: Micros) {
-        let until = self.now + duration.get();
+        let until = self.now_micros + duration.get();
         while let Some(at) = self.node.deadline().filter(|at| at.as_micros() <= until) {
-            self.now = self.now.max(at.as_micros());
+            self.now_micros = self.now_micros.max(at.as_micros());
             self.handle_event(Event::Tick);
         }
-        self.now = until;
+        self.now_micros = until;
     }
 
     fn receive_vote(&mut self, from: u32, candidate: Candidate, round: u64, peer_state: PeerState) {
@@ -194,10 +194,10 @@ impl NodeHarness {
 
     /// Elects node 3 with the vote of node 2. Then node 2 connects as a follower.
     fn elected_with_follower() -> Self {
-        Self::elected_with(Config::new(n(3)))
+        Self::elected_with_config(Config::new(n(3)))
     }
 
-    fn elected_with(config: Config) -> Self {
+    fn elected_with_config(config: Config) -> Self {
         let mut harness = Self::with_committed(config, 1, t(1, 1));
         let own_candidate = Candidate { epoch: e(1), txid: t(1, 2), node: n(3) };
         harness.receive_vote(2, own_candidate, 1, PeerState::Looking);
@@ -213,12 +213,12 @@ impl NodeHarness {
     }
 
     /// Establishes node 3 as the leader, with node 2 as a follower that is up to date.
-    fn established() -> Self {
-        Self::established_with(Config::new(n(3)))
+    fn established_leader() -> Self {
+        Self::established_leader_with(Config::new(n(3)))
     }
 
-    fn established_with(config: Config) -> Self {
-        let mut harness = Self::elected_with(config);
+    fn established_leader_with(config: Config) -> Self {
+        let mut harness = Self::elected_with_config(config);
         let last = harness.node.log().last();
         harness.receive(CONN1, Message::EpochAck(epoch_ack(last)));
         harness.receive(CONN1, Message::NewLeaderAck { epoch: e(2), end: last.txid, full: false });

@@ -8,7 +8,7 @@ fn expired_reads_do_not_leak_memory() {
     let size = |harness: &NodeHarness| format!("{:?}", harness.node).len();
     let before = size(&harness);
     for request_id in 0..1000 {
-        let soon = Instant::from_micros(harness.now + 1);
+        let soon = Instant::from_micros(harness.now_micros + 1);
         harness.handle_event(Event::Await(vec![(
             RequestId::new(request_id),
             soon,
@@ -24,7 +24,7 @@ fn reads_of_future_revisions_have_lower_limit_and_timeout() {
     let mut config = Config::new(n(3));
     config.limits.pending_requests = 64;
     let hold_timeout = config.timeouts.hold;
-    let mut harness = NodeHarness::established_with(config);
+    let mut harness = NodeHarness::established_leader_with(config);
     let never = Instant::from_micros(u64::MAX);
     let refusals = |harness: &NodeHarness, why: RefuseReason| {
         let refused = |upcall: &&Upcall| matches!(upcall, Upcall::Refuse { why: reason, .. } if *reason == why);
@@ -58,7 +58,7 @@ fn a_read_is_answered_when_a_snapshot_has_its_revision() {
 
 #[test]
 fn reads_do_not_wait_for_entries_proposed_by_the_app() {
-    let mut harness = NodeHarness::established();
+    let mut harness = NodeHarness::established_leader();
     harness.receive(
         CONN1,
         Message::Pong { epoch: e(2), nonce: 0, room: Some(0), full: false, activated: Txid::ZERO },

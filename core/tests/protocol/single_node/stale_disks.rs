@@ -26,7 +26,7 @@ fn reconnect_with(harness: &mut NodeHarness, boot_tokens: BootTokens) -> Option<
 #[test]
 fn only_one_of_two_copies_of_a_disk_is_accepted() {
     let restarted = |token| initial_boot_tokens(2).after_boot(None, true, BootToken::new(token));
-    let mut harness = NodeHarness::established();
+    let mut harness = NodeHarness::established_leader();
     // Node 2 restarts with a new boot token, the random number that identifies this start. The
     // leader records the boot token once node 2 has the leader's history.
     assert!(matches!(
@@ -72,7 +72,7 @@ fn votes_of_an_old_disk_are_ignored() {
 
 #[test]
 fn a_leader_detects_a_forgotten_promise() {
-    let mut harness = NodeHarness::established();
+    let mut harness = NodeHarness::established_leader();
     harness.handle_event(Event::Accepted(CONN2));
     // Node 2 reports epoch 1 as the highest epoch that it has promised. But it had promised epoch 2
     // to this leader, so its disk has lost data.

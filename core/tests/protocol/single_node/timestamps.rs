@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn timestamps_advance_at_half_speed_after_clock_jumps_back() {
-    let mut harness = NodeHarness::established();
+    let mut harness = NodeHarness::established_leader();
     let mut entry_time = |millis: u64, wall: u64| {
         let at = Instant::from_micros(millis * 1000);
         let wall = WallTime::from_millis(wall);

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn an_established_leader_only_answers_votes_of_looking_nodes() {
-    let mut harness = NodeHarness::established();
+    let mut harness = NodeHarness::established_leader();
     let other = Candidate { epoch: e(9), txid: t(9, 2), node: n(1) };
     harness.receive_vote(1, other, 50, PeerState::Looking);
     harness.receive_vote(2, other, 50, PeerState::Looking);
@@ -50,7 +50,7 @@ fn votes_from_non_members_and_other_clusters_are_rejected() {
 
 #[test]
 fn a_vote_for_a_removed_node_is_answered_with_the_leader() {
-    let mut harness = NodeHarness::established();
+    let mut harness = NodeHarness::established_leader();
     let removed = Candidate { epoch: e(1), txid: t(1, 1), node: n(8) };
     harness.take_actions();
     harness.receive_vote(1, removed, 50, PeerState::Looking);
@@ -210,7 +210,7 @@ fn a_removed_voter_is_no_candidate() {
 }
 
 #[test]
-fn a_vote_for_an_unknown_node_gets_an_answer() {
+fn vote_for_unknown_candidate_gets_a_reply() {
     let mut harness = NodeHarness::new(1, 0);
     let unknown = Candidate { epoch: e(1), txid: t(1, 9), node: n(4) };
     let stamp = ReplayStamp { boot: 2, seq: 1, asks: 77, answers: 0 };

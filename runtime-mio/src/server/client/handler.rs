@@ -22,7 +22,7 @@ use zabkeeper_core::types::{ConnId, Instant, Micros, RequestId, Revision, Sessio
 const OVERLOAD_WARNING_DELAY: Micros = Micros::millis(1_000);
 /// If more than this number of clients have unread requests, the event loop sends the messages to
 /// peers first, because reading the requests may take long.
-const LARGE_READ_BACKLOG_CLIENTS: usize = 32;
+const READ_BACKLOG_CLIENT_THRESHOLD: usize = 32;
 
 pub(crate) struct ClientHandler {
     service: Service,
@@ -112,10 +112,10 @@ impl ClientHandler {
         }
     }
 
-    /// True if more than [`LARGE_READ_BACKLOG_CLIENTS`] clients have unread requests. The messages
-    /// to peers should then be sent before these requests are read.
+    /// True if more than [`READ_BACKLOG_CLIENT_THRESHOLD`] clients have unread requests. The
+    /// messages to peers should then be sent before these requests are read.
     pub(crate) fn has_large_read_backlog(&self) -> bool {
-        self.unread_connections() > LARGE_READ_BACKLOG_CLIENTS
+        self.connections_with_unread_requests() > READ_BACKLOG_CLIENT_THRESHOLD
     }
 
     pub(crate) fn usage(&self) -> ClientUsage {
@@ -124,13 +124,13 @@ impl ClientHandler {
     }
 
     /// The number of connections with unread requests.
-    pub(crate) fn unread_connections(&self) -> usize {
+    pub(crate) fn connections_with_unread_requests(&self) -> usize {
         let (count, _) = self.service.read_queue_status();
         count
     }
 
     /// Accepts a request from a caller in this process.
-    pub(crate) fn submit_local(
+    pub(crate) fn submit_local_request(
         &mut self,
         cx: &Context,
         op: Op,
@@ -159,7 +159,7 @@ impl ClientHandler {
     }
 
     /// Takes the requests that the node should forget, because their clients no longer wait.
-    pub(crate) fn take_cancelled(&mut self) -> Vec<RequestId> {
+    pub(crate) fn take_cancelled_requests(&mut self) -> Vec<RequestId> {
         self.service.take_cancelled()
     }
 
@@ -197,7 +197,7 @@ impl ClientHandler {
 
     /// Frees a file descriptor by disconnecting the client that has made no progress for the
     /// longest time. Returns false if there is no client to disconnect.
-    pub(crate) fn evict_one(&mut self, cx: &mut Context) -> bool {
+    pub(crate) fn evict_stalest_client(&mut self, cx: &mut Context) -> bool {
         let has_closed =
             self.service.close_stalest(&mut ClientTransport::new(&mut self.sockets, cx));
         if has_closed {

@@ -9,8 +9,8 @@ use zabkeeper_core::types::Instant;
 /// stored outside the queue, so that a client with one request at a time causes no allocation.
 #[derive(Debug, Default)]
 pub(super) struct LatencyTracker {
-    oldest: Option<RequestBatch>,
-    newer: VecDeque<RequestBatch>,
+    oldest_batch: Option<RequestBatch>,
+    newer_batches: VecDeque<RequestBatch>,
 }
 
 #[derive(Debug)]
@@ -46,10 +46,10 @@ impl LatencyTracker {
     /// Records a new request.
     pub(super) fn on_request(&mut self, now: Instant, timer: Timer) {
         let batch = RequestBatch { received_at: now, timer, request_count: 1 };
-        match self.newer.back_mut().or(self.oldest.as_mut()) {
+        match self.newer_batches.back_mut().or(self.oldest_batch.as_mut()) {
             Some(last) if last.received_at == now && last.timer == timer => last.request_count += 1,
-            Some(_) => self.newer.push_back(batch),
-            None => self.oldest = Some(batch),
+            Some(_) => self.newer_batches.push_back(batch),
+            None => self.oldest_batch = Some(batch),
         }
     }
 
@@ -60,12 +60,12 @@ impl LatencyTracker {
         result: &RequestResult<T>,
         metrics: &Metrics,
     ) {
-        let Some(oldest) = &mut self.oldest else { return };
+        let Some(oldest) = &mut self.oldest_batch else { return };
         metrics.record_duration(oldest.timer, now.since(oldest.received_at));
         metrics.increment(result_counter(oldest.timer, result));
         oldest.request_count -= 1;
         if oldest.request_count == 0 {
-            self.oldest = self.newer.pop_front();
+            self.oldest_batch = self.newer_batches.pop_front();
         }
     }
 }

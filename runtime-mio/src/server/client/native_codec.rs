@@ -114,7 +114,7 @@ impl NativeCodec {
 
     /// Returns an error only if the request cannot even be answered.
     fn decode_body(&mut self, frame: &Frame<'_>) -> Result<InboundRequest, ProtocolError> {
-        let cost = self.cost_of(frame);
+        let cost = self.request_cost_bytes(frame);
         if cost > self.max_request_bytes {
             let id = client::peek_request_id(frame.body());
             let refused = rejected_request(id, RequestResult::Refused(Refusal::TooLarge));
@@ -142,7 +142,7 @@ impl NativeCodec {
 
     /// Counts a request's checks and steps before they are decoded, because decoding them needs
     /// many times their size.
-    fn cost_of(&self, frame: &Frame<'_>) -> usize {
+    fn request_cost_bytes(&self, frame: &Frame<'_>) -> usize {
         if frame.encoded_len() <= SHORT_REQUEST_BYTES {
             return request_cost(frame.encoded_len(), 0);
         }

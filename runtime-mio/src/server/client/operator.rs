@@ -17,7 +17,7 @@ pub(super) fn execute(cx: &mut Context, request: OperatorRequest) -> Result<(), 
             Err(invalid(reason.to_owned()))
         }
         OperatorRequest::Diagnose(request) => {
-            require_passed(cx.diagnostics.poll_request(&cx.replica, &request, cx.now.at))
+            require_probes_passed(cx.diagnostics.poll_request(&cx.replica, &request, cx.now.at))
         }
         _ => Err(refused(Refusal::Unsupported)),
     }
@@ -30,7 +30,7 @@ fn queue_admin_request(cx: &mut Context, request: AdminRequest) -> Result<(), Re
         Err(error) => return Err(invalid(error.to_string())),
     }
     if let AdminRequest::Change(change) = &request {
-        require_passed(cx.diagnostics.poll_change(&cx.replica, change, cx.now.at))?;
+        require_probes_passed(cx.diagnostics.poll_change_probes(&cx.replica, change, cx.now.at))?;
     }
     log::info!("{}: an operator {}", cx.shared.node, event_log::describe_admin_request(&request));
     cx.pending_events.push_back(Event::Administer(request));
@@ -38,7 +38,7 @@ fn queue_admin_request(cx: &mut Context, request: AdminRequest) -> Result<(), Re
 }
 
 /// While the probes are running, the node is busy, and the client repeats the request.
-fn require_passed(probes: Poll<Result<(), String>>) -> Result<(), RejectionResult> {
+fn require_probes_passed(probes: Poll<Result<(), String>>) -> Result<(), RejectionResult> {
     match probes {
         Poll::Pending => Err(refused(Refusal::Busy)),
         Poll::Ready(result) => result.map_err(invalid),

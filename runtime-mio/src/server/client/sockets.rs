@@ -79,7 +79,7 @@ impl ClientSockets {
         reply: Reply<'_>,
     ) -> Option<&mut ClientSocket> {
         let socket = find_socket(&mut self.slots, id)?;
-        append_exact(socket.conn.output(), |output| {
+        append_without_spare_capacity(socket.conn.output(), |output| {
             socket.codec.encode_reply(reply, &mut self.encoding_cache, output);
         });
         Some(socket)
@@ -116,7 +116,7 @@ fn find_socket(slots: &mut [Option<ClientSocket>], id: ConnId) -> Option<&mut Cl
 
 /// Appends a reply to a send buffer. A growing buffer doubles its capacity, so a large reply could
 /// occupy twice its reservation, and use up the memory that is kept for small requests.
-fn append_exact(buffer: &mut Vec<u8>, encode: impl FnOnce(&mut Vec<u8>)) {
+fn append_without_spare_capacity(buffer: &mut Vec<u8>, encode: impl FnOnce(&mut Vec<u8>)) {
     let old_len = buffer.len();
     let old_capacity = buffer.capacity();
     encode(buffer);
@@ -134,7 +134,7 @@ mod tests {
     #[test]
     fn large_reply_leaves_no_spare_capacity() {
         let mut buffer = Vec::new();
-        append_exact(&mut buffer, |buffer| {
+        append_without_spare_capacity(&mut buffer, |buffer| {
             buffer.extend(vec![0; 1 << 20]);
             buffer.extend(b"stat");
         });

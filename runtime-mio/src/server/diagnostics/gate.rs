@@ -23,11 +23,11 @@ const ABSENCE_GRACE_PERIOD: Micros = Micros::millis(3_000);
 
 /// The probes of a leader for its running change.
 #[derive(Default)]
-pub(super) struct ChangeGate {
+pub(super) struct MembershipChangeGate {
     /// The nodes of the latest round.
     probed_group: ProbedGroup,
     probed_group_since: Instant,
-    running_round: Option<Receiver<Connectivity>>,
+    running_probe_round: Option<Receiver<Connectivity>>,
     next_check_at: Instant,
     next_round_at: Instant,
     /// The failed probes of the last complete round.
@@ -40,7 +40,7 @@ struct ProbedGroup {
     nodes: BTreeSet<NodeId>,
 }
 
-impl ChangeGate {
+impl MembershipChangeGate {
     /// Takes the result of a round of probes, or starts the next round. `address` is this node's
     /// client port.
     pub(super) fn drive_probes(
@@ -49,13 +49,13 @@ impl ChangeGate {
         address: SocketAddr,
         now: Instant,
     ) {
-        if let Some(round) = &self.running_round {
+        if let Some(round) = &self.running_probe_round {
             match round.try_recv() {
                 Err(TryRecvError::Empty) => return,
                 Err(TryRecvError::Disconnected) => {}
-                Ok(result) => self.report_result(replica, result),
+                Ok(result) => self.report_connectivity(replica, result),
             }
-            self.running_round = None;
+            self.running_probe_round = None;
             self.next_round_at = now.after(PROBE_ROUND_PAUSE);
         }
         if now < self.next_check_at {
@@ -89,15 +89,15 @@ impl ChangeGate {
         };
         // If the thread cannot start, the channel is closed, and the next round tries again.
         let _ = thread::Builder::new().name("probe round".to_owned()).spawn(round);
-        self.running_round = Some(receiver);
+        self.running_probe_round = Some(receiver);
     }
 
-    fn report_result(&mut self, replica: &mut Replica<Store>, result: Connectivity) {
+    fn report_connectivity(&mut self, replica: &mut Replica<Store>, result: Connectivity) {
         for problem in result.problems.iter().filter(|it| !self.problems.contains(it)) {
             log::warn!("{}: {problem}; check the address and the firewalls", replica.node().id());
         }
         self.problems = result.problems;
-        replica.report_reachable(self.probed_group.membership_version, result.connected);
+        replica.report_reachable(self.probed_group.membership_version, result.connected_nodes);
     }
 }
 

@@ -8,7 +8,7 @@ mod ports;
 
 use super::shared::ServerShared;
 use crate::net::ResolveFn;
-use gate::ChangeGate;
+use gate::MembershipChangeGate;
 use ports::{ElectionPort, PortProbe, ProbeFailure};
 use std::io::{self, Write};
 use std::net::UdpSocket;
@@ -27,7 +27,7 @@ const MAX_PROBES: usize = 64;
 /// A probe fails if it has no result after this time, because a disk or a name server hangs.
 const PROBE_TIMEOUT: Micros = Micros::millis(3_000);
 /// Time from the start of a probe for which its result is kept.
-const RESULT_LIFETIME: Micros = Micros::millis(5_000);
+const PROBE_RESULT_TTL: Micros = Micros::millis(5_000);
 
 /// The probes of one node.
 pub(super) struct Diagnostics {
@@ -36,7 +36,7 @@ pub(super) struct Diagnostics {
     resolver: Arc<ResolveFn>,
     probes: Vec<ProbeTask>,
     /// Present while this node leads, and a change is running.
-    change_gate: Option<ChangeGate>,
+    change_gate: Option<MembershipChangeGate>,
 }
 
 struct ProbeTask {
@@ -98,7 +98,7 @@ impl Diagnostics {
         }
         let result = self.poll_probe(replica, request.id, &request.target, now);
         if result.is_ready() {
-            self.discard_results(request.id);
+            self.discard_probe_results(request.id);
         }
         result.map_err(|failure| failure.message)
     }
@@ -107,7 +107,7 @@ impl Diagnostics {
     ///
     /// The addresses of a stopped node cannot be tested. They are accepted, because no quorum
     /// depends on a stopped node.
-    pub(super) fn poll_change(
+    pub(super) fn poll_change_probes(
         &mut self,
         replica: &Replica<Store>,
         change: &ChangeRequest,
@@ -135,7 +135,7 @@ impl Diagnostics {
         if is_pending {
             return Poll::Pending;
         }
-        self.discard_results(change.id.get());
+        self.discard_probe_results(change.id.get());
         if failures.is_empty() {
             return Poll::Ready(Ok(()));
         }
@@ -152,7 +152,7 @@ impl Diagnostics {
     ) -> Poll<Result<(), ProbeFailure>> {
         // Probes that hang stay in the list, so that `MAX_PROBES` also limits the threads.
         self.probes.retain(|probe| {
-            probe.result.get().is_none() || now.since(probe.started_at) < RESULT_LIFETIME
+            probe.result.get().is_none() || now.since(probe.started_at) < PROBE_RESULT_TTL
         });
         let Some(probe) = self.probes.iter().find(|it| it.id == id && it.target == *target) else {
             if self.probes.len() < MAX_PROBES {
@@ -196,7 +196,7 @@ impl Diagnostics {
         let run = move || {
             result_slot.get_or_init(|| match &probe_target {
                 DiagnosticTarget::Ports(node, addresses) => probe.run(*node, addresses),
-                _ => test_disk(&dir).map_err(|error| {
+                _ => probe_disk(&dir).map_err(|error| {
                     to_failure(format!("{} cannot write to its disk: {error}", probe.node))
                 }),
             });
@@ -208,7 +208,7 @@ impl Diagnostics {
     }
 
     /// Drops the results of the probes `id`, so that the same request tests again.
-    fn discard_results(&mut self, id: u64) {
+    fn discard_probe_results(&mut self, id: u64) {
         self.probes.retain(|probe| probe.id != id || probe.result.get().is_none());
     }
 }
@@ -243,7 +243,7 @@ fn voters_with_new_addresses<'a>(
 }
 
 /// Writes and flushes an unnamed file. Without writes, a node would not notice that its disk hangs.
-fn test_disk(dir: &Path) -> io::Result<()> {
+fn probe_disk(dir: &Path) -> io::Result<()> {
     let mut file = tempfile::tempfile_in(dir)?;
     file.write_all(b"probe")?;
     file.sync_data()

@@ -31,7 +31,7 @@ pub(crate) struct ElectionHandler {
     /// True if there may be datagrams to receive.
     is_readable: bool,
     /// Number of datagrams that may still be received in this loop iteration.
-    read_budget: usize,
+    datagram_budget: usize,
     /// The source address of the datagram that the node is processing.
     current_sender: Option<SocketAddr>,
     prober_sender: SyncSender<Vec<ProbeTarget>>,
@@ -47,15 +47,15 @@ impl PortHandler for ElectionHandler {
 
     fn begin_iteration(&mut self, cx: &mut Context) {
         cx.diagnostics.drive_change_probes(&mut cx.replica, cx.now.at);
-        self.read_budget = MAX_DATAGRAMS_PER_ITERATION;
+        self.datagram_budget = MAX_DATAGRAMS_PER_ITERATION;
     }
 
     fn read(&mut self, cx: &mut Context) -> bool {
         self.current_sender = None;
-        if !self.is_readable || self.read_budget == 0 {
+        if !self.is_readable || self.datagram_budget == 0 {
             return false;
         }
-        self.read_budget -= 1;
+        self.datagram_budget -= 1;
         let Some((bytes, from)) = receive_datagram(&self.socket, &mut self.buffer) else {
             self.is_readable = false;
             return false;
@@ -70,7 +70,7 @@ impl PortHandler for ElectionHandler {
             }
             Ok(Datagram::Rejected { from: node, reason: rejection, omitted_members: omitted }) => {
                 if let Rejection::Redirect { members } = &rejection {
-                    self.probe_if_contradictory(cx, members);
+                    self.probe_if_invitation_conflicts(cx, members);
                 }
                 on_rejection(cx, node, from, &rejection, omitted);
             }
@@ -108,13 +108,13 @@ impl ElectionHandler {
             socket,
             buffer,
             is_readable: false,
-            read_budget: 0,
+            datagram_budget: 0,
             current_sender: None,
             prober_sender,
         }
     }
 
-    fn probe_if_contradictory(&self, cx: &Context, invitation: &Membership) {
+    fn probe_if_invitation_conflicts(&self, cx: &Context, invitation: &Membership) {
         let members = cx.replica.node().members_to_probe(invitation).into_iter();
         let targets: Vec<_> =
             members.map(|(_, member)| ProbeTarget::new(ProbeOrigin::Invitation, member)).collect();
@@ -167,7 +167,7 @@ impl ElectionHandler {
             );
             cx.telemetry.log_warning(Counter::ElectionForeign, cx.now, &text);
         }
-        if cx.telemetry.try_acquire(Counter::ElectionRefused, cx.now) {
+        if cx.telemetry.count_unless_rate_limited(Counter::ElectionRefused, cx.now) {
             let datagram = Datagram::Rejected {
                 from: cx.shared.node,
                 reason: redact_rejection(cx, sender, rejection),

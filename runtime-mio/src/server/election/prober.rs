@@ -22,7 +22,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(200);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Ordinary elections and removals end sooner, and need no probes.
-const LEADERLESS_DELAY: Duration = Duration::from_secs(3);
+const LEADERLESS_PROBE_DELAY: Duration = Duration::from_secs(3);
 /// Lists the nodes that have contradicted a sole voter. If a supervisor restarts the node, it asks
 /// them before it serves, instead of serving until their next invitation.
 const CONFLICT_FILE: &str = "conflicting-peers";
@@ -166,7 +166,7 @@ impl ClusterProber {
         if self.must_verify_configuration(status, is_first_round) {
             targets.extend(self.unknown_configured_nodes(status));
         }
-        targets.extend(self.voters_while_leaderless(status));
+        targets.extend(self.voters_to_probe_if_leaderless(status));
         let results = probe_all(&targets, &probe);
         let is_foreign = |result: &ProbeResult| result.reply.cluster != status.membership.cluster();
         if is_first_round && !results.iter().any(is_foreign) {
@@ -186,17 +186,18 @@ impl ClusterProber {
     /// Once an operator has changed the members, the configuration may name machines that have gone
     /// to another ensemble since. That must not stop a running node, or all voters at a restart.
     fn must_verify_configuration(&self, status: &Status, is_first_round: bool) -> bool {
-        let is_edited = || self.read_saved_join().is_some_and(|saved| saved != self.join_addresses);
+        let is_edited =
+            || self.read_saved_join_addresses().is_some_and(|saved| saved != self.join_addresses);
         status.membership.changes().is_empty()
             || is_first_round && (is_sole_voter(status) || is_edited())
     }
 
-    fn read_saved_join(&self) -> Option<String> {
+    fn read_saved_join_addresses(&self) -> Option<String> {
         fs::read_to_string(self.data_dir.join(JOIN_FILE)).ok()
     }
 
     fn save_join_addresses(&self) {
-        if self.read_saved_join().as_ref() != Some(&self.join_addresses) {
+        if self.read_saved_join_addresses().as_ref() != Some(&self.join_addresses) {
             self.save_file(JOIN_FILE, &self.join_addresses);
         }
     }
@@ -223,12 +224,13 @@ impl ClusterProber {
         self.configured_targets.iter().flat_map(ProbeTarget::resolve).collect()
     }
 
-    fn voters_while_leaderless(&mut self, status: &Status) -> Vec<ProbeTarget> {
+    fn voters_to_probe_if_leaderless(&mut self, status: &Status) -> Vec<ProbeTarget> {
         if status.role != RoleStatus::Looking {
             self.leaderless_since = None;
             return Vec::new();
         }
-        if self.leaderless_since.get_or_insert_with(Instant::now).elapsed() < LEADERLESS_DELAY {
+        if self.leaderless_since.get_or_insert_with(Instant::now).elapsed() < LEADERLESS_PROBE_DELAY
+        {
             return Vec::new();
         }
         let members = status.membership.members().iter();

@@ -19,13 +19,13 @@ const HISTORY_FILE: &str = "pending-join-ids";
 pub(super) struct DirectoryIds {
     pub(super) current: Incarnation,
     /// The ids that the node, or the node from which it was copied, had at other addresses.
-    pub(super) former: Vec<Incarnation>,
+    pub(super) former_incarnations: Vec<Incarnation>,
 }
 
 impl DirectoryIds {
     /// Finds or chooses the id for the message address `address`, and writes it to disk before the
     /// node sends it to others. `stored` is the result of [`read_pending_id`].
-    pub(super) fn prepare(
+    pub(super) fn load_or_create(
         dir: &Path,
         stored: Option<Incarnation>,
         address: &str,
@@ -51,7 +51,7 @@ impl DirectoryIds {
         }
         store_id(dir, current)?;
         let former = history.into_iter().map(|(id, _)| id).filter(|id| *id != current).collect();
-        Ok(Self { current, former })
+        Ok(Self { current, former_incarnations: former })
     }
 }
 
@@ -98,18 +98,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_address_has_its_own_id() {
+    fn each_address_gets_its_own_directory_id() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
-        let start =
-            |address| DirectoryIds::prepare(dir, read_pending_id(dir).unwrap(), address).unwrap();
+        let start = |address| {
+            DirectoryIds::load_or_create(dir, read_pending_id(dir).unwrap(), address).unwrap()
+        };
         let legacy_id = Incarnation::new(7);
         store_id(dir, legacy_id).unwrap();
         let first = start("a:2");
-        assert_eq!(first.former, [legacy_id]);
+        assert_eq!(first.former_incarnations, [legacy_id]);
         assert_eq!(start("a:2"), first);
         let second = start("b:2");
-        assert_eq!(second.former, [legacy_id, first.current]);
+        assert_eq!(second.former_incarnations, [legacy_id, first.current]);
         assert_eq!(read_pending_id(dir).unwrap(), Some(second.current));
         assert_eq!(start("a:2").current, first.current);
     }

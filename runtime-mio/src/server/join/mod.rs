@@ -52,7 +52,7 @@ impl JoiningNode {
         endpoints: Vec<String>,
     ) -> Result<Result<Self, ServerConfig>, StartError> {
         config.data_dir = storage::absolute_path(config.data_dir);
-        if storage::clear_unless_used(&config.data_dir)? {
+        if storage::clear_dir_if_never_joined(&config.data_dir)? {
             return Ok(Err(config));
         }
         let sockets = Sockets::bind(&config)?;
@@ -64,7 +64,7 @@ impl JoiningNode {
         let lock = storage::DirLock::acquire_exclusive(dir)?;
         let address =
             config.membership.members().get(&config.node).map_or("", Member::message_addr);
-        let ids = DirectoryIds::prepare(dir, stored_id, address).map_err(directory_error)?;
+        let ids = DirectoryIds::load_or_create(dir, stored_id, address).map_err(directory_error)?;
         Ok(Ok(Self { config, sockets, endpoints, ids, is_learner: false, _lock: lock }))
     }
 
@@ -145,7 +145,7 @@ impl JoiningNode {
                 );
             }
             was_unanswered = failures.is_some();
-            poller.wait();
+            poller.wait_for_replies();
         }
     }
 
@@ -162,14 +162,15 @@ impl JoiningNode {
         members.members().iter().find_map(|(node, member)| {
             let incarnation = member.incarnation?;
             let is_own = incarnation == self.ids.current
-                || self.ids.former.contains(&incarnation) && self.may_continue_as(member);
+                || self.ids.former_incarnations.contains(&incarnation)
+                    && self.may_resume_as_member(member);
             is_own.then(|| Admission { node: *node, incarnation, members: Arc::clone(members) })
         })
     }
 
     /// True if this node has moved since it was added as `member`. False if its data directory is a
     /// copy, and the original was added: then the original runs, or has become a voter.
-    fn may_continue_as(&self, member: &Member) -> bool {
+    fn may_resume_as_member(&self, member: &Member) -> bool {
         member.message_addr() == self.own_addresses().get(Addresses::MESSAGE)
             || member.kind == MemberKind::Learner
                 && net::connect_to_peer(member.message_addr(), FORMER_ADDRESS_TIMEOUT).is_err()

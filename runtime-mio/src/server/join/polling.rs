@@ -50,7 +50,7 @@ impl JoinPoller {
     }
 
     /// Waits for the next replies.
-    pub(super) fn wait(&mut self) {
+    pub(super) fn wait_for_replies(&mut self) {
         if let Ok((endpoint, reply)) = self.replies.recv() {
             self.latest_replies.insert(endpoint, reply);
         }

@@ -25,7 +25,7 @@ pub(crate) struct Telemetry {
     last_role_line: Option<RoleLine>,
     /// The votes that arrived from unexpected addresses, grouped by the node that they name as
     /// sender.
-    misaddressed: BTreeMap<NodeId, MisaddressedRecord>,
+    misaddressed_votes_by_node: BTreeMap<NodeId, MisaddressedRecord>,
     recent_lines: VecDeque<LogLine>,
 }
 
@@ -57,7 +57,7 @@ impl Telemetry {
             rate_limiter: LogRateLimiter::default(),
             loop_timer: LoopTimer::default(),
             last_role_line: None,
-            misaddressed: BTreeMap::new(),
+            misaddressed_votes_by_node: BTreeMap::new(),
             recent_lines: VecDeque::new(),
         }
     }
@@ -101,7 +101,7 @@ impl Telemetry {
 
     /// Returns false if there were too many events of this kind recently. Otherwise, counts the
     /// event and returns true.
-    pub(crate) fn try_acquire(&mut self, counter: Counter, now: Now) -> bool {
+    pub(crate) fn count_unless_rate_limited(&mut self, counter: Counter, now: Now) -> bool {
         let allowed = self.rate_limiter.try_acquire(counter, now.at).is_some();
         if allowed {
             self.metrics.increment(counter);
@@ -157,10 +157,11 @@ impl Telemetry {
         addr: SocketAddr,
     ) {
         self.metrics.increment(Counter::ElectionElsewhere);
-        let previous = self.misaddressed.get(&node).filter(|record| record.is_recent(now.at));
+        let previous =
+            self.misaddressed_votes_by_node.get(&node).filter(|record| record.is_recent(now.at));
         let votes = previous.map_or(1, |record| record.vote_count.saturating_add(1));
         let is_new_source = previous.is_none_or(|record| record.last_source != from);
-        self.misaddressed.insert(
+        self.misaddressed_votes_by_node.insert(
             node,
             MisaddressedRecord { last_source: from, last_received_at: now.at, vote_count: votes },
         );
@@ -173,8 +174,12 @@ impl Telemetry {
     /// Forgets the unexpected votes of `node` if the last of them came from `addr`, because `addr`
     /// has become the node's expected address.
     pub(crate) fn on_expected_source(&mut self, node: NodeId, addr: SocketAddr) {
-        if self.misaddressed.get(&node).is_some_and(|record| record.last_source == addr) {
-            self.misaddressed.remove(&node);
+        if self
+            .misaddressed_votes_by_node
+            .get(&node)
+            .is_some_and(|record| record.last_source == addr)
+        {
+            self.misaddressed_votes_by_node.remove(&node);
         }
     }
 
@@ -205,7 +210,7 @@ impl Telemetry {
     /// Adds the event loop's data to the status, and removes the random number that identifies the
     /// latest start of each member. These numbers are secret, because a member uses them to prove
     /// that its disk is not an old copy.
-    pub(crate) fn complete_status(&self, now: Now, status: Status) -> Status {
+    pub(crate) fn enrich_and_redact_status(&self, now: Now, status: Status) -> Status {
         let membership = status.membership.without_boot_tokens();
         let mut misaddressed = self.misaddressed_votes(now);
         // Omit votes whose source address has since become the sender's address in the membership.
@@ -222,7 +227,8 @@ impl Telemetry {
     }
 
     fn misaddressed_votes(&self, now: Now) -> Vec<MisaddressedVotes> {
-        let recent = self.misaddressed.iter().filter(|(_, record)| record.is_recent(now.at));
+        let recent =
+            self.misaddressed_votes_by_node.iter().filter(|(_, record)| record.is_recent(now.at));
         let to_entry = |(node, record): (&NodeId, &MisaddressedRecord)| MisaddressedVotes {
             node: *node,
             from: record.last_source.to_string(),

@@ -59,7 +59,7 @@ impl PeerConn {
     }
 
     /// Number of bytes that wait to be written to the socket.
-    pub(super) fn backlog(&self) -> usize {
+    pub(super) fn backlog_bytes(&self) -> usize {
         self.conn.unsent_len() + self.send_queue.len()
     }
 
@@ -74,7 +74,7 @@ impl PeerConn {
     }
 
     /// True if the connection has not reached [`PeerStage::Open`] within `timeout`.
-    pub(super) fn is_overdue(&self, now: Instant, timeout: Micros) -> bool {
+    pub(super) fn is_handshake_overdue(&self, now: Instant, timeout: Micros) -> bool {
         self.stage != PeerStage::Open && now.since(self.opened_at) > timeout
     }
 }

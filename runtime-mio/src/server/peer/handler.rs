@@ -33,14 +33,14 @@ const READ_BUDGET_BYTES: usize = 256 << 10;
 
 pub(crate) struct PeerHandler {
     conns: BTreeMap<ConnId, PeerConn>,
-    last_id: u64,
+    last_conn_id: u64,
     /// Maximum size, in bytes, of the messages that wait to be sent to one peer.
     max_backlog_bytes: usize,
     /// Time limit for connecting, and for the first message on an accepted connection.
     handshake_timeout: Micros,
     /// Connections that may have unread data. In this loop iteration, only the first
     /// `reads_remaining` of them are read.
-    readable: VecDeque<ConnId>,
+    readable_conns: VecDeque<ConnId>,
     reads_remaining: usize,
     current_read: Option<ReadProgress>,
     /// Connections with data to write.
@@ -61,13 +61,13 @@ struct ReadProgress {
 
 impl PortHandler for PeerHandler {
     fn accept(&mut self, cx: &mut Context, stream: TcpStream, from: SocketAddr) {
-        if let Some(oldest) = self.unidentified_to_evict() {
+        if let Some(oldest) = self.unidentified_conn_to_evict() {
             let text = "too many unknown peer connections; closed the oldest of the address that \
                         has the most of them";
             cx.telemetry.log_and_count(Counter::PeerTooMany, Level::Warn, cx.now, text);
             self.close_and_notify(cx, oldest);
         }
-        let id = self.next_id();
+        let id = self.next_conn_id();
         let accepted = Conn::new(stream, from, Port::Messages.token(id), cx.registry())
             .map(|conn| PeerConn::new(conn, PeerStage::Unidentified, cx.now.at))
             .and_then(|peer| peer.set_socket_options().map(|()| peer));
@@ -89,17 +89,17 @@ impl PortHandler for PeerHandler {
             // A socket with new data is usually reported as writable, too. So check whether any
             // data waits to be written. Otherwise, the event loop would delay disk writes in favour
             // of messages that do not exist.
-            if event.is_writable() && peer.backlog() > 0 {
+            if event.is_writable() && peer.backlog_bytes() > 0 {
                 self.mark_dirty(id);
             }
         }
-        if !self.readable.contains(&id) {
-            self.readable.push_back(id);
+        if !self.readable_conns.contains(&id) {
+            self.readable_conns.push_back(id);
         }
     }
 
     fn begin_iteration(&mut self, _: &mut Context) {
-        self.reads_remaining = self.readable.len();
+        self.reads_remaining = self.readable_conns.len();
     }
 
     /// Processes the next received message. If there is none, reads data from the next connection.
@@ -114,7 +114,7 @@ impl PortHandler for PeerHandler {
             return false;
         }
         self.reads_remaining -= 1;
-        if let Some(id) = self.readable.pop_front()
+        if let Some(id) = self.readable_conns.pop_front()
             && self.poll_connect(cx, id)
             && let Some(peer) = self.conns.get_mut(&id)
         {
@@ -143,7 +143,7 @@ impl PortHandler for PeerHandler {
     }
 
     fn has_pending_work(&self, _: &Context) -> bool {
-        self.has_pending_writes() || !self.readable.is_empty()
+        self.has_pending_writes() || !self.readable_conns.is_empty()
     }
 
     /// Closes connections that were not established in time, and accepted connections on which no
@@ -152,7 +152,7 @@ impl PortHandler for PeerHandler {
         let overdue = self
             .conns
             .iter()
-            .filter(|(_, peer)| peer.is_overdue(cx.now.at, self.handshake_timeout));
+            .filter(|(_, peer)| peer.is_handshake_overdue(cx.now.at, self.handshake_timeout));
         let overdue_ids: Vec<ConnId> = overdue.map(|(id, _)| *id).collect();
         for id in overdue_ids {
             let Some(peer) = self.conns.get(&id) else { continue };
@@ -175,10 +175,10 @@ impl PeerHandler {
     pub(crate) fn new(max_backlog_bytes: usize, handshake_timeout: Micros) -> Self {
         Self {
             conns: BTreeMap::new(),
-            last_id: 0,
+            last_conn_id: 0,
             max_backlog_bytes,
             handshake_timeout,
-            readable: VecDeque::new(),
+            readable_conns: VecDeque::new(),
             reads_remaining: 0,
             current_read: None,
             dirty_conns: Vec::new(),
@@ -197,7 +197,7 @@ impl PeerHandler {
             cx.pending_events.push_back(Event::ConnectFailed(to));
             return;
         };
-        let id = self.next_id();
+        let id = self.next_conn_id();
         match Conn::dial(addr, Port::Messages.token(id), cx.registry()) {
             Ok(conn) => {
                 self.conns.insert(id, PeerConn::new(conn, PeerStage::Connecting(to), cx.now.at));
@@ -226,7 +226,7 @@ impl PeerHandler {
                 zabkeeper_proto::peer::encode(msg, peer.version, &mut bytes);
                 encoded_version = Some(peer.version);
             }
-            if peer.backlog() + bytes.len() <= self.max_backlog_bytes {
+            if peer.backlog_bytes() + bytes.len() <= self.max_backlog_bytes {
                 peer.enqueue(&bytes, is_urgent);
                 cx.telemetry.metrics().increment(Counter::PeerSent);
                 self.mark_dirty(*id);
@@ -235,7 +235,7 @@ impl PeerHandler {
             let text = format!(
                 "disconnected the peer at {}: it is too slow to receive the {} queued bytes",
                 peer.conn.peer(),
-                peer.backlog()
+                peer.backlog_bytes()
             );
             cx.telemetry.log_and_count(Counter::PeerTooSlow, Level::Warn, cx.now, &text);
             self.remove(cx, *id);
@@ -274,7 +274,7 @@ impl PeerHandler {
             if peer.stage == PeerStage::Unidentified
                 && let Some(probe) = codec::decode_probe(peer.conn.unread(), MAX_HANDSHAKE_BYTES)
             {
-                self.answer_probe(cx, id, &probe);
+                self.reply_to_probe(cx, id, &probe);
                 return false;
             }
             // A node that has not identified itself yet may only send a short message, so that it
@@ -308,7 +308,7 @@ impl PeerHandler {
         false
     }
 
-    fn answer_probe(&mut self, cx: &mut Context, id: ConnId, probe: &Probe) {
+    fn reply_to_probe(&mut self, cx: &mut Context, id: ConnId, probe: &Probe) {
         if let Some(peer) = self.conns.get_mut(&id) {
             let mut reply = Vec::new();
             probe::encode_reply(&probe.reply(&cx.replica.status()), &mut reply);
@@ -327,7 +327,7 @@ impl PeerHandler {
         }
         match &current_read.read_result {
             Ok(ReadStatus::Drained) => {}
-            Ok(ReadStatus::MaybeMore) => self.readable.push_back(id),
+            Ok(ReadStatus::MaybeMore) => self.readable_conns.push_back(id),
             Ok(ReadStatus::Eof) => {
                 if self.conns.get(&id).is_some_and(|peer| !peer.conn.unread().is_empty()) {
                     cx.telemetry.metrics().increment(Counter::PeerTruncated);
@@ -411,23 +411,23 @@ impl PeerHandler {
         Some(peer)
     }
 
-    fn next_id(&mut self) -> ConnId {
-        self.last_id += 1;
-        ConnId::new(self.last_id)
+    fn next_conn_id(&mut self) -> ConnId {
+        self.last_conn_id += 1;
+        ConnId::new(self.last_conn_id)
     }
 
     /// The unidentified connection to close before another one is accepted. `None` if no connection
     /// needs to be closed.
-    fn unidentified_to_evict(&self) -> Option<ConnId> {
+    fn unidentified_conn_to_evict(&self) -> Option<ConnId> {
         let unidentified =
             self.conns.iter().filter(|(_, peer)| peer.stage == PeerStage::Unidentified);
-        choose_eviction(unidentified.map(|(id, peer)| (*id, peer.conn.peer().ip())))
+        choose_conn_to_evict(unidentified.map(|(id, peer)| (*id, peer.conn.peer().ip())))
     }
 }
 
 /// If there are too many unidentified connections, returns the oldest one of the address with the
 /// most such connections.
-fn choose_eviction(unidentified: impl Iterator<Item = (ConnId, IpAddr)>) -> Option<ConnId> {
+fn choose_conn_to_evict(unidentified: impl Iterator<Item = (ConnId, IpAddr)>) -> Option<ConnId> {
     let mut by_address: BTreeMap<IpAddr, Vec<ConnId>> = BTreeMap::new();
     for (id, addr) in unidentified {
         by_address.entry(addr).or_default().push(id);
@@ -484,14 +484,14 @@ mod tests {
         let mut unidentified = vec![(ConnId::new(1), member)];
         for id in 2..=MAX_UNIDENTIFIED_PEERS as u64 {
             assert_eq!(
-                choose_eviction(unidentified.iter().copied()),
+                choose_conn_to_evict(unidentified.iter().copied()),
                 None,
                 "before {id} there are not too many"
             );
             unidentified.push((ConnId::new(id), flood));
         }
-        assert_eq!(choose_eviction(unidentified.iter().copied()), Some(ConnId::new(2)));
+        assert_eq!(choose_conn_to_evict(unidentified.iter().copied()), Some(ConnId::new(2)));
         unidentified.remove(1);
-        assert_eq!(choose_eviction(unidentified.into_iter()), None);
+        assert_eq!(choose_conn_to_evict(unidentified.into_iter()), None);
     }
 }

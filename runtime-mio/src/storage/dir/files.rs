@@ -112,7 +112,7 @@ mod tests {
     }
 
     /// Number of bytes that this thread has read from disks, if the kernel counts them.
-    fn bytes_from_disk() -> Option<u64> {
+    fn bytes_read_from_disk() -> Option<u64> {
         let counters = fs::read_to_string("/proc/thread-self/io").ok()?;
         counters.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok())
     }
@@ -124,8 +124,9 @@ mod tests {
         let mut parts = [io::IoSliceMut::new(&mut byte)];
         let file = File::open(path).unwrap();
         // The call makes the kernel read a missing page, and succeeds if the disk answers at once.
-        let before = bytes_from_disk();
-        preadv2(&file, &mut parts, 0, ReadWriteFlags::NOWAIT).is_ok() && bytes_from_disk() == before
+        let before = bytes_read_from_disk();
+        preadv2(&file, &mut parts, 0, ReadWriteFlags::NOWAIT).is_ok()
+            && bytes_read_from_disk() == before
     }
 
     #[test]

@@ -28,7 +28,7 @@ impl FreeSpace {
 
     /// True if space is short, or soon will be, so that tables should be merged to remove old
     /// values. `min_free_bytes` is the configured number of bytes that should be free.
-    pub(crate) fn is_short(self, min_free_bytes: u64) -> bool {
+    pub(crate) fn is_low(self, min_free_bytes: u64) -> bool {
         let required = self.required_bytes(min_free_bytes);
         self.free_bytes
             < (required + required / 8)
@@ -36,7 +36,7 @@ impl FreeSpace {
     }
 
     /// True if so little space is free that tables should be merged before more tables are written.
-    pub(crate) fn needs_compaction_first(self) -> bool {
+    pub(crate) fn needs_compaction_before_write(self) -> bool {
         self.free_bytes < self.required_bytes(EARLY_COMPACTION_FREE_BYTES) * 2
     }
 }

@@ -68,7 +68,9 @@ pub(crate) fn check_identity(
         members_changed
     } else {
         let shares_a_peer = known_peers.iter().any(|known| !known.is_disjoint(&configured_peers));
-        shares_a_peer && (members_changed || !has_typo(&configured_peers, &known_peers[0]))
+        shares_a_peer
+            && (members_changed
+                || !has_half_matching_peer_address(&configured_peers, &known_peers[0]))
     };
     if is_formed
         && let Some(other) = member_at_own_address(bootstrap, members)
@@ -105,7 +107,10 @@ pub(crate) fn check_identity(
 }
 
 /// True if only one of a listed peer's two addresses belongs to a known peer.
-fn has_typo(listed: &BTreeSet<(&str, &str)>, known: &BTreeSet<(&str, &str)>) -> bool {
+fn has_half_matching_peer_address(
+    listed: &BTreeSet<(&str, &str)>,
+    known: &BTreeSet<(&str, &str)>,
+) -> bool {
     let is_half_known = |(election, message): &(&str, &str)| {
         known.iter().any(|peer| peer.0 == *election || peer.1 == *message)
     };
@@ -230,11 +235,17 @@ mod tests {
     }
 
     #[test]
-    fn a_typing_error_in_an_address_of_a_known_peer_is_found() {
+    fn mistyped_peer_address_is_detected() {
         let known = BTreeSet::from([("a:1", "a:2"), ("c:1", "c:2")]);
-        assert!(!has_typo(&known, &known));
-        assert!(!has_typo(&BTreeSet::from([("a:1", "a:2"), ("d:1", "d:2")]), &known));
-        assert!(has_typo(&BTreeSet::from([("a:1", "a:2"), ("c:1", "c:3")]), &known));
+        assert!(!has_half_matching_peer_address(&known, &known));
+        assert!(!has_half_matching_peer_address(
+            &BTreeSet::from([("a:1", "a:2"), ("d:1", "d:2")]),
+            &known
+        ));
+        assert!(has_half_matching_peer_address(
+            &BTreeSet::from([("a:1", "a:2"), ("c:1", "c:3")]),
+            &known
+        ));
     }
 
     #[test]

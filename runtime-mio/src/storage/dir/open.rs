@@ -7,7 +7,7 @@ use super::lock::DirLock;
 use super::markers::{
     INITIALISING_MARKER, RESTORING_MARKER, create_marker, has_unfinished_restore, remove_marker,
 };
-use super::reserve::{self, ReserveUse};
+use super::reserve::{self, DiskReservePurpose};
 use super::retry::{RetryScope, retry_on_fd_limit};
 use super::space_monitor::SpaceMonitor;
 use crate::storage::error::{Corruption, OpenError};
@@ -121,7 +121,7 @@ pub fn open_with_fs<F: JournalFs>(
     });
     // The node needs the data in this directory. So wait for disk space and file descriptors
     // instead of failing.
-    let scope = RetryScope::new(dir, ReserveUse::Startup, Arc::default(), || true);
+    let scope = RetryScope::new(dir, DiskReservePurpose::Startup, Arc::default(), || true);
     scope.run(|| open_locked(fs, dir, options, bootstrap, lock))
 }
 
@@ -142,7 +142,7 @@ fn open_locked<F: JournalFs>(
     let mut scan = recovery::scan_journal(&fs, dir)?;
     let members = scan.state.log.membership_at(scan.state.log.last().txid);
     if let Err(mismatch) = identity::check_identity(dir, bootstrap, scan.head(), &members) {
-        if !is_blank(&scan) {
+        if !has_never_joined_ensemble(&scan) {
             return Err(mismatch);
         }
         // An earlier start probably used a wrong list of nodes, which the user has corrected. The
@@ -176,7 +176,7 @@ fn open_locked<F: JournalFs>(
         created,
         joined,
     };
-    reserve::remove_sparse(dir);
+    reserve::remove_if_sparse(dir);
     reserve::refill(dir);
     let generations = Generations::new(dir, state, options.free_bytes);
     let space_monitor = SpaceMonitor::new(dir, options.free_bytes);
@@ -235,7 +235,7 @@ pub(crate) fn finish_restore(dir: &Path) -> Result<(), OpenError> {
 
 /// If the directory's node never took part in an ensemble, removes the node's journal, so that the
 /// node can join an ensemble. Returns true if the directory still contains a node's data.
-pub(crate) fn clear_unless_used(dir: &Path) -> Result<bool, OpenError> {
+pub(crate) fn clear_dir_if_never_joined(dir: &Path) -> Result<bool, OpenError> {
     if has_unfinished_restore(dir) {
         return Ok(true);
     }
@@ -245,7 +245,7 @@ pub(crate) fn clear_unless_used(dir: &Path) -> Result<bool, OpenError> {
     let _lock = DirLock::acquire_exclusive(dir)?;
     let fs = DirFs::new(dir);
     let scan = recovery::scan_journal(&fs, dir)?;
-    let is_blank = is_blank(&scan);
+    let is_blank = has_never_joined_ensemble(&scan);
     if is_blank {
         log::info!("{} never took part in an ensemble, so it is emptied", dir.display());
         remove_journal_files(&fs, dir, &fs.names().map_err(OpenError::io("list", dir))?)?;
@@ -255,7 +255,7 @@ pub(crate) fn clear_unless_used(dir: &Path) -> Result<bool, OpenError> {
 
 /// True if the node has never taken part in an ensemble. A node that was added to an existing
 /// ensemble counts as taking part, even if it has not promised an epoch yet.
-fn is_blank(scan: &recovery::JournalScan) -> bool {
+fn has_never_joined_ensemble(scan: &recovery::JournalScan) -> bool {
     scan.state.is_blank() && scan.head().initial_membership.cluster().is_none()
 }
 

@@ -26,7 +26,8 @@ const RELEASE_STEP_BYTES: u64 = 1 << 18;
 /// Bytes that stay free for small writes when the reserve is refilled.
 const REFILL_HEADROOM_BYTES: u64 = 1 << 16;
 
-/// Time after each use of the reserve during which [`fill_if_unused`] does not refill it.
+/// Time after each use of the reserve during which [`fill_unless_recently_used`] does not refill
+/// it.
 const REFILL_DELAY: Duration = Duration::from_secs(1);
 
 /// Lets only one thread at a time change the size of a reserve. Contains the time at which the
@@ -35,7 +36,7 @@ static LAST_USED_AT: Mutex<BTreeMap<PathBuf, Instant>> = Mutex::new(BTreeMap::ne
 
 /// The purpose for which the reserve is used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum ReserveUse {
+pub(crate) enum DiskReservePurpose {
     /// Writing the journal. This use must leave half of the reserve for compactions and for the
     /// next start.
     Journal,
@@ -46,7 +47,7 @@ pub(crate) enum ReserveUse {
     Startup,
 }
 
-impl ReserveUse {
+impl DiskReservePurpose {
     /// Number of bytes that this use must leave in a reserve of `reserve_bytes` bytes.
     fn min_remaining_bytes(self, reserve_bytes: u64) -> u64 {
         match self {
@@ -58,7 +59,7 @@ impl ReserveUse {
 }
 
 /// Size of the full reserve on a file system of `file_system_bytes` bytes.
-fn target_size(file_system_bytes: u64) -> u64 {
+fn target_reserve_bytes(file_system_bytes: u64) -> u64 {
     MAX_RESERVE_BYTES.min(file_system_bytes / RESERVE_SIZE_DIVISOR)
 }
 
@@ -67,17 +68,16 @@ fn target_size(file_system_bytes: u64) -> u64 {
 /// the file system.
 pub(crate) fn is_incomplete(dir: &Path, file_system_bytes: u64) -> bool {
     fs::metadata(dir.join(RESERVE_FILE_NAME))
-        .is_ok_and(|file| file.len() < target_size(file_system_bytes))
+        .is_ok_and(|file| file.len() < target_reserve_bytes(file_system_bytes))
 }
 
 /// Frees a part of the reserve for the purpose `reserve_use`. Returns false if nothing was freed,
 /// for example because the rest is kept for other uses.
-pub(crate) fn release_step(dir: &Path, reserve_use: ReserveUse) -> bool {
+pub(crate) fn release_one_step(dir: &Path, reserve_use: DiskReservePurpose) -> bool {
     let mut last_used_at = LAST_USED_AT.lock().unwrap_or_else(PoisonError::into_inner);
-    let min_size = query_free_space(dir)
-        .ok()
-        .flatten()
-        .map_or(0, |space| reserve_use.min_remaining_bytes(target_size(space.total_bytes)));
+    let min_size = query_free_space(dir).ok().flatten().map_or(0, |space| {
+        reserve_use.min_remaining_bytes(target_reserve_bytes(space.total_bytes))
+    });
     let path = dir.join(RESERVE_FILE_NAME);
     let shrink = || -> io::Result<bool> {
         let file = private_open_options().write(true).open(&path)?;
@@ -104,7 +104,7 @@ pub(crate) fn release_step(dir: &Path, reserve_use: ReserveUse) -> bool {
 /// systems report too little occupied space for every file, so that even an intact reserve is
 /// removed. So call this function only when the node starts, and then call [`refill`] to create the
 /// reserve again.
-pub(crate) fn remove_sparse(dir: &Path) {
+pub(crate) fn remove_if_sparse(dir: &Path) {
     let _guard = LAST_USED_AT.lock().unwrap_or_else(PoisonError::into_inner);
     let path = dir.join(RESERVE_FILE_NAME);
     if fs::metadata(&path).is_ok_and(|file| file.blocks() * 512 < file.len())
@@ -129,7 +129,7 @@ pub(crate) fn fill(dir: &Path, space: FreeSpace) -> bool {
 
 /// Like [`fill`], but does not enlarge a reserve that was used recently. Otherwise, the reserve
 /// could take back the freed space before the thread that needs it has written its data.
-pub(crate) fn fill_if_unused(dir: &Path, space: FreeSpace) -> bool {
+pub(crate) fn fill_unless_recently_used(dir: &Path, space: FreeSpace) -> bool {
     let last_used_at = LAST_USED_AT.lock().unwrap_or_else(PoisonError::into_inner);
     let in_use = last_used_at.get(dir).is_some_and(|at| at.elapsed() < REFILL_DELAY);
     enlarge(dir, if in_use { FreeSpace { free_bytes: 0, ..space } } else { space })
@@ -138,7 +138,7 @@ pub(crate) fn fill_if_unused(dir: &Path, space: FreeSpace) -> bool {
 /// Does the work of [`fill`]. The caller must hold the lock [`LAST_USED_AT`].
 fn enlarge(dir: &Path, space: FreeSpace) -> bool {
     let path = dir.join(RESERVE_FILE_NAME);
-    let target = target_size(space.total_bytes);
+    let target = target_reserve_bytes(space.total_bytes);
     let size = fs::metadata(&path).map_or(0, |file| file.len());
     let added_bytes =
         target.saturating_sub(size).min(space.free_bytes.saturating_sub(REFILL_HEADROOM_BYTES));
@@ -170,7 +170,7 @@ pub(crate) fn free_space_for_startup(dir: &Path, remove_dispensable: impl FnOnce
     if is_disk_full() {
         remove_dispensable();
         if is_disk_full() {
-            release_step(dir, ReserveUse::Startup);
+            release_one_step(dir, DiskReservePurpose::Startup);
         }
     }
 }
@@ -233,12 +233,14 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         assert!(fill(dir.path(), AMPLE_SPACE));
         assert!(allocated_bytes(dir.path()) >= 16 << 20);
-        assert!(release_step(dir.path(), ReserveUse::Startup));
+        assert!(release_one_step(dir.path(), DiskReservePurpose::Startup));
         assert_eq!(allocated_bytes(dir.path()), (16 << 20) - RELEASE_STEP_BYTES);
         assert!(fill(dir.path(), AMPLE_SPACE) && allocated_bytes(dir.path()) >= 16 << 20);
         // The reserve is freed in 64 steps. One more call removes the empty file.
         assert_eq!(
-            (0..99).take_while(|_| release_step(dir.path(), ReserveUse::Startup)).count(),
+            (0..99)
+                .take_while(|_| release_one_step(dir.path(), DiskReservePurpose::Startup))
+                .count(),
             65
         );
         assert_eq!(allocated_bytes(dir.path()), 0);
@@ -255,22 +257,26 @@ mod tests {
     #[test]
     fn the_reserve_is_not_refilled_until_a_second_after_its_last_use() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(fill_if_unused(dir.path(), AMPLE_SPACE));
+        assert!(fill_unless_recently_used(dir.path(), AMPLE_SPACE));
         let started_at = Instant::now();
-        assert!(release_step(dir.path(), ReserveUse::Startup));
-        let refilled = fill_if_unused(dir.path(), AMPLE_SPACE);
+        assert!(release_one_step(dir.path(), DiskReservePurpose::Startup));
+        let refilled = fill_unless_recently_used(dir.path(), AMPLE_SPACE);
         assert!(!refilled || started_at.elapsed() >= REFILL_DELAY);
         let earlier = Instant::now().checked_sub(REFILL_DELAY).unwrap();
         LAST_USED_AT.lock().unwrap().insert(dir.path().to_path_buf(), earlier);
-        assert!(fill_if_unused(dir.path(), AMPLE_SPACE) && allocated_bytes(dir.path()) >= 16 << 20);
+        assert!(
+            fill_unless_recently_used(dir.path(), AMPLE_SPACE)
+                && allocated_bytes(dir.path()) >= 16 << 20
+        );
     }
 
     #[test]
-    fn each_use_leaves_space_for_the_more_important_ones() {
+    fn reserve_keeps_space_for_higher_priority_purposes() {
         let remaining =
-            [ReserveUse::Journal, ReserveUse::State, ReserveUse::Startup].map(|reserve_use| {
-                reserve_use.min_remaining_bytes(target_size(AMPLE_SPACE.total_bytes))
-            });
+            [DiskReservePurpose::Journal, DiskReservePurpose::State, DiskReservePurpose::Startup]
+                .map(|reserve_use| {
+                    reserve_use.min_remaining_bytes(target_reserve_bytes(AMPLE_SPACE.total_bytes))
+                });
         assert_eq!(remaining, [8 << 20, 4 << 20, 0]);
     }
 

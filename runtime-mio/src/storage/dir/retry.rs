@@ -2,7 +2,7 @@
 //! any time, so the node retries instead of failing. All other errors are returned immediately.
 
 use super::io_error::is_disk_full;
-use super::reserve::{self, ReserveUse};
+use super::reserve::{self, DiskReservePurpose};
 use rustix::io::Errno;
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -29,7 +29,7 @@ thread_local! {
 pub(crate) struct RetryScope {
     /// The data directory. The thread uses up its share of the directory's reserve before it waits.
     dir: PathBuf,
-    reserve_use: ReserveUse,
+    reserve_purpose: DiskReservePurpose,
     /// Set when the node stops, so that the thread stops waiting.
     is_stopping: Arc<AtomicBool>,
     /// Called before each pause between two attempts. If the function returns false, the thread
@@ -40,13 +40,13 @@ pub(crate) struct RetryScope {
 impl RetryScope {
     pub(crate) fn new(
         dir: &Path,
-        reserve_use: ReserveUse,
+        reserve_use: DiskReservePurpose,
         is_stopping: Arc<AtomicBool>,
         should_retry: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Self {
         Self {
             dir: dir.to_path_buf(),
-            reserve_use,
+            reserve_purpose: reserve_use,
             is_stopping,
             should_retry: Arc::new(should_retry),
         }
@@ -76,21 +76,24 @@ pub(crate) fn retry_on_fd_limit<T>(open: impl FnMut() -> io::Result<T>) -> io::R
 /// `write` can be repeated after a partial write.
 pub(crate) fn retry_on_disk_full<T>(mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let in_scope = CURRENT_SCOPE.with_borrow(Option::is_some);
-    retry_while(|error| in_scope && is_disk_full(error), || retry_with_reserve(&mut write))
+    retry_while(|error| in_scope && is_disk_full(error), || retry_with_disk_reserve(&mut write))
 }
 
 /// Like [`retry_on_disk_full`], but fails instead of waiting once the reserve is used up.
-pub(crate) fn retry_with_reserve<T>(mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+pub(crate) fn retry_with_disk_reserve<T>(
+    mut write: impl FnMut() -> io::Result<T>,
+) -> io::Result<T> {
     loop {
         match write() {
-            Err(error) if is_disk_full(&error) && CURRENT_SCOPE.with_borrow(release_reserve) => {}
+            Err(error)
+                if is_disk_full(&error) && CURRENT_SCOPE.with_borrow(release_disk_reserve) => {}
             other => return other,
         }
     }
 }
 
 /// Refills the reserve after files were removed.
-pub(crate) fn refill_reserve() {
+pub(crate) fn refill_disk_reserve() {
     CURRENT_SCOPE.with_borrow(|scope| {
         if let Some(scope) = scope {
             reserve::refill(&scope.dir);
@@ -104,8 +107,8 @@ pub(crate) fn was_stopped_by_shutdown() -> bool {
     STOPPED_BY_SHUTDOWN.get()
 }
 
-fn release_reserve(scope: &Option<RetryScope>) -> bool {
-    scope.as_ref().is_some_and(|scope| reserve::release_step(&scope.dir, scope.reserve_use))
+fn release_disk_reserve(scope: &Option<RetryScope>) -> bool {
+    scope.as_ref().is_some_and(|scope| reserve::release_one_step(&scope.dir, scope.reserve_purpose))
 }
 
 fn retry_while<T>(
@@ -165,7 +168,8 @@ mod tests {
                 .store(wait_count.fetch_add(1, Ordering::Relaxed) >= stop_after, Ordering::Relaxed);
             true
         };
-        let scope = RetryScope::new(dir.path(), ReserveUse::State, is_stopping, should_retry);
+        let scope =
+            RetryScope::new(dir.path(), DiskReservePurpose::State, is_stopping, should_retry);
         (dir, scope)
     }
 

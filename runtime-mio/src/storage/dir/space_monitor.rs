@@ -25,12 +25,12 @@ pub(crate) struct SpaceMonitor {
     dir: PathBuf,
     /// The configured number of bytes that should be free.
     min_free_bytes: u64,
-    is_short: bool,
+    is_space_low: bool,
 }
 
 impl SpaceMonitor {
     pub(crate) fn new(dir: &Path, min_free_bytes: u64) -> Self {
-        Self { dir: dir.to_path_buf(), min_free_bytes, is_short: false }
+        Self { dir: dir.to_path_buf(), min_free_bytes, is_space_low: false }
     }
 
     pub(crate) fn dir(&self) -> &Path {
@@ -62,16 +62,18 @@ impl SpaceMonitor {
             // lost, so that no reserve is created in a directory that has replaced it.
             let space = if lost { None } else { query_free_space(&self.dir).ok().flatten() };
             if let Some(space) = space {
-                let is_reserve_full = reserve::fill_if_unused(&self.dir, space);
-                if let Some(is_short) = self.update_shortage(space, is_reserve_full) {
+                let is_reserve_full = reserve::fill_unless_recently_used(&self.dir, space);
+                if let Some(is_short) = self.update_low_space_state(space, is_reserve_full) {
                     report_shortage(is_short);
                 }
-                if let Some(purge) = self.select_purge(space) {
+                if let Some(purge) = self.select_archive_purge(space) {
                     purge_archive(purge);
                 }
             }
-            let is_low =
-                lost || space.is_some_and(|space| self.is_short || space.needs_compaction_first());
+            let is_low = lost
+                || space.is_some_and(|space| {
+                    self.is_space_low || space.needs_compaction_before_write()
+                });
             let interval = if is_low { LOW_SPACE_CHECK_INTERVAL } else { CHECK_INTERVAL };
             if stop.recv_timeout(interval) != Err(RecvTimeoutError::Timeout) {
                 return Ok(());
@@ -81,9 +83,9 @@ impl SpaceMonitor {
 
     /// If space is short, selects which archived journal segments to delete. Only followers that
     /// lag behind need archived segments.
-    fn select_purge(&self, space: FreeSpace) -> Option<ArchivePurge> {
+    fn select_archive_purge(&self, space: FreeSpace) -> Option<ArchivePurge> {
         let is_critical = space.free_bytes < space.required_bytes(self.min_free_bytes) / 2;
-        self.is_short.then_some(if is_critical {
+        self.is_space_low.then_some(if is_critical {
             ArchivePurge::All
         } else {
             ArchivePurge::Unpinned
@@ -92,11 +94,11 @@ impl SpaceMonitor {
 
     /// Returns whether space is short, or `None` if that has not changed. An incomplete reserve is
     /// also treated as a shortage, because the node has used it or cannot fill it.
-    fn update_shortage(&mut self, space: FreeSpace, is_reserve_full: bool) -> Option<bool> {
+    fn update_low_space_state(&mut self, space: FreeSpace, is_reserve_full: bool) -> Option<bool> {
         let required = space.required_bytes(self.min_free_bytes);
         // To end a shortage, require an eighth more free space. Otherwise, the next shortage could
         // follow immediately.
-        let threshold = if self.is_short { required + required / 8 } else { required };
+        let threshold = if self.is_space_low { required + required / 8 } else { required };
         let dir = self.dir.display();
         let free = space.free_bytes >> 20;
         let reason = if space.free_bytes < threshold {
@@ -109,17 +111,17 @@ impl SpaceMonitor {
         } else {
             None
         };
-        if reason.is_some() == self.is_short {
+        if reason.is_some() == self.is_space_low {
             return None;
         }
-        self.is_short = reason.is_some();
+        self.is_space_low = reason.is_some();
         match reason {
             Some(reason) => log::warn!(
                 "space is short for {dir}: {reason}. Until there is enough, clients can only delete keys"
             ),
             None => log::info!("{free} MiB are free for {dir}: all writes are accepted again"),
         }
-        Some(self.is_short)
+        Some(self.is_space_low)
     }
 }
 
@@ -136,35 +138,47 @@ mod tests {
     }
 
     #[test]
-    fn space_is_sufficient_again_an_eighth_above_the_limit() {
+    fn low_space_state_clears_with_hysteresis() {
         let mut monitor = SpaceMonitor::new(Path::new("/"), 160);
-        assert_eq!(monitor.update_shortage(free_space(160, TOTAL_BYTES), true), None);
-        assert_eq!(monitor.update_shortage(free_space(159, TOTAL_BYTES), true), Some(true));
-        assert_eq!(monitor.update_shortage(free_space(179, TOTAL_BYTES), true), None);
-        assert_eq!(monitor.update_shortage(free_space(180, TOTAL_BYTES), true), Some(false));
+        assert_eq!(monitor.update_low_space_state(free_space(160, TOTAL_BYTES), true), None);
+        assert_eq!(monitor.update_low_space_state(free_space(159, TOTAL_BYTES), true), Some(true));
+        assert_eq!(monitor.update_low_space_state(free_space(179, TOTAL_BYTES), true), None);
+        assert_eq!(monitor.update_low_space_state(free_space(180, TOTAL_BYTES), true), Some(false));
         // On a file system of 800 bytes, an eighth (100 bytes) should be free, not the configured
         // 160 bytes.
-        assert_eq!(monitor.update_shortage(free_space(100, 800), true), None);
-        assert_eq!(monitor.update_shortage(free_space(99, 800), true), Some(true));
+        assert_eq!(monitor.update_low_space_state(free_space(100, 800), true), None);
+        assert_eq!(monitor.update_low_space_state(free_space(99, 800), true), Some(true));
     }
 
     #[test]
     fn missing_inodes_or_a_missing_reserve_count_as_short_space() {
         let mut monitor = SpaceMonitor::new(Path::new("/"), 160);
-        assert_eq!(monitor.update_shortage(free_space(1 << 30, TOTAL_BYTES), false), Some(true));
-        assert_eq!(monitor.update_shortage(free_space(1 << 30, TOTAL_BYTES), true), Some(false));
+        assert_eq!(
+            monitor.update_low_space_state(free_space(1 << 30, TOTAL_BYTES), false),
+            Some(true)
+        );
+        assert_eq!(
+            monitor.update_low_space_state(free_space(1 << 30, TOTAL_BYTES), true),
+            Some(false)
+        );
         let few_inodes =
             FreeSpace { free_inodes: MIN_FREE_INODES - 1, ..free_space(1 << 30, TOTAL_BYTES) };
-        assert_eq!(monitor.update_shortage(few_inodes, true), Some(true));
+        assert_eq!(monitor.update_low_space_state(few_inodes, true), Some(true));
     }
 
     #[test]
     fn pinned_segments_are_purged_last() {
         let mut monitor = SpaceMonitor::new(Path::new("/"), 160);
-        assert_eq!(monitor.select_purge(free_space(10, TOTAL_BYTES)), None);
-        monitor.is_short = true;
-        assert_eq!(monitor.select_purge(free_space(80, TOTAL_BYTES)), Some(ArchivePurge::Unpinned));
-        assert_eq!(monitor.select_purge(free_space(79, TOTAL_BYTES)), Some(ArchivePurge::All));
+        assert_eq!(monitor.select_archive_purge(free_space(10, TOTAL_BYTES)), None);
+        monitor.is_space_low = true;
+        assert_eq!(
+            monitor.select_archive_purge(free_space(80, TOTAL_BYTES)),
+            Some(ArchivePurge::Unpinned)
+        );
+        assert_eq!(
+            monitor.select_archive_purge(free_space(79, TOTAL_BYTES)),
+            Some(ArchivePurge::All)
+        );
     }
 
     #[test]
@@ -174,7 +188,7 @@ mod tests {
         let (sender, reports) = channel();
         let purge_count = Mutex::new(0);
         std::thread::scope(|scope| {
-            let monitor = SpaceMonitor { is_short: true, ..SpaceMonitor::new(dir.path(), 0) };
+            let monitor = SpaceMonitor { is_space_low: true, ..SpaceMonitor::new(dir.path(), 0) };
             let purge_archive = |_| *purge_count.lock().unwrap() += 1;
             let report_shortage = move |is_short| sender.send(is_short).unwrap();
             scope.spawn(move || {

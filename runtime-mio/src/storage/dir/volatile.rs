@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_deepest_and_last_mount_above_a_directory_decides() {
+    fn innermost_latest_mount_determines_volatility() {
         let mounts = "\
 22 1 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw
 30 22 0:26 / /run rw,nosuid - tmpfs tmpfs rw,size=100k

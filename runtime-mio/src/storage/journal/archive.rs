@@ -26,22 +26,22 @@ pub(crate) enum ArchivePurge {
 
 /// Number of segments in `archived`, counted from the oldest, that need not be kept for followers.
 /// `next` is the segment that follows the last one in `archived`.
-pub(crate) fn count_expired(
+pub(crate) fn count_expired_segments(
     archived: &[SegmentInfo],
     next: &SegmentInfo,
     retention: Retention,
     truncations: &Truncations,
 ) -> usize {
-    let mut bytes: u64 = archived.iter().map(|segment| segment.size).sum();
+    let mut bytes: u64 = archived.iter().map(|segment| segment.file_bytes).sum();
     for (index, segment) in archived.iter().enumerate() {
         let next = archived.get(index + 1).unwrap_or(next);
         let is_pinned = retention.after.is_some_and(|after| next.log_start.txid > after);
         let is_retained =
-            bytes - segment.size < retention.bytes || is_pinned && bytes <= retention.most;
+            bytes - segment.file_bytes < retention.bytes || is_pinned && bytes <= retention.most;
         if is_retained && next.start_lsn > truncations.start_lsn {
             return index;
         }
-        bytes -= segment.size;
+        bytes -= segment.file_bytes;
     }
     archived.len()
 }
@@ -107,7 +107,7 @@ fn read_segment_info<F: JournalFs>(
     }
     Some(SegmentInfo {
         number,
-        size: header.file_bytes,
+        file_bytes: header.file_bytes,
         log_start: codec::decode_head(head.payload).ok()?.log_end.at,
         start_lsn: header.start_lsn,
         can_start_recovery: false,

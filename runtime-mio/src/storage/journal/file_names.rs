@@ -12,7 +12,7 @@ pub(crate) fn parse_segment_name(name: &str) -> Option<u64> {
 }
 
 /// The name of a recycled segment, or the temporary name of a new one.
-pub(super) fn spare_name(number: u64) -> String {
+pub(super) fn spare_segment_name(number: u64) -> String {
     format!("spare-{number:010}.zkj")
 }
 
@@ -22,7 +22,7 @@ pub(super) fn preallocated_name(number: u64) -> String {
 }
 
 /// True if this is the name of a spare file. Spare files contain no data that is needed.
-pub(crate) fn is_spare_name(name: &str) -> bool {
+pub(crate) fn is_spare_segment_name(name: &str) -> bool {
     name.starts_with("spare-") && name.ends_with(".zkj")
 }
 
@@ -39,5 +39,7 @@ pub(crate) fn parse_archive_name(name: &str) -> Option<u64> {
 }
 
 pub(crate) fn is_journal_file(name: &str) -> bool {
-    parse_segment_name(name).is_some() || parse_archive_name(name).is_some() || is_spare_name(name)
+    parse_segment_name(name).is_some()
+        || parse_archive_name(name).is_some()
+        || is_spare_segment_name(name)
 }

@@ -42,7 +42,7 @@ pub(crate) struct LogReadResult {
 
 /// The entries that were found for a request so far.
 struct EntryBatch {
-    from: Position,
+    prev_position: Position,
     entries: Vec<Entry>,
     bytes: usize,
     /// The record that contains the last entry.
@@ -51,14 +51,14 @@ struct EntryBatch {
 
 impl EntryBatch {
     fn log_end(&self) -> Position {
-        self.entries.last().map_or(self.from, Entry::position)
+        self.entries.last().map_or(self.prev_position, Entry::position)
     }
 
     /// Takes the next entry of the log, which is in the record at `cursor`. Returns false if the
     /// batch is complete without it.
-    fn offer(&mut self, entry: Entry, cursor: LogCursor, request: LogReadRequest) -> bool {
+    fn try_add_entry(&mut self, entry: Entry, cursor: LogCursor, request: LogReadRequest) -> bool {
         if entry.txid <= request.after {
-            self.from = entry.position();
+            self.prev_position = entry.position();
             return true;
         }
         let fits = self.entries.is_empty() || self.bytes + entry.size() <= request.max_bytes;
@@ -126,7 +126,7 @@ impl<F: JournalFs> LogReader<F> {
             // No new entries were found, so the follower's next request starts at the same record.
             self.save_cursor(request.after, cursor);
         }
-        LogReadResult { from: Some(batch.from), entries: batch.entries }
+        LogReadResult { from: Some(batch.prev_position), entries: batch.entries }
     }
 
     fn save_cursor(&mut self, last_read: Txid, cursor: LogCursor) {
@@ -142,8 +142,12 @@ impl<F: JournalFs> LogReader<F> {
         request: LogReadRequest,
         cursor: LogCursor,
     ) -> EntryBatch {
-        let mut batch =
-            EntryBatch { from: cursor.log_end, entries: Vec::new(), bytes: 0, last_cursor: None };
+        let mut batch = EntryBatch {
+            prev_position: cursor.log_end,
+            entries: Vec::new(),
+            bytes: 0,
+            last_cursor: None,
+        };
         let mut number = cursor.segment_number;
         let mut offset = cursor.offset;
         let mut reread = false;
@@ -179,7 +183,7 @@ impl<F: JournalFs> LogReader<F> {
                         LogCursor { segment_number: number, offset, log_end: batch.log_end() };
                     for entry in entries {
                         if map.truncations.entry_survives(lsn, entry.txid)
-                            && !batch.offer(entry, cursor, request)
+                            && !batch.try_add_entry(entry, cursor, request)
                         {
                             return batch;
                         }

@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 struct PreallocRequest {
     name: String,
-    size: u64,
+    file_bytes: u64,
 }
 
 /// The journal thread's handle to a [`PreallocWorker`]. Requests one file at a time, and receives
@@ -17,7 +17,7 @@ pub(crate) struct Preallocator {
     requests: Sender<PreallocRequest>,
     results: Receiver<io::Result<String>>,
     /// The name of the last file that was requested.
-    last_name: String,
+    last_requested_file: String,
     /// True while a requested file is being created.
     is_pending: bool,
 }
@@ -34,7 +34,7 @@ pub(crate) fn preallocator_pair<F: JournalFs>(fs: F) -> (Preallocator, PreallocW
     let (requests, request_receiver) = channel();
     let (result_sender, results) = channel();
     let preallocator =
-        Preallocator { requests, results, last_name: String::new(), is_pending: false };
+        Preallocator { requests, results, last_requested_file: String::new(), is_pending: false };
     (preallocator, PreallocWorker { fs, requests: request_receiver, results: result_sender })
 }
 
@@ -43,9 +43,10 @@ impl Preallocator {
     /// had the same name. Errors do no harm: without a spare file, the journal creates the next
     /// segment itself.
     pub(crate) fn request(&mut self, name: String, size: u64) {
-        if !self.is_pending && self.last_name != name {
-            self.last_name.clone_from(&name);
-            self.is_pending = self.requests.send(PreallocRequest { name, size }).is_ok();
+        if !self.is_pending && self.last_requested_file != name {
+            self.last_requested_file.clone_from(&name);
+            self.is_pending =
+                self.requests.send(PreallocRequest { name, file_bytes: size }).is_ok();
         }
     }
 
@@ -61,7 +62,7 @@ impl Preallocator {
 impl<F: JournalFs> PreallocWorker<F> {
     /// Creates the files that the [`Preallocator`] requests, until the `Preallocator` is dropped.
     pub(crate) fn run(self) {
-        while let Ok(PreallocRequest { name, size }) = self.requests.recv() {
+        while let Ok(PreallocRequest { name, file_bytes: size }) = self.requests.recv() {
             let result = self.create_file(&name, size).map(|()| name);
             if self.results.send(result).is_err() {
                 return;

@@ -10,7 +10,7 @@
 //! that confirms a flush beyond this point, or a further segment. If there is such proof, the data
 //! is damaged, and the node refuses to start. Only the last flush before a crash has none.
 
-use super::file_names::{is_spare_name, parse_segment_name, segment_name};
+use super::file_names::{is_spare_segment_name, parse_segment_name, segment_name};
 use super::fs::{JournalFile, JournalFs};
 use super::segment::{
     self, HEADER_BYTES, HeaderError, RECORD_ALIGN_BYTES, RecordKind, SegmentHeader,
@@ -167,7 +167,7 @@ impl JournalScan {
             // confirms that everything before it was flushed.
             let begin_record = self.state.boot_record(node, boot_token);
             journal.append(&begin_record)?;
-            journal.confirm_flush()?;
+            journal.flush_and_write_mark()?;
             journal.archive_old_segments()?;
             journal.publish_segment_map();
             let mut state = self.state;
@@ -180,7 +180,7 @@ impl JournalScan {
     fn remove_unneeded_files<F: JournalFs>(&self, fs: &F) -> io::Result<()> {
         // Remove all spare files. They may be incomplete, and checking them is not worth the
         // effort.
-        for name in fs.names()?.iter().filter(|name| is_spare_name(name)) {
+        for name in fs.names()?.iter().filter(|name| is_spare_segment_name(name)) {
             fs.remove(name)?;
         }
         fs.sync_names()?;
@@ -370,7 +370,7 @@ impl JournalReplay {
         if let Some(ReplayedState { head_tracker, .. }) = &self.replayed {
             self.segments.push(SegmentInfo {
                 number: header.number,
-                size: header.file_bytes,
+                file_bytes: header.file_bytes,
                 log_start: head_tracker.last_position(),
                 start_lsn: header.start_lsn,
                 can_start_recovery: true,

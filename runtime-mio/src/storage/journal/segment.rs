@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn the_format_is_frozen() {
+    fn segment_encoding_matches_golden_bytes() {
         let hex: String =
             segment()[HEADER_BYTES - 4..].iter().map(|b| format!("{b:02x}")).collect();
         assert_eq!(
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_valid_only_at_its_position_on_its_disk() {
+    fn record_is_invalid_at_other_lsn_or_in_other_journal() {
         let bytes = segment();
         let moved = SegmentHeader { start_lsn: TEST_HEADER.start_lsn + 8, ..TEST_HEADER };
         assert_eq!(record_at(&bytes, HEADER_BYTES, &moved), None);

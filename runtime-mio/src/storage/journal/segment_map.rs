@@ -9,7 +9,7 @@ use zabkeeper_core::zab::{Position, Record};
 #[derive(Clone, Debug)]
 pub(crate) struct SegmentInfo {
     pub number: u64,
-    pub size: u64,
+    pub file_bytes: u64,
     /// The position at which the log ended when the segment was started.
     pub log_start: Position,
     /// The LSN of the segment's first byte.

@@ -15,7 +15,7 @@
 
 use super::archive::{self, ArchivePurge};
 use super::codec;
-use super::file_names::{archive_name, preallocated_name, segment_name, spare_name};
+use super::file_names::{archive_name, preallocated_name, segment_name, spare_segment_name};
 use super::fs::{JournalFile, JournalFs};
 use super::segment::{self, HEADER_BYTES, RecordKind, SegmentHeader};
 use super::segment_head::{HeadRecord, HeadTracker};
@@ -159,7 +159,7 @@ impl<F: JournalFs> Journal<F> {
     /// flushed. If these records are damaged later, recovery cannot mistake the damage for an
     /// interrupted write.
     pub fn close(mut self) -> io::Result<()> {
-        self.confirm_flush()
+        self.flush_and_write_mark()
     }
 
     /// Sets which pruned log entries are kept for followers.
@@ -181,7 +181,7 @@ impl<F: JournalFs> Journal<F> {
         let already_archived = self.archived.len();
         self.archived.extend(self.segments.drain(..obsolete_count));
         let Some(next) = self.segments.first() else { return Ok(()) };
-        let expired_count = archive::count_expired(
+        let expired_count = archive::count_expired_segments(
             &self.archived,
             next,
             self.retention,
@@ -205,7 +205,7 @@ impl<F: JournalFs> Journal<F> {
         let count = match (purge, self.segments.first()) {
             (ArchivePurge::Unpinned, Some(next)) => {
                 let pinned_only = Retention { bytes: 0, ..self.retention };
-                archive::count_expired(
+                archive::count_expired_segments(
                     &self.archived,
                     next,
                     pinned_only,
@@ -239,8 +239,10 @@ impl<F: JournalFs> Journal<F> {
     fn recycle_segment(&mut self, segment: &SegmentInfo, is_archived: bool) -> io::Result<()> {
         let name =
             if is_archived { archive_name(segment.number) } else { segment_name(segment.number) };
-        if self.spare_files.len() < MAX_SPARE_FILES && segment.size == self.options.segment_bytes {
-            let spare = spare_name(segment.number);
+        if self.spare_files.len() < MAX_SPARE_FILES
+            && segment.file_bytes == self.options.segment_bytes
+        {
+            let spare = spare_segment_name(segment.number);
             self.fs.rename(&name, &spare)?;
             self.spare_files.push(spare);
         } else {
@@ -259,14 +261,14 @@ impl<F: JournalFs> Journal<F> {
 
     /// Name and size of the spare file to create now, or `None`. No spare is created until half of
     /// the current segment is used, so that little-used directories stay small.
-    pub(crate) fn next_spare_to_create(&self) -> Option<(String, u64)> {
+    pub(crate) fn next_spare_segment_to_create(&self) -> Option<(String, u64)> {
         let midpoint_lsn = self.header.start_lsn + self.header.file_bytes / 2;
         let needs_spare = self.spare_files.is_empty() && self.end_lsn() > midpoint_lsn;
         needs_spare.then(|| (preallocated_name(self.header.number + 1), self.options.segment_bytes))
     }
 
     /// Accepts a finished and flushed spare file.
-    pub(crate) fn add_spare(&mut self, name: String) {
+    pub(crate) fn add_spare_segment(&mut self, name: String) {
         self.spare_files.push(name);
     }
 
@@ -283,7 +285,7 @@ impl<F: JournalFs> Journal<F> {
 
     /// Flushes the journal. Then writes a `FlushMark` record that confirms the flush, if the
     /// segment has space for one.
-    pub(crate) fn confirm_flush(&mut self) -> io::Result<()> {
+    pub(crate) fn flush_and_write_mark(&mut self) -> io::Result<()> {
         self.flush()?;
         self.has_unconfirmed_flush = false;
         if self.remaining_bytes() >= segment::framed_size(0) as u64 {
@@ -331,7 +333,7 @@ impl<F: JournalFs> Journal<F> {
         })?;
         self.segments.push(SegmentInfo {
             number: next.header.number,
-            size: next.header.file_bytes,
+            file_bytes: next.header.file_bytes,
             log_start: self.head_tracker.last_position(),
             start_lsn: next.header.start_lsn,
             can_start_recovery: true,
@@ -437,7 +439,7 @@ fn create_segment<F: JournalFs>(
                 fs.remove(&unused)?;
             }
             let file_bytes = needed_bytes.next_multiple_of(4096).max(options.segment_bytes);
-            let name = spare_name(number);
+            let name = spare_segment_name(number);
             // After an error, remove the incomplete file. If the disk is full, a compaction
             // may need this space in order to free more.
             let file = fs.create(&name, file_bytes).inspect_err(|_| drop(fs.remove(&name)))?;

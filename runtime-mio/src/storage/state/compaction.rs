@@ -10,7 +10,7 @@ use super::flush_size::FlushPacer;
 use super::merge_iter::MergeIter;
 use super::table::{TableMeta, TableReader, TableWriter, table_name};
 use crate::storage::dir::files::sync_dir;
-use crate::storage::dir::retry::retry_with_reserve;
+use crate::storage::dir::retry::retry_with_disk_reserve;
 use crate::storage::error::{OpenError, StorageFailure};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ const MAX_NEWER_TABLES: usize = 8;
 /// `FULL_COMPACTION_SLACK_BYTES` bytes larger than the base.
 const FULL_COMPACTION_SLACK_BYTES: u64 = 32 << 20;
 /// Approximate number of parts in a base.
-const TARGET_BASE_PARTS: u64 = 32;
+const TARGET_BASE_TABLE_COUNT: u64 = 32;
 /// Minimum size in bytes of a part of the base.
 const MIN_PART_BYTES: u64 = 4 << 20;
 /// While a snapshot is received, the total size of the new base is unknown, so its parts grow: each
@@ -49,7 +49,7 @@ const TABLES_PER_STEP_DOUBLING: usize = 100;
 /// Selects all tables if the tables newer than the base have become too large, compared with the
 /// base or with the free space. Otherwise, if there are too many tables, selects only the newest
 /// ones. Leaves out large tables where possible, so that they are seldom rewritten.
-pub(crate) fn pick_tables(
+pub(crate) fn pick_tables_to_compact(
     tables: &[TableMeta],
     base_len: usize,
     free_bytes: u64,
@@ -110,7 +110,7 @@ pub(crate) fn next_part_bytes(preceding_bytes: u64) -> u64 {
 
 /// Approximate size in bytes of each part of a base, if the state has `bytes` bytes.
 pub(crate) fn target_part_bytes(bytes: u64) -> u64 {
-    (bytes / TARGET_BASE_PARTS).max(MIN_PART_BYTES)
+    (bytes / TARGET_BASE_TABLE_COUNT).max(MIN_PART_BYTES)
 }
 
 /// Number of bytes to merge in one step. `bytes` is the total size of the tables to merge,
@@ -152,9 +152,9 @@ impl From<OpenError> for CompactionError {
 /// A change to the list of tables, prepared by a compaction.
 pub(crate) struct ManifestEdit {
     /// New tables, whose contents and names are durable. They are inserted into the list after the
-    /// table with the number `insert_after`.
+    /// table with the number `insert_after_table`.
     pub(crate) added: Vec<TableMeta>,
-    pub(crate) insert_after: u64,
+    pub(crate) insert_after_table: u64,
     /// Tables that are no longer needed.
     pub(crate) removed: Vec<TableMeta>,
     /// True if the compaction is complete.
@@ -172,13 +172,13 @@ pub(crate) struct Compaction {
     /// The number of the table after which the next new tables are inserted into the list. At
     /// first, this is the newest table to merge. Later, it is the last new part that was added to
     /// the state.
-    insert_after: u64,
+    insert_after_table: u64,
     writer: Option<TableWriter>,
     /// Finished parts that are not in the state yet.
     finished_parts: Vec<TableMeta>,
     /// True if the state has no tables that are older than the tables to merge. The new tables then
     /// need no tombstones.
-    is_full: bool,
+    is_full_compaction: bool,
     /// Total size of the tables to merge.
     input_bytes: u64,
     /// Number of bytes that the current step may still merge.
@@ -201,18 +201,18 @@ impl Compaction {
             pacer: pacer.clone(),
             merge_iter,
             inputs: inputs.iter().copied().map(Some).collect(),
-            insert_after: inputs.last().map_or(0, |table| table.number),
+            insert_after_table: inputs.last().map_or(0, |table| table.number),
             writer: None,
             finished_parts: Vec::new(),
-            is_full,
+            is_full_compaction: is_full,
             input_bytes: inputs.iter().map(|table| table.file_bytes).sum(),
             step_budget_bytes: 0,
         })
     }
 
     /// True if the compaction includes the oldest table of the state.
-    pub(crate) const fn is_full(&self) -> bool {
-        self.is_full
+    pub(crate) const fn is_full_compaction(&self) -> bool {
+        self.is_full_compaction
     }
 
     /// Begins the next step. `table_count` is the number of tables in the state, and
@@ -235,24 +235,24 @@ impl Compaction {
             let (key, value) = record;
             let size = key.len() + value.map_or(0, <[u8]>::len) + 1;
             self.step_budget_bytes = self.step_budget_bytes.saturating_sub(size as u64);
-            if value.is_some() || !self.is_full {
+            if value.is_some() || !self.is_full_compaction {
                 let writer = match &mut self.writer {
                     Some(writer) => writer,
                     empty_slot => {
                         let create =
                             || TableWriter::create(&self.dir, *next_table_number, &self.pacer);
-                        let created = retry_with_reserve(create)?;
+                        let created = retry_with_disk_reserve(create)?;
                         *next_table_number += 1;
                         empty_slot.insert(created)
                     }
                 };
                 if writer.push(record) {
-                    retry_with_reserve(|| writer.write())?;
+                    retry_with_disk_reserve(|| writer.write())?;
                 }
             }
             self.merge_iter.advance()?;
             let written = self.writer.as_ref().map_or(0, TableWriter::file_bytes);
-            if self.is_full && written >= target_part_bytes(self.input_bytes) {
+            if self.is_full_compaction && written >= target_part_bytes(self.input_bytes) {
                 self.finish_part()?;
                 let edit = self.prepare_edit(false)?;
                 if edit.is_some() {
@@ -265,7 +265,7 @@ impl Compaction {
 
     fn finish_part(&mut self) -> Result<(), CompactionError> {
         if let Some(writer) = &mut self.writer {
-            retry_with_reserve(|| writer.write())?;
+            retry_with_disk_reserve(|| writer.write())?;
         }
         if let Some(writer) = self.writer.take() {
             self.finished_parts.push(writer.finish()?);
@@ -293,9 +293,9 @@ impl Compaction {
         }
         sync_dir(&self.dir)?;
         let added = std::mem::take(&mut self.finished_parts);
-        let insert_after = self.insert_after;
-        self.insert_after = added.last().map_or(insert_after, |table| table.number);
-        Ok(Some(ManifestEdit { added, insert_after, removed, is_final }))
+        let insert_after = self.insert_after_table;
+        self.insert_after_table = added.last().map_or(insert_after, |table| table.number);
+        Ok(Some(ManifestEdit { added, insert_after_table: insert_after, removed, is_final }))
     }
 }
 
@@ -331,26 +331,41 @@ mod tests {
     fn large_base_is_compacted_only_when_newer_tables_are_large() {
         let mut sizes = vec![1000];
         sizes.extend([10; 7]);
-        assert_eq!(pick_tables(&tables_of_sizes(&sizes), 1, AMPLE_FREE_BYTES), None);
+        assert_eq!(pick_tables_to_compact(&tables_of_sizes(&sizes), 1, AMPLE_FREE_BYTES), None);
         sizes.push(10);
-        assert_eq!(pick_tables(&tables_of_sizes(&sizes), 1, AMPLE_FREE_BYTES), Some(1..9));
+        assert_eq!(
+            pick_tables_to_compact(&tables_of_sizes(&sizes), 1, AMPLE_FREE_BYTES),
+            Some(1..9)
+        );
         sizes[0] = 100;
-        assert_eq!(pick_tables(&tables_of_sizes(&sizes), 1, AMPLE_FREE_BYTES), Some(0..9));
+        assert_eq!(
+            pick_tables_to_compact(&tables_of_sizes(&sizes), 1, AMPLE_FREE_BYTES),
+            Some(0..9)
+        );
         let large_sizes = [8 << 20, 41 << 20];
-        assert_eq!(pick_tables(&tables_of_sizes(&large_sizes), 1, AMPLE_FREE_BYTES), Some(0..2));
-        assert_eq!(pick_tables(&[], 0, AMPLE_FREE_BYTES), None);
+        assert_eq!(
+            pick_tables_to_compact(&tables_of_sizes(&large_sizes), 1, AMPLE_FREE_BYTES),
+            Some(0..2)
+        );
+        assert_eq!(pick_tables_to_compact(&[], 0, AMPLE_FREE_BYTES), None);
     }
 
     #[test]
-    fn a_base_in_parts_counts_as_one_table() {
+    fn multi_table_base_counts_as_one_table() {
         let mut sizes = vec![10 << 20; 20];
         sizes.extend([5 << 20; 8]);
-        assert_eq!(pick_tables(&tables_of_sizes(&sizes), 20, AMPLE_FREE_BYTES), None);
-        assert_eq!(pick_tables(&tables_of_sizes(&sizes), 20, 79 << 20), Some(0..28));
+        assert_eq!(pick_tables_to_compact(&tables_of_sizes(&sizes), 20, AMPLE_FREE_BYTES), None);
+        assert_eq!(pick_tables_to_compact(&tables_of_sizes(&sizes), 20, 79 << 20), Some(0..28));
         sizes.push(5 << 20);
-        assert_eq!(pick_tables(&tables_of_sizes(&sizes), 20, AMPLE_FREE_BYTES), Some(20..29));
+        assert_eq!(
+            pick_tables_to_compact(&tables_of_sizes(&sizes), 20, AMPLE_FREE_BYTES),
+            Some(20..29)
+        );
         sizes.extend([200 << 20]);
-        assert_eq!(pick_tables(&tables_of_sizes(&sizes), 20, AMPLE_FREE_BYTES), Some(0..30));
+        assert_eq!(
+            pick_tables_to_compact(&tables_of_sizes(&sizes), 20, AMPLE_FREE_BYTES),
+            Some(0..30)
+        );
     }
 
     #[test]
@@ -406,7 +421,7 @@ mod tests {
             for size in &sizes {
                 live_sizes.push(*size);
                 written += size;
-                while let Some(range) = pick_tables(&tables_of_sizes(&live_sizes), 1, AMPLE_FREE_BYTES) {
+                while let Some(range) = pick_tables_to_compact(&tables_of_sizes(&live_sizes), 1, AMPLE_FREE_BYTES) {
                     prop_assert!(range.end == live_sizes.len() && range.len() > 1, "{live_sizes:?}");
                     // Assume the worst case: no two tables contain the same key.
                     let sum = live_sizes.drain(range).sum();

@@ -42,8 +42,10 @@ impl FlushPacer {
 
     /// Like [`Self::for_background`], but with larger flushes, for receiving a snapshot.
     pub(crate) fn for_snapshot(&self) -> Self {
-        let tuner =
-            FlushSizeTuner { fast_disk_bytes: SNAPSHOT_FLUSH_BYTES, ..FlushSizeTuner::default() };
+        let tuner = FlushSizeTuner {
+            fast_disk_flush_bytes: SNAPSHOT_FLUSH_BYTES,
+            ..FlushSizeTuner::default()
+        };
         Self { tuner: Arc::new(Mutex::new(tuner)), ..self.for_background() }
     }
 
@@ -87,7 +89,7 @@ impl FlushPacer {
 struct FlushSizeTuner {
     flush_bytes: u64,
     /// Bytes per flush while the disk is fast.
-    fast_disk_bytes: u64,
+    fast_disk_flush_bytes: u64,
     /// Throughput in bytes per second before the flush size was last doubled. The larger size is
     /// kept only if its throughput is clearly higher.
     previous_throughput: f64,
@@ -99,7 +101,7 @@ impl Default for FlushSizeTuner {
     fn default() -> Self {
         Self {
             flush_bytes: MIN_FLUSH_BYTES,
-            fast_disk_bytes: DEFAULT_FLUSH_BYTES,
+            fast_disk_flush_bytes: DEFAULT_FLUSH_BYTES,
             previous_throughput: 0.0,
             flushes_until_probe: 0,
         }
@@ -118,9 +120,10 @@ impl FlushSizeTuner {
             // While flushes are fast, approach the size for a fast disk. If the current size is
             // larger, reduce it only after a very fast flush. Otherwise, the size would oscillate
             // on a disk that is slow only at times.
-            if self.flush_bytes < self.fast_disk_bytes {
+            if self.flush_bytes < self.fast_disk_flush_bytes {
                 self.resize(self.flush_bytes * 2, 0.0, 0);
-            } else if self.flush_bytes > self.fast_disk_bytes && elapsed < SLOW_FLUSH_THRESHOLD / 4
+            } else if self.flush_bytes > self.fast_disk_flush_bytes
+                && elapsed < SLOW_FLUSH_THRESHOLD / 4
             {
                 self.resize(self.flush_bytes / 2, 0.0, 0);
             }
@@ -140,7 +143,7 @@ impl FlushSizeTuner {
     fn resize(&mut self, bytes: u64, previous_throughput: f64, flushes_until_probe: u32) {
         *self = Self {
             flush_bytes: bytes.clamp(MIN_FLUSH_BYTES, MAX_FLUSH_BYTES),
-            fast_disk_bytes: self.fast_disk_bytes,
+            fast_disk_flush_bytes: self.fast_disk_flush_bytes,
             previous_throughput,
             flushes_until_probe,
         };
@@ -171,8 +174,10 @@ mod tests {
             flush_size_after(1, 2_000, 40) <= 2 * MIN_FLUSH_BYTES,
             "2 MB a second, however much at once"
         );
-        let mut snapshot_tuner =
-            FlushSizeTuner { fast_disk_bytes: SNAPSHOT_FLUSH_BYTES, ..FlushSizeTuner::default() };
+        let mut snapshot_tuner = FlushSizeTuner {
+            fast_disk_flush_bytes: SNAPSHOT_FLUSH_BYTES,
+            ..FlushSizeTuner::default()
+        };
         (0..10).for_each(|_| {
             snapshot_tuner.record_flush(snapshot_tuner.flush_bytes, Duration::from_millis(6))
         });

@@ -78,9 +78,9 @@ impl Generations {
     ///
     /// # Errors
     /// After an error, do not use this `Generations` any more.
-    pub(crate) fn free_space_for_snapshot(&mut self) -> Result<(), StorageFailure> {
+    pub(crate) fn reclaim_space_for_snapshot(&mut self) -> Result<(), StorageFailure> {
         self.discard_snapshot_if(|_| true);
-        self.live.last_mut().map_or(Ok(()), StateStore::free_space_for_snapshot)
+        self.live.last_mut().map_or(Ok(()), StateStore::reclaim_space_for_snapshot)
     }
 
     /// Begins to store a snapshot. Discards any earlier snapshot that is not being installed.
@@ -278,8 +278,8 @@ impl Generations {
     }
 
     /// True if free space is so scarce that tables must be merged before the next checkpoint.
-    pub(crate) fn needs_compaction_first(&self) -> bool {
-        self.live.last().is_some_and(StateStore::needs_compaction_first)
+    pub(crate) fn needs_compaction_before_write(&self) -> bool {
+        self.live.last().is_some_and(StateStore::needs_compaction_before_write)
     }
 }
 

@@ -13,10 +13,10 @@ pub(crate) struct MergeIter {
     readers: Vec<TableReader>,
     /// Indexes of the readers that have a next element, sorted by that element's key in descending
     /// order. The merge continues with the last reader in this list.
-    sorted_readers: Vec<usize>,
+    sorted_reader_indexes: Vec<usize>,
     /// The readers whose current element has the current key. The reader of the newest table comes
     /// first.
-    current_readers: Vec<usize>,
+    readers_at_current_key: Vec<usize>,
     is_started: bool,
     /// Describes the first error, if any. All later calls to [`Self::advance`] return it as damage.
     first_error: Option<Corruption>,
@@ -29,12 +29,18 @@ impl MergeIter {
         let readers = readers.collect::<Result<_, _>>()?;
         let sorted_readers = Vec::new();
         let current_readers = Vec::new();
-        Ok(Self { readers, sorted_readers, current_readers, is_started: false, first_error: None })
+        Ok(Self {
+            readers,
+            sorted_reader_indexes: sorted_readers,
+            readers_at_current_key: current_readers,
+            is_started: false,
+            first_error: None,
+        })
     }
 
     /// The current element, read from the newest table that contains its key. `None` at the end.
     pub(crate) fn record(&self) -> Option<TableRecord<'_>> {
-        self.readers.get(*self.current_readers.first()?)?.record()
+        self.readers.get(*self.readers_at_current_key.first()?)?.record()
     }
 
     /// The readers, in the order of the tables.
@@ -55,7 +61,7 @@ impl MergeIter {
     }
 
     fn advance_readers(&mut self) -> Result<bool, OpenError> {
-        let mut to_advance = std::mem::take(&mut self.current_readers);
+        let mut to_advance = std::mem::take(&mut self.readers_at_current_key);
         if !self.is_started {
             to_advance = (0..self.readers.len()).collect();
             self.is_started = true;
@@ -67,17 +73,17 @@ impl MergeIter {
             }
         }
         // Keep the empty buffer to avoid a new allocation.
-        self.current_readers = to_advance;
-        while let Some(&next) = self.sorted_readers.last() {
-            if let Some(&first) = self.current_readers.first()
+        self.readers_at_current_key = to_advance;
+        while let Some(&next) = self.sorted_reader_indexes.last() {
+            if let Some(&first) = self.readers_at_current_key.first()
                 && current_key(&self.readers, next) != current_key(&self.readers, first)
             {
                 break;
             }
-            self.sorted_readers.pop();
-            self.current_readers.push(next);
+            self.sorted_reader_indexes.pop();
+            self.readers_at_current_key.push(next);
         }
-        Ok(!self.current_readers.is_empty())
+        Ok(!self.readers_at_current_key.is_empty())
     }
 
     /// Inserts a reader into the sorted list of readers. Searches from the end, because the reader
@@ -92,8 +98,9 @@ impl MergeIter {
             Ordering::Equal => *other < index,
             Ordering::Less => false,
         };
-        let position = self.sorted_readers.iter().rposition(is_later).map_or(0, |later| later + 1);
-        self.sorted_readers.insert(position, index);
+        let position =
+            self.sorted_reader_indexes.iter().rposition(is_later).map_or(0, |later| later + 1);
+        self.sorted_reader_indexes.insert(position, index);
     }
 }
 

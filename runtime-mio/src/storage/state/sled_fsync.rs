@@ -19,7 +19,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-const SLED_FLAGS: c_uint = libc::SYNC_FILE_RANGE_WAIT_BEFORE
+const SLED_SYNC_RANGE_FLAGS: c_uint = libc::SYNC_FILE_RANGE_WAIT_BEFORE
     | libc::SYNC_FILE_RANGE_WRITE
     | libc::SYNC_FILE_RANGE_WAIT_AFTER;
 /// The only file for which sled calls `sync_file_range`.
@@ -74,7 +74,7 @@ pub(crate) extern "C" fn sync_file_range(
 
 /// In doubt, a call counts as sled's: a needless flush only costs time.
 fn may_be_sled_call(fd: c_int, flags: c_uint) -> bool {
-    if flags != SLED_FLAGS {
+    if flags != SLED_SYNC_RANGE_FLAGS {
         return false;
     }
     let Ok(path) = fs::read_link(format!("/proc/self/fd/{fd}")) else { return true };
@@ -113,10 +113,10 @@ mod tests {
             ["db", "db-of-another-engine"].map(|name| File::create(dir.path().join(name)).unwrap());
         // The system refuses a negative offset, but a full flush ignores it.
         let is_flushed = |file: &File, flags| sync_file_range(file.as_raw_fd(), -1, 0, flags) == 0;
-        assert!(is_flushed(&sled, SLED_FLAGS));
+        assert!(is_flushed(&sled, SLED_SYNC_RANGE_FLAGS));
         assert!(!is_flushed(&sled, libc::SYNC_FILE_RANGE_WRITE));
-        assert!(!is_flushed(&other, SLED_FLAGS));
+        assert!(!is_flushed(&other, SLED_SYNC_RANGE_FLAGS));
         fs::remove_file(dir.path().join("db")).unwrap();
-        assert!(is_flushed(&sled, SLED_FLAGS));
+        assert!(is_flushed(&sled, SLED_SYNC_RANGE_FLAGS));
     }
 }

@@ -24,7 +24,7 @@ use crate::storage::dir::files::{create_private_dir, sync_dir};
 use crate::storage::dir::free_space::{FreeSpace, query_free_space};
 use crate::storage::dir::io_error::{is_disk_full, with_path};
 use crate::storage::dir::reserve;
-use crate::storage::dir::retry::{refill_reserve, retry_on_disk_full, retry_on_fd_limit};
+use crate::storage::dir::retry::{refill_disk_reserve, retry_on_disk_full, retry_on_fd_limit};
 use crate::storage::error::{Corruption, OpenError, StorageFailure};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -43,7 +43,7 @@ pub(crate) struct StateStore {
     manifest: Manifest,
     /// Number of tables that form the base (see the `compaction` module). The manifest lists these
     /// tables first.
-    base_len: usize,
+    base_table_count: usize,
     next_table_number: u64,
     compaction: Option<Compaction>,
     schedule: CompactionSchedule,
@@ -58,7 +58,7 @@ pub(crate) struct StateStore {
 /// A checkpoint that arrives in parts.
 struct PartialCheckpoint {
     /// The last log entry that the checkpoint contains.
-    at: Txid,
+    last_txid: Txid,
     tables: TableSeries,
 }
 
@@ -139,7 +139,7 @@ impl StateStore {
             manifest_store,
             pacer,
             manifest,
-            base_len,
+            base_table_count: base_len,
             next_table_number,
             compaction: None,
             schedule: CompactionSchedule::default(),
@@ -249,7 +249,10 @@ impl StateStore {
 
     /// Finishes a series of tables and returns them. Their contents are durable. Their names become
     /// durable with the next flush of the directory.
-    fn finish_series(&mut self, mut series: TableSeries) -> Result<Vec<TableMeta>, StorageFailure> {
+    fn finish_table_series(
+        &mut self,
+        mut series: TableSeries,
+    ) -> Result<Vec<TableMeta>, StorageFailure> {
         self.finish_table(&mut series)?;
         Ok(series.finished)
     }
@@ -262,8 +265,8 @@ impl StateStore {
         meta: StateMeta,
         series: TableSeries,
     ) -> Result<(), StorageFailure> {
-        let tables = self.finish_series(series)?;
-        self.base_len = tables.len();
+        let tables = self.finish_table_series(series)?;
+        self.base_table_count = tables.len();
         self.write_manifest(Manifest { meta, tables })?;
         let sync = || -> io::Result<()> {
             self.manifest_store.sync_files()?;
@@ -279,8 +282,8 @@ impl StateStore {
         at: Txid,
         changes: &[ItemChange],
     ) -> Result<(), StorageFailure> {
-        let begin = || PartialCheckpoint { at, tables: TableSeries::default() };
-        let PartialCheckpoint { at: pending_at, tables: mut series } =
+        let begin = || PartialCheckpoint { last_txid: at, tables: TableSeries::default() };
+        let PartialCheckpoint { last_txid: pending_at, tables: mut series } =
             self.partial_checkpoint.take().unwrap_or_else(begin);
         if pending_at != at {
             let reason = format!("{}: a checkpoint at {at} amid one at {pending_at}", self.name);
@@ -297,7 +300,7 @@ impl StateStore {
             let sorted: BTreeMap<_, _> = elements.collect();
             self.write_elements(&mut series, sorted)?;
         }
-        self.partial_checkpoint = Some(PartialCheckpoint { at, tables: series });
+        self.partial_checkpoint = Some(PartialCheckpoint { last_txid: at, tables: series });
         Ok(())
     }
 
@@ -311,7 +314,7 @@ impl StateStore {
         self.checkpoint_part(checkpoint.at.txid, &checkpoint.changes)?;
         let series =
             self.partial_checkpoint.take().map(|partial| partial.tables).unwrap_or_default();
-        let new_tables = self.finish_series(series)?;
+        let new_tables = self.finish_table_series(series)?;
         if !new_tables.is_empty() {
             sync_dir(&self.dir).map_err(|error| self.io_failure(error))?;
         }
@@ -319,7 +322,7 @@ impl StateStore {
         if self.manifest.tables.is_empty() {
             // The new tables are not in the manifest yet, so corruption in them does not prevent
             // the next start.
-            self.base_len = compaction::count_base_tables(&self.dir, &new_tables)
+            self.base_table_count = compaction::count_base_tables(&self.dir, &new_tables)
                 .map_err(|error| StorageFailure::Refused(error.to_string()))?;
         }
         let tables = [self.manifest.tables.as_slice(), &new_tables].concat();
@@ -355,8 +358,8 @@ impl StateStore {
     }
 
     /// True if free space is so scarce that tables must be merged before the next checkpoint.
-    pub(crate) fn needs_compaction_first(&self) -> bool {
-        self.free_space().is_some_and(FreeSpace::needs_compaction_first)
+    pub(crate) fn needs_compaction_before_write(&self) -> bool {
+        self.free_space().is_some_and(FreeSpace::needs_compaction_before_write)
     }
 
     fn free_space(&self) -> Option<FreeSpace> {
@@ -369,12 +372,13 @@ impl StateStore {
             return Ok(self.compaction.is_some());
         };
         compaction.begin_step(self.manifest.tables.len(), self.last_checkpoint_bytes);
-        let is_full_compaction = compaction.is_full();
+        let is_full_compaction = compaction.is_full_compaction();
         while let Some(edit) = compaction.advance(&mut self.next_table_number)? {
             let is_final = edit.is_final;
             self.apply_edit(edit).map_err(CompactionError::Fatal)?;
             if is_final {
-                self.base_len = compaction::count_base_tables(&self.dir, &self.manifest.tables)?;
+                self.base_table_count =
+                    compaction::count_base_tables(&self.dir, &self.manifest.tables)?;
                 if is_full_compaction {
                     self.schedule.on_full_compaction_done();
                 }
@@ -391,12 +395,12 @@ impl StateStore {
     fn start_next_compaction(&mut self) -> Result<Option<Compaction>, CompactionError> {
         let tables = &self.manifest.tables;
         let space = self.usable_space();
-        let is_short = space.is_some_and(|space| space.is_short(self.min_free_bytes));
+        let is_short = space.is_some_and(|space| space.is_low(self.min_free_bytes));
         let range = if is_short && self.schedule.has_deletions && tables.len() > 1 {
             Some(0..tables.len())
         } else {
             let free_bytes = space.map_or(u64::MAX, |space| space.free_bytes);
-            compaction::pick_tables(tables, self.base_len, free_bytes)
+            compaction::pick_tables_to_compact(tables, self.base_table_count, free_bytes)
         };
         let Some(mut range) = range else { return Ok(None) };
         if self.schedule.is_failing
@@ -436,7 +440,7 @@ impl StateStore {
             compaction::target_part_bytes(tables.iter().map(|table| table.file_bytes).sum());
         let mut bytes = 0;
         let mut count = 0;
-        for table in tables.iter().skip(self.base_len.max(1)).rev() {
+        for table in tables.iter().skip(self.base_table_count.max(1)).rev() {
             bytes += table.file_bytes;
             if bytes > max_bytes {
                 break;
@@ -448,11 +452,12 @@ impl StateStore {
 
     /// If the file system has too little space for a second copy of the state, merges all tables,
     /// provided that this can free space.
-    pub(crate) fn free_space_for_snapshot(&mut self) -> Result<(), StorageFailure> {
+    pub(crate) fn reclaim_space_for_snapshot(&mut self) -> Result<(), StorageFailure> {
         let bytes: u64 = self.manifest.tables.iter().map(|table| table.file_bytes).sum();
         match self.free_space() {
             Some(space)
-                if (self.compaction.is_some() || self.base_len < self.manifest.tables.len())
+                if (self.compaction.is_some()
+                    || self.base_table_count < self.manifest.tables.len())
                     && space.free_bytes < bytes + self.min_free_bytes =>
             {
                 self.compact_all()
@@ -511,7 +516,7 @@ impl StateStore {
             return Ok(());
         }
         let mut tables = self.manifest.tables.clone();
-        let insert_index = tables.iter().position(|table| table.number == edit.insert_after);
+        let insert_index = tables.iter().position(|table| table.number == edit.insert_after_table);
         let Some(insert_index) = insert_index.map(|index| index + 1) else {
             let reason = "a merge of tables that are no part of the state";
             return Err(StorageFailure::Refused(reason.into()));
@@ -523,17 +528,17 @@ impl StateStore {
             let path = self.dir.join(table_name(table.number));
             fs::remove_file(path).map_err(|error| self.io_failure(error))?;
         }
-        refill_reserve();
+        refill_disk_reserve();
         Ok(())
     }
 
     /// Postpones the next compaction after a failure. New tables that the failed compaction has
     /// already added to the manifest stay in use.
     fn postpone_compaction(&mut self, reason: &str) {
-        refill_reserve();
+        refill_disk_reserve();
 
         // Ignore damage here, since the next compaction will find and report it.
-        self.base_len =
+        self.base_table_count =
             compaction::count_base_tables(&self.dir, &self.manifest.tables).unwrap_or(0);
         let is_first_failure = !self.schedule.is_failing;
         self.schedule.on_failure();

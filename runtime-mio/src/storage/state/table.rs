@@ -184,7 +184,7 @@ pub(crate) struct TableReader {
     key: Range<usize>,
     value: Option<Range<usize>>,
     /// The last key of the previous chunk.
-    previous_chunk_key: Vec<u8>,
+    previous_chunk_last_key: Vec<u8>,
     reached_end: bool,
     /// True if any element read so far is marked as removed.
     has_tombstones: bool,
@@ -225,7 +225,7 @@ impl TableReader {
             next_record_offset: 0,
             key: 0..0,
             value: None,
-            previous_chunk_key: Vec::new(),
+            previous_chunk_last_key: Vec::new(),
             reached_end: false,
             has_tombstones: false,
         })
@@ -268,7 +268,7 @@ impl TableReader {
         self.value = value;
         self.records_read += 1;
         let previous_key = if starts_chunk {
-            Some(self.previous_chunk_key.as_slice())
+            Some(self.previous_chunk_last_key.as_slice())
         } else {
             self.chunk.get(previous_range)
         };
@@ -291,8 +291,8 @@ impl TableReader {
             self.file = None;
             return Ok(false);
         }
-        self.previous_chunk_key.clear();
-        self.previous_chunk_key
+        self.previous_chunk_last_key.clear();
+        self.previous_chunk_last_key
             .extend_from_slice(self.chunk.get(self.key.clone()).unwrap_or_default());
         let mut header = [0; CHUNK_HEADER_BYTES];
         self.read_exact(&mut header)?;

@@ -160,7 +160,7 @@ fn long_journal() -> ArchiveFixture {
     fixture
 }
 
-fn prune_all(fixture: &mut ArchiveFixture) {
+fn prune_whole_log(fixture: &mut ArchiveFixture) {
     let at = fixture.state.log.last();
     let membership = fixture.state.log.membership_at(at.txid);
     fixture.append(&Record::Prune(zabkeeper_core::zab::LogBase { at, membership }));
@@ -173,28 +173,29 @@ fn can_read_after(fixture: &mut ArchiveFixture, after: Txid) -> bool {
 }
 
 #[test]
-fn entries_for_a_follower_are_kept_up_to_the_limit() {
+fn archive_retains_follower_entries_up_to_byte_limit() {
     let mut fixture = long_journal();
     let pinned = fixture.log[100].txid;
     let early = fixture.log[10].txid;
     fixture.set_retention(Some(pinned), 0);
-    prune_all(&mut fixture);
+    prune_whole_log(&mut fixture);
     assert!(can_read_after(&mut fixture, pinned) && !can_read_after(&mut fixture, early));
     let mut fixture = long_journal();
     fixture.journal.set_retention(Retention { after: Some(pinned), most: 20_000, bytes: 0 });
-    prune_all(&mut fixture);
+    prune_whole_log(&mut fixture);
     assert!(!can_read_after(&mut fixture, pinned));
     let mut fixture = long_journal();
     fixture.set_retention(None, 20_000);
-    prune_all(&mut fixture);
-    let archived_bytes: u64 = fixture.journal.archived.iter().map(|segment| segment.size).sum();
+    prune_whole_log(&mut fixture);
+    let archived_bytes: u64 =
+        fixture.journal.archived.iter().map(|segment| segment.file_bytes).sum();
     assert!((20_000..25_000).contains(&archived_bytes), "{archived_bytes}");
 }
 
 #[test]
 fn archive_survives_restart_without_being_replayed() {
     let mut fixture = long_journal();
-    prune_all(&mut fixture);
+    prune_whole_log(&mut fixture);
     let segments = fixture.journal.archived.len();
     assert!(segments > 5, "{segments}");
     // The journal must open even if an old segment is damaged, and must remove this segment.
@@ -215,7 +216,7 @@ fn archive_survives_restart_without_being_replayed() {
 #[test]
 fn reading_a_reused_segment_returns_no_wrong_entries() {
     let mut fixture = long_journal();
-    prune_all(&mut fixture);
+    prune_whole_log(&mut fixture);
     let shared_map = fixture.journal.segment_map.clone();
     let stale_map = shared_map.get();
     fixture.set_retention(None, 0);
@@ -225,7 +226,7 @@ fn reading_a_reused_segment_returns_no_wrong_entries() {
         if matches!(record, Record::Append { .. }) {
             fixture.append(&record);
         }
-        prune_all(&mut fixture);
+        prune_whole_log(&mut fixture);
     }
     let mut disk = fixture.fs.current_image();
     // Replace the content of an old segment with that of the newest segment. The reader still
@@ -250,7 +251,7 @@ fn max_txid() -> Txid {
 fn archive_is_purged_when_disk_space_is_short() {
     let mut fixture = long_journal();
     let early = fixture.log[10].txid;
-    prune_all(&mut fixture);
+    prune_whole_log(&mut fixture);
     assert!(can_read_after(&mut fixture, early));
     fixture.journal.purge_archive(ArchivePurge::Unpinned).unwrap();
     assert!(!can_read_after(&mut fixture, early));
@@ -276,7 +277,7 @@ fn pinned_segments_survive_purge_of_unpinned() {
     let pinned = fixture.log[100].txid;
     let early = fixture.log[10].txid;
     fixture.set_retention(Some(pinned), u64::MAX);
-    prune_all(&mut fixture);
+    prune_whole_log(&mut fixture);
     assert!(can_read_after(&mut fixture, early));
     fixture.journal.purge_archive(ArchivePurge::Unpinned).unwrap();
     assert!(can_read_after(&mut fixture, pinned) && !can_read_after(&mut fixture, early));
@@ -287,7 +288,7 @@ fn pinned_segments_survive_purge_of_unpinned() {
 #[test]
 fn segments_that_cannot_be_removed_are_removed_later() {
     let mut fixture = long_journal();
-    prune_all(&mut fixture);
+    prune_whole_log(&mut fixture);
     let third = fixture.journal.archived[2].clone();
     fixture.fs.set_unremovable(Some(archive_name(third.number)));
     fixture.journal.purge_archive(ArchivePurge::All).unwrap_err();
@@ -302,7 +303,7 @@ fn segments_that_cannot_be_removed_are_removed_later() {
 #[test]
 fn full_disk_purges_archive_before_failing() {
     let mut fixture = long_journal();
-    prune_all(&mut fixture);
+    prune_whole_log(&mut fixture);
     let before = fixture.journal.segments.len();
     let archived = fixture.journal.archived.len();
     assert!(archived > 5 && fixture.journal.spare_files.is_empty());
@@ -330,7 +331,7 @@ fn full_disk_purges_archive_before_failing() {
 #[test]
 fn journal_opens_after_archive_is_removed() {
     let mut fixture = long_journal();
-    prune_all(&mut fixture);
+    prune_whole_log(&mut fixture);
     assert!(has_archive(&fixture));
     archive::remove_archive(&fixture.fs).unwrap();
     assert!(!has_archive(&fixture));
@@ -339,9 +340,9 @@ fn journal_opens_after_archive_is_removed() {
 }
 
 #[test]
-fn reading_old_entries_continues_at_the_last_position() {
+fn log_reader_resumes_from_saved_cursor() {
     let mut fixture = long_journal();
-    prune_all(&mut fixture);
+    prune_whole_log(&mut fixture);
     let upto = fixture.log.last().unwrap().txid;
     let mut slow_index = 0;
     for round in 0..60 {
@@ -362,7 +363,7 @@ fn reading_old_entries_continues_at_the_last_position() {
 }
 
 #[test]
-fn one_position_per_follower_is_remembered() {
+fn log_reader_keeps_one_cursor_per_follower() {
     let mut fixture = long_journal();
     let upto = fixture.log.last().unwrap().txid;
     for from in (0..20).chain(298..299) {
@@ -386,7 +387,7 @@ fn foreign_journal(secret: u64, seed: u64) -> ArchiveFixture {
         append_uncommitted(&mut fixture, &mut rng);
     }
     fixture.flush();
-    prune_all(&mut fixture);
+    prune_whole_log(&mut fixture);
     fixture
 }
 
@@ -397,7 +398,7 @@ fn segment_of_another_journal_is_rejected() {
     // entries.
     for secret in [7777, 99] {
         let mut fixture = long_journal();
-        prune_all(&mut fixture);
+        prune_whole_log(&mut fixture);
         let count = fixture.journal.archived.len();
         let swapped = fixture.journal.archived[count - 3].clone();
         let name = archive_name(swapped.number);
@@ -436,7 +437,7 @@ fn truncations_are_forgotten_with_the_segments_that_need_them() {
         let to = fixture.state.log.last();
         append_uncommitted(&mut fixture, &mut rng);
         fixture.append(&Record::Truncate(to));
-        prune_all(&mut fixture);
+        prune_whole_log(&mut fixture);
         assert!(round < 30 || fixture.journal.archived.len() > 3, "round {round}");
         if round % 10 == 9 {
             let fs = fixture.fs.current_image();

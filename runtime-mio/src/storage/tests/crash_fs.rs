@@ -94,7 +94,7 @@ impl DiskImage {
         self.names.values().map(|file| self.files[*file].bytes.len()).sum()
     }
 
-    fn change(&mut self, change: DirChange) {
+    fn apply_dir_change(&mut self, change: DirChange) {
         change.apply(&mut self.names);
         self.unflushed_dir_changes.push(change);
     }
@@ -156,7 +156,7 @@ impl CrashFs {
         self.disk.lock().unwrap().unremovable_file = name;
     }
 
-    fn record_and_run<T>(
+    fn save_image_and_run<T>(
         &self,
         run: impl FnOnce(&mut DiskImage) -> io::Result<T>,
     ) -> io::Result<T> {
@@ -174,12 +174,12 @@ pub(crate) struct OpenFile {
 
 struct RawFile {
     fs: CrashFs,
-    file: usize,
+    file_index: usize,
 }
 
 impl OpenFile {
     fn new(fs: CrashFs, file: usize) -> Self {
-        Self { raw: RawFile { fs, file }, writer: AlignedWriter::default() }
+        Self { raw: RawFile { fs, file_index: file }, writer: AlignedWriter::default() }
     }
 }
 
@@ -202,7 +202,7 @@ impl JournalFs for CrashFs {
     }
 
     fn create(&self, name: &str, size: u64) -> io::Result<OpenFile> {
-        let file = self.record_and_run(|disk| {
+        let file = self.save_image_and_run(|disk| {
             if disk
                 .capacity_bytes
                 .is_some_and(|capacity| disk.used_bytes() + size as usize > capacity)
@@ -218,7 +218,7 @@ impl JournalFs for CrashFs {
                 bytes: zeros,
             });
             let file = disk.files.len() - 1;
-            disk.change(DirChange::Create(name.to_owned(), file));
+            disk.apply_dir_change(DirChange::Create(name.to_owned(), file));
             Ok(file)
         })?;
         Ok(OpenFile::new(self.clone(), file))
@@ -230,26 +230,26 @@ impl JournalFs for CrashFs {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.record_and_run(|disk| {
+        self.save_image_and_run(|disk| {
             disk.file_index(from)?;
-            disk.change(DirChange::Rename(from.to_owned(), to.to_owned()));
+            disk.apply_dir_change(DirChange::Rename(from.to_owned(), to.to_owned()));
             Ok(())
         })
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.record_and_run(|disk| {
+        self.save_image_and_run(|disk| {
             disk.file_index(name)?;
             if disk.unremovable_file.as_deref() == Some(name) {
                 return Err(io::ErrorKind::PermissionDenied.into());
             }
-            disk.change(DirChange::Remove(name.to_owned()));
+            disk.apply_dir_change(DirChange::Remove(name.to_owned()));
             Ok(())
         })
     }
 
     fn sync_names(&self) -> io::Result<()> {
-        self.record_and_run(|disk| {
+        self.save_image_and_run(|disk| {
             disk.durable_names = disk.names.clone();
             disk.unflushed_dir_changes.clear();
             Ok(())
@@ -263,8 +263,8 @@ impl JournalFile for OpenFile {
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        let file = self.raw.file;
-        self.raw.fs.record_and_run(|disk| {
+        let file = self.raw.file_index;
+        self.raw.fs.save_image_and_run(|disk| {
             let content = &mut disk.files[file];
             content.durable_bytes = content.bytes.clone();
             content.unflushed_sectors.clear();
@@ -277,13 +277,13 @@ impl BlockFile for RawFile {
     fn read(&mut self, block: &mut [u8], offset: u64) -> io::Result<()> {
         let disk = self.fs.disk.lock().unwrap();
         let start = offset as usize;
-        block.copy_from_slice(&disk.files[self.file].bytes[start..start + BLOCK_BYTES]);
+        block.copy_from_slice(&disk.files[self.file_index].bytes[start..start + BLOCK_BYTES]);
         Ok(())
     }
 
     fn write(&mut self, blocks: &[u8], offset: u64) -> io::Result<()> {
-        let file = self.file;
-        self.fs.record_and_run(|disk| {
+        let file = self.file_index;
+        self.fs.save_image_and_run(|disk| {
             if std::mem::take(&mut disk.fail_next_write) {
                 return Err(io::ErrorKind::StorageFull.into());
             }

@@ -85,7 +85,7 @@ fn from_hex(hex: &str) -> Vec<u8> {
 }
 
 #[test]
-fn the_files_of_a_data_directory_are_frozen() {
+fn data_dir_files_match_golden_bytes() {
     let dir = tempfile::tempdir().unwrap();
     let table_meta = write_golden_table(dir.path());
     let structures = [

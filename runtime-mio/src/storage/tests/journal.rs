@@ -3,10 +3,10 @@
 
 use super::crash_fs::{CrashFs, DiskImage};
 use super::random;
-use crate::storage::dir::reserve::{self, ReserveUse};
+use crate::storage::dir::reserve::{self, DiskReservePurpose};
 use crate::storage::dir::retry::RetryScope;
 use crate::storage::error::OpenError;
-use crate::storage::journal::file_names::{is_spare_name, segment_name};
+use crate::storage::journal::file_names::{is_spare_segment_name, segment_name};
 use crate::storage::journal::segment::{self, HEADER_BYTES, RecordKind, SegmentHeader};
 use crate::storage::journal::writer::{Journal, JournalOptions};
 use crate::storage::journal::{codec, recovery};
@@ -18,24 +18,26 @@ use zabkeeper_core::zab::{JournalState, Record, Retention};
 /// The parameters of a test journal: the size of its segments, and the size of its occasional large
 /// commands.
 #[derive(Clone, Copy)]
-struct JournalShape {
+struct JournalTestConfig {
     options: JournalOptions,
     large_command_bytes: usize,
 }
 
 /// A journal whose segments consist of a single block.
-const ONE_BLOCK_SEGMENTS: JournalShape =
-    JournalShape { options: JournalOptions { segment_bytes: 4 << 10 }, large_command_bytes: 120 };
+const ONE_BLOCK_SEGMENTS: JournalTestConfig = JournalTestConfig {
+    options: JournalOptions { segment_bytes: 4 << 10 },
+    large_command_bytes: 120,
+};
 /// A journal whose large records span several blocks.
-const MULTI_BLOCK_RECORDS: JournalShape = JournalShape {
+const MULTI_BLOCK_RECORDS: JournalTestConfig = JournalTestConfig {
     options: JournalOptions { segment_bytes: 20 << 10 },
     large_command_bytes: 7_000,
 };
 /// A journal whose large records exceed the size of a segment and the maximum size of one write.
-const OVERSIZED_RECORDS: JournalShape =
-    JournalShape { large_command_bytes: 300_000, ..MULTI_BLOCK_RECORDS };
+const OVERSIZED_RECORDS: JournalTestConfig =
+    JournalTestConfig { large_command_bytes: 300_000, ..MULTI_BLOCK_RECORDS };
 
-fn new_journal_fs(shape: JournalShape) -> CrashFs {
+fn new_journal_fs(shape: JournalTestConfig) -> CrashFs {
     let fs = CrashFs::default();
     Journal::initialise(&fs, Path::new("d"), shape.options, &random::initial_head(), 99).unwrap();
     fs.take_history();
@@ -46,7 +48,7 @@ fn recover_state(disk: DiskImage) -> Result<JournalState, OpenError> {
     recovery::scan_journal(&CrashFs::new(disk), Path::new("d")).map(|scan| scan.state)
 }
 
-fn reopen(fs: &CrashFs, shape: JournalShape) -> (Journal<CrashFs>, JournalState) {
+fn reopen(fs: &CrashFs, shape: JournalTestConfig) -> (Journal<CrashFs>, JournalState) {
     let scan = recovery::scan_journal(fs, Path::new("d")).expect("an undamaged journal");
     scan.open_for_append(fs.clone(), Path::new("d"), shape.options, BootToken::new(5)).unwrap()
 }
@@ -54,14 +56,14 @@ fn reopen(fs: &CrashFs, shape: JournalShape) -> (Journal<CrashFs>, JournalState)
 /// A journal that is being written, and the protocol states that recovery may return.
 struct TestJournal {
     fs: CrashFs,
-    shape: JournalShape,
+    shape: JournalTestConfig,
     journal: Journal<CrashFs>,
     /// The protocol state after the last flush, and the states after each record since that flush.
     valid_states: Vec<JournalState>,
 }
 
 impl TestJournal {
-    fn new(fs: CrashFs, shape: JournalShape) -> Self {
+    fn new(fs: CrashFs, shape: JournalTestConfig) -> Self {
         let (journal, state) = reopen(&fs, shape);
         fs.take_history();
         Self { fs, shape, journal, valid_states: vec![state] }
@@ -146,7 +148,7 @@ fn a_power_cut_at_any_moment_keeps_all_flushed_records() {
                     .current_image()
                     .names()
                     .iter()
-                    .filter(|name| is_spare_name(name))
+                    .filter(|name| is_spare_segment_name(name))
                     .count();
             }
             fs = CrashFs::new(last_cut.unwrap());
@@ -199,14 +201,14 @@ fn recovery_uses_the_reserve_if_overwriting_needs_space() {
     writer.flush();
     writer.fs.fail_next_write();
     // The scope does not wait for space, so only the reserve can help.
-    let scope = RetryScope::new(dir.path(), ReserveUse::Startup, Arc::default(), || false);
+    let scope = RetryScope::new(dir.path(), DiskReservePurpose::Startup, Arc::default(), || false);
     let (_, state) = scope.run(|| reopen(&writer.fs, ONE_BLOCK_SEGMENTS));
     assert_eq!(state.log.last(), writer.valid_states[0].log.last());
     assert!(std::fs::metadata(reserve).unwrap().len() < 1 << 20);
 }
 
 #[test]
-fn a_lost_record_never_reappears() {
+fn records_lost_in_power_cut_stay_lost_after_new_appends() {
     let mut rng = Rng::new(1);
     let mut writer = TestJournal::new(new_journal_fs(ONE_BLOCK_SEGMENTS), ONE_BLOCK_SEGMENTS);
     let promise = |epoch| {
@@ -276,7 +278,7 @@ fn unknown_record_is_reported_as_unsupported() {
 }
 
 #[test]
-fn a_flipped_bit_in_flushed_records_is_damage() {
+fn flipped_bit_in_flushed_records_is_corruption() {
     let mut rng = Rng::new(3);
     let mut writer = TestJournal::new(new_journal_fs(ONE_BLOCK_SEGMENTS), ONE_BLOCK_SEGMENTS);
     let mut last_batch = Vec::new();
@@ -335,7 +337,7 @@ fn flipped_bit_after_clean_close_is_always_detected() {
 }
 
 #[test]
-fn a_shortened_file_and_a_missing_file_are_damage() {
+fn truncated_or_missing_segment_is_corruption() {
     let mut rng = Rng::new(5);
     let mut writer = TestJournal::new(new_journal_fs(ONE_BLOCK_SEGMENTS), ONE_BLOCK_SEGMENTS);
     while writer.journal.segments.len() < 4 {
@@ -359,7 +361,7 @@ fn a_shortened_file_and_a_missing_file_are_damage() {
 }
 
 #[test]
-fn a_missing_first_segment_is_damage_if_it_is_needed() {
+fn missing_needed_first_segment_is_corruption() {
     let mut rng = Rng::new(6);
     let mut writer = TestJournal::new(new_journal_fs(ONE_BLOCK_SEGMENTS), ONE_BLOCK_SEGMENTS);
     while writer.journal.segments.len() < 3 {

@@ -99,7 +99,7 @@ fn truncated_and_exchanged_tables_are_detected() {
 }
 
 #[test]
-fn a_table_with_unsorted_keys_is_damage() {
+fn table_with_unsorted_keys_is_corruption() {
     for keys in [[b"b", b"a"], [b"a", b"a"]] {
         let (dir, table) = write_table(|writer| {
             keys.iter().for_each(|key| _ = writer.push((*key, Some(b"1"))));
@@ -118,7 +118,7 @@ fn a_table_with_unsorted_keys_is_damage() {
 }
 
 #[test]
-fn reading_after_damage_returns_the_same_error() {
+fn reading_after_corruption_returns_the_same_error() {
     let (dir, table) = write_table(|writer| {
         [b"b", b"a"].iter().for_each(|key| _ = writer.push((*key, Some(b"1"))));
     });
@@ -129,7 +129,7 @@ fn reading_after_damage_returns_the_same_error() {
 }
 
 #[test]
-fn the_format_of_tables_is_frozen() {
+fn table_encoding_matches_golden_bytes() {
     let (dir, table) = write_table(|writer| {
         writer.push((b"", Some(b"")));
         writer.push((b"ab", Some(b"cde")));

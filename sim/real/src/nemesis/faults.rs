@@ -3,7 +3,7 @@
 use super::{Fault, HealAction, Nemesis};
 use crate::ensemble::SMALL_DISK_NODE;
 use crate::flood;
-use crate::link_conditions::{CLIENTS_INDEX, LinkConditions, NODE_COUNT};
+use crate::link_conditions::{CLIENT_ENDPOINT_INDEX, LinkConditions, NODE_COUNT};
 use zabkeeper_core::types::RngExt;
 use zabkeeper_core::zab::RoleStatus;
 
@@ -37,8 +37,8 @@ impl Nemesis<'_> {
                 let node = self.rng.below(NODE_COUNT as u64) as usize;
                 let both_directions = self.rng.chance(500_000);
                 self.block_links("clients from", node, |from, to| {
-                    (from == node && to == CLIENTS_INDEX)
-                        || (both_directions && from == CLIENTS_INDEX && to == node)
+                    (from == node && to == CLIENT_ENDPOINT_INDEX)
+                        || (both_directions && from == CLIENT_ENDPOINT_INDEX && to == node)
                 });
             }
             Fault::CutConnections => self.cut_connections(),
@@ -61,7 +61,7 @@ impl Nemesis<'_> {
             if affects_all { ", and all others" } else { "" }
         ));
         let selects = |from, to| affects_all || from == node || to == node;
-        self.ensemble.network.update_links(selects, |link| link.cut_count += 1);
+        self.ensemble.network.update_links(selects, |link| link.disconnect_count += 1);
     }
 
     fn make_links_lossy(&mut self) {
@@ -153,7 +153,7 @@ impl Nemesis<'_> {
     fn partition(&mut self) {
         let node = self.rng.below(NODE_COUNT as u64) as usize;
         let other = (node + 1 + self.rng.below(NODE_COUNT as u64 - 1) as usize) % NODE_COUNT;
-        let is_peer_link = |from, to| from != CLIENTS_INDEX && to != CLIENTS_INDEX;
+        let is_peer_link = |from, to| from != CLIENT_ENDPOINT_INDEX && to != CLIENT_ENDPOINT_INDEX;
         match self.rng.below(6) {
             0 => self.block_links("all paths to and from", node, |from, to| {
                 is_peer_link(from, to) && (from == node || to == node)

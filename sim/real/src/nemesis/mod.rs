@@ -6,7 +6,7 @@ mod faults;
 use crate::ensemble::{Ensemble, SMALL_DISK_NODE};
 use crate::flood::Flood;
 use crate::history::History;
-use crate::link_conditions::{CLIENTS_INDEX, HEALTHY_LINK, LinkConditions, NODE_COUNT};
+use crate::link_conditions::{CLIENT_ENDPOINT_INDEX, HEALTHY_LINK, LinkConditions, NODE_COUNT};
 use crate::resource_usage::{ResourceUsage, ServingQuorum};
 use std::collections::BTreeMap;
 use std::thread;
@@ -84,7 +84,7 @@ pub(crate) struct Nemesis<'a> {
     floods: Vec<Flood>,
     history: &'a History,
     rng: Rng,
-    weights: Vec<u32>,
+    fault_weights: Vec<u32>,
     scheduled_heals: BTreeMap<(Instant, u64), HealAction>,
     baseline_link: LinkConditions,
     prints_faults: bool,
@@ -116,7 +116,7 @@ impl<'a> Nemesis<'a> {
             floods: Vec::new(),
             history,
             rng,
-            weights,
+            fault_weights: weights,
             scheduled_heals: BTreeMap::new(),
             baseline_link: HEALTHY_LINK,
             prints_faults,
@@ -149,9 +149,9 @@ impl<'a> Nemesis<'a> {
         let deadline = Instant::now() + duration;
         let mut next_fault_at = Instant::now();
         while Instant::now() < deadline {
-            self.heal_due_and_check()?;
+            self.heal_due_faults_and_check_exits()?;
             if next_fault_at <= Instant::now() {
-                let fault = ALL_FAULTS[self.rng.weighted_index(&self.weights)];
+                let fault = ALL_FAULTS[self.rng.weighted_index(&self.fault_weights)];
                 self.inject(fault)?;
                 next_fault_at = Instant::now() + self.random_millis(50, 2000);
             }
@@ -199,16 +199,16 @@ impl<'a> Nemesis<'a> {
 
     /// Kills all nodes, copies their disks, and starts the nodes again.
     pub(crate) fn save_disks(&mut self) -> Result<(), String> {
-        self.while_all_are_down(Ensemble::save_disks, "all disks copied")
+        self.copy_disks_with_nodes_stopped(Ensemble::save_disks, "all disks copied")
     }
 
     /// Restarts all nodes with the copies of their disks. This loses acknowledged writes, so the
     /// checks must then fail.
     pub(crate) fn restore_disks(&mut self) -> Result<(), String> {
-        self.while_all_are_down(Ensemble::restore_disks, "all disks put back")
+        self.copy_disks_with_nodes_stopped(Ensemble::restore_disks, "all disks put back")
     }
 
-    fn while_all_are_down(
+    fn copy_disks_with_nodes_stopped(
         &mut self,
         copy_disks: fn(&Ensemble) -> std::io::Result<()>,
         description: &str,
@@ -245,7 +245,7 @@ impl<'a> Nemesis<'a> {
     ) -> Result<(), String> {
         let start = Instant::now();
         while !is_done(self) {
-            self.heal_due_and_check()?;
+            self.heal_due_faults_and_check_exits()?;
             if start.elapsed() > RECOVERY_TIMEOUT {
                 let mut text =
                     format!("in vain waited for {RECOVERY_TIMEOUT:?} until {description}");
@@ -264,7 +264,7 @@ impl<'a> Nemesis<'a> {
     }
 
     /// Ends the faults whose time is over, and checks whether a daemon has exited by itself.
-    fn heal_due_and_check(&mut self) -> Result<(), String> {
+    fn heal_due_faults_and_check_exits(&mut self) -> Result<(), String> {
         while let Some(entry) = self.scheduled_heals.first_entry()
             && entry.key().0 <= Instant::now()
         {
@@ -288,7 +288,7 @@ impl<'a> Nemesis<'a> {
             let delay = self.random_millis(50, 1000);
             self.schedule_heal(delay, HealAction::Start(node));
         }
-        let quorum = self.ensemble.quorum_fingerprint().map(|fingerprint| ServingQuorum {
+        let quorum = self.ensemble.serving_quorum_hash().map(|fingerprint| ServingQuorum {
             fingerprint,
             flush_delay: self.ensemble.max_flush_delay(),
         });
@@ -312,7 +312,7 @@ impl<'a> Nemesis<'a> {
         let deadline = Instant::now() + CONN_CLOSE_TIMEOUT;
         while Instant::now() < deadline {
             let at = Duration::from_micros(self.history.now_micros());
-            if self.resource_usage.are_descriptors_closed(&self.ensemble.sample_usage(at)) {
+            if self.resource_usage.has_no_fd_leak(&self.ensemble.sample_usage(at)) {
                 break;
             }
             thread::sleep(Duration::from_millis(20));
@@ -344,11 +344,11 @@ impl<'a> Nemesis<'a> {
     /// Sets the conditions on all network paths between nodes. The paths to clients do not change.
     fn set_peer_links(&self, conditions: LinkConditions) {
         self.ensemble.network.update_links(
-            |from, to| from != CLIENTS_INDEX && to != CLIENTS_INDEX,
+            |from, to| from != CLIENT_ENDPOINT_INDEX && to != CLIENT_ENDPOINT_INDEX,
             |link| {
                 *link = LinkConditions {
                     is_open: link.is_open,
-                    cut_count: link.cut_count,
+                    disconnect_count: link.disconnect_count,
                     ..conditions
                 }
             },

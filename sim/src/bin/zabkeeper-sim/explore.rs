@@ -94,10 +94,13 @@ pub(crate) fn run(args: &ExploreArgs) -> Result<bool, String> {
     let budget = Budget {
         proposals: args.proposals,
         crashes: args.crashes,
-        losses: args.losses,
+        network_faults: args.losses,
         timeouts: args.timeouts,
     };
-    let orderings = ExtraOrderings { all_votes: args.all_votes, all_dials: args.all_dials };
+    let orderings = ExtraOrderings {
+        deliver_superseded_votes: args.all_votes,
+        interleave_connects: args.all_dials,
+    };
     let mutant = args.search.mutant()?;
     let scenario =
         Scenario { nodes: args.nodes, initial_state: args.from, budget, orderings, mutant };
@@ -106,8 +109,8 @@ pub(crate) fn run(args: &ExploreArgs) -> Result<bool, String> {
             explore(&scenario, limits, on_progress)
         });
     };
-    let change = VoterChange { extra_requests: args.requests, ..change };
-    let nodes = (&change.before | &change.after).len() as u8;
+    let change = VoterChange { extra_change_requests: args.requests, ..change };
+    let nodes = (&change.old_voters | &change.new_voters).len() as u8;
     let title = format!("{change}; {}", Scenario { nodes, ..scenario });
     args.search.run_and_print(&title, |limits, on_progress| {
         explore_change(&change, &scenario, limits, on_progress)
@@ -228,7 +231,7 @@ fn run_session_search(args: &SessionArgs) -> Result<bool, String> {
     };
     let mutant = args.search.mutant()?;
     let scenario =
-        sessions::Scenario { nodes: args.nodes, commands: args.commands, budget, mutant };
+        sessions::Scenario { nodes: args.nodes, command_count: args.commands, budget, mutant };
     args.search.run_and_print(&scenario, |limits, on_progress| {
         sessions::explore(&scenario, limits, on_progress)
     })

@@ -14,7 +14,7 @@ use crate::sweeps::{read_known_seeds, run_bench, run_hashes, run_mutants, run_sw
 use clap::Parser;
 use std::process::ExitCode;
 use zabkeeper_sim::check::real_history::RealHistoryChecker;
-use zabkeeper_sim::panics::catch_panics;
+use zabkeeper_sim::panics::suppress_panic_output;
 use zabkeeper_sim::run::sweep::SweepOptions;
 
 /// A sweep over many seeds would spend a tenth of its time in the system's allocator. Mimalloc is
@@ -23,14 +23,21 @@ use zabkeeper_sim::run::sweep::SweepOptions;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    catch_panics();
+    suppress_panic_output();
     let succeeded = match Cli::parse().command {
-        Command::Run { seed, trace, timeline, last, mutant, diagram } => {
-            run_seed(seed, &OutputOptions { trace, timeline, last, diagram }, mutant)
-        }
+        Command::Run { seed, trace, timeline, last, mutant, diagram } => run_seed(
+            seed,
+            &OutputOptions { trace, timeline, trace_tail_len: last, diagram },
+            mutant,
+        ),
         Command::Sweep { seeds, from, jobs, stop_after, mutant, marks, expect_marks } => {
             let summary = run_sweep(
-                &SweepOptions { first_seed: from, seeds, jobs, max_failures: stop_after },
+                &SweepOptions {
+                    first_seed: from,
+                    seed_count: seeds,
+                    jobs,
+                    max_failures: stop_after,
+                },
                 mutant.as_deref(),
                 marks,
             );
@@ -43,7 +50,11 @@ fn main() -> ExitCode {
         Command::Replay { plan: path, trace, timeline, last, diagram } => match read_plan(&path) {
             Ok(plan) => {
                 let repro_args = format!("replay {}", path.display());
-                run_plan(&plan, &OutputOptions { trace, timeline, last, diagram }, &repro_args)
+                run_plan(
+                    &plan,
+                    &OutputOptions { trace, timeline, trace_tail_len: last, diagram },
+                    &repro_args,
+                )
             }
             Err(error) => print_error(&error),
         },
@@ -69,7 +80,8 @@ fn main() -> ExitCode {
             true
         }
         Command::Mutants { budget, from, jobs, only, known, save } => {
-            let options = SweepOptions { first_seed: from, seeds: budget, jobs, max_failures: 1 };
+            let options =
+                SweepOptions { first_seed: from, seed_count: budget, jobs, max_failures: 1 };
             match read_known_seeds(known.as_deref()) {
                 Ok(known) => run_mutants(&options, only.as_deref(), &known, save.as_deref()),
                 Err(error) => print_error(&error),

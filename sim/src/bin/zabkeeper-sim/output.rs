@@ -17,8 +17,8 @@ pub(crate) fn print_report(report: &RunReport, repro_args: &str) {
         report.steps,
         report.virtual_micros as f64 / 1e6,
         report.leader_count,
-        report.committed,
-        report.hash
+        report.committed_entries,
+        report.trace_hash
     );
     match &report.violation {
         None => println!("no violation"),
@@ -47,7 +47,7 @@ pub(crate) fn print_summary(
         summary.steps,
         summary.steps as f64 / wall_secs,
         summary.leader_count,
-        summary.committed,
+        summary.committed_entries,
         summary.failure_count
     );
     if print_counts {

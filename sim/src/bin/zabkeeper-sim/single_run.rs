@@ -13,7 +13,7 @@ use zabkeeper_sim::run::shrink::shrink;
 pub(crate) struct OutputOptions {
     pub(crate) trace: bool,
     pub(crate) timeline: bool,
-    pub(crate) last: usize,
+    pub(crate) trace_tail_len: usize,
     pub(crate) diagram: DiagramArgs,
 }
 
@@ -61,7 +61,8 @@ pub(crate) fn run_plan(plan: &Plan, output: &OutputOptions, repro_args: &str) ->
     if output.timeline {
         print!("{}", render_timeline(&report.trace, plan.options.nodes));
     }
-    let skip = if output.trace { 0 } else { report.trace.len().saturating_sub(output.last) };
+    let skip =
+        if output.trace { 0 } else { report.trace.len().saturating_sub(output.trace_tail_len) };
     if output.trace || report.violation.is_some() {
         for event in report.trace.iter().skip(skip) {
             println!("{event}");
@@ -101,7 +102,7 @@ pub(crate) fn run_shrink(
         return print_error("the plan does not fail: there is nothing to shrink");
     };
     let size = |plan: &Plan| format!("{} faults, {} requests", plan.faults.len(), plan.ops.len());
-    println!("{} -> {} after {} tries", size(&plan), size(&shrunk.plan), shrunk.tries);
+    println!("{} -> {} after {} tries", size(&plan), size(&shrunk.plan), shrunk.attempt_count);
     let text = match serde_json::to_string_pretty(&shrunk.plan) {
         Ok(text) => text,
         Err(error) => return print_error(&error.to_string()),

@@ -29,7 +29,7 @@ pub(crate) fn run_sweep(
         report
     };
     let summary = sweep(options, run_with_mutant, |summary| {
-        progress.show(summary.run_count, options.seeds, summary.failure_count)
+        progress.show(summary.run_count, options.seed_count, summary.failure_count)
     });
     progress.finish();
     print_summary(&summary, start.elapsed().as_secs_f64(), print_counts, mutant);
@@ -80,7 +80,7 @@ pub(crate) fn run_mutants(
         let known_result = known_seeds.get(&name).map(|seed| find_killing_seed(&name, *seed, 1, 1));
         let known_result = known_result.filter(|result| result.detection.is_some());
         let result = known_result.unwrap_or_else(|| {
-            find_killing_seed(&name, options.first_seed, options.seeds, options.jobs)
+            find_killing_seed(&name, options.first_seed, options.seed_count, options.jobs)
         });
         match &result.detection {
             Some((seed, violation)) => {
@@ -109,7 +109,7 @@ pub(crate) fn run_mutants(
 #[expect(clippy::disallowed_methods, reason = "measures wall time")]
 pub(crate) fn run_bench(seeds: u64, seconds: u64) {
     let start = Instant::now();
-    let options = SweepOptions { first_seed: 1, seeds, jobs: 1, max_failures: 0 };
+    let options = SweepOptions { first_seed: 1, seed_count: seeds, jobs: 1, max_failures: 0 };
     let summary = sweep(&options, |seed| run(&Plan::generate(seed), false), |_| {});
     println!("random worlds, one core:");
     print_summary(&summary, start.elapsed().as_secs_f64(), false, None);

@@ -18,13 +18,13 @@ impl World {
     /// Applies the next entry to a replica. The result must be the same as on all other replicas.
     pub(super) fn apply(&mut self, node: u8) -> CheckResult {
         let mut replica = self.replica(node).clone();
-        let proposal = self.log[replica.applied].clone();
-        let entry = make_entry(replica.applied, &proposal);
+        let proposal = self.log[replica.applied_count].clone();
+        let entry = make_entry(replica.applied_count, &proposal);
         let response = replica.tree.apply(entry.position().meta(), &proposal.bytes);
         let effects: Vec<Effect> = replica.tree.drain_effects().collect();
         let executed_at = replica.tree.original_revision().unwrap_or(entry.revision);
         let outcome = ApplyOutcome { response, executed_at, digest: replica.tree.digest() };
-        if let Some(first) = self.history.outcomes.get(replica.applied) {
+        if let Some(first) = self.history.outcomes.get(replica.applied_count) {
             ensure!(
                 *first == outcome,
                 "equal positions have equal states (21)",
@@ -39,7 +39,7 @@ impl World {
                 AppliedEntry { entry: &entry, response: &response, effects: &effects, tree };
             Arc::make_mut(&mut self.history).record(&proposal, &applied, outcome)?;
         }
-        replica.applied += 1;
+        replica.applied_count += 1;
         self.replicas[usize::from(node)] = Arc::new(replica);
         Ok(())
     }
@@ -63,7 +63,7 @@ impl World {
             "SessionExactlyOnce (24)",
             "command {} led to {first:?}, and who asks for it after entry {} is told {result:?}",
             seq.sequence,
-            replica.applied
+            replica.applied_count
         );
         Ok(())
     }

@@ -55,7 +55,7 @@ impl History {
     }
 
     /// Number of the session's commands whose answers a client may have received.
-    pub(super) fn answered_count(&self) -> u64 {
+    pub(super) fn executed_command_count(&self) -> u64 {
         self.first_results.len() as u64
     }
 

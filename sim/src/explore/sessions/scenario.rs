@@ -27,7 +27,7 @@ pub struct Scenario {
     /// Number of replicas.
     pub nodes: u8,
     /// Number of different commands of the session.
-    pub commands: u8,
+    pub command_count: u8,
     /// Number of times that each kind of event may happen.
     pub budget: Budget,
     /// Bug to inject into the core, if any.
@@ -47,7 +47,7 @@ impl fmt::Display for Scenario {
             f,
             "{} replicas, one session: {} commands, {copies} copies of them, {attaches} attaches, \
              {timeouts} silences, {leader_changes} changes of leader, {loads} loads",
-            self.nodes, self.commands
+            self.nodes, self.command_count
         )?;
         match self.mutant {
             Some(mutant) => write!(f, ", {mutant:?} planted"),

@@ -48,11 +48,11 @@ impl SearchState for World {
 
     fn enabled_steps(&self) -> Vec<Step> {
         let mut steps = Vec::new();
-        if self.committed < self.log.len() {
+        if self.committed_count < self.log.len() {
             steps.push(Step::Commit);
         }
         let nodes = 0..self.replicas.len() as u8;
-        let behind = nodes.filter(|node| self.replica(*node).applied < self.committed);
+        let behind = nodes.filter(|node| self.replica(*node).applied_count < self.committed_count);
         steps.extend(behind.map(Step::Apply));
         self.push_requests(&mut steps);
         self.push_faults(&mut steps);
@@ -80,7 +80,7 @@ impl World {
     fn push_requests(&self, steps: &mut Vec<Step>) {
         for (attachment, (_, executed)) in (0..).zip(self.history.attachments()) {
             if self.budget.command_copies > 0 {
-                let answered = self.history.answered_count();
+                let answered = self.history.executed_command_count();
                 for sequence in executed + 1..=u64::from(self.command_count) {
                     let first_unacked = executed + 1..=sequence.min(answered + 1);
                     steps.extend(first_unacked.map(|first_unacked| Step::Request {
@@ -104,7 +104,7 @@ impl World {
             steps.push(Step::SessionTimeout);
         }
         if self.budget.leader_changes > 0 {
-            let tail = (self.log.len() - self.committed) as u8;
+            let tail = (self.log.len() - self.committed_count) as u8;
             let others = nodes.clone().filter(|node| *node != self.leader);
             steps.extend(others.flat_map(|node| {
                 (0..=tail).map(move |kept_entries| Step::ChangeLeader { node, kept_entries })
@@ -112,7 +112,7 @@ impl World {
         }
         if self.budget.snapshot_loads > 0 {
             let pairs = nodes.clone().flat_map(|from| nodes.clone().map(move |to| (from, to)));
-            let applied = |node: u8| self.replica(node).applied;
+            let applied = |node: u8| self.replica(node).applied_count;
             let snapshots = pairs.filter(|(from, to)| applied(*from) > applied(*to));
             let restarts = nodes.clone().map(|node| (node, node));
             steps.extend(
@@ -123,7 +123,7 @@ impl World {
 
     fn apply_step(&mut self, step: Step) -> CheckResult {
         match step {
-            Step::Commit => self.committed += 1,
+            Step::Commit => self.committed_count += 1,
             Step::Apply(node) => self.apply(node)?,
             Step::Request { attachment, sequence, first_unacked } => {
                 self.budget.command_copies -= 1;
@@ -145,7 +145,7 @@ impl World {
             Step::ChangeLeader { node, kept_entries } => {
                 self.budget.leader_changes -= 1;
                 self.leader = node;
-                self.log.truncate(self.committed + usize::from(kept_entries));
+                self.log.truncate(self.committed_count + usize::from(kept_entries));
             }
             Step::LoadSnapshot { from, to } => {
                 self.budget.snapshot_loads -= 1;
@@ -166,7 +166,7 @@ impl World {
         let mut source = self.replica(from).clone();
         source.tree.open_snapshot(conn);
         let mut tree = Store::empty();
-        let at = last_revision(source.applied);
+        let at = last_revision(source.applied_count);
         let loaded = loop {
             let (items, last) = source.tree.read_snapshot(conn, usize::MAX);
             let loaded = items.iter().try_for_each(|item| tree.load(&item.key, &item.value));
@@ -179,7 +179,11 @@ impl World {
             "a snapshot is the whole state",
             "the state at {at} comes over as another one: {loaded:?}"
         );
-        let replica = Replica { tree, applied: source.applied, loaded: source.applied };
+        let replica = Replica {
+            tree,
+            applied_count: source.applied_count,
+            snapshot_entry_count: source.applied_count,
+        };
         self.replicas[usize::from(to)] = Arc::new(replica);
         Ok(())
     }

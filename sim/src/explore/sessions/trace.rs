@@ -26,9 +26,13 @@ impl World {
         let next = self.log.len() + 1;
         let leader = node_name(self.leader);
         match step {
-            Step::Commit => format!("entry {} is committed", self.committed + 1),
+            Step::Commit => format!("entry {} is committed", self.committed_count + 1),
             Step::Apply(node) => {
-                format!("{} applies entry {}", node_name(node), self.replica(node).applied + 1)
+                format!(
+                    "{} applies entry {}",
+                    node_name(node),
+                    self.replica(node).applied_count + 1
+                )
             }
             Step::Request { attachment, sequence, first_unacked } => {
                 let (sender, _) = self.history.attachments()[usize::from(attachment)];
@@ -49,21 +53,21 @@ impl World {
                 format!("{leader} logs entry {next}: ATTACH, if nobody did since {since}")
             }
             Step::SessionTimeout => {
-                let seen = self.replica(self.leader).applied;
+                let seen = self.replica(self.leader).applied_count;
                 format!(
                     "{leader} hears nothing for long, and logs entry {next}: END of the session as \
                      it is after {seen}"
                 )
             }
             Step::ChangeLeader { node, kept_entries } => {
-                let kept_entries = self.committed + usize::from(kept_entries);
+                let kept_entries = self.committed_count + usize::from(kept_entries);
                 format!("{} LEADS with the entries up to {kept_entries}", node_name(node))
             }
             Step::LoadSnapshot { from, to } if from == to => {
                 format!("{} STARTS AGAIN from its state store", node_name(to))
             }
             Step::LoadSnapshot { from, to } => {
-                let upto = self.replica(from).applied;
+                let upto = self.replica(from).applied_count;
                 format!("{} takes a SNAPSHOT of {}, up to {upto}", node_name(to), node_name(from))
             }
         }

@@ -24,7 +24,7 @@ pub(super) struct World {
     /// 1.
     pub(super) log: Vec<Arc<Proposal>>,
     /// Number of committed entries. The other entries may be lost when the leader changes.
-    pub(super) committed: usize,
+    pub(super) committed_count: usize,
     pub(super) leader: u8,
     pub(super) replicas: Vec<Arc<Replica>>,
     /// Number of different commands that clients send in the session.
@@ -39,23 +39,23 @@ pub(super) struct World {
 pub(super) struct Replica {
     pub(super) tree: Store,
     /// Number of log entries that the replica's state includes.
-    pub(super) applied: usize,
+    pub(super) applied_count: usize,
     /// Number of log entries that the replica did not apply itself, because the state that it
     /// loaded already included them.
-    pub(super) loaded: usize,
+    pub(super) snapshot_entry_count: usize,
 }
 
 /// Hashes the digest of the tree instead of the tree itself. Replicas whose hashed values are equal
 /// behave in the same way.
 impl Hash for Replica {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (self.tree.digest(), self.applied, self.loaded).hash(state);
+        (self.tree.digest(), self.applied_count, self.snapshot_entry_count).hash(state);
     }
 }
 
 impl Hash for World {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (&self.log, self.committed, self.leader, &self.replicas, self.budget).hash(state);
+        (&self.log, self.committed_count, self.leader, &self.replicas, self.budget).hash(state);
     }
 }
 
@@ -63,7 +63,7 @@ impl World {
     /// Creates the initial state, in which all replicas have opened the session.
     pub(super) fn with_open_session(scenario: &Scenario) -> Result<Self, Violation> {
         let tree = Store::empty();
-        let replica = Arc::new(Replica { tree, applied: 0, loaded: 0 });
+        let replica = Arc::new(Replica { tree, applied_count: 0, snapshot_entry_count: 0 });
         let open = SessionCommand::Open {
             secret: SESSION_SECRET,
             timeout: MIN_SESSION_MILLIS,
@@ -71,10 +71,10 @@ impl World {
         };
         let mut world = Self {
             log: vec![Proposal::new(Command::Session(open), 0)],
-            committed: 1,
+            committed_count: 1,
             leader: 0,
             replicas: (0..scenario.nodes).map(|_| replica.clone()).collect(),
-            command_count: scenario.commands,
+            command_count: scenario.command_count,
             budget: scenario.budget,
             history: Arc::default(),
         };

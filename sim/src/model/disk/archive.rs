@@ -50,14 +50,14 @@ impl LogArchive {
             }
             Record::Prune(base) => {
                 self.pruned_upto = base.at.txid;
-                self.trim();
+                self.trim_to_retention();
             }
             Record::Promise(_) | Record::Enter(_) | Record::Commit(_) | Record::Begin(_) => {}
         }
     }
 
     /// Drops the oldest pruned entries that the core does not want to keep for followers.
-    fn trim(&mut self) {
+    fn trim_to_retention(&mut self) {
         let pruned = self.entries.iter().take_while(|entry| entry.txid <= self.pruned_upto);
         let mut bytes: u64 = pruned.map(|entry| entry.size() as u64).sum();
         while let Some(first) = self.entries.front().filter(|entry| entry.txid <= self.pruned_upto)

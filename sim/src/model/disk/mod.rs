@@ -64,25 +64,25 @@ pub struct Disk {
     pub store_stalled_until: u64,
     /// True if the next flush will fail.
     pub fail_next_flush: bool,
-    staging: Option<(u64, BTreeMap<Payload, Payload>)>,
+    staged_snapshot: Option<(u64, BTreeMap<Payload, Payload>)>,
     /// Durable staged snapshot that no journal record refers to yet.
     sealed_snapshot: Option<(u64, StoredState)>,
     /// Sequence number of the operation that replaced the state with a snapshot, or 0 if there was
     /// none. Checkpoints that were queued before this operation are ignored, because they belong to
     /// the replaced state.
-    install_seq: u64,
+    snapshot_install_seq: u64,
     /// Bytes submitted so far for the snapshot that is being staged.
-    submitted_stage_bytes: u64,
+    submitted_snapshot_bytes: u64,
     journal_queue: DiskQueue,
     store_queue: DiskQueue,
     last_op_seq: u64,
-    durable_stage: StageProgress,
+    durable_snapshot_progress: SnapshotProgress,
 }
 
 /// Amount of a staged snapshot.
 #[derive(Clone, Copy, Debug, Default)]
-struct StageProgress {
-    parts: u64,
+struct SnapshotProgress {
+    part_count: u64,
     bytes: u64,
 }
 
@@ -107,14 +107,14 @@ impl Disk {
             stalled_until: 0,
             store_stalled_until: 0,
             fail_next_flush: false,
-            staging: None,
+            staged_snapshot: None,
             sealed_snapshot: None,
-            install_seq: 0,
-            submitted_stage_bytes: 0,
+            snapshot_install_seq: 0,
+            submitted_snapshot_bytes: 0,
             journal_queue: DiskQueue::default(),
             store_queue: DiskQueue::default(),
             last_op_seq: 0,
-            durable_stage: StageProgress::default(),
+            durable_snapshot_progress: SnapshotProgress::default(),
         }
     }
 
@@ -136,9 +136,9 @@ impl Disk {
     pub fn push(&mut self, mut op: DiskOp) {
         self.last_op_seq += 1;
         match &mut op {
-            DiskOp::StageOpen(_) => self.submitted_stage_bytes = 0,
-            DiskOp::Stage(_, items) => self.submitted_stage_bytes += size::items_bytes(items),
-            DiskOp::Seal { bytes, .. } => *bytes = self.submitted_stage_bytes,
+            DiskOp::StageOpen(_) => self.submitted_snapshot_bytes = 0,
+            DiskOp::Stage(_, items) => self.submitted_snapshot_bytes += size::items_bytes(items),
+            DiskOp::Seal { bytes, .. } => *bytes = self.submitted_snapshot_bytes,
             _ => {}
         }
         let seq = self.last_op_seq;
@@ -163,16 +163,16 @@ impl Disk {
     }
 
     /// Bytes of snapshot parts that are not durable yet.
-    pub fn unflushed_stage_bytes(&self) -> u64 {
+    pub fn unflushed_snapshot_bytes(&self) -> u64 {
         let parts = self.store_queue.iter().filter(|queued| matches!(queued.op, DiskOp::Stage(..)));
         parts.map(|queued| queued.bytes).sum()
     }
 
     /// Durable bytes of the staged snapshot, or `None` if all of its parts are durable.
-    pub fn durable_stage_bytes(&self) -> Option<u64> {
+    pub fn durable_snapshot_bytes(&self) -> Option<u64> {
         let has_unflushed_parts =
             self.store_queue.iter().any(|queued| matches!(queued.op, DiskOp::Stage(..)));
-        has_unflushed_parts.then_some(self.durable_stage.bytes)
+        has_unflushed_parts.then_some(self.durable_snapshot_progress.bytes)
     }
 
     /// End of the latest stall that affects a file. During a stall, its flushes do not complete.
@@ -204,15 +204,20 @@ impl Disk {
                 DiskOp::Checkpoint(checkpoint) => {
                     completions.push(FlushCompletion::Checkpointed(checkpoint.at.txid));
                 }
-                DiskOp::StageOpen(_) => self.durable_stage = StageProgress::default(),
+                DiskOp::StageOpen(_) => {
+                    self.durable_snapshot_progress = SnapshotProgress::default()
+                }
                 DiskOp::Stage(stage, items) => {
                     let mut stream = Vec::new();
                     for item in items {
                         stream::encode_item(item, &mut stream);
                     }
-                    self.durable_stage.parts += 1;
-                    self.durable_stage.bytes += stream.len() as u64;
-                    completions.push(FlushCompletion::Staged(*stage, self.durable_stage.parts));
+                    self.durable_snapshot_progress.part_count += 1;
+                    self.durable_snapshot_progress.bytes += stream.len() as u64;
+                    completions.push(FlushCompletion::Staged(
+                        *stage,
+                        self.durable_snapshot_progress.part_count,
+                    ));
                 }
                 DiskOp::Seal { stage, .. } => completions.push(FlushCompletion::Sealed(*stage)),
                 DiskOp::StageDrop(_) | DiskOp::SetRetention(_) => {}
@@ -237,7 +242,7 @@ impl Disk {
             self.apply(queued)?;
         }
         // A restart drops staged snapshots that the journal does not refer to.
-        self.staging = None;
+        self.staged_snapshot = None;
         self.sealed_snapshot = None;
         self.archive.retain_all();
         Ok(())
@@ -276,28 +281,35 @@ impl Disk {
             }
             DiskOp::SetRetention(retention) => self.archive.set_retention(retention),
             DiskOp::StageOpen(stage) => {
-                self.staging = Some((stage, BTreeMap::new()));
+                self.staged_snapshot = Some((stage, BTreeMap::new()));
                 self.sealed_snapshot = None;
             }
-            DiskOp::Stage(stage, items) => match &mut self.staging {
+            DiskOp::Stage(stage, items) => match &mut self.staged_snapshot {
                 Some((open, staged)) if *open == stage => {
                     staged.extend(items.into_iter().map(|item| (item.key, item.value)));
                 }
                 _ => return Err(format!("a part of stage {stage}, which is not open")),
             },
-            DiskOp::Seal { stage, at, digest, .. } => self.seal_stage(stage, at, digest)?,
+            DiskOp::Seal { stage, at, digest, .. } => {
+                self.seal_staged_snapshot(stage, at, digest)?
+            }
             DiskOp::StageDrop(stage) => {
-                self.staging.take_if(|(open, _)| *open == stage);
+                self.staged_snapshot.take_if(|(open, _)| *open == stage);
                 self.sealed_snapshot.take_if(|(sealed, _)| *sealed == stage);
             }
-            DiskOp::Checkpoint(_) if queued.seq < self.install_seq => {}
+            DiskOp::Checkpoint(_) if queued.seq < self.snapshot_install_seq => {}
             DiskOp::Checkpoint(checkpoint) => self.apply_checkpoint(checkpoint)?,
         }
         Ok(())
     }
 
-    fn seal_stage(&mut self, stage: u64, at: Position, digest: Digest) -> Result<(), String> {
-        let Some((_, items)) = self.staging.take_if(|(open, _)| *open == stage) else {
+    fn seal_staged_snapshot(
+        &mut self,
+        stage: u64,
+        at: Position,
+        digest: Digest,
+    ) -> Result<(), String> {
+        let Some((_, items)) = self.staged_snapshot.take_if(|(open, _)| *open == stage) else {
             return Err(format!("stage {stage} is sealed but was never staged"));
         };
         let elements = items.iter();
@@ -321,7 +333,7 @@ impl Disk {
                     return Err(format!("the snapshot installed at {} is another", base.at.txid));
                 }
                 self.state = stored;
-                self.install_seq = seq;
+                self.snapshot_install_seq = seq;
             }
             Record::Prune(base) if base.at.txid > self.state.at.txid => {
                 return Err(format!(

@@ -1,6 +1,6 @@
 //! Operations that a process submits to its disk.
 
-use crate::model::size::{OVERHEAD_BYTES, changes_bytes, entries_bytes, items_bytes};
+use crate::model::size::{ITEM_OVERHEAD_BYTES, changes_bytes, entries_bytes, items_bytes};
 use std::fmt::Debug;
 use zabkeeper_core::types::{Digest, WriteId};
 use zabkeeper_core::zab::{Checkpoint, Position, Record, Retention, SnapshotItem};
@@ -43,5 +43,5 @@ pub fn disk_op_bytes(op: &DiskOp) -> u64 {
         DiskOp::SetRetention(_) => return 0,
         DiskOp::Record(..) | DiskOp::StageOpen(_) | DiskOp::StageDrop(_) => 0,
     };
-    OVERHEAD_BYTES + contents
+    ITEM_OVERHEAD_BYTES + contents
 }

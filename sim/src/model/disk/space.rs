@@ -18,12 +18,12 @@ pub struct FreeSpace {
     pub(crate) notified_boot: Option<u64>,
     /// Requests that the node must refuse: they store data, and arrived while the node knew that
     /// its disk was full.
-    pub(crate) must_refuse: BTreeSet<RequestId>,
+    pub(crate) expected_refusals: BTreeSet<RequestId>,
 }
 
 impl FreeSpace {
     /// Subtracts the size of a flush from the reserve if the disk is full.
-    pub fn write(&mut self, bytes: u64, now: u64) {
+    pub fn consume_reserve(&mut self, bytes: u64, now: u64) {
         if now < self.full_until {
             self.reserve_bytes = self.reserve_bytes.saturating_sub(bytes);
         }
@@ -35,12 +35,12 @@ impl FreeSpace {
     }
 
     /// Forgets the requests of the previous process, because they will never be answered.
-    pub fn forget_requests(&mut self) {
-        self.must_refuse.clear();
+    pub fn clear_expected_refusals(&mut self) {
+        self.expected_refusals.clear();
     }
 
     /// Frees the space that the other program used.
-    pub fn free(&mut self) {
+    pub fn end_disk_full(&mut self) {
         self.full_until = 0;
     }
 }

@@ -46,7 +46,7 @@ impl Network {
         if self.options.cut == 0 {
             return;
         }
-        let Some((id, end)) = self.by_conn.get(&conn).copied() else { return };
+        let Some((id, end)) = self.pipe_end_by_conn.get(&conn).copied() else { return };
         let Some(pipe) = self.pipes.get(&id).filter(|pipe| !pipe.broken) else { return };
         let mut rng =
             self.message_rng(TrafficKind::Connection, pipe.ends[end].node, pipe.ends[1 - end].node);
@@ -87,8 +87,8 @@ impl Network {
     }
 
     /// Number of connections that have broken in the second of virtual time that contains `now`.
-    pub fn breaks_at(&self, now: u64) -> u64 {
-        if self.last_break_second == now / 1_000_000 { self.breaks_in_that_second } else { 0 }
+    pub fn conn_breaks_in_second(&self, now: u64) -> u64 {
+        if self.last_break_second == now / 1_000_000 { self.breaks_in_last_break_second } else { 0 }
     }
 
     pub(super) fn break_pipe(
@@ -100,7 +100,7 @@ impl Network {
     ) {
         let Some(pipe) = self.pipes.get_mut(&id) else { return };
         pipe.broken = true;
-        self.breaks_in_that_second = self.breaks_at(now) + 1;
+        self.breaks_in_last_break_second = self.conn_breaks_in_second(now) + 1;
         self.last_break_second = now / 1_000_000;
         for end in 0..2 {
             self.drop_random_tail(id, end, rng);
@@ -129,7 +129,7 @@ impl Network {
         now: u64,
         queue: &mut EventQueue<WorldEvent>,
     ) {
-        let mut at = now + self.random_delay(rng, false);
+        let mut at = now + self.random_delay_micros(rng, false);
         if self.fault_occurs(rng, self.options.half_open) {
             self.count_fault("half-open connections");
             if rng.chance(500_000) {

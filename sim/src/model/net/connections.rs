@@ -45,17 +45,20 @@ impl Network {
         queue: &mut EventQueue<WorldEvent>,
     ) {
         let mut rng = self.message_rng(TrafficKind::Connect, from, to);
-        let at = now + self.random_delay(&mut rng, false);
+        let at = now + self.random_delay_micros(&mut rng, false);
         let refused = self.fault_occurs(&mut rng, self.options.refuse);
         let timeout = rng.between(50_000, 1_000_000);
-        queue.push(at, WorldEvent::ConnectAttempt { from, boot, to, refused, timeout });
+        queue.push(
+            at,
+            WorldEvent::ConnectAttempt { from, boot, to, refused, timeout_micros: timeout },
+        );
     }
 
     /// Starts a client's connection attempt. Returns the time in microseconds until it reaches the
     /// node, and whether it is refused there.
     pub fn connect_client(&mut self, client: u32, to: NodeId) -> (u64, bool) {
         let mut rng = self.message_rng(TrafficKind::Connect, machine_of(client), to);
-        let delay = self.random_delay(&mut rng, false);
+        let delay = self.random_delay_micros(&mut rng, false);
         (delay, self.fault_occurs(&mut rng, self.options.refuse))
     }
 
@@ -88,30 +91,30 @@ impl Network {
         let ends = [new_end(from, from_boot, to, conns[0]), new_end(to, to_boot, from, conns[1])];
         self.pipes.insert(pipe, Pipe { ends, broken: false });
         for (index, conn) in conns.into_iter().enumerate() {
-            self.by_conn.insert(conn, (pipe, index));
+            self.pipe_end_by_conn.insert(conn, (pipe, index));
         }
         let mut rng = self.message_rng(TrafficKind::Connect, to, from);
-        let delay = self.random_delay(&mut rng, false);
+        let delay = self.random_delay_micros(&mut rng, false);
         self.enqueue(pipe, 0, now + delay, Packet::Open, now, queue);
         conns
     }
 
     /// Machine at the other end of a connection.
     pub fn peer(&self, conn: ConnId) -> Option<NodeId> {
-        let (pipe, end) = self.by_conn.get(&conn)?;
+        let (pipe, end) = self.pipe_end_by_conn.get(&conn)?;
         Some(self.pipes.get(pipe)?.ends[1 - end].node)
     }
 
     /// Process at the other end of a connection: its machine and its start number.
     pub fn peer_process(&self, conn: ConnId) -> Option<(NodeId, u64)> {
-        let (pipe, end) = self.by_conn.get(&conn)?;
+        let (pipe, end) = self.pipe_end_by_conn.get(&conn)?;
         let peer = &self.pipes.get(pipe)?.ends[1 - end];
         Some((peer.node, peer.boot))
     }
 
     /// Protocol version of the messages that a process sends on a connection.
     pub fn version_mut(&mut self, conn: ConnId) -> Option<&mut Version> {
-        let (pipe, end) = self.by_conn.get(&conn)?;
+        let (pipe, end) = self.pipe_end_by_conn.get(&conn)?;
         Some(&mut self.pipes.get_mut(pipe)?.ends[*end].version)
     }
 
@@ -125,7 +128,7 @@ impl Network {
     ) -> bool {
         self.last_seq += 1;
         if let Message::FollowerInfo(info) = &msg {
-            self.recorded.record_follower_info(info);
+            self.recorded_traffic.record_follower_info(info);
         }
         self.send_packet(conn, Packet::Message(self.last_seq, msg), now, queue)
     }
@@ -138,7 +141,7 @@ impl Network {
         now: u64,
         queue: &mut EventQueue<WorldEvent>,
     ) -> bool {
-        let Some((id, end)) = self.by_conn.get(&conn).copied() else { return false };
+        let Some((id, end)) = self.pipe_end_by_conn.get(&conn).copied() else { return false };
         let Some(pipe) = self.pipes.get(&id) else { return false };
         if !pipe.ends[end].open {
             return false;
@@ -152,7 +155,7 @@ impl Network {
         if broken {
             // In half of the cases, a reset informs the sender that the connection is broken.
             if rng.chance(500_000) {
-                let at = now + self.random_delay(&mut rng, false);
+                let at = now + self.random_delay_micros(&mut rng, false);
                 self.enqueue(id, end, at, Packet::Fin, now, queue);
             }
             return false;
@@ -169,11 +172,11 @@ impl Network {
             let buffer_time = self.link_speeds.send_micros(
                 from,
                 to,
-                SOCKET_BUFFER_BYTES / self.link_speeds.scale(),
+                SOCKET_BUFFER_BYTES / self.link_speeds.byte_scale(),
                 now,
             );
             let wait_time = busy_until.saturating_sub(now).min(buffer_time);
-            let at = now + wait_time + duration + self.random_delay(&mut rng, false);
+            let at = now + wait_time + duration + self.random_delay_micros(&mut rng, false);
             self.enqueue_urgent(id, 1 - end, at, packet, queue);
             return true;
         }
@@ -181,7 +184,7 @@ impl Network {
         let starts_at = now.max(pipe.ends[end].busy_until);
         let ends_at = starts_at + duration;
         pipe.ends[end].busy_until = ends_at;
-        let delay = self.random_delay(&mut rng, false);
+        let delay = self.random_delay_micros(&mut rng, false);
         self.enqueue(id, 1 - end, ends_at + delay, packet, now, queue);
         // A long message arrives in parts.
         let mut part_at = starts_at + delay + PART_INTERVAL_MICROS;
@@ -194,7 +197,7 @@ impl Network {
 
     /// Closes the connection at one end.
     pub fn close(&mut self, conn: ConnId, now: u64, queue: &mut EventQueue<WorldEvent>) {
-        let Some((id, end)) = self.by_conn.get(&conn).copied() else { return };
+        let Some((id, end)) = self.pipe_end_by_conn.get(&conn).copied() else { return };
         let Some(pipe) = self.pipes.get_mut(&id) else { return };
         pipe.ends[end].open = false;
         let from = pipe.ends[end].node;
@@ -204,7 +207,7 @@ impl Network {
             // A reset discards data that the peer has not read yet.
             self.drop_random_tail(id, 1 - end, &mut rng);
         }
-        let at = now + self.random_delay(&mut rng, false);
+        let at = now + self.random_delay_micros(&mut rng, false);
         self.enqueue(id, 1 - end, at, Packet::Fin, now, queue);
         self.remove_if_closed(id);
     }
@@ -251,7 +254,7 @@ impl Network {
 
     /// Returns the process that receives a part of a long message: its node, start number and
     /// connection id. Returns `None` if the connection is broken, closed or blocked.
-    pub fn partial_receiver(&self, id: u64, end: usize) -> Option<(NodeId, u64, ConnId)> {
+    pub fn partial_packet_receiver(&self, id: u64, end: usize) -> Option<(NodeId, u64, ConnId)> {
         let pipe = self.pipes.get(&id)?;
         let from = &pipe.ends[1 - end];
         let receiver = &pipe.ends[end];
@@ -325,7 +328,7 @@ impl Network {
         {
             for end in pipe.ends {
                 record_lost(&mut self.lost_seqs, end.inbox.into_iter().map(|(_, packet)| packet));
-                self.by_conn.remove(&end.conn);
+                self.pipe_end_by_conn.remove(&end.conn);
             }
         }
     }

@@ -54,10 +54,10 @@ pub struct Network {
     /// Number of messages so far by kind, sender and receiver.
     message_counts: BTreeMap<(TrafficKind, NodeId, NodeId), u64>,
     /// Recorded votes and `FollowerInfo` messages. Faults replay them or send forged copies.
-    pub recorded: RecordedTraffic,
+    pub recorded_traffic: RecordedTraffic,
     pipes: BTreeMap<u64, Pipe>,
     /// The pipe of each connection, and the index of its end.
-    by_conn: BTreeMap<ConnId, (u64, usize)>,
+    pipe_end_by_conn: BTreeMap<ConnId, (u64, usize)>,
     /// Connections from attackers that pretend to be nodes.
     fake_peer_conns: BTreeSet<ConnId>,
     next_pipe_id: u64,
@@ -71,7 +71,7 @@ pub struct Network {
     pub fault_counts: BTreeMap<&'static str, u64>,
     /// Second of virtual time in which a connection last broke.
     last_break_second: u64,
-    breaks_in_that_second: u64,
+    breaks_in_last_break_second: u64,
 }
 
 impl Network {
@@ -89,9 +89,9 @@ impl Network {
             client_sites: BTreeMap::new(),
             link_speeds: LinkSpeeds::new(options),
             message_counts: BTreeMap::new(),
-            recorded: RecordedTraffic::default(),
+            recorded_traffic: RecordedTraffic::default(),
             pipes: BTreeMap::new(),
-            by_conn: BTreeMap::new(),
+            pipe_end_by_conn: BTreeMap::new(),
             fake_peer_conns: BTreeSet::new(),
             next_pipe_id: 1,
             peak_bytes_in_flight: 0,
@@ -99,7 +99,7 @@ impl Network {
             lost_seqs: None,
             fault_counts: BTreeMap::new(),
             last_break_second: 0,
-            breaks_in_that_second: 0,
+            breaks_in_last_break_second: 0,
         }
     }
 
@@ -208,16 +208,16 @@ impl Network {
         let from = vote.from;
         let mut rng = self.message_rng(TrafficKind::Datagram, from, to);
         let vote = Arc::new(vote);
-        let (old_seq, old_vote) = self.recorded.record_vote(to, seq, &vote, &mut rng);
+        let (old_seq, old_vote) = self.recorded_traffic.record_vote(to, seq, &vote, &mut rng);
         if self.is_cut(from, to) {
             self.count_fault("datagrams cut off");
             return false;
         }
-        let at = now + self.random_delay(&mut rng, true);
+        let at = now + self.random_delay_micros(&mut rng, true);
         if self.fault_occurs(&mut rng, self.options.replay) {
             self.count_fault("datagrams replayed");
             let replayed = WorldEvent::Datagram { to, vote: old_vote, seq: old_seq };
-            queue.push(now + self.random_delay(&mut rng, true), replayed);
+            queue.push(now + self.random_delay_micros(&mut rng, true), replayed);
         }
         let lost = self.fault_occurs(&mut rng, self.options.lose);
         if lost || self.stays_lossy && rng.chance(QUIET_PERIOD_LOSS_PPM) {
@@ -233,7 +233,7 @@ impl Network {
             self.count_fault("datagrams doubled");
             let vote = vote.clone();
             queue.push(
-                now + self.random_delay(&mut rng, true),
+                now + self.random_delay_micros(&mut rng, true),
                 WorldEvent::Datagram { to, vote, seq },
             );
         }
@@ -243,7 +243,7 @@ impl Network {
 
     /// Delay of a message between a client and a node, or `None` if the connection breaks and the
     /// message is lost.
-    pub fn client_delay(&mut self, client: u32, node: NodeId, to_node: bool) -> Option<u64> {
+    pub fn client_delay_micros(&mut self, client: u32, node: NodeId, to_node: bool) -> Option<u64> {
         let client = machine_of(client);
         let (from, to) = if to_node { (client, node) } else { (node, client) };
         let mut rng = self.message_rng(TrafficKind::Client, from, to);
@@ -251,7 +251,7 @@ impl Network {
             self.count_fault("client connections cut");
             return None;
         }
-        Some(self.random_delay(&mut rng, false))
+        Some(self.random_delay_micros(&mut rng, false))
     }
 
     fn message_rng(&mut self, kind: TrafficKind, from: NodeId, to: NodeId) -> Rng {
@@ -265,7 +265,7 @@ impl Network {
         rng.chance(ppm) && !self.faults_ended
     }
 
-    fn random_delay(&self, rng: &mut Rng, is_datagram: bool) -> u64 {
+    fn random_delay_micros(&self, rng: &mut Rng, is_datagram: bool) -> u64 {
         let options = &self.options;
         let ordinary = rng.between(options.latency_min, options.latency_max);
         if !self.fault_occurs(rng, options.slow) {

@@ -1,6 +1,6 @@
 //! Connections between machines: their ends, and the packets in transit to each.
 
-use crate::model::size::{OVERHEAD_BYTES, message_bytes};
+use crate::model::size::{ITEM_OVERHEAD_BYTES, message_bytes};
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use zabkeeper_core::types::{ConnId, NodeId, Version};
@@ -78,7 +78,7 @@ pub fn client_of(machine: NodeId) -> Option<u32> {
 pub(crate) fn flow_control_bytes(packet: &Packet) -> u64 {
     match packet {
         Packet::Message(_, Message::Forward { .. }) => 0,
-        packet => packet_bytes(packet).saturating_sub(OVERHEAD_BYTES),
+        packet => packet_bytes(packet).saturating_sub(ITEM_OVERHEAD_BYTES),
     }
 }
 

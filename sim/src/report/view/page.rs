@@ -26,8 +26,8 @@ pub fn render_page(report: &RunReport, nodes: u32, window: TimeWindow) -> String
     let head = format!(
         "<h1>Seed {}</h1><p>{} to {} of {} &middot; {verdict}</p>",
         report.seed,
-        format_time(window.from),
-        format_time(window.to),
+        format_time(window.start_micros),
+        format_time(window.end_micros),
         format_time(report.virtual_micros)
     );
     let nodes: Vec<String> = (1..=nodes).map(|id| checkbox(&format!("n{id}"), "")).collect();

@@ -80,7 +80,7 @@ pub struct Recording {
     pub writes: Vec<DiskWrite>,
     /// Periods during which the role and epoch of a node did not change, in chronological order.
     pub role_periods: Vec<RolePeriod>,
-    pub applied: Vec<ApplyRecord>,
+    pub apply_records: Vec<ApplyRecord>,
     /// Client requests by id.
     pub requests: BTreeMap<usize, RequestRecord>,
     pub ended_at: u64,
@@ -174,7 +174,7 @@ impl Recording {
             });
         }
         if before.is_some_and(|old| old.applied < status.applied) {
-            self.applied.push(ApplyRecord { node, at, last_applied: status.applied });
+            self.apply_records.push(ApplyRecord { node, at, last_applied: status.applied });
         }
     }
 

@@ -10,14 +10,14 @@ use zabkeeper_core::zab::RoleStatus;
 /// Horizontal position of the first lifeline.
 const FIRST_LIFELINE_X: f64 = 170.0;
 /// Distance between neighbouring lifelines.
-const LIFELINE_SPACING: f64 = 230.0;
+const LIFELINE_SPACING_PX: f64 = 230.0;
 
 /// Margins above and below the diagram.
-const TOP_MARGIN: f64 = 60.0;
-const BOTTOM_MARGIN: f64 = 40.0;
+const TOP_MARGIN_PX: f64 = 60.0;
+const BOTTOM_MARGIN_PX: f64 = 40.0;
 
-const MIN_HEIGHT: f64 = 900.0;
-const MAX_HEIGHT: f64 = 12_000.0;
+const MIN_HEIGHT_PX: f64 = 900.0;
+const MAX_HEIGHT_PX: f64 = 12_000.0;
 
 /// Text at a point of a node's lifeline.
 pub(super) struct Label {
@@ -59,14 +59,14 @@ impl<'a> Canvas<'a> {
     pub(super) fn new(recording: &'a Recording, nodes: u32, window: TimeWindow) -> Self {
         let in_window = |message: &&MessageRecord| window.contains(message.sent_at);
         let message_count = recording.messages.values().filter(in_window).count() as f64;
-        let height = (message_count * 9.0).clamp(MIN_HEIGHT, MAX_HEIGHT);
+        let height = (message_count * 9.0).clamp(MIN_HEIGHT_PX, MAX_HEIGHT_PX);
         Self { recording, window, nodes, height, svg: String::new() }
     }
 
     /// Draws the diagram. The violation, if any, is marked with a circle.
     pub(super) fn draw(mut self, fault_labels: &[Label], violation: Option<Label>) -> String {
         let width = self.x(self.nodes + 1) + 150.0;
-        let height = TOP_MARGIN + self.height + BOTTOM_MARGIN;
+        let height = TOP_MARGIN_PX + self.height + BOTTOM_MARGIN_PX;
         let _ = writeln!(
             self.svg,
             "<svg id=\"diagram\" xmlns=\"http://www.w3.org/2000/svg\" \
@@ -92,14 +92,14 @@ impl<'a> Canvas<'a> {
     /// Horizontal position of a node's lifeline. The lifeline of the clients is to the right of the
     /// last node's.
     fn x(&self, node: u32) -> f64 {
-        FIRST_LIFELINE_X + LIFELINE_SPACING * f64::from(node.saturating_sub(1))
+        FIRST_LIFELINE_X + LIFELINE_SPACING_PX * f64::from(node.saturating_sub(1))
     }
 
     fn y(&self, at: u64) -> f64 {
-        let from = self.window.from;
-        let to = self.window.to.max(self.window.from + 1);
+        let from = self.window.start_micros;
+        let to = self.window.end_micros.max(self.window.start_micros + 1);
         let fraction = (at.clamp(from, to) - from) as f64 / (to - from) as f64;
-        TOP_MARGIN + fraction * self.height
+        TOP_MARGIN_PX + fraction * self.height
     }
 
     fn define_arrowheads(&mut self) {
@@ -119,12 +119,12 @@ impl<'a> Canvas<'a> {
 
     /// Draws the time axis: horizontal lines at round intervals.
     fn draw_time_axis(&mut self, width: f64) {
-        let span = self.window.to.saturating_sub(self.window.from).max(1);
+        let span = self.window.end_micros.saturating_sub(self.window.start_micros).max(1);
         let min_step = (span as f64 * 60.0 / self.height) as u64;
         let steps = (0..8).flat_map(|power| [1, 2, 5].map(|digit| digit * 10_u64.pow(power)));
         let step = steps.into_iter().find(|step| *step >= min_step).unwrap_or(100_000_000);
-        let mut at = self.window.from.div_ceil(step) * step;
-        while at <= self.window.to {
+        let mut at = self.window.start_micros.div_ceil(step) * step;
+        while at <= self.window.end_micros {
             let y = self.y(at);
             let _ = writeln!(
                 self.svg,
@@ -138,7 +138,7 @@ impl<'a> Canvas<'a> {
     }
 
     fn draw_lifelines(&mut self) {
-        let bottom = TOP_MARGIN + self.height;
+        let bottom = TOP_MARGIN_PX + self.height;
         for node in 1..=self.nodes + 1 {
             let x = self.x(node);
             let is_clients = node > self.nodes;
@@ -147,7 +147,7 @@ impl<'a> Canvas<'a> {
             let _ = writeln!(
                 self.svg,
                 "<line class=\"{kind}\" data-node=\"{name}\" x1=\"{x:.0}\" x2=\"{x:.0}\" \
-                 y1=\"{TOP_MARGIN}\" y2=\"{bottom:.0}\"/>\
+                 y1=\"{TOP_MARGIN_PX}\" y2=\"{bottom:.0}\"/>\
                  <text class=\"name\" x=\"{x:.0}\" y=\"34\">{name}</text>"
             );
         }
@@ -161,8 +161,9 @@ impl<'a> Canvas<'a> {
             let periods: Vec<_> =
                 self.recording.role_periods.iter().filter(|period| period.node == node).collect();
             for (index, period) in periods.iter().enumerate() {
-                let until = periods.get(index + 1).map_or(self.window.to, |next| next.started_at);
-                if period.started_at > self.window.to || until < self.window.from {
+                let until =
+                    periods.get(index + 1).map_or(self.window.end_micros, |next| next.started_at);
+                if period.started_at > self.window.end_micros || until < self.window.start_micros {
                     continue;
                 }
                 let (role, label) = role_style(period.role, period.epoch);
@@ -196,7 +197,7 @@ impl<'a> Canvas<'a> {
         let mut lanes: Vec<[f64; 5]> = vec![[f64::MIN; 5]; self.nodes as usize + 1];
         for write in &self.recording.writes {
             let until = write.completed_at.unwrap_or(self.recording.ended_at);
-            if write.issued_at > self.window.to || until < self.window.from {
+            if write.issued_at > self.window.end_micros || until < self.window.start_micros {
                 continue;
             }
             let y = self.y(write.issued_at);
@@ -329,7 +330,7 @@ impl<'a> Canvas<'a> {
 
     fn draw_deliveries(&mut self) {
         for applied in
-            self.recording.applied.iter().filter(|applied| self.window.contains(applied.at))
+            self.recording.apply_records.iter().filter(|applied| self.window.contains(applied.at))
         {
             let _ = writeln!(
                 self.svg,

@@ -12,7 +12,7 @@ fn run_and_render(seed: u64, mutant: Option<&str>) -> (RunReport, u32, String) {
     let mut plan = Plan::generate(seed);
     plan.mutant = mutant.map(str::to_string);
     let report = run(&plan, true);
-    let window = TimeWindow { from: 0, to: report.virtual_micros };
+    let window = TimeWindow { start_micros: 0, end_micros: report.virtual_micros };
     let text = render_page(&report, plan.options.nodes, window);
     (report, plan.options.nodes, text)
 }
@@ -46,7 +46,7 @@ fn check_shapes(report: &RunReport, nodes: u32, page: &str) {
         recording.messages.values().filter(|sent| sent.lost && sent.arrival_times.is_empty());
     assert_eq!(page.matches("class=\"cross\"").count(), lost.count());
     assert_eq!(page.matches("class=\"lifeline\"").count(), nodes as usize);
-    assert_eq!(page.matches("<circle class=\"apply").count(), recording.applied.len());
+    assert_eq!(page.matches("<circle class=\"apply").count(), recording.apply_records.len());
     assert_eq!(page.matches("<rect class=\"write").count(), recording.writes.len());
     let markers = usize::from(report.violation.is_some());
     assert_eq!(page.matches("<g id=\"violation\">").count(), markers);
@@ -69,7 +69,7 @@ fn page_marks_the_violation_caused_by_a_mutant() {
 }
 
 #[test]
-fn messages_and_writes_take_some_time() {
+fn recorded_messages_and_writes_have_latency() {
     let (report, _, _) = run_and_render(3, None);
     let recording = report.diagram.expect("kept");
     let mut arrived = recording.messages.values().filter(|sent| !sent.arrival_times.is_empty());

@@ -4,12 +4,12 @@ use crate::report::RunReport;
 use std::fmt::Debug;
 
 /// Period of a run that the diagram shows, in microseconds from the start of the run. It includes
-/// both `from` and `to`.
+/// both `start_micros` and `end_micros`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "the names describe the fields")]
 pub struct TimeWindow {
-    pub from: u64,
-    pub to: u64,
+    pub start_micros: u64,
+    pub end_micros: u64,
 }
 
 impl TimeWindow {
@@ -26,11 +26,11 @@ impl TimeWindow {
             Some(_) => to.saturating_sub(1_000_000),
             None => to.saturating_sub(3_000_000),
         });
-        Self { from: from.min(to), to }
+        Self { start_micros: from.min(to), end_micros: to }
     }
 
     /// True if the period includes the time `at`.
     pub fn contains(self, at: u64) -> bool {
-        (self.from..=self.to).contains(&at)
+        (self.start_micros..=self.end_micros).contains(&at)
     }
 }

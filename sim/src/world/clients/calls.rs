@@ -21,10 +21,10 @@ impl World {
             self.history.record_start(*call, now);
             let call_op = &self.history.calls[*call].op;
             self.trace.record_diagram(|diagram| diagram.on_request_sent(now, *call, call_op));
-            self.queue.push(self.now + op.timeout, WorldEvent::CallTimeout { call: *call });
+            self.queue.push(self.now + op.timeout_micros, WorldEvent::CallTimeout { call: *call });
         }
         self.trace_event(0, || format!("client {} asks n{}: {calls:?} {op:?}", op.client, op.node));
-        if let Some(delay) = self.net.client_delay(op.client, NodeId::new(op.node), true) {
+        if let Some(delay) = self.net.client_delay_micros(op.client, NodeId::new(op.node), true) {
             self.queue.push(self.now + delay, WorldEvent::DeliverCalls(calls));
         }
         Ok(())

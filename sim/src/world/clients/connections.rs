@@ -20,7 +20,7 @@ use zabkeeper_core::types::{ConnId, Instant, Micros, NodeId, Revision, RngExt};
 const MAX_REPLY_BYTES: usize = 48 << 10;
 
 /// Size in bytes up to which a request or reply needs no reservation in the memory budget.
-const UNRESERVED_BYTES: usize = 4 << 10;
+const MAX_UNRESERVED_MESSAGE_BYTES: usize = 4 << 10;
 
 /// Microseconds between two searches for clients that are too slow.
 const SWEEP_INTERVAL_MICROS: u64 = 20_000;
@@ -67,7 +67,7 @@ impl World {
         let host = self.host_mut(node);
         let clock = host.clock(now).at;
         let read_rate = match &client {
-            ClientKind::Hostile(hostile) => hostile.read_rate(),
+            ClientKind::Hostile(hostile) => hostile.read_bytes_per_second(),
             // Some clients are slow, but read every answer quickly enough that the service does not
             // drop them.
             ClientKind::Regular(_) => match stall_timeout {
@@ -86,11 +86,11 @@ impl World {
             client,
             inbox: VecDeque::new(),
             partial_bytes: 0,
-            decoded: VecDeque::new(),
+            decoded_requests: VecDeque::new(),
             input_closed: false,
             shown_revision: Revision::ZERO,
             outbox: VecDeque::new(),
-            read_rate,
+            read_bytes_per_second: read_rate,
             outbox_bytes: 0,
             drained_bytes: 0,
         };
@@ -194,7 +194,7 @@ impl World {
 
     /// Closes the connections of clients that are too slow, if a search is due. The caller must
     /// first write all pending answers, as the production event loop does.
-    pub(crate) fn maybe_sweep(&mut self, node: NodeId) -> CheckResult {
+    pub(crate) fn sweep_slow_clients_if_due(&mut self, node: NodeId) -> CheckResult {
         let sweep_due = self
             .connections_mut(node)
             .is_some_and(|connections| std::mem::take(&mut connections.sweep_due));
@@ -228,7 +228,7 @@ impl World {
                 "no client is dropped without cause",
                 "{node} drops a client as {fault:?}, which does all it should: it takes {:?} bytes a second, and \
                  answers of {unread_sizes:?} bytes wait",
-                connection.read_rate
+                connection.read_bytes_per_second
             );
         }
         if let Some(connections) = self.connections_mut(node) {
@@ -268,7 +268,7 @@ impl World {
         connections.service.check_invariants();
         fairness::check_small_requests_get_memory(&connections.service)?;
         for (conn, connection) in &connections.by_id {
-            let is_read = connection.inbox.is_empty() && connection.decoded.is_empty();
+            let is_read = connection.inbox.is_empty() && connection.decoded_requests.is_empty();
             ensure!(
                 is_read
                     || connection.never_finishes_request()
@@ -281,7 +281,7 @@ impl World {
         let limits = connections.service.limits().clone();
         // Small requests and replies need no reservation, so each connection may use some memory
         // beyond the budget.
-        let per_client = 5 * UNRESERVED_BYTES + 2 * max_value;
+        let per_client = 5 * MAX_UNRESERVED_MESSAGE_BYTES + 2 * max_value;
         let limit = limits.memory_bytes + (limits.max_clients + limits.status_only) * per_client;
         ensure!(
             used <= limit,

@@ -61,7 +61,7 @@ impl World {
             self.history.record_start(call, now);
             let op = &self.history.calls[call].op;
             self.trace.record_diagram(|diagram| diagram.on_request_sent(now, call, op));
-            let deadline = now + op.timeout;
+            let deadline = now + op.timeout_micros;
             self.trace_event(0, || format!("client {client} submits {call}"));
             self.queue.push(deadline + 1, WorldEvent::CallDeadline { call });
             let op = self.history.base_op(call);
@@ -408,7 +408,7 @@ impl World {
     fn finish_call(&mut self, id: RequestId, result: RequestResult<Response>) -> CheckResult {
         let call = id.get() as usize;
         let record = &self.history.calls[call];
-        client::check_ends_once(record, self.now)?;
+        client::check_call_completes_once(record, self.now)?;
         client::check_response(record, &result, &self.checks.log)?;
         self.trace.add_to_hash(&(self.now, call));
         self.on_call_result(call, result)

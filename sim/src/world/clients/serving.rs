@@ -34,19 +34,21 @@ impl World {
         let clock = host.clock(now).at;
         let rng = has_small_limits.then_some(&mut host.rng);
         let Some(Process { connections, replica, .. }) = &mut host.process else { return Ok(None) };
-        let ClientConnections { service, by_id: connections, deepest_watch, .. } = connections;
+        let ClientConnections {
+            service, by_id: connections, max_watch_depth: deepest_watch, ..
+        } = connections;
         let mut transport = SimTransport {
             connections,
             replica,
             rng,
             changes: Vec::new(),
-            total_work: 0,
-            largest_work: 0,
-            deepest_watch,
-            memory_budget: service.limits().memory_bytes,
+            total_work_bytes: 0,
+            largest_work_bytes: 0,
+            max_watch_depth: deepest_watch,
+            memory_budget_bytes: service.limits().memory_bytes,
             memory_was_short: false,
-            events_in_a_row: 0,
-            max_events_in_a_row: 0,
+            events_since_time_check: 0,
+            max_events_between_time_checks: 0,
             violation: None,
         };
         let result = action(service, clock, &mut transport);
@@ -79,7 +81,7 @@ impl World {
         // Each change needs at most one search for its key, one for each level down to the deepest
         // watch, and one for the root.
         let changes = effects.len();
-        let levels = connections.deepest_watch;
+        let levels = connections.max_watch_depth;
         ensure!(
             searches <= changes * (levels + 2),
             "the work of a turn is limited",
@@ -112,7 +114,7 @@ impl World {
         process.connections.next_iteration_at = now + 1;
         for call in std::mem::take(&mut process.connections.local_calls) {
             let op = &self.history.calls[call].op;
-            let timeout = Micros::new(op.timeout);
+            let timeout = Micros::new(op.timeout_micros);
             let request = InboundRequest {
                 id: call as u64,
                 timeout,
@@ -132,8 +134,8 @@ impl World {
             self.with_service(node, |service, now, transport| {
                 service.write_replies(now, transport)
             })?;
-            self.answer_local_calls(node);
-            self.maybe_sweep(node)?;
+            self.reply_to_local_calls(node);
+            self.sweep_slow_clients_if_due(node)?;
             self.check_service(node)?;
             self.schedule_iteration(node);
         }
@@ -183,13 +185,13 @@ impl World {
     }
 
     /// Passes results to callers that use the process directly, without a client connection.
-    fn answer_local_calls(&mut self, node: NodeId) {
+    fn reply_to_local_calls(&mut self, node: NodeId) {
         while let Some((call, result)) =
             self.connections_mut(node).and_then(|conns| conns.service.next_local_reply())
         {
             let call = call as usize;
             let client = self.history.calls[call].op.client;
-            if let Some(delay) = self.net.client_delay(client, node, false) {
+            if let Some(delay) = self.net.client_delay_micros(client, node, false) {
                 let result = Box::new(result);
                 self.queue.push(self.now + delay, WorldEvent::CallResult { call, result });
             }
@@ -205,7 +207,7 @@ impl World {
         else {
             return;
         };
-        let rate = connection.read_rate.filter(|rate| *rate > 0);
+        let rate = connection.read_bytes_per_second.filter(|rate| *rate > 0);
         if let Some(((_, bytes), rate)) = connection.outbox.front().zip(rate) {
             let at = now + transfer_micros(next_chunk_bytes(*bytes, rate) as u64, rate);
             self.queue.push(at, WorldEvent::SlowClientRead { node, boot, conn });
@@ -224,7 +226,8 @@ impl World {
         }
         let Some(connections) = self.connections_mut(node) else { return Ok(()) };
         let Some(connection) = connections.by_id.get_mut(&conn) else { return Ok(()) };
-        let Some(((_, remaining), rate)) = connection.outbox.front_mut().zip(connection.read_rate)
+        let Some(((_, remaining), rate)) =
+            connection.outbox.front_mut().zip(connection.read_bytes_per_second)
         else {
             return Ok(());
         };

@@ -25,7 +25,7 @@ impl World {
     pub(crate) fn start_watchers(&mut self) {
         let Some(options) = self.plan.options.clients.clone() else { return };
         for client in (FIRST_WATCHER_ID..).take(options.watchers as usize) {
-            let mut rng = self.clients.rng_of(client);
+            let mut rng = self.clients.client_rng(client);
             let (path, scope) = WATCHED_PATHS[rng.below(WATCHED_PATHS.len() as u64) as usize];
             let path = Path::parse(path).expect("it is a path");
             let watch = Watch { path, reach: scope, values: rng.chance(500_000) };

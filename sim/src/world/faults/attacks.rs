@@ -38,8 +38,10 @@ impl World {
             from,
             forgery: VoteForgery { count: remaining, ..forgery },
         };
-        self.queue.push(self.now + forgery.gap, next);
-        let Some(mut vote) = self.net.recorded.last_vote(from, to).cloned() else { return Ok(()) };
+        self.queue.push(self.now + forgery.vote_interval_micros, next);
+        let Some(mut vote) = self.net.recorded_traffic.last_vote(from, to).cloned() else {
+            return Ok(());
+        };
         self.falsify_vote(&mut vote, to, forgery.claim);
         vote.stamp = match forgery.stamp {
             ForgedStamp::Guessed => {
@@ -69,9 +71,9 @@ impl World {
             let (epoch, txid) = history_of(node);
             Candidate { epoch, txid: txid.next().unwrap_or(txid), node }
         };
-        let round = self.host(to).round();
+        let round = self.host(to).election_round();
         vote.stance = PeerState::Looking;
-        vote.round = round.max(self.host(from).round());
+        vote.round = round.max(self.host(from).election_round());
         match claim {
             ForgedClaim::SenderInflated => {
                 vote.own = inflated_candidate(from);
@@ -108,7 +110,7 @@ impl World {
         if self.quiet_period.is_some() || from == node {
             return Ok(());
         }
-        let Some(mut info) = self.net.recorded.follower_info_of(from).cloned() else {
+        let Some(mut info) = self.net.recorded_traffic.follower_info_of(from).cloned() else {
             return Ok(());
         };
         let last_txid = self.host(node).issued_journal.log.last().txid;
@@ -176,8 +178,8 @@ impl World {
                 node: node.get(),
                 kind,
                 key: 0,
-                size: 0,
-                timeout,
+                value_bytes: 0,
+                timeout_micros: timeout,
             };
             let query = Query::Get { path: parent.clone() };
             let call = self.history.add_custom(op, query, Some(command));
@@ -216,8 +218,8 @@ impl World {
             node: node.get(),
             kind,
             key: FLOOD_KEY,
-            size: 0,
-            timeout,
+            value_bytes: 0,
+            timeout_micros: timeout,
         };
         let calls: Vec<usize> = (0..count).map(|_| self.history.add(op.clone())).collect();
         for call in &calls {
@@ -239,15 +241,16 @@ impl World {
     /// replays the votes of the epoch that `epochs_back` selects. In the quiet period, replays only
     /// votes that must have no effect.
     pub(crate) fn replay_votes(&mut self, to: NodeId, epochs_back: u32, until: u64) -> CheckResult {
-        let round = self.host(to).round();
+        let round = self.host(to).election_round();
         let votes = match &self.quiet_period {
-            None => self.net.recorded.votes_of_epoch(epochs_back),
+            None => self.net.recorded_traffic.votes_of_epoch(epochs_back),
             // Leave out votes from the nodes that must recover. The receiver would reply to them,
             // and the reply could hide that the receiver fails to resend a lost message.
-            Some(quiet) if epochs_back > 0 => {
-                self.net.recorded.harmless_votes(round, |from| !quiet.healthy.contains(&from))
-            }
-            Some(_) => self.net.recorded.harmless_votes(round, |_| true),
+            Some(quiet) if epochs_back > 0 => self
+                .net
+                .recorded_traffic
+                .harmless_votes(round, |from| !quiet.healthy_nodes.contains(&from)),
+            Some(_) => self.net.recorded_traffic.harmless_votes(round, |_| true),
         };
         let mut rng = stream_rng(self.plan.seed, RngStream::Network).split(self.now);
         for vote in votes.into_iter().filter(|vote| vote.from != to) {

@@ -10,7 +10,7 @@ use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::Membership;
 
 /// Every third change meets a firewall.
-const CHANGES_PER_FIREWALL: u64 = 3;
+const FIREWALL_EVERY_NTH_CHANGE: u64 = 3;
 /// The time from the request for a change until the operator opens the firewall.
 const FIREWALL_CLOSED_MICROS: u64 = 2_000_000;
 
@@ -20,12 +20,12 @@ fn is_firewalled(members: &Membership, node: NodeId, now: u64) -> bool {
     // The id of a simulated change is the time of its request.
     let requested_at = change.id.get();
     !members.is_voter(node)
-        && requested_at.is_multiple_of(CHANGES_PER_FIREWALL)
+        && requested_at.is_multiple_of(FIREWALL_EVERY_NTH_CHANGE)
         && now < requested_at.saturating_add(FIREWALL_CLOSED_MICROS)
 }
 
 /// Reports the result of the probes to a node whose log contains an incomplete change.
-pub(crate) fn report_probes(replica: &mut Replica<Store>, now: u64) {
+pub(crate) fn report_probe_results(replica: &mut Replica<Store>, now: u64) {
     let members = replica.node().ensemble().committed();
     if members.changes().running().is_none() && replica.node().ensemble().pending().is_none() {
         return;

@@ -15,7 +15,7 @@ use zabkeeper_core::zab::{
 
 impl World {
     /// True if the run has additional machines that can become members.
-    pub(crate) fn has_spares(&self) -> bool {
+    pub(crate) fn has_spare_machines(&self) -> bool {
         self.hosts.len() > self.plan.options.nodes as usize
     }
 
@@ -48,7 +48,7 @@ impl World {
             change => AdminRequest::Change(ChangeRequest {
                 id: ChangeId::new(self.now),
                 base: membership.version(),
-                steps: self.change_steps(membership, change, choice),
+                steps: self.member_change_steps(membership, change, choice),
             }),
         };
         if let Err(reason) = node.check_admin(&request) {
@@ -60,7 +60,7 @@ impl World {
         self.deliver(leader, Event::Administer(request))
     }
 
-    fn change_steps(
+    fn member_change_steps(
         &self,
         membership: &Membership,
         change: MemberChange,
@@ -150,7 +150,7 @@ impl World {
 
     /// Starts the spare machines that have become members of the ensemble.
     pub(crate) fn start_new_members(&mut self) {
-        if !self.has_spares() {
+        if !self.has_spare_machines() {
             return;
         }
         let committed = self.checks.log.membership().clone();
@@ -160,7 +160,7 @@ impl World {
             self.trace_event(node.get(), || "is added to the ensemble".to_string());
             let membership = Arc::new(committed.to_initial());
             let now = self.now;
-            let healthy = self.quiet_period.as_ref().map(|quiet| &quiet.healthy);
+            let healthy = self.quiet_period.as_ref().map(|quiet| &quiet.healthy_nodes);
             let is_faulty = healthy.is_some_and(|healthy| !healthy.contains(&node));
             let host = self.host_mut(node);
             let incarnation = committed.members()[&node].incarnation.expect("a change names it");

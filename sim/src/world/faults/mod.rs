@@ -57,7 +57,7 @@ impl World {
         match fault {
             Fault::CrashInStep { node: 0, actions, downtime } => {
                 self.host_mut(node).planned_crash =
-                    Some(PlannedCrash { actions_left: actions, downtime });
+                    Some(PlannedCrash { actions_left: actions, downtime_micros: downtime });
             }
             fault => self
                 .queue
@@ -76,7 +76,8 @@ impl World {
             Fault::CrashInStep { node, actions, downtime } => {
                 let host = self.host_mut(target(node));
                 if host.process.is_some() {
-                    host.planned_crash = Some(PlannedCrash { actions_left: actions, downtime });
+                    host.planned_crash =
+                        Some(PlannedCrash { actions_left: actions, downtime_micros: downtime });
                 }
             }
             Fault::GracefulStop { node, drain, downtime } => {
@@ -161,7 +162,10 @@ impl World {
             }
             Fault::Flood { node, kind, count, timeout } => {
                 let node = target(node);
-                self.queue.push(now, WorldEvent::RequestFlood { node, kind, count, timeout });
+                self.queue.push(
+                    now,
+                    WorldEvent::RequestFlood { node, kind, count, timeout_micros: timeout },
+                );
             }
             Fault::Suspend { node, duration } => self.suspend_machine(target(node), duration),
             Fault::WallClockJump { node, millis } => {

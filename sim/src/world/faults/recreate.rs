@@ -30,7 +30,7 @@ impl World {
                     | WorldEvent::RedirectNotice { .. }
             )
         });
-        self.net.recorded = RecordedTraffic::default();
+        self.net.recorded_traffic = RecordedTraffic::default();
         self.checks = InvariantChecker::new(self.initial_membership.clone());
         self.history.reset_revisions();
         let mut rng = stream_rng(self.plan.seed, RngStream::Faults).split(self.now);

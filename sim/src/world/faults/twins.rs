@@ -70,7 +70,7 @@ impl World {
     }
 
     /// Describes a twin that still runs, although the leader is in `healthy` and invites it.
-    pub(crate) fn running_twin(&self, healthy: &BTreeSet<NodeId>) -> Option<String> {
+    pub(crate) fn describe_running_twin(&self, healthy: &BTreeSet<NodeId>) -> Option<String> {
         let (_, leader) = self.checks.epochs.newest_leader()?;
         let members = self.checks.log.membership();
         if !healthy.contains(&leader) || members.level() < MIN_RECONFIG_LEVEL {

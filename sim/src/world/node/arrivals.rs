@@ -95,7 +95,9 @@ impl World {
 
     /// Informs a node that a part of a long message has arrived.
     pub(crate) fn on_partial_packet(&mut self, pipe: u64, end: usize) -> CheckResult {
-        let Some((node, boot, conn)) = self.net.partial_receiver(pipe, end) else { return Ok(()) };
+        let Some((node, boot, conn)) = self.net.partial_packet_receiver(pipe, end) else {
+            return Ok(());
+        };
         if !self.is_running(node, boot) {
             return Ok(());
         }

@@ -19,30 +19,30 @@ use zabkeeper_core::zab::{Action, Event};
 const BASE_COST_BYTES: u64 = 200;
 
 /// Work to handle an input, measured in bytes. Each byte of contents represents `scale` real bytes.
-pub(crate) fn input_cost(input: &Input<Query>, scale: u64) -> u64 {
+pub(crate) fn input_cost_bytes(input: &Input<Query>, scale: u64) -> u64 {
     BASE_COST_BYTES
         + match input {
             Input::Event(Event::Received { msg, .. }) => {
-                size::unscaled(size::message_bytes(msg), 1, scale)
+                size::unscaled_bytes(size::message_bytes(msg), 1, scale)
             }
             Input::Event(Event::LogRead { entries, .. }) => {
-                size::unscaled(size::entries_bytes(entries), entries.len() as u64, scale)
+                size::unscaled_bytes(size::entries_bytes(entries), entries.len() as u64, scale)
             }
             Input::Event(_) => 0,
             Input::Requests(requests) => {
                 let bytes =
                     requests.iter().map(|request| size::request_bytes(&request.request)).sum();
-                size::unscaled(bytes, requests.len() as u64, scale)
+                size::unscaled_bytes(bytes, requests.len() as u64, scale)
             }
         }
 }
 
 /// Work to produce the output of a step, measured in bytes.
-pub(crate) fn output_cost(out: &Outputs<Store>, scale: u64) -> u64 {
+pub(crate) fn output_cost_bytes(out: &Outputs<Store>, scale: u64) -> u64 {
     let action_cost = |action: &Action| match action {
         Action::Send { to, msg } => {
-            to.len() as u64 * size::OVERHEAD_BYTES
-                + size::unscaled(size::message_bytes(msg), 1, scale)
+            to.len() as u64 * size::ITEM_OVERHEAD_BYTES
+                + size::unscaled_bytes(size::message_bytes(msg), 1, scale)
         }
         Action::CheckpointPart { changes, .. } => size::changes_bytes(changes) * scale,
         Action::Checkpoint(checkpoint) => size::changes_bytes(&checkpoint.changes) * scale,
@@ -79,7 +79,7 @@ impl World {
             self.checks.log.bytes_between(applied, applied_now.unwrap_or_default()) * scale;
         let duration = transfer_micros(work + applied, rate);
         let bytes = (work + applied) / scale;
-        let limit = self.queue_limits.iteration_bytes;
+        let limit = self.queue_limits.bytes_per_loop_iteration;
         self.record_peak("bytes worked off in a turn", bytes * 100 / limit);
         bounds::check_queue_size(node, "worked off in a turn", bytes, limit)?;
         self.record_peak("milliseconds a turn", duration / 1_000);

@@ -27,7 +27,7 @@ impl World {
         let now = self.now;
         let options = &self.plan.options;
         let is_healed =
-            self.quiet_period.as_ref().is_some_and(|quiet| quiet.healthy.contains(&node));
+            self.quiet_period.as_ref().is_some_and(|quiet| quiet.healthy_nodes.contains(&node));
         let rng = stream_rng(self.plan.seed, RngStream::Disk).split(u64::from(node.get()));
         let scale = options.scale();
         let host = &mut self.hosts[host_index(node)];
@@ -37,7 +37,7 @@ impl World {
             return;
         };
         host.record_progress(file, now);
-        host.free_space.write(bytes * scale, now);
+        host.free_space.consume_reserve(bytes * scale, now);
         let flush_seq = host.disk.queue(file).flush_count;
         let mut rng = rng.split(FLUSH_RNG_STREAM - file as u64).split(flush_seq);
         let mut duration = rng.between(options.disk.flush_min, options.disk.flush_max);
@@ -46,7 +46,7 @@ impl World {
         }
         duration += host.disk_speed.flush_micros(
             file,
-            size::unscaled(bytes, completed_ops as u64, scale),
+            size::unscaled_bytes(bytes, completed_ops as u64, scale),
             now,
         );
         let at = (now + duration).max(host.disk.stalled_until(file));

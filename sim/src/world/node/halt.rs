@@ -25,7 +25,9 @@ impl World {
         let is_justified = match reason {
             HaltReason::Storage => true,
             // A state store that makes progress is not hung, however slow it is.
-            HaltReason::StateStoreStalled => host.stalled_for(DiskFile::Store, now) >= timeout,
+            HaltReason::StateStoreStalled => {
+                host.flush_stall_micros(DiskFile::Store, now) >= timeout
+            }
             HaltReason::WrongDisk { .. }
             | HaltReason::OldDisk
             | HaltReason::TwinOfMember { .. } => host.disk_replaced,
@@ -51,7 +53,7 @@ impl World {
 }
 
 /// Checks that a node whose disk failed does nothing but halt.
-pub(crate) fn check_only_halts(node: NodeId, out: &Outputs<Store>) -> CheckResult {
+pub(crate) fn check_halt_is_only_output(node: NodeId, out: &Outputs<Store>) -> CheckResult {
     let halts = out.actions.iter().any(|action| matches!(action, Action::Halt(_)));
     let sends_or_persists = out.actions.iter().any(|action| {
         matches!(action, Action::Send { .. } | Action::Notify { .. } | Action::Persist { .. })

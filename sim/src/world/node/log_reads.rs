@@ -36,7 +36,8 @@ impl World {
         let latency = rng.between(options.disk.flush_min, options.disk.flush_max);
         // The duration depends on the entries found, not on the size requested.
         let (_, entries) = host.disk.archive.read(read.after, read.upto, read.max_bytes);
-        let bytes = size::unscaled(size::entries_bytes(&entries), entries.len() as u64, scale);
+        let bytes =
+            size::unscaled_bytes(size::entries_bytes(&entries), entries.len() as u64, scale);
         let duration = latency + host.disk_speed.read_micros(bytes, now);
         let Some(process) = &mut host.process else { return Ok(()) };
         if process.pending_log_reads.insert(read.conn, read.after).is_some() {

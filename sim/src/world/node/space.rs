@@ -75,7 +75,7 @@ impl World {
             Request::Read { .. } => false,
         };
         let request_ids = requests.iter().filter(stores_data).map(|request| request.ticket);
-        host.free_space.must_refuse.extend(request_ids);
+        host.free_space.expected_refusals.extend(request_ids);
     }
 
     /// Checks that the node did not complete a request that it had to refuse because its disk was
@@ -86,7 +86,7 @@ impl World {
         request_id: RequestId,
         succeeded: bool,
     ) -> CheckResult {
-        if self.host_mut(node).free_space.must_refuse.remove(&request_id) && succeeded {
+        if self.host_mut(node).free_space.expected_refusals.remove(&request_id) && succeeded {
             let detail = format!("{node} stored the data of {request_id} though its disk was full");
             return Err(Violation::new("a full disk takes deletes only", detail));
         }

@@ -32,7 +32,7 @@ impl World {
             return Ok(());
         }
         host.boot_count += 1;
-        host.free_space.forget_requests();
+        host.free_space.clear_expected_refusals();
         if let Some(versions) = versions {
             host.config.versions = versions;
         }
@@ -70,7 +70,7 @@ impl World {
         // older release might never be able to accept that entry.
         let formed = self.hosts.iter().any(|host| host.formation_is_durable);
         let release_boot = if formed { boot + 1 } else { 1 };
-        let release = if formed && self.has_spares() {
+        let release = if formed && self.has_spare_machines() {
             // The members can change only if all nodes support this feature level.
             VersionRange::upto(MIN_RECONFIG_LEVEL)
         } else {

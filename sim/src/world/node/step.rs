@@ -2,7 +2,7 @@
 //! carries out the resulting actions.
 
 use super::cpu_time;
-use super::halt::check_only_halts;
+use super::halt::check_halt_is_only_output;
 use crate::check::transfers::PreStepState;
 use crate::model::event::WorldEvent;
 use crate::model::host::{PlannedCrash, host_index};
@@ -56,7 +56,7 @@ impl World {
             .options
             .wide
             .as_ref()
-            .map(|bandwidth| cpu_time::input_cost(&input, bandwidth.scale));
+            .map(|bandwidth| cpu_time::input_cost_bytes(&input, bandwidth.scale));
         let applied = process.status.applied;
         self.trace.add_to_hash(&(now, node.get()));
         if let Input::Event(event) = &input {
@@ -79,16 +79,16 @@ impl World {
         }
         self.trace.record_event(now, node.get(), || TraceEventKind::Input(describe::input(&input)));
         let mut out = Outputs::default();
-        firewall::report_probes(&mut process.replica, now);
+        firewall::report_probe_results(&mut process.replica, now);
         let before = PreStepState::capture(process.replica.node(), &input);
         process.replica.handle(clock, input, &mut out);
         firewall::check_new_voters_reachable(&process.replica, now)?;
         self.checks.transfers.on_step(host, before, &out.actions, clock.at)?;
         if storage_failed {
-            check_only_halts(node, &out)?;
+            check_halt_is_only_output(node, &out)?;
         }
         let scale = self.plan.options.scale();
-        let work = work.map(|work| work + cpu_time::output_cost(&out, scale));
+        let work = work.map(|work| work + cpu_time::output_cost_bytes(&out, scale));
         let boot = self.host(node).boot_count;
         self.after_step(node, out)?;
         match work {
@@ -109,7 +109,7 @@ impl World {
             }
             if let Some(crash) = &mut self.host_mut(node).planned_crash {
                 if crash.actions_left == 0 {
-                    let downtime = crash.downtime;
+                    let downtime = crash.downtime_micros;
                     return self.lose_power(node, downtime);
                 }
                 crash.actions_left -= 1;
@@ -143,7 +143,9 @@ impl World {
             }
         }
         if self.is_running(node, boot) {
-            if let Some(PlannedCrash { downtime, .. }) = self.host(node).planned_crash {
+            if let Some(PlannedCrash { downtime_micros: downtime, .. }) =
+                self.host(node).planned_crash
+            {
                 return self.lose_power(node, downtime);
             }
             self.begin_flushes(node);

@@ -90,9 +90,9 @@ impl World {
         let peer = QueueSize {
             name: "bytes for a peer",
             bytes: std::mem::take(&mut self.net.peak_bytes_in_flight),
-            limit: self.queue_limits.peer_bytes,
+            limit_bytes: self.queue_limits.peer_in_flight_bytes,
         };
-        for QueueSize { name, bytes, limit } in queues.into_iter().chain([peer]) {
+        for QueueSize { name, bytes, limit_bytes: limit } in queues.into_iter().chain([peer]) {
             self.record_peak(name, bytes * 100 / limit);
             bounds::check_queue_size(node, name, bytes, limit)?;
         }
@@ -101,11 +101,11 @@ impl World {
 
     /// Counts an action whose rate is limited, and checks that the rate is within its limit.
     pub(crate) fn count_action(&mut self, node: NodeId, action: RateLimitedAction) -> CheckResult {
-        let has_forgeries = self.action_rates.has_forgeries;
+        let has_forgeries = self.action_rates.has_forged_messages;
         let mut limit = bounds::max_per_second(action, &self.options_with_spares, has_forgeries);
         if matches!(action, RateLimitedAction::Dial | RateLimitedAction::Election) {
             // Each broken connection may cause another election and another connection attempt.
-            limit += self.net.breaks_at(self.now);
+            limit += self.net.conn_breaks_in_second(self.now);
         }
         let count = self.action_rates.record(node, action, self.now);
         let name = match action {

@@ -39,7 +39,7 @@ impl World {
             && idle
             && host.is_journal_hung(self.now, timeout + HUNG_DISK_SLACK_MICROS)
         {
-            let stalled_micros = host.stalled_for(DiskFile::Journal, self.now);
+            let stalled_micros = host.flush_stall_micros(DiskFile::Journal, self.now);
             let detail = format!("{node} serves, though its disk has hung for {stalled_micros} us");
             return Err(Violation::new("nobody serves with a hung disk", detail));
         }

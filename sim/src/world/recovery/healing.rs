@@ -63,7 +63,7 @@ impl World {
             healthy.insert(node);
         }
         let formed = healthy.iter().any(|node| self.host(*node).formation_is_durable);
-        if formed && !self.hosts.iter().any(Host::has_queued_change) { healthy } else { all }
+        if formed && !self.hosts.iter().any(Host::has_queued_member_change) { healthy } else { all }
     }
 
     fn has_uncommitted_membership(&self, node: NodeId) -> bool {
@@ -118,7 +118,7 @@ impl World {
         host.disk.stalled_until = 0;
         host.disk.store_stalled_until = 0;
         host.disk_speed.end_slowdown();
-        host.free_space.free();
+        host.free_space.end_disk_full();
         host.disk.fail_next_flush = false;
         host.planned_crash = None;
         let boot = host.boot_count;
@@ -199,11 +199,11 @@ impl World {
             }
         }
         self.quiet_period = Some(QuietPeriod {
-            healthy: healthy.clone(),
+            healthy_nodes: healthy.clone(),
             lacks_new_quorum,
             // The time limit starts when the messages in transit on slow links have arrived.
             started_at: self.now.max(self.net.busy_until()),
-            recovered: None,
+            last_recovery: None,
             has_faulty_leader: false,
             deadline_resets: 0,
             follower_dropped: false,
@@ -230,7 +230,7 @@ impl World {
         }
         if rng.chance(400_000) {
             let epochs_back = rng.between(0, 1) as u32;
-            self.action_rates.has_forgeries = true;
+            self.action_rates.has_forged_messages = true;
             for to in healthy {
                 self.queue
                     .push(self.now, WorldEvent::ReplayVotes { to, epochs_back, until: u64::MAX });

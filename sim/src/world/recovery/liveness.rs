@@ -23,19 +23,19 @@ const MAX_DEADLINE_EXTENSIONS: usize = 4;
 const MAX_EXTRA_DEADLINE_RESETS: usize = 40;
 
 impl World {
-    /// Removes former members from `QuietPeriod::healthy`, the set of nodes that must recover.
-    /// Returns true if the membership has changed since the last complete recovery.
+    /// Removes former members from `QuietPeriod::healthy_nodes`, the set of nodes that must
+    /// recover. Returns true if the membership has changed since the last complete recovery.
     fn drop_removed_members(&mut self) -> bool {
         let committed = self.checks.log.membership();
         let all = self.checks.log.memberships();
         let Some(quiet) = &mut self.quiet_period else { return false };
         // Only former members leave the set of nodes that must recover. A node that was never a
         // member may still join the ensemble.
-        quiet.healthy.retain(|node| {
+        quiet.healthy_nodes.retain(|node| {
             let is_member = |membership: &Arc<Membership>| membership.members().contains_key(node);
             is_member(committed) || !all.iter().any(is_member)
         });
-        quiet.recovered.is_some() && committed.version() != quiet.membership_version
+        quiet.last_recovery.is_some() && committed.version() != quiet.membership_version
     }
 
     /// Checks whether the healthy nodes have recovered. The run succeeds if they then keep
@@ -43,7 +43,7 @@ impl World {
     pub(crate) fn poll_recovery(&mut self) -> CheckResult {
         let result = self.check_recovery();
         let is_hopeless =
-            |quiet: &QuietPeriod| quiet.lacks_new_quorum && !self.can_elect(&quiet.healthy);
+            |quiet: &QuietPeriod| quiet.lacks_new_quorum && !self.can_elect(&quiet.healthy_nodes);
         if result.is_err() && self.quiet_period.as_ref().is_some_and(is_hopeless) {
             self.count_event("a change of the members needs voters that are lost");
             self.end_run();
@@ -53,13 +53,13 @@ impl World {
     }
 
     fn check_recovery(&mut self) -> CheckResult {
-        if self.has_spares() && self.drop_removed_members() {
+        if self.has_spare_machines() && self.drop_removed_members() {
             return self.reset_recovery_deadline();
         }
         let blocker = self.unrecovered_reason();
         let Some(quiet) = &mut self.quiet_period else { return Ok(()) };
         quiet.nodes_recovered |= blocker.is_none();
-        if let Some(recovery) = quiet.recovered {
+        if let Some(recovery) = quiet.last_recovery {
             return self.check_leader_is_stable(recovery);
         }
         match blocker.or_else(|| self.unrecovered_clients_reason()) {
@@ -84,7 +84,7 @@ impl World {
         self.checks
             .epochs
             .newest_leader()
-            .is_some_and(|(_, leader)| !quiet.healthy.contains(&leader))
+            .is_some_and(|(_, leader)| !quiet.healthy_nodes.contains(&leader))
     }
 
     fn record_recovery(&mut self) {
@@ -93,7 +93,7 @@ impl World {
             self.quiet_period.as_ref().is_some_and(|quiet| self.is_leader_faulty(quiet));
         let Some(quiet) = &mut self.quiet_period else { return };
         quiet.membership_version = self.checks.log.membership().version();
-        quiet.recovered = Some(recovery);
+        quiet.last_recovery = Some(recovery);
         quiet.has_faulty_leader = has_faulty_leader;
         let took_millis = self.now.saturating_sub(quiet.started_at) / 1_000;
         self.trace_event(0, || format!("recovered after {took_millis} ms"));
@@ -126,7 +126,7 @@ impl World {
             );
         }
         if self.now > recovery.at + 3 * self.plan.options.timeouts.sync
-            && !self.awaits_expiry(recovery.at + self.recovery_limit())?
+            && !self.awaits_expiry(recovery.at + self.recovery_limit_micros())?
         {
             self.end_run();
         } else {
@@ -146,7 +146,7 @@ impl World {
         } else {
             ("liveness (L1, L3, L4)", 0)
         };
-        if self.now <= started_at + self.recovery_limit() + extra_micros {
+        if self.now <= started_at + self.recovery_limit_micros() + extra_micros {
             self.send_probe_calls();
             self.schedule_recovery_check();
             return Ok(());
@@ -158,12 +158,12 @@ impl World {
             return Ok(());
         }
         let waited_millis = (self.now - started_at) / 1_000;
-        let memory = self.memory_of_clients();
+        let memory = self.describe_client_memory();
         fail!(invariant, "after {waited_millis} ms of quiet {blocker}. Memory of clients: {memory}")
     }
 
     /// Describes the memory that each node uses for its clients.
-    fn memory_of_clients(&mut self) -> String {
+    fn describe_client_memory(&mut self) -> String {
         let nodes: Vec<NodeId> = self.hosts.iter().map(|host| host.id).collect();
         let memory = |node| {
             Some(format!("{node}: {}", self.connections_mut(node)?.service.describe_memory()))
@@ -172,7 +172,7 @@ impl World {
     }
 
     /// Time limit for the recovery in microseconds.
-    fn recovery_limit(&self) -> u64 {
+    fn recovery_limit_micros(&self) -> u64 {
         let timeouts = &self.plan.options.timeouts;
         let election =
             2 * (timeouts.sync + timeouts.resend_max + timeouts.finalize) + 2 * timeouts.init;
@@ -200,14 +200,15 @@ impl World {
             + op_count / limits.counter_max.max(1) * election
     }
 
-    /// True if a running node outside `QuietPeriod::healthy` has promised an epoch later than
+    /// True if a running node outside `QuietPeriod::healthy_nodes` has promised an epoch later than
     /// `epoch`, so that another election is needed. This excuse is accepted only while
     /// `QuietPeriod::deadline_resets` is below the number of healthy nodes. After that, endless
     /// elections count as a violation.
     fn has_locked_out_node(&self, epoch: Epoch) -> bool {
-        let resets_remain = |quiet: &&QuietPeriod| quiet.deadline_resets < quiet.healthy.len();
+        let resets_remain =
+            |quiet: &&QuietPeriod| quiet.deadline_resets < quiet.healthy_nodes.len();
         let Some(quiet) = self.quiet_period.as_ref().filter(resets_remain) else { return false };
-        let faulty = self.hosts.iter().filter(|host| !quiet.healthy.contains(&host.id));
+        let faulty = self.hosts.iter().filter(|host| !quiet.healthy_nodes.contains(&host.id));
         let mut promises = faulty.filter_map(|host| Some(host.process.as_ref()?.status.accepted));
         promises.any(|promised| promised > epoch)
     }
@@ -229,7 +230,7 @@ impl World {
         let committed = last.epoch() == epoch && last.counter() >= counter_max;
         (committed || self.hosts.iter().any(|host| is_full(&host.issued_journal.log)))
             && self.quiet_period.as_ref().is_some_and(|quiet| {
-                quiet.deadline_resets < quiet.healthy.len() + MAX_EXTRA_DEADLINE_RESETS
+                quiet.deadline_resets < quiet.healthy_nodes.len() + MAX_EXTRA_DEADLINE_RESETS
             })
     }
 
@@ -263,7 +264,7 @@ impl World {
 
     fn take_follower_dropped(&mut self) -> bool {
         let resets_remain = |quiet: &&mut QuietPeriod| {
-            quiet.deadline_resets < quiet.healthy.len() + MAX_EXTRA_DEADLINE_RESETS
+            quiet.deadline_resets < quiet.healthy_nodes.len() + MAX_EXTRA_DEADLINE_RESETS
         };
         let quiet = self.quiet_period.as_mut().filter(resets_remain);
         quiet.is_some_and(|quiet| std::mem::take(&mut quiet.follower_dropped))
@@ -278,7 +279,7 @@ impl World {
         });
         self.count_event("recovered again after a needed election");
         if let Some(quiet) = &mut self.quiet_period {
-            quiet.recovered = None;
+            quiet.last_recovery = None;
             quiet.started_at = now;
             quiet.nodes_recovered = false;
             quiet.deadline_resets += 1;

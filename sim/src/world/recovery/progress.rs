@@ -24,7 +24,7 @@ impl World {
         quiet: &'a QuietPeriod,
     ) -> impl Iterator<Item = NodeId> + Clone + 'a {
         let members = self.checks.log.membership().members();
-        quiet.healthy.iter().copied().filter(|node| members.contains_key(node))
+        quiet.healthy_nodes.iter().copied().filter(|node| members.contains_key(node))
     }
 
     /// Reason why the healthy nodes do not all follow the same leader in the same epoch, or
@@ -72,10 +72,10 @@ impl World {
         if positions.len() != 1 {
             return Some(format!("the nodes stand at {positions:?}"));
         }
-        if let Some(change) = self.unfinished_change(&quiet.healthy) {
+        if let Some(change) = self.describe_unfinished_change(&quiet.healthy_nodes) {
             return Some(change);
         }
-        if let Some(twin) = self.running_twin(&quiet.healthy) {
+        if let Some(twin) = self.describe_running_twin(&quiet.healthy_nodes) {
             return Some(twin);
         }
         let mut untested = self.healthy_members(quiet).flat_map(RecoveryProbe::write_and_read);
@@ -87,7 +87,7 @@ impl World {
 
     /// Describes a membership change that is still in progress although it waits only for nodes
     /// without faults. Also reports a leader that is no longer a voter.
-    fn unfinished_change(&self, healthy: &BTreeSet<NodeId>) -> Option<String> {
+    fn describe_unfinished_change(&self, healthy: &BTreeSet<NodeId>) -> Option<String> {
         let (_, leader) = self.checks.epochs.newest_leader()?;
         let mut voters = voters(self.checks.log.membership());
         if healthy.contains(&leader) && !voters.any(|node| node == leader) {
@@ -138,8 +138,8 @@ impl World {
                 node: node.get().max(1),
                 kind: if is_write { OpKind::Set } else { OpKind::Get },
                 key: 1,
-                size: 0,
-                timeout: PROBE_TIMEOUT_MICROS,
+                value_bytes: 0,
+                timeout_micros: PROBE_TIMEOUT_MICROS,
             });
             self.queue.push(self.now, WorldEvent::StartCalls(vec![call]));
             if let Some(quiet) = &mut self.quiet_period {

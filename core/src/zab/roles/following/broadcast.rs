@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 impl LeaderConn {
     /// Returns the state of the connection. Fails unless this node has entered `epoch`, or is
     /// writing that epoch to disk.
-    fn require_entered(&mut self, epoch: Epoch) -> Result<&mut AckedEpoch, PeerFault> {
+    fn require_entered_epoch(&mut self, epoch: Epoch) -> Result<&mut AckedEpoch, PeerFault> {
         match &mut self.phase {
             FollowerPhase::EnteringEpoch(acked_epoch, _)
             | FollowerPhase::Broadcast { acked_epoch, .. } => {
@@ -41,7 +41,7 @@ impl LeaderConn {
         epoch: Epoch,
         entries: Vec<Entry>,
     ) -> Result<Transition, PeerFault> {
-        let acked_epoch = self.require_entered(epoch)?;
+        let acked_epoch = self.require_entered_epoch(epoch)?;
         if entries.iter().any(|entry| entry.txid.epoch() != epoch) {
             return Err(PeerFault::Gap);
         }
@@ -71,7 +71,7 @@ impl LeaderConn {
                 cx.state.is_catching_up = true;
             }
             _ => {
-                self.require_entered(epoch)?;
+                self.require_entered_epoch(epoch)?;
             }
         }
         if upto > cx.state.log.last().txid {
@@ -97,14 +97,14 @@ impl LeaderConn {
             return Ok(());
         }
         self.on_commit(cx, epoch, commit)?;
-        self.require_entered(epoch)?.is_ensemble_full = is_ensemble_full;
+        self.require_entered_epoch(epoch)?.is_ensemble_full = is_ensemble_full;
         if matches!(self.phase, FollowerPhase::Broadcast { .. })
             && cx.state.accepted_epoch() == epoch
         {
-            let write_budget = cx.state.advertised_budget();
+            let write_budget = cx.state.advertised_budget_bytes();
             let is_out_of_space = cx.state.is_out_of_space();
             self.forward_keepalives(cx);
-            let durable_membership = cx.state.commit.durable_membership;
+            let durable_membership = cx.state.commit.durable_membership_version;
             cx.send(
                 self.conn,
                 Message::Pong {
@@ -115,7 +115,7 @@ impl LeaderConn {
                     activated: durable_membership,
                 },
             );
-            self.require_entered(epoch)?.postpone_alive(cx);
+            self.require_entered_epoch(epoch)?.postpone_alive_message(cx);
         }
         Ok(())
     }
@@ -127,7 +127,7 @@ impl LeaderConn {
         epoch: Epoch,
         successor: NodeId,
     ) -> Result<Transition, PeerFault> {
-        self.require_entered(epoch)?;
+        self.require_entered_epoch(epoch)?;
         if successor == self.leader {
             return Err(PeerFault::Unexpected("a successor that cannot lead"));
         }
@@ -151,7 +151,7 @@ impl LeaderConn {
     /// Handles completed disk writes: performs each [`AfterFlush`] that waited for them.
     pub(super) fn on_persisted(&mut self, cx: &mut Context<'_>) {
         let mut ack_upto = None;
-        while let Some(task) = cx.state.io.pop_ready() {
+        while let Some(task) = cx.state.io.pop_ready_task() {
             match task {
                 AfterFlush::EpochPromised => self.on_promise_durable(cx),
                 AfterFlush::EntriesLogged(txid) => {
@@ -205,7 +205,7 @@ impl LeaderConn {
         // Writes beyond the window wait here, because this node can safely refuse a write that it
         // has not sent.
         let window =
-            cx.state.cfg.limits.window_bytes.saturating_sub(cx.state.requests.sent_bytes());
+            cx.state.cfg.limits.window_bytes.saturating_sub(cx.state.requests.in_flight_bytes());
         let mut requests = cx.state.requests.take_writes_to_send(window);
         while !requests.is_empty() {
             let mut budget = cx.state.cfg.limits.write_message_bytes();

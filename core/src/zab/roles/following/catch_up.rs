@@ -35,7 +35,7 @@ impl LeaderConn {
         let own_cluster = cx.state.cluster();
         let consistent = header.membership.version() <= header.at.txid
             && (own_cluster.is_none() || own_cluster == header.membership.cluster());
-        if cx.state.is_installing()
+        if cx.state.is_installing_snapshot()
             || header.at.txid.epoch() > acked_epoch.params.epoch
             || !consistent
         {
@@ -109,18 +109,19 @@ impl LeaderConn {
         }
         let items = receiver.decoder.decode(bytes).ok_or(PeerFault::Chunk(offset))?;
         receiver.bytes_received = receiver.bytes_received.saturating_add(bytes.len() as u64);
-        if is_last && receiver.decoder.partial_len() > 0 {
+        if is_last && receiver.decoder.partial_item_len() > 0 {
             return Err(PeerFault::Chunk(offset));
         }
         if !items.is_empty() {
-            let end = receiver.bytes_received.saturating_sub(receiver.decoder.partial_len() as u64);
+            let end =
+                receiver.bytes_received.saturating_sub(receiver.decoder.partial_item_len() as u64);
             receiver.unstaged_offsets.push_back(end);
             cx.state.backoff.record_progress();
             cx.out.push(Action::Stage { stage: receiver.stage_id, items: items.clone() });
             cx.out.upcall(Upcall::InstallItems { stage: receiver.stage_id, items });
         }
         mutant!(AckPartUnstaged => receiver.unstaged_offsets.clear());
-        if let Some(upto) = receiver.next_ack() {
+        if let Some(upto) = receiver.next_ack_offset() {
             cx.send(self.conn, Message::SnapshotChunkAck { upto, done: false });
         }
         if is_last {
@@ -144,13 +145,13 @@ impl LeaderConn {
         let leader = self.leader;
         let FollowerPhase::Syncing(_, SyncState { snapshot: Some(receiver), .. }) = &mut self.phase
         else {
-            return cx.on_suspended_staged(stage_id, parts);
+            return cx.on_suspended_snapshot_staged(stage_id, parts);
         };
         if !receiver.on_parts_staged(stage_id, parts) {
             return;
         }
-        let ack = receiver.next_ack();
-        let is_report_due = receiver.take_report_due(cx.now.at);
+        let ack = receiver.next_ack_offset();
+        let is_report_due = receiver.try_start_progress_report(cx.now.at);
         let bytes = receiver.bytes_staged;
         if let Some(upto) = ack {
             cx.send(self.conn, Message::SnapshotChunkAck { upto, done: false });
@@ -212,7 +213,7 @@ impl LeaderConn {
     ) -> Result<(), PeerFault> {
         let FollowerPhase::Syncing(_, SyncState { snapshot: Some(receiver), .. }) = &mut self.phase
         else {
-            cx.on_suspended_verified(stage_id, is_valid);
+            cx.on_suspended_snapshot_verified(stage_id, is_valid);
             return Ok(());
         };
         if !is_valid && receiver.is_rejectable(stage_id) {
@@ -228,7 +229,7 @@ impl LeaderConn {
     pub(super) fn on_snapshot_sealed(&mut self, cx: &mut Context<'_>, stage_id: u64) {
         let FollowerPhase::Syncing(_, SyncState { snapshot: Some(receiver), .. }) = &mut self.phase
         else {
-            return cx.on_suspended_sealed(stage_id);
+            return cx.on_suspended_snapshot_sealed(stage_id);
         };
         if receiver.is_in_phase(stage_id, ReceivePhase::Sealing) {
             on_snapshot_sealed(cx, receiver);

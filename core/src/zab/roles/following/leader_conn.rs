@@ -64,7 +64,7 @@ pub(super) struct AckedEpoch {
     /// True if the leader last reported that the ensemble has no space for more data.
     pub(super) is_ensemble_full: bool,
     /// The time at which this node sends the next ALIVE, unless it answers a heartbeat first.
-    pub(super) next_alive_at: Instant,
+    pub(super) next_alive_message_at: Instant,
 }
 
 /// The progress of the synchronisation.
@@ -82,12 +82,12 @@ pub(super) struct SyncState {
 
 impl AckedEpoch {
     /// Postpones the next ALIVE, because the node has just answered a heartbeat or sent ALIVE.
-    pub(super) fn postpone_alive(&mut self, cx: &Context<'_>) {
-        self.next_alive_at = next_alive_at(cx);
+    pub(super) fn postpone_alive_message(&mut self, cx: &Context<'_>) {
+        self.next_alive_message_at = next_alive_message_at(cx);
     }
 }
 
-fn next_alive_at(cx: &Context<'_>) -> Instant {
+fn next_alive_message_at(cx: &Context<'_>) -> Instant {
     cx.now.at.after(Micros::new(cx.state.cfg.timeouts.ping.get().saturating_mul(2)))
 }
 
@@ -99,7 +99,7 @@ impl LeaderConn {
     #[cfg(feature = "explore")]
     pub(super) fn rebase(&mut self, rebase: crate::zab::testing::rebase::Rebase) {
         if let Some(acked_epoch) = self.acked_epoch_mut() {
-            rebase.shift_instant(&mut acked_epoch.next_alive_at);
+            rebase.shift_instant(&mut acked_epoch.next_alive_message_at);
         }
     }
 
@@ -226,13 +226,14 @@ impl LeaderConn {
     /// synchronisation.
     pub(super) fn maybe_send_alive(&mut self, cx: &mut Context<'_>, progress_count: u64) {
         let conn = self.conn;
-        let Some(acked_epoch) =
-            self.acked_epoch_mut().filter(|acked_epoch| acked_epoch.next_alive_at <= cx.now.at)
+        let Some(acked_epoch) = self
+            .acked_epoch_mut()
+            .filter(|acked_epoch| acked_epoch.next_alive_message_at <= cx.now.at)
         else {
             return;
         };
         cx.send(conn, Message::Alive { epoch: acked_epoch.params.epoch, work: progress_count });
-        acked_epoch.postpone_alive(cx);
+        acked_epoch.postpone_alive_message(cx);
     }
 
     /// Handles LEADER-INFO: promises the leader's epoch, unless this node has promised a higher
@@ -268,7 +269,7 @@ impl LeaderConn {
         mutant!(AckEpochToAnother: counts_for_quorum = true);
         cx.note(Note::EpochAccepted { epoch, leader: self.leader, counted: counts_for_quorum });
         if existing_promise.is_none() {
-            cx.promise(EpochPromise { epoch, leader: self.leader });
+            cx.promise_epoch(EpochPromise { epoch, leader: self.leader });
             mutant!(PromiseInMemory => { self.acknowledge_epoch(cx, params, counts_for_quorum); return Ok(Transition::Stay) });
             self.phase = FollowerPhase::Promising(params);
             return Ok(Transition::Stay);
@@ -302,8 +303,11 @@ impl LeaderConn {
             commit: cx.state.commit.index,
             staged: cx.state.snapshot.suspended.as_ref().map(SnapshotReceiver::resume_point),
         };
-        let acked_epoch =
-            AckedEpoch { params, is_ensemble_full: false, next_alive_at: next_alive_at(cx) };
+        let acked_epoch = AckedEpoch {
+            params,
+            is_ensemble_full: false,
+            next_alive_message_at: next_alive_message_at(cx),
+        };
         self.phase = FollowerPhase::Syncing(acked_epoch, SyncState::default());
         assert_eq!(
             ack.last.txid, cx.state.durable_txid,

@@ -114,7 +114,7 @@ impl Following {
         let timer = match &self.link {
             LeaderLink::Dialling { retry_at } => *retry_at,
             LeaderLink::Connected(leader_conn) => {
-                leader_conn.acked_epoch().map(|acked_epoch| acked_epoch.next_alive_at)
+                leader_conn.acked_epoch().map(|acked_epoch| acked_epoch.next_alive_message_at)
             }
         };
         Instant::earliest([timer, state.disk_stall_deadline(), Some(self.leader_deadline(state))])
@@ -343,7 +343,7 @@ impl Following {
         match &mut self.link {
             LeaderLink::Connected(leader_conn) => leader_conn.on_persisted(cx),
             LeaderLink::Dialling { .. } => {
-                while let Some(task) = cx.state.io.pop_ready() {
+                while let Some(task) = cx.state.io.pop_ready_task() {
                     if let AfterFlush::EntriesLogged(txid) = task {
                         cx.on_log_durable(txid);
                     }
@@ -367,7 +367,7 @@ impl Following {
                 }
             }
             LeaderLink::Dialling { .. } => {
-                cx.on_suspended_verified(stage_id, is_valid);
+                cx.on_suspended_snapshot_verified(stage_id, is_valid);
                 Transition::Stay
             }
         }
@@ -378,7 +378,7 @@ impl Following {
         self.on_store_progress(cx);
         match &mut self.link {
             LeaderLink::Connected(leader_conn) => leader_conn.on_snapshot_sealed(cx, stage_id),
-            LeaderLink::Dialling { .. } => cx.on_suspended_sealed(stage_id),
+            LeaderLink::Dialling { .. } => cx.on_suspended_snapshot_sealed(stage_id),
         }
     }
 
@@ -389,7 +389,7 @@ impl Following {
             LeaderLink::Connected(leader_conn) => {
                 leader_conn.on_snapshot_staged(cx, stage_id, parts)
             }
-            LeaderLink::Dialling { .. } => cx.on_suspended_staged(stage_id, parts),
+            LeaderLink::Dialling { .. } => cx.on_suspended_snapshot_staged(stage_id, parts),
         }
     }
 
@@ -420,7 +420,7 @@ impl Following {
 
     /// Closes the connection. Keeps a partly received snapshot, so that the next connection can
     /// resume it.
-    pub(crate) fn leave(mut self, cx: &mut Context<'_>) {
+    pub(crate) fn leave_role(mut self, cx: &mut Context<'_>) {
         if let LeaderLink::Connected(leader_conn) = self.take_link() {
             let conn = leader_conn.conn;
             leader_conn.suspend_snapshot(cx);

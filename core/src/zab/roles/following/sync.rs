@@ -104,7 +104,7 @@ impl LeaderConn {
         cx.commit(commit);
         cx.resubmit_lost_writes();
         if is_ensemble_full || cx.state.is_out_of_space() {
-            cx.state.requests.refuse_growing_writes(cx.out);
+            cx.state.requests.refuse_state_growing_writes(cx.out);
         }
         self.forward_requests(cx);
         Ok(())

@@ -160,7 +160,7 @@ impl Discovering {
         cx.note(Note::EpochProposed(epoch));
         self.phase = DiscoveryPhase::PersistingPromise(epoch);
         self.base.last_progress_at = cx.now.at;
-        cx.promise(EpochPromise { epoch, leader: cx.state.node() });
+        cx.promise_epoch(EpochPromise { epoch, leader: cx.state.node() });
         mutant!(LeaderInfoUnflushed => return self.on_promise_durable(cx));
         Transition::Stay
     }
@@ -330,7 +330,7 @@ impl Discovering {
 
     /// Handles completed disk writes: performs each [`AfterFlush`] that waited for them.
     pub(crate) fn on_persisted(&mut self, cx: &mut Context<'_>) -> Transition {
-        while let Some(task) = cx.state.io.pop_ready() {
+        while let Some(task) = cx.state.io.pop_ready_task() {
             match task {
                 AfterFlush::EpochPromised => match self.on_promise_durable(cx) {
                     Transition::Stay => {}
@@ -369,7 +369,7 @@ impl Discovering {
     }
 
     /// Gives up the claim and closes all connections.
-    pub(crate) fn leave(mut self, cx: &mut Context<'_>) {
+    pub(crate) fn leave_role(mut self, cx: &mut Context<'_>) {
         for conn in self.peers.keys().copied().collect::<Vec<_>>() {
             self.remove_peer(cx, conn, Some(CloseReason::RoleChange));
         }

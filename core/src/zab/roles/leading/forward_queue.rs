@@ -8,7 +8,7 @@ use alloc::collections::VecDeque;
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct ForwardQueue {
     writes: VecDeque<QueuedWrite>,
-    bytes: usize,
+    queued_bytes: usize,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -20,8 +20,8 @@ pub(super) struct QueuedWrite {
 
 impl ForwardQueue {
     /// The total size of the queued commands in bytes.
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
+    pub(super) fn queued_bytes(&self) -> usize {
+        self.queued_bytes
     }
 
     #[cfg(feature = "explore")]
@@ -34,13 +34,13 @@ impl ForwardQueue {
     }
 
     pub(super) fn push(&mut self, conn: ConnId, now: Instant, request: ForwardedWrite) {
-        self.bytes += request.body.len();
+        self.queued_bytes += request.body.len();
         self.writes.push_back(QueuedWrite { conn, queued_at: now, write: request });
     }
 
     pub(super) fn pop(&mut self) -> Option<QueuedWrite> {
         let queued = self.writes.pop_front()?;
-        self.bytes -= queued.write.body.len();
+        self.queued_bytes -= queued.write.body.len();
         Some(queued)
     }
 
@@ -54,6 +54,6 @@ impl ForwardQueue {
     /// leader.
     pub(super) fn remove_conn(&mut self, conn: ConnId) {
         self.writes.retain(|queued| queued.conn != conn);
-        self.bytes = self.writes.iter().map(|queued| queued.write.body.len()).sum();
+        self.queued_bytes = self.writes.iter().map(|queued| queued.write.body.len()).sum();
     }
 }

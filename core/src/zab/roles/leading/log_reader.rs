@@ -19,9 +19,9 @@ pub(crate) struct UnreadableLog(pub(crate) Txid);
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct LogReader {
     /// The txid after which the pending disk read begins. `None` if no read is pending.
-    pending_after: Option<Txid>,
+    pending_read_after: Option<Txid>,
     /// Entries read from disk but not yet sent.
-    buffered: VecDeque<Entry>,
+    buffered_entries: VecDeque<Entry>,
     buffered_bytes: usize,
 }
 
@@ -31,10 +31,10 @@ impl LogReader {
     /// The request covers only entries that have left memory. These are committed, so no truncation
     /// can remove them during the read.
     pub(crate) fn request_read(&mut self, cx: &mut Context<'_>, conn: ConnId, after: Txid) {
-        if self.pending_after.is_some() {
+        if self.pending_read_after.is_some() {
             return;
         }
-        self.pending_after = Some(after);
+        self.pending_read_after = Some(after);
         let max_bytes = read_size_bytes(cx);
         let upto = cx.state.log.base().at.txid;
         cx.state.io.start_read(cx.now.at);
@@ -42,7 +42,7 @@ impl LogReader {
     }
 
     pub(crate) fn is_read_pending(&self) -> bool {
-        self.pending_after.is_some()
+        self.pending_read_after.is_some()
     }
 
     /// Returns the next entries to send, after `last_sent` and up to `upto`. The result is empty
@@ -58,11 +58,11 @@ impl LogReader {
         max_bytes: usize,
     ) -> Vec<Entry> {
         let base = cx.state.log.base().at.txid;
-        let end = self.buffered.back().map_or(last_sent, |entry| entry.txid);
+        let end = self.buffered_entries.back().map_or(last_sent, |entry| entry.txid);
         if end < base && end < upto && self.buffered_bytes < read_size_bytes(cx) / 2 {
             self.request_read(cx, conn, end);
         }
-        if self.buffered.is_empty() {
+        if self.buffered_entries.is_empty() {
             return if last_sent < base {
                 Vec::new()
             } else {
@@ -74,7 +74,8 @@ impl LogReader {
         let fits = |entry: &mut Entry, is_first: bool, budget: usize| {
             entry.txid <= upto && (is_first || entry.size() <= budget)
         };
-        while let Some(entry) = self.buffered.pop_front_if(|it| fits(it, batch.is_empty(), budget))
+        while let Some(entry) =
+            self.buffered_entries.pop_front_if(|it| fits(it, batch.is_empty(), budget))
         {
             budget = budget.saturating_sub(entry.size());
             self.buffered_bytes -= entry.size();
@@ -90,12 +91,12 @@ impl LogReader {
         from: Option<Position>,
         entries: Vec<Entry>,
     ) -> Result<(), UnreadableLog> {
-        let Some(pending_after) = self.pending_after.take() else { return Ok(()) };
+        let Some(pending_after) = self.pending_read_after.take() else { return Ok(()) };
         if from.is_none_or(|from| from.txid != pending_after) || entries.is_empty() {
             return Err(UnreadableLog(pending_after));
         }
         self.buffered_bytes += entries.iter().map(Entry::size).sum::<usize>();
-        self.buffered.extend(entries);
+        self.buffered_entries.extend(entries);
         Ok(())
     }
 
@@ -108,9 +109,9 @@ impl LogReader {
         from: Option<Position>,
         entries: Vec<Entry>,
     ) -> Option<Position> {
-        self.pending_after.take()?;
+        self.pending_read_after.take()?;
         let from = from?;
-        self.pending_after = Some(from.txid);
+        self.pending_read_after = Some(from.txid);
         self.on_read(Some(from), entries).ok().map(|()| from)
     }
 }

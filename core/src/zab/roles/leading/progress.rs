@@ -112,7 +112,12 @@ impl Progress {
         if let Some(SnapshotResumePoint { at, received: bytes_received, .. }) = complete_snapshot
             && cx.state.log.position_at(at.txid) == Some(at)
         {
-            progress.start_snapshot(SnapshotSender::resume_complete(cx, conn, at, bytes_received));
+            progress.start_snapshot(SnapshotSender::resume_fully_received(
+                cx,
+                conn,
+                at,
+                bytes_received,
+            ));
             return (progress, Some(SyncPlan::Snap));
         }
         let is_readable =
@@ -136,21 +141,21 @@ impl Progress {
         floor: Option<Position>,
     ) -> SyncPlan {
         let plan = plan_sync(ack, floor);
-        mutant!(DiffByRange: plan = cx.diff_by_range(ack, plan));
-        mutant!(SnapshotOfLess: plan = cx.snapshot_unless_equal(ack, plan));
+        mutant!(DiffByRange: plan = cx.plan_diff_without_prefix_check(ack, plan));
+        mutant!(SnapshotOfLess: plan = cx.plan_snapshot_unless_logs_equal(ack, plan));
         self.sync_end = cx.state.log.last();
         match plan {
-            SyncPlan::Diff(from) => self.start_history(from.txid),
+            SyncPlan::Diff(from) => self.start_sending_history(from.txid),
             SyncPlan::Trunc(to) => {
                 cx.send(conn, Message::Truncate { to });
-                self.start_history(to.txid);
+                self.start_sending_history(to.txid);
             }
             SyncPlan::Snap => self.start_snapshot(SnapshotSender::open(cx, conn)),
         }
         plan
     }
 
-    fn start_history(&mut self, from: Txid) {
+    fn start_sending_history(&mut self, from: Txid) {
         self.last_sent = from;
         self.last_acked = from;
         self.phase = ReplicationPhase::History;
@@ -208,7 +213,7 @@ impl Progress {
     /// The number of entries that the follower lacks. This includes entries that have left this
     /// node's memory. `last` is the end of this node's log. Returns `None` until the follower has
     /// the whole history.
-    pub(crate) fn lag(&self, last: Position) -> Option<u64> {
+    pub(crate) fn lag_entries(&self, last: Position) -> Option<u64> {
         let durable = self.durable_txid();
         self.is_synced().then(|| {
             if durable.epoch() == last.txid.epoch() {
@@ -232,7 +237,7 @@ impl Progress {
         loop {
             match &mut self.phase {
                 ReplicationPhase::Planning => return,
-                ReplicationPhase::Snapshot(sender) => return sender.send_pending(cx, conn),
+                ReplicationPhase::Snapshot(sender) => return sender.send_pending_chunks(cx, conn),
                 _ if self.in_flight_bytes >= cx.state.cfg.limits.window_bytes => return,
                 ReplicationPhase::History if self.last_sent < self.sync_end.txid => {
                     let max_bytes = cx.state.cfg.limits.message_bytes.min(MAX_SYNC_MESSAGE_BYTES);

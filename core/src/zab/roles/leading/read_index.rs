@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_waits_for_a_round_begun_after_it() {
+    fn read_waits_for_next_heartbeat_round() {
         let mut queue = ReadIndexQueue::default();
         let first = queue.begin_round();
         queue.push(ReadOrigin::Local(1), Txid::ZERO);
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_that_come_during_a_round_share_the_next() {
+    fn concurrent_reads_share_next_heartbeat_round() {
         let mut queue = ReadIndexQueue::default();
         queue.push(ReadOrigin::Local(1), Txid::ZERO);
         assert!(queue.needs_round());
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn rounds_that_begin_faster_than_answers_come_still_confirm() {
+    fn overlapping_heartbeat_rounds_confirm_reads() {
         let mut queue = ReadIndexQueue::default();
         queue.push(ReadOrigin::Local(1), Txid::ZERO);
         let first = queue.begin_round();

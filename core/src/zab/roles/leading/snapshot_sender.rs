@@ -19,7 +19,7 @@ use alloc::vec::Vec;
 /// The minimum size of a snapshot chunk in bytes, unless the message limit is lower.
 const MIN_CHUNK_BYTES: usize = 4 << 10;
 /// The size of each snapshot chunk in bytes, if the message limit is even lower.
-const CHUNK_BYTES_FLOOR: usize = 64;
+const HARD_MIN_CHUNK_BYTES: usize = 64;
 const INITIAL_CHUNK_BYTES: usize = 16 << 10;
 /// If a connection breaks after it has delivered fewer than this number of snapshot chunks, the
 /// chunk size is halved.
@@ -35,7 +35,7 @@ pub(crate) struct SnapshotSender {
     /// The application's id for the transfer: the connection on which the transfer began, even if
     /// it has continued on another one.
     id: ConnId,
-    at: Position,
+    position: Position,
     membership: Arc<Membership>,
     /// True once the application has frozen its state for this transfer, or if the follower already
     /// has the whole snapshot.
@@ -78,7 +78,7 @@ impl SnapshotSender {
         let at = cx.state.applied;
         let mut sender = Self {
             id: conn,
-            at,
+            position: at,
             membership: cx.state.log.membership_at(at.txid),
             is_open: false,
             unsent: Vec::new(),
@@ -97,7 +97,7 @@ impl SnapshotSender {
     /// Resumes a transfer for a follower that already has all bytes of the snapshot. Only an empty
     /// last chunk still has to be sent. The caller must have checked that `at` is a position in
     /// this leader's history.
-    pub(crate) fn resume_complete(
+    pub(crate) fn resume_fully_received(
         cx: &mut Context<'_>,
         conn: ConnId,
         at: Position,
@@ -106,7 +106,7 @@ impl SnapshotSender {
         cx.send(conn, Message::SnapshotResume { at: at.txid, from: bytes_received });
         Self {
             id: conn,
-            at,
+            position: at,
             membership: cx.state.log.membership_at(at.txid),
             is_open: true,
             unsent: Vec::new(),
@@ -126,13 +126,13 @@ impl SnapshotSender {
 
     /// The position of the last entry contained in the snapshot.
     pub(crate) fn position(&self) -> Position {
-        self.at
+        self.position
     }
 
     /// The log entries that a follower needs after this snapshot.
     pub(crate) fn retention_hold(&self) -> RetentionHold {
         let credit_bytes = usize::try_from(self.bytes_acked).unwrap_or(usize::MAX);
-        RetentionHold { after: self.at.txid, credit_bytes }
+        RetentionHold { after: self.position.txid, credit_bytes }
     }
 
     /// Announces the snapshot to the follower, after the application has frozen its state.
@@ -149,18 +149,21 @@ impl SnapshotSender {
         mutant!(SnapshotOmitsLevel: membership = {
             Arc::new(Membership::clone(&membership).with_level(crate::types::Version::FIRST))
         });
-        cx.send(conn, Message::Snapshot(SnapshotHeader { at: self.at, membership, digest, bytes }));
+        cx.send(
+            conn,
+            Message::Snapshot(SnapshotHeader { at: self.position, membership, digest, bytes }),
+        );
     }
 
     /// Sends as many snapshot chunks as the flow-control window allows. Requests more data from the
     /// application if there is not enough for the next chunk.
-    pub(crate) fn send_pending(&mut self, cx: &mut Context<'_>, conn: ConnId) {
+    pub(crate) fn send_pending_chunks(&mut self, cx: &mut Context<'_>, conn: ConnId) {
         if !self.is_open {
             return;
         }
         let message_bytes = cx.state.cfg.limits.message_bytes;
         while (self.in_flight.len() as u64) < cx.state.cfg.limits.window_chunks.max(1)
-            && !self.has_sent_last()
+            && !self.has_sent_last_chunk()
         {
             if self.unsent.len() < self.chunk_bytes && !self.is_fully_read {
                 if !self.is_reading {
@@ -191,7 +194,7 @@ impl SnapshotSender {
         self.is_reading
     }
 
-    fn has_sent_last(&self) -> bool {
+    fn has_sent_last_chunk(&self) -> bool {
         self.in_flight.back().is_some_and(|chunk| chunk.is_last)
     }
 
@@ -221,7 +224,7 @@ impl SnapshotSender {
     pub(crate) fn on_ack(&mut self, now: Instant, upto: u64, is_installed: bool) -> bool {
         if upto < self.bytes_acked
             || upto > self.bytes_sent
-            || is_installed && !(self.has_sent_last() && upto == self.bytes_sent)
+            || is_installed && !(self.has_sent_last_chunk() && upto == self.bytes_sent)
         {
             return false;
         }
@@ -241,7 +244,7 @@ impl SnapshotSender {
 
     /// Keeps the chunk size between the minimum size of a chunk and the message limit.
     pub(crate) fn clamp_chunk_size(&mut self, message_bytes: usize) {
-        let max_bytes = message_bytes.max(CHUNK_BYTES_FLOOR);
+        let max_bytes = message_bytes.max(HARD_MIN_CHUNK_BYTES);
         self.chunk_bytes = self.chunk_bytes.clamp(MIN_CHUNK_BYTES.min(max_bytes), max_bytes);
     }
 
@@ -249,7 +252,7 @@ impl SnapshotSender {
     /// bytes of the snapshot at position `at`.
     pub(crate) fn can_resume(&self, at: Position, bytes_received: u64) -> bool {
         let is_in_range = self.bytes_acked <= bytes_received && bytes_received <= self.bytes_sent;
-        self.is_open && self.at == at && is_in_range
+        self.is_open && self.position == at && is_in_range
     }
 
     /// Resumes the transfer on another connection. Skips the first `bytes_received` bytes, which
@@ -273,6 +276,6 @@ impl SnapshotSender {
         self.conn_start_offset = bytes_received;
         self.bytes_acked = bytes_received;
         self.bytes_sent = bytes_received;
-        cx.send(conn, Message::SnapshotResume { at: self.at.txid, from: bytes_received });
+        cx.send(conn, Message::SnapshotResume { at: self.position.txid, from: bytes_received });
     }
 }

@@ -108,7 +108,7 @@ impl Looking {
     }
 
     /// Closes connections that have been open for longer than the `init` timeout.
-    pub(super) fn close_timed_out(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn close_timed_out_conns(&mut self, cx: &mut Context<'_>) {
         let init = cx.state.cfg.timeouts.init;
         let now = cx.now.at;
         let expired_peers = self.early_peers.iter().filter(|(_, (_, at))| now >= at.after(init));
@@ -128,7 +128,7 @@ impl Looking {
     }
 
     /// Closes all connections that the next role does not take over.
-    pub(crate) fn leave(self, cx: &mut Context<'_>) {
+    pub(crate) fn leave_role(self, cx: &mut Context<'_>) {
         for conn in self.early_peers.into_keys() {
             cx.close(conn, CloseReason::NotLeading);
         }

@@ -23,10 +23,10 @@ use alloc::vec::Vec;
 const MAX_RESENDS_PER_ROUND: u32 = 4;
 /// After this number of resends, candidates that do not hear from a majority rank last. They cannot
 /// lead, so votes for them only block the election.
-const RESENDS_TO_DEMOTE_ISOLATED: u32 = 3;
+const RESENDS_BEFORE_DEMOTING_ISOLATED_NODES: u32 = 3;
 /// After this number of resends, refused connections do not affect the rank of a candidate.
 /// Otherwise nodes that have seen different refusals might never agree.
-const RESENDS_TO_STOP_AVOIDING: u32 = 2;
+const RESENDS_BEFORE_IGNORING_REFUSALS: u32 = 2;
 /// The maximum number of rounds by which a vote can be ahead of this node. Votes further ahead are
 /// ignored, because no real election can produce them.
 const MAX_ROUND_GAP: u64 = 1 << 32;
@@ -43,11 +43,11 @@ pub(crate) struct Looking {
     /// The votes of other nodes in this round. Contains only the latest vote of each node.
     round_votes: BTreeMap<NodeId, ReceivedVote>,
     /// The latest vote of each node that leads or follows a leader, from any round.
-    out_of_election: BTreeMap<NodeId, Vote>,
+    out_of_election_votes: BTreeMap<NodeId, Vote>,
     /// True if the ensemble is known to have formed, even if this node's log does not show it yet.
     /// Before an ensemble has formed, a candidate needs the votes of all voters. After that, a
     /// majority suffices.
-    is_formed: bool,
+    is_ensemble_formed: bool,
     /// The candidate that has a quorum of votes, and the time at which it is elected unless better
     /// votes arrive before then.
     pending_winner: Option<(NodeId, Instant)>,
@@ -56,7 +56,7 @@ pub(crate) struct Looking {
     resend_at: Instant,
     resend_interval: Micros,
     /// The number of times that this node's vote was resent in this round.
-    resends: u32,
+    resend_count: u32,
     /// True if an earlier round ended without a result.
     had_stuck_round: bool,
     /// True if candidates that refused connections no longer rank last, because no candidate got a
@@ -124,13 +124,13 @@ impl Looking {
             next_report_at: cx.now.at.after(cx.state.cfg.timeouts.disk),
             vote,
             round_votes: BTreeMap::new(),
-            out_of_election: BTreeMap::new(),
-            is_formed: cx.state.cfg.joined.is_some(),
+            out_of_election_votes: BTreeMap::new(),
+            is_ensemble_formed: cx.state.cfg.joined.is_some(),
             pending_winner: None,
             join_at: None,
             resend_at: cx.now.at,
             resend_interval: cx.state.cfg.timeouts.resend_min,
-            resends: 0,
+            resend_count: 0,
             had_stuck_round: false,
             ignores_refusals: false,
             replied_at: BTreeMap::new(),
@@ -138,7 +138,7 @@ impl Looking {
             early_peers: BTreeMap::new(),
             membership_queries: BTreeMap::new(),
         };
-        looking.begin_if_ready(cx);
+        looking.begin_voting_if_ready(cx);
         looking
     }
 
@@ -152,7 +152,7 @@ impl Looking {
             .values_mut()
             .for_each(|query| rebase.shift_instant(&mut query.started_at));
         self.replied_at.clear();
-        self.resends = 0;
+        self.resend_count = 0;
         self.resend_at = rebase.now().after(resend);
         self.resend_interval = resend;
     }
@@ -172,12 +172,12 @@ impl Looking {
 
     /// Begins the election round if the disk writes that delayed it are durable.
     pub(crate) fn on_persisted(&mut self, cx: &mut Context<'_>) -> Transition {
-        self.begin_if_ready(cx);
+        self.begin_voting_if_ready(cx);
         self.tally_votes(cx)
     }
 
     pub(crate) fn on_tick(&mut self, cx: &mut Context<'_>) -> Transition {
-        self.close_timed_out(cx);
+        self.close_timed_out_conns(cx);
         self.report_if_unready(cx);
         if !self.can_vote {
             return Transition::Stay;
@@ -198,13 +198,13 @@ impl Looking {
         if !is_resend_due {
             return Transition::Stay;
         }
-        self.resends += 1;
+        self.resend_count += 1;
         self.ignores_refusals |=
-            self.resends >= RESENDS_TO_STOP_AVOIDING && self.pending_winner.is_none();
+            self.resend_count >= RESENDS_BEFORE_IGNORING_REFUSALS && self.pending_winner.is_none();
         mutant!(ShunForever => self.ignores_refusals = false);
         // Learners do not begin new rounds, because that would only disturb the voters' election.
         let is_voter = cx.state.ensemble.is_voter(cx.state.node());
-        if self.resends > MAX_RESENDS_PER_ROUND && is_voter && self.is_stuck(cx.state) {
+        if self.resend_count > MAX_RESENDS_PER_ROUND && is_voter && self.is_round_stuck(cx.state) {
             self.abandon_round(cx);
             return Transition::Stay;
         }
@@ -252,7 +252,7 @@ impl Looking {
             self.answer_challenge(cx, &vote, freshness);
             return Transition::Stay;
         }
-        self.is_formed |= !vote.membership.is_zero();
+        self.is_ensemble_formed |= !vote.membership.is_zero();
         match vote.stance {
             PeerState::Looking => self.on_looking_vote(cx, &vote, freshness),
             PeerState::Following(_) | PeerState::Leading(_) => {
@@ -260,7 +260,7 @@ impl Looking {
                     self.round_votes.insert(vote.from, ReceivedVote::from_vote(&vote));
                     self.update_vote(cx);
                 }
-                self.out_of_election.insert(vote.from, vote);
+                self.out_of_election_votes.insert(vote.from, vote);
                 self.join_at = cx.state.backoff.backoff_deadline(cx.now.at);
                 if let Some(leader) = self.find_active_leader(cx) {
                     return Transition::Follow(Box::new(leader));
@@ -273,7 +273,10 @@ impl Looking {
     /// Replies to a vote that does not count because its sender has not answered this node's
     /// challenge. The reply answers the sender's challenge, and repeats this node's challenge.
     pub(crate) fn answer_challenge(&self, cx: &mut Context<'_>, vote: &Vote, freshness: Freshness) {
-        if self.can_vote && freshness == Freshness::Unverified && cx.try_acquire_reply(vote.from) {
+        if self.can_vote
+            && freshness == Freshness::Unverified
+            && cx.try_acquire_reply_permit(vote.from)
+        {
             let reply = self.build_vote(cx, vote.from, Some(vote.stamp.asks));
             cx.out.push(Action::Notify { to: vote.from, vote: reply });
         }
@@ -281,7 +284,7 @@ impl Looking {
 
     fn on_looking_vote(&mut self, cx: &mut Context<'_>, vote: &Vote, freshness: Freshness) {
         // The sender looks for a leader, so its earlier vote as a leader or follower is obsolete.
-        self.out_of_election.remove(&vote.from);
+        self.out_of_election_votes.remove(&vote.from);
         if vote.membership < cx.state.ensemble.latest().version()
             && self.sent_membership_to.insert(vote.from)
         {
@@ -298,7 +301,7 @@ impl Looking {
             mutant!(KeepVotesOfOldRound, self.round_votes.clear() => ());
             // The sender has begun a new round. If this node has resent its vote many times, the
             // old round probably ended without a result.
-            self.had_stuck_round |= self.resends >= RESENDS_TO_DEMOTE_ISOLATED;
+            self.had_stuck_round |= self.resend_count >= RESENDS_BEFORE_DEMOTING_ISOLATED_NODES;
             self.set_round(cx, vote.round);
         }
         self.round_votes.insert(vote.from, ReceivedVote::from_vote(vote));
@@ -334,7 +337,8 @@ impl Looking {
     /// earlier election.
     fn best_candidate(&self, cx: &Context<'_>) -> Candidate {
         let state = &*cx.state;
-        let demote_isolated = self.had_stuck_round || self.resends >= RESENDS_TO_DEMOTE_ISOLATED;
+        let demote_isolated =
+            self.had_stuck_round || self.resend_count >= RESENDS_BEFORE_DEMOTING_ISOLATED_NODES;
         // A candidate that lacks a committed membership change ranks behind the others, because no
         // quorum joins it.
         let newest = self.newest_membership(state);
@@ -373,7 +377,7 @@ impl Looking {
         versions.fold(state.ensemble.committed().version(), Txid::max)
     }
 
-    fn begin_if_ready(&mut self, cx: &mut Context<'_>) {
+    fn begin_voting_if_ready(&mut self, cx: &mut Context<'_>) {
         let is_flushed = cx.state.io.is_flushed();
         mutant!(VoteUnflushed: is_flushed = true);
         mutant!(KeepDuties: is_flushed = true);
@@ -392,7 +396,7 @@ impl Looking {
     fn set_round(&mut self, cx: &mut Context<'_>, round: Round) {
         cx.state.round = round;
         self.pending_winner = None;
-        self.resends = 0;
+        self.resend_count = 0;
         self.resend_interval = cx.state.cfg.timeouts.resend_min;
     }
 
@@ -412,7 +416,7 @@ impl Looking {
         let has_voted = |id: &NodeId| {
             *id == state.node()
                 || self.round_votes.contains_key(id)
-                || self.out_of_election.contains_key(id)
+                || self.out_of_election_votes.contains_key(id)
         };
         state.ensemble.voters().filter(|id| !has_voted(id)).collect()
     }
@@ -424,7 +428,7 @@ impl Looking {
             return None;
         }
         let mut missing = self.missing_voters(state);
-        if state.is_forming() && !self.is_formed {
+        if state.is_forming() && !self.is_ensemble_formed {
             return Some(HealthIssue::Forming { missing });
         }
         // A node that has rejected this node is running, so do not report it as missing.

@@ -13,13 +13,13 @@ use alloc::boxed::Box;
 impl Looking {
     /// True if enough votes to elect a leader have arrived in this round, but no candidate has a
     /// quorum.
-    pub(super) fn is_stuck(&self, state: &NodeState) -> bool {
+    pub(super) fn is_round_stuck(&self, state: &NodeState) -> bool {
         let has_voted = |id| id == state.node() || self.round_votes.contains_key(&id);
         self.pending_winner.is_none() && self.has_enough_votes(state, has_voted)
     }
 
     fn has_enough_votes(&self, state: &NodeState, includes: impl Fn(NodeId) -> bool) -> bool {
-        if self.is_formed {
+        if self.is_ensemble_formed {
             state.ensemble.is_majority(includes)
         } else {
             state.is_quorum(includes)
@@ -31,7 +31,7 @@ impl Looking {
         let has_voted = |id| {
             id == state.node()
                 || self.round_votes.contains_key(&id)
-                || self.out_of_election.contains_key(&id)
+                || self.out_of_election_votes.contains_key(&id)
         };
         state.ensemble.is_majority(has_voted)
     }
@@ -136,7 +136,7 @@ impl Looking {
         if state.backoff.backoff_deadline(cx.now.at).is_some() {
             return None;
         }
-        self.out_of_election.values().find_map(|leader| {
+        self.out_of_election_votes.values().find_map(|leader| {
             let epoch = leader_epoch(leader)?;
             if leader.candidate.node == state.node()
                 || state.backoff.rejoin_at(leader.candidate.node, epoch, cx.now.at).is_some()
@@ -145,7 +145,7 @@ impl Looking {
             }
             let follows = |id: NodeId| {
                 let follows_leader =
-                    self.out_of_election.get(&id).is_some_and(|vote| match vote.stance {
+                    self.out_of_election_votes.get(&id).is_some_and(|vote| match vote.stance {
                         PeerState::Following(vote_epoch) | PeerState::Leading(vote_epoch) => {
                             vote_epoch == Some(epoch)
                                 && vote.candidate.node == leader.candidate.node

@@ -19,7 +19,7 @@ impl Leading {
             return Transition::Stay;
         }
         if let next @ (Transition::StartElection(_) | Transition::Halt(_)) =
-            self.maybe_propose_queued(cx)
+            self.maybe_propose_queued_writes(cx)
         {
             return next;
         }
@@ -126,12 +126,12 @@ impl Leading {
         epoch: Epoch,
         upto: Txid,
     ) -> MessageResult {
-        let node = self.check_epoch_and_touch(cx, conn, epoch)?;
+        let node = self.check_epoch_and_record_contact(cx, conn, epoch)?;
         if !self.follower_mut(conn)?.progress.on_ack(epoch, upto) {
             return Err(PeerFault::Beyond(upto));
         }
         self.record_ack(node, upto);
-        self.send_pending(cx, conn);
+        self.replicate_to_follower(cx, conn);
         Ok(self.maybe_commit(cx))
     }
 

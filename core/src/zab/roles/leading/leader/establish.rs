@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 
 impl Leading {
     /// Checks the epoch in a follower's message, and records that the follower is alive.
-    pub(super) fn check_epoch_and_touch(
+    pub(super) fn check_epoch_and_record_contact(
         &mut self,
         cx: &Context<'_>,
         conn: ConnId,
@@ -39,7 +39,7 @@ impl Leading {
         end: Txid,
         is_out_of_space: bool,
     ) -> MessageResult {
-        let node = self.check_epoch_and_touch(cx, conn, epoch)?;
+        let node = self.check_epoch_and_record_contact(cx, conn, epoch)?;
         let follower = self.follower_mut(conn)?;
         if !follower.progress.on_new_leader_ack(epoch, end) {
             return Err(PeerFault::History(end));
@@ -50,7 +50,7 @@ impl Leading {
         cx.note(Note::FollowerReady(node));
         if self.established {
             self.send_up_to_date(cx, conn);
-            self.send_pending(cx, conn);
+            self.replicate_to_follower(cx, conn);
             return Ok(self.propose_boot_tokens(cx).or_else(|| self.maybe_commit(cx)));
         }
         Ok(self.maybe_establish(cx))
@@ -138,7 +138,7 @@ impl Leading {
         for conn in self.synced_followers().map(|(conn, _)| conn).collect::<Vec<_>>() {
             self.send_up_to_date(cx, conn);
         }
-        for conn in self.joining.keys().copied().collect::<Vec<_>>() {
+        for conn in self.joining_peers.keys().copied().collect::<Vec<_>>() {
             if let next @ (Transition::StartElection(_) | Transition::Halt(_)) =
                 self.offer_epoch(cx, conn)
             {
@@ -147,12 +147,12 @@ impl Leading {
         }
         cx.resubmit_lost_writes();
         if self.is_ensemble_full(cx.state) || cx.state.is_out_of_space() {
-            cx.state.requests.refuse_growing_writes(cx.out);
+            cx.state.requests.refuse_state_growing_writes(cx.out);
         }
         if cx.state.ensemble.is_forming()
             && cx.state.ensemble.pending().is_none()
             && let next @ (Transition::StartElection(_) | Transition::Halt(_)) =
-                self.propose_formation(cx)
+                self.propose_ensemble_formation(cx)
         {
             return next;
         }
@@ -161,7 +161,7 @@ impl Leading {
 
     /// Proposes the first entry of the ensemble: the cluster id, the initial members, and the
     /// newest feature level that all of them support.
-    fn propose_formation(&mut self, cx: &mut Context<'_>) -> Transition {
+    fn propose_ensemble_formation(&mut self, cx: &mut Context<'_>) -> Transition {
         let mut members = cx.state.ensemble.committed().members().clone();
         let Some(version) = self.next_txid(cx.state) else {
             return Transition::StartElection(LeaveReason::CounterFull);

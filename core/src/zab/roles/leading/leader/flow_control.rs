@@ -22,15 +22,15 @@ impl Leading {
     /// `batch_bytes`.
     fn is_batching(&self, cx: &Context<'_>) -> bool {
         let is_stored = cx.state.durable_txid.max(cx.state.commit.index) >= self.last_client_write;
-        let bytes = self.forward_queue.bytes() + cx.state.requests.unsent_bytes();
+        let bytes = self.forward_queue.queued_bytes() + cx.state.requests.unsent_bytes();
         !is_stored && bytes < cx.state.cfg.limits.batch_bytes
     }
 
     /// The number of bytes that the leader can propose now. It is limited by the budget of this
     /// node, and by that of a quorum of the voters.
-    fn write_budget(&self, cx: &Context<'_>) -> usize {
-        let own_budget = cx.state.write_budget();
-        if self.followers.values().all(|follower| follower.write_budget.is_none()) {
+    fn write_budget_bytes(&self, cx: &Context<'_>) -> usize {
+        let own_budget = cx.state.write_budget_bytes();
+        if self.followers.values().all(|follower| follower.write_budget_bytes.is_none()) {
             return own_budget;
         }
         let quorum_budget = cx.state.ensemble.quorum_value(|id| {
@@ -38,7 +38,10 @@ impl Leading {
                 return u64::MAX;
             }
             let peers = self.synced_followers().filter(|(_, follower)| follower.peer.node == id);
-            peers.map(|(_, follower)| follower.write_budget.unwrap_or(u64::MAX)).max().unwrap_or(0)
+            peers
+                .map(|(_, follower)| follower.write_budget_bytes.unwrap_or(u64::MAX))
+                .max()
+                .unwrap_or(0)
         });
         own_budget.min(usize::try_from(quorum_budget).unwrap_or(usize::MAX))
     }
@@ -62,7 +65,7 @@ impl Leading {
     /// next report from the follower replaces this estimate.
     pub(super) fn spend_write_budget(&mut self, bytes: usize) {
         for budget in
-            self.followers.values_mut().filter_map(|follower| follower.write_budget.as_mut())
+            self.followers.values_mut().filter_map(|follower| follower.write_budget_bytes.as_mut())
         {
             *budget = budget.saturating_sub(bytes as u64);
         }
@@ -74,13 +77,13 @@ impl Leading {
     }
 
     /// Proposes the waiting writes, unless the leader should collect more writes first.
-    pub(crate) fn maybe_propose_queued(&mut self, cx: &mut Context<'_>) -> Transition {
-        if self.is_batching(cx) { Transition::Stay } else { self.propose_queued(cx) }
+    pub(crate) fn maybe_propose_queued_writes(&mut self, cx: &mut Context<'_>) -> Transition {
+        if self.is_batching(cx) { Transition::Stay } else { self.propose_queued_writes(cx) }
     }
 
     /// Proposes the waiting writes as far as flow control allows. If this node's own clients also
     /// have waiting writes, forwarded writes get only half of the available bytes.
-    pub(super) fn propose_queued(&mut self, cx: &mut Context<'_>) -> Transition {
+    pub(super) fn propose_queued_writes(&mut self, cx: &mut Context<'_>) -> Transition {
         let may_propose = self.established;
         mutant!(ProposeEarly: may_propose = true);
         let is_transferring = self.is_transferring();
@@ -88,7 +91,7 @@ impl Leading {
         if !may_propose || is_transferring {
             return Transition::Stay;
         }
-        let mut budget = self.write_budget(cx);
+        let mut budget = self.write_budget_bytes(cx);
         let reserved = if cx.state.requests.has_unsent_writes() { budget / 2 } else { 0 };
         let mut bodies: Vec<(Option<RequestOrigin>, EntryBody)> = Vec::new();
         while budget > reserved
@@ -127,7 +130,7 @@ impl Leading {
         }
         let why = if !self.established {
             Some(RefuseReason::NoLeader)
-        } else if self.forward_queue.bytes() >= limits.pending_bytes {
+        } else if self.forward_queue.queued_bytes() >= limits.pending_bytes {
             Some(RefuseReason::Busy)
         } else {
             None
@@ -141,7 +144,7 @@ impl Leading {
         for request in requests {
             self.forward_queue.push(conn, cx.now.at, request);
         }
-        Ok(self.maybe_propose_queued(cx))
+        Ok(self.maybe_propose_queued_writes(cx))
     }
 
     /// Refuses forwarded writes that have waited for longer than the `disk` timeout.

@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 
 /// The number of heartbeat rounds after which the newest membership is sent again to members that
 /// are not connected.
-const ROUNDS_PER_INVITATION: u64 = 16;
+const HEARTBEATS_PER_MEMBERSHIP_RESEND: u64 = 16;
 
 impl Leading {
     /// Begins a heartbeat round: sends a heartbeat to every follower.
@@ -31,10 +31,10 @@ impl Leading {
         for (commit, to) in conns_by_commit {
             cx.send_all(to, Message::Ping { epoch, nonce, commit, full: is_ensemble_full });
         }
-        if nonce.is_multiple_of(ROUNDS_PER_INVITATION) {
+        if nonce.is_multiple_of(HEARTBEATS_PER_MEMBERSHIP_RESEND) {
             self.invite_absent_members(cx);
         }
-        self.answer_confirmed_reads(cx);
+        self.respond_to_confirmed_reads(cx);
     }
 
     /// Sends the newest membership to all members that are not connected.
@@ -56,18 +56,18 @@ impl Leading {
         nonce: u64,
         storage: FollowerStorage,
     ) -> MessageResult {
-        let node = self.check_epoch_and_touch(cx, conn, epoch)?;
+        let node = self.check_epoch_and_record_contact(cx, conn, epoch)?;
         let follower = self.follower_mut(conn)?;
-        follower.write_budget = storage.write_budget;
-        follower.is_paused = storage.write_budget == Some(0);
+        follower.write_budget_bytes = storage.write_budget_bytes;
+        follower.is_paused = storage.write_budget_bytes == Some(0);
         follower.is_out_of_space = storage.is_out_of_space;
-        follower.durable_membership = storage.durable_membership;
-        self.send_pending(cx, conn);
+        follower.durable_membership_version = storage.durable_membership_version;
+        self.replicate_to_follower(cx, conn);
         if nonce > self.read_index.last_round() {
             return Err(PeerFault::Unexpected("an answer to a round to come"));
         }
         self.read_index.record_ack(node, nonce);
-        self.answer_confirmed_reads(cx);
+        self.respond_to_confirmed_reads(cx);
         Ok(Transition::Stay)
     }
 
@@ -85,30 +85,30 @@ impl Leading {
     }
 
     /// Makes all later linearizable reads wait until the entry `txid` is applied.
-    pub(crate) fn delay_reads(&mut self, txid: Txid) {
+    pub(crate) fn delay_reads_until_applied(&mut self, txid: Txid) {
         self.min_read_index = txid;
     }
 
     pub(super) fn queue_read_index(&mut self, cx: &mut Context<'_>, origin: ReadOrigin) {
         let index = cx.state.commit.index.max(self.min_read_index);
-        mutant!(ReadWithoutRound => return self.answer_read(cx, origin, index));
+        mutant!(ReadWithoutRound => return self.respond_with_read_index(cx, origin, index));
         self.read_index.push(origin, index);
         if self.read_index.needs_round() {
             self.send_heartbeats(cx);
         }
-        self.answer_confirmed_reads(cx);
+        self.respond_to_confirmed_reads(cx);
     }
 
     /// Answers all reads that a quorum has confirmed. If other reads still need a heartbeat round,
     /// begins one.
-    fn answer_confirmed_reads(&mut self, cx: &mut Context<'_>) {
+    fn respond_to_confirmed_reads(&mut self, cx: &mut Context<'_>) {
         loop {
             let own_id = cx.state.identity.node;
             let confirmed = self.read_index.pop_confirmed(|has_answered| {
                 cx.state.is_quorum(|id| id == own_id || has_answered(id))
             });
             if let Some((origin, index)) = confirmed {
-                self.answer_read(cx, origin, index);
+                self.respond_with_read_index(cx, origin, index);
             } else if self.read_index.needs_round() {
                 return self.send_heartbeats(cx);
             } else {
@@ -117,7 +117,7 @@ impl Leading {
         }
     }
 
-    fn answer_read(&mut self, cx: &mut Context<'_>, origin: ReadOrigin, index: Txid) {
+    fn respond_with_read_index(&mut self, cx: &mut Context<'_>, origin: ReadOrigin, index: Txid) {
         match origin {
             ReadOrigin::Local(read_index_id) => {
                 cx.state.requests.on_read_index(read_index_id, index);

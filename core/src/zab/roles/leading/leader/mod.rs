@@ -37,7 +37,7 @@ pub(crate) struct Leading {
     is_epoch_durable: bool,
     established: bool,
     /// Connected nodes that have not promised the epoch yet.
-    joining: BTreeMap<ConnId, JoiningPeer>,
+    joining_peers: BTreeMap<ConnId, JoiningPeer>,
     followers: BTreeMap<ConnId, FollowerConn>,
     /// The last time that this leader heard from each node in this epoch, on any connection.
     last_contact_at: BTreeMap<NodeId, Instant>,
@@ -50,7 +50,7 @@ pub(crate) struct Leading {
     suspended_snapshots: BTreeMap<NodeId, (SnapshotSender, Instant)>,
     /// Followers that need a snapshot when they reconnect, because log entries could not be read
     /// from disk. The value is the txid before these entries.
-    unreadable_after: BTreeMap<NodeId, Txid>,
+    log_unreadable_after: BTreeMap<NodeId, Txid>,
     /// Writes forwarded by followers, queued until flow control admits them.
     forward_queue: ForwardQueue,
     /// The last entry that this leader proposed for a client.
@@ -73,14 +73,14 @@ struct FollowerConn {
     commit_sent: Txid,
     /// Flow control: the number of bytes that the follower can accept, according to its last
     /// report, minus the bytes proposed after that report. `None` if no limit is needed.
-    write_budget: Option<u64>,
+    write_budget_bytes: Option<u64>,
     /// True if the follower last reported that it has no room for more entries until its disk
     /// catches up. Meanwhile, the leader sends it none.
     is_paused: bool,
     /// True if the follower last reported that its disk or memory is full.
     is_out_of_space: bool,
     /// The newest membership that the follower's disk records as committed.
-    durable_membership: Txid,
+    durable_membership_version: Txid,
 }
 
 impl FollowerConn {
@@ -92,9 +92,9 @@ impl FollowerConn {
 
 /// What a PONG reports about the follower's storage. [`FollowerConn`] describes the fields.
 struct FollowerStorage {
-    write_budget: Option<u64>,
+    write_budget_bytes: Option<u64>,
     is_out_of_space: bool,
-    durable_membership: Txid,
+    durable_membership_version: Txid,
 }
 
 type MessageResult = Result<Transition, PeerFault>;
@@ -114,14 +114,14 @@ impl Leading {
             epoch,
             is_epoch_durable: mutant!(LeaderCountsUnflushed, false => true),
             established: false,
-            joining: peers,
+            joining_peers: peers,
             followers: BTreeMap::new(),
             last_contact_at: BTreeMap::new(),
             read_index: ReadIndexQueue::default(),
             min_read_index: Txid::ZERO,
             next_ping_at: cx.now.at.after(cx.state.cfg.timeouts.ping),
             suspended_snapshots: BTreeMap::new(),
-            unreadable_after: BTreeMap::new(),
+            log_unreadable_after: BTreeMap::new(),
             forward_queue: ForwardQueue::default(),
             last_client_write: Txid::ZERO,
             transfer: None,
@@ -140,7 +140,7 @@ impl Leading {
         for (conn, ack) in promises {
             leading.attach_follower(cx, conn, ack);
         }
-        mutant!(ProposeEarly => leading.maybe_propose_queued(cx));
+        mutant!(ProposeEarly => leading.maybe_propose_queued_writes(cx));
         let next = leading.maybe_establish(cx);
         (leading, next)
     }
@@ -150,7 +150,9 @@ impl Leading {
         rebase.shift_instant(&mut self.base.last_progress_at);
         rebase.shift_instant(&mut self.next_ping_at);
         self.last_contact_at.values_mut().for_each(|at| rebase.shift_instant(at));
-        self.joining.values_mut().for_each(|peer| rebase.shift_instant(&mut peer.last_contact_at));
+        self.joining_peers
+            .values_mut()
+            .for_each(|peer| rebase.shift_instant(&mut peer.last_contact_at));
         for follower in self.followers.values_mut() {
             rebase.shift_instant(&mut follower.peer.last_contact_at);
             rebase.shift_instant(&mut follower.last_progress_at);
@@ -182,7 +184,7 @@ impl Leading {
     }
 
     pub(crate) fn owns_conn(&self, conn: ConnId) -> bool {
-        self.followers.contains_key(&conn) || self.joining.contains_key(&conn)
+        self.followers.contains_key(&conn) || self.joining_peers.contains_key(&conn)
     }
 
     /// Creates the reply to a node that looks for a leader.
@@ -243,14 +245,14 @@ impl Leading {
             self.send_heartbeats(cx);
         }
         self.refuse_expired_forwards(cx);
-        self.on_transfer_tick(cx).or_else(|| self.continue_change(cx))
+        self.on_transfer_tick(cx).or_else(|| self.continue_membership_change(cx))
     }
 
     /// The connections that were silent for too long, or made no progress during synchronisation.
     fn timed_out_conns(&self, cx: &Context<'_>) -> Vec<ConnId> {
         let now = cx.now.at;
         let timeouts = &cx.state.cfg.timeouts;
-        let joining = self.joining.iter();
+        let joining = self.joining_peers.iter();
         let joining = joining.filter(|(_, peer)| now >= peer.last_contact_at.after(timeouts.init));
         let followers = self.followers.iter().filter(|(_, follower)| {
             let timeout = if follower.is_ready() { timeouts.sync } else { timeouts.init };
@@ -294,7 +296,7 @@ impl Leading {
             self.remove_conn(cx, conn, Some(CloseReason::Replaced));
         }
         let peer = JoiningPeer::new(identified, cx.now.at);
-        self.joining.insert(conn, peer);
+        self.joining_peers.insert(conn, peer);
         self.offer_epoch(cx, conn)
     }
 
@@ -302,7 +304,8 @@ impl Leading {
     /// establish this leader. Learners get it once the leader is established.
     fn offer_epoch(&mut self, cx: &mut Context<'_>, conn: ConnId) -> Transition {
         let epoch = self.epoch;
-        let Some(peer) = self.joining.get_mut(&conn).filter(|peer| !peer.is_epoch_offered) else {
+        let Some(peer) = self.joining_peers.get_mut(&conn).filter(|peer| !peer.is_epoch_offered)
+        else {
             return Transition::Stay;
         };
         let must_wait = !self.established && !cx.state.ensemble.is_voter(peer.node);
@@ -328,7 +331,7 @@ impl Leading {
         conn: ConnId,
         msg: Message,
     ) -> Transition {
-        let result = if let Some(peer) = self.joining.get_mut(&conn) {
+        let result = if let Some(peer) = self.joining_peers.get_mut(&conn) {
             peer.last_contact_at = cx.now.at;
             self.on_joining_message(cx, conn, msg)
         } else if let Some(follower) = self.followers.get_mut(&conn) {
@@ -402,7 +405,11 @@ impl Leading {
                 conn,
                 epoch,
                 nonce,
-                FollowerStorage { write_budget, is_out_of_space, durable_membership },
+                FollowerStorage {
+                    write_budget_bytes: write_budget,
+                    is_out_of_space,
+                    durable_membership_version: durable_membership,
+                },
             ),
             Message::Report { report } => {
                 cx.out.reports.push(report);
@@ -426,7 +433,7 @@ impl Leading {
         if !base::is_consistent_ack(&ack, self.epoch) {
             return Err(PeerFault::Claim(ack.last.txid));
         }
-        let Some(node) = self.joining.get(&conn).map(|peer| peer.node) else {
+        let Some(node) = self.joining_peers.get(&conn).map(|peer| peer.node) else {
             return Ok(Transition::Stay);
         };
         if !self.base.has_acked_entries(node, &ack, self.epoch) {
@@ -463,7 +470,7 @@ impl Leading {
     /// Records that the node is alive, because part of a message has arrived.
     pub(crate) fn on_bytes_received(&mut self, cx: &Context<'_>, conn: ConnId) {
         let follower = self.followers.get_mut(&conn).map(|follower| &mut follower.peer);
-        if let Some(peer) = follower.or_else(|| self.joining.get_mut(&conn)) {
+        if let Some(peer) = follower.or_else(|| self.joining_peers.get_mut(&conn)) {
             peer.last_contact_at = cx.now.at;
             self.last_contact_at.insert(peer.node, cx.now.at);
         }
@@ -471,7 +478,7 @@ impl Leading {
 
     /// Handles completed disk writes: performs each [`AfterFlush`] that waited for them.
     pub(crate) fn on_persisted(&mut self, cx: &mut Context<'_>) -> Transition {
-        while let Some(task) = cx.state.io.pop_ready() {
+        while let Some(task) = cx.state.io.pop_ready_task() {
             let next = match task {
                 AfterFlush::EpochPromised => Transition::Stay,
                 AfterFlush::EntriesLogged(txid) => {
@@ -503,7 +510,7 @@ impl Leading {
         conn: ConnId,
         close_reason: Option<CloseReason>,
     ) {
-        let node = if let Some(peer) = self.joining.remove(&conn) {
+        let node = if let Some(peer) = self.joining_peers.remove(&conn) {
             peer.node
         } else if let Some(follower) = self.followers.remove(&conn) {
             let node = follower.peer.node;
@@ -528,7 +535,7 @@ impl Leading {
     }
 
     /// Steps down and closes all connections.
-    pub(crate) fn leave(mut self, cx: &mut Context<'_>) {
+    pub(crate) fn leave_role(mut self, cx: &mut Context<'_>) {
         let mut conns: Vec<ConnId> = self.connected_peers().map(|(conn, _)| conn).collect();
         conns.sort_unstable();
         for conn in conns {
@@ -540,7 +547,7 @@ impl Leading {
     /// All connected nodes, whether they have promised the epoch or not.
     fn connected_peers(&self) -> impl Iterator<Item = (ConnId, &JoiningPeer)> {
         let followers = self.followers.iter().map(|(conn, follower)| (*conn, &follower.peer));
-        self.joining.iter().map(|(conn, peer)| (*conn, peer)).chain(followers)
+        self.joining_peers.iter().map(|(conn, peer)| (*conn, peer)).chain(followers)
     }
 
     /// The voters that are not connected.
@@ -552,12 +559,12 @@ impl Leading {
 
     pub(crate) fn follower_statuses(&self, state: &NodeState, now: Instant) -> Vec<FollowerStatus> {
         let joining = self
-            .joining
+            .joining_peers
             .iter()
             .map(|(conn, peer)| (*conn, peer.status(state, now, Txid::ZERO, false)));
         let followers = self.followers.iter().map(|(conn, follower)| {
             let status = follower.peer.status(state, now, Txid::ZERO, follower.is_ready());
-            let lag = follower.progress.lag(state.log.last()).unwrap_or(status.lag);
+            let lag = follower.progress.lag_entries(state.log.last()).unwrap_or(status.lag);
             (*conn, FollowerStatus { matched: follower.progress.matched, lag, ..status })
         });
         let all: BTreeMap<ConnId, FollowerStatus> = joining.chain(followers).collect();

@@ -20,7 +20,7 @@ use alloc::vec::Vec;
 impl Leading {
     /// Checks an operator's request. Returns the membership to propose, or `None` for a leadership
     /// transfer or a repeated request.
-    pub(crate) fn check_admin(
+    pub(crate) fn check_admin_request(
         &self,
         state: &NodeState,
         request: &AdminRequest,
@@ -40,7 +40,7 @@ impl Leading {
         {
             let recent = &pending.changes().recent;
             return match recent.last() {
-                _ if recent.iter().any(|known| is_repeated(request, known)) => Ok(None),
+                _ if recent.iter().any(|known| is_repeated_request(request, known)) => Ok(None),
                 Some(last) if !matches!(request, AdminRequest::Cancel(_)) => {
                     Err(ChangeError::Running(last.id))
                 }
@@ -111,7 +111,7 @@ impl Leading {
         cx: &mut Context<'_>,
         request: &AdminRequest,
     ) -> Transition {
-        match (self.check_admin(cx.state, request), request) {
+        match (self.check_admin_request(cx.state, request), request) {
             (Err(_), _) => Transition::Stay,
             (Ok(_), AdminRequest::MoveLeader(to)) => self.transfer_leadership(cx, *to),
             (Ok(None), _) => Transition::Stay,
@@ -127,7 +127,7 @@ impl Leading {
 
     /// Continues the running membership change. If this node is not a voter any more, transfers the
     /// leadership instead.
-    pub(super) fn continue_change(&mut self, cx: &mut Context<'_>) -> Transition {
+    pub(super) fn continue_membership_change(&mut self, cx: &mut Context<'_>) -> Transition {
         if !self.established || cx.state.ensemble.is_forming() || self.is_transferring() {
             return Transition::Stay;
         }
@@ -138,7 +138,7 @@ impl Leading {
         if cx.state.ensemble.pending().is_some() {
             return Transition::Stay;
         }
-        self.disconnect_removed(cx);
+        self.disconnect_removed_members(cx);
         let current = cx.state.ensemble.committed().clone();
         if current.changes().running().is_none() || !self.lagging_voters(cx.state).is_empty() {
             return Transition::Stay;
@@ -183,17 +183,17 @@ impl Leading {
         mutant!(DoneBeforeActivation => return true);
         state.ensemble.committed().is_quorum(|node| {
             if node == state.node() {
-                state.commit.durable_membership >= version
+                state.commit.durable_membership_version >= version
             } else {
                 self.synced_followers().any(|(_, follower)| {
-                    follower.peer.node == node && follower.durable_membership >= version
+                    follower.peer.node == node && follower.durable_membership_version >= version
                 })
             }
         })
     }
 
     /// Disconnects nodes that were removed from the membership, once they are not needed any more.
-    fn disconnect_removed(&mut self, cx: &mut Context<'_>) {
+    fn disconnect_removed_members(&mut self, cx: &mut Context<'_>) {
         let current = cx.state.ensemble.committed().clone();
         let is_removed = |node: NodeId| !current.members().contains_key(&node);
         let removed = self.connected_peers().filter(|(_, peer)| is_removed(peer.node));
@@ -248,7 +248,7 @@ fn is_reachable(state: &NodeState, node: NodeId) -> bool {
 }
 
 /// True if `request` repeats the request for the change `known`.
-fn is_repeated(request: &AdminRequest, known: &ChangeRecord) -> bool {
+fn is_repeated_request(request: &AdminRequest, known: &ChangeRecord) -> bool {
     match request {
         AdminRequest::Change(change) => change.id == known.id,
         AdminRequest::Cancel(id) => *id == known.id && known.outcome == ChangeOutcome::Cancelled,

@@ -20,12 +20,12 @@ impl Leading {
         conn: ConnId,
         ack: EpochAck,
     ) -> Transition {
-        let Some(mut peer) = self.joining.remove(&conn) else {
+        let Some(mut peer) = self.joining_peers.remove(&conn) else {
             return Transition::Stay;
         };
         peer.last_contact_at = cx.now.at;
         let suspended = self.suspended_snapshots.remove(&peer.node).map(|(sender, _)| sender);
-        let unreadable_after = self.unreadable_after.remove(&peer.node);
+        let unreadable_after = self.log_unreadable_after.remove(&peer.node);
         let (mut progress, plan) = Progress::start(cx, conn, &ack, suspended, unreadable_after);
         if let Some(plan) = plan {
             cx.note(Note::SyncPlanned { peer: peer.node, kind: plan.kind() });
@@ -38,10 +38,10 @@ impl Leading {
             progress,
             last_progress_at: cx.now.at,
             commit_sent: Txid::ZERO,
-            write_budget: None,
+            write_budget_bytes: None,
             is_paused: false,
             is_out_of_space: false,
-            durable_membership: Txid::ZERO,
+            durable_membership_version: Txid::ZERO,
         };
         self.followers.insert(conn, follower);
         mutant!(CommitOldEpochByCounting => return self.maybe_commit(cx));
@@ -49,7 +49,7 @@ impl Leading {
     }
 
     /// Sends one follower as much as its flow-control window allows.
-    pub(super) fn send_pending(&mut self, cx: &mut Context<'_>, conn: ConnId) {
+    pub(super) fn replicate_to_follower(&mut self, cx: &mut Context<'_>, conn: ConnId) {
         if let Some(follower) = self.followers.get_mut(&conn).filter(|follower| !follower.is_paused)
         {
             follower.progress.send_pending(cx, conn, self.epoch);
@@ -74,21 +74,21 @@ impl Leading {
             Err(UnreadableLog(after)) => {
                 // Remember that these entries cannot be read, so that the follower gets a snapshot
                 // when it reconnects.
-                self.unreadable_after.insert(follower.peer.node, after);
+                self.log_unreadable_after.insert(follower.peer.node, after);
                 return self.remove_conn(cx, conn, Some(CloseReason::TooSlow));
             }
         }
-        self.resume_after_read(cx, conn);
+        self.resume_sync_after_read(cx, conn);
     }
 
     /// Continues to send to a follower after this node has read data for it. Restarts the timeouts,
     /// because the follower did not cause the delay.
-    fn resume_after_read(&mut self, cx: &mut Context<'_>, conn: ConnId) {
+    fn resume_sync_after_read(&mut self, cx: &mut Context<'_>, conn: ConnId) {
         self.base.last_progress_at = cx.now.at;
         if let Some(follower) = self.followers.get_mut(&conn) {
             follower.last_progress_at = cx.now.at;
         }
-        self.send_pending(cx, conn);
+        self.replicate_to_follower(cx, conn);
     }
 
     pub(super) fn on_entries_ack(
@@ -101,7 +101,7 @@ impl Leading {
             return Err(PeerFault::Beyond(upto));
         }
         self.record_sync_progress(cx, conn);
-        self.send_pending(cx, conn);
+        self.replicate_to_follower(cx, conn);
         Ok(Transition::Stay)
     }
 
@@ -147,7 +147,7 @@ impl Leading {
     /// The ids of the snapshot transfers that wait for the application to read the next part. Each
     /// id comes with the transfer's current connection, or `None` while the transfer is
     /// interrupted.
-    pub(crate) fn snapshot_reads(&self) -> Vec<(ConnId, Option<ConnId>)> {
+    pub(crate) fn pending_snapshot_reads(&self) -> Vec<(ConnId, Option<ConnId>)> {
         let active = self.followers.iter().filter_map(|(conn, follower)| {
             let sender = follower.progress.snapshot_sender()?;
             Some((sender, Some(*conn)))
@@ -168,7 +168,7 @@ impl Leading {
     ) {
         if let Some((Some(conn), sender)) = self.find_snapshot_sender(id) {
             sender.on_opened(cx, conn, digest, bytes);
-            self.resume_after_read(cx, conn);
+            self.resume_sync_after_read(cx, conn);
         }
     }
 
@@ -185,7 +185,7 @@ impl Leading {
         mutant!(LoseParkedPart => if conn.is_none() { return });
         sender.on_items_read(cx, items, is_last);
         if let Some(conn) = conn {
-            self.resume_after_read(cx, conn);
+            self.resume_sync_after_read(cx, conn);
         }
     }
 
@@ -200,7 +200,7 @@ impl Leading {
             return Err(PeerFault::Chunk(upto));
         }
         self.record_sync_progress(cx, conn);
-        self.send_pending(cx, conn);
+        self.replicate_to_follower(cx, conn);
         Ok(Transition::Stay)
     }
 

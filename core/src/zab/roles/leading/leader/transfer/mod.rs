@@ -19,10 +19,10 @@ const MIN_TRANSFER_VERSION: Version = Version::new(2);
 
 /// The leader first waits for all followers to be up to date, but at most for the `sync` timeout
 /// divided by this number. After that, one up-to-date follower suffices.
-const WAIT_FOR_ALL_DIVISOR: u64 = 8;
+const CATCH_UP_TIMEOUT_DIVISOR: u64 = 8;
 /// The leader stops waiting for its own disk when the time left is the `sync` timeout divided by
 /// this number.
-const FLUSH_MARGIN_DIVISOR: u64 = 4;
+const FLUSH_DEADLINE_MARGIN_DIVISOR: u64 = 4;
 
 impl Leading {
     /// Transfers the leadership because an operator or a runtime has requested it. Proposes the
@@ -33,7 +33,7 @@ impl Leading {
         cx: &mut Context<'_>,
         to: Option<NodeId>,
     ) -> Transition {
-        let next = self.propose_queued(cx);
+        let next = self.propose_queued_writes(cx);
         if next == Transition::Stay {
             self.begin_transfer(cx, to);
         }
@@ -53,10 +53,14 @@ impl Leading {
         }
         let sync_timeout = cx.state.cfg.timeouts.sync;
         let wait_for_all_until =
-            cx.now.at.after(Micros::new(sync_timeout.get() / WAIT_FOR_ALL_DIVISOR));
+            cx.now.at.after(Micros::new(sync_timeout.get() / CATCH_UP_TIMEOUT_DIVISOR));
         let deadline = cx.now.at.after(sync_timeout);
-        self.transfer =
-            Some(LeaderTransfer { target: to, wait_for_all_until, deadline, successor: None });
+        self.transfer = Some(LeaderTransfer {
+            target: to,
+            catch_up_deadline: wait_for_all_until,
+            deadline,
+            successor: None,
+        });
         self.maybe_choose_successor(cx);
     }
 
@@ -108,8 +112,12 @@ impl Leading {
     /// Prefers followers with free space, and among these the one with the highest id, which would
     /// also win an election.
     pub(super) fn maybe_choose_successor(&mut self, cx: &mut Context<'_>) {
-        let Some(LeaderTransfer { target: to, wait_for_all_until, deadline, successor: None }) =
-            self.transfer
+        let Some(LeaderTransfer {
+            target: to,
+            catch_up_deadline: wait_for_all_until,
+            deadline,
+            successor: None,
+        }) = self.transfer
         else {
             return;
         };
@@ -126,7 +134,7 @@ impl Leading {
         // Wait until this node's own log is on disk, so that this node can answer its clients, and
         // join its successor at once. Stop waiting shortly before the deadline, because a slow disk
         // must not prevent the transfer.
-        let margin = Micros::new(cx.state.cfg.timeouts.sync.get() / FLUSH_MARGIN_DIVISOR);
+        let margin = Micros::new(cx.state.cfg.timeouts.sync.get() / FLUSH_DEADLINE_MARGIN_DIVISOR);
         let waits_for_flush = cx.state.durable_txid < last && deadline.since(cx.now.at) > margin;
         let must_wait = waits_for_flush
             || cx.now.at < wait_for_all_until

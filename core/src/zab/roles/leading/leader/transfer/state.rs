@@ -8,7 +8,7 @@ pub(crate) struct LeaderTransfer {
     /// The requested successor; `None` if any follower will do.
     pub(crate) target: Option<NodeId>,
     /// Until this time, a successor is chosen only if all followers are up to date.
-    pub(crate) wait_for_all_until: Instant,
+    pub(crate) catch_up_deadline: Instant,
     /// The deadline of the transfer. If no successor has taken over by then, this node continues to
     /// lead if it is a voter, and steps down otherwise.
     pub(crate) deadline: Instant,
@@ -19,7 +19,7 @@ pub(crate) struct LeaderTransfer {
 impl LeaderTransfer {
     #[cfg(feature = "explore")]
     pub(crate) fn rebase(&mut self, rebase: crate::zab::testing::rebase::Rebase) {
-        rebase.shift_instant(&mut self.wait_for_all_until);
+        rebase.shift_instant(&mut self.catch_up_deadline);
         rebase.shift_instant(&mut self.deadline);
     }
 }
