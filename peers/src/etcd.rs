@@ -1,7 +1,7 @@
 //! Client for etcd's KV service: gRPC calls over HTTP/2 without TLS. It must use little CPU time,
 //! because the measured servers run on the same machine.
 
-use crate::{key_name, read_i32};
+use crate::encoding::{key_name, read_i32};
 use std::collections::HashMap;
 use zabkeeper_load::{ConnError, Driver, Op, RequestOutcome, ServerMessage};
 
@@ -24,6 +24,8 @@ const MAX_FRAME_BYTES: usize = 16_384;
 /// Initial flow-control window of a connection, in bytes.
 const DEFAULT_WINDOW_BYTES: u32 = 65_535;
 const MAX_WINDOW_BYTES: u32 = (1 << 31) - 1;
+/// The highest bit of a frame's stream id is reserved.
+const STREAM_ID_MASK: u32 = (1 << 31) - 1;
 /// Size of the header of a gRPC message in bytes: a flag for compression, and the length.
 const GRPC_HEADER_BYTES: usize = 5;
 /// Upper bound on the size of a put request without its value, in bytes.
@@ -204,7 +206,7 @@ impl FrameHeader {
             len: u32::from_be_bytes([0, l0, l1, l2]) as usize,
             kind,
             flags,
-            stream_id: u32::from_be_bytes([s0, s1, s2, s3]) & MAX_WINDOW_BYTES,
+            stream_id: u32::from_be_bytes([s0, s1, s2, s3]) & STREAM_ID_MASK,
         })
     }
 }

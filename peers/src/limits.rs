@@ -1,6 +1,6 @@
 //! Measures limits of the machine that no store can exceed.
 
-use crate::{AnyResult, LoadArgs};
+use crate::load_args::{AnyResult, LoadArgs};
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Token};
 use serde_json::Value;

@@ -1,25 +1,24 @@
 //! Load generator for ZooKeeper and etcd. Also measures the limits of the machine. The script
 //! `peers/compare` runs this program.
 
+mod encoding;
 mod etcd;
 mod limits;
+mod load_args;
 mod zookeeper;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use etcd::EtcdDriver;
+use load_args::{AnyResult, LoadArgs};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use std::error::Error;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
-use zabkeeper_load::{Driver, Engine, LoadPlan, MeasurementTiming, NodeProcess, generate_value};
+use zabkeeper_load::{Driver, Engine, LoadPlan, generate_value};
 use zookeeper::ZooKeeperDriver;
-
-/// Result whose error is a message for the user.
-type AnyResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// Generate load on ZooKeeper or etcd in a closed loop, as `zabkeeper bench` does for Zabkeeper
 ///
@@ -118,23 +117,6 @@ enum Protocol {
     EtcdLocal,
 }
 
-/// Options for the load.
-#[derive(Args, Clone, Debug)]
-struct LoadArgs {
-    /// Share of writes, from 0 to 1; all other requests are reads
-    #[arg(long, value_name = "SHARE", default_value_t = 1.0)]
-    write_share: f64,
-    /// Duration of the measurement
-    #[arg(long, value_name = "SECONDS", default_value_t = 10.0)]
-    seconds: f64,
-    /// Duration of the load before the measurement
-    #[arg(long, value_name = "SECONDS", default_value_t = 2.0)]
-    warmup: f64,
-    /// Processes of the nodes, whose CPU time and memory are reported
-    #[arg(long, value_name = "PID,...", value_delimiter = ',')]
-    pids: Vec<u32>,
-}
-
 /// Options for the failure of the leader.
 #[derive(Args, Clone, Debug)]
 struct FailoverArgs {
@@ -194,19 +176,6 @@ impl TargetArgs {
     }
 }
 
-impl LoadArgs {
-    fn measure<D: Driver>(&self, engine: &mut Engine<D>) -> AnyResult<Value> {
-        let timing = MeasurementTiming {
-            requests_per_second: None,
-            warmup: Duration::try_from_secs_f64(self.warmup)?,
-            duration: Duration::try_from_secs_f64(self.seconds)?,
-        };
-        let nodes = self.pids.iter().map(|&pid| NodeProcess { name: pid.to_string(), pid });
-        let measurement = engine.measure(&timing, &nodes.collect::<Vec<_>>(), &|_| ())?;
-        Ok(measurement.to_json().into())
-    }
-}
-
 impl FailoverArgs {
     fn measure<D: Driver>(&self, engine: &mut Engine<D>) -> AnyResult<Value> {
         let leader = Pid::from_raw(self.leader).ok_or("0 is no process")?;
@@ -227,17 +196,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// request to the lost leader, it does not answer for several seconds. After this short limit, the
 /// client tries another node.
 const FAILOVER_REQUEST_TIMEOUT: Duration = Duration::from_millis(100);
-
-/// Name of a key. Its parent always exists, as ZooKeeper requires.
-fn key_name(number: u32) -> String {
-    format!("/bench-{number:08}")
-}
-
-/// Reads the big-endian number at `offset`, if `bytes` is long enough.
-fn read_i32(bytes: &[u8], offset: usize) -> Option<i32> {
-    let end = offset.checked_add(4)?;
-    Some(i32::from_be_bytes(bytes.get(offset..end)?.try_into().ok()?))
-}
 
 fn run(command: Command) -> AnyResult<Value> {
     match command {

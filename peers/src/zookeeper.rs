@@ -1,7 +1,7 @@
 //! Client for the part of ZooKeeper's protocol that the load generator needs. Each message consists
 //! of its length and a jute record.
 
-use crate::{key_name, read_i32};
+use crate::encoding::{key_name, read_i32};
 use zabkeeper_load::{ConnError, Driver, Op, RequestOutcome, ServerMessage};
 
 const SESSION_TIMEOUT_MS: i32 = 30_000;

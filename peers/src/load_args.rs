@@ -1,0 +1,40 @@
+//! Options for a load, and its measurement.
+
+use clap::Args;
+use serde_json::Value;
+use std::error::Error;
+use std::time::Duration;
+use zabkeeper_load::{Driver, Engine, MeasurementTiming, NodeProcess};
+
+/// Result whose error is a message for the user.
+pub(crate) type AnyResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
+
+/// Options for the load.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct LoadArgs {
+    /// Share of writes, from 0 to 1; all other requests are reads
+    #[arg(long, value_name = "SHARE", default_value_t = 1.0)]
+    pub(crate) write_share: f64,
+    /// Duration of the measurement
+    #[arg(long, value_name = "SECONDS", default_value_t = 10.0)]
+    seconds: f64,
+    /// Duration of the load before the measurement
+    #[arg(long, value_name = "SECONDS", default_value_t = 2.0)]
+    warmup: f64,
+    /// Processes of the nodes, whose CPU time and memory are reported
+    #[arg(long, value_name = "PID,...", value_delimiter = ',')]
+    pids: Vec<u32>,
+}
+
+impl LoadArgs {
+    pub(crate) fn measure<D: Driver>(&self, engine: &mut Engine<D>) -> AnyResult<Value> {
+        let timing = MeasurementTiming {
+            requests_per_second: None,
+            warmup: Duration::try_from_secs_f64(self.warmup)?,
+            duration: Duration::try_from_secs_f64(self.seconds)?,
+        };
+        let nodes = self.pids.iter().map(|&pid| NodeProcess { name: pid.to_string(), pid });
+        let measurement = engine.measure(&timing, &nodes.collect::<Vec<_>>(), &|_| ())?;
+        Ok(measurement.to_json().into())
+    }
+}
