@@ -354,7 +354,7 @@ impl MessageGenerator {
         let mut members = self.membership.members().clone();
         let new_member = Member::initial("stranger:1", "stranger:2");
         members.insert(NodeId::new(1 + input.next_below(9) as u32), new_member);
-        let version = Txid::first(Epoch::new(1 + input.next_number()));
+        let version = Txid::first(Epoch::new(input.next_number().saturating_add(1)));
         Arc::new(Membership::new(version, CLUSTER, members))
     }
 
