@@ -3,7 +3,6 @@
 //! Short keys are stored inline, so that a search in the map can compare them without following
 //! pointers.
 
-use crate::types::{Digest, Digester};
 use alloc::sync::Arc;
 use core::borrow::Borrow;
 use core::cmp::Ordering;
@@ -46,19 +45,6 @@ impl Key {
             Self::Inline { .. } => 0,
             Self::Heap(text) => text.len() + 32,
         }
-    }
-
-    /// A hash for caches. It does not resist deliberate collisions.
-    pub(crate) fn hash(&self) -> usize {
-        let digester = Digester::after(Digest::ZERO);
-        let digester = match self {
-            Self::Inline { bytes, .. } => {
-                let [first, second, last] = to_sortable_words(bytes);
-                digester.number(first).number(second).number(last)
-            }
-            Self::Heap(text) => digester.bytes(text.as_bytes()),
-        };
-        digester.finish().get() as usize
     }
 
     /// Not inlined, so that the comparison of short keys stays small enough to be inlined.

@@ -77,10 +77,6 @@ pub trait Application: Clone + fmt::Debug {
     /// may depend on the level.
     fn set_feature_level(&mut self, _level: Version) {}
 
-    /// Announces the next few commands that the replica will apply, so that the application can
-    /// load their data into the processor's cache together.
-    fn prefetch<'a>(&self, _commands: impl Iterator<Item = &'a Payload>) {}
-
     /// Applies a committed command that [`Application::supports`] accepts. `meta` is the revision
     /// and time of its entry. Must never panic, and must have the same effect and response on every
     /// replica.

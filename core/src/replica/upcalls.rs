@@ -9,9 +9,6 @@ use crate::types::{Now, Payload, RefuseReason, ReplicaResult, RequestId};
 use crate::zab::{Action, Actions, Checkpoint, EntryBody, Event, Position, Upcall};
 use core::mem;
 
-/// Number of commands that one call of [`Application::prefetch`] announces.
-const PREFETCH_COMMAND_COUNT: usize = 32;
-
 impl<A: Application> Replica<A> {
     /// True if the next [`Event::Tick`] applies a command that may take long.
     ///
@@ -81,7 +78,6 @@ impl<A: Application> Replica<A> {
         out: &mut Outputs<A>,
     ) {
         let mut has_read_snapshot = false;
-        let mut prefetched = 0;
         self.queue_upcalls(actions);
         // A step reads at most one part of an outgoing snapshot.
         while !has_read_snapshot
@@ -92,15 +88,6 @@ impl<A: Application> Replica<A> {
         {
             if let Upcall::Deliver { body, .. } = &upcall {
                 self.budget.apply_bytes = self.budget.apply_bytes.saturating_sub(body.size());
-                if prefetched == 0 && !self.pending_upcalls.is_empty() {
-                    let next = [&upcall]
-                        .into_iter()
-                        .chain(&self.pending_upcalls)
-                        .take(PREFETCH_COMMAND_COUNT);
-                    self.app.prefetch(next.filter_map(command_of));
-                    prefetched = PREFETCH_COMMAND_COUNT;
-                }
-                prefetched = prefetched.saturating_sub(1);
                 let event = self.run_upcall(now, upcall, actions, out);
                 assert!(event.is_none(), "a delivery produces no event");
                 self.budget.apply_cost =

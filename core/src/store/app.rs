@@ -47,11 +47,6 @@ impl Application for Store {
         command::decode_ref(command).is_ok()
     }
 
-    fn prefetch<'a>(&self, commands: impl Iterator<Item = &'a Payload>) {
-        let paths = commands.filter_map(|command| command::peek_set_path(command));
-        self.prefetch_nodes(paths.map(Key::from_path));
-    }
-
     fn apply(&mut self, meta: EntryMeta, command: &Payload) -> Response {
         self.current_command = Some(command.clone());
         let response = self.apply_command(meta, command);

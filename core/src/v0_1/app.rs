@@ -26,6 +26,7 @@ pub trait App: Clone + fmt::Debug {
 
     fn enter_level(&mut self, _level: Version) {}
 
+    /// A hint that replicas do not give any more.
     fn prefetch<'a>(&self, _commands: impl Iterator<Item = &'a Payload>) {}
 
     fn apply(&mut self, meta: EntryMeta, command: &Payload) -> Self::Answer;
@@ -156,10 +157,6 @@ impl<A: App> Application for A {
 
     fn set_feature_level(&mut self, level: Version) {
         <A as App>::enter_level(self, level)
-    }
-
-    fn prefetch<'a>(&self, commands: impl Iterator<Item = &'a Payload>) {
-        <A as App>::prefetch(self, commands)
     }
 
     fn apply(&mut self, meta: EntryMeta, command: &Payload) -> Self::Response {

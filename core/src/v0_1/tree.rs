@@ -63,10 +63,6 @@ impl App for Tree {
         self.0.set_feature_level(level)
     }
 
-    fn prefetch<'a>(&self, commands: impl Iterator<Item = &'a Payload>) {
-        self.0.prefetch(commands)
-    }
-
     fn apply(&mut self, meta: EntryMeta, command: &Payload) -> Self::Answer {
         self.0.apply(meta, command).into()
     }

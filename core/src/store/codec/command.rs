@@ -206,12 +206,6 @@ pub(crate) fn peek_session_seq(bytes: &[u8]) -> Option<SessionSeq> {
     SessionSeq::read(&mut Reader(rest)).ok()
 }
 
-/// The path of a command that sets a value. `None` for other commands.
-pub(crate) fn peek_set_path(bytes: &[u8]) -> Option<&str> {
-    let operands = strip_session_seq(bytes)?.strip_prefix(&[FORMAT_VERSION, OP_SET])?;
-    read_text(&mut Reader(operands)).ok()
-}
-
 /// True if the command opens, attaches or ends a session.
 pub(crate) fn is_session_command(bytes: &[u8]) -> bool {
     matches!(bytes, [FORMAT_VERSION, OP_SESSION, ..])

@@ -5,7 +5,6 @@ pub(super) mod cost;
 pub(super) mod indexes;
 pub(super) mod list;
 pub(super) mod node;
-mod node_map;
 mod read;
 mod sequential;
 mod txn;
@@ -31,7 +30,6 @@ use apply_limits::{MAX_CREATED_PARENTS, MAX_KEYS_PER_DELETE};
 use core::ops::Bound;
 use indexes::{DerivedIndexes, wall_clock_expiry};
 use node::{Node, element_bytes};
-use node_map::NodeMap;
 
 /// Number of nodes that can be examined in the time it takes to change one node.
 const NODE_SCANS_PER_COST_UNIT: usize = 8;
@@ -40,7 +38,7 @@ const NODE_SCANS_PER_COST_UNIT: usize = 8;
 #[derive(Clone, Debug)]
 pub struct Store {
     /// All elements. `read.rs` and `write.rs` are the way to them for code outside this folder.
-    nodes: NodeMap,
+    nodes: BTreeMap<Key, Node>,
     /// Sum of the digests of all elements.
     pub(super) digest: Digest,
     /// Feature level of the ensemble.
@@ -348,7 +346,7 @@ impl Default for Store {
         let root = Node::new("", b"", Stat::default());
         Self {
             memory_bytes: element_bytes(&Key::from(""), &root),
-            nodes: NodeMap::from_sorted(alloc::vec![(Key::from(""), root)]),
+            nodes: BTreeMap::from([(Key::from(""), root)]),
             digest: Digest::ZERO,
             feature_level: Version::FIRST,
             apply_cost_in_nodes: 0,

@@ -152,11 +152,6 @@ impl Node {
         Self::with_digest(digest(key.as_bytes(), value, &stat), value, stat)
     }
 
-    /// A placeholder without a stat or value, which must not be read.
-    pub(super) fn vacant() -> Self {
-        Self::Compact(Box::default())
-    }
-
     fn with_digest(digest: Digest, value: &[u8], stat: Stat) -> Self {
         match PackedStat::new(&stat).filter(|_| value.len() <= MAX_INLINE_VALUE_BYTES) {
             Some(stat) => {
@@ -199,14 +194,6 @@ impl Node {
         match self {
             Self::Compact(bytes) => split_compact(bytes).0.stat.unpack(),
             Self::Full(full) => full.stat,
-        }
-    }
-
-    /// Reads one byte from each cache line of a [`Node::Compact`], so that the processor loads the
-    /// lines in parallel. Otherwise, an update would wait for each line in turn.
-    pub(crate) fn prefetch(&self) {
-        if let Self::Compact(bytes) = self {
-            core::hint::black_box(bytes.iter().step_by(64).fold(0, |a, b| a ^ b));
         }
     }
 

@@ -18,7 +18,7 @@ impl Store {
 
     /// Like [`Store::node`], for callers that would have to allocate a [`Key`].
     pub(crate) fn node_by_str(&self, key: &str) -> Option<&Node> {
-        self.nodes.get_by_str(key)
+        self.nodes.get(key.as_bytes())
     }
 
     pub(crate) fn get(&self, path: &Path) -> Option<KeyValue> {
@@ -37,7 +37,8 @@ impl Store {
         after: Option<&Path>,
         recursive: bool,
     ) -> impl Iterator<Item = (&'a Key, &'a Node)> + use<'a> {
-        let iter_from = |start: Bound<&[u8]>| self.nodes.iter_from(start);
+        let iter_from =
+            |start: Bound<&[u8]>| self.nodes.range::<[u8], _>((start, Bound::Unbounded));
         let after = after.map(Path::to_key);
         // Skips sessions and other elements that are not nodes. They sort between the root and its
         // first child.
@@ -85,11 +86,6 @@ impl Store {
     /// Number of nodes, sessions and stored results.
     pub(crate) fn total_element_count(&self) -> usize {
         self.nodes.len()
-    }
-
-    /// Loads the nodes with these keys into the processor's cache.
-    pub(crate) fn prefetch_nodes(&self, keys: impl Iterator<Item = Key>) {
-        self.nodes.prefetch(keys);
     }
 }
 

@@ -1,14 +1,14 @@
 //! Read access to the whole state, for work that a replica does on its own behalf.
 
 use super::node::Node;
-use super::node_map::NodeMap;
 use crate::api::Key;
+use alloc::collections::BTreeMap;
 use core::ops::Bound;
 
 /// All elements: the nodes of the tree, sessions and stored results. Snapshots, checkpoints and
 /// expiry use this view. Requests of clients must use the methods in `read.rs` instead.
 #[derive(Clone, Copy)]
-pub(crate) struct ElementView<'a>(pub(super) &'a NodeMap);
+pub(crate) struct ElementView<'a>(pub(super) &'a BTreeMap<Key, Node>);
 
 impl<'a> ElementView<'a> {
     pub(crate) fn get(self, key: &Key) -> Option<&'a Node> {
@@ -20,6 +20,6 @@ impl<'a> ElementView<'a> {
         self,
         start: Bound<&[u8]>,
     ) -> impl Iterator<Item = (&'a Key, &'a Node)> + use<'a> {
-        self.0.iter_from(start)
+        self.0.range::<[u8], _>((start, Bound::Unbounded))
     }
 }

@@ -2,7 +2,6 @@
 //! the elements: the digest, the indexes, the effects, the undo log, and the frozen states.
 
 use super::node::{Node, element_bytes};
-use super::node_map::NodeMap;
 use super::{Store, UndoLog};
 use crate::api::{CommandError, Effect, Key, Owner, Stat};
 use crate::store::snapshot::checkpoint::CheckpointCursor;
@@ -18,7 +17,6 @@ impl Store {
     /// Sets the value of a node, and returns its new stat. `None` if the node does not exist.
     pub(super) fn set_value(&mut self, meta: EntryMeta, key: &Key, value: &[u8]) -> Option<Stat> {
         let node = self.nodes.get_mut(key)?;
-        node.prefetch();
         let before = node.stat();
         let needs_copy = needs_undo_copy(self.undo_log.as_ref(), self.last_revision, Some(&before))
             || needs_frozen_copy(&self.frozen_snapshots, self.checkpoint.as_ref(), key, &before);
@@ -189,7 +187,8 @@ impl Store {
     /// Replaces the map with loaded elements, which must be sorted and already accounted for. The
     /// initial root remains unless they contain a root.
     pub(crate) fn install_elements(&mut self, elements: Vec<(Key, Node)>) {
-        let initial = mem::replace(&mut self.nodes, NodeMap::from_sorted(elements));
+        // Inserting the elements one by one would leave the B-tree half empty.
+        let initial = mem::replace(&mut self.nodes, BTreeMap::from_iter(elements));
         for (key, node) in initial.iter() {
             if self.nodes.contains_key(key) {
                 self.memory_bytes -= element_bytes(key, node);
