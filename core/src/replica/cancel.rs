@@ -26,7 +26,7 @@ impl<A: Application> Replica<A> {
             }
             let has_other_waiters = self.in_flight_commands.cancel(request_id);
             if !has_other_waiters {
-                self.pending_reads.remove(request_id);
+                self.pending_reads.remove(&request_id);
                 request_ids.push(request_id);
             }
         }

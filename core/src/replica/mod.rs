@@ -22,14 +22,14 @@ pub use outputs::{ClientOutput, Outputs};
 pub use state_machine::{StateMachine, StateMachineApp};
 
 use crate::types::{
-    ConnId, Digest, Instant, Micros, NodeId, Now, QueueMap, ReadLevel, RefuseReason, ReplicaResult,
+    ConnId, Digest, Instant, Micros, NodeId, Now, ReadLevel, RefuseReason, ReplicaResult,
     RequestId, SessionId, Txid,
 };
 use crate::zab::{
     Actions, CommandFilter, Config, Event, HealthIssue, Message, Node, Position, ProbeResult,
     RecoveredState, RestoreError, Status, Submission, Upcall,
 };
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use application::Application;
 use core::mem;
@@ -50,7 +50,7 @@ pub struct Replica<A: Application> {
     /// The position of the last entry that the application has applied. Later committed entries may
     /// wait in `pending_upcalls`.
     applied_position: Position,
-    pending_reads: QueueMap<RequestId, PendingRead<A::Query>>,
+    pending_reads: BTreeMap<RequestId, PendingRead<A::Query>>,
     /// The arrival time of the latest linearizable read that was answered. The state contains every
     /// write that was acknowledged before this time.
     state_fresh_as_of: Option<Now>,
@@ -131,7 +131,7 @@ impl<A: Application> Replica<A> {
             node,
             app,
             applied_position: applied,
-            pending_reads: QueueMap::new(),
+            pending_reads: BTreeMap::new(),
             state_fresh_as_of: None,
             last_leader_contact: None,
             pending_upcalls: VecDeque::new(),

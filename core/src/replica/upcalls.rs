@@ -149,13 +149,13 @@ impl<A: Application> Replica<A> {
                     self.reply_to_read(request_id, out);
                 } else if self.deferred_reads.len() < self.node.limits().pending_requests {
                     self.deferred_reads.push_back(request_id);
-                } else if self.pending_reads.remove(request_id).is_some() {
+                } else if self.pending_reads.remove(&request_id).is_some() {
                     out.reply(request_id, ReplicaResult::Refused(RefuseReason::Busy));
                 }
             }
 
             Upcall::Refuse { ticket: request_id, why: reason } => {
-                self.pending_reads.remove(request_id);
+                self.pending_reads.remove(&request_id);
                 self.reply_with_failure(request_id, ReplicaResult::Refused(reason), out);
             }
             Upcall::Unknown(request_id) => {
@@ -267,7 +267,7 @@ impl<A: Application> Replica<A> {
 
     /// Answers a read, unless it was cancelled.
     fn reply_to_read(&mut self, request_id: RequestId, out: &mut Outputs<A>) {
-        if let Some(PendingRead { query, received_at }) = self.pending_reads.remove(request_id) {
+        if let Some(PendingRead { query, received_at }) = self.pending_reads.remove(&request_id) {
             if let Some(received) = received_at
                 && self
                     .state_fresh_as_of

@@ -5,7 +5,6 @@ mod conn_table;
 mod digest;
 mod ids;
 mod payload;
-mod queue_map;
 mod request;
 mod rng;
 #[cfg(feature = "rng-ext")]
@@ -20,7 +19,6 @@ pub use ids::{
     RequestId, Revision, Round, SessionId, Txid, WriteId,
 };
 pub use payload::Payload;
-pub(crate) use queue_map::QueueMap;
 pub use request::{Operation, ReadLevel, RefuseReason, ReplicaResult};
 pub use rng::Rng;
 #[cfg(feature = "rng-ext")]

@@ -11,12 +11,13 @@
 //! The outcome of a sent write is unknown only if its deadline passes, if this node stops, or if a
 //! snapshot replaces the log entries that would show the outcome.
 
-use crate::types::{Instant, Micros, Payload, QueueMap, RefuseReason, RequestId, Revision, Txid};
+use crate::types::{Instant, Micros, Payload, RefuseReason, RequestId, Revision, Txid};
 use crate::zab::event::{Actions, Submission, Upcall};
 use crate::zab::history::entry::{Position, RequestOrigin};
 use crate::zab::message::ForwardedWrite;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use core::mem;
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct PendingWrite {
@@ -60,8 +61,8 @@ pub(crate) struct PendingRequests {
     /// The number of the first write that was not sent to a leader yet. All writes with lower
     /// numbers were sent.
     first_unsent_seq: u64,
-    writes: QueueMap<u64, PendingWrite>,
-    reads: QueueMap<RequestId, (ReadState, ReadDeadlines)>,
+    writes: BTreeMap<u64, PendingWrite>,
+    reads: BTreeMap<RequestId, (ReadState, ReadDeadlines)>,
     /// The reads in the state [`ReadState::Queued`], so that [`PendingRequests::start_read_index`]
     /// need not search all reads.
     queued_reads: BTreeSet<RequestId>,
@@ -73,7 +74,7 @@ pub(crate) struct PendingRequests {
     /// The reads in the state [`ReadState::AwaitingRevision`], in the order in which they can be
     /// answered.
     reads_by_revision: BTreeSet<(Revision, RequestId)>,
-    deadlines: QueueMap<(Instant, RequestKey), ()>,
+    deadlines: BTreeSet<(Instant, RequestKey)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -99,13 +100,13 @@ impl PendingRequests {
             write_bytes: 0,
             in_flight_bytes: 0,
             first_unsent_seq: 1,
-            writes: QueueMap::new(),
-            reads: QueueMap::new(),
+            writes: BTreeMap::new(),
+            reads: BTreeMap::new(),
             queued_reads: BTreeSet::new(),
             read_index_batches: BTreeMap::new(),
             reads_by_index: BTreeSet::new(),
             reads_by_revision: BTreeSet::new(),
-            deadlines: QueueMap::new(),
+            deadlines: BTreeSet::new(),
         }
     }
 
@@ -119,9 +120,9 @@ impl PendingRequests {
             rebase.shift_instant(&mut deadlines.deadline);
             rebase.shift_instant(&mut deadlines.next_check_at);
         }
-        for ((mut at, key), ()) in self.deadlines.take_all() {
+        for (mut at, key) in mem::take(&mut self.deadlines) {
             rebase.shift_instant(&mut at);
-            self.deadlines.insert((at, key), ());
+            self.deadlines.insert((at, key));
         }
     }
 
@@ -140,7 +141,7 @@ impl PendingRequests {
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.deadlines.first_key().map(|(at, _)| at)
+        self.deadlines.first().map(|(at, _)| *at)
     }
 
     /// Adds a write, which waits for a leader until the time `leader_deadline` or until its own
@@ -151,7 +152,7 @@ impl PendingRequests {
         self.next_seq += 1;
         self.write_bytes += body.len();
         let next_check_at = deadline.min(leader_deadline);
-        self.deadlines.insert((next_check_at, RequestKey::Write(seq)), ());
+        self.deadlines.insert((next_check_at, RequestKey::Write(seq)));
         let write = PendingWrite {
             request_id: Some(request_id),
             body,
@@ -181,7 +182,7 @@ impl PendingRequests {
     }
 
     pub(crate) fn has_unsent_writes(&self) -> bool {
-        self.writes.range_from(self.first_unsent_seq).next().is_some()
+        self.writes.range(self.first_unsent_seq..).next().is_some()
     }
 
     /// Marks waiting writes as sent, and returns them in arrival order. Stops once their total size
@@ -189,7 +190,7 @@ impl PendingRequests {
     pub(crate) fn take_writes_to_send(&mut self, mut budget: usize) -> Vec<ForwardedWrite> {
         let process_id = self.process_id;
         let mut batch = Vec::new();
-        for (seq, write) in self.writes.range_from_mut(self.first_unsent_seq) {
+        for (seq, write) in self.writes.range_mut(self.first_unsent_seq..) {
             if budget == 0 {
                 break;
             }
@@ -227,13 +228,13 @@ impl PendingRequests {
             self.writes.iter().filter(|(_, write)| !write.is_sent).map(|(seq, _)| *seq).collect();
         self.first_unsent_seq = self.next_seq;
         for seq in lost.iter().chain(&unsent) {
-            let Some(mut write) = self.writes.remove(*seq) else {
+            let Some(mut write) = self.writes.remove(seq) else {
                 continue;
             };
             if write.is_sent {
                 self.in_flight_bytes -= write.body.len();
             }
-            self.deadlines.remove((write.next_check_at, RequestKey::Write(*seq)));
+            self.deadlines.remove(&(write.next_check_at, RequestKey::Write(*seq)));
             if write.request_id.is_none() {
                 self.write_bytes -= write.body.len();
                 continue;
@@ -242,7 +243,7 @@ impl PendingRequests {
             write.is_sent = false;
             let seq = self.next_seq;
             self.next_seq += 1;
-            self.deadlines.insert((write.next_check_at, RequestKey::Write(seq)), ());
+            self.deadlines.insert((write.next_check_at, RequestKey::Write(seq)));
             self.writes.insert(seq, write);
         }
         requeued
@@ -293,7 +294,7 @@ impl PendingRequests {
         deadline: Instant,
     ) {
         let next_check_at = leader_deadline.min(deadline);
-        self.deadlines.insert((next_check_at, RequestKey::Read(request_id)), ());
+        self.deadlines.insert((next_check_at, RequestKey::Read(request_id)));
         self.reads
             .insert(request_id, (ReadState::Queued, ReadDeadlines { next_check_at, deadline }));
         self.queued_reads.insert(request_id);
@@ -306,7 +307,7 @@ impl PendingRequests {
         deadline: Instant,
         min_revision: Revision,
     ) {
-        self.deadlines.insert((deadline, RequestKey::Read(request_id)), ());
+        self.deadlines.insert((deadline, RequestKey::Read(request_id)));
         self.reads.insert(
             request_id,
             (
@@ -324,10 +325,9 @@ impl PendingRequests {
         if self.queued_reads.is_empty() {
             return None;
         }
-        let request_ids: Vec<RequestId> =
-            core::mem::take(&mut self.queued_reads).into_iter().collect();
+        let request_ids: Vec<RequestId> = mem::take(&mut self.queued_reads).into_iter().collect();
         for request_id in &request_ids {
-            if let Some((read, _)) = self.reads.get_mut(*request_id) {
+            if let Some((read, _)) = self.reads.get_mut(request_id) {
                 *read = ReadState::AwaitingIndex(read_index_id);
             }
         }
@@ -340,7 +340,7 @@ impl PendingRequests {
     /// entry `index` is applied.
     pub(crate) fn on_read_index(&mut self, read_index_id: u64, index: Txid) {
         for request_id in self.read_index_batches.remove(&read_index_id).into_iter().flatten() {
-            if let Some((read, _)) = self.reads.get_mut(request_id) {
+            if let Some((read, _)) = self.reads.get_mut(&request_id) {
                 *read = ReadState::AwaitingApply(index);
                 self.reads_by_index.insert((index, request_id));
             }
@@ -367,7 +367,7 @@ impl PendingRequests {
     /// node cannot serve them.
     pub(crate) fn refuse_queued_requests(&mut self, out: &mut Actions) {
         let why = RefuseReason::NoLeader;
-        let unsent = self.writes.range_from(self.first_unsent_seq);
+        let unsent = self.writes.range(self.first_unsent_seq..);
         for seq in unsent.map(|(seq, _)| *seq).collect::<Vec<_>>() {
             let request_id = self.remove_write(seq).and_then(|write| write.request_id);
             if let Some(request_id) = request_id {
@@ -386,7 +386,7 @@ impl PendingRequests {
     /// Refuses waiting writes that make the state grow, because there is no space for more data.
     pub(crate) fn refuse_state_growing_writes(&mut self, out: &mut Actions) {
         let unsent =
-            self.writes.range_from(self.first_unsent_seq).filter(|(_, write)| write.grows_state);
+            self.writes.range(self.first_unsent_seq..).filter(|(_, write)| write.grows_state);
         for seq in unsent.map(|(seq, _)| *seq).collect::<Vec<_>>() {
             let request_id = self.remove_write(seq).and_then(|write| write.request_id);
             let why = RefuseReason::NoSpace;
@@ -401,11 +401,11 @@ impl PendingRequests {
     /// lost.
     pub(crate) fn requeue_reads(&mut self, commit: Txid) {
         let uncommitted = self.reads_by_index.split_off(&(commit, RequestId::new(u64::MAX)));
-        let unanswered = core::mem::take(&mut self.read_index_batches).into_values().flatten();
+        let unanswered = mem::take(&mut self.read_index_batches).into_values().flatten();
         for request_id in
             unanswered.chain(uncommitted.into_iter().map(|(_, request_id)| request_id))
         {
-            if let Some((read, _)) = self.reads.get_mut(request_id) {
+            if let Some((read, _)) = self.reads.get_mut(&request_id) {
                 *read = ReadState::Queued;
                 self.queued_reads.insert(request_id);
             }
@@ -430,11 +430,11 @@ impl PendingRequests {
         out: &mut Actions,
     ) {
         let why = if has_leader { RefuseReason::Busy } else { RefuseReason::NoLeader };
-        while let Some((at, key)) = self.deadlines.first_key().filter(|(at, _)| *at <= now) {
-            self.deadlines.remove((at, key));
+        while let Some((at, key)) = self.deadlines.first().copied().filter(|(at, _)| *at <= now) {
+            self.deadlines.remove(&(at, key));
             match key {
                 RequestKey::Write(seq) => {
-                    let Some(write) = self.writes.get_mut(seq) else { continue };
+                    let Some(write) = self.writes.get_mut(&seq) else { continue };
                     if write.deadline <= now && write.is_sent && has_leader && !write.is_overdue {
                         write.is_overdue = true;
                         write.deadline = now.after(linger);
@@ -444,7 +444,7 @@ impl PendingRequests {
                     }
                     if write.deadline > now && (write.is_sent || has_leader) {
                         write.next_check_at = write.deadline;
-                        self.deadlines.insert((write.next_check_at, RequestKey::Write(seq)), ());
+                        self.deadlines.insert((write.next_check_at, RequestKey::Write(seq)));
                         continue;
                     }
                     let Some(write) = self.remove_write(seq) else { continue };
@@ -455,11 +455,11 @@ impl PendingRequests {
                         has_leader && deadlines.deadline > now
                     };
                     if let Some((_, deadlines)) =
-                        self.reads.get_mut(request_id).filter(may_keep_waiting)
+                        self.reads.get_mut(&request_id).filter(may_keep_waiting)
                     {
                         deadlines.next_check_at = deadlines.deadline;
                         self.deadlines
-                            .insert((deadlines.next_check_at, RequestKey::Read(request_id)), ());
+                            .insert((deadlines.next_check_at, RequestKey::Read(request_id)));
                         continue;
                     }
                     self.remove_read(request_id);
@@ -473,10 +473,10 @@ impl PendingRequests {
 
     /// Answers all requests, because the node stops.
     pub(crate) fn fail_all(&mut self, out: &mut Actions) {
-        for (_, write) in self.writes.take_all() {
+        for (_, write) in mem::take(&mut self.writes) {
             self.fail_write(write, RefuseReason::Stopping, out);
         }
-        for (request_id, _) in self.reads.take_all() {
+        for (request_id, _) in mem::take(&mut self.reads) {
             out.upcall(Upcall::Refuse { ticket: request_id, why: RefuseReason::Stopping });
         }
         let next_seq = self.next_seq;
@@ -513,21 +513,21 @@ impl PendingRequests {
     }
 
     fn remove_write(&mut self, seq: u64) -> Option<PendingWrite> {
-        let write = self.writes.remove(seq)?;
+        let write = self.writes.remove(&seq)?;
         self.write_bytes -= write.body.len();
         if write.is_sent {
             self.in_flight_bytes -= write.body.len();
         }
-        self.deadlines.remove((write.next_check_at, RequestKey::Write(seq)));
+        self.deadlines.remove(&(write.next_check_at, RequestKey::Write(seq)));
         Some(write)
     }
 
     fn remove_read(&mut self, request_id: RequestId) {
-        let Some((read, ReadDeadlines { next_check_at, .. })) = self.reads.remove(request_id)
+        let Some((read, ReadDeadlines { next_check_at, .. })) = self.reads.remove(&request_id)
         else {
             return;
         };
-        self.deadlines.remove((next_check_at, RequestKey::Read(request_id)));
+        self.deadlines.remove(&(next_check_at, RequestKey::Read(request_id)));
         match read {
             ReadState::Queued => {
                 self.queued_reads.remove(&request_id);
