@@ -4,7 +4,7 @@ mod command_error;
 mod key_value;
 mod reply;
 mod reply_kind;
-pub(crate) mod request;
+mod request;
 mod sessions;
 mod txn;
 pub(crate) mod watches;
@@ -14,7 +14,7 @@ pub use reply_kind::ReplyKind;
 pub use request::ClientRequest;
 
 use crate::error::DecodeError;
-use crate::fast_path::{replies, requests};
+use crate::fast_path::replies;
 use crate::frame::{self, Frame, Kind};
 use crate::wire;
 use bytes::Bytes;
@@ -53,10 +53,7 @@ pub fn subscription_id(frame: &Frame<'_>) -> Option<u64> {
 /// [`RequestResult::Invalid`].
 pub fn decode_request(frame: &Frame<'_>) -> Result<ClientRequest, DecodeError> {
     frame.check_version(VERSIONS)?;
-    match requests::try_decode(frame.body()) {
-        Some(request) => Ok(request),
-        None => wire::ClientRequest::decode(frame.body())?.try_into(),
-    }
+    wire::ClientRequest::decode(frame.body())?.try_into()
 }
 
 /// Counts the checks and steps in a request's transaction without decoding them.

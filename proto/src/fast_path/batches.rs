@@ -3,6 +3,9 @@
 //!
 //! This decoder only accepts the encoding that this project writes, and only proposals whose
 //! entries are all commands. Prost decodes all other messages.
+//!
+//! Without this module, a write takes 2,755 more instructions on three nodes
+//! (`cargo bench -p zabkeeper-proto --bench instructions`), which is 1 to 2 % of their CPU time.
 
 use crate::convert::decode_revision;
 use crate::fast_path::fields::FieldReader;
@@ -19,9 +22,10 @@ const MAX_RESERVED_ELEMENTS: usize = 64;
 /// Decodes a proposal or forwarded requests. Returns `None` if the message must be decoded by
 /// prost.
 pub(crate) fn try_decode(body: &[u8]) -> Option<Message> {
-    let (propose, forward) =
-        (FieldReader(body).read_bytes(PROPOSE_TAG)?, FieldReader(body).read_bytes(FORWARD_TAG)?);
-    propose.or(forward)?;
+    let is_proposal = FieldReader(body).read_bytes(PROPOSE_TAG)?.is_some();
+    if !is_proposal && FieldReader(body).read_bytes(FORWARD_TAG)?.is_none() {
+        return None;
+    }
     // All commands of the message share this block, which is freed with the last of them. The log
     // drops the commands at about the same time, so sharing the block wastes hardly any memory.
     let frame = Payload::from(body);

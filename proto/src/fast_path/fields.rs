@@ -1,5 +1,5 @@
 //! Decodes messages whose fields are in the order in which this project writes them. Prost decodes
-//! all other messages.
+//! all other messages. The gain is stated in `batches.rs`, which is built on this module.
 
 use zabkeeper_core::types::{Epoch, Txid};
 
@@ -14,18 +14,7 @@ pub(crate) struct FieldReader<'a>(pub(crate) &'a [u8]);
 impl<'a> FieldReader<'a> {
     /// The number in field `tag`, or 0 if the field is absent.
     pub(crate) fn read_uint64(&mut self, tag: u8) -> Option<u64> {
-        match self.consume_key(tag, WIRE_TYPE_VARINT) {
-            true => self.read_varint(),
-            false => Some(0),
-        }
-    }
-
-    /// The number in field `tag`, if the field is present.
-    pub(crate) fn read_optional_uint64(&mut self, tag: u8) -> Option<Option<u64>> {
-        match self.consume_key(tag, WIRE_TYPE_VARINT) {
-            true => self.read_varint().map(Some),
-            false => Some(None),
-        }
+        if self.consume_key(tag, WIRE_TYPE_VARINT) { self.read_varint() } else { Some(0) }
     }
 
     /// The fixed-size number (8 bytes) in field `tag`, or 0 if the field is absent.
@@ -65,6 +54,7 @@ impl<'a> FieldReader<'a> {
     /// Otherwise, returns false.
     fn consume_key(&mut self, tag: u8, wire_type: u8) -> bool {
         debug_assert!(tag < 32, "a key of more than two bytes");
+        // The key is `tag << 3 | wire_type` as a varint, which needs a second byte from tag 16 on.
         let key = [(tag & 0xf) << 3 | wire_type | (tag >> 4 << 7), tag >> 4];
         let rest = match tag {
             0..16 => self.0.strip_prefix(&key[..1]),

@@ -1,5 +1,9 @@
 //! Encodes the two most frequent replies without prost: the results of a successful write, and of a
 //! successful read of a key.
+//!
+//! Without this module, a write takes 637 more instructions and a read 1,332 more
+//! (`cargo bench -p zabkeeper-proto --bench instructions`). For a read, that is about 2 % of the
+//! nodes' CPU time.
 
 use crate::fast_path::small_buf::{SmallBuf, delimited_len, uint64_field_len};
 use prost::encoding::encoded_len_varint;
@@ -124,10 +128,10 @@ mod tests {
         for (path, size) in [("", 0), ("a", 1), (&*"a".repeat(4096), 1 << 20)] {
             let value = vec![7; size].into();
             let key_value = KeyValue { path: Path::parse(path).unwrap(), value: Some(value), stat };
-            let answer = Response::KeyValue(Some(key_value));
+            let response = Response::KeyValue(Some(key_value));
             check_against_prost(&ClientReply {
                 id,
-                result: RequestResult::Done { revision: max_revision, response: answer },
+                result: RequestResult::Done { revision: max_revision, response },
             });
         }
     }

@@ -150,9 +150,9 @@ mod tests {
             for id in 0..1000 {
                 let revision = Revision::new(revision);
                 let changes = vec![RevisionChanges { revision, effects: effects.clone() }];
-                let answer = Response::Changes(WatchReport { changes, status: WatchStatus::Live });
-                let reply =
-                    ClientReply { id, result: RequestResult::Done { revision, response: answer } };
+                let response =
+                    Response::Changes(WatchReport { changes, status: WatchStatus::Live });
+                let reply = ClientReply { id, result: RequestResult::Done { revision, response } };
                 let (mut cached, mut uncached) = (Vec::new(), Vec::new());
                 encoder.encode(&reply, &mut cached);
                 encode_reply(&reply, &mut uncached);
