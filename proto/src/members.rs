@@ -19,20 +19,16 @@ impl From<&OperatorRequest> for wire::admin_request::Request {
         match request {
             OperatorRequest::Identify => Self::Identify(wire::Empty {}),
             OperatorRequest::Diagnose(request) => Self::Diagnostic(request.into()),
-            OperatorRequest::Execute(AdminRequest::MoveLeader(to)) => {
-                Self::MoveLeader(to.map_or(0, NodeId::get))
-            }
-            OperatorRequest::Execute(AdminRequest::Change(change)) => {
-                Self::Change(wire::ChangeMembers {
+            OperatorRequest::Execute(request) => match request {
+                AdminRequest::MoveLeader(to) => Self::MoveLeader(to.map_or(0, NodeId::get)),
+                AdminRequest::Change(change) => Self::Change(wire::ChangeMembers {
                     id: change.id.get(),
                     base: Some(change.base.into()),
                     steps: change.steps.iter().map(wire::ChangeStep::from).collect(),
-                })
-            }
-            OperatorRequest::Execute(AdminRequest::Cancel(id)) => Self::Cancel(id.get()),
-            OperatorRequest::Execute(AdminRequest::RaiseLevel(level)) => {
-                Self::RaiseLevel(level.get().into())
-            }
+                }),
+                AdminRequest::Cancel(id) => Self::Cancel(id.get()),
+                AdminRequest::RaiseLevel(level) => Self::RaiseLevel(level.get().into()),
+            },
             _ => unknown_variant(),
         }
     }

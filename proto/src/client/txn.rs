@@ -210,8 +210,10 @@ impl From<&StepResult> for wire::Stepped {
         use wire::stepped::Stepped as Wire;
         let step_result = match step_result {
             StepResult::CheckPassed => Wire::Held(wire::Empty {}),
-            StepResult::Read(None) => Wire::NoNode(wire::Empty {}),
-            StepResult::Read(Some(key_value)) => Wire::Node(key_value.into()),
+            StepResult::Read(key_value) => match key_value {
+                None => Wire::NoNode(wire::Empty {}),
+                Some(key_value) => Wire::Node(key_value.into()),
+            },
             StepResult::Written(stat) => Wire::Written((*stat).into()),
             StepResult::CreatedSequential(path, stat) => Wire::Named(wire::Node {
                 path: path_to_wire(path),
