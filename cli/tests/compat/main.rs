@@ -41,8 +41,8 @@ mod v0_1_0 {
 )]
 #[path = "0.2.0"]
 mod v0_2_0 {
-    // `sim/tests/cluster.rs` runs `simulation.rs`, so that this crate does not depend on the
-    // simulator.
+    // `sim/tests/simulated/cluster.rs` runs `simulation.rs`, so that this crate does not depend on
+    // the simulator.
     #[rustfmt::skip]
     pub(super) mod client;
 }
