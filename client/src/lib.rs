@@ -68,6 +68,7 @@ pub use zabkeeper_core::client::{Position, PositionError, SessionState, WatchEve
 pub use zabkeeper_core::zab::{
     FollowerStatus, HealthIssue, Membership, MisaddressedVotes, RoleStatus, Status,
 };
+#[doc(no_inline)]
 pub use zabkeeper_core::{api, store, types};
 
 #[doc(hidden)]

@@ -30,7 +30,7 @@ pub mod storage;
 pub mod text;
 mod v0_1;
 
-#[doc(inline)]
+#[doc(no_inline)]
 pub use zabkeeper_client as client;
 
 #[doc(hidden)]

@@ -1,6 +1,6 @@
 //! The metadata tree: the application that Zabkeeper replicates.
 //!
-//! [`Store`] is an ordered map from keys to nodes. A key is a [`Path`](crate::api::Path) in which
+//! [`Store`] is an ordered map from keys to nodes. A key is a [`crate::api::Path`] in which
 //! NUL replaces `/`. NUL sorts before all other characters, so each subtree is a contiguous range
 //! of the map.
 //!
