@@ -1,11 +1,12 @@
 //! Support for tests of membership changes: nodes that join, operator commands, and a writing
 //! client.
 
-use crate::cli_support::{RunOutput, TestProcess, run, zabkeeper_command};
+use crate::cli_support::{RunOutput, TestProcess, run, wait_until, zabkeeper_command};
 use crate::ensemble_support::key;
 use serde_json::Value;
-use std::fs::File;
+use std::fs::{self, File};
 use std::path::PathBuf;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
@@ -48,11 +49,30 @@ impl TestMachine {
     }
 
     pub(crate) fn log(&self) -> String {
-        std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
+        fs::read_to_string(self.dir.path().join("log")).unwrap_or_default()
     }
 
     pub(crate) fn data_dir(&self) -> PathBuf {
         self.dir.path().join("data")
+    }
+
+    /// Copies the data directory of the running node. The node is paused meanwhile, because `cp`
+    /// fails if a file is renamed after it has listed the directory.
+    pub(crate) fn copy_data_to(&self, other: &Self) {
+        let process = self.process.as_ref().unwrap();
+        process.signal("STOP");
+        let is_stopped = |thread: fs::DirEntry| {
+            let status = fs::read_to_string(thread.path().join("status"));
+            status.is_ok_and(|status| status.contains("State:\tT"))
+        };
+        let threads = format!("/proc/{}/task", process.child.id());
+        wait_until("all threads of the node are stopped", || {
+            fs::read_dir(&threads).unwrap().flatten().all(is_stopped)
+        });
+        let copied =
+            Command::new("cp").arg("-r").args([self.data_dir(), other.data_dir()]).status();
+        process.signal("CONT");
+        assert!(copied.unwrap().success());
     }
 
     /// Waits until the node serves clients.

@@ -8,7 +8,6 @@ use crate::machine::{
 };
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::process::Command;
 use std::thread;
 use std::time::Duration;
 use zabkeeper_runtime_mio::client::{Client, ClientOptions, Operations};
@@ -295,8 +294,7 @@ fn a_copy_of_a_running_node_does_not_replace_its_addresses() {
     ]);
     original.wait_until_ready();
     let mut copy = TestMachine::new();
-    let copied = Command::new("cp").arg("-r").args([original.data_dir(), copy.data_dir()]).status();
-    assert!(copied.unwrap().success());
+    original.copy_data_to(&copy);
     copy.start_joining(&ensemble.endpoint(0));
     wait_until("the copy notices the original", || {
         copy.log().contains("another process already runs as n4")
