@@ -41,7 +41,7 @@ pub fn check_response(
             ensure!(
                 log.response(*revision).is_some_and(|first| is_same_response(first, response)),
                 "AnsweredIsCommitted (26)",
-                "{:?} at {revision} led to {:?}, the client is told {response:?}",
+                "{:?} at {revision} led to {:?}, but the client received {response:?}",
                 call.op,
                 log.response(*revision)
             );
@@ -60,7 +60,7 @@ pub fn check_response(
             ensure!(
                 log.is_correct_response(&call.query, *applied, response),
                 "NoUncommittedRead (22)",
-                "{:?} at {applied} is not what the client of {:?} is told: {response:?}",
+                "{:?} at {applied} differs from the response to {:?}: {response:?}",
                 call.query,
                 call.op
             );

@@ -184,7 +184,7 @@ fn explain_violation(key: u32, ordered_verdict: Verdict, key_ops: &[KeyOp]) -> S
     let mut key_ops = key_ops.to_vec();
     complete_observed_writes(&mut key_ops);
     let count = key_ops.len();
-    let message = format!("what clients were told of their {count} calls on k/{key}");
+    let message = format!("the results of the {count} client calls on k/{key}");
     match (check_linearizable(&key_ops, MAX_SEARCH_STATES), ordered_verdict) {
         (Verdict::Violated, _) => {
             format!("Linearizable (23): no order whatever explains {message}")

@@ -226,7 +226,7 @@ impl World {
             ensure!(
                 outcome.is_some_and(|outcome| *outcome != WriteOutcome::Refused),
                 "AnsweredIsCommitted (26)",
-                "{id} commits write {write}, of which its client was told {outcome:?}"
+                "{id} commits write {write}, but its client received {outcome:?}"
             );
         }
         self.history.make_mut().committed.push(entry);

@@ -12,7 +12,7 @@ use zabkeeper_proto::ReplyEncoder;
 /// buffer counts towards the memory budget.
 pub(super) trait ClientCodec: Send {
     /// Decodes the first request in `input`, which contains all bytes that were not consumed yet.
-    fn decode_request(&mut self, input: &[u8]) -> Result<Decoded, InvalidInput>;
+    fn decode_request(&mut self, input: &[u8]) -> Result<DecodedRequest, InvalidInput>;
 
     /// Appends a reply, or the report of a watch, to `output`.
     fn encode_reply(&mut self, reply: Reply<'_>, cache: &mut EncodingCache, output: &mut Vec<u8>);
@@ -28,7 +28,7 @@ pub(super) trait ClientCodec: Send {
 }
 
 #[derive(Debug)]
-pub(super) struct Decoded {
+pub(super) struct DecodedRequest {
     /// Number of bytes to remove from the start of the input.
     pub(super) consumed_bytes: usize,
     pub(super) progress: RequestProgress,

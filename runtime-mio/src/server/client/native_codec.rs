@@ -1,6 +1,6 @@
 //! The codec for Zabkeeper's own client protocol.
 
-use super::codec::{ClientCodec, Decoded, EncodingCache, InvalidInput, RequestProgress};
+use super::codec::{ClientCodec, DecodedRequest, EncodingCache, InvalidInput, RequestProgress};
 use crate::build_info;
 use crate::server::protocol_error::ProtocolError;
 use zabkeeper_core::api::{Op, Refusal, RequestResult, Response};
@@ -34,7 +34,7 @@ pub(super) struct NativeCodec {
 }
 
 impl ClientCodec for NativeCodec {
-    fn decode_request(&mut self, input: &[u8]) -> Result<Decoded, InvalidInput> {
+    fn decode_request(&mut self, input: &[u8]) -> Result<DecodedRequest, InvalidInput> {
         let (skipped, input) = input.split_at(self.bytes_to_skip.min(input.len()));
         self.bytes_to_skip -= skipped.len();
         let mut decoded = if self.bytes_to_skip > 0 {
@@ -77,12 +77,12 @@ impl NativeCodec {
         }
     }
 
-    fn decode_first_frame(&mut self, input: &[u8]) -> Result<Decoded, ProtocolError> {
+    fn decode_first_frame(&mut self, input: &[u8]) -> Result<DecodedRequest, ProtocolError> {
         if input.is_empty() {
             return Ok(partial_request(0));
         }
         match frame::parse(input, frame::Kind::Request, self.max_request_bytes) {
-            Ok(Some(frame)) => Ok(Decoded {
+            Ok(Some(frame)) => Ok(DecodedRequest {
                 consumed_bytes: frame.encoded_len(),
                 progress: RequestProgress::Complete(self.decode_body(&frame)?),
             }),
@@ -94,14 +94,14 @@ impl NativeCodec {
         }
     }
 
-    fn incomplete_frame(&self, input: &[u8]) -> Decoded {
+    fn incomplete_frame(&self, input: &[u8]) -> DecodedRequest {
         let missing_bytes =
             frame::missing_bytes(input, frame::Kind::Request, self.max_request_bytes);
         partial_request(input.len() + missing_bytes.unwrap_or_default())
     }
 
     /// Refuses a request whose body of `body_len` bytes is too long, as soon as its id has arrived.
-    fn refuse_oversized(&mut self, input: &[u8], body_len: usize) -> Decoded {
+    fn refuse_oversized(&mut self, input: &[u8], body_len: usize) -> DecodedRequest {
         let consumed_bytes = frame::HEADER_BYTES + REQUEST_ID_PREFIX_BYTES;
         let Some(body_prefix) = input.get(frame::HEADER_BYTES..consumed_bytes) else {
             return self.incomplete_frame(input);
@@ -109,7 +109,7 @@ impl NativeCodec {
         self.bytes_to_skip = body_len - body_prefix.len();
         let id = client::peek_request_id(body_prefix);
         let request = rejected_request(id, RequestResult::Refused(Refusal::TooLarge));
-        Decoded { consumed_bytes, progress: RequestProgress::Complete(request) }
+        DecodedRequest { consumed_bytes, progress: RequestProgress::Complete(request) }
     }
 
     /// Returns an error only if the request cannot even be answered.
@@ -151,8 +151,8 @@ impl NativeCodec {
     }
 }
 
-const fn partial_request(min_bytes: usize) -> Decoded {
-    Decoded { consumed_bytes: 0, progress: RequestProgress::Partial { min_bytes } }
+const fn partial_request(min_bytes: usize) -> DecodedRequest {
+    DecodedRequest { consumed_bytes: 0, progress: RequestProgress::Partial { min_bytes } }
 }
 
 /// A request that is not executed, but answered with `result`.

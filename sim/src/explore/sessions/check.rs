@@ -61,7 +61,7 @@ impl World {
         ensure!(
             Some(&result) == first || result.1 == Response::Session(Err(SessionError::Gap)),
             "SessionExactlyOnce (24)",
-            "command {} led to {first:?}, and who asks for it after entry {} is told {result:?}",
+            "command {} led to {first:?}, but a retry after entry {} receives {result:?}",
             seq.sequence,
             replica.applied_count
         );

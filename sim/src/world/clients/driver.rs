@@ -370,7 +370,7 @@ impl World {
         ensure!(
             action.is_some(),
             "answers come in the order of the requests",
-            "client {client} is told {reply:?} by {}, and waits for another answer",
+            "client {client} received {reply:?} from {}, but expects another reply",
             link.node
         );
         match action {
