@@ -2,7 +2,9 @@
 
 use super::key::Key;
 use super::path::{self, Path};
+use super::zookeeper::acl::{Acl, Permissions, ZkIds};
 use crate::types::Payload;
+use alloc::sync::Arc;
 
 /// A change to one key. A command's changes are ordered: a key is created after its parent, and
 /// deleted before its parent.
@@ -18,6 +20,15 @@ pub struct Effect {
     pub access: u32,
     /// The new value, if one was set.
     pub value: Option<Payload>,
+    /// `None` if everybody may read the key and its parent.
+    pub(crate) acls: Option<Arc<EffectAcls>>,
+}
+
+/// The ACLs at the time of a change. The store may have dropped them when the change is reported.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct EffectAcls {
+    pub(crate) node: Acl,
+    pub(crate) parent: Acl,
 }
 
 impl Effect {
@@ -28,19 +39,19 @@ impl Effect {
         (before, after): (Option<u64>, Option<u64>),
         value: Option<Payload>,
     ) -> Self {
-        Self { key: path.to_key(), before, after, access: 0, value }
+        Self { key: path.to_key(), before, after, access: 0, value, acls: None }
     }
 
     /// Returns a copy of the change, without the new value.
     pub fn without_value(&self) -> Self {
-        Self { key: self.key.clone(), value: None, ..*self }
+        Self { key: self.key.clone(), value: None, acls: self.acls.clone(), ..*self }
     }
 
     /// Returns a copy of the change. If its value is a small part of a shared buffer, the value is
     /// copied, so that the change does not keep the whole buffer in memory.
     pub fn with_unshared_value(&self) -> Self {
         let value = self.value.as_ref().map(Payload::compacted);
-        Self { key: self.key.clone(), value, ..*self }
+        Self { key: self.key.clone(), value, acls: self.acls.clone(), ..*self }
     }
 
     /// Replaces the change's key with the deepest common parent of that key and `key`. The change
@@ -48,8 +59,25 @@ impl Effect {
     pub(crate) fn widen_to_cover(&mut self, key: &str) {
         let parent = path::common_ancestor_key(key, &self.key);
         if *parent != *self.key {
-            *self = Self { key: parent.into(), before: None, after: None, access: 0, value: None };
+            *self = Self {
+                key: parent.into(),
+                before: None,
+                after: None,
+                access: 0,
+                value: None,
+                acls: None,
+            };
         }
+    }
+
+    /// True if a connection with these ids may read the changed key.
+    pub(crate) fn is_readable_by(&self, ids: &ZkIds) -> bool {
+        self.acls.as_ref().is_none_or(|acls| acls.node.permits(ids, Permissions::READ))
+    }
+
+    /// True if a connection with these ids may list the children of the changed key's parent.
+    pub(crate) fn is_parent_readable_by(&self, ids: &ZkIds) -> bool {
+        self.acls.as_ref().is_none_or(|acls| acls.parent.permits(ids, Permissions::READ))
     }
 
     /// Path of the changed key.

@@ -17,6 +17,7 @@ mod session;
 mod stat;
 mod txn;
 mod watch;
+mod zookeeper;
 
 pub use effects::{Effect, common_ancestor, total_effect_bytes};
 pub use error::{CommandError, WriteResult};
@@ -37,3 +38,13 @@ pub use txn::{
     Check, CreateMode, ExpectedState, ParentPolicy, Step, StepResult, Txn, TxnFailure, TxnResult,
 };
 pub use watch::{RevisionChanges, Watch, WatchReport, WatchScope, WatchStatus};
+pub use zookeeper::acl::{Acl, AclEntry, AclScheme, Permissions, ZkId, ZkIds};
+pub use zookeeper::error::ZkError;
+pub use zookeeper::names::{NameList, is_valid_znode_name};
+pub use zookeeper::read::{ZkQuery, ZkRead};
+pub use zookeeper::request::{ZkConnect, ZkRequest};
+pub use zookeeper::response::{ZkOpFailure, ZkOpResult, ZkResponse, ZkStat};
+pub use zookeeper::watch::{
+    ZkEvent, ZkEventKind, ZkWatch, ZkWatchCounts, ZkWatchFilter, ZkWatchKind,
+};
+pub use zookeeper::write::{ANY_VERSION, ZOOKEEPER_FEATURE_LEVEL, ZkCommand, ZkLifetime, ZkOp};

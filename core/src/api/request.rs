@@ -5,6 +5,9 @@ use super::path::Path;
 use super::session::{Attachment, SessionCommand, SessionSeq};
 use super::txn::Txn;
 use super::watch::Watch;
+use super::zookeeper::read::ZkQuery;
+use super::zookeeper::request::ZkRequest;
+use super::zookeeper::write::ZkCommand;
 use crate::types::{Operation, Payload, ReadLevel, Revision, SessionId};
 use alloc::boxed::Box;
 
@@ -52,6 +55,8 @@ pub enum Command {
     /// A command with its sequence number in a session. The command takes effect exactly once,
     /// however often the client sends it. Session commands cannot be sequenced.
     Sequenced(SessionSeq, Box<Self>),
+    /// A command of a ZooKeeper client. The native protocol cannot express it.
+    ZooKeeper(ZkCommand),
 }
 
 /// A read of the tree.
@@ -93,6 +98,8 @@ pub enum Query {
         /// changes after this revision. With `None`, it reports only future changes.
         after: Option<Revision>,
     },
+    /// A read of a ZooKeeper client. The native protocol cannot express it.
+    ZooKeeper(Box<ZkQuery>),
 }
 
 impl Query {
@@ -125,6 +132,8 @@ pub enum Op {
     Status,
     /// A request of an operator to the node that receives it.
     Operator(Box<OperatorRequest>),
+    /// A packet on the ZooKeeper port. The native protocol cannot express it.
+    ZooKeeper(ZkRequest),
 }
 
 impl Op {
@@ -147,6 +156,7 @@ impl Operation for Op {
             Self::Write(Command::Sequenced(..) | Command::Session(_)) => false,
             Self::Write(_) => true,
             Self::Operator(request) => matches!(**request, OperatorRequest::Execute(_)),
+            Self::ZooKeeper(request) => matches!(request, ZkRequest::Write(_)),
             Self::Read { .. } | Self::Status => false,
         }
     }
@@ -163,6 +173,7 @@ impl Operation for Op {
             Self::Write(Command::Txn(txn)) => txn.has_revision_check(),
             Self::Write(command) => matches!(command, Command::Sequenced(..)),
             Self::Read { query, .. } => matches!(query, Query::Session(_)),
+            Self::ZooKeeper(_) => true,
             Self::Status | Self::Operator(_) => false,
         }
     }

@@ -6,6 +6,7 @@ use super::session::{SessionError, SessionInfo};
 use super::stat::KeyValue;
 use super::txn::{StepResult, TxnResult};
 use super::watch::WatchReport;
+use super::zookeeper::response::ZkResponse;
 use crate::zab::Status;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -42,6 +43,8 @@ pub enum Response {
     /// up to the response's revision, unless [`WatchReport::status`] says that some changes are
     /// lost.
     Changes(WatchReport),
+    /// A reply or event for a ZooKeeper client.
+    ZooKeeper(ZkResponse),
 }
 
 impl Response {
@@ -73,6 +76,7 @@ impl Response {
                 report.changes.iter().map(|entry| total_effect_bytes(&entry.effects)).sum()
             }
             Self::Sessions { sessions, .. } => sessions.len() * element_bytes,
+            Self::ZooKeeper(response) => response.memory_bytes(element_bytes),
             _ => 0,
         }
     }

@@ -23,7 +23,7 @@ pub use state_machine::{StateMachine, StateMachineApp};
 
 use crate::types::{
     ConnId, Digest, Instant, Micros, NodeId, Now, ReadLevel, RefuseReason, ReplicaResult,
-    RequestId, SessionId, Txid,
+    RequestId, Revision, SessionId, Txid,
 };
 use crate::zab::{
     Actions, CommandFilter, Config, Event, HealthIssue, Message, Node, Position, ProbeResult,
@@ -262,6 +262,17 @@ impl<A: Application> Replica<A> {
         let since_leader_contact =
             self.last_leader_contact.map(|at| self.node.latest_time().since(at));
         Status { digest: self.app.digest(), applied, revision, led: since_leader_contact, ..status }
+    }
+
+    /// The revision of the last applied entry.
+    pub fn applied_revision(&self) -> Revision {
+        self.applied_position.revision
+    }
+
+    /// True if the node has been without a leader for longer than requests wait for one.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        let is_recent = |at| self.node.latest_time().since(at) <= self.node.leader_wait();
+        !self.node.is_serving() && !self.last_leader_contact.is_some_and(is_recent)
     }
 
     /// The consensus node, for inspection.

@@ -119,7 +119,7 @@ impl Service {
     /// The reason to refuse a request regardless of its origin, if there is one.
     pub(super) fn node_refusal(&self, op: &Op) -> Option<Refusal> {
         match op {
-            Op::Status | Op::Operator(_) => None,
+            Op::Status | Op::Operator(_) | Op::ZooKeeper(_) => None,
             _ if self.is_stopping => Some(Refusal::Stopping),
             Op::Write(command) if command.max_value_bytes() > self.limits.max_value_bytes => {
                 Some(Refusal::TooLarge)
@@ -289,6 +289,9 @@ impl Service {
                         Ok(()) => status_result(transport.status()),
                         Err(rejection) => *rejection,
                     });
+            }
+            Ok(Op::ZooKeeper(_)) => {
+                pending.result = Some(RequestResult::Refused(Refusal::Unsupported))
             }
             Err(result) => pending.result = Some(*result),
         }

@@ -43,6 +43,10 @@ pub struct Limits {
     /// Backlog of the disk, in bytes, above which new writes must wait. They must also wait while
     /// the pending writes of clients exceed half of this size.
     pub max_disk_backlog_bytes: usize,
+    /// Memory budget of the watches and unsent events of ZooKeeper's clients, in bytes.
+    pub zookeeper_watch_bytes: usize,
+    /// Longest time for which a ZooKeeper client stays connected while the node has no leader.
+    pub leader_wait: Micros,
 }
 
 /// Backlog of the disk and of the replica.
@@ -115,6 +119,8 @@ impl Default for Limits {
             idle_timeout: Micros::millis(3_600_000),
             work_per_iteration: 2 << 10,
             max_disk_backlog_bytes: 64 << 20,
+            zookeeper_watch_bytes: 256 << 20,
+            leader_wait: Micros::millis(2_000),
         }
     }
 }

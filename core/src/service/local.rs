@@ -41,6 +41,10 @@ impl Service {
                 let reason = "send requests of operators to the node's client port".into();
                 self.local_replies.push_back((caller_id, RequestResult::Invalid(reason)));
             }
+            Ok(Op::ZooKeeper(_)) => {
+                let reason = "send ZooKeeper's requests to the node's ZooKeeper port".into();
+                self.local_replies.push_back((caller_id, RequestResult::Invalid(reason)));
+            }
             Err(result) => self.local_replies.push_back((caller_id, *result)),
         }
     }

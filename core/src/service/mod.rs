@@ -50,7 +50,8 @@ mod writing;
 
 pub use limits::{Limits, NodeBacklog};
 pub use transport::{
-    ClientFault, InboundRequest, NextRequest, Reply, SocketReadResult, SocketWriteResult, Transport,
+    ClientFault, InboundRequest, NextRequest, Reply, SocketReadResult, SocketWriteResult,
+    Transport, ZkNodeState,
 };
 
 use crate::api::{Query, RequestResult, Response};

@@ -1,8 +1,13 @@
 //! Interface through which the [`Service`](super::Service) reads and writes its connections. The
 //! runtime and the simulator implement it.
 
-use crate::api::{Command, Op, OperatorRequest, Query, Refusal, RequestResult, Response};
-use crate::types::{ConnId, Instant, Micros};
+use crate::api::{
+    Command, Op, OperatorRequest, Query, Refusal, RequestResult, Response, ZOOKEEPER_FEATURE_LEVEL,
+    ZkWatchCounts,
+};
+use crate::replica::Replica;
+use crate::store::Store;
+use crate::types::{ClusterId, ConnId, Instant, Micros, Payload, Revision};
 use crate::zab::Status;
 use alloc::boxed::Box;
 
@@ -62,9 +67,46 @@ pub trait Transport {
         0
     }
 
+    /// The state of this node, for the handshake of a ZooKeeper client. `None` if the node cannot
+    /// open sessions: it has been without a leader for long, or has not reached
+    /// [`ZOOKEEPER_FEATURE_LEVEL`](crate::api::ZOOKEEPER_FEATURE_LEVEL).
+    fn zookeeper_node_state(&mut self) -> Option<ZkNodeState> {
+        None
+    }
+
+    /// The reply to a four-letter word on the connection `conn`.
+    fn four_letter_word(
+        &mut self,
+        _conn: ConnId,
+        _word: [u8; 4],
+        _watches: ZkWatchCounts,
+    ) -> Payload {
+        Payload::from([].as_slice())
+    }
+
     /// True if the current iteration of the event loop has used up its time for clients. Returning
     /// true restarts the timer, so that the next queue of connections gets time too.
     fn is_out_of_time(&mut self) -> bool;
+}
+
+/// What the handshake of a ZooKeeper client depends on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ZkNodeState {
+    pub(super) cluster: ClusterId,
+    pub(super) applied: Revision,
+}
+
+impl ZkNodeState {
+    /// The result of [`Transport::zookeeper_node_state`] for a replica.
+    pub fn of(replica: &Replica<Store>) -> Option<Self> {
+        if replica.app().feature_level() < ZOOKEEPER_FEATURE_LEVEL || replica.is_cut_off() {
+            return None;
+        }
+        Some(Self {
+            cluster: replica.node().ensemble().committed().cluster()?,
+            applied: replica.applied_revision(),
+        })
+    }
 }
 
 /// Result of reading from a connection.
@@ -149,4 +191,18 @@ pub enum ClientFault {
     MemoryPressure,
     /// There are too many status-only connections, and this is the oldest one.
     TooManyStatusOnly,
+    /// A ZooKeeper client has seen a zxid that this node has not applied.
+    ZxidAhead,
+    /// The node cannot serve a ZooKeeper client: it has no leader, no free slot or too low a
+    /// feature level, is stopping, or has installed a snapshot.
+    Unavailable,
+    /// A request of a ZooKeeper client was refused for this reason. The protocol has no error code
+    /// for that.
+    Refused(Refusal),
+    /// The result of a ZooKeeper client's write is unknown.
+    UnknownResult,
+    /// The session of a ZooKeeper client has ended, or has moved to another connection.
+    SessionLost,
+    /// ZooKeeper's watches and events exceed their budget, and this connection uses the most.
+    WatchMemory,
 }

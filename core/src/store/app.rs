@@ -61,6 +61,9 @@ impl Application for Store {
                 Response::List(self.list(path, *recursive, after.as_ref(), *limit, *with_values))
             }
             Query::Watch { watch, after } => Response::Changes(self.changes_since(watch, *after)),
+            Query::ZooKeeper(_) => Response::ZooKeeper(crate::api::ZkResponse::Error(
+                crate::api::ZkError::Unimplemented,
+            )),
             Query::Session(attachment) => self.query_session(*attachment),
             Query::Sessions { after, limit } => self.list_sessions(*after, *limit),
         }
@@ -72,6 +75,7 @@ impl Application for Store {
             | Response::KeyValue(_)
             | Response::List(None)
             | Response::Status(_)
+            | Response::ZooKeeper(_)
             | Response::Session(_) => 1,
             Response::Sessions { sessions, .. } => 1 + sessions.len(),
             Response::Txn(result) => 1 + result.steps.as_ref().map_or(0, Vec::len),

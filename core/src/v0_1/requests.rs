@@ -193,7 +193,7 @@ impl TryFrom<api::Op> for Op {
             api::Op::Write(command) => Ok(Self::Write(command.into())),
             api::Op::Read { query, level } => Ok(Self::Read { query: query.into(), level }),
             api::Op::Status => Ok(Self::Status),
-            api::Op::Operator(_) => Err(op),
+            api::Op::Operator(_) | api::Op::ZooKeeper(_) => Err(op),
         }
     }
 }
@@ -222,6 +222,9 @@ impl From<api::Command> for Command {
             api::Command::Set { path, value } => Self::Set { path, value },
             api::Command::Delete { path, recursive } => Self::Delete { path, recursive },
             api::Command::Clear { path } => Self::Clear { path },
+            api::Command::ZooKeeper(_) => {
+                unreachable!("only the ZooKeeper port creates such commands")
+            }
             api::Command::Txn(txn) => Self::Transact(txn.into()),
             api::Command::DeleteExpired { path, created } => Self::Reap { path, created },
             api::Command::Session(command) => Self::Session(command.into()),
@@ -249,6 +252,9 @@ impl From<Query> for api::Query {
 impl From<api::Query> for Query {
     fn from(query: api::Query) -> Self {
         match query {
+            api::Query::ZooKeeper(_) => {
+                unreachable!("only the ZooKeeper port creates such queries")
+            }
             api::Query::Get { path } => Self::Get { path },
             api::Query::List { path, recursive, after, limit, with_values: values } => {
                 Self::List { path, recursive, after, limit, values }

@@ -22,6 +22,7 @@ const OP_TXN: u8 = 6;
 const OP_DELETE_EXPIRED: u8 = 7;
 const OP_SESSION: u8 = 8;
 const OP_SEQUENCED: u8 = 9;
+const OP_ZOOKEEPER: u8 = 11;
 
 impl Command {
     /// Paths that the command refers to.
@@ -33,7 +34,7 @@ impl Command {
             | Self::Clear { path }
             | Self::DeleteExpired { path, .. } => alloc::vec![path],
             Self::Txn(txn) => txn.steps().map(Step::path).collect(),
-            Self::Session(_) => Vec::new(),
+            Self::Session(_) | Self::ZooKeeper(_) => Vec::new(),
             Self::Sequenced(_, command) => command.paths(),
         }
     }
@@ -45,6 +46,7 @@ impl Command {
             Self::Delete { .. }
             | Self::Clear { .. }
             | Self::DeleteExpired { .. }
+            | Self::ZooKeeper(_)
             | Self::Session(_) => 0,
             Self::Txn(txn) => txn.max_value_bytes(),
             Self::Sequenced(_, command) => command.max_value_bytes(),
@@ -71,6 +73,10 @@ impl Command {
                 (OP_DELETE_RECURSIVE, path, None, Some(MAX_KEYS_PER_DELETE))
             }
             Self::Clear { path } => (OP_CLEAR, path, None, Some(MAX_KEYS_PER_CLEAR)),
+            Self::ZooKeeper(_) => {
+                out.extend([FORMAT_VERSION, OP_ZOOKEEPER]);
+                return;
+            }
             Self::Txn(txn) => {
                 out.extend([FORMAT_VERSION, OP_TXN]);
                 txn.encode_into(out);

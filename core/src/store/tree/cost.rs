@@ -45,6 +45,7 @@ impl Store {
             | Command::Set { .. }
             | Command::Delete { recursive: false, .. }
             | Command::DeleteExpired { .. }
+            | Command::ZooKeeper(_)
             | Command::Session(_) => 0,
         }
     }

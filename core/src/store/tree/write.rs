@@ -144,6 +144,7 @@ impl Store {
             after: after.map(|stat| stat.version),
             access: after.or(before).map_or(0, |stat| stat.access.list),
             value,
+            acls: None,
         });
     }
 

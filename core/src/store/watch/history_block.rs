@@ -289,7 +289,7 @@ impl<'a> EffectRef<'a> {
     pub(super) fn into_effect(self, with_value: bool) -> Effect {
         let Self { key, old_version, new_version, acl_id, .. } = self;
         let value = self.value.filter(|_| with_value).map(Payload::from);
-        Effect { key, before: old_version, after: new_version, access: acl_id, value }
+        Effect { key, before: old_version, after: new_version, access: acl_id, value, acls: None }
     }
 }
 

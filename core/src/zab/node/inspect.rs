@@ -160,6 +160,10 @@ impl Node {
         self.state.is_serving
     }
 
+    pub(crate) fn leader_wait(&self) -> Micros {
+        self.state.cfg.timeouts.hold
+    }
+
     pub(crate) fn set_state_full(&mut self, is_full: bool) {
         self.state.space_usage.is_state_full = is_full;
     }

@@ -184,6 +184,12 @@ fn log_disconnect(cx: &mut Context, socket: &ClientSocket, fault: ClientFault) {
         // Log nothing, because the node already warned about too many clients when this client
         // connected.
         ClientFault::TooManyStatusOnly => return,
+        ClientFault::ZxidAhead
+        | ClientFault::Unavailable
+        | ClientFault::Refused(_)
+        | ClientFault::UnknownResult
+        | ClientFault::SessionLost
+        | ClientFault::WatchMemory => return,
     };
     let client_addr = socket.conn.peer();
     let bytes = socket.conn.memory_bytes();
