@@ -347,4 +347,26 @@ pub enum Mutant {
     AdmitAllDeletes,
     /// M185: a follower that joins a leader passes on its waiting requests before their keepalives.
     ReportAfterRequests,
+    /// M200: an ordered read overtakes an earlier write of its connection.
+    ReadBeforeOwnWrite,
+    /// M201: an ordered read is executed after a later write of its connection.
+    ReadAfterLaterWrite,
+    /// M202: an event overtakes the reply to the read that set its watch.
+    EventBeforeWatchReply,
+    /// M203: an event follows a reply that shows its change.
+    EventAfterReply,
+    /// M204: setWatches does not report the changes that a child watch has missed.
+    SetWatchesIgnoresChildren,
+    /// M205: a ZooKeeper connection continues after the node has installed a snapshot, and its
+    /// watches miss the changes that the snapshot contains.
+    KeepConnectionOverSnapshot,
+    /// M206: a pipelined write takes effect although an earlier write of its connection was
+    /// refused.
+    ContinueAfterRefusal,
+    /// M207: a node without a leader answers pings, so a client relies on an expired session.
+    PingWithoutLeader,
+    /// M208: a checkpoint misses a change of a node's ACL.
+    AclChangeUntracked,
+    /// M209: an event reveals a node that the client may not read.
+    EventIgnoresAcl,
 }

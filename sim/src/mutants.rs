@@ -142,6 +142,16 @@ pub const ALL_MUTANTS: &[(Mutant, &str)] = &[
     (Mutant::ReserveStrictlyInOrder, "M183"),
     (Mutant::AdmitAllDeletes, "M184"),
     (Mutant::ReportAfterRequests, "M185"),
+    (Mutant::ReadBeforeOwnWrite, "M200"),
+    (Mutant::ReadAfterLaterWrite, "M201"),
+    (Mutant::EventBeforeWatchReply, "M202"),
+    (Mutant::EventAfterReply, "M203"),
+    (Mutant::SetWatchesIgnoresChildren, "M204"),
+    (Mutant::KeepConnectionOverSnapshot, "M205"),
+    (Mutant::ContinueAfterRefusal, "M206"),
+    (Mutant::PingWithoutLeader, "M207"),
+    (Mutant::AclChangeUntracked, "M208"),
+    (Mutant::EventIgnoresAcl, "M209"),
 ];
 
 /// Returns the mutant with this name.
