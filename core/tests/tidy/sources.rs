@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 /// The folders of all crates.
 pub(crate) const CRATES: &[&str] =
-    &["cli", "client", "core", "fuzz", "load", "peers", "proto", "runtime-mio", "sim"];
+    &["cli", "client", "core", "fuzz", "load", "peers", "proto", "runtime-mio", "sim", "zookeeper"];
 
 pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()

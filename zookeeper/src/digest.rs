@@ -1,0 +1,14 @@
+//! The ids of the scheme `digest`.
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use sha1::{Digest, Sha1};
+
+/// The id that the credentials `user:password` give a connection: the user, a colon, and the hash
+/// of the credentials.
+pub fn digest_id(credentials: &[u8]) -> String {
+    let user = credentials.split(|byte| *byte == b':').next().unwrap_or_default();
+    let mut id = String::from_utf8_lossy(user).into_owned();
+    id.push(':');
+    BASE64_STANDARD.encode_string(Sha1::digest(credentials), &mut id);
+    id
+}

@@ -1,0 +1,18 @@
+//! ZooKeeper's client protocol, without sockets, clocks or randomness.
+//!
+//! A [`Codec`] is the server's side of one connection: it turns bytes into the core's requests, and
+//! the core's replies into bytes. [`client`] is the other side, for tests and benchmarks.
+//!
+//! This crate is internal to Zabkeeper. Its API may change in any release.
+
+pub mod client;
+mod codec;
+mod digest;
+pub mod jute;
+mod opcode;
+mod records;
+
+pub use codec::{Codec, CodecConfig, ConnStats, Decoded, FOUR_LETTER_WORDS, ProtocolError};
+pub use digest::digest_id;
+pub use opcode::Opcode;
+pub use records::{AUTH_XID, EVENT_XID, MAX_PACKET_BYTES, PING_XID, SET_WATCHES_XID};
