@@ -97,6 +97,13 @@ pub trait Application: Clone + fmt::Debug {
         None
     }
 
+    /// If a query must keep its place among the commands of its client, returns the id of the last
+    /// command before it. The query then sees that command, and none that was submitted after the
+    /// query. Its read level is ignored.
+    fn ordered_read(_query: &Self::Query) -> Option<Self::CommandId> {
+        None
+    }
+
     /// Returns the response to a command that need not be logged, and the revision of the entry
     /// that determined this response. `None` if the command must be logged.
     ///

@@ -30,6 +30,7 @@ impl<A: Application> Replica<A> {
                 request_ids.push(request_id);
             }
         }
+        self.queue_released_reads();
         let mut cancelled: BTreeSet<RequestId> = request_ids.iter().copied().collect();
         let committed = self.pending_upcalls.iter().filter_map(|upcall| match upcall {
             Upcall::Deliver { ticket: request_id, body: EntryBody::Command(command), .. } => {

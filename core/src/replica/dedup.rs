@@ -6,6 +6,7 @@
 use crate::types::RequestId;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use core::mem;
 
 /// Commands in progress, and the requests that wait for each.
 #[derive(Clone, Debug)]
@@ -16,6 +17,10 @@ pub(super) struct InFlightCommands<Id> {
     command_ids: BTreeMap<RequestId, Id>,
     /// Ids of answered requests for which the consensus node has not reported a result yet.
     early_answered_requests: BTreeSet<RequestId>,
+    /// The ordered reads that wait for each command.
+    waiting_reads: BTreeMap<Id, Vec<RequestId>>,
+    /// Ordered reads whose commands are no longer in progress.
+    released_reads: Vec<RequestId>,
 }
 
 impl<Id: Ord + Clone> InFlightCommands<Id> {
@@ -24,6 +29,8 @@ impl<Id: Ord + Clone> InFlightCommands<Id> {
             waiters: BTreeMap::new(),
             command_ids: BTreeMap::new(),
             early_answered_requests: BTreeSet::new(),
+            waiting_reads: BTreeMap::new(),
+            released_reads: Vec::new(),
         }
     }
 
@@ -44,10 +51,27 @@ impl<Id: Ord + Clone> InFlightCommands<Id> {
         waiters.len() > 1
     }
 
+    /// Makes a read wait until a command in progress has a result.
+    pub(super) fn add_waiting_read(&mut self, command_id: Id, request_id: RequestId) {
+        self.waiting_reads.entry(command_id).or_default().push(request_id);
+    }
+
+    /// Takes the reads that no longer wait, oldest first.
+    pub(super) fn take_released_reads(&mut self) -> Vec<RequestId> {
+        mem::take(&mut self.released_reads)
+    }
+
+    fn release_reads(&mut self, command_id: &Id) {
+        if let Some(reads) = self.waiting_reads.remove(command_id) {
+            self.released_reads.extend(reads);
+        }
+    }
+
     /// Removes a command that has a result, and returns all request ids to answer. The consensus
     /// node may still be processing a copy of the command.
     pub(super) fn complete(&mut self, command_id: &Id) -> Vec<RequestId> {
         let waiters = self.waiters.remove(command_id).unwrap_or_default();
+        self.release_reads(command_id);
         for request_id in &waiters {
             self.command_ids.remove(request_id);
         }
@@ -90,6 +114,7 @@ impl<Id: Ord + Clone> InFlightCommands<Id> {
             waiters.retain(|other| *other != request_id);
             if waiters.is_empty() {
                 self.waiters.remove(&command_id);
+                self.release_reads(&command_id);
             }
         }
         false

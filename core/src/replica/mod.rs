@@ -10,6 +10,7 @@ mod incoming_snapshot;
 mod inputs;
 #[cfg(feature = "mutants")]
 mod mutant;
+mod ordered;
 mod outputs;
 mod state_machine;
 #[cfg(test)]
@@ -100,6 +101,8 @@ struct PendingRead<Q> {
     query: Q,
     /// The arrival time of a read that needs a quorum.
     received_at: Option<Now>,
+    /// See [`Application::ordered_read`].
+    is_ordered: bool,
 }
 
 /// The work that the replica may still do before it postpones the rest to a later step. See
@@ -292,9 +295,11 @@ impl<A: Application> Replica<A> {
     }
 
     /// Number of reads that are postponed to a later step, because earlier steps had reached their
-    /// limit.
+    /// limit. Includes the committed entries that wait behind an ordered read.
     pub fn deferred_reads(&self) -> usize {
-        self.deferred_reads.len()
+        let blocked =
+            if self.is_blocked_by_ordered_read() { self.pending_upcalls.len() } else { 0 };
+        self.deferred_reads.len() + blocked
     }
 
     /// Panics if the state violates an invariant.
@@ -376,6 +381,10 @@ impl<A: Application> Replica<A> {
                     writes.push(Submission { ticket: request_id, body, deadline, grows });
                 }
                 Request::Read { query, level } => {
+                    if let Some(previous_write) = A::ordered_read(&query) {
+                        self.submit_ordered_read(request_id, query, previous_write, actions);
+                        continue;
+                    }
                     let min_revision = match level {
                         ReadLevel::Linearizable => None,
                         ReadLevel::Local(seen) => Some(seen),
@@ -388,7 +397,8 @@ impl<A: Application> Replica<A> {
                     };
                     let received_at = min_revision.is_none().then_some(now);
                     mutant!(FreshByItself: received_at = Some(now));
-                    self.pending_reads.insert(request_id, PendingRead { query, received_at });
+                    self.pending_reads
+                        .insert(request_id, PendingRead { query, received_at, is_ordered: false });
                     match min_revision {
                         None => reads.push((request_id, deadline)),
                         Some(seen) => local_reads.push((request_id, deadline, seen)),

@@ -83,6 +83,7 @@ impl<A: Application> Replica<A> {
         while !has_read_snapshot
             && self.budget.apply_cost > 0
             && self.budget.apply_bytes > 0
+            && !self.is_blocked_by_ordered_read()
             && (is_tick || !self.is_next_apply_slow())
             && let Some(upcall) = self.pending_upcalls.pop_front()
         {
@@ -267,7 +268,8 @@ impl<A: Application> Replica<A> {
 
     /// Answers a read, unless it was cancelled.
     fn reply_to_read(&mut self, request_id: RequestId, out: &mut Outputs<A>) {
-        if let Some(PendingRead { query, received_at }) = self.pending_reads.remove(&request_id) {
+        if let Some(PendingRead { query, received_at, .. }) = self.pending_reads.remove(&request_id)
+        {
             if let Some(received) = received_at
                 && self
                     .state_fresh_as_of
@@ -308,6 +310,7 @@ impl<A: Application> Replica<A> {
         for request_id in self.in_flight_commands.on_result(request_id) {
             out.reply(request_id, result.clone());
         }
+        self.queue_released_reads();
     }
 
     /// Answers all requests at this node that wait for the write `command`. Called after a copy of
@@ -320,6 +323,7 @@ impl<A: Application> Replica<A> {
             for request_id in self.in_flight_commands.complete(&command_id) {
                 out.reply(request_id, ReplicaResult::Done { revision, answer: response.clone() });
             }
+            self.queue_released_reads();
         }
     }
 }

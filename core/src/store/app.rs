@@ -100,6 +100,11 @@ impl Application for Store {
         command::peek_session_seq(command).map(|seq| (seq.attachment, seq.sequence))
     }
 
+    fn ordered_read(query: &Query) -> Option<(Attachment, u64)> {
+        let Query::ZooKeeper(query) = query else { return None };
+        Some((query.attachment, query.after_sequence))
+    }
+
     fn known_response(
         &self,
         command: &[u8],
