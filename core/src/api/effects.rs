@@ -2,7 +2,7 @@
 
 use super::key::Key;
 use super::path::{self, Path};
-use super::zookeeper::acl::{Acl, Permissions, ZkIds};
+use super::zookeeper::acl::Acl;
 use crate::types::Payload;
 use alloc::sync::Arc;
 
@@ -68,16 +68,6 @@ impl Effect {
                 acls: None,
             };
         }
-    }
-
-    /// True if a connection with these ids may read the changed key.
-    pub(crate) fn is_readable_by(&self, ids: &ZkIds) -> bool {
-        self.acls.as_ref().is_none_or(|acls| acls.node.permits(ids, Permissions::READ))
-    }
-
-    /// True if a connection with these ids may list the children of the changed key's parent.
-    pub(crate) fn is_parent_readable_by(&self, ids: &ZkIds) -> bool {
-        self.acls.as_ref().is_none_or(|acls| acls.parent.permits(ids, Permissions::READ))
     }
 
     /// Path of the changed key.

@@ -19,6 +19,7 @@ mod txn;
 mod watch;
 mod zookeeper;
 
+pub(crate) use effects::EffectAcls;
 pub use effects::{Effect, common_ancestor, total_effect_bytes};
 pub use error::{CommandError, WriteResult};
 pub(crate) use key::{Key, SEPARATOR};

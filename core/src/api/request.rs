@@ -142,6 +142,7 @@ impl Op {
         match self {
             Self::Write(Command::Sequenced(seq, _)) => Some(seq.attachment.session),
             Self::Read { query: Query::Session(attachment), .. } => Some(attachment.session),
+            Self::Read { query: Query::ZooKeeper(query), .. } => Some(query.attachment.session),
             _ => None,
         }
     }

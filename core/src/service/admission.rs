@@ -9,7 +9,8 @@ use super::conn::{
 };
 use super::limits::NodeBacklog;
 use super::transport::{Transport, status_result};
-use crate::api::{Command, Op, Query, Refusal, RequestResult};
+use super::zookeeper::requests::ZkInterruption;
+use crate::api::{Command, Op, Query, Refusal, RequestResult, ZkQuery, ZkRead};
 use crate::types::{ConnId, Instant, Operation, ReadLevel, slot_index};
 use alloc::boxed::Box;
 
@@ -24,16 +25,43 @@ pub(super) enum RequestStartOutcome {
     Blocked,
 }
 
-/// What a write costs when it is applied, beyond its size.
+/// What a request costs beyond its size.
 #[derive(Clone, Copy, Debug, Default)]
-struct WriteCost {
+struct RequestCost {
     txn_steps: usize,
     implicit_key_count: usize,
+    /// True if memory is reserved for the reply.
+    has_paged_reply: bool,
+    /// Estimated size of a list that is too small for a reservation.
+    list_bytes: usize,
 }
 
 impl Service {
     /// Starts a request, or blocks its connection if the request must wait.
     pub(super) fn start_request(
+        &mut self,
+        conn_id: ConnId,
+        mut request: ReceivedRequest,
+        transport: &mut impl Transport,
+    ) -> RequestStartOutcome {
+        let is_zookeeper = self.conns.get(conn_id).is_some_and(|conn| conn.zookeeper.is_some());
+        if is_zookeeper {
+            match self.translate_zookeeper_request(conn_id, &mut request, transport) {
+                Ok(()) => {}
+                Err(ZkInterruption::Blocked(reason)) => {
+                    self.block_conn(conn_id, reason, Some(request));
+                    return RequestStartOutcome::Blocked;
+                }
+                Err(ZkInterruption::Failed(fault)) => {
+                    self.close_after_replies(conn_id, Some(fault));
+                    return RequestStartOutcome::Blocked;
+                }
+            }
+        }
+        self.start_operation(conn_id, request, transport)
+    }
+
+    fn start_operation(
         &mut self,
         conn_id: ConnId,
         mut request: ReceivedRequest,
@@ -69,7 +97,8 @@ impl Service {
             wire_id: request.inbound.id,
             request_id: self.outbox.last_request_id(),
             session,
-            memory_bytes: request.inbound.bytes,
+            memory_bytes: request.inbound.bytes + cost.list_bytes,
+            has_paged_reply: cost.has_paged_reply,
             txn_steps: cost.txn_steps,
             implicit_key_count: cost.implicit_key_count,
             ..PendingRequest::default()
@@ -78,8 +107,9 @@ impl Service {
         if pending.result.is_some() {
             self.queue_for_writing(conn_id);
         }
-        if let Some(conn) = self.conns.get_mut(conn_id) {
-            conn.add_request(pending);
+        match self.conns.get_mut(conn_id) {
+            Some(conn) if conn.zookeeper.is_none() => conn.add_request(pending),
+            _ => self.add_zookeeper_request(conn_id, pending),
         }
         if cost.implicit_key_count > 0 {
             self.update_resource_charge(conn_id);
@@ -134,17 +164,50 @@ impl Service {
         conn_id: ConnId,
         request: &ReceivedRequest,
         transport: &mut impl Transport,
-    ) -> Result<WriteCost, BlockedOn> {
+    ) -> Result<RequestCost, BlockedOn> {
         match &request.inbound.op {
             Ok(Op::Write(command)) => self.admit_write(conn_id, command, transport),
             Ok(Op::Read { query, level }) if query.is_paged() => {
                 // Reserve memory last, so that none is occupied during the wait for a leader.
                 self.require_fresh_state(conn_id, query.effective_level(*level), request.deadline)?;
-                self.reserve_page_memory(conn_id, query, transport)?;
-                Ok(WriteCost::default())
+                let full_page_bytes = self.limits.page_reservation_bytes();
+                self.reserve_page_memory(conn_id, query, full_page_bytes, transport)?;
+                Ok(RequestCost { has_paged_reply: true, ..RequestCost::default() })
             }
-            _ => Ok(WriteCost::default()),
+            Ok(Op::Read { query: query @ Query::ZooKeeper(read), level }) => {
+                self.require_fresh_state(conn_id, *level, request.deadline)?;
+                self.admit_zookeeper_read(conn_id, query, read, transport)
+            }
+            _ => Ok(RequestCost::default()),
         }
+    }
+
+    /// A list cannot be paged, so a large one reserves memory for its whole estimated size. Small
+    /// lists need no reservation, so that a connection can pipeline them.
+    fn admit_zookeeper_read(
+        &mut self,
+        conn_id: ConnId,
+        query: &Query,
+        read: &ZkQuery,
+        transport: &mut impl Transport,
+    ) -> Result<RequestCost, BlockedOn> {
+        if !matches!(
+            read.read,
+            ZkRead::GetChildren(_) | ZkRead::GetEphemerals(_) | ZkRead::Multi(_)
+        ) {
+            return Ok(RequestCost::default());
+        }
+        let list_bytes = transport.page_bytes(query).min(read.max_reply_bytes);
+        let pending_bytes =
+            self.conns.get(conn_id).map_or(0, |conn| conn.pipeline.unanswered_request_bytes());
+        let large_bytes = self.limits.large_request_bytes();
+        if list_bytes <= self.budget.buffer_limit_bytes(large_bytes)
+            && pending_bytes < self.limits.max_unsent_bytes
+        {
+            return Ok(RequestCost { list_bytes, ..RequestCost::default() });
+        }
+        self.reserve_page_memory(conn_id, query, list_bytes, transport)?;
+        Ok(RequestCost { has_paged_reply: true, ..RequestCost::default() })
     }
 
     fn admit_write(
@@ -152,7 +215,7 @@ impl Service {
         conn_id: ConnId,
         command: &Command,
         transport: &mut impl Transport,
-    ) -> Result<WriteCost, BlockedOn> {
+    ) -> Result<RequestCost, BlockedOn> {
         if self.limits.is_backlog_too_large(self.backlog) {
             return Err(BlockedOn::Disk);
         }
@@ -165,7 +228,7 @@ impl Service {
             return Err(BlockedOn::Disk);
         }
         let implicit_keys = self.admit_write_keys(conn_id, command, transport)?;
-        Ok(WriteCost { txn_steps, implicit_key_count: implicit_keys })
+        Ok(RequestCost { txn_steps, implicit_key_count: implicit_keys, ..RequestCost::default() })
     }
 
     /// True if no write must wait. Every node applies writes in the order of the log, so each
@@ -206,6 +269,7 @@ impl Service {
         &mut self,
         conn_id: ConnId,
         query: &Query,
+        full_page_bytes: usize,
         transport: &mut impl Transport,
     ) -> Result<(), BlockedOn> {
         let Some(conn) = self.conns.get_mut(conn_id) else { return Ok(()) };
@@ -213,7 +277,6 @@ impl Service {
             // A connection can have only one listing in progress.
             return Err(BlockedOn::UnsentReplies);
         }
-        let full_page_bytes = self.limits.page_reservation_bytes();
         if conn.memory.reply_reservation_bytes() >= full_page_bytes {
             conn.memory.shrink_reply_reservation(full_page_bytes);
             return Ok(());
@@ -250,7 +313,8 @@ impl Service {
             BlockedOn::Disk => self.disk_waiters.push(conn_id),
             BlockedOn::CostlyWrites => self.throttle.waiters.push(conn_id),
             BlockedOn::Memory(_) => self.memory_waiters.push_back(conn_id),
-            BlockedOn::UnsentReplies | BlockedOn::FreshState(_) => {}
+            BlockedOn::Leader => self.leader_waiters.push(conn_id),
+            BlockedOn::UnsentReplies | BlockedOn::FreshState(_) | BlockedOn::Handshake => {}
         }
     }
 
@@ -268,10 +332,10 @@ impl Service {
                 // The size of a write does not count towards the connection's memory usage, since
                 // the total size of pending writes has a limit of its own.
                 pending.memory_bytes = 0;
+                pending.is_write = true;
                 pending.request_id = self.outbox.submit_write(slot, request.deadline, &command);
             }
             Ok(Op::Read { query, level }) => {
-                pending.has_paged_reply = query.is_paged();
                 if let Query::Watch { watch, .. } = &query {
                     pending.starts_watch = true;
                     let watcher = WatcherId { conn_id, wire_id: pending.wire_id };
@@ -290,6 +354,7 @@ impl Service {
                         Err(rejection) => *rejection,
                     });
             }
+            // Only a connection that was not marked as ZooKeeper's gets here.
             Ok(Op::ZooKeeper(_)) => {
                 pending.result = Some(RequestResult::Refused(Refusal::Unsupported))
             }

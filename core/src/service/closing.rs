@@ -44,7 +44,8 @@ impl Service {
             || !self.disk_waiters.is_empty()
             || !self.throttle.waiters.is_empty()
             || self.needs_memory();
-        if has_deadlines || has_waiters {
+        // The timeouts of ZooKeeper's clients are short, and their pings keep the node awake anyway.
+        if has_deadlines || has_waiters || self.zookeeper_conn_count > 0 {
             Some(earliest)
         } else if self.fanout.watch_count() > 0 {
             Some(self.next_idle_check_at.min(self.next_heartbeat_at).max(earliest))
@@ -101,7 +102,16 @@ impl Service {
 
     fn inspect_conns(&mut self) -> SweepFindings {
         let mut findings = SweepFindings::default();
+        let leaderless_for = self.leaderless_since.map(|since| self.now.since(since));
         for (conn_id, conn) in self.conns.iter_mut() {
+            if let Some(duration) = leaderless_for
+                && findings.conn_and_watch_close_count < MAX_CLOSED_PER_SWEEP
+                && conn.has_waited_too_long_for_leader(duration, &self.limits)
+            {
+                findings.conn_and_watch_close_count += 1;
+                findings.faulty_conns.push((conn_id, ClientFault::Unavailable));
+                continue;
+            }
             if conn.input.refuse_if_overdue(self.now) {
                 findings.timed_out_conns.push(conn_id);
             }
@@ -125,6 +135,7 @@ impl Service {
     fn resume_timed_out_conns(&mut self, conn_ids: &[ConnId]) {
         let timed_out: BTreeSet<ConnId> = conn_ids.iter().copied().collect();
         self.disk_waiters.retain(|conn_id| !timed_out.contains(conn_id));
+        self.leader_waiters.retain(|conn_id| !timed_out.contains(conn_id));
         self.throttle.waiters.retain(|conn_id| !timed_out.contains(conn_id));
         for conn_id in conn_ids {
             self.queue_for_reading(*conn_id);

@@ -97,6 +97,11 @@ impl Limits {
         self.work_per_iteration / 2
     }
 
+    /// Size of the largest reply to a ZooKeeper client, whose lists cannot be paged.
+    pub(super) const fn max_zookeeper_reply_bytes(&self) -> usize {
+        self.memory_bytes / 4
+    }
+
     /// Memory reserved for a full page of a listing, in bytes.
     pub(super) fn page_reservation_bytes(&self) -> usize {
         MAX_PAGE_BYTES.min(self.memory_bytes / 6)

@@ -16,6 +16,7 @@
 //!    there is no memory for the changes, the watch ends, and its client must set it again.
 //! 6. A connection is closed if it is idle, or if its client is too slow. Under memory pressure,
 //!    connections that use much memory are closed earlier.
+//! 7. ZooKeeper's clients share all of this. Only their watches have a budget of their own.
 //!
 //! The [`Service`] makes the decisions, and a [`Transport`] moves the bytes. In each iteration of
 //! its event loop, the runtime must do the following:
@@ -47,6 +48,7 @@ mod throttle;
 mod transport;
 mod watching;
 mod writing;
+mod zookeeper;
 
 pub use limits::{Limits, NodeBacklog};
 pub use transport::{
@@ -66,6 +68,7 @@ use core::net::IpAddr;
 use outbox::ReplicaOutbox;
 use slots::ClientSlots;
 use throttle::WriteThrottle;
+use zookeeper::watches::ZkWatches;
 
 #[doc(hidden)]
 pub use crate::v0_1::aliases::service::*;
@@ -100,6 +103,11 @@ pub struct Service {
     watch_backlog_queue: VecDeque<ConnId>,
     /// Watches and the changes that they must report.
     fanout: WatchFanout<WatcherId>,
+    zookeeper_watches: ZkWatches,
+    zookeeper_conn_count: usize,
+    /// ZooKeeper connections whose next request waits for a leader.
+    leader_waiters: Vec<ConnId>,
+    leaderless_since: Option<Instant>,
     /// Time of the next heartbeat to all watches.
     next_heartbeat_at: Instant,
     /// Time of the next search for idle connections.
@@ -163,7 +171,11 @@ impl Service {
 
     /// Removes a connection that the transport has closed, and cancels its unanswered requests.
     pub fn on_closed(&mut self, conn_id: ConnId) {
-        let Some(conn) = self.conns.remove(conn_id) else { return };
+        let Some(mut conn) = self.conns.remove(conn_id) else { return };
+        if let Some(zookeeper) = &mut conn.zookeeper {
+            self.zookeeper_watches.abandon(conn_id, zookeeper);
+            self.zookeeper_conn_count -= 1;
+        }
         match conn.level {
             ServiceLevel::Full => self.release_slot(conn.client_ip),
             ServiceLevel::StatusOnly => self.status_only_conns.retain(|other| *other != conn_id),
@@ -201,6 +213,16 @@ impl Service {
         }
     }
 
+    /// Closes a connection if its client sends nothing more and has all its replies. Returns true
+    /// if it does.
+    fn close_if_finished(&mut self, conn_id: ConnId, transport: &mut impl Transport) -> bool {
+        let Some(conn) = self.conns.get(conn_id).filter(|conn| conn.is_finished()) else {
+            return false;
+        };
+        self.close(conn_id, conn.closing_fault(), transport);
+        true
+    }
+
     /// Begins the shutdown: new requests are refused.
     pub const fn begin_shutdown(&mut self) {
         self.is_stopping = true;
@@ -231,7 +253,10 @@ impl Service {
         let has_queued_conns = !self.read_queue.is_empty()
             || !self.write_queue.is_empty()
             || !self.watch_backlog_queue.is_empty();
+        let has_found_leader = !self.leader_waiters.is_empty() && !backlog.is_leaderless;
         can_resume_writes
+            || has_found_leader
+            || self.zookeeper_watches.has_abandoned()
             || can_resume_costly_writes
             || has_queued_conns
             || self.outbox.has_work()

@@ -7,7 +7,7 @@
 use super::Service;
 use super::admission::RequestStartOutcome;
 use super::budget::MAX_UNRESERVED_BYTES;
-use super::conn::{BlockedOn, Conn, ReadState, ReceivedRequest};
+use super::conn::{BlockedOn, ReadState, ReceivedRequest};
 use super::limits::NodeBacklog;
 use super::transport::{NextRequest, Transport};
 use crate::types::{ConnId, Instant};
@@ -76,6 +76,7 @@ impl Service {
     ) {
         self.now = now;
         self.backlog = backlog;
+        self.track_leader();
         self.resume_disk_waiters();
         self.resume_costly_writes();
         self.grant_reservations();
@@ -125,9 +126,7 @@ impl Service {
             }
         }
         self.update_buffer_charge(conn_id, transport);
-        if self.conns.get(conn_id).is_some_and(Conn::is_finished) {
-            self.close(conn_id, None, transport);
-        }
+        self.close_if_finished(conn_id, transport);
     }
 
     /// Reads from the socket at most once.
@@ -141,6 +140,9 @@ impl Service {
         let mut has_read_socket = false;
         loop {
             let Some(conn) = self.conns.get_mut(conn_id) else { return ReadStopReason::Broken };
+            if conn.is_closing() {
+                return ReadStopReason::Waiting;
+            }
             let must_pause = conn.must_pause_reading(&self.limits, self.budget.is_under_pressure());
             mutant!(TakeAll: must_pause = false);
             if must_pause {
@@ -155,7 +157,11 @@ impl Service {
                 Some(request) => request,
                 None => match transport.next_request(conn_id) {
                     NextRequest::Request(inbound) => {
-                        ReceivedRequest { deadline: inbound.deadline(self.now), inbound }
+                        let deadline = match &conn.zookeeper {
+                            Some(zookeeper) => self.now.after(zookeeper.session_timeout),
+                            None => inbound.deadline(self.now),
+                        };
+                        ReceivedRequest { inbound, deadline }
                     }
                     NextRequest::Partial(total_bytes) => {
                         let flow = self.read_rest_of_request(

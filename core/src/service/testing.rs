@@ -1,7 +1,7 @@
 //! Methods with which tests and the simulator inspect a service, and check its invariants.
 
 use super::Service;
-use super::conn::{BlockedOn, Conn, ReadState};
+use super::conn::{BlockedOn, Conn, ReadState, ZkConn};
 use super::outbox::conn_slot_of;
 use crate::types::{ConnId, RequestId};
 use alloc::format;
@@ -73,6 +73,13 @@ impl Service {
         let subscribed_count = watches.filter(|(_, watch)| watch.topic_id().is_some()).count();
         assert_eq!(self.fanout.watch_count(), subscribed_count, "watches that report changes");
 
+        let zookeeper_conns = || conns().filter_map(|conn| conn.zookeeper.as_deref());
+        let counts = self.zookeeper_watches.counts();
+        assert_eq!(self.zookeeper_conn_count, zookeeper_conns().count());
+        assert_eq!(counts.watches, zookeeper_conns().map(|conn| conn.watches.len()).sum::<usize>());
+        assert_eq!(counts.bytes, zookeeper_conns().map(ZkConn::memory_bytes).sum::<usize>());
+        assert!(counts.bytes <= self.limits.zookeeper_watch_bytes, "watches exceed their budget");
+
         for (conn_id, conn) in self.conns.iter() {
             self.check_conn_invariants(conn_id, conn);
         }
@@ -101,6 +108,8 @@ impl Service {
                 BlockedOn::CostlyWrites => self.throttle.waiters.contains(&conn_id),
                 BlockedOn::Memory(_) => self.memory_waiters.contains(&conn_id),
                 BlockedOn::FreshState(_) => input.has_waiting_request(),
+                BlockedOn::Handshake => pending_count > 0,
+                BlockedOn::Leader => self.leader_waiters.contains(&conn_id),
             },
         };
         assert!(will_resume, "a client waits for nothing: {conn:?}");
@@ -123,5 +132,7 @@ impl Service {
         let will_send =
             output.is_queued() || memory.is_reply_waiting_for_memory() || output.has_unsent_bytes();
         assert!(will_send || !pipeline.has_ready_reply(), "a reply waits for nothing");
+        let will_write = output.is_queued() || output.has_unsent_bytes();
+        assert!(will_write || !conn.has_due_event(), "an event waits for nothing");
     }
 }

@@ -6,7 +6,7 @@ use crate::api::{
     Watch, WatchReport, WatchScope, WatchStatus,
 };
 use crate::replica::Request;
-use crate::types::{Incarnation, Micros, NodeId, ReadLevel};
+use crate::types::{ClusterId, Incarnation, Micros, NodeId, ReadLevel};
 use crate::zab::{Membership, Status};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -21,6 +21,7 @@ mod memory;
 mod operators;
 mod transactions;
 mod watches;
+mod zookeeper;
 
 const NO_BACKLOG: NodeBacklog =
     NodeBacklog { disk_bytes: 0, pending_write_bytes: 0, deferred_reads: 0, is_leaderless: false };
@@ -125,6 +126,8 @@ struct SentReply {
 struct FakeTransport {
     clients: BTreeMap<ConnId, FakeClient>,
     closed_conns: Vec<(ConnId, Option<ClientFault>)>,
+    /// The replies that closed connections had received, and no test had taken.
+    last_replies: BTreeMap<ConnId, Vec<SentReply>>,
     /// Largest total size of all buffers so far, in bytes.
     peak_bytes: usize,
     /// True if a loop iteration has time for only one connection of each queue.
@@ -200,7 +203,9 @@ impl Transport for FakeTransport {
     }
 
     fn close(&mut self, conn: ConnId, fault: Option<ClientFault>) {
-        self.clients.remove(&conn);
+        if let Some(client) = self.clients.remove(&conn) {
+            self.last_replies.insert(conn, client.replies);
+        }
         self.closed_conns.push((conn, fault));
     }
 
@@ -229,6 +234,10 @@ impl Transport for FakeTransport {
             Command::Delete { path, .. } => limit.min(path.as_str().parse().unwrap()),
             _ => 0,
         }
+    }
+
+    fn zookeeper_node_state(&mut self) -> Option<ZkNodeState> {
+        Some(ZkNodeState { cluster: ClusterId::new(1), applied: Revision::ZERO })
     }
 
     fn is_out_of_time(&mut self) -> bool {

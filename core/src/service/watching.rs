@@ -25,6 +25,7 @@ impl Service {
     /// Passes the effects of an applied command to the watches.
     pub fn on_applied(&mut self, revision: Revision, effects: &[Effect]) {
         self.applied_revision = self.applied_revision.max(revision);
+        self.fire_zookeeper_watches(effects);
         self.fanout.on_applied(revision, effects);
         self.fanout.shrink_to(self.limits.memory_bytes / 4, revision);
     }
@@ -33,6 +34,7 @@ impl Service {
     /// the snapshot contains.
     pub fn on_snapshot_installed(&mut self, revision: Revision) {
         self.applied_revision = self.applied_revision.max(revision);
+        self.close_zookeeper_conns_after_snapshot();
         mutant!(WatchOverSnapshot => return);
         self.fanout.end_watches(revision, |_| true);
     }

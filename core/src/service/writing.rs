@@ -35,7 +35,7 @@ impl Service {
         &mut self,
         conn_id: ConnId,
         request_id: RequestId,
-        result: RequestResult<Response>,
+        mut result: RequestResult<Response>,
     ) {
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
         let Some(&PendingRequest {
@@ -53,19 +53,28 @@ impl Service {
         if reports_lost_session(&result) && conn.session == session {
             conn.session = None;
         }
+        let is_zookeeper = conn.zookeeper.is_some();
         if implicit_keys > self.limits.max_unthrottled_write_keys() {
             self.on_costly_write_result(implicit_keys, &result);
         }
         if starts_watch {
             self.subscribe_watch(WatcherId { conn_id, wire_id }, &result);
         }
+        if is_zookeeper {
+            let Some(reply) = self.zookeeper_reply(conn_id, request_id, result) else { return };
+            result = reply;
+        }
         let Some(conn) = self.conns.get_mut(conn_id) else { return };
         conn.pipeline.set_result(request_id, result);
-        if conn.pipeline.has_ready_reply() {
+        let is_ready = conn.pipeline.has_ready_reply();
+        let has_large_lists = is_zookeeper
+            && conn.pipeline.unencoded_reply_bytes() > self.limits.large_request_bytes();
+        if is_ready {
             self.queue_for_writing(conn_id);
-        } else {
-            // This reply must wait until an earlier one is sent. In the meantime, its size counts
-            // towards the connection's memory usage.
+        }
+        if !is_ready || has_large_lists {
+            // A reply that must wait until an earlier one is sent counts towards the connection's
+            // memory usage. ZooKeeper's lists count at once, because not all have a reservation.
             self.update_resource_charge(conn_id);
         }
     }
@@ -95,6 +104,7 @@ impl Service {
     pub fn write_replies(&mut self, now: Instant, transport: &mut impl Transport) {
         self.now = now;
         self.throttle.begin_pause(now);
+        self.zookeeper_watches.clean_up();
         self.notify_watchers(transport);
         self.serve_write_queue(transport);
         self.serve_lagging_queue(transport);
@@ -142,10 +152,14 @@ impl Service {
             && conn.pipeline.has_ready_reply()
             && !self.fanout.is_reported_through(self.applied_revision);
         mutant!(ReplyBeforeChange: must_report_first = false);
+        let is_zookeeper = conn.zookeeper.is_some();
         if must_report_first {
             self.report_conn_changes(conn_id, transport);
         }
         for _ in 0..max_replies {
+            if is_zookeeper && self.encode_next_event(conn_id, transport) {
+                continue;
+            }
             if !self.admit_next_reply(conn_id) {
                 break;
             }
@@ -214,18 +228,17 @@ impl Service {
     }
 
     fn schedule_after_write(&mut self, conn_id: ConnId, transport: &mut impl Transport) {
-        let Some(conn) = self.conns.get(conn_id) else { return };
-        if conn.is_finished() {
-            self.close(conn_id, None, transport);
+        if self.close_if_finished(conn_id, transport) {
             return;
         }
-        let can_write =
-            !conn.output.has_unsent_bytes() && !conn.memory.is_reply_waiting_for_memory();
-        let has_output = conn.watches.has_backlog() || conn.pipeline.has_ready_reply();
+        let Some(conn) = self.conns.get(conn_id) else { return };
+        let has_reply = conn.watches.has_backlog() || conn.pipeline.has_ready_reply();
+        let has_output =
+            conn.has_due_event() || (has_reply && !conn.memory.is_reply_waiting_for_memory());
         let can_resume_reading = conn.input.blocked_on() == Some(BlockedOn::UnsentReplies)
             && conn.may_start_request(&self.limits, self.budget.is_under_pressure());
         mutant!(KeepPaused: can_resume_reading = false);
-        if can_write && has_output {
+        if has_output && !conn.output.has_unsent_bytes() {
             self.queue_for_writing(conn_id);
         }
         if can_resume_reading {

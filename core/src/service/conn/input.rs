@@ -30,6 +30,10 @@ pub(crate) enum BlockedOn {
     /// The next request waits until the node's state is recent enough for it. To find out when this
     /// is the case, the service has sent the replica a read with this id.
     FreshState(RequestId),
+    /// The next request of a ZooKeeper client waits until its session is open.
+    Handshake,
+    /// The next request of a ZooKeeper client waits until the node has a leader.
+    Leader,
 }
 
 /// A request that has arrived completely, but has not started.
@@ -81,6 +85,15 @@ impl ConnInput {
     pub(crate) fn block(&mut self, reason: BlockedOn, request: Option<ReceivedRequest>) {
         self.state = ReadState::Blocked(reason);
         self.waiting_request = request;
+    }
+
+    /// Drops the waiting request, and ends any wait, since no further request will be read.
+    pub(crate) fn discard_input(&mut self) {
+        if self.state != ReadState::Queued {
+            self.state = ReadState::AwaitingData;
+        }
+        self.waiting_request = None;
+        self.partial_request_since = None;
     }
 
     pub(crate) const fn may_have_unread_data(&self) -> bool {

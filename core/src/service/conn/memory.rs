@@ -73,6 +73,13 @@ impl ConnMemory {
         self.reply = ReplyMemory::Awaited;
     }
 
+    /// Ends the wait of a reply that was dropped.
+    pub(crate) const fn stop_awaiting_reply_memory(&mut self) {
+        if self.is_reply_waiting_for_memory() {
+            self.reply = ReplyMemory::Unreserved;
+        }
+    }
+
     pub(crate) const fn reserve_for_reply(&mut self, bytes: usize, order: MemoryGrantOrder) {
         self.reply = ReplyMemory::Reserved(bytes);
         self.last_grant_order = order;

@@ -6,16 +6,19 @@ mod memory;
 mod output;
 mod pipeline;
 mod watches;
+mod zookeeper;
 
 pub(super) use input::{BlockedOn, ReadState, ReceivedRequest};
 pub(super) use memory::MemoryGrantOrder;
 pub(super) use pipeline::PendingRequest;
 pub(super) use watches::ActiveWatch;
+pub(super) use zookeeper::{ResultAction, ZkConn, ZkStage};
 
 use super::budget::{MAX_UNRESERVED_BYTES, ResourceCharge};
 use super::limits::Limits;
 use super::transport::{ClientFault, SocketWriteResult};
 use crate::types::{Instant, Micros, SessionId};
+use alloc::boxed::Box;
 use core::net::IpAddr;
 use input::ConnInput;
 use memory::ConnMemory;
@@ -54,6 +57,8 @@ pub(super) struct Conn {
     pub(super) watches: ConnWatches,
     pub(super) output: ConnOutput,
     pub(super) memory: ConnMemory,
+    /// `None` if the client speaks the native protocol.
+    pub(super) zookeeper: Option<Box<ZkConn>>,
 }
 
 /// The reservation for which a connection waits.
@@ -77,11 +82,32 @@ impl Conn {
             watches: ConnWatches::default(),
             output: ConnOutput::default(),
             memory: ConnMemory::default(),
+            zookeeper: None,
         }
     }
 
     pub(super) fn is_status_only(&self) -> bool {
         self.level == ServiceLevel::StatusOnly
+    }
+
+    pub(super) fn has_zookeeper_session(&self) -> bool {
+        self.zookeeper.as_ref().is_some_and(|conn| matches!(conn.stage, ZkStage::Established(_)))
+    }
+
+    /// True if the node reads no further request, and closes the connection after its replies.
+    pub(super) fn is_closing(&self) -> bool {
+        self.zookeeper.as_ref().is_some_and(|conn| conn.is_closing)
+    }
+
+    /// The reason why a connection that [`Self::is_finished`] is closed.
+    pub(super) fn closing_fault(&self) -> Option<ClientFault> {
+        self.zookeeper.as_ref()?.fault
+    }
+
+    /// True if an event of a ZooKeeper watch is the next thing to send.
+    pub(super) fn has_due_event(&self) -> bool {
+        let Some(conn) = &self.zookeeper else { return false };
+        conn.has_event_before(self.pipeline.oldest_request_id())
     }
 
     pub(super) fn add_request(&mut self, request: PendingRequest) {
@@ -135,9 +161,9 @@ impl Conn {
     /// True if the connection can be closed: the client sends nothing more, and has received all
     /// replies.
     pub(super) fn is_finished(&self) -> bool {
-        self.input.has_reached_eof()
-            && self.input.state() == ReadState::AwaitingData
-            && self.is_drained()
+        let has_read_everything =
+            self.input.has_reached_eof() && self.input.state() == ReadState::AwaitingData;
+        (has_read_everything || self.is_closing()) && self.is_drained()
     }
 
     pub(super) fn compute_charge(&self, limits: &Limits) -> ResourceCharge {
@@ -155,7 +181,13 @@ impl Conn {
         // and cause a deadlock.
         let may_depend_on_memory = matches!(
             self.input.blocked_on(),
-            Some(BlockedOn::Memory(_) | BlockedOn::FreshState(_) | BlockedOn::UnsentReplies)
+            Some(
+                BlockedOn::Memory(_)
+                    | BlockedOn::FreshState(_)
+                    | BlockedOn::UnsentReplies
+                    | BlockedOn::Leader
+                    | BlockedOn::Handshake
+            )
         );
         if !may_depend_on_memory {
             charge.reserved_bytes += self.input.waiting_request_bytes();
@@ -233,10 +265,26 @@ impl Conn {
         }
     }
 
+    /// True if a ZooKeeper client should try another node, since this one has had no leader for
+    /// `duration`.
+    pub(super) fn has_waited_too_long_for_leader(&self, duration: Micros, limits: &Limits) -> bool {
+        mutant!(PingWithoutLeader => return false);
+        let Some(conn) = &self.zookeeper else { return false };
+        self.has_zookeeper_session() && duration >= limits.leader_wait.min(conn.ping_interval())
+    }
+
     fn is_idle_for_too_long(&self, now: Instant, limits: &Limits) -> bool {
         let idle_time = now.since(self.last_progress_at);
         if self.is_status_only() && idle_time.get() > limits.stall_timeout.get() / 2 {
             return true;
+        }
+        if let Some(conn) = &self.zookeeper {
+            let is_overdue = match conn.stage {
+                ZkStage::Accepted(at) => now.since(at) > limits.stall_timeout,
+                ZkStage::Connecting => false,
+                ZkStage::Established(_) => now.since(self.last_keepalive) > conn.session_timeout,
+            };
+            return is_overdue && self.pipeline.is_empty() && !self.input.may_have_unhandled_data();
         }
         let is_idle =
             self.is_drained() && self.watches.is_empty() && self.input.state() != ReadState::Queued;

@@ -16,6 +16,7 @@ pub(crate) struct PendingRequest {
     /// repeats the last id, so that the pipeline stays sorted.
     pub(crate) request_id: RequestId,
     pub(crate) session: Option<SessionId>,
+    pub(crate) is_write: bool,
     pub(crate) starts_watch: bool,
     /// True if the reply is a page of a listing, or of the changes that a watch has missed.
     pub(crate) has_paged_reply: bool,
@@ -126,6 +127,26 @@ impl Pipeline {
         if request.has_paged_reply {
             self.has_pending_page = false;
         }
+    }
+
+    pub(crate) fn oldest_request_id(&self) -> Option<RequestId> {
+        self.requests.front().map(|request| request.request_id)
+    }
+
+    /// Removes the newest request, unless its id is below `first`.
+    pub(crate) fn pop_newest_from(&mut self, first: RequestId) -> Option<PendingRequest> {
+        let request = self.requests.pop_back_if(|request| request.request_id >= first)?;
+        if request.result.is_some() {
+            self.unencoded_reply_bytes -= request.memory_bytes;
+        } else {
+            self.unanswered_request_bytes -= request.memory_bytes;
+            self.unanswered_txn_steps -= request.txn_steps;
+            self.unanswered_implicit_keys -= request.implicit_key_count;
+        }
+        if request.has_paged_reply {
+            self.has_pending_page = false;
+        }
+        Some(request)
     }
 
     pub(crate) const fn has_pending_page(&self) -> bool {

@@ -1,0 +1,145 @@
+//! The state that only a connection of a ZooKeeper client has.
+
+use crate::api::{
+    Acl, Attachment, Key, MIN_SESSION_MILLIS, Path, ZkEvent, ZkIds, ZkWatchFilter, ZkWatchKind,
+};
+use crate::service::budget::MESSAGE_OVERHEAD_BYTES;
+use crate::service::transport::ClientFault;
+use crate::types::{Instant, Micros, RequestId};
+use alloc::collections::{BTreeSet, VecDeque};
+
+/// Memory charged for each entry of the ACL that a queued event keeps alive.
+const ACL_ENTRY_BYTES: usize = 64;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ZkStage {
+    /// The client has not sent its handshake since this time.
+    Accepted(Instant),
+    /// The command that opens or resumes the session is in progress.
+    Connecting,
+    Established(Attachment),
+}
+
+/// What the service must do when a request gets its result.
+#[derive(Clone, Debug)]
+pub(crate) enum ResultAction {
+    Establish,
+    /// Sets a watch if the read succeeds. [`ZkWatchKind::Exists`] is set on a missing node too.
+    SetWatch(Path, ZkWatchKind),
+    CheckWatches(Path, ZkWatchFilter),
+    RemoveWatches(Path, ZkWatchFilter),
+    Close,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct QueuedEvent {
+    pub(crate) event: ZkEvent,
+    /// The client needs READ in this list. It is checked when the event is encoded, so that long
+    /// lists cannot delay the application of an entry.
+    pub(crate) acl: Acl,
+    /// The last request that was answered before the event occurred.
+    after_request: RequestId,
+}
+
+impl QueuedEvent {
+    fn memory_bytes(&self) -> usize {
+        let acl_entries = self.acl.entries().map_or(0, <[_]>::len);
+        MESSAGE_OVERHEAD_BYTES + self.event.path.as_str().len() + acl_entries * ACL_ENTRY_BYTES
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct ZkConn {
+    pub(crate) stage: ZkStage,
+    pub(crate) session_timeout: Micros,
+    pub(crate) ids: ZkIds,
+    /// Sequence number of the last write that was received.
+    pub(crate) last_sequence: u64,
+    pub(crate) last_answered: RequestId,
+    /// The action of the request that is being started, and has no request id yet.
+    pub(crate) next_action: Option<ResultAction>,
+    /// The actions of unanswered requests, oldest first.
+    pub(crate) actions: VecDeque<(RequestId, ResultAction)>,
+    /// True if no further request is read. The connection closes once its replies are sent.
+    pub(crate) is_closing: bool,
+    /// The reason for closing, unless the client has asked for it.
+    pub(crate) fault: Option<ClientFault>,
+    /// Only the index of all watches changes this set and its memory.
+    pub(crate) watches: BTreeSet<(Key, ZkWatchKind)>,
+    pub(crate) watch_bytes: usize,
+    events: VecDeque<QueuedEvent>,
+    event_bytes: usize,
+}
+
+impl ZkConn {
+    pub(crate) fn new(now: Instant) -> Self {
+        Self {
+            stage: ZkStage::Accepted(now),
+            session_timeout: Micros::millis(MIN_SESSION_MILLIS),
+            ids: ZkIds::default(),
+            last_sequence: 0,
+            last_answered: RequestId::default(),
+            next_action: None,
+            actions: VecDeque::new(),
+            is_closing: false,
+            fault: None,
+            watches: BTreeSet::new(),
+            watch_bytes: 0,
+            events: VecDeque::new(),
+            event_bytes: 0,
+        }
+    }
+
+    /// The interval in which a client pings. It gives up on a node after two such intervals.
+    pub(crate) const fn ping_interval(&self) -> Micros {
+        Micros::new(self.session_timeout.get() / 3)
+    }
+
+    pub(crate) fn take_action(&mut self, request_id: RequestId) -> Option<ResultAction> {
+        let index = self.actions.binary_search_by_key(&request_id, |(id, _)| *id).ok()?;
+        self.actions.remove(index).map(|(_, action)| action)
+    }
+
+    /// Memory of the watches and of the queued events.
+    pub(crate) const fn memory_bytes(&self) -> usize {
+        self.watch_bytes + self.event_bytes
+    }
+
+    /// Queues an event behind the replies that are known so far. Returns its memory.
+    pub(crate) fn push_event(&mut self, event: ZkEvent, acl: Acl) -> usize {
+        let queued = QueuedEvent { event, acl, after_request: self.last_answered };
+        let bytes = queued.memory_bytes();
+        self.event_bytes += bytes;
+        self.events.push_back(queued);
+        bytes
+    }
+
+    /// True if an event precedes the reply to `next_request`, the oldest request in the pipeline.
+    pub(crate) fn has_event_before(&self, next_request: Option<RequestId>) -> bool {
+        let Some(queued) = self.events.front() else { return false };
+        mutant!(EventBeforeWatchReply => return true);
+        mutant!(EventAfterReply => return next_request.is_none());
+        match next_request {
+            Some(request_id) => queued.after_request < request_id,
+            None => !self.is_closing,
+        }
+    }
+
+    /// Removes the oldest event, and returns it with its memory.
+    pub(crate) fn pop_event(&mut self) -> Option<(QueuedEvent, usize)> {
+        let queued = self.events.pop_front()?;
+        let bytes = queued.memory_bytes();
+        self.event_bytes -= bytes;
+        if self.events.is_empty() {
+            // The capacity that a burst has left behind is not charged to any budget.
+            self.events.shrink_to(8);
+        }
+        Some((queued, bytes))
+    }
+
+    /// Drops all events, and returns their memory.
+    pub(crate) fn clear_events(&mut self) -> usize {
+        self.events = VecDeque::new();
+        core::mem::take(&mut self.event_bytes)
+    }
+}

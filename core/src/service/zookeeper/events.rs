@@ -1,0 +1,132 @@
+//! Fires ZooKeeper's watches, and sends their events in order with the replies.
+
+use super::watches::MatchedWatch;
+use crate::api::{
+    Acl, Effect, Key, Path, Permissions, RequestResult, Response, ZkEvent, ZkEventKind, ZkResponse,
+    ZkWatchKind, parent_key,
+};
+use crate::service::Service;
+use crate::service::transport::{ClientFault, Reply, Transport};
+use crate::types::ConnId;
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+
+impl Service {
+    pub(in crate::service) fn fire_zookeeper_watches(&mut self, effects: &[Effect]) {
+        let mut matched = Vec::new();
+        for effect in effects {
+            if self.zookeeper_watches.is_empty() {
+                return;
+            }
+            let kind = match (effect.before, effect.after) {
+                (None, _) => ZkEventKind::Created,
+                (_, None) => ZkEventKind::Deleted,
+                _ => ZkEventKind::DataChanged,
+            };
+            let acls = effect.acls.as_deref();
+            self.zookeeper_watches.find(&effect.key, watch_kinds_for(kind), &mut matched);
+            self.zookeeper_watches.find_recursive(effect, &mut matched);
+            self.fire(&mut matched, &effect.key, kind, acls.map(|acls| &acls.node));
+
+            if kind != ZkEventKind::DataChanged
+                && let Some(parent) = parent_key(&effect.key).map(Key::from)
+            {
+                let kind = ZkEventKind::ChildrenChanged;
+                self.zookeeper_watches.find(&parent, watch_kinds_for(kind), &mut matched);
+                self.fire(&mut matched, &parent, kind, acls.map(|acls| &acls.parent));
+            }
+        }
+    }
+
+    /// Queues one event for each connection in `matched`, however many of its watches match, and
+    /// empties the list.
+    fn fire(
+        &mut self,
+        matched: &mut Vec<MatchedWatch>,
+        key: &Key,
+        kind: ZkEventKind,
+        acl: Option<&Acl>,
+    ) {
+        if matched.is_empty() {
+            return;
+        }
+        let event = ZkEvent { kind, path: Path::from_key(key) };
+        matched.sort_by_key(|watch| watch.conn_id);
+        let mut last_notified = None;
+        for MatchedWatch { conn_id, kind } in matched.drain(..) {
+            let conn = self.conns.get_mut(conn_id).and_then(|conn| conn.zookeeper.as_deref_mut());
+            let Some(conn) = conn.filter(|conn| !conn.watches.is_empty()) else {
+                self.zookeeper_watches.remove_abandoned(conn_id, key, kind);
+                continue;
+            };
+            if matches!(kind, ZkWatchKind::Data | ZkWatchKind::Children) {
+                self.zookeeper_watches.remove(conn_id, conn, key, kind);
+            }
+            if last_notified != Some(conn_id) {
+                last_notified = Some(conn_id);
+                let acl = acl.cloned().unwrap_or_default();
+                self.zookeeper_watches.counts.bytes += conn.push_event(event.clone(), acl);
+                self.queue_for_writing(conn_id);
+            }
+        }
+        self.enforce_watch_budget();
+    }
+
+    /// Watches cannot be refused, and events cannot be dropped. So above the budget, the
+    /// connections that use the most are closed. This frees an eighth of the budget at least, so
+    /// that the search is rare.
+    pub(super) fn enforce_watch_budget(&mut self) {
+        let budget_bytes = self.limits.zookeeper_watch_bytes;
+        if self.zookeeper_watches.counts.bytes <= budget_bytes {
+            return;
+        }
+        let mut by_usage: Vec<(Reverse<usize>, ConnId)> = self
+            .conns
+            .iter()
+            .filter_map(|(id, conn)| Some((Reverse(conn.zookeeper.as_ref()?.memory_bytes()), id)))
+            .collect();
+        by_usage.sort_unstable();
+        for (_, conn_id) in by_usage {
+            if self.zookeeper_watches.counts.bytes <= budget_bytes - budget_bytes / 8 {
+                break;
+            }
+            self.abort_zookeeper_conn(conn_id, ClientFault::WatchMemory);
+        }
+    }
+
+    /// Encodes the next event of a connection, if it precedes the next reply and the send buffer
+    /// has space. Returns true if it has consumed an event.
+    pub(in crate::service) fn encode_next_event(
+        &mut self,
+        conn_id: ConnId,
+        transport: &mut impl Transport,
+    ) -> bool {
+        let Some(conn) = self.conns.get_mut(conn_id) else { return false };
+        let buffer_limit = self.budget.buffer_limit_bytes(self.limits.max_unsent_bytes);
+        if !conn.has_due_event() || conn.output.unsent_bytes() >= buffer_limit {
+            return false;
+        }
+        let Some(zookeeper) = &mut conn.zookeeper else { return false };
+        let Some((queued, bytes)) = zookeeper.pop_event() else { return false };
+        self.zookeeper_watches.counts.bytes -= bytes;
+        let may_read = queued.acl.permits(&zookeeper.ids, Permissions::READ);
+        mutant!(EventIgnoresAcl: may_read = true);
+        if may_read {
+            let response = Response::ZooKeeper(ZkResponse::Event(queued.event));
+            let result = RequestResult::Done { revision: self.applied_revision, response };
+            let reply = Reply { id: 0, result: &result, is_event: true };
+            conn.output.on_encoded(transport.reply(conn_id, reply));
+        }
+        true
+    }
+}
+
+/// The watches on the node itself that an event fires.
+const fn watch_kinds_for(event: ZkEventKind) -> &'static [ZkWatchKind] {
+    use ZkWatchKind::{Children, Data, Persistent};
+    match event {
+        ZkEventKind::Created | ZkEventKind::DataChanged => &[Data, Persistent],
+        ZkEventKind::Deleted => &[Data, Children, Persistent],
+        ZkEventKind::ChildrenChanged => &[Children, Persistent],
+    }
+}

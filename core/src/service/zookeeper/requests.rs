@@ -1,0 +1,260 @@
+//! Translates the requests of ZooKeeper's clients into commands and queries.
+
+use crate::api::{
+    Attachment, Command, Op, Query, Refusal, RequestResult, Response, SessionCommand, SessionSeq,
+    ZkCommand, ZkConnect, ZkError, ZkOp, ZkQuery, ZkRead, ZkRequest, ZkResponse, ZkWatchKind,
+};
+use crate::service::Service;
+use crate::service::conn::{
+    BlockedOn, PendingRequest, ReceivedRequest, ResultAction, ZkConn, ZkStage,
+};
+use crate::service::limits::Limits;
+use crate::service::transport::{ClientFault, Transport};
+use crate::types::{ConnId, Micros, ReadLevel, RequestId, Revision};
+use alloc::boxed::Box;
+use core::mem;
+
+/// Work of answering a four-letter word, in small requests. Some words list all connections.
+const FOUR_LETTER_WORD_WORK_UNITS: usize = 256;
+
+/// Why a request of a ZooKeeper client does not continue on the common path.
+pub(in crate::service) enum ZkInterruption {
+    Blocked(BlockedOn),
+    /// The connection must be closed instead of a reply.
+    Failed(ClientFault),
+}
+
+impl Service {
+    /// Replaces a [`ZkRequest`] with the operation that executes it. A request that must wait
+    /// afterwards passes through here again.
+    pub(in crate::service) fn translate_zookeeper_request(
+        &mut self,
+        conn_id: ConnId,
+        request: &mut ReceivedRequest,
+        transport: &mut impl Transport,
+    ) -> Result<(), ZkInterruption> {
+        let conn = self.conns.get_mut(conn_id).and_then(|conn| conn.zookeeper.as_deref_mut());
+        let Some(conn) = conn else { return Ok(()) };
+        let Ok(op) = &mut request.inbound.op else { return Ok(()) };
+        let must_wait_for_leader = self.backlog.is_leaderless;
+        mutant!(PingWithoutLeader: must_wait_for_leader = false);
+        match conn.stage {
+            ZkStage::Connecting => return Err(ZkInterruption::Blocked(BlockedOn::Handshake)),
+            ZkStage::Established(_) if must_wait_for_leader => {
+                return Err(ZkInterruption::Blocked(BlockedOn::Leader));
+            }
+            ZkStage::Accepted(_) | ZkStage::Established(_) => {}
+        }
+        let Op::ZooKeeper(packet) = op else { return Ok(()) };
+        match (conn.stage, mem::replace(packet, ZkRequest::Disconnect)) {
+            (ZkStage::Established(attachment), packet) => {
+                *op = translate_in_session(conn, attachment, packet, &self.limits);
+            }
+            (_, ZkRequest::Connect(connect)) => {
+                *op = translate_handshake(conn, connect, transport)
+                    .map_err(ZkInterruption::Failed)?;
+                request.deadline = self.now.after(conn.ping_interval());
+            }
+            (_, ZkRequest::FourLetterWord(word)) => {
+                conn.next_action = Some(ResultAction::Close);
+                self.work_units_done += FOUR_LETTER_WORD_WORK_UNITS;
+                let text = transport.four_letter_word(conn_id, word, self.zookeeper_watches.counts);
+                let response = Response::ZooKeeper(ZkResponse::Text(text));
+                let result = RequestResult::Done { revision: self.applied_revision, response };
+                request.inbound.op = Err(Box::new(result));
+            }
+            _ => return Err(ZkInterruption::Failed(ClientFault::Refused(Refusal::Unsupported))),
+        }
+        Ok(())
+    }
+
+    /// Adds a translated request to the pipeline of its connection. If it was refused, closes the
+    /// connection instead.
+    pub(in crate::service) fn add_zookeeper_request(
+        &mut self,
+        conn_id: ConnId,
+        request: PendingRequest,
+    ) {
+        if let Some(fault) = request.result.as_ref().and_then(fault_of_uncertain_result) {
+            self.close_after_replies(conn_id, Some(fault));
+            return;
+        }
+        let Some(conn) = self.conns.get_mut(conn_id) else { return };
+        let request_id = request.request_id;
+        conn.add_request(request);
+        let Some(zookeeper) = &mut conn.zookeeper else { return };
+        let Some(action) = zookeeper.next_action.take() else { return };
+        let is_last = matches!(action, ResultAction::Close);
+        if matches!(action, ResultAction::Establish) {
+            zookeeper.stage = ZkStage::Connecting;
+        }
+        zookeeper.actions.push_back((request_id, action));
+        if is_last {
+            self.close_after_replies(conn_id, None);
+        }
+    }
+
+    /// Stops reading a connection, and closes it once the requests in its pipeline are answered.
+    /// The watches stay until then: a reply must not show a change whose event is missing.
+    pub(in crate::service) fn close_after_replies(
+        &mut self,
+        conn_id: ConnId,
+        fault: Option<ClientFault>,
+    ) {
+        let Some(conn) = self.conns.get_mut(conn_id) else { return };
+        let Some(zookeeper) = &mut conn.zookeeper else { return };
+        zookeeper.is_closing = true;
+        zookeeper.fault = zookeeper.fault.or(fault);
+        conn.session = None;
+        if let Some(BlockedOn::FreshState(request_id)) = conn.input.blocked_on() {
+            self.outbox.cancel(request_id);
+        }
+        conn.input.discard_input();
+        conn.memory.consume_request_reservation();
+        if !conn.needs_reply_reservation() {
+            conn.memory.cancel_reply_reservation();
+        }
+        self.update_resource_charge(conn_id);
+        self.queue_for_writing(conn_id);
+    }
+
+    /// Closes a connection after the replies to the requests before `first_dropped`.
+    pub(super) fn close_before(
+        &mut self,
+        conn_id: ConnId,
+        first_dropped: RequestId,
+        fault: ClientFault,
+    ) {
+        let Some(conn) = self.conns.get_mut(conn_id) else { return };
+        while let Some(request) = conn.pipeline.pop_newest_from(first_dropped) {
+            if request.result.is_none() {
+                self.outbox.cancel(request.request_id);
+            }
+            if request.result.is_none()
+                && request.implicit_key_count > self.limits.max_unthrottled_write_keys()
+            {
+                self.throttle.on_abandoned(request.implicit_key_count, self.now);
+            }
+        }
+        if conn.pipeline.is_empty() {
+            conn.memory.stop_awaiting_reply_memory();
+        }
+        self.close_after_replies(conn_id, Some(fault));
+    }
+
+    /// Closes a connection without any further reply or event.
+    pub(in crate::service) fn abort_zookeeper_conn(&mut self, conn_id: ConnId, fault: ClientFault) {
+        let conn = self.conns.get_mut(conn_id).and_then(|conn| conn.zookeeper.as_deref_mut());
+        let Some(conn) = conn else { return };
+        self.zookeeper_watches.abandon(conn_id, conn);
+        self.close_before(conn_id, RequestId::default(), fault);
+    }
+}
+
+/// The reason to close a connection, unless the request was executed.
+pub(super) const fn fault_of_uncertain_result(
+    result: &RequestResult<Response>,
+) -> Option<ClientFault> {
+    match result {
+        RequestResult::Done { .. } => None,
+        RequestResult::Refused(Refusal::NoLeader | Refusal::Stopping | Refusal::Full) => {
+            Some(ClientFault::Unavailable)
+        }
+        RequestResult::Refused(refusal) => Some(ClientFault::Refused(*refusal)),
+        RequestResult::Invalid(_) => Some(ClientFault::Refused(Refusal::Unsupported)),
+        RequestResult::Unknown => Some(ClientFault::UnknownResult),
+    }
+}
+
+fn translate_handshake(
+    conn: &mut ZkConn,
+    connect: ZkConnect,
+    transport: &mut impl Transport,
+) -> Result<Op, ClientFault> {
+    let ZkConnect { last_zxid_seen, timeout_millis, session, secret, ids } = connect;
+    let node = transport.zookeeper_node_state().ok_or(ClientFault::Unavailable)?;
+    if last_zxid_seen > node.applied {
+        return Err(ClientFault::ZxidAhead);
+    }
+    conn.session_timeout = Micros::millis(timeout_millis);
+    conn.ids = ids;
+    conn.next_action = Some(ResultAction::Establish);
+    let cluster = node.cluster;
+    Ok(Op::Write(Command::ZooKeeper(match session {
+        None => ZkCommand::Open { secret, timeout_millis, cluster },
+        Some(session) => ZkCommand::Resume { session, secret, timeout_millis, cluster },
+    })))
+}
+
+fn translate_in_session(
+    conn: &mut ZkConn,
+    attachment: Attachment,
+    packet: ZkRequest,
+    limits: &Limits,
+) -> Op {
+    let mut level = ReadLevel::Local(Revision::ZERO);
+    let mut read = ZkRead::Nothing;
+    match packet {
+        ZkRequest::Write(mut ops) => {
+            fail_oversized_data(&mut ops, limits.max_value_bytes);
+            conn.last_sequence += 1;
+            let sequence = conn.last_sequence;
+            let seq = SessionSeq { attachment, sequence, first_unacked: sequence };
+            let write = Command::ZooKeeper(ZkCommand::Write { ids: conn.ids.clone(), ops });
+            return Op::Write(Command::Sequenced(seq, Box::new(write)));
+        }
+        ZkRequest::CloseSession => {
+            conn.next_action = Some(ResultAction::Close);
+            return Op::Write(Command::Session(SessionCommand::End(attachment)));
+        }
+        ZkRequest::Read { read: requested, watch } => {
+            if watch {
+                conn.next_action = watch_action(&requested);
+            }
+            read = requested;
+        }
+        ZkRequest::Sync => level = ReadLevel::Linearizable,
+        ZkRequest::SetIds(ids) => conn.ids = ids,
+        ZkRequest::AddWatch(watch) => {
+            conn.next_action = Some(ResultAction::SetWatch(watch.path, watch.kind));
+        }
+        ZkRequest::CheckWatches(path, filter) => {
+            conn.next_action = Some(ResultAction::CheckWatches(path, filter));
+        }
+        ZkRequest::RemoveWatches(path, filter) => {
+            conn.next_action = Some(ResultAction::RemoveWatches(path, filter));
+        }
+        ZkRequest::Disconnect | ZkRequest::Connect(_) | ZkRequest::FourLetterWord(_) => {
+            conn.next_action = Some(ResultAction::Close);
+        }
+    }
+    let query = ZkQuery {
+        attachment,
+        after_sequence: conn.last_sequence,
+        ids: conn.ids.clone(),
+        max_reply_bytes: limits.max_zookeeper_reply_bytes(),
+        read,
+    };
+    Op::Read { query: Query::ZooKeeper(Box::new(query)), level }
+}
+
+/// The limit is a setting of this node, so the store cannot apply it.
+fn fail_oversized_data(ops: &mut [ZkOp], max_value_bytes: usize) {
+    for op in ops {
+        if let ZkOp::Create { data: Some(data), .. } | ZkOp::SetData { data: Some(data), .. } = op
+            && data.len() > max_value_bytes
+        {
+            *op = ZkOp::Fail(ZkError::BadArguments);
+        }
+    }
+}
+
+fn watch_action(read: &ZkRead) -> Option<ResultAction> {
+    let (path, kind) = match read {
+        ZkRead::Exists(path) => (path, ZkWatchKind::Exists),
+        ZkRead::GetData(path) => (path, ZkWatchKind::Data),
+        ZkRead::GetChildren(path) => (path, ZkWatchKind::Children),
+        _ => return None,
+    };
+    Some(ResultAction::SetWatch(path.clone(), kind))
+}

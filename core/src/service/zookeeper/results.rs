@@ -1,0 +1,199 @@
+//! Turns the replica's results into replies for ZooKeeper's clients, and sets their watches.
+
+use super::requests::fault_of_uncertain_result;
+use super::watches::kinds_of;
+use crate::api::{
+    Acl, RequestResult, Response, SessionError, SessionInfo, ZkError, ZkResponse, ZkWatchKind,
+};
+use crate::service::Service;
+use crate::service::budget::MESSAGE_OVERHEAD_BYTES;
+use crate::service::conn::{BlockedOn, ResultAction, ZkStage};
+use crate::service::transport::ClientFault;
+use crate::types::{ConnId, RequestId};
+
+impl Service {
+    /// Returns the reply for the result of an unanswered request, or `None` if the connection is
+    /// closed instead.
+    pub(in crate::service) fn zookeeper_reply(
+        &mut self,
+        conn_id: ConnId,
+        request_id: RequestId,
+        result: RequestResult<Response>,
+    ) -> Option<RequestResult<Response>> {
+        let action = self.conns.get_mut(conn_id)?.zookeeper.as_mut()?.take_action(request_id);
+        let fault = fault_of_uncertain_result(&result);
+        mutant!(ContinueAfterRefusal => if let Some(reply) = self.continue_after_refusal(conn_id, request_id, &result) { return Some(reply) });
+        let RequestResult::Done { revision, response } = result else {
+            self.close_before(conn_id, request_id, fault?);
+            return None;
+        };
+        let response = match response {
+            Response::ZooKeeper(response) => {
+                self.on_response(conn_id, request_id, action, response)
+            }
+            Response::Session(Ok(info)) if matches!(action, Some(ResultAction::Establish)) => {
+                Ok(self.establish(conn_id, &info))
+            }
+            Response::Session(Ok(_)) => Ok(ZkResponse::Empty),
+            Response::Session(Err(error)) => self.on_session_error(conn_id, request_id, error),
+            _ => Err(ClientFault::UnknownResult),
+        };
+        match response {
+            Ok(response) => {
+                self.conns.get_mut(conn_id)?.zookeeper.as_mut()?.last_answered = request_id;
+                Some(RequestResult::Done { revision, response: Response::ZooKeeper(response) })
+            }
+            Err(fault) => {
+                self.close_before(conn_id, request_id, fault);
+                None
+            }
+        }
+    }
+
+    fn establish(&mut self, conn_id: ConnId, info: &SessionInfo) -> ZkResponse {
+        let session = info.attachment.session;
+        if let Some(conn) = self.conns.get_mut(conn_id)
+            && let Some(zookeeper) = &mut conn.zookeeper
+        {
+            zookeeper.stage = ZkStage::Established(info.attachment);
+            zookeeper.last_sequence = info.last;
+            conn.session = Some(session);
+            conn.last_keepalive = self.now;
+            if conn.input.blocked_on() == Some(BlockedOn::Handshake) {
+                self.queue_for_reading(conn_id);
+            }
+        }
+        ZkResponse::Connected(session)
+    }
+
+    fn on_session_error(
+        &mut self,
+        conn_id: ConnId,
+        request_id: RequestId,
+        error: SessionError,
+    ) -> Result<ZkResponse, ClientFault> {
+        let pipeline = self.conns.get(conn_id).map(|conn| &conn.pipeline);
+        let request = pipeline.and_then(|pipeline| pipeline.find_unanswered(request_id));
+        let is_write = request.is_some_and(|request| request.is_write);
+        match error {
+            // An error in the reply to a ping or to an auth packet would mislead clients.
+            SessionError::Gone | SessionError::Denied if is_write => {
+                let next_request = RequestId::new(request_id.get() + 1);
+                self.close_before(conn_id, next_request, ClientFault::SessionLost);
+                Ok(ZkResponse::Error(ZkError::SessionExpired))
+            }
+            SessionError::Gone | SessionError::Denied | SessionError::Moved => {
+                Err(ClientFault::SessionLost)
+            }
+            SessionError::Gap | SessionError::Answered | SessionError::Full => {
+                Err(ClientFault::UnknownResult)
+            }
+        }
+    }
+
+    fn on_response(
+        &mut self,
+        conn_id: ConnId,
+        request_id: RequestId,
+        action: Option<ResultAction>,
+        response: ZkResponse,
+    ) -> Result<ZkResponse, ClientFault> {
+        if self.is_unaffordable_list(conn_id, request_id, &response) {
+            return Err(ClientFault::MemoryPressure);
+        }
+        if action.is_none() && !matches!(response, ZkResponse::WatchesRestored { .. }) {
+            return Ok(response);
+        }
+        let response = self.change_watches(conn_id, action, response);
+        self.enforce_watch_budget();
+        Ok(response)
+    }
+
+    /// True for a list that has grown far beyond its estimate since its request started, while the
+    /// clients have used up their memory. A pipeline of such lists would have no bound.
+    fn is_unaffordable_list(
+        &self,
+        conn_id: ConnId,
+        request_id: RequestId,
+        response: &ZkResponse,
+    ) -> bool {
+        if !self.budget.is_exceeded() {
+            return false;
+        }
+        let is_list = matches!(
+            response,
+            ZkResponse::Children(..) | ZkResponse::Paths(_) | ZkResponse::Multi(_)
+        );
+        let pipeline = self.conns.get(conn_id).map(|conn| &conn.pipeline);
+        let request = pipeline.and_then(|pipeline| pipeline.find_unanswered(request_id));
+        is_list
+            && request.is_some_and(|request| !request.has_paged_reply)
+            && response.memory_bytes(MESSAGE_OVERHEAD_BYTES) > self.limits.large_request_bytes()
+    }
+
+    fn change_watches(
+        &mut self,
+        conn_id: ConnId,
+        action: Option<ResultAction>,
+        response: ZkResponse,
+    ) -> ZkResponse {
+        let conn = self.conns.get_mut(conn_id).and_then(|conn| conn.zookeeper.as_deref_mut());
+        let Some(conn) = conn else { return response };
+        let index = &mut self.zookeeper_watches;
+        if let ZkResponse::WatchesRestored { missed, watches } = response {
+            for event in missed {
+                index.counts.bytes += conn.push_event(event, Acl::OPEN);
+            }
+            for watch in watches {
+                index.add(conn_id, conn, &watch.path, watch.kind);
+            }
+            return ZkResponse::Empty;
+        }
+        let mut has_watch = false;
+        match action {
+            Some(ResultAction::SetWatch(path, kind)) => {
+                let is_set = match response {
+                    ZkResponse::Error(ZkError::NoNode) => kind == ZkWatchKind::Exists,
+                    ZkResponse::Error(_) | ZkResponse::TooLarge => false,
+                    _ => true,
+                };
+                if is_set {
+                    index.add(conn_id, conn, &path, kind);
+                }
+                return response;
+            }
+            Some(ResultAction::CheckWatches(path, filter)) => {
+                let key = path.to_key();
+                has_watch = kinds_of(filter)
+                    .iter()
+                    .any(|&kind| conn.watches.contains(&(key.clone(), kind)));
+            }
+            Some(ResultAction::RemoveWatches(path, filter)) => {
+                for &kind in kinds_of(filter) {
+                    has_watch |= index.remove(conn_id, conn, &path.to_key(), kind);
+                }
+            }
+            Some(ResultAction::Establish | ResultAction::Close) | None => return response,
+        }
+        if has_watch { ZkResponse::Empty } else { ZkResponse::Error(ZkError::NoWatcher) }
+    }
+
+    /// A planted bug: answers a refused write with an error, and reuses its sequence number.
+    #[cfg(feature = "mutants")]
+    fn continue_after_refusal(
+        &mut self,
+        conn_id: ConnId,
+        request_id: RequestId,
+        result: &RequestResult<Response>,
+    ) -> Option<RequestResult<Response>> {
+        let conn = self.conns.get_mut(conn_id)?;
+        let request = conn.pipeline.find_unanswered(request_id)?;
+        if !matches!(result, RequestResult::Refused(_)) || request.session.is_none() {
+            return None;
+        }
+        let zookeeper = conn.zookeeper.as_mut()?;
+        zookeeper.last_sequence = zookeeper.last_sequence.saturating_sub(1);
+        let response = Response::ZooKeeper(ZkResponse::Error(ZkError::BadArguments));
+        Some(RequestResult::Done { revision: self.applied_revision, response })
+    }
+}
