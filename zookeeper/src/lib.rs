@@ -11,6 +11,7 @@ mod digest;
 pub mod jute;
 mod opcode;
 mod records;
+pub mod words;
 
 pub use codec::{Codec, CodecConfig, ConnStats, Decoded, FOUR_LETTER_WORDS, ProtocolError};
 pub use digest::digest_id;

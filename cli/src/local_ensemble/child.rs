@@ -47,6 +47,8 @@ impl NodeProcess {
             .arg(&spec.data_dir)
             .arg("--admin-addr")
             .arg(&spec.admin_addr)
+            .arg("--zookeeper-addr")
+            .arg(&spec.zookeeper_addr)
             // The node gets its own process group, so that Ctrl-C only reaches `dev`, which then
             // stops its nodes.
             .process_group(0)

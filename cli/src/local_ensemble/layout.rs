@@ -1,6 +1,8 @@
 //! Directories and configuration files of a local ensemble.
 
-use super::ports::{DEFAULT_BASE_PORT, NodePorts, find_free_ports, node_ports, reserve_ports};
+use super::ports::{
+    DEFAULT_BASE_PORT, NodePorts, ZooKeeperPorts, find_free_ports, node_ports, reserve_ports,
+};
 use super::setting::{self, Setting};
 use crate::exit::{Failure, OTHER_FAILURE};
 use std::fs::{self, File, TryLockError};
@@ -9,7 +11,7 @@ use std::net::TcpListener;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
-use zabkeeper_runtime_mio::config::ServerConfig;
+use zabkeeper_runtime_mio::config::ServerOptions;
 use zabkeeper_runtime_mio::text;
 
 /// The files and the client address of a node.
@@ -18,6 +20,7 @@ pub(crate) struct NodeSpec {
     pub(crate) name: String,
     pub(crate) endpoint: String,
     pub(crate) admin_addr: String,
+    pub(crate) zookeeper_addr: String,
     pub(crate) config_file: PathBuf,
     pub(crate) data_dir: PathBuf,
     pub(crate) log_file: PathBuf,
@@ -36,6 +39,7 @@ pub(crate) struct EnsembleLayout {
     pub(crate) temp_dir: Option<TempDir>,
     /// Listens on the base port, so that no second `dev` can use the same ports.
     _port_lock: TcpListener,
+    _zookeeper_ports: ZooKeeperPorts,
     /// The locked directory, so that no second `dev` can write to it.
     _dir_lock: File,
 }
@@ -48,6 +52,26 @@ impl EnsembleLayout {
         data_dir: Option<&Path>,
         base_port: Option<u16>,
         settings: &[Setting],
+    ) -> Result<Self, Failure> {
+        Self::prepare_with(nodes, data_dir, base_port, settings, false)
+    }
+
+    /// Like [`Self::prepare`], but the first node gets ZooKeeper's default port if that is free.
+    pub(crate) fn prepare_for_default_clients(
+        nodes: Option<u8>,
+        data_dir: Option<&Path>,
+        base_port: Option<u16>,
+        settings: &[Setting],
+    ) -> Result<Self, Failure> {
+        Self::prepare_with(nodes, data_dir, base_port, settings, true)
+    }
+
+    fn prepare_with(
+        nodes: Option<u8>,
+        data_dir: Option<&Path>,
+        base_port: Option<u16>,
+        settings: &[Setting],
+        wants_default_zookeeper_port: bool,
     ) -> Result<Self, Failure> {
         let (dir, temp_dir) = create_dir(data_dir)?;
         let dir_lock = lock_dir(&dir)?;
@@ -67,7 +91,11 @@ impl EnsembleLayout {
                 (base, nodes, port_lock)
             }
         };
-        let specs: Vec<_> = (1..=nodes).map(|node| node_spec(&dir, base, node)).collect();
+        let zookeeper_ports = ZooKeeperPorts::choose(base, nodes, wants_default_zookeeper_port)
+            .map_err(|error| io_failure("find a port for ZooKeeper's clients", &error))?;
+        let numbered_ports = (1..).zip(&zookeeper_ports.ports);
+        let specs: Vec<_> =
+            numbered_ports.map(|(node, port)| node_spec(&dir, base, node, *port)).collect();
         if stored.is_none() {
             let metadata = EnsembleMetadata { base_port: base, nodes, has_formed: false };
             write_configs(&dir, &specs, metadata, settings)?;
@@ -79,6 +107,7 @@ impl EnsembleLayout {
             base_port: base,
             temp_dir,
             _port_lock: port_lock,
+            _zookeeper_ports: zookeeper_ports,
             _dir_lock: dir_lock,
         })
     }
@@ -93,14 +122,18 @@ impl EnsembleLayout {
 
     /// True if commands without `--endpoints` use these nodes.
     pub(crate) fn uses_default_ports(&self) -> bool {
-        self.specs.first().is_some_and(|first| {
-            first.endpoint == node_spec(&self.dir, DEFAULT_BASE_PORT, 1).endpoint
-        })
+        self.base_port == DEFAULT_BASE_PORT
     }
 
     /// The client addresses of all nodes, in the format of `--endpoints`.
     pub(crate) fn endpoints(&self) -> String {
         let all: Vec<_> = self.specs.iter().map(|spec| spec.endpoint.as_str()).collect();
+        all.join(",")
+    }
+
+    /// The connect string for ZooKeeper's clients.
+    pub(crate) fn zookeeper_hosts(&self) -> String {
+        let all: Vec<_> = self.specs.iter().map(|spec| spec.zookeeper_addr.as_str()).collect();
         all.join(",")
     }
 }
@@ -149,12 +182,12 @@ fn write_configs(
     metadata: EnsembleMetadata,
     settings: &[Setting],
 ) -> Result<(), Failure> {
-    let texts = render_configs(metadata.base_port, metadata.nodes, settings);
+    let texts = render_configs(metadata, specs, settings);
     // Check all configurations before the first file is written, so that an invalid setting leaves
     // no incomplete ensemble.
     for (spec, text) in specs.iter().zip(&texts) {
         let file = format!("{}.json", spec.name);
-        ServerConfig::parse(&file, text).map_err(Failure::usage)?;
+        ServerOptions::parse(&file, text).map_err(Failure::usage)?;
     }
     // Do not overwrite files that somebody else has written. Files with the same content come from
     // an interrupted first start, and can be replaced.
@@ -234,12 +267,13 @@ fn parse_metadata(bytes: &[u8]) -> Option<EnsembleMetadata> {
     is_valid.then_some(EnsembleMetadata { base_port, nodes, has_formed })
 }
 
-fn node_spec(dir: &Path, base: u16, node: u8) -> NodeSpec {
+fn node_spec(dir: &Path, base: u16, node: u8, zookeeper_port: u16) -> NodeSpec {
     let name = format!("n{node}");
     let NodePorts { request_port: request, admin_port: admin, .. } = node_ports(base, node);
     NodeSpec {
         endpoint: format!("127.0.0.1:{request}"),
         admin_addr: format!("127.0.0.1:{admin}"),
+        zookeeper_addr: format!("127.0.0.1:{zookeeper_port}"),
         config_file: dir.join(format!("{name}.json")),
         data_dir: dir.join(&name),
         log_file: dir.join(format!("{name}.log")),
@@ -249,7 +283,12 @@ fn node_spec(dir: &Path, base: u16, node: u8) -> NodeSpec {
 
 /// The configuration files of all nodes. They omit the path of the data directory, so that the
 /// directory can be moved.
-fn render_configs(base: u16, nodes: u8, settings: &[Setting]) -> Vec<String> {
+fn render_configs(
+    metadata: EnsembleMetadata,
+    specs: &[NodeSpec],
+    settings: &[Setting],
+) -> Vec<String> {
+    let EnsembleMetadata { base_port: base, nodes, .. } = metadata;
     let address = |node: u8| {
         let NodePorts {
             election_port: election, message_port: message, request_port: request, ..
@@ -261,18 +300,20 @@ fn render_configs(base: u16, nodes: u8, settings: &[Setting]) -> Vec<String> {
             "RequestAddr": format!("127.0.0.1:{request}"),
         })
     };
-    let render = |node: u8| {
+    let render = |(node, spec): (u8, &NodeSpec)| {
         let peers: Vec<_> = (1..=nodes).filter(|&n| n != node).map(address).collect();
         let mut config = serde_json::json!({
             "Host": address(node),
             "Peer": peers,
+            "ZooKeeperAddr": spec.zookeeper_addr,
+            "ZooKeeper": {"Words": ["*"]},
         });
         if let Some(config) = config.as_object_mut() {
             setting::apply_settings(settings, config);
         }
         format!("{config:#}\n")
     };
-    (1..=nodes).map(render).collect()
+    (1..).zip(specs).map(render).collect()
 }
 
 /// Writes the file that [`load_metadata`] reads. Its existence marks the configuration files as
@@ -295,11 +336,12 @@ fn io_failure(action: &str, error: &io::Error) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use zabkeeper_runtime_mio::config::ServerConfig;
 
     #[test]
     fn default_base_port_yields_the_default_client_endpoints() {
         let specs: Vec<_> = (1..=3)
-            .map(|node| node_spec(Path::new("/d"), DEFAULT_BASE_PORT, node).endpoint)
+            .map(|node| node_spec(Path::new("/d"), DEFAULT_BASE_PORT, node, 1).endpoint)
             .collect();
         assert_eq!(specs.join(","), crate::options::DEFAULT_ENDPOINTS);
     }

@@ -5,13 +5,54 @@ use std::io;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 
 /// Number of ports that are reserved for an ensemble, including unused ones. The first one,
-/// `base_port`, serves as a lock. Node i uses the four ports that follow base + 10 (i - 1).
+/// `base_port`, serves as a lock. Node i uses the five ports that follow base + 10 (i - 1).
 const PORTS_PER_ENSEMBLE: u16 = 100;
 /// Upper limit of the search for free ports. It is below the ports that the system assigns
 /// automatically.
 const MAX_BASE_PORT: u16 = 31_000;
 /// The base port that is tried first. An ensemble at this port uses the client's default endpoints.
 pub(super) const DEFAULT_BASE_PORT: u16 = 4210;
+
+/// The port to which ZooKeeper's clients connect by default.
+const DEFAULT_ZOOKEEPER_PORT: u16 = 2181;
+
+/// The ZooKeeper ports of all nodes.
+#[derive(Debug)]
+pub(super) struct ZooKeeperPorts {
+    pub(super) ports: Vec<u16>,
+    /// The UDP port with the default number. It keeps other ensembles from choosing the TCP port
+    /// while the first node starts or is stopped.
+    _default_port_lock: Option<UdpSocket>,
+}
+
+impl ZooKeeperPorts {
+    /// Gives each node the fifth port of its block, or any free port if that one is in use. If
+    /// `wants_default` is true, the first node prefers 2181.
+    pub(super) fn choose(base: u16, nodes: u8, wants_default: bool) -> io::Result<Self> {
+        let lock = if wants_default { lock_free_port(DEFAULT_ZOOKEEPER_PORT) } else { None };
+        // Keep all listeners until the end, so that the system assigns no port twice.
+        let mut listeners = Vec::new();
+        let mut ports = Vec::new();
+        for node in 1..=nodes {
+            let preferred = match lock {
+                Some(_) if node == 1 => DEFAULT_ZOOKEEPER_PORT,
+                _ => node_ports(base, node).zookeeper_port,
+            };
+            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, preferred))
+                .or_else(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))?;
+            ports.push(listener.local_addr()?.port());
+            listeners.push(listener);
+        }
+        Ok(Self { ports, _default_port_lock: lock })
+    }
+}
+
+/// Binds the UDP port with this number, if that and the TCP port are free.
+fn lock_free_port(port: u16) -> Option<UdpSocket> {
+    let lock = UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
+    TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
+    Some(lock)
+}
 
 /// Reserves the block of ports that begins at `base`. If a port is in use, the error contains its
 /// number, and tells the user to choose another value for `option`.
@@ -48,6 +89,7 @@ fn try_reserve_ports(base: u16, nodes: u8) -> Result<TcpListener, (u16, io::Erro
             message_port: message,
             request_port: request,
             admin_port: admin,
+            ..
         } = node_ports(base, node);
         UdpSocket::bind((local, election)).map_err(|error| (election, error))?;
         for port in [message, request, admin] {
@@ -63,6 +105,7 @@ pub(super) struct NodePorts {
     pub(super) message_port: u16,
     pub(super) request_port: u16,
     pub(super) admin_port: u16,
+    pub(super) zookeeper_port: u16,
 }
 
 pub(super) fn node_ports(base: u16, node: u8) -> NodePorts {
@@ -72,5 +115,33 @@ pub(super) fn node_ports(base: u16, node: u8) -> NodePorts {
         message_port: first + 2,
         request_port: first + 3,
         admin_port: first + 4,
+        zookeeper_port: first + 5,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_one_ensemble_gets_the_default_zookeeper_port() {
+        let choose = || {
+            let (base, block_lock) = find_free_ports(2).unwrap();
+            (ZooKeeperPorts::choose(base, 2, true).unwrap(), base, block_lock)
+        };
+        let ensembles = [choose(), choose()];
+        let has_default = |it: &&(ZooKeeperPorts, _, _)| it.0.ports[0] == DEFAULT_ZOOKEEPER_PORT;
+        assert!(ensembles.iter().filter(has_default).count() <= 1);
+        for (chosen, base, _) in &ensembles {
+            assert_eq!(chosen.ports[1], base + 15);
+        }
+    }
+
+    #[test]
+    fn node_gets_another_zookeeper_port_if_its_own_is_in_use() {
+        let (base, _block_lock) = find_free_ports(1).unwrap();
+        let _other_program = TcpListener::bind((Ipv4Addr::LOCALHOST, base + 5)).unwrap();
+        let chosen = ZooKeeperPorts::choose(base, 1, false).unwrap();
+        assert!(![0, base + 5, DEFAULT_ZOOKEEPER_PORT].contains(&chosen.ports[0]), "{chosen:?}");
     }
 }

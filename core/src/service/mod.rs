@@ -298,6 +298,11 @@ impl Service {
         &self.limits
     }
 
+    /// Maximum number of clients with the same IP address.
+    pub const fn max_clients_per_addr(&self) -> usize {
+        self.slots.max_per_addr
+    }
+
     /// Memory that all connections use, in bytes. Replies that are not encoded yet do not count.
     pub const fn used_bytes(&self) -> usize {
         self.budget.used_bytes()

@@ -11,7 +11,7 @@ const RESERVED_SLOTS_DIVISOR: usize = 16;
 #[derive(Clone, Debug, Default)]
 pub(super) struct ClientSlots {
     pub(super) capacity: usize,
-    max_per_addr: usize,
+    pub(super) max_per_addr: usize,
     pub(super) used_slot_count: usize,
     slot_count_by_addr: BTreeMap<IpAddr, usize>,
 }

@@ -23,7 +23,7 @@ struct CounterFamily {
     labels: &'static [&'static str],
 }
 
-const COUNTER_FAMILIES: [CounterFamily; 3] = [
+const COUNTER_FAMILIES: [CounterFamily; 4] = [
     CounterFamily {
         prefix: "request.",
         name: "zabkeeper_requests_total",
@@ -41,6 +41,12 @@ const COUNTER_FAMILIES: [CounterFamily; 3] = [
         name: "zabkeeper_events_total",
         help: "Events of the protocol, such as elections, by event.",
         labels: &["event"],
+    },
+    CounterFamily {
+        prefix: "zookeeper_close.",
+        name: "zabkeeper_zookeeper_closes_total",
+        help: "Closed connections on the ZooKeeper port, by reason.",
+        labels: &["reason"],
     },
 ];
 

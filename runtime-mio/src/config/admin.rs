@@ -76,13 +76,9 @@ impl AdminConfig {
         default_addr: Option<&str>,
     ) -> Result<Option<Self>, ConfigError> {
         let token_file = root.take_string("AdminTokenFile")?.map(PathBuf::from);
-        let addr = match root.take("AdminAddr") {
-            None => default_addr.map(str::to_owned),
-            Some(JsonValue::Text(addr)) => Some(addr),
-            Some(JsonValue::Number(Some(port))) => Some(port.to_string()),
-            Some(other) => {
-                return Err(root.type_error("AdminAddr", "a port or an address", &other));
-            }
+        let addr = match (take_listen_address(root, "AdminAddr")?, default_addr) {
+            (None, Some(addr)) => Some(parse_address_field(root, "AdminAddr", addr.to_owned())?),
+            (addr, _) => addr,
         };
         let Some(addr) = addr else {
             if token_file.is_some() {
@@ -91,14 +87,34 @@ impl AdminConfig {
             }
             return Ok(None);
         };
-        match parse_listen_address(&addr) {
-            Ok(addr) => Ok(Some(Self { addr, token_file })),
-            Err(why) => Err(root.error("AdminAddr", ConfigErrorKind::Address { text: addr, why })),
-        }
+        Ok(Some(Self { addr, token_file }))
     }
 }
 
-fn read_single_line(file: &Path) -> io::Result<String> {
+/// Reads a field with a port or an address to listen on, if it is present.
+pub(super) fn take_listen_address(
+    root: &mut ObjectFields<'_>,
+    name: &str,
+) -> Result<Option<String>, ConfigError> {
+    let text = match root.take(name) {
+        None => return Ok(None),
+        Some(JsonValue::Text(addr)) => addr,
+        Some(JsonValue::Number(Some(port))) => port.to_string(),
+        Some(other) => return Err(root.type_error(name, "a port or an address", &other)),
+    };
+    parse_address_field(root, name, text).map(Some)
+}
+
+fn parse_address_field(
+    root: &ObjectFields<'_>,
+    name: &str,
+    text: String,
+) -> Result<String, ConfigError> {
+    parse_listen_address(&text)
+        .map_err(|why| root.error(name, ConfigErrorKind::Address { text, why }))
+}
+
+pub(super) fn read_single_line(file: &Path) -> io::Result<String> {
     let invalid = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
     let mut bytes = Vec::new();
     if File::open(file)?.take(MAX_TOKEN_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_TOKEN_BYTES

@@ -1,7 +1,17 @@
 //! The names of the fields of a configuration file.
 
-pub(super) const ROOT_FIELDS: [&str; 8] =
-    ["Host", "Peer", "Join", "DataDir", "AdminAddr", "AdminTokenFile", "Timeouts", "Limits"];
+pub(super) const ROOT_FIELDS: [&str; 10] = [
+    "Host",
+    "Peer",
+    "Join",
+    "DataDir",
+    "AdminAddr",
+    "AdminTokenFile",
+    "ZooKeeperAddr",
+    "ZooKeeper",
+    "Timeouts",
+    "Limits",
+];
 
 pub(super) const HOST_FIELDS: [&str; 5] =
     ["Id", "ElectionAddr", "MessageAddr", "RequestAddr", "ListenIp"];

@@ -18,6 +18,7 @@
 //! - `DataDir`: by default `zabkeeper-data/<id>`. A relative path is resolved from the directory
 //!   of the configuration file.
 //! - `AdminAddr` and `AdminTokenFile`: the [admin port](crate::admin_port).
+//! - `ZooKeeperAddr` and `ZooKeeper`: see [`ZooKeeperConfig`].
 //! - `Timeouts` and `Limits`: see [`ServerConfig::parse`].
 //! - `Join`, in place of `Peer`: addresses at which nodes of a running ensemble serve clients. The
 //!   node waits until it is added to this ensemble.
@@ -38,6 +39,7 @@ mod options;
 mod server;
 mod settings;
 mod syntax;
+mod zookeeper;
 
 pub use admin::{AdminConfig, parse_listen_address};
 pub use client::ClientConfig;
@@ -46,6 +48,9 @@ pub use options::{ConfigOverrides, ServerOptions};
 pub use server::{JoinConfig, ServerConfig};
 pub(crate) use settings::MIN_CLIENT_MEMORY_BYTES;
 pub use settings::NetLimits;
+pub use zabkeeper_zookeeper::words::{UnknownWord, Whitelist};
+pub(crate) use zookeeper::MIN_WATCH_BYTES;
+pub use zookeeper::ZooKeeperConfig;
 
 #[doc(hidden)]
 pub use crate::v0_1::aliases::config::*;

@@ -4,13 +4,14 @@ use super::admin::AdminConfig;
 use super::error::ConfigError;
 use super::file::{parse_root, read_config};
 use super::server::{JoinConfig, ServerConfig};
+use super::zookeeper::ZooKeeperConfig;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::Membership;
 
-/// The options of a server: the settings of its node, the ensemble that it joins, and its admin
-/// port.
+/// The options of a server: the settings of its node, the ensemble that it joins, its admin port
+/// and its ZooKeeper port.
 ///
 /// ```no_run
 /// use zabkeeper_runtime_mio::admin_port::AdminPort;
@@ -33,6 +34,7 @@ pub struct ServerOptions {
     join_endpoints: Vec<String>,
     is_learner: bool,
     admin: Option<AdminConfig>,
+    zookeeper: Option<ZooKeeperConfig>,
 }
 
 /// Settings that take precedence over a configuration file, such as those of a command line.
@@ -43,6 +45,8 @@ pub struct ConfigOverrides {
     pub data_dir: Option<PathBuf>,
     /// Replaces `AdminAddr`.
     pub admin_addr: Option<String>,
+    /// Replaces `ZooKeeperAddr`.
+    pub zookeeper_addr: Option<String>,
     /// Makes the node add itself to an ensemble as a learner. If the file has no `Join`, the node
     /// joins the ensemble of the nodes in `Peer`, like a gometa watcher.
     pub is_learner: bool,
@@ -76,6 +80,9 @@ impl ServerOptions {
         if let Some(admin) = &mut options.admin {
             admin.resolve_token_file(path)?;
         }
+        if let Some(zookeeper) = &mut options.zookeeper {
+            zookeeper.resolve_digest_file(path)?;
+        }
         Ok(options)
     }
 
@@ -95,6 +102,14 @@ impl ServerOptions {
         options.admin = AdminConfig::from_fields(&mut root, overrides.admin_addr.as_deref())?;
         if let (Some(admin), Some(addr)) = (&mut options.admin, &overrides.admin_addr) {
             admin.addr.clone_from(addr);
+        }
+        options.zookeeper =
+            ZooKeeperConfig::from_fields(&mut root, overrides.zookeeper_addr.as_deref())?;
+        if let Some(zookeeper) = &options.zookeeper
+            && let Some(other) = zookeeper.find_conflict(&options.node, options.admin())
+        {
+            let message = format!("{other} uses the port of {}; choose another", zookeeper.addr);
+            return Err(root.contradiction("ZooKeeperAddr", &message));
         }
         Ok(options)
     }
@@ -137,11 +152,22 @@ impl ServerOptions {
     pub const fn admin(&self) -> Option<&AdminConfig> {
         self.admin.as_ref()
     }
+
+    /// The configuration of the ZooKeeper port, if the node has one.
+    pub const fn zookeeper(&self) -> Option<&ZooKeeperConfig> {
+        self.zookeeper.as_ref()
+    }
+
+    /// Makes the node open a port for ZooKeeper's clients.
+    #[must_use]
+    pub fn with_zookeeper(self, zookeeper: ZooKeeperConfig) -> Self {
+        Self { zookeeper: Some(zookeeper), ..self }
+    }
 }
 
 impl From<ServerConfig> for ServerOptions {
     fn from(node: ServerConfig) -> Self {
-        Self { node, join_endpoints: Vec::new(), is_learner: false, admin: None }
+        Self { node, join_endpoints: Vec::new(), is_learner: false, admin: None, zookeeper: None }
     }
 }
 
@@ -175,6 +201,7 @@ mod tests {
         let overrides = ConfigOverrides {
             data_dir: Some("/data".into()),
             admin_addr: Some("a:5".into()),
+            zookeeper_addr: None,
             is_learner: true,
         };
         let options = ServerOptions::load_with_overrides(&path, &overrides).unwrap();

@@ -164,6 +164,23 @@ table! {
         NoteDuplicateId "note.duplicate_id" Times "Times that another node used the id of this node."
         NoteRejectedBy "note.rejected_by" Times "Times that another node rejected this node."
         NoteOther "note.other" Times "Other events of the protocol."
+
+        ZooKeeperAccepted "zookeeper.accepted" Times "Accepted connections on the ZooKeeper port."
+        ZooKeeperRequests "zookeeper.requests" Times "Requests on the ZooKeeper port, including handshakes and pings."
+        ZooKeeperEvents "zookeeper.events" Times "Watch events sent on the ZooKeeper port."
+        ZooKeeperWords "zookeeper.words" Times "Four-letter words received on the ZooKeeper port."
+        ZooKeeperReplyTooLarge "zookeeper.reply_too_large" Times "Replies on the ZooKeeper port that were replaced by an error because of their size."
+
+        ZooKeeperCloseNormal "zookeeper_close.normal" Times "The client disconnected, or got its last reply."
+        ZooKeeperCloseSessionLost "zookeeper_close.session_lost" Times "The session ended, or moved to another connection."
+        ZooKeeperCloseIdle "zookeeper_close.idle" Times "The client was silent for too long."
+        ZooKeeperCloseSlow "zookeeper_close.slow" Times "The client did not complete a request, or did not read its replies."
+        ZooKeeperCloseInvalidPacket "zookeeper_close.invalid_packet" Times "The client sent a malformed or oversized packet."
+        ZooKeeperCloseZxidAhead "zookeeper_close.zxid_ahead" Times "The client had seen a zxid that this node had not applied."
+        ZooKeeperCloseUnavailable "zookeeper_close.unavailable" Times "This node could not serve the client."
+        ZooKeeperCloseRefused "zookeeper_close.refused" Times "A request was refused."
+        ZooKeeperCloseUnknownResult "zookeeper_close.unknown_result" Times "The result of a write was unknown."
+        ZooKeeperCloseWatchMemory "zookeeper_close.watch_memory" Times "Watches exceeded their memory, and this client used the most."
     }
 }
 
@@ -176,6 +193,7 @@ table! {
         DiskFlush "disk.flush" Seconds "Time until journal records are durable."
         ClientRead "client.read" Seconds "Time from accepting a read to sending its reply."
         ClientWrite "client.write" Seconds "Time from accepting a write to sending its reply."
+        ZooKeeperRequest "zookeeper.request" Seconds "Time from accepting a request on the ZooKeeper port to sending its reply."
     }
 }
 
@@ -195,5 +213,8 @@ table! {
         StateSessions "state.sessions" Times "Open sessions."
         StateMemory "state.memory" Bytes "Approximate memory of all keys, values and sessions."
         StateMemoryLimit "state.memory_limit" Bytes "The memory of all keys, values and sessions at which writes are refused (`Limits.TreeBytes`)."
+        ZooKeeperConnections "zookeeper.connections" Times "Open connections on the ZooKeeper port."
+        ZooKeeperWatches "zookeeper.watches" Times "Watches on the ZooKeeper port."
+        ZooKeeperWatchMemory "zookeeper.watch_memory" Bytes "Memory of the watches and unsent events on the ZooKeeper port."
     }
 }

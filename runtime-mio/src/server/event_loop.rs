@@ -31,7 +31,7 @@ use super::monitoring::loop_timing::LoopPhase;
 use super::monitoring::observation::Observation;
 use super::peer::handler::PeerHandler;
 use super::port_handler::PortHandler;
-use super::ports::{self, PORT_SPECS, Port, PortClass, PortSpec};
+use super::ports::{self, PORT_SPECS, Port, PortClass, PortSpec, handler_specs};
 use super::shutdown::{ClientActivity, ClientDrain, ShutdownStage};
 use crate::event_log::halt_level;
 use crate::metrics::{Counter, Gauge};
@@ -67,7 +67,7 @@ impl PortHandlers {
         match port {
             Port::Election => &mut self.election,
             Port::Messages => &mut self.peers,
-            Port::Requests => &mut self.clients,
+            Port::Requests | Port::ZooKeeper => &mut self.clients,
         }
     }
 }
@@ -214,8 +214,7 @@ impl EventLoop {
     fn wait_for_events(&mut self, events: &mut Events) -> io::Result<()> {
         let Self { cx, handlers, .. } = self;
         cx.replica.pause_checkpoints(self.disk.has_checkpoint_backlog());
-        let is_busy =
-            PORT_SPECS.iter().any(|spec| handlers.for_port(spec.port).has_pending_work(cx));
+        let is_busy = handler_specs().any(|spec| handlers.for_port(spec.port).has_pending_work(cx));
         let timeout = if is_busy
             || self.listeners.has_pending_accepts()
             || self.disk.has_pending_commands()
@@ -260,6 +259,9 @@ impl EventLoop {
             if self.listeners.has_pending_accepts() {
                 self.accept_connections(spec);
             }
+            if !spec.has_own_handler {
+                continue;
+            }
             self.handlers.for_port(spec.port).begin_iteration(&mut self.cx);
             while self.handlers.for_port(spec.port).read(&mut self.cx) {
                 self.drain_events();
@@ -272,7 +274,7 @@ impl EventLoop {
         for _ in 0..spec.max_accepts_per_iteration {
             match self.listeners.accept(&mut self.cx, spec.port) {
                 AcceptResult::Connection(stream, from) => {
-                    self.handlers.for_port(spec.port).accept(&mut self.cx, stream, from);
+                    self.handlers.for_port(spec.port).accept(&mut self.cx, spec.port, stream, from);
                     self.drain_events();
                 }
                 AcceptResult::Nothing => return,
@@ -289,7 +291,7 @@ impl EventLoop {
     }
 
     fn write_ports(&mut self, class: PortClass) {
-        for spec in PORT_SPECS.iter().filter(|spec| spec.class == class) {
+        for spec in handler_specs().filter(|spec| spec.class == class) {
             self.handlers.for_port(spec.port).write(&mut self.cx);
             self.drain_events();
         }
@@ -301,7 +303,7 @@ impl EventLoop {
         if self.next_sweep_at.is_some_and(|at| at <= now) {
             self.next_sweep_at = None;
             self.listeners.resume();
-            for spec in &PORT_SPECS {
+            for spec in handler_specs() {
                 self.handlers.for_port(spec.port).sweep_timeouts(&mut self.cx);
                 self.drain_events();
             }
@@ -313,7 +315,7 @@ impl EventLoop {
         if self.listeners.is_paused() {
             self.next_sweep_at = Some(next_regular);
         }
-        for spec in &PORT_SPECS {
+        for spec in handler_specs() {
             let wanted_at = self.handlers.for_port(spec.port).next_sweep_at(next_regular);
             self.next_sweep_at = Instant::earliest([self.next_sweep_at, wanted_at]);
         }
@@ -495,6 +497,9 @@ impl EventLoop {
             Gauge::StateSessions => tree.session_count(),
             Gauge::StateMemory => tree.memory_bytes(),
             Gauge::StateMemoryLimit => self.cx.shared.max_state_bytes,
+            Gauge::ZooKeeperConnections => clients.zookeeper_connections,
+            Gauge::ZooKeeperWatches => clients.zookeeper_watches.watches,
+            Gauge::ZooKeeperWatchMemory => clients.zookeeper_watches.bytes,
         };
         let gauges = Gauge::ALL.iter().map(|gauge| (*gauge, gauge_value(*gauge) as u64)).collect();
         Observation { gauges, log: self.cx.telemetry.recent_lines(), disk: None, status }

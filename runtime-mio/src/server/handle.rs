@@ -81,6 +81,11 @@ impl Handle {
         self.shared.local_request_addr
     }
 
+    /// The address of the node's ZooKeeper port, if it has one.
+    pub fn zookeeper_addr(&self) -> Option<SocketAddr> {
+        self.shared.zookeeper_addr
+    }
+
     /// Executes `op` on the node. If there is no leader, waits for one. Returns after about
     /// `timeout` at the latest. The result of a write is `Unknown` if it is uncertain whether the
     /// write was executed, for example because the leader did not answer in time.

@@ -76,6 +76,9 @@ impl Server {
         if !endpoints.is_empty()
             && let Ok(joining) = JoiningNode::prepare(options.node().clone(), endpoints)?
         {
+            if let Some(zookeeper) = options.zookeeper() {
+                Sockets::check_zookeeper(zookeeper)?;
+            }
             let joining = if options.is_learner() { joining.as_learner() } else { joining };
             let (config, sockets) = joining.wait()?;
             *options.node_mut() = config;
@@ -104,6 +107,12 @@ impl Server {
     /// Like [`Server::start_with_options`], but with sockets that are already bound. It does not
     /// wait to be added, so a joining node must come from [`JoiningNode::wait`], or have data.
     pub fn start_bound(options: ServerOptions, sockets: Sockets) -> Result<Self, StartError> {
+        let sockets = match options.zookeeper() {
+            Some(config) if sockets.zookeeper.is_none() => {
+                sockets.with_zookeeper(config.clone())?
+            }
+            _ => sockets,
+        };
         let endpoints = options.join_endpoints().to_vec();
         let config = JoinConfig { server: options.node().clone(), endpoints };
         let (inbox_sender, inbox) = sync_channel(INBOX_CAPACITY);

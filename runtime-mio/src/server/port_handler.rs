@@ -1,6 +1,7 @@
 //! The interface between the event loop and the handlers of its ports.
 
 use super::context::Context;
+use super::ports::Port;
 use mio::event::Event as PollEvent;
 use mio::net::TcpStream;
 use std::net::SocketAddr;
@@ -10,8 +11,8 @@ use zabkeeper_core::types::{ConnId, Instant};
 /// the node to [`Context::pending_events`], and the event loop passes them to the node after each
 /// call.
 pub(super) trait PortHandler {
-    /// Takes over a new connection.
-    fn accept(&mut self, cx: &mut Context, stream: TcpStream, from: SocketAddr);
+    /// Takes over a new connection to `port`.
+    fn accept(&mut self, cx: &mut Context, port: Port, stream: TcpStream, from: SocketAddr);
 
     /// Handles an event of a connection or, for UDP, of the port itself.
     fn on_ready(&mut self, cx: &mut Context, conn: ConnId, event: &PollEvent);

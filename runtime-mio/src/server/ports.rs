@@ -7,12 +7,13 @@ use zabkeeper_core::types::ConnId;
 use zabkeeper_core::zab::Member;
 
 /// All ports, in the order in which each loop iteration serves them.
-pub(super) static PORT_SPECS: [PortSpec; 3] = [
+pub(super) static PORT_SPECS: [PortSpec; 4] = [
     PortSpec {
         port: Port::Election,
         config_key: "ElectionAddr",
         purpose: "election, UDP",
-        configured_addr: |_, own| own.election_addr(),
+        configured_addr: Some(|_, own| own.election_addr()),
+        has_own_handler: true,
         class: PortClass::Nodes,
         max_accepts_per_iteration: 0,
     },
@@ -20,7 +21,8 @@ pub(super) static PORT_SPECS: [PortSpec; 3] = [
         port: Port::Messages,
         config_key: "MessageAddr",
         purpose: "messages",
-        configured_addr: |_, own| own.message_addr(),
+        configured_addr: Some(|_, own| own.message_addr()),
+        has_own_handler: true,
         class: PortClass::Nodes,
         // The number of unidentified connections is limited: beyond the limit, each new connection
         // displaces an older one. Accept only a quarter of the limit per loop iteration, so that a
@@ -31,7 +33,17 @@ pub(super) static PORT_SPECS: [PortSpec; 3] = [
         port: Port::Requests,
         config_key: "RequestAddr",
         purpose: "requests",
-        configured_addr: |config, _| &config.request_addr,
+        configured_addr: Some(|config, _| &config.request_addr),
+        has_own_handler: true,
+        class: PortClass::Clients,
+        max_accepts_per_iteration: 64,
+    },
+    PortSpec {
+        port: Port::ZooKeeper,
+        config_key: "ZooKeeperAddr",
+        purpose: "ZooKeeper",
+        configured_addr: None,
+        has_own_handler: false,
         class: PortClass::Clients,
         max_accepts_per_iteration: 64,
     },
@@ -43,6 +55,7 @@ pub(super) enum Port {
     Election,
     Messages,
     Requests,
+    ZooKeeper,
 }
 
 /// Who connects to a port. The event loop serves the ports for nodes first.
@@ -55,6 +68,10 @@ pub(super) enum PortClass {
     Clients,
 }
 
+/// Returns a port's address as `host:port`, from the configuration or from the node's own entry in
+/// the membership.
+type AddressGetter = for<'a> fn(&'a ServerConfig, &'a Member) -> &'a str;
+
 /// The properties of a port.
 pub(super) struct PortSpec {
     pub(super) port: Port,
@@ -62,9 +79,10 @@ pub(super) struct PortSpec {
     pub(super) config_key: &'static str,
     /// The purpose of the port, as shown in the log.
     pub(super) purpose: &'static str,
-    /// Returns the port's address as `host:port`, from the configuration or from the node's own
-    /// entry in the membership.
-    pub(super) configured_addr: for<'a> fn(&'a ServerConfig, &'a Member) -> &'a str,
+    /// `None` for an optional port, which has a configuration of its own.
+    pub(super) configured_addr: Option<AddressGetter>,
+    /// False if the port passes its connections to the handler of another port.
+    pub(super) has_own_handler: bool,
     pub(super) class: PortClass,
     /// Maximum number of connections accepted per loop iteration. 0 for UDP, which has no
     /// connections.
@@ -82,11 +100,26 @@ const _: () =
     assert!(PORT_SPECS.len() < WAKER_TOKEN.0 >> CONN_ID_BITS, "the last number is the waker's");
 
 impl Port {
+    pub(super) fn spec(self) -> &'static PortSpec {
+        let [election, messages, requests, zookeeper] = &PORT_SPECS;
+        match self {
+            Self::Election => election,
+            Self::Messages => messages,
+            Self::Requests => requests,
+            Self::ZooKeeper => zookeeper,
+        }
+    }
+
     /// The token of a connection, or of the port itself.
     #[allow(clippy::cast_possible_truncation, reason = "connections are numbered far below 2^61")]
     pub(super) const fn token(self, conn: ConnId) -> Token {
         Token((self as usize) << CONN_ID_BITS | conn.get() as usize)
     }
+}
+
+/// One port for each handler, so that each handler is served once per loop iteration.
+pub(super) fn handler_specs() -> impl Iterator<Item = &'static PortSpec> {
+    PORT_SPECS.iter().filter(|spec| spec.has_own_handler)
 }
 
 /// The port and the connection to which a token belongs. `None` for the waker.

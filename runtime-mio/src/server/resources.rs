@@ -1,6 +1,6 @@
 //! Determines the system's limits for this process, and adapts the configuration to them.
 
-use crate::config::{MIN_CLIENT_MEMORY_BYTES, ServerConfig};
+use crate::config::{MIN_CLIENT_MEMORY_BYTES, MIN_WATCH_BYTES, ServerConfig};
 use crate::storage;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::fs;
@@ -9,7 +9,8 @@ use std::path::Path;
 /// Limits the tree to 1/`TREE_MEMORY_DIVISOR` of the memory, unless the configuration sets a limit.
 /// The fraction is small because a follower briefly holds two trees when it installs a snapshot.
 const TREE_MEMORY_DIVISOR: u64 = 3;
-/// Limits all client connections together to 1/`CLIENT_MEMORY_DIVISOR` of the memory.
+/// Limits all client connections together to 1/`CLIENT_MEMORY_DIVISOR` of the memory, and the
+/// watches of ZooKeeper's clients to the same amount.
 const CLIENT_MEMORY_DIVISOR: u64 = 8;
 /// On a small file system, limits each journal segment, and the log between two checkpoints, to
 /// 1/`DISK_SIZE_DIVISOR` of the file system's size.
@@ -57,6 +58,12 @@ pub(super) fn fit_limits_to_host(mut config: ServerConfig) -> ServerConfig {
         net.clients_memory
     );
     config
+}
+
+/// Adapts the memory for the watches of ZooKeeper's clients to the memory of this process.
+pub(super) fn fit_watch_bytes_to_host(configured: usize) -> usize {
+    let share = memory_limit_bytes().map_or(u64::MAX, |total| total / CLIENT_MEMORY_DIVISOR);
+    configured.min(usize::try_from(share).unwrap_or(usize::MAX).max(MIN_WATCH_BYTES))
 }
 
 /// Raises the soft limit for descriptors to the hard one. Returns the resulting limit, or `None` if

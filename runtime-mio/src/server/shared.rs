@@ -19,11 +19,16 @@ pub(super) struct ServerShared {
     pub(super) disk_space: Arc<DiskSpaceMonitor>,
     /// The address at which this process can always reach the node's client port.
     pub(super) local_request_addr: SocketAddr,
+    pub(super) zookeeper_addr: Option<SocketAddr>,
     pub(super) exit_reason: Mutex<Option<ExitReason>>,
 }
 
 impl ServerShared {
-    pub(super) fn new(config: &ServerConfig, local_request_addr: SocketAddr) -> Self {
+    pub(super) fn new(
+        config: &ServerConfig,
+        local_request_addr: SocketAddr,
+        zookeeper_addr: Option<SocketAddr>,
+    ) -> Self {
         Self {
             node: config.node,
             max_command_bytes: config.core.limits.command_bytes,
@@ -32,6 +37,7 @@ impl ServerShared {
             data_dir: config.data_dir.clone(),
             disk_space: Arc::default(),
             local_request_addr,
+            zookeeper_addr,
             exit_reason: Mutex::new(None),
         }
     }

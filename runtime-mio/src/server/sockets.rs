@@ -3,19 +3,19 @@
 use super::listeners::Listeners;
 use super::ports::{LISTENER_CONN_ID, PORT_SPECS, Port, PortSpec};
 use super::start_error::StartError;
-use crate::config::ServerConfig;
+use crate::config::{ServerConfig, ZooKeeperConfig};
 use crate::net::{canonical_addr, resolve_blocking};
 use mio::{Interest, Registry};
 use socket2::SockRef;
-use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::{io, iter};
 use zabkeeper_core::types::NodeId;
 use zabkeeper_core::zab::Member;
 
 /// Maximum number of connections that wait to be accepted. After a fail-over, thousands of clients
 /// connect at the same time. If the queue is full, TCP delays further connections by a second or
 /// more. The system may set a lower limit (`net.core.somaxconn`).
-const ACCEPT_BACKLOG: i32 = 4096;
+pub(super) const ACCEPT_BACKLOG: i32 = 4096;
 
 /// The bound sockets of a node that does not run yet.
 #[derive(Debug)]
@@ -26,6 +26,8 @@ pub struct Sockets {
     /// The configured addresses of a node that has just joined an ensemble. The ensemble may have
     /// recorded older ones.
     pub(super) configured_member: Option<Member>,
+    /// The configuration of the ZooKeeper port, if that is bound.
+    pub(super) zookeeper: Option<ZooKeeperConfig>,
 }
 
 impl Sockets {
@@ -34,22 +36,32 @@ impl Sockets {
         let own = config.membership.members().get(&config.node);
         let own = own.ok_or(StartError::NotMember(config.node))?;
         let addr_of = |spec: &PortSpec| {
-            let field = spec.config_key;
-            let name = (spec.configured_addr)(config, own);
+            let name = spec.configured_addr.map_or("", |configured| configured(config, own));
             // If `ListenIp` is configured, use only the port of the address, because this machine
             // may be unable to resolve the host name.
             let port = || name.rsplit_once(':')?.1.parse().ok();
             if let (Some(ip), Some(port)) = (config.listen_ip, port()) {
                 return Ok(canonical_addr(SocketAddr::new(ip, port)));
             }
-            let addr = name.to_owned();
-            resolve_blocking(name).map_err(|error| StartError::Resolve { field, addr, error })
+            resolve(spec, name)
         };
-        Self::bind_all(addr_of, |spec, addr, error| StartError::Bind {
-            field: spec.config_key,
-            addr: addr.to_string(),
-            error,
-        })
+        Self::bind_all(addr_of, bind_error)
+    }
+
+    /// Also binds the ZooKeeper port. [`Server::start_bound`](super::Server::start_bound) does this
+    /// itself if its options have such a port, and its sockets do not.
+    pub fn with_zookeeper(mut self, config: ZooKeeperConfig) -> Result<Self, StartError> {
+        self.listeners.retain(|(port, _)| *port != Port::ZooKeeper);
+        self.listeners.push((Port::ZooKeeper, listen_for_zookeeper(&config)?));
+        self.zookeeper = Some(config);
+        Ok(self)
+    }
+
+    /// Checks that a node could open this ZooKeeper port now, and leaves it closed. While a node
+    /// waits to be added, clients should be refused, so that they try another node at once.
+    pub fn check_zookeeper(config: &ZooKeeperConfig) -> Result<(), StartError> {
+        config.codec_config().map_err(StartError::ZooKeeperConfig)?;
+        listen_for_zookeeper(config).map(drop)
     }
 
     /// Binds free ports of the loopback interface. For an ensemble within one process, bind the
@@ -71,8 +83,9 @@ impl Sockets {
             let listener = listen(addr).map_err(|error| to_error(spec, addr, error))?;
             Ok((spec.port, listener))
         };
-        let listeners = others.iter().map(listen).collect::<Result<_, E>>()?;
-        Ok(Self { election: election_socket, listeners, configured_member: None })
+        let required = others.iter().filter(|spec| spec.configured_addr.is_some());
+        let listeners = required.map(listen).collect::<Result<_, E>>()?;
+        Ok(Self { election: election_socket, listeners, configured_member: None, zookeeper: None })
     }
 
     /// The address to which votes are sent, over UDP.
@@ -88,6 +101,11 @@ impl Sockets {
     /// The address to which clients connect, over TCP.
     pub fn request_addr(&self) -> io::Result<SocketAddr> {
         self.addr(Port::Requests)
+    }
+
+    /// The address to which ZooKeeper's clients connect, if that port is bound.
+    pub fn zookeeper_addr(&self) -> io::Result<Option<SocketAddr>> {
+        self.zookeeper.as_ref().map(|_| self.addr(Port::ZooKeeper)).transpose()
     }
 
     /// The address at which this machine can always reach the client port. The configured address
@@ -125,9 +143,9 @@ impl Sockets {
     /// Logs the IP addresses on which the node listens, because the configuration may contain host
     /// names instead. Returns the election address.
     pub(super) fn log_addresses(&self, node: NodeId) -> io::Result<SocketAddr> {
-        let describe =
-            |spec: &PortSpec| Ok(format!("{} ({})", self.addr(spec.port)?, spec.purpose));
-        let descriptions = PORT_SPECS.iter().map(describe).collect::<io::Result<Vec<_>>>()?;
+        let describe = |port: Port| Ok(format!("{} ({})", self.addr(port)?, port.spec().purpose));
+        let ports = iter::once(Port::Election).chain(self.listeners.iter().map(|(port, _)| *port));
+        let descriptions = ports.map(describe).collect::<io::Result<Vec<_>>>()?;
         log::info!("{node}: listens on {}", descriptions.join(", "));
         self.election_addr()
     }
@@ -146,6 +164,24 @@ impl Sockets {
         )?;
         Ok((election, Listeners::register(self.listeners, registry)?))
     }
+}
+
+fn resolve(spec: &PortSpec, name: &str) -> Result<SocketAddr, StartError> {
+    resolve_blocking(name).map_err(|error| StartError::Resolve {
+        field: spec.config_key,
+        addr: name.to_owned(),
+        error,
+    })
+}
+
+fn bind_error(spec: &PortSpec, addr: SocketAddr, error: io::Error) -> StartError {
+    StartError::Bind { field: spec.config_key, addr: addr.to_string(), error }
+}
+
+fn listen_for_zookeeper(config: &ZooKeeperConfig) -> Result<TcpListener, StartError> {
+    let spec = Port::ZooKeeper.spec();
+    let addr = resolve(spec, &config.addr)?;
+    listen(addr).map_err(|error| bind_error(spec, addr, error))
 }
 
 /// Binds a TCP port. Calls `listen` a second time, because the standard library sets a short

@@ -2,6 +2,7 @@
 
 use super::address_change::AddressChange;
 use super::client::handler::ClientHandler;
+use super::client::zookeeper::port::{BoundPorts, ZooKeeperPort};
 use super::context::Context;
 use super::diagnostics::Diagnostics;
 use super::disk::DiskQueue;
@@ -14,10 +15,10 @@ use super::monitoring::telemetry::Telemetry;
 use super::peer::handler::PeerHandler;
 use super::ports::WAKER_TOKEN;
 use super::shared::ServerShared;
-use super::sockets::Sockets;
+use super::sockets::{ACCEPT_BACKLOG, Sockets};
 use super::start_error::StartError;
 use super::{join, resources};
-use crate::config::{JoinConfig, NetLimits, ServerConfig};
+use crate::config::{JoinConfig, ServerConfig, ZooKeeperConfig};
 use crate::event_log::format_members;
 use crate::net::NameCache;
 use crate::storage::{self, BootstrapConfig, OpenedStorage, StorageThread};
@@ -33,8 +34,9 @@ use zabkeeper_core::replica::application::Application;
 use zabkeeper_core::replica::{Outputs, Replica};
 use zabkeeper_core::service::{Limits, NodeBacklog, Service};
 use zabkeeper_core::store::Store;
-use zabkeeper_core::types::{BootToken, Digest, Incarnation, NodeId, RequestId};
+use zabkeeper_core::types::{BootToken, Digest, Incarnation, Instant, NodeId, RequestId};
 use zabkeeper_core::zab::{JoinInfo, Member, Membership, Position, RecoveredState};
+use zabkeeper_zookeeper::CodecConfig;
 
 /// A node that is ready to run.
 pub(super) struct PreparedServer {
@@ -53,19 +55,19 @@ pub(super) fn prepare(
     inbox: Receiver<LoopRequest>,
 ) -> Result<PreparedServer, StartError> {
     let clock = Clock::start();
+    // Report a wrong setting before the data directory is changed.
+    let codec_config = sockets.zookeeper.as_ref().map(ZooKeeperConfig::codec_config);
+    let codec_config = codec_config.transpose().map_err(StartError::ZooKeeperConfig)?;
     let mut config = resources::fit_limits_to_host(config);
     config.data_dir = storage::absolute_path(config.data_dir);
     let (mut prober, invitations) = ClusterProber::new(&config, &endpoints);
     let RestoredNode { store, mut replica, outputs, election_addr, address_change } =
         restore_node(&mut config, &sockets, &mut prober, &clock)?;
-    let PolledSockets {
-        poll,
-        waker,
-        election,
-        probe_socket: election_for_probes,
-        listeners,
-        local_request_addr,
-    } = register_sockets(sockets).map_err(StartError::socket_setup_failed)?;
+    let clients = build_client_handler(&config, &sockets, codec_config, clock.monotonic())
+        .map_err(StartError::socket_setup_failed)?;
+    let shared = build_shared(&config, &sockets).map_err(StartError::socket_setup_failed)?;
+    let PolledSockets { poll, waker, election, probe_socket, listeners } =
+        register_sockets(sockets).map_err(StartError::socket_setup_failed)?;
     let notify = {
         let waker = Arc::clone(&waker);
         // Ignore errors. Waking the event loop only fails if the system lacks resources, and a
@@ -74,18 +76,12 @@ pub(super) fn prepare(
     };
     let name_cache = NameCache::new(election_addr, &config.request_addr, notify.clone());
     let storage = StorageThread::spawn(store, notify).map_err(StartError::spawn_failed)?;
-    let shared = Arc::new(ServerShared::new(&config, local_request_addr));
-    let diagnostics = Diagnostics::new(
-        Arc::clone(&shared),
-        election_for_probes,
-        name_cache.resolver(),
-        &mut replica,
-    );
-    let net = &config.net;
+    let diagnostics =
+        Diagnostics::new(Arc::clone(&shared), probe_socket, name_cache.resolver(), &mut replica);
     let handlers = PortHandlers {
         election: ElectionHandler::new(election, invitations),
-        peers: PeerHandler::new(net.peer_buffer, config.core.timeouts.init),
-        clients: ClientHandler::new(Service::new(service_limits(net), RequestId::new(0))),
+        peers: PeerHandler::new(config.net.peer_buffer, config.core.timeouts.init),
+        clients,
     };
     let cx = Context {
         now: clock.now(),
@@ -178,27 +174,58 @@ struct PolledSockets {
     /// A second handle to the election socket, for other threads.
     probe_socket: std::net::UdpSocket,
     listeners: Listeners,
-    local_request_addr: SocketAddr,
 }
 
 fn register_sockets(sockets: Sockets) -> io::Result<PolledSockets> {
     let poll = Poll::new()?;
     let waker = Arc::new(Waker::new(poll.registry(), WAKER_TOKEN)?);
-    let local_request_addr = sockets.local_request_addr()?;
-    let election_for_probes = sockets.clone_election_socket()?;
+    let probe_socket = sockets.clone_election_socket()?;
     let (election, listeners) = sockets.register(poll.registry())?;
-    Ok(PolledSockets {
-        poll,
-        waker,
-        election,
-        probe_socket: election_for_probes,
-        listeners,
-        local_request_addr,
-    })
+    Ok(PolledSockets { poll, waker, election, probe_socket, listeners })
+}
+
+fn build_shared(config: &ServerConfig, sockets: &Sockets) -> io::Result<Arc<ServerShared>> {
+    let local_request_addr = sockets.local_request_addr()?;
+    Ok(Arc::new(ServerShared::new(config, local_request_addr, sockets.zookeeper_addr()?)))
+}
+
+/// `codec_config` is present if `sockets` has a ZooKeeper port.
+fn build_client_handler(
+    config: &ServerConfig,
+    sockets: &Sockets,
+    codec_config: Option<CodecConfig>,
+    now: Instant,
+) -> io::Result<ClientHandler> {
+    let mut limits = service_limits(config);
+    let (Some(zookeeper), Some(codec_config), Some(addr)) =
+        (&sockets.zookeeper, codec_config, sockets.zookeeper_addr()?)
+    else {
+        return Ok(ClientHandler::new(Service::new(limits, RequestId::new(0)), None));
+    };
+    limits.zookeeper_watch_bytes = resources::fit_watch_bytes_to_host(zookeeper.watch_bytes);
+    log::info!(
+        "{}: ZooKeeper port: session timeouts of {} to {} ms, {} bytes for watches, four-letter \
+         words: {}",
+        config.node,
+        zookeeper.min_session_millis,
+        zookeeper.max_session_millis,
+        limits.zookeeper_watch_bytes,
+        zookeeper.words,
+    );
+    let ports = BoundPorts {
+        zookeeper: addr.port(),
+        election: sockets.election_addr()?.port(),
+        message: sockets.message_addr()?.port(),
+        listen_backlog: ACCEPT_BACKLOG,
+    };
+    let service = Service::new(limits, RequestId::new(0));
+    let port = ZooKeeperPort::new(zookeeper, codec_config, config, &service, &ports, now);
+    Ok(ClientHandler::new(service, Some(port)))
 }
 
 /// The limits for clients, from the configuration.
-fn service_limits(net: &NetLimits) -> Limits {
+fn service_limits(config: &ServerConfig) -> Limits {
+    let net = &config.net;
     Limits {
         max_value_bytes: net.value_bytes,
         max_clients: net.clients,
@@ -210,6 +237,7 @@ fn service_limits(net: &NetLimits) -> Limits {
         min_read_bytes_per_second: net.client_rate,
         receive_timeout: net.client_request,
         idle_timeout: net.client_idle,
+        leader_wait: config.core.timeouts.hold,
         ..Limits::default()
     }
 }

@@ -1,5 +1,6 @@
 //! The reasons why a node cannot start, and their exit codes.
 
+use super::ports::Port;
 use crate::exit_code;
 use crate::storage::OpenError;
 use std::path::PathBuf;
@@ -29,6 +30,8 @@ pub enum StartError {
         addr: String,
         error: io::Error,
     },
+    /// The settings of the ZooKeeper port are invalid, or its super digest cannot be read.
+    ZooKeeperConfig(String),
     /// The data directory cannot be opened.
     Storage(OpenError),
     /// The stored state of the application cannot be loaded.
@@ -84,9 +87,10 @@ impl StartError {
     /// The exit code for a process whose node cannot start. See [`exit_code`].
     pub fn exit_code(&self) -> u8 {
         match self {
-            Self::NotMember(_) | Self::Joining(_) | Self::AmbiguousJoin(_) => {
-                exit_code::USAGE_ERROR
-            }
+            Self::NotMember(_)
+            | Self::Joining(_)
+            | Self::AmbiguousJoin(_)
+            | Self::ZooKeeperConfig(_) => exit_code::USAGE_ERROR,
             // A later attempt may succeed, because addresses and names may not be available right
             // after a boot.
             Self::Bind { .. } | Self::Resolve { .. } => exit_code::OTHER_FAILURE,
@@ -129,25 +133,13 @@ impl fmt::Display for StartError {
             ),
             Self::Bind { field, addr, error } => {
                 write!(f, "cannot listen on {addr} ({field}): {error}")?;
-                match error.kind() {
-                    io::ErrorKind::AddrInUse => {
-                        write!(f, "; another process uses the port, perhaps this node already runs")
-                    }
-                    io::ErrorKind::AddrNotAvailable => {
-                        write!(
-                            f,
-                            "; this machine does not have that address now: check that Host \
-                             describes this machine, or set Host.ListenIp behind address \
-                             translation"
-                        )
-                    }
-                    _ => Ok(()),
-                }
+                bind_hint(field, error).map_or(Ok(()), |hint| write!(f, "; {hint}"))
             }
             Self::Resolve { field, addr, error } => write!(
                 f,
                 "cannot listen on {addr} ({field}): the name cannot be resolved now: {error}"
             ),
+            Self::ZooKeeperConfig(reason) => write!(f, "cannot open the ZooKeeper port: {reason}"),
             Self::Storage(error) => write!(f, "{error}"),
             Self::State { error: error @ LoadError::Unsupported(_), .. } => {
                 write!(f, "{error}; {newer_hint}")
@@ -163,6 +155,26 @@ impl fmt::Display for StartError {
             Self::Restore(error) => write!(f, "{damaged_hint}: {error}"),
             Self::System { what: operation, error } => write!(f, "cannot {operation}: {error}"),
         }
+    }
+}
+
+fn bind_hint(field: &str, error: &io::Error) -> Option<&'static str> {
+    let is_zookeeper = field == Port::ZooKeeper.spec().config_key;
+    match error.kind() {
+        io::ErrorKind::AddrInUse if is_zookeeper => Some(
+            "another process uses the port, perhaps ZooKeeper: stop it, or choose another port",
+        ),
+        io::ErrorKind::AddrInUse => {
+            Some("another process uses the port, perhaps this node already runs")
+        }
+        io::ErrorKind::AddrNotAvailable if is_zookeeper => {
+            Some("use an address of this machine, or 0.0.0.0 for all of them")
+        }
+        io::ErrorKind::AddrNotAvailable => Some(
+            "this machine does not have that address now: check that Host describes this machine, \
+             or set Host.ListenIp behind address translation",
+        ),
+        _ => None,
     }
 }
 

@@ -38,6 +38,8 @@ Examples:
   zabkeeper dev --nodes 5
   zabkeeper dev --data-dir ./ensemble      # keep data and ports; start again where it stopped
 
+ZooKeeper's clients can connect to every node, and to the first one at port 2181 if that is free.
+
 Each node is a separate process with its own files. To try a failure, kill one with kill -9 PID:
 the others continue, and `dev` prints the command that restarts it.")]
 pub(crate) struct DevArgs {
@@ -47,7 +49,7 @@ pub(crate) struct DevArgs {
     /// Keep configuration, data and logs here [default: a temporary directory, removed at the end]
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Base port. Node i uses the four ports that follow PORT + 10 (i - 1); PORT itself serves as a
+    /// Base port. Node i uses the five ports that follow PORT + 10 (i - 1); PORT itself serves as a
     /// lock [default: 4210; if ports are in use, 4310, 4410 and so on]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65_400))]
     pub(crate) base_port: Option<u16>,
@@ -86,7 +88,8 @@ pub(crate) fn run(args: &DevArgs, signals: StopSignals) -> Result<(), Failure> {
             Failure::new(OTHER_FAILURE, format_args!("cannot watch for signals: {error}"))
         })?;
     let dir = args.data_dir.as_deref();
-    let layout = EnsembleLayout::prepare(args.nodes, dir, args.base_port, &args.set)?;
+    let layout =
+        EnsembleLayout::prepare_for_default_clients(args.nodes, dir, args.base_port, &args.set)?;
 
     let mut supervisor = Supervisor {
         output: DevOutput::new(args.output).map_err(|error| {

@@ -57,10 +57,11 @@ impl DevOutput {
         ));
         for node in nodes {
             self.print_text(&format!(
-                "  {}  pid {:<8} clients {:<16} log {}",
+                "  {}  pid {:<8} clients {:<16} ZooKeeper {:<16} log {}",
                 node.spec.name,
                 node.pid,
                 node.spec.endpoint,
+                node.spec.zookeeper_addr,
                 node.spec.log_file.display()
             ));
         }
@@ -84,6 +85,7 @@ impl DevOutput {
                     "node": node.spec.name,
                     "pid": node.pid,
                     "endpoint": node.spec.endpoint,
+                    "zookeeper": node.spec.zookeeper_addr,
                     "admin": format!("http://{}/", node.spec.admin_addr),
                     "config": path_text(&node.spec.config_file),
                     "log": path_text(&node.spec.log_file),
@@ -93,15 +95,21 @@ impl DevOutput {
         self.print_json(&json!({
             "event": "ready",
             "endpoints": layout.endpoints(),
+            "zookeeper": layout.zookeeper_hosts(),
             "data_dir": path_text(&layout.dir),
             "leader": leader_name,
             "nodes": node_objects,
         }));
         self.print_text(&format!(
-            "A write works after {:.1} s{}.\n\nTry in another terminal:",
+            "A write works after {:.1} s{}.",
             elapsed.as_secs_f64(),
             leader_name.map(|name| format!("; {name} leads")).unwrap_or_default()
         ));
+        self.print_next_steps(layout);
+    }
+
+    fn print_next_steps(&self, layout: &EnsembleLayout) {
+        self.print_text("\nTry in another terminal:");
         let program = program_name();
         let endpoints = layout.endpoints();
         let options = format!("--endpoints {endpoints}");
@@ -115,15 +123,16 @@ impl DevOutput {
             ));
         }
         self.print_text(&format!(
+            "\nConnect string for ZooKeeper's clients:\n  {}",
+            layout.zookeeper_hosts()
+        ));
+        self.print_text(&format!(
             "\nAdd another node:\n  {program} server --join {0} --address {EXAMPLE_NODE_ADDR} --data-dir new-node\n  \
              {program} member add {EXAMPLE_NODE_ADDR} {options}",
             layout.endpoints()
         ));
-        if let Some(node) = nodes.first() {
-            self.print_text(&format!(
-                "\nSee all nodes in a browser: http://{}/",
-                node.spec.admin_addr
-            ));
+        if let Some(spec) = layout.specs.first() {
+            self.print_text(&format!("\nSee all nodes in a browser: http://{}/", spec.admin_addr));
         }
         self.print_text("\nCtrl-C stops all nodes.");
     }
@@ -149,11 +158,12 @@ impl DevOutput {
             return;
         }
         self.print_text(&format!(
-            "Start it again with:\n  {} server --config {} --data-dir {} --admin-addr {}",
+            "Start it again with:\n  {} server --config {} --data-dir {} --admin-addr {} --zookeeper-addr {}",
             program_name(),
             shell_quote(&path_text(&spec.config_file)),
             shell_quote(&path_text(&spec.data_dir)),
-            spec.admin_addr
+            spec.admin_addr,
+            spec.zookeeper_addr
         ));
     }
 

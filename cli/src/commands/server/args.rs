@@ -62,6 +62,10 @@ pub(crate) struct ServerArgs {
     /// AdminTokenFile in the configuration file
     #[arg(long, value_name = "FILE")]
     pub(crate) admin_token_file: Option<PathBuf>,
+    /// Where to serve ZooKeeper's clients. Without a host, only this machine can connect. Overrides
+    /// ZooKeeperAddr in the file
+    #[arg(long, value_name = "[HOST:]PORT", value_parser = parse_listen_address)]
+    pub(crate) zookeeper_addr: Option<String>,
     /// Stop cleanly when stdin ends or receives a line, for supervisors
     #[arg(long, visible_alias = "supervised")]
     pub(crate) watch_stdin: bool,

@@ -9,7 +9,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Duration;
 use zabkeeper_core::zab::MAX_VOTERS;
-use zabkeeper_runtime_mio::config::ServerConfig;
+use zabkeeper_runtime_mio::config::{ServerConfig, ZooKeeperConfig};
 
 /// Describes the configuration. Problems that depend on the machine or the user are not errors,
 /// because the node may run elsewhere.
@@ -57,6 +57,12 @@ pub(super) fn check_config(args: &ServerArgs) -> Result<String, String> {
             warnings.push(format!("{error}; the admin port will refuse changes and backups"));
         }
     }
+    if let Some(port) = options.zookeeper() {
+        text += &describe_zookeeper_port(port);
+        if let Err(error) = port.read_super_digest() {
+            warnings.push(format!("{error}; the node will not start"));
+        }
+    }
     let state = data_dir_state(&config.data_dir);
     let is_ok = warnings.is_empty() && state.is_ok();
     let (Ok(state) | Err(state)) = state;
@@ -66,6 +72,15 @@ pub(super) fn check_config(args: &ServerArgs) -> Result<String, String> {
     }
     let verdict = if is_ok { "in order" } else { "valid, but see the problems below" };
     Ok(format!("{}: {verdict}\n{text}", file.display()))
+}
+
+fn describe_zookeeper_port(port: &ZooKeeperConfig) -> String {
+    let super_user = if port.super_digest_file.is_some() { "a" } else { "no" };
+    format!(
+        "ZooKeeper port {} (session timeouts of {} to {} ms; {super_user} super user; four-letter \
+         words: {})\n",
+        port.addr, port.min_session_millis, port.max_session_millis, port.words
+    )
 }
 
 /// Settings that are probably mistakes. They are not errors, because nodes may already run with

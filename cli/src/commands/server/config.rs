@@ -16,6 +16,7 @@ pub(super) fn load_config(args: &ServerArgs, timeout: Duration) -> Result<Server
         let mut overrides = ConfigOverrides::default();
         overrides.data_dir.clone_from(&args.data_dir);
         overrides.admin_addr.clone_from(&args.admin_addr);
+        overrides.zookeeper_addr.clone_from(&args.zookeeper_addr);
         overrides.is_learner = args.learner;
         return ServerOptions::load_with_overrides(file, &overrides).map_err(Failure::usage);
     }
@@ -28,12 +29,13 @@ pub(super) fn load_config(args: &ServerArgs, timeout: Duration) -> Result<Server
         None => find_own_address(&endpoints, dir, timeout)
             .map_err(|text| Failure::new(OTHER_FAILURE, text))?,
     };
-    let options = config_from_flags(&endpoints, &address, dir).map_err(Failure::usage)?;
+    let options = config_from_flags(args, &endpoints, &address, dir).map_err(Failure::usage)?;
     Ok(options.with_learner(args.learner))
 }
 
 /// The configuration of a node that joins an ensemble and has no configuration file.
 fn config_from_flags(
+    args: &ServerArgs,
     endpoints: &[String],
     address: &str,
     dir: &Path,
@@ -51,6 +53,8 @@ fn config_from_flags(
             "RequestAddr": address,
         },
         "Join": endpoints,
+        "AdminAddr": args.admin_addr,
+        "ZooKeeperAddr": args.zookeeper_addr,
     });
     let mut options =
         ServerOptions::parse("--address", &text.to_string()).map_err(|error| error.to_string())?;
@@ -63,9 +67,7 @@ pub(super) fn admin_config(
     options: &ServerOptions,
 ) -> Result<Option<AdminConfig>, String> {
     let server = options.node();
-    // Without a configuration file, the options have no admin port.
-    let mut config =
-        options.admin().cloned().or_else(|| args.admin_addr.as_ref().map(AdminConfig::new));
+    let mut config = options.admin().cloned();
     if let Some(file) = &args.admin_token_file {
         let config = config.as_mut().ok_or("--admin-token-file needs --admin-addr or AdminAddr")?;
         config.token_file = Some(file.clone());

@@ -110,8 +110,10 @@ fn run_node(
         info!("admin port: http://{}/", port.addr());
         addresses += &format!(" admin={}", port.addr());
     }
-    let server = start_server(options);
-    let server = server.map_err(|error| Failure::new(error.exit_code(), error))?;
+    let server = start_server(options).map_err(|error| Failure::new(error.exit_code(), error))?;
+    if let Some(addr) = server.handle().zookeeper_addr() {
+        addresses += &format!(" zookeeper={addr}");
+    }
     streams.err.set_metrics(server.handle().metrics());
     *phase.lock().unwrap_or_else(PoisonError::into_inner) = ProcessPhase::Running(server.handle());
     if let Some(port) = &admin_port {
@@ -198,13 +200,10 @@ fn start_server(mut options: ServerOptions) -> Result<Server, StartError> {
     let is_learner = options.is_learner();
     let mut retry = StartupRetry::new(BIND_TIMEOUT);
     loop {
-        match bind_node(options.node(), options.join_endpoints()) {
-            Ok(BoundNode::Member(server, sockets)) => {
-                *options.node_mut() = server;
-                return Server::start_bound(options, sockets);
-            }
+        match bind_node(&options) {
+            Ok(BoundNode::Member(sockets)) => return Server::start_bound(options, sockets),
             Ok(BoundNode::Joining(joining)) => {
-                let joining = if is_learner { joining.as_learner() } else { joining };
+                let joining = if is_learner { joining.as_learner() } else { *joining };
                 let address = joining.request_addr();
                 if is_learner {
                     info!("asking the ensemble to add this node as a learner")
@@ -230,17 +229,26 @@ fn start_server(mut options: ServerOptions) -> Result<Server, StartError> {
 
 /// A node whose sockets are already bound.
 enum BoundNode {
-    Member(ServerConfig, Sockets),
-    Joining(JoiningNode),
+    Member(Sockets),
+    Joining(Box<JoiningNode>),
 }
 
-fn bind_node(config: &ServerConfig, endpoints: &[String]) -> Result<BoundNode, StartError> {
+fn bind_node(options: &ServerOptions) -> Result<BoundNode, StartError> {
+    let config = options.node();
+    let endpoints = options.join_endpoints();
     if !endpoints.is_empty()
         && let Ok(joining) = JoiningNode::prepare(config.clone(), endpoints.to_vec())?
     {
-        return Ok(BoundNode::Joining(joining));
+        if let Some(zookeeper) = options.zookeeper() {
+            Sockets::check_zookeeper(zookeeper)?;
+        }
+        return Ok(BoundNode::Joining(Box::new(joining)));
     }
-    Ok(BoundNode::Member(config.clone(), Sockets::bind(config)?))
+    let mut sockets = Sockets::bind(config)?;
+    if let Some(zookeeper) = options.zookeeper() {
+        sockets = sockets.with_zookeeper(zookeeper.clone())?;
+    }
+    Ok(BoundNode::Member(sockets))
 }
 
 /// The addresses of the node, for the ready line.

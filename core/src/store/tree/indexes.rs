@@ -121,6 +121,10 @@ impl DerivedIndexes {
         self.ephemeral_keys.get(&session).map_or(0, BTreeSet::len)
     }
 
+    pub(super) const fn ephemeral_keys_by_session(&self) -> &BTreeMap<SessionId, BTreeSet<Key>> {
+        &self.ephemeral_keys
+    }
+
     pub(crate) fn sessions_with_ephemeral_keys(&self) -> impl Iterator<Item = SessionId> {
         self.ephemeral_keys.keys().copied()
     }

@@ -19,11 +19,11 @@ use super::snapshot::checkpoint::{CheckpointCursor, DirtyKeys};
 use super::snapshot::frozen::FrozenSnapshot;
 use super::watch::history::History;
 use crate::api::{
-    CommandError, Effect, Key, Owner, Response, Stat, WriteResult, end_of_subtree, is_below,
+    CommandError, Effect, Key, Owner, Path, Response, Stat, WriteResult, end_of_subtree, is_below,
     parent_key,
 };
 
-use crate::types::{ConnId, Digest, EntryMeta, Payload, Revision, Version};
+use crate::types::{ConnId, Digest, EntryMeta, Payload, Revision, SessionId, Version};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use apply_limits::{MAX_CREATED_PARENTS, MAX_KEYS_PER_DELETE};
@@ -101,6 +101,14 @@ impl Store {
     /// Number of open sessions.
     pub fn session_count(&self) -> usize {
         self.indexes.session_count()
+    }
+
+    /// The sessions that have ephemeral keys, with the paths of these keys.
+    pub fn ephemeral_keys(
+        &self,
+    ) -> impl ExactSizeIterator<Item = (SessionId, impl ExactSizeIterator<Item = Path>)> {
+        let by_session = self.indexes.ephemeral_keys_by_session().iter();
+        by_session.map(|(session, keys)| (*session, keys.iter().map(|key| Path::from_key(key))))
     }
 
     /// True if only the root exists.

@@ -25,6 +25,11 @@ pub(super) trait ClientCodec: Send {
         cache: &mut EncodingCache,
         output: &mut Vec<u8>,
     );
+
+    /// The codec itself, if it is ZooKeeper's.
+    fn as_zookeeper(&self) -> Option<&zabkeeper_zookeeper::Codec> {
+        None
+    }
 }
 
 #[derive(Debug)]

@@ -1,19 +1,25 @@
 //! Connects the event loop to the service in the core, which decides which clients are served and
 //! when. See [`zabkeeper_core::service`].
 
+use super::codec::ClientCodec;
 use super::local_requests::LocalRequests;
 use super::native_codec::NativeCodec;
 use super::sockets::ClientSockets;
 use super::transport::ClientTransport;
+use super::zookeeper::codec::new_codec;
+use super::zookeeper::port::ZooKeeperPort;
 use crate::metrics::Counter;
 use crate::server::context::Context;
 use crate::server::port_handler::PortHandler;
+use crate::server::ports::Port;
 use log::Level;
 use mio::event::Event as PollEvent;
 use mio::net::TcpStream;
+use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
-use zabkeeper_core::api::{Effect, Op, Query, RequestResult, Response};
+use zabkeeper_core::api::{Effect, Op, Query, RequestResult, Response, ZkWatchCounts};
 use zabkeeper_core::replica::ClientRequest;
 use zabkeeper_core::service::{InboundRequest, Service};
 use zabkeeper_core::types::{ConnId, Instant, Micros, RequestId, Revision, SessionId};
@@ -34,17 +40,23 @@ pub(crate) struct ClientUsage {
     pub(crate) connections: usize,
     pub(crate) watches: usize,
     pub(crate) memory_bytes: usize,
+    pub(crate) zookeeper_connections: usize,
+    pub(crate) zookeeper_watches: ZkWatchCounts,
 }
 
 impl PortHandler for ClientHandler {
-    fn accept(&mut self, cx: &mut Context, stream: TcpStream, from: SocketAddr) {
+    fn accept(&mut self, cx: &mut Context, port: Port, stream: TcpStream, from: SocketAddr) {
         if self.service.is_stopping() {
             return;
         }
         cx.telemetry.metrics().increment(Counter::ClientAccepted);
         let (id, has_slot) = self.service.on_opened(cx.now.at, from.ip());
-        let codec = Box::new(NativeCodec::new(cx.shared.max_command_bytes));
-        if let Err(error) = self.sockets.open(cx, id, stream, from, codec) {
+        if port == Port::ZooKeeper {
+            cx.telemetry.metrics().increment(Counter::ZooKeeperAccepted);
+            self.service.mark_zookeeper(id);
+        }
+        let codec = self.new_codec(cx, port, from);
+        if let Err(error) = codec.and_then(|codec| self.sockets.open(cx, id, stream, from, codec)) {
             self.service.on_closed(id);
             let text = format!("cannot accept the connection of the client {from}: {error}");
             cx.telemetry.log_and_count(Counter::ClientBroken, Level::Warn, cx.now, &text);
@@ -53,7 +65,13 @@ impl PortHandler for ClientHandler {
             // soon be disconnected. Read from its connection without waiting for an event, so that
             // a request that has already arrived is still answered.
             self.service.on_readable(cx.now.at, id);
-            let text = format!("too many clients; {from} is redirected to another node");
+            let text = format!(
+                "too many clients; {from} is redirected to another node. This node serves {} \
+                 (Limits.Clients), and {} from one address (Limits.ClientsPerAddress): raise the \
+                 limit, or close connections",
+                self.service.limits().max_clients,
+                self.service.max_clients_per_addr(),
+            );
             cx.telemetry.log_and_count(Counter::ClientTooMany, Level::Warn, cx.now, &text);
         }
     }
@@ -96,19 +114,38 @@ impl PortHandler for ClientHandler {
         let now = cx.now.at;
         self.service.sweep(now, &mut ClientTransport::new(&mut self.sockets, cx));
         self.report_overload(cx);
+        if let Some(port) = &mut self.sockets.zookeeper_port {
+            port.check_feature_level(cx);
+        }
     }
 
     fn next_sweep_at(&self, next_regular: Instant) -> Option<Instant> {
-        self.service.next_sweep_at(next_regular)
+        let port = self.sockets.zookeeper_port.as_ref();
+        let level_check_at = port.and_then(|port| port.next_level_check_at);
+        Instant::earliest([self.service.next_sweep_at(next_regular), level_check_at])
     }
 }
 
 impl ClientHandler {
-    pub(crate) fn new(service: Service) -> Self {
+    pub(crate) fn new(service: Service, zookeeper_port: Option<ZooKeeperPort>) -> Self {
         Self {
             service,
-            sockets: ClientSockets::default(),
+            sockets: ClientSockets::new(zookeeper_port),
             local_requests: LocalRequests::default(),
+        }
+    }
+
+    fn new_codec(
+        &self,
+        cx: &Context,
+        port: Port,
+        from: SocketAddr,
+    ) -> io::Result<Box<dyn ClientCodec>> {
+        match &self.sockets.zookeeper_port {
+            Some(zookeeper) if port == Port::ZooKeeper => {
+                new_codec(Arc::clone(&zookeeper.codec_config), from.ip())
+            }
+            _ => Ok(Box::new(NativeCodec::new(cx.shared.max_command_bytes))),
         }
     }
 
@@ -120,7 +157,13 @@ impl ClientHandler {
 
     pub(crate) fn usage(&self) -> ClientUsage {
         let (connections, watches) = self.service.conn_and_watch_counts();
-        ClientUsage { connections, watches, memory_bytes: self.service.used_bytes() }
+        ClientUsage {
+            connections,
+            watches,
+            memory_bytes: self.service.used_bytes(),
+            zookeeper_connections: self.sockets.zookeeper_stats.connections,
+            zookeeper_watches: self.service.zookeeper_watch_counts(),
+        }
     }
 
     /// The number of connections with unread requests.

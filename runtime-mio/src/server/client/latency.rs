@@ -2,8 +2,8 @@
 
 use crate::metrics::{Counter, Metrics, Timer};
 use std::collections::VecDeque;
-use zabkeeper_core::api::{Op, RequestResult};
-use zabkeeper_core::types::Instant;
+use zabkeeper_core::api::{Op, RequestResult, ZkRequest};
+use zabkeeper_core::types::{Instant, Micros};
 
 /// The start times of the requests that wait for a reply, oldest first. The oldest entry is
 /// stored outside the queue, so that a client with one request at a time causes no allocation.
@@ -37,7 +37,10 @@ pub(super) const fn result_counter<T>(timer: Timer, result: &RequestResult<T>) -
 /// The kind of an operation, for the metrics.
 pub(super) const fn timer_for(op: &Op) -> Timer {
     match op {
-        Op::Write(_) => Timer::ClientWrite,
+        Op::Write(_)
+        | Op::ZooKeeper(ZkRequest::Write(_) | ZkRequest::Connect(_) | ZkRequest::CloseSession) => {
+            Timer::ClientWrite
+        }
         _ => Timer::ClientRead,
     }
 }
@@ -53,20 +56,22 @@ impl LatencyTracker {
         }
     }
 
-    /// Records the reply to the oldest request.
+    /// Records the reply to the oldest request, and returns its latency.
     pub(super) fn on_reply<T>(
         &mut self,
         now: Instant,
         result: &RequestResult<T>,
         metrics: &Metrics,
-    ) {
-        let Some(oldest) = &mut self.oldest_batch else { return };
-        metrics.record_duration(oldest.timer, now.since(oldest.received_at));
+    ) -> Micros {
+        let Some(oldest) = &mut self.oldest_batch else { return Micros::new(0) };
+        let latency = now.since(oldest.received_at);
+        metrics.record_duration(oldest.timer, latency);
         metrics.increment(result_counter(oldest.timer, result));
         oldest.request_count -= 1;
         if oldest.request_count == 0 {
             self.oldest_batch = self.newer_batches.pop_front();
         }
+        latency
     }
 }
 

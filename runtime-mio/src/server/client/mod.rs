@@ -1,4 +1,4 @@
-//! The request port, to which clients connect.
+//! The request port and the ZooKeeper port, to which clients connect.
 //!
 //! `handler` owns the one `Service`, which decides when each client is served, and the sockets. The
 //! service reaches the sockets through `transport`. Each socket has its own instance of a `codec`,
@@ -12,3 +12,4 @@ mod native_codec;
 mod operator;
 mod sockets;
 mod transport;
+pub(super) mod zookeeper;

@@ -2,6 +2,8 @@
 
 use super::codec::{ClientCodec, EncodingCache, InvalidInput, RequestProgress};
 use super::latency::LatencyTracker;
+use super::zookeeper::port::ZooKeeperPort;
+use super::zookeeper::stats::{PortStats, SocketStats};
 use crate::net::Conn;
 use crate::server::context::Context;
 use crate::server::ports::Port;
@@ -15,20 +17,23 @@ use zabkeeper_core::types::{ConnId, Txid, slot_index};
 /// Size in bytes up to which a reply needs no memory reservation.
 const SMALL_REPLY_BYTES: usize = 4 << 10;
 
-#[derive(Default)]
 pub(super) struct ClientSockets {
     /// The socket of each client, at the index that [`slot_index`] returns for its connection.
     slots: Vec<Option<ClientSocket>>,
     encoding_cache: EncodingCache,
     /// The version of the membership of which subscribers were last notified.
     announced_members_version: Txid,
+    pub(super) zookeeper_port: Option<ZooKeeperPort>,
+    pub(super) zookeeper_stats: PortStats,
 }
 
 pub(super) struct ClientSocket {
     id: ConnId,
-    codec: Box<dyn ClientCodec>,
+    pub(super) codec: Box<dyn ClientCodec>,
     pub(super) conn: Conn,
     pub(super) latency: LatencyTracker,
+    /// `None` on the request port.
+    pub(super) zookeeper_stats: Option<Box<SocketStats>>,
 }
 
 impl ClientSocket {
@@ -43,6 +48,16 @@ impl ClientSocket {
 }
 
 impl ClientSockets {
+    pub(super) fn new(zookeeper_port: Option<ZooKeeperPort>) -> Self {
+        Self {
+            slots: Vec::new(),
+            encoding_cache: EncodingCache::default(),
+            announced_members_version: Txid::default(),
+            zookeeper_port,
+            zookeeper_stats: PortStats::default(),
+        }
+    }
+
     /// Adds the socket of a new client.
     pub(super) fn open(
         &mut self,
@@ -59,7 +74,10 @@ impl ClientSockets {
             self.slots.resize_with(index + 1, || None);
         }
         if let Some(slot) = self.slots.get_mut(index) {
-            *slot = Some(ClientSocket { id, codec, conn, latency: LatencyTracker::default() });
+            let zookeeper_stats =
+                codec.as_zookeeper().map(|_| self.zookeeper_stats.on_opened(cx.now.wall));
+            let latency = LatencyTracker::default();
+            *slot = Some(ClientSocket { id, codec, conn, latency, zookeeper_stats });
         }
         Ok(())
     }
@@ -68,21 +86,38 @@ impl ClientSockets {
         find_socket(&mut self.slots, id)
     }
 
-    pub(super) fn remove(&mut self, id: ConnId) -> Option<ClientSocket> {
-        self.slots.get_mut(slot_index(id))?.take_if(|socket| socket.id == id)
+    /// A socket, and the statistics to which it adds if it belongs to the ZooKeeper port.
+    pub(super) fn get_with_stats(
+        &mut self,
+        id: ConnId,
+    ) -> Option<(&mut ClientSocket, &mut PortStats)> {
+        Some((find_socket(&mut self.slots, id)?, &mut self.zookeeper_stats))
     }
 
-    /// Appends a reply to the send buffer of a socket, and returns the socket.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &ClientSocket> {
+        self.slots.iter().flatten()
+    }
+
+    pub(super) fn remove(&mut self, id: ConnId) -> Option<ClientSocket> {
+        let socket = self.slots.get_mut(slot_index(id))?.take_if(|socket| socket.id == id)?;
+        if let Some(stats) = &socket.zookeeper_stats {
+            self.zookeeper_stats.on_closed(stats);
+        }
+        Some(socket)
+    }
+
+    /// Appends a reply to the send buffer of a socket, and returns what [`Self::get_with_stats`]
+    /// does.
     pub(super) fn encode_reply(
         &mut self,
         id: ConnId,
         reply: Reply<'_>,
-    ) -> Option<&mut ClientSocket> {
+    ) -> Option<(&mut ClientSocket, &mut PortStats)> {
         let socket = find_socket(&mut self.slots, id)?;
         append_without_spare_capacity(socket.conn.output(), |output| {
             socket.codec.encode_reply(reply, &mut self.encoding_cache, output);
         });
-        Some(socket)
+        Some((socket, &mut self.zookeeper_stats))
     }
 
     /// Sends the node's status to all subscribers if the membership has changed. All nodes that a

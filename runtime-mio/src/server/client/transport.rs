@@ -2,6 +2,7 @@
 
 use super::codec::{InvalidInput, RequestProgress};
 use super::sockets::{ClientSocket, ClientSockets};
+use super::zookeeper::{faults, words};
 use super::{latency, operator};
 use crate::metrics::{Counter, Timer};
 use crate::net::ReadStatus;
@@ -9,11 +10,13 @@ use crate::server::context::Context;
 use log::Level;
 use std::time::Duration;
 use zabkeeper_client::parts::Clock;
-use zabkeeper_core::api::{Command, OperatorRequest, Query, RequestResult, Response};
-use zabkeeper_core::service::{
-    ClientFault, NextRequest, Reply, SocketReadResult, SocketWriteResult, Transport,
+use zabkeeper_core::api::{
+    Command, OperatorRequest, Query, RequestResult, Response, ZkResponse, ZkWatchCounts,
 };
-use zabkeeper_core::types::ConnId;
+use zabkeeper_core::service::{
+    ClientFault, NextRequest, Reply, SocketReadResult, SocketWriteResult, Transport, ZkNodeState,
+};
+use zabkeeper_core::types::{ConnId, Payload};
 use zabkeeper_core::zab::Status;
 
 /// Approximate maximum time per iteration of the event loop for reading from clients. The same
@@ -60,7 +63,9 @@ impl Transport for ClientTransport<'_> {
     }
 
     fn next_request(&mut self, id: ConnId) -> NextRequest {
-        let Some(socket) = self.sockets.get_mut(id) else { return NextRequest::Invalid };
+        let Some((socket, port_stats)) = self.sockets.get_with_stats(id) else {
+            return NextRequest::Invalid;
+        };
         let request = match socket.decode_request() {
             Ok(RequestProgress::Complete(request)) => request,
             Ok(RequestProgress::Partial { min_bytes }) => return NextRequest::Partial(min_bytes),
@@ -78,17 +83,29 @@ impl Transport for ClientTransport<'_> {
         }
         let timer = request.op.as_ref().map_or(Timer::ClientRead, latency::timer_for);
         socket.latency.on_request(self.cx.now.at, timer);
+        if let Some(stats) = &mut socket.zookeeper_stats {
+            port_stats.on_request(stats, &request, metrics);
+        }
         NextRequest::Request(request)
     }
 
     fn reply(&mut self, id: ConnId, reply: Reply<'_>) -> usize {
-        let Some(socket) = self.sockets.encode_reply(id, reply) else { return 0 };
+        let Some((socket, port_stats)) = self.sockets.encode_reply(id, reply) else { return 0 };
         let metrics = self.cx.telemetry.metrics();
         if !reply.is_event {
-            socket.latency.on_reply(self.cx.now.at, reply.result, metrics);
+            let latency = socket.latency.on_reply(self.cx.now.at, reply.result, metrics);
+            if let Some(stats) = &mut socket.zookeeper_stats {
+                port_stats.on_reply(stats, latency, self.cx.now.wall, metrics);
+            }
+        } else if socket.zookeeper_stats.is_some() {
+            metrics.increment(Counter::ZooKeeperEvents);
         }
-        if matches!(reply.result, RequestResult::Refused(_)) {
-            metrics.increment(Counter::ClientRefused);
+        match reply.result {
+            RequestResult::Refused(_) => metrics.increment(Counter::ClientRefused),
+            RequestResult::Done { response: Response::ZooKeeper(ZkResponse::TooLarge), .. } => {
+                faults::report_oversized_reply(self.cx, socket.conn.peer());
+            }
+            _ => {}
         }
         socket.conn.unsent_len()
     }
@@ -127,9 +144,15 @@ impl Transport for ClientTransport<'_> {
     fn close(&mut self, id: ConnId, fault: Option<ClientFault>) {
         let Some(mut socket) = self.sockets.remove(id) else { return };
         socket.conn.deregister(self.cx.registry());
+        if let Some(stats) = &socket.zookeeper_stats {
+            faults::report_close(self.cx, socket.conn.peer(), stats, fault);
+        }
+        // ZooKeeper's clients may send more after their last request, such as a newline after a
+        // four-letter word.
+        let is_native = socket.zookeeper_stats.is_none();
         if let Some(fault) = fault {
             log_disconnect(self.cx, &socket, fault);
-        } else if !socket.conn.unread().is_empty() {
+        } else if is_native && !socket.conn.unread().is_empty() {
             self.cx.telemetry.metrics().increment(Counter::ClientTruncated);
         }
     }
@@ -144,6 +167,14 @@ impl Transport for ClientTransport<'_> {
 
     fn implicit_key_count(&mut self, command: &Command, limit: usize) -> usize {
         self.cx.replica.app().implicit_key_count(command, limit)
+    }
+
+    fn zookeeper_node_state(&mut self) -> Option<ZkNodeState> {
+        ZkNodeState::of(&self.cx.replica)
+    }
+
+    fn four_letter_word(&mut self, _: ConnId, word: [u8; 4], watches: ZkWatchCounts) -> Payload {
+        words::answer(word, self.cx, self.sockets, watches).into_bytes().into()
     }
 
     fn is_out_of_time(&mut self) -> bool {
@@ -164,6 +195,9 @@ fn reject_input(cx: &mut Context, socket: &mut ClientSocket, invalid: &InvalidIn
     let _ = socket.conn.write();
     // Discard the input, so that it does not also count as a truncated request.
     socket.conn.consume(usize::MAX);
+    if let Some(stats) = &mut socket.zookeeper_stats {
+        stats.has_sent_invalid_packet = true;
+    }
     let client_addr = socket.conn.peer();
     let text = format!("closed the connection of the client {client_addr}: {}", invalid.reason);
     cx.telemetry.log_and_count(invalid.counter, Level::Warn, cx.now, &text);
@@ -184,6 +218,7 @@ fn log_disconnect(cx: &mut Context, socket: &ClientSocket, fault: ClientFault) {
         // Log nothing, because the node already warned about too many clients when this client
         // connected.
         ClientFault::TooManyStatusOnly => return,
+        // `faults::report_close` logs these.
         ClientFault::ZxidAhead
         | ClientFault::Unavailable
         | ClientFault::Refused(_)

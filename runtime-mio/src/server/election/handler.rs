@@ -7,6 +7,7 @@ use crate::metrics::Counter;
 use crate::net::canonical_addr;
 use crate::server::context::Context;
 use crate::server::port_handler::PortHandler;
+use crate::server::ports::Port;
 use log::Level;
 use mio::event::Event as PollEvent;
 use mio::net::{TcpStream, UdpSocket};
@@ -39,7 +40,7 @@ pub(crate) struct ElectionHandler {
 
 impl PortHandler for ElectionHandler {
     /// There are no connections over UDP.
-    fn accept(&mut self, _: &mut Context, _: TcpStream, _: SocketAddr) {}
+    fn accept(&mut self, _: &mut Context, _: Port, _: TcpStream, _: SocketAddr) {}
 
     fn on_ready(&mut self, _: &mut Context, _: ConnId, _: &PollEvent) {
         self.is_readable = true;

@@ -60,7 +60,7 @@ struct ReadProgress {
 }
 
 impl PortHandler for PeerHandler {
-    fn accept(&mut self, cx: &mut Context, stream: TcpStream, from: SocketAddr) {
+    fn accept(&mut self, cx: &mut Context, _: Port, stream: TcpStream, from: SocketAddr) {
         if let Some(oldest) = self.unidentified_conn_to_evict() {
             let text = "too many unknown peer connections; closed the oldest of the address that \
                         has the most of them";

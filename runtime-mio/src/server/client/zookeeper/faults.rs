@@ -1,0 +1,116 @@
+//! Counts and logs why the node closes ZooKeeper connections. The protocol cannot tell the client,
+//! so the log is the only place where an operator finds the reason.
+
+use super::port::has_feature_level;
+use super::stats::SocketStats;
+use crate::metrics::Counter;
+use crate::server::context::Context;
+use log::Level;
+use std::net::SocketAddr;
+use zabkeeper_core::api::Refusal;
+use zabkeeper_core::service::ClientFault;
+
+/// Counts a closed connection once, and logs the faults that only ZooKeeper's clients have.
+pub(crate) fn report_close(
+    cx: &mut Context,
+    client: SocketAddr,
+    stats: &SocketStats,
+    fault: Option<ClientFault>,
+) {
+    let counter = close_counter(stats, fault);
+    match fault.and_then(|fault| describe_fault(cx, fault)) {
+        Some((level, reason)) => {
+            let text = format!("disconnected the ZooKeeper client {client}: {reason}");
+            cx.telemetry.log_and_count(counter, level, cx.now, &text);
+        }
+        None => cx.telemetry.metrics().increment(counter),
+    }
+}
+
+pub(crate) fn report_oversized_reply(cx: &mut Context, client: SocketAddr) {
+    let text = format!(
+        "the ZooKeeper client {client} got a marshalling error, because its reply would exceed a \
+         quarter of the memory for clients; raise Limits.ClientsBytes, or spread the children over \
+         several parents"
+    );
+    cx.telemetry.log_and_count(Counter::ZooKeeperReplyTooLarge, Level::Warn, cx.now, &text);
+}
+
+const fn close_counter(stats: &SocketStats, fault: Option<ClientFault>) -> Counter {
+    match fault {
+        _ if stats.has_sent_invalid_packet => Counter::ZooKeeperCloseInvalidPacket,
+        None => Counter::ZooKeeperCloseNormal,
+        Some(ClientFault::SessionLost) => Counter::ZooKeeperCloseSessionLost,
+        Some(ClientFault::Idle) => Counter::ZooKeeperCloseIdle,
+        Some(
+            ClientFault::SlowReader | ClientFault::IncompleteRequest | ClientFault::MemoryPressure,
+        ) => Counter::ZooKeeperCloseSlow,
+        Some(ClientFault::ZxidAhead) => Counter::ZooKeeperCloseZxidAhead,
+        Some(ClientFault::Unavailable | ClientFault::TooManyStatusOnly) => {
+            Counter::ZooKeeperCloseUnavailable
+        }
+        Some(ClientFault::Refused(_)) => Counter::ZooKeeperCloseRefused,
+        Some(ClientFault::UnknownResult) => Counter::ZooKeeperCloseUnknownResult,
+        Some(ClientFault::WatchMemory) => Counter::ZooKeeperCloseWatchMemory,
+    }
+}
+
+/// `None` if the fault is routine, or has a log line elsewhere.
+fn describe_fault(cx: &Context, fault: ClientFault) -> Option<(Level, String)> {
+    let (level, reason) = match fault {
+        ClientFault::ZxidAhead => {
+            let applied = cx.replica.applied_revision().get();
+            let reason = format!(
+                "it has seen a later zxid than {applied:#x}, the last one on this node. It will try \
+                 another node. If all nodes refuse it, it comes from another ensemble: restart the \
+                 client"
+            );
+            return Some((Level::Warn, reason));
+        }
+        ClientFault::Unavailable if !cx.replica.node().is_serving() => {
+            (Level::Info, "this node has no leader; see `zabkeeper status`")
+        }
+        ClientFault::Unavailable if has_feature_level(cx) => (
+            Level::Info,
+            "this node has too many clients, has installed a snapshot, or is stopping",
+        ),
+        ClientFault::Refused(refusal) => describe_refusal(refusal),
+        ClientFault::UnknownResult => {
+            (Level::Info, "the leader did not confirm a write, which may or may not be executed")
+        }
+        ClientFault::WatchMemory => (
+            Level::Warn,
+            "watches and unsent events exceed their memory, and this client uses the most; raise \
+             ZooKeeper.WatchBytes, or set fewer watches",
+        ),
+        ClientFault::Unavailable
+        | ClientFault::SessionLost
+        | ClientFault::SlowReader
+        | ClientFault::IncompleteRequest
+        | ClientFault::Idle
+        | ClientFault::MemoryPressure
+        | ClientFault::TooManyStatusOnly => return None,
+    };
+    Some((level, reason.to_owned()))
+}
+
+const fn describe_refusal(refusal: Refusal) -> (Level, &'static str) {
+    match refusal {
+        Refusal::NoLeader => (Level::Info, "this node has no leader; see `zabkeeper status`"),
+        Refusal::Stopping => (Level::Info, "this node is stopping"),
+        Refusal::Busy | Refusal::TimedOut => {
+            (Level::Warn, "the ensemble is too busy to accept its request; see `zabkeeper status`")
+        }
+        Refusal::TooLarge => (
+            Level::Warn,
+            "its write is too large for one log entry; split the multi, or raise Limits.ValueBytes",
+        ),
+        Refusal::Full => (Level::Warn, "there are too many clients; raise Limits.Clients"),
+        Refusal::NoSpace => (
+            Level::Warn,
+            "the disk or the tree is full; delete nodes, free disk space, or raise \
+             Limits.TreeBytes or Limits.TreeKeys",
+        ),
+        _ => (Level::Warn, "the leader runs another release; see `zabkeeper upgrade`"),
+    }
+}

@@ -1,0 +1,9 @@
+//! The ZooKeeper port. Its sockets share the service with those of the request port, and differ in
+//! their codec, their statistics and their log lines.
+
+pub(super) mod codec;
+pub(super) mod faults;
+mod host;
+pub(crate) mod port;
+pub(super) mod stats;
+pub(super) mod words;

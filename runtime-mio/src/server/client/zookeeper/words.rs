@@ -1,0 +1,147 @@
+//! Collects the facts for the four-letter words.
+
+use super::port::{ZooKeeperPort, has_feature_level};
+use crate::build_info;
+use crate::metrics::Counter;
+use crate::server::client::sockets::{ClientSocket, ClientSockets};
+use crate::server::context::Context;
+use std::time::Duration;
+use zabkeeper_core::api::{Path, Query, Response, ZkWatchCounts};
+use zabkeeper_core::replica::application::Application;
+use zabkeeper_core::types::SessionId;
+use zabkeeper_zookeeper::words::{
+    self, Client, ClientSession, Environment, FollowerCounts, Mode, Resources, Settings, Summary,
+    WordSource,
+};
+
+/// `/zookeeper` and its two children, which the store does not count.
+const VIRTUAL_NODE_COUNT: usize = 3;
+const SESSIONS_PER_PAGE: u32 = 1_000;
+
+/// The reply to a four-letter word.
+pub(crate) fn answer(
+    word: [u8; 4],
+    cx: &Context,
+    sockets: &ClientSockets,
+    watches: ZkWatchCounts,
+) -> String {
+    let Some(port) = &sockets.zookeeper_port else { return String::new() };
+    words::render(word, &port.whitelist, &NodeFacts { cx, port, sockets, watches })
+}
+
+struct NodeFacts<'a> {
+    cx: &'a Context,
+    port: &'a ZooKeeperPort,
+    sockets: &'a ClientSockets,
+    watches: ZkWatchCounts,
+}
+
+impl WordSource for NodeFacts<'_> {
+    fn release(&self) -> &str {
+        build_info::VERSION
+    }
+
+    fn summary(&self) -> Option<Summary> {
+        let replica = &self.cx.replica;
+        if !replica.node().is_serving() || !has_feature_level(self.cx) {
+            return None;
+        }
+        let stats = &self.sockets.zookeeper_stats;
+        let metrics = self.cx.telemetry.metrics();
+        Some(Summary {
+            mode: self.mode(),
+            zxid: replica.applied_revision(),
+            latency: stats.latency,
+            packets_received: metrics.count(Counter::ZooKeeperRequests),
+            packets_sent: stats.reply_count + metrics.count(Counter::ZooKeeperEvents),
+            connections: stats.connections,
+            outstanding_requests: stats.outstanding_requests,
+            znodes: replica.app().len() + VIRTUAL_NODE_COUNT,
+            sessions: replica.app().session_count(),
+            watches: self.watches,
+        })
+    }
+
+    fn resources(&self) -> Resources {
+        let now = self.cx.now.at;
+        let store = self.cx.replica.app();
+        Resources {
+            uptime: Duration::from_micros(now.since(self.port.started_at).get()),
+            ephemerals: store.ephemeral_keys().map(|(_, paths)| paths.len()).sum(),
+            data_bytes: store.memory_bytes(),
+            open_file_descriptors: self.port.host.open_descriptors(now),
+            max_file_descriptors: self.port.host.max_descriptors,
+            followers: self.follower_counts(),
+        }
+    }
+
+    fn settings(&self) -> Settings {
+        self.port.settings.clone()
+    }
+
+    fn environment(&self) -> Environment {
+        self.port.host.environment.clone()
+    }
+
+    fn clients(&self) -> impl Iterator<Item = Client<'_>> {
+        self.sockets.iter().filter_map(describe_client)
+    }
+
+    fn sessions(&self) -> impl Iterator<Item = (SessionId, u64)> {
+        let read_page = |after| {
+            let query = Query::Sessions { after, limit: SESSIONS_PER_PAGE };
+            match self.cx.replica.app().query(&query) {
+                Response::Sessions { sessions, .. } => Some(sessions),
+                _ => None,
+            }
+        };
+        let pages = std::iter::successors(read_page(None), move |page| {
+            read_page(Some(page.last()?.attachment.session))
+        });
+        pages.flatten().map(|info| (info.attachment.session, info.timeout))
+    }
+
+    fn ephemerals(&self) -> impl ExactSizeIterator<Item = (SessionId, impl Iterator<Item = Path>)> {
+        self.cx.replica.app().ephemeral_keys()
+    }
+}
+
+impl NodeFacts<'_> {
+    fn mode(&self) -> Mode {
+        let members = self.cx.latest_members();
+        if members.members().len() == 1 {
+            Mode::Standalone
+        } else if self.cx.replica.node().is_established() {
+            Mode::Leader
+        } else if members.is_voter(self.cx.shared.node) {
+            Mode::Follower
+        } else {
+            Mode::Observer
+        }
+    }
+
+    fn follower_counts(&self) -> FollowerCounts {
+        let mut counts = FollowerCounts::default();
+        for follower in self.cx.replica.node().status().followers {
+            let is_voter = self.cx.latest_members().is_voter(follower.node);
+            counts.connected += 1;
+            counts.connected_voters += usize::from(is_voter);
+            counts.synced_voters += usize::from(follower.ready && is_voter);
+            counts.synced_learners += usize::from(follower.ready && !is_voter);
+        }
+        counts
+    }
+}
+
+fn describe_client(socket: &ClientSocket) -> Option<Client<'_>> {
+    let stats = socket.zookeeper_stats.as_ref()?;
+    let codec = socket.codec.as_zookeeper()?;
+    let session = codec.session().map(|(id, timeout_millis)| ClientSession {
+        id,
+        timeout_millis,
+        connected_at: stats.connected_at,
+        last_reply_at: stats.last_reply_at,
+        latency: stats.latency,
+    });
+    Some(Client { addr: socket.conn.peer(), stats: codec.stats(), session })
+}

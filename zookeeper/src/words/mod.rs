@@ -1,0 +1,62 @@
+//! The four-letter words, with which monitoring agents query a server.
+//!
+//! [`render`] formats the facts that a [`WordSource`] provides. The agents parse the replies line
+//! by line, so their keys, order and spacing are ZooKeeper's.
+
+mod lists;
+mod source;
+mod summaries;
+mod whitelist;
+
+pub use source::{
+    Client, ClientSession, Environment, FollowerCounts, Latency, Mode, Resources, Settings,
+    Summary, WordSource,
+};
+pub use whitelist::{UnknownWord, Whitelist};
+
+use std::fmt::{self, Write};
+use whitelist::Word;
+
+/// Lists of connections, sessions and paths are cut off, so that no reply is much larger than this.
+pub const MAX_REPLY_BYTES: usize = 1 << 20;
+
+const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
+
+/// The reply to a four-letter word.
+pub fn render(word: [u8; 4], whitelist: &Whitelist, source: &impl WordSource) -> String {
+    let Some(known) = Word::parse(&word).filter(|known| whitelist.contains(*known)) else {
+        let word = word.escape_ascii();
+        return format!("{word} is not executed because it is not in the whitelist.\n");
+    };
+    let mut out = String::new();
+    // Writing to a string cannot fail.
+    let _ = write_reply(known, source, &mut out);
+    out
+}
+
+fn write_reply(word: Word, source: &impl WordSource, out: &mut String) -> fmt::Result {
+    match (word, source.summary()) {
+        (Word::Ruok, _) => out.write_str("imok"),
+        (Word::Envi, _) => summaries::write_environment(source, out),
+        (Word::Isro, None) => out.write_str("null"),
+        (_, None) => out.write_str(NOT_SERVING),
+        (Word::Isro, Some(_)) => out.write_str("rw"),
+        (Word::Srvr, Some(summary)) => {
+            summaries::write_version(source, out)?;
+            summaries::write_server(&summary, out)
+        }
+        (Word::Stat, Some(summary)) => {
+            summaries::write_version(source, out)?;
+            lists::write_clients(source, out)?;
+            summaries::write_server(&summary, out)
+        }
+        (Word::Mntr, Some(summary)) => summaries::write_monitor(source, &summary, out),
+        (Word::Conf, Some(summary)) => summaries::write_settings(source, summary.mode, out),
+        (Word::Wchs, Some(summary)) => summaries::write_watches(&summary, out),
+        (Word::Cons, Some(_)) => lists::write_connections(source, out),
+        (Word::Dump, Some(summary)) => lists::write_dump(source, &summary, out),
+    }
+}
+
+#[cfg(test)]
+mod tests;
